@@ -135,7 +135,8 @@ class Evaluator:
                 f"scalars is {network.architecture.scalars}; search hands a network planes alone, "
                 "so use one with scalars=0."
             )
-        place = device_for(device)
+        # An outlook is the processor's work, and more than all that a card could take from it.
+        place = device_for("cpu" if device == "auto" and network.architecture.outlook else device)
         self._judge = _chosen(network, place, precision)
         self._fitting = FittingBatches(self._judge)
 
@@ -158,6 +159,16 @@ class Evaluator:
             cast(NDArray[np.float32], logits.numpy()),
             cast(NDArray[np.float32], values.numpy()),
         )
+
+    def evaluate_wanted(
+        self, planes: NDArray[np.float32], wanted: NDArray[np.int64]
+    ) -> tuple[NDArray[np.float32], NDArray[np.float32]]:
+        """The same, as `search.EvaluatesWanted` has them."""
+        # A subclass with an `evaluate` of its own expects that to be asked.
+        if not isinstance(self._judge, _FusedJudge) or type(self) is not Evaluator:
+            return self.evaluate(planes)
+        logits, values = self._judge(torch.as_tensor(planes), wanted)
+        return logits.numpy(), values.numpy()
 
     def start(self, given: Sequence[Tensor], wanted: Tensor) -> Callable[[], tuple[Tensor, Tensor]]:
         """Begin to judge all given; what this returns waits for wanted logits and all utilities.
@@ -214,7 +225,9 @@ class _Judge:
         self.dtype = dtype
         self.device = device
         self._network = network.to(device)
-        self._forward = Recorded(self._outputs) if device.type == "cuda" else self._outputs
+        # What goes by way of the processor cannot be recorded.
+        recorded = device.type == "cuda" and network.outlook is None
+        self._forward = Recorded(self._outputs) if recorded else self._outputs
 
     def __call__(self, planes: Tensor) -> tuple[Tensor, Tensor]:
         if self.device.type == "cuda":
@@ -245,8 +258,10 @@ class _FusedJudge:
     def __init__(self, network: Network) -> None:
         self._network = FusedNetwork(network)
 
-    def __call__(self, planes: Tensor) -> tuple[Tensor, Tensor]:
-        outputs = self._network(planes)
+    def __call__(
+        self, planes: Tensor, wanted: NDArray[np.int64] | None = None
+    ) -> tuple[Tensor, Tensor]:
+        outputs = self._network(planes, wanted)
         return outputs.policy, utilities(outputs)
 
     def on_device(self, given: Sequence[Tensor]) -> tuple[Tensor, Tensor]:
@@ -289,9 +304,11 @@ def load_evaluator(
 
 def _chosen(network: Network, device: torch.device, precision: Precision) -> _Judge | _FusedJudge:
     """Whatever judges fastest here, within the precision asked for."""
+    fits = device.type == "cpu" and precision != "bfloat16" and can_fuse(network.architecture)
+    if fits and network.architecture.outlook:  # noise does not say how long an outlook takes
+        return _FusedJudge(folded(network))
     judge = _by_torch(network, device, precision)
-    fits = device.type == "cpu" and torch.get_num_threads() == 1 and can_fuse(network.architecture)
-    if precision == "bfloat16" or not fits:
+    if not fits or torch.get_num_threads() > 1:
         return judge
     fused = _FusedJudge(folded(network))
     return judge if _faster(judge, fused, _noise(network), _MUCH) else fused

@@ -10,6 +10,7 @@ from ringrift.wire.decoding import convert
 from ringrift.wire.job import Preset
 
 TRUNKS: Final[dict[Preset, str]] = {
+    "scout": "2 × 32, outlook",
     "tiny": "4 × 48",
     "tiny64": "4 × 64",
     "v2": "6 × 96",
@@ -31,6 +32,7 @@ class _Sizes(msgspec.Struct, frozen=True):
     channels: int
     attention: int = 0
     scalars: int = 0
+    outlook: bool = False
 
 
 def architecture_in(path: Path) -> str | None:
@@ -38,14 +40,27 @@ def architecture_in(path: Path) -> str | None:
 
     None when the file is none of ours, or cannot be read.
     """
-    try:
-        with path.open("rb") as file:
-            length = int.from_bytes(file.read(_LENGTH_BYTES), "little")
-            header = cast(dict[str, Any], json.loads(file.read(min(length, _MOST_BYTES))))
-        sizes = convert(json.loads(header["__metadata__"]["ringrift"])["architecture"], _Sizes)
-    except (OSError, ValueError, KeyError, TypeError, RecursionError):
+    sizes = _sizes_in(path)
+    if sizes is None:
         return None
     parts = [f"{sizes.blocks} × {sizes.channels}"]
     parts += [f"{sizes.attention} attention"] if sizes.attention else []
     parts += [f"{sizes.scalars} scalars"] if sizes.scalars else []
+    parts += ["outlook"] if sizes.outlook else []
     return ", ".join(parts)
+
+
+def has_outlook(path: Path) -> bool:
+    """Whether a file says that its network has an outlook."""
+    sizes = _sizes_in(path)
+    return sizes is not None and sizes.outlook
+
+
+def _sizes_in(path: Path) -> _Sizes | None:
+    try:
+        with path.open("rb") as file:
+            length = int.from_bytes(file.read(_LENGTH_BYTES), "little")
+            header = cast(dict[str, Any], json.loads(file.read(min(length, _MOST_BYTES))))
+        return convert(json.loads(header["__metadata__"]["ringrift"])["architecture"], _Sizes)
+    except (OSError, ValueError, KeyError, TypeError, RecursionError):
+        return None

@@ -210,7 +210,7 @@ def _kernels_of(spec: JobSpec) -> tuple[str, ...]:
     from ringrift.train.warm import ALL, MATCHES, SELFPLAY
 
     match spec:
-        case SelfplayJob(teacher=None):
+        case SelfplayJob(teacher=None, weights=None):
             return SELFPLAY
         case SelfplayJob() | EvaluationJob():
             return MATCHES

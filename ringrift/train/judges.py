@@ -12,6 +12,7 @@ from ringrift.engine.config import Config
 from ringrift.train.cards import CardError, without_cuda
 from ringrift.train.cuda import can_compute
 from ringrift.train.evaluator import Evaluator, load_evaluator
+from ringrift.train.header import has_outlook
 from ringrift.train.serving import socket_name
 from ringrift.train.serving.client import NotServedError, SharedEvaluator
 from ringrift.train.serving.memory import GROUPS, Hello
@@ -43,7 +44,8 @@ def _on_card(config: str, weights: Weights | None, seed: int, games: int) -> Sha
     Raises CardError where PyTorch cannot use the card either.
     """
     card = os.environ.get("CUDA_VISIBLE_DEVICES")
-    if not card:
+    # One process would compute the outlooks of all jobs.
+    if not card or (weights is not None and has_outlook(Path(weights.path))):
         return None
     if weights is not None:
         weights = replace(weights, path=str(Path(weights.path).absolute()))

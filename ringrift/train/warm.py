@@ -11,6 +11,7 @@ import hashlib
 import time
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 import numpy as np
@@ -49,8 +50,8 @@ from ringrift.train.search.tree import new_forest, new_work
 from ringrift.train.world import World
 from ringrift.wire.job import COMPILING, Progress
 
-# One specialisation serves every board, so the smallest game compiles all there is; `tiny` is what
-# nodes train, and networks of other widths compile a part of their own.
+# One specialisation serves every board, so the smallest game compiles all there is; networks of
+# other widths than `tiny`, which plays the first games, and `scout` may compile a tile more.
 _CONFIG = Config("hex8", 2)
 _WAIT_S = 0.5
 
@@ -145,10 +146,10 @@ def _turns(t: Tables) -> None:
     settle(t, new_state(t), scratch.moves, scratch.log, scratch)
 
 
-def _network(t: Tables) -> None:
+def _network(t: Tables, preset: str = "tiny") -> None:
     planes = np.zeros((1, t.planes, t.height, t.width), dtype=np.float32)
     write_planes(t, new_state(t), planes[0], new_scratch(t))
-    FusedNetwork(folded(initial_network(_CONFIG, 0)))(torch.as_tensor(planes))
+    FusedNetwork(folded(initial_network(_CONFIG, 0, preset)))(torch.as_tensor(planes))
 
 
 class _Search:
@@ -174,12 +175,8 @@ def _leaves(t: Tables) -> None:
     planes = np.zeros((0, t.planes, t.height, t.width), dtype=np.float32)
     logits, values = (np.zeros((0, n), dtype=np.float32) for n in (t.actions, t.players))
     kernels.encode(search.forest, t, images, search.work, slots, planes, 0, 0)
+    kernels.list_wanted(search.forest, t, images, search.work, slots, slots)
     kernels.absorb(search.forest, t, images, search.work, slots, logits, values, 0, 0)
-
-
-def _wanted(t: Tables) -> None:
-    search, none = _Search(t), np.zeros(0, dtype=np.int64)
-    kernels.list_wanted(search.forest, t, images_for(t, symmetric=True), search.work, none, none)
 
 
 def _games(t: Tables) -> list[GameRecord]:
@@ -241,14 +238,14 @@ _PARTS = {
     "roots": _Part(_roots, ("turns",)),
     "leaves": _Part(_leaves, ("network",)),
     "games": _Part(_games, ("descent", "leaves", "roots")),
+    "outlook": _Part(partial(_network, preset="scout"), ("network",)),
     "baselines": _Part(_baselines, ("turns",)),
     "rows": _Part(_rows, ("games",)),
-    "wanted": _Part(_wanted, ("leaves",)),
 }
 ALL = tuple(_PARTS)
-MATCHES = tuple(part for part in ALL if part not in ("rows", "wanted"))
-SELFPLAY = tuple(part for part in MATCHES if part != "baselines")
-"""What selfplay needs, and matches, and fits."""
+MATCHES = tuple(part for part in ALL if part != "rows")
+SELFPLAY = tuple(part for part in MATCHES if part not in ("baselines", "outlook"))
+"""What fits need, and trained networks, and the first games."""
 
 if __name__ == "__main__":  # `make wheel`
     compile_kernels(World(time.monotonic, lambda _line: None, lambda: False), time.sleep, ALL)

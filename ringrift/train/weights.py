@@ -60,7 +60,10 @@ class WeightsInfo(msgspec.Struct, frozen=True, kw_only=True):
 def save_weights(directory: Path, network: Network, info: WeightsInfo) -> Artifact:
     """Write `<sha256>.safetensors`; equal weights and info give equal bytes."""
     tensors = _plain(network.state_dict())
-    metadata = {_METADATA_KEY: msgspec.json.encode(info, order="sorted").decode()}
+    facts = msgspec.to_builtins(info)
+    if not info.architecture.outlook:
+        del facts["architecture"]["outlook"]  # nodes of earlier versions would refuse the file
+    metadata = {_METADATA_KEY: msgspec.json.encode(facts, order="sorted").decode()}
     return write_artifact(directory, "safetensors", lambda out: out.write(save(tensors, metadata)))
 
 

@@ -36,9 +36,9 @@ def test_an_evaluator_of_one_thread_uses_it(
     used: list[int] = []
 
     class Watched(FusedNetwork):
-        def __call__(self, planes: torch.Tensor) -> Outputs:
+        def __call__(self, planes: torch.Tensor, wanted=None) -> Outputs:
             used.append(len(planes))
-            return super().__call__(planes)
+            return super().__call__(planes, wanted)
 
     instead(FusedNetwork, Watched)
     monkeypatch.setattr(torch, "get_num_threads", lambda: 1)

@@ -47,7 +47,12 @@ BOARDS = ("square8_4p", "hex8_2p", "square19_3p", "hexagonal_4p")
 @pytest.mark.parametrize(
     ("name", "preset"),
     [
-        *((board, preset) for board in BOARDS for preset in PRESETS if preset != "tiny"),
+        *(
+            (board, preset)
+            for board in BOARDS
+            for preset in PRESETS
+            if preset not in ("tiny", "scout")
+        ),
         *((config.name, "tiny") for config in CONFIGS),
     ],
 )
@@ -71,7 +76,7 @@ def test_every_preset_fits_every_board(name: str, preset: str):
     ]
 
 
-@pytest.mark.parametrize("preset", ["tiny", "v2", "v4", "v5-heavy"])
+@pytest.mark.parametrize("preset", ["scout", "tiny", "v2", "v4", "v5-heavy"])
 @pytest.mark.parametrize("config", ["hex8_2p", "square8_3p"])
 def test_presets_answer_and_learn(config: str, preset: str):
     network = initial_network(Config.parse(config), 1, preset)
@@ -88,7 +93,7 @@ def test_presets_answer_and_learn(config: str, preset: str):
 def test_sizes_are_those_that_the_document_tells():
     """docs/networks.md: millions of parameters on hex8_2p."""
     told = {"tiny": 0.16, "tiny64": 0.27, "v2": 0.83, "v3": 6.67, "v4": 2.71, "v5": 3.80}
-    told |= {"v5-heavy": 3.85, "v5-heavy-large": 15.86}
+    told |= {"v5-heavy": 3.85, "v5-heavy-large": 15.86, "scout": 0.04}
     assert set(told) == set(PRESETS)
     board = board_of(tables_for(HEX8))
     for preset, millions in told.items():

@@ -2,7 +2,8 @@
 
 `architecture` has the one table of sizes and decides every tensor's shape; it travels with the
 weights. `network` puts a trunk before the heads, both made of `layers`. `folding` makes the copy
-that only evaluates, with each norm merged into its filter and packed for oneDNN.
+that only evaluates, with each norm merged into its filter and packed for oneDNN; `fused`
+evaluates a small one by `tile`s. `outlook` adds to the planes what following `turns` finds.
 """
 
 from ringrift.train.network.architecture import (

@@ -26,6 +26,14 @@ _V5: Preset = {
 }
 
 PRESETS: Mapping[str, Preset] = {
+    "scout": {
+        "blocks": 2,
+        "channels": 32,
+        "stem": 1,
+        "squeeze": 4,
+        "value_channels": 32,
+        "outlook": True,
+    },
     "tiny": {"blocks": 4, "channels": 48, "squeeze": 4},
     "tiny64": {"blocks": 4, "channels": 64, "squeeze": 4},
     "v2": {"blocks": 6, "channels": 96, "squeeze": 16, "value_hidden": 128},
@@ -52,6 +60,7 @@ PRESETS: Mapping[str, Preset] = {
     },
 }
 
+_WIDEST_OUTLOOK = 9  # the grid of hex8
 
 Size = Annotated[int, Meta(ge=1, le=2048)]
 # 0 switches a part off.
@@ -68,7 +77,8 @@ class Architecture(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     `planes` to `players` follow from the config. `stem` is the width of the first filters;
     `squeeze` the ratio of squeeze-excite; every `pooling_every`-th block has KataGo's global
     pooling; `attention` counts the transformer blocks at the end of the trunk; `scalars` is the
-    length of the vector that conditions the trunk by FiLM. The last four are the auxiliary heads.
+    length of the vector that conditions the trunk by FiLM. `owner` and `eliminations` are the
+    auxiliary heads. With an `outlook` the trunk is told what each choice can gain in this turn.
     """
 
     blocks: Count
@@ -89,10 +99,16 @@ class Architecture(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     value_hidden: Size = 64
     owner: bool = False
     eliminations: bool = False
+    outlook: bool = False
 
     def __post_init__(self) -> None:
         if self.stem % 2 == 0:
             raise ArchitectureError(f"stem is {self.stem}; filters need an odd width.")
+        if self.outlook and self.height > _WIDEST_OUTLOOK:
+            raise ArchitectureError(
+                "outlook is only for hex8 and square8; on larger boards use a preset without it, "
+                "such as tiny."
+            )
         if self.squeeze > self.channels:
             raise ArchitectureError(
                 f"squeeze is {self.squeeze}; at most the {self.channels} channels can be divided."

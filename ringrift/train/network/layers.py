@@ -15,6 +15,7 @@ from torch.nn import functional
 
 from ringrift.engine.state import Tables
 from ringrift.train.network.architecture import Architecture
+from ringrift.train.network.outlook import outlook_size
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -292,7 +293,8 @@ class Trunk(nn.Module):
 
     def __init__(self, a: Architecture, board: Board) -> None:
         super().__init__()
-        self.stem = BoardConvolution(a.planes, a.channels, a.stem, board)
+        inputs = a.planes + (outlook_size(a.players) if a.outlook else 0)
+        self.stem = BoardConvolution(inputs, a.channels, a.stem, board)
         self.film = Film(a.scalars, a.channels) if a.scalars else None
         self.blocks = nn.ModuleList(
             ResidualBlock(

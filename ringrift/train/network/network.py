@@ -19,6 +19,7 @@ from ringrift.train.network.layers import (
     board_of,
     from_grid,
 )
+from ringrift.train.network.outlook import Outlook
 
 _SMALL = 0.1
 
@@ -52,7 +53,10 @@ class Network(nn.Module):
         places = board.places if board.cells < board.height * board.width else None
         self.register_buffer("places", places, persistent=False)
         self.trunk = Trunk(a, board)
-        self.policy = nn.Linear(a.channels, a.policy_planes)
+        small = Config("hex8" if board.hexagonal else "square8", a.players)
+        self.outlook = Outlook(small) if a.outlook else None
+        outputs = a.policy_planes if self.outlook is None else self.outlook.outputs
+        self.policy = nn.Linear(a.channels, outputs)
         self.value = ValueHead(a, board)
         self.auxiliary = AuxiliaryHeads(a)
 
@@ -73,7 +77,7 @@ class Network(nn.Module):
         rows = from_grid(planes.contiguous(memory_format=torch.channels_last))
         if self.places is not None:
             rows = rows.index_select(1, self.places)
-        x = self.trunk(rows, scalars)
+        x = self.trunk(rows if self.outlook is None else self.outlook(rows), scalars)
         hidden, wins, ranks = self.value(x)
         policy = self._index(self.policy(x))
         if not auxiliary:
@@ -82,6 +86,8 @@ class Network(nn.Module):
 
     def _index(self, x: Tensor) -> Tensor:
         """What action planes say of each cell, `[B, cells, planes]`, in the order of actions."""
+        if self.outlook is not None:
+            return self.outlook.logits(x)
         if self.places is not None:
             a = self.architecture
             grid = x.new_zeros(len(x), a.height * a.width, x.shape[2])

@@ -1,7 +1,8 @@
-"""Adds products of cells and a filter within the processor's registers, as no compiler would.
+"""Applies a filter to a few cells within the processor's registers, as no compiler would.
 
 Of a plain loop LLVM makes one that writes every sum back to memory. Told so, the vectors of sums
-stay where they are, and each weight that is read serves several cells.
+stay where they are from the bias to the relu, and each weight that is read serves several cells.
+LLVM splits vectors that are wider than the processor's, so this runs on any.
 """
 
 from collections.abc import Callable
@@ -9,12 +10,15 @@ from typing import Any, cast
 
 import llvmlite.ir
 import numba.core.cgutils
+import numpy as np
 from numba.core import types
 from numba.extending import intrinsic
+from numpy.typing import NDArray
 
 # Neither has types.
 ir, cgutils = cast(Any, llvmlite.ir), cast(Any, numba.core.cgutils)
 
+Floats = NDArray[np.float32]
 Tile = tuple[tuple[int, ...], tuple[int, ...], tuple[int, ...]]
 """As many numbers as there are cells, vectors of outputs for each, and numbers in a vector. Only
 the three lengths count: they are what the compiler knows of a tuple."""
@@ -26,68 +30,67 @@ def tile(cells: int, vectors: int, lanes: int) -> Tile:
     return (0,) * cells, (0,) * vectors, (0,) * lanes
 
 
-def _add_products(_typing: Any, tile: Any, rows: Any, weights: Any, inputs: Any, sums: Any) -> Any:
-    """Give numba the types of `add_products`, and what writes its instructions."""
-    cells, vectors, width = (part.count for part in tile.types)
-    index, number = ir.IntType(64), ir.FloatType()
-    vector, pointer = ir.VectorType(number, width), ir.PointerType()
-    undefined = ir.Constant(vector, ir.Undefined)
-    everywhere = ir.Constant(ir.VectorType(ir.IntType(32), width), [0] * width)
-    stride = _BYTES * width
+def _filter_tile(
+    _typing: Any, tile: Any, x: Any, near: Any, weight: Any, bias: Any, out: Any, _floor: Any
+) -> Any:
+    """Give numba the types of `filter_tile`, and what writes its instructions."""
+    cells, vectors, lanes = (part.count for part in tile.types)
+    kinds = x, near, weight, bias, out
+    index, lane, vector = ir.IntType(64), ir.IntType(32), ir.VectorType(ir.FloatType(), lanes)
+    columns = [index(lanes * place) for place in range(vectors)]
 
     def generate(context: Any, build: Any, _signature: Any, given: Any) -> Any:
-        _, addresses, table, count, totals = given
+        x, near, weight, bias, out = (
+            (kind, context.make_array(kind)(context, build, array))
+            for kind, array in zip(kinds, given[1:-1], strict=True)
+        )
         multiply_add = cgutils.get_or_insert_function(
-            build.module, ir.FunctionType(vector, [vector] * 3), f"llvm.fmuladd.v{width}f32"
+            build.module, ir.FunctionType(vector, [vector] * 3), f"llvm.fmuladd.v{lanes}f32"
         )
 
-        def at(base: Any, offset: int) -> Any:
-            return build.inttoptr(build.add(base, ir.Constant(index, offset)), pointer)
+        def at(array: Any, *indices: Any) -> Any:
+            return cgutils.get_item_pointer(context, build, *array, indices)
 
-        def read(base: Any, offset: int, kind: Any) -> Any:
-            return build.load(at(base, offset), typ=kind, align=_BYTES)
+        def row(array: Any, *indices: Any) -> list[Any]:
+            return [build.bitcast(at(array, *indices, c), vector.as_pointer()) for c in columns]
 
-        places = range(cells * vectors)
-        starts = [read(addresses, 8 * cell, index) for cell in range(cells)]
-        before = [read(totals, stride * place, vector) for place in places]
-        entry = build.block
-        loop, done = build.append_basic_block("inputs"), build.append_basic_block("done")
-        build.branch(loop)
-        build.position_at_end(loop)
-        turn = build.phi(index)
-        held = [build.phi(vector) for _ in places]
-        row = build.add(table, build.mul(turn, ir.Constant(index, vectors * stride)))
-        filters = [read(row, stride * place, vector) for place in range(vectors)]
-        after: list[Any] = []
-        for cell, start in enumerate(starts):
-            address = build.add(start, build.mul(turn, ir.Constant(index, _BYTES)))
-            one = build.insert_element(
-                undefined, read(address, 0, number), ir.Constant(ir.IntType(32), 0)
-            )
-            spread = build.shuffle_vector(one, undefined, everywhere)
-            after += [
-                build.call(multiply_add, [spread, weight, held[vectors * cell + place]])
-                for place, weight in enumerate(filters)
-            ]
-        following = build.add(turn, ir.Constant(index, 1))
-        turn.add_incoming(ir.Constant(index, 0), entry)
-        turn.add_incoming(following, loop)
-        for phi, first, last in zip(held, before, after, strict=True):
-            phi.add_incoming(first, entry)
-            phi.add_incoming(last, loop)
-        build.cbranch(build.icmp_signed("<", following, count), loop, done)
-        build.position_at_end(done)
-        for place, total in enumerate(after):
-            build.store(total, at(totals, stride * place), align=_BYTES)
+        def spread(number: Any) -> Any:
+            first = build.insert_element(vector(ir.Undefined), number, lane(0))
+            return build.shuffle_vector(first, first, ir.VectorType(lane, lanes)([0] * lanes))
+
+        # Variables, which LLVM keeps in registers.
+        biases = [build.load(place, align=_BYTES) for place in row(bias)]
+        sums = [[cgutils.alloca_once_value(build, b) for b in biases] for _ in range(cells)]
+        sides, inputs, _ = cgutils.unpack_tuple(build, weight[1].shape)
+        with cgutils.for_range(build, sides) as side:
+            read = [build.load(at(near, side.index, index(cell))) for cell in range(cells)]
+            on_board = build.icmp_signed(">=", read[0], index(0))
+            with build.if_then(on_board), cgutils.for_range(build, inputs) as channel:
+                places = row(weight, side.index, channel.index)
+                weights = [build.load(place, align=_BYTES) for place in places]
+                for cell, totals in zip(read, sums, strict=True):
+                    number = spread(build.load(at(x, cell, channel.index)))
+                    for each, total in zip(weights, totals, strict=True):
+                        added = build.call(multiply_add, [number, each, build.load(total)])
+                        build.store(added, total)
+        floor = spread(given[-1])
+        for cell, totals in enumerate(sums):
+            for variable, place in zip(totals, row(out, index(cell)), strict=True):
+                total = build.load(variable)
+                below = build.fcmp_ordered("<", total, floor)
+                build.store(build.select(below, floor, total), place, align=_BYTES)
         return context.get_dummy_value()
 
-    return types.void(tile, *[types.int64] * 4), generate
+    return types.void(tile, *kinds, types.float32), generate
 
 
-add_products: Callable[[Tile, int, int, int, int], None] = cast(Any, intrinsic)(_add_products)
-"""`add_products(tile, rows, weights, inputs, sums)` adds, for each cell i of a tile, the products
-row_i[c] * weights[c] over all inputs c to sums[i].
+filter_tile = cast(
+    Callable[[Tile, Floats, NDArray[np.int64], Floats, Floats, Floats, float], None],
+    cast(Any, intrinsic)(_filter_tile),
+)
+"""`filter_tile(tile, x, near, weight, bias, out, floor)` writes, for each cell i of a tile,
 
-All others are addresses but `inputs`: `rows` of the addresses of the cells' float32, `weights` and
-`sums` of tables with the tile's vectors in a row.
+    out[i] = max(floor, bias + the sum over sides k of x[near[k, i]] @ weight[k])
+
+for as many outputs as the tile has. A side whose `near[k, 0]` is negative is left out.
 """

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
-from typing import Protocol, TypeVar, runtime_checkable
+from typing import Protocol, TypeVar, cast, runtime_checkable
 
 import numpy as np
 from numpy.typing import NDArray
@@ -69,19 +69,36 @@ class EvaluatesLater(Evaluates, Protocol):
         ...
 
 
+@runtime_checkable
+class EvaluatesWanted(Evaluates, Protocol):
+    """An evaluator that can save itself the logits of illegal choices."""
+
+    def evaluate_wanted(
+        self, planes: NDArray[np.float32], wanted: NDArray[np.int64]
+    ) -> tuple[NDArray[np.float32], NDArray[np.float32]]:
+        """Like `evaluate`, but only the logits that are `wanted` as on a `Desk` mean something."""
+        ...
+
+
 class _AtOnce:
     """Any other evaluator: one group, judged when its answer is needed."""
 
     def __init__(self, evaluator: Evaluates, tables: Tables, slots: int) -> None:
-        self._evaluator, self._rows = evaluator, 0
+        self._evaluator, self._rows, self._wanted = evaluator, 0, 0
         shape = (slots, tables.planes, tables.height, tables.width)
-        self.desks = (Desk(np.zeros(shape, dtype=np.float32)),)
+        picks = isinstance(evaluator, EvaluatesWanted)
+        wanted = np.empty(slots * tables.actions, np.int64) if picks else None
+        self.desks = (Desk(np.zeros(shape, dtype=np.float32), wanted),)
 
-    def ask(self, _group: int, rows: int, _wanted: int) -> None:
-        self._rows = rows
+    def ask(self, _group: int, rows: int, wanted: int) -> None:
+        self._rows, self._wanted = rows, wanted
 
     def answer(self, group: int) -> tuple[NDArray[np.float32], NDArray[np.float32]]:
-        return self._evaluator.evaluate(self.desks[group].planes[: self._rows])
+        planes, wanted = self.desks[group].planes[: self._rows], self.desks[group].wanted
+        if wanted is None:
+            return self._evaluator.evaluate(planes)
+        picky = cast(EvaluatesWanted, self._evaluator)
+        return picky.evaluate_wanted(planes, wanted[: self._wanted])
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,0 +1,209 @@
+"""The outlook tells what the engine finds when it plays a turn out, and networks can use it."""
+
+import hashlib
+import random
+from functools import cache
+
+import numpy as np
+import pytest
+import torch
+from test_evaluator import lively_network
+
+from ringrift.engine import moves
+from ringrift.engine import state as s
+from ringrift.engine.config import Config
+from ringrift.engine.kernels import action_index, choose, list_choices, new_scratch
+from ringrift.engine.kernels.encoding import write_batch
+from ringrift.engine.moves import field_a, field_b, kind_of
+from ringrift.engine.notation import cell_numbers, parse_state
+from ringrift.train.evaluator import Evaluator, utilities
+from ringrift.train.judges import judges
+from ringrift.train.network import ArchitectureError, initial_network, outlook, turns
+from ringrift.train.network.outlook import Outlook
+from ringrift.train.network.turns import GAINS
+from ringrift.train.replay import Referee
+from ringrift.train.weights import WeightsInfo, load_weights, save_weights
+from ringrift.wire.job import Weights
+
+HEX8 = Config.parse("hex8_2p")
+SMALL = [Config(board, seats) for board in ("hex8", "square8") for seats in (2, 3, 4)]
+
+
+@cache
+def decisions(config):
+    """All of a few random games."""
+    t, rng, found = s.tables_for(config), random.Random(1), []
+    referee = Referee(t)
+    while len(found) < 500:
+        row = s.new_state(t)
+        legal, _ = referee.settle(row)
+        while len(legal):
+            found.append(row.copy())
+            legal, _ = referee.play(row, int(legal[rng.randrange(len(legal))]))
+    return np.stack(found)
+
+
+def planes_of(config, rows):
+    t = s.tables_for(config)
+    planes = np.zeros((len(rows), t.planes, t.height, t.width), np.float32)
+    write_batch(t, rows, planes, new_scratch(t))
+    return planes
+
+
+def outlooks(config, rows):
+    t = s.tables_for(config)
+    cells = planes_of(config, rows).reshape(len(rows), t.planes, -1)[:, :, t.grid].swapaxes(1, 2)
+    return Outlook(config)(torch.as_tensor(cells)).numpy()[:, :, t.planes :]
+
+
+def choices(t, row, scratch):
+    return scratch.moves[: list_choices(t, row, scratch.moves, scratch)].tolist()
+
+
+def by_the_engine(t, row, first, scratch):
+    """Whether turns that begin with one of `first` and claim once can win, and the most rings and
+    cells that they gain; None if they make a line or are many."""
+    seat, ends, steps = row[s.SEAT], [], 0
+    waiting = [(row, choice, False) for choice in first]
+    while waiting:
+        before, choice, claimed = waiting.pop()
+        kind, after = kind_of(choice), before.copy()
+        steps += moves.MOVE <= kind <= moves.CAPTURE_NEXT
+        if moves.LINE <= kind <= moves.LINE_WINDOW or steps >= turns.MOST_STEPS:
+            return None
+        if claimed and kind == moves.REGION:
+            continue
+        choose(t, after, choice, scratch)
+        if after[s.WINNER] < 0 and after[s.TURN] == row[s.TURN]:
+            claimed |= kind == moves.REGION
+            waiting += [(after, each, claimed) for each in choices(t, after, scratch)]
+        else:
+            won = after[s.WINNER] == seat and after[s.REASON] <= s.REASON_TERRITORY
+            ends.append((won, *(after - row)[[s.ELIM + seat, s.TERR + seat]]))
+    return np.max(ends, axis=0).tolist()
+
+
+def starts(t, row, scratch):
+    """The choices that are always followed in depth, by the kind and cell of their outlook."""
+    found = {}
+    for choice in choices(t, row, scratch):
+        kind, cell = kind_of(choice), field_a(choice)
+        if kind == moves.PLACE and row[s.CELLS + cell] >= s.STACK:
+            found[outlook.PLACE_ONE, cell] = [choice]
+        elif kind == moves.REGION or moves.MOVE <= kind <= moves.CAPTURE_NEXT:
+            found.setdefault((outlook.LEAVE, cell), []).append(choice)
+            if kind != moves.REGION and row[s.MUST] >= 0:
+                found[outlook.LAND, field_b(choice)] = [choice]
+    return found
+
+
+@pytest.mark.parametrize("config", SMALL, ids=lambda config: config.name)
+def test_gains_are_those_that_the_engine_finds(config):
+    t, rows = s.tables_for(config), decisions(config)
+    below_caps = rows[:, t.at_height : t.at_cap] - rows[:, t.at_cap : t.at_top]
+    rows = rows[(below_caps.max(axis=1) <= 2) & (rows[:, s.REC] == 0)][::2]  # planes show all
+    scratch, compared = new_scratch(t), []
+    for row, seen in zip(rows, outlooks(config, rows), strict=True):
+        for (kind, cell), first in starts(t, row, scratch).items():
+            expected = by_the_engine(t, row, first, scratch)
+            if expected is None and kind == outlook.LEAVE:
+                break  # its landings share its steps
+            if expected is not None:
+                possible, wins, rings, cells, _ = seen[cell, kind * GAINS :][:GAINS]
+                assert possible
+                assert [wins, (2 * rings) ** 2, (4 * cells) ** 2] == pytest.approx(expected, 1e-5)
+                compared.append(expected)
+    assert len(compared) > 100 and max(cells for _, _, cells in compared) > 5
+
+
+def seen_in(stacks, markers):
+    """The outlook of each cell of square8, where seat 1 is to place."""
+    _, row = parse_state(
+        f"RR1|square8|n=2|ph=ring_placement|p=1|hand=9,9|elim=0,0|terr=0,0|S={stacks}|M={markers}|C="
+        "|must=-|pend=-|rec=0|act=0|lps=1:1-:0:0|swap=0|win=-"
+    )
+    [seen] = outlooks(Config.parse("square8_2p"), row[None])
+    return {name: seen[cell] for name, cell in cell_numbers("square8").items()}
+
+
+def test_it_sees_the_ring_that_walls_itself_in_and_claims_the_board():
+    seen = seen_in("6,3:222", "0,1:1")
+    assert seen["1,0"][turns.WINS] == 1
+    assert seen["4,4"][turns.WINS] == 0
+    assert all(cell[outlook.BEST + turns.WINS] == 1 for cell in seen.values())
+    assert seen_in("6,3:222", "3,3:1")["0,0"][outlook.BEST + turns.WINS] == 0
+
+
+def test_it_sees_the_line_that_the_marker_left_behind_completes():
+    leaving = seen_in("3,4:1111;7,7:2", "3,1:1;3,2:1;3,3:1")["3,4"][outlook.LEAVE * GAINS :]
+    assert (2 * leaving[turns.RINGS]) ** 2 == 1 and (4 * leaving[turns.TERRITORY]) ** 2 == 4
+
+
+def test_it_tells_whose_markers_cut_a_cell_off():
+    seen = seen_in("3,3:1", "0,1:1;1,0:1;6,7:2;7,6:2")
+    cut = {name: cell[outlook.CUT_OFF :][:2].tolist() for name, cell in seen.items()}
+    assert {name: by for name, by in cut.items() if any(by)} == {"0,0": [1, 0], "7,7": [0, 1]}
+
+
+def test_an_outlook_does_not_depend_on_those_before_it():
+    rows = decisions(HEX8)
+    assert np.array_equal(outlooks(HEX8, rows), outlooks(HEX8, rows[::-1].copy())[::-1])
+
+
+def test_outlooks_are_what_trained_networks_have_learned_to_read():
+    digest = hashlib.sha256()
+    for config in SMALL:
+        digest.update(outlooks(config, decisions(config)).tobytes())
+    assert digest.hexdigest()[:16] == "e9ec43a7036ae523"
+
+
+@pytest.mark.parametrize("config", SMALL[::5], ids=lambda config: config.name)
+def test_a_move_has_the_logits_of_its_start_and_landing_and_no_choice_that_of_another(config):
+    t, head = s.tables_for(config), Outlook(config)
+    said = np.random.default_rng(0).random((t.cells, head.outputs))
+    logits, scratch = head.logits(torch.as_tensor(said)[None])[0].numpy(), new_scratch(t)
+    for row in decisions(config)[::3]:
+        found = {each: logits[action_index(t, row, each)] for each in choices(t, row, scratch)}
+        assert len({0, *found.values()}) == 1 + len(found)
+        for choice, logit in found.items():
+            if moves.MOVE <= kind_of(choice) <= moves.CAPTURE_NEXT:
+                assert logit == said[field_a(choice), 0] + said[field_b(choice), 1]
+
+
+@pytest.mark.parametrize("config", SMALL[::5], ids=lambda config: config.name)
+def test_search_gets_the_answers_that_training_gets(config):
+    network = lively_network(config, outlook=True, stem=1, channels=32)
+    torch.nn.init.normal_(network.value.wins.weight, 0, 0.02, torch.Generator().manual_seed(0))
+    planes, evaluator = planes_of(config, decisions(config)[:40]), Evaluator(network)
+    with torch.inference_mode():
+        expected = network(torch.as_tensor(planes))
+    logits, values = evaluator.evaluate(planes)
+    np.testing.assert_allclose(logits, expected.policy, atol=1e-4)
+    np.testing.assert_allclose(values, utilities(expected), atol=1e-4)
+    wanted = np.random.default_rng(0).integers(logits.size, size=500)
+    picked, _ = evaluator.evaluate_wanted(planes, wanted)
+    assert np.array_equal(picked.take(wanted), logits.take(wanted))
+
+
+def saved(directory, preset):
+    network = initial_network(HEX8, 0, preset)
+    info = WeightsInfo(config=HEX8.name, architecture=network.architecture, parent=None, run_id="")
+    return save_weights(directory, network, info)
+
+
+def test_only_files_with_an_outlook_name_what_earlier_versions_refuse(tmp_path):
+    assert b"outlook" not in saved(tmp_path, "tiny").path.read_bytes()
+    assert load_weights(saved(tmp_path, "scout").path, HEX8)[0].architecture.outlook
+
+
+def test_a_job_on_a_card_computes_its_outlooks_itself(tmp_path, monkeypatch):
+    monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "3")
+    file = saved(tmp_path, "scout")
+    with judges(HEX8.name) as judge:
+        assert judge(Weights(file.sha256, str(file.path)), 0, 16).one_by_one
+
+
+@pytest.mark.parametrize("config", ["square19_2p", "hexagonal_3p"])
+def test_large_boards_have_none(config):
+    with pytest.raises(ArchitectureError, match="outlook is only for hex8 and square8"):
+        initial_network(Config.parse(config), 0, "scout")
