@@ -223,9 +223,8 @@ def problems(data: Path, ask: Callable[[Path], StatusView] = _status) -> Finding
     return finding(value, cause=worst.because, fix=worst.cure or "ringrift health")
 
 
-SMALL = ("", "tiny", "tiny64", "4 × 48", "4 × 64")
-"""Networks for processors, as `pipeline.network` and `/models` name them; a new cluster without one
-has `tiny`."""
+SMALL = ("", "scout", "tiny", "tiny64", "2 × 32, outlook", "4 × 48", "4 × 64")
+"""Networks for processors, as `pipeline.network` and `/models` name them; "" is a new cluster's."""
 
 
 def _trained(data: Path) -> set[str]:
@@ -254,7 +253,7 @@ def network(
     cause = "the machine that founded this cluster had none, and networks stay as they are"
     fix = "ringrift config set pipeline.network=v3"
     return warning(
-        f"{there} NVIDIA card{'s' if there > 1 else ''} here, but `tiny` is trained",
+        f"{there} NVIDIA card{'s' if there > 1 else ''} here, but small networks are trained",
         cause=cause,
         fix=fix,
     )

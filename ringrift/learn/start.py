@@ -84,6 +84,7 @@ def node_settings(run: Settings, cores: int, command: tuple[str, ...]) -> node.S
             cheap_considered=run.cheap_considered,
             full_fraction=run.full_fraction,
             warm_start=run.warm_start,
+            network=run.preset,
             fit_first_rows=run.first_rows,
             fit_most_rows=run.most_rows,
             fit_rows_share=run.rows_share,

@@ -203,7 +203,7 @@ CASES: list[tuple[Callable[[], Finding], str, str]] = [
     (
         partial(network, HERE, lambda: [1, 2], gives({"", "tiny"})),
         "warning",
-        "2 NVIDIA cards here, but `tiny` is trained",
+        "2 NVIDIA cards here, but small networks are trained",
     ),
     (partial(network, HERE, lambda: [1], gives({"tiny", "v3"})), "ok", "v3"),
     (partial(network, HERE, lambda: [1], gives({"", "4 × 48"})), "warning", "network=v3"),

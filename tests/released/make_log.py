@@ -181,6 +181,14 @@ def ends() -> list[Entry]:
     return ledger.entries
 
 
+def outlooks() -> list[Entry]:
+    """What format 9 brought: fits that begin a network with an outlook."""
+    ledger = upgraded(9)
+    ledger.register(2)
+    ledger.add(replace(training((sha(2),)), preset="scout"))
+    return ledger.entries
+
+
 def write_entries(directory: Path, entries: list[Entry]) -> None:
     disk = RealDisk(directory)
     found_empty(disk, INCARNATION, "n")
@@ -222,6 +230,6 @@ if __name__ == "__main__":
     made = Path(sys.argv[1])
     later = {
         "format-2": pieces, "format-3": files, "format-4": imports, "format-5": devices,
-        "format-6": measures, "format-7": architectures, "format-8": ends,
+        "format-6": measures, "format-7": architectures, "format-8": ends, "format-9": outlooks,
     }  # fmt: skip
     write_entries(made, later[made.name]()) if made.name in later else main(made)

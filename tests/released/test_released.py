@@ -171,6 +171,18 @@ def test_format_8_means_what_it_meant(tmp_path: Path) -> None:
     assert found.state.digest() == digest
 
 
+def test_format_9_means_what_it_meant(tmp_path: Path) -> None:
+    found = opened("format-9", tmp_path)
+    for entry in found.entries:
+        assert encode_command(decode_command(entry.command)) == entry.command
+        found.state.apply(entry)
+    assert [getattr(item.payload, "preset", None) for item in found.state.work.pending()] == [
+        "scout"
+    ]
+    digest = "79326f3dfa769890110edd0cbc455b3d7a0987850885bf08fc5b8d91a7bd99fc"
+    assert found.state.digest() == digest
+
+
 def test_a_voters_directory_opens_with_snapshot_and_tail(tmp_path: Path) -> None:
     found = opened("log", tmp_path)
     assert found.hard_state == HardState(2, "n") and found.origin == Origin(

@@ -6,6 +6,7 @@ from itertools import islice, pairwise
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
+from ringrift.engine.config import Config
 from ringrift.node.pipeline.devices import (
     BEGUN_ON_CARDS,
     has_cards,
@@ -19,6 +20,7 @@ from ringrift.node.state.commands import AddWork, Command, RetireModels, RetireS
 from ringrift.node.state.formats import (
     CHOSEN_NETWORKS,
     KNOWN_COPIES,
+    OUTLOOKS,
     RELEASED_CARDS,
     WARM_STARTS,
 )
@@ -118,14 +120,23 @@ def _lineage(
     is gone on from, and the next one says it.
     """
     models, wanted = state.models.of(config), settings.network
+    first = _first_preset(state, config)
+    if wanted == "scout" and first is UNSET:
+        wanted = ""
     if not wanted or state.charter.agreed.format < CHOSEN_NETWORKS:
-        return models, UNSET
+        return models, UNSET if models else first
     if models and _trunk(models[-1]) is None:
         return models, UNSET
     alike = [model for model in models if _trunk(model) == TRUNKS[wanted]]
     if not alike and wanted in BEGUN_ON_CARDS and not has_cards(state, "training", away):
-        return models, UNSET
+        return models, UNSET if models else first
     return alike, wanted
+
+
+def _first_preset(state: ClusterState, config: str) -> Preset | UnsetType:
+    """What a configuration begins with unless operators choose; unset means `tiny`."""
+    small = Config.parse(config).board in ("hex8", "square8")
+    return "scout" if small and state.charter.agreed.format >= OUTLOOKS else UNSET
 
 
 def _trunk(model: Model) -> str | None:

@@ -184,7 +184,8 @@ class PipelineSettings(Section, frozen=True):
         Preset | Literal[""],
         Meta(
             description="architecture of the networks to train; from v3 on it is begun once a node "
-            "with a graphics card trains; empty: as they are, at first tiny"
+            "with a graphics card trains; scout leaves the large boards as they are; empty: as "
+            "they are, at first scout on the small boards and tiny on the large"
         ),
     ] = ""
     fit_first_rows: Annotated[

@@ -89,7 +89,10 @@ TOLD_ENDS = 8
 TOLD_CIRCUITS = 8
 """The format from which on nodes tell the others how many of their circuits are open."""
 
-NEWEST = 8
+OUTLOOKS = 9
+"""The format from which on a fit may begin `scout`: all nodes can load networks with an outlook."""
+
+NEWEST = 9
 """The newest format that this version understands."""
 
 SINCE: dict[str, int] = {

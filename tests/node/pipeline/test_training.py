@@ -1,6 +1,7 @@
 """When a fit is due, on which games and from which network: a state goes in, commands come out."""
 
 import msgspec
+import pytest
 from cluster_support import (
     CONFIG,
     Ledger,
@@ -20,7 +21,7 @@ from ringrift.node.pipeline import training as fits
 from ringrift.node.pipeline.expiry import LeaseTable, Patience
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
-from ringrift.node.state.formats import CHOSEN_NETWORKS, RELEASED_CARDS
+from ringrift.node.state.formats import CHOSEN_NETWORKS, OUTLOOKS, RELEASED_CARDS
 from ringrift.node.state.models import Verdict
 from ringrift.node.state.results import Done, Queued
 from ringrift.node.state.work import MAX_TRAINING_SHARDS, TrainingWork
@@ -311,10 +312,10 @@ def fit_of(ledger: Ledger, settings: PipelineSettings) -> tuple[TrainingWork, bo
     return fit.payload, fit.needs.gpu
 
 
-def ledger_of(architecture: str | None, *, gpu: str | None) -> Ledger:
+def ledger_of(architecture: str | None, *, gpu: str | None, agreed=CHOSEN_NETWORKS) -> Ledger:
     """Two nodes, one maybe with a card, and a network of a known size, or of none that is told."""
-    ledger = Ledger.founded(agreed=CHOSEN_NETWORKS)
-    joined = life(supports=CHOSEN_NETWORKS, abilities=able(gpu=gpu))
+    ledger = Ledger.founded(agreed=agreed)
+    joined = life(supports=agreed, abilities=able(gpu=gpu))
     ledger.do(c.JoinMember(node="m", name="m", life=joined))
     ledger.register(1)
     publish(ledger, 7, architecture)
@@ -356,6 +357,35 @@ def test_a_larger_network_is_not_begun_without_a_card_nor_in_place_of_an_unknown
     small = msgspec.structs.replace(PIPELINE, network="v2")
     fit, needs_card = fit_of(ledger_of(TRUNKS["tiny"], gpu=None), small)
     assert (fit.parent, fit.preset, needs_card) == (None, "v2", False)
+
+
+@pytest.mark.parametrize("network", ["", "scout", "v3"])
+@pytest.mark.parametrize(
+    ("config", "agreed", "preset"),
+    [
+        ("hex8_2p", OUTLOOKS, "scout"),
+        ("square8_4p", OUTLOOKS, "scout"),
+        ("square19_2p", OUTLOOKS, UNSET),
+        ("hex8_2p", OUTLOOKS - 1, UNSET),
+    ],
+)
+def test_processors_begin_small_boards_with_scout_once_all_can_load_it(
+    network, config, agreed, preset
+) -> None:
+    ledger = Ledger.founded(agreed=agreed)
+    ledger.do(c.SetConfigMode(config=config, mode="active", by="n"))
+    for number in (1, 2, 3):
+        facts = msgspec.structs.replace(shard(number), config=config)
+        ledger.do(c.ImportGames(shard=facts, written_ms=7, source="elsewhere", by="n"))
+    fit, _ = fit_of(ledger, msgspec.structs.replace(PIPELINE, configs=(config,), network=network))
+    assert (fit.parent, fit.preset) == (None, preset)
+
+
+def test_networks_stay_as_they_are_until_an_operator_chooses_scout() -> None:
+    ledger = ledger_of(TRUNKS["tiny"], gpu=None, agreed=OUTLOOKS)
+    assert fit_of(ledger, PIPELINE)[0].parent == sha(7)
+    fit, _ = fit_of(ledger, msgspec.structs.replace(PIPELINE, network="scout"))
+    assert (fit.parent, fit.preset) == (None, "scout")
 
 
 def test_a_fit_that_a_processor_would_not_end_in_time_waits_for_a_card() -> None:
