@@ -206,6 +206,7 @@ class Ledger:
         parent: str | None = None,
         config: str = CONFIG,
         state: str | None = None,
+        **told: str,
     ) -> str:
         """Train and publish a model (from a shard, registered if need be); returns its hash."""
         first = 1 if config == CONFIG else 1_000 + len(self.state.shards.rows)
@@ -215,7 +216,7 @@ class Ledger:
         item = self.add(training((sha(first),), parent, games), priority=1000, config=config)
         claimed = self.claim()
         assert claimed.items == (item,)
-        outcome = replace(trained(sha(model)), state=state)
+        outcome = replace(trained(sha(model)), state=state, **told)
         self.do(c.CompleteWork(item=item, claim=claimed.claim, outcome=outcome))
         return sha(model)
 

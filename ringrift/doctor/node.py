@@ -223,7 +223,17 @@ def problems(data: Path, ask: Callable[[Path], StatusView] = _status) -> Finding
     return finding(value, cause=worst.because, fix=worst.cure or "ringrift health")
 
 
-SMALL = ("", "scout", "tiny", "tiny64", "2 × 32, outlook", "4 × 48", "4 × 64")
+SMALL = (
+    "",
+    "scout",
+    "scout64",
+    "tiny",
+    "tiny64",
+    "2 × 32, outlook",
+    "4 × 64, outlook",
+    "4 × 48",
+    "4 × 64",
+)
 """Networks for processors, as `pipeline.network` and `/models` name them; "" is a new cluster's."""
 
 

@@ -11,6 +11,7 @@ from ringrift.wire.job import Preset
 
 TRUNKS: Final[dict[Preset, str]] = {
     "scout": "2 × 32, outlook",
+    "scout64": "4 × 64, outlook",
     "tiny": "4 × 48",
     "tiny64": "4 × 64",
     "v2": "6 × 96",

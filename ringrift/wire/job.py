@@ -40,7 +40,7 @@ class _Job(msgspec.Struct, frozen=True, tag_field="kind", forbid_unknown_fields=
     run_id: RunId
 
 
-Preset = Literal["scout", "tiny", "tiny64", "v2", "v3", "v4", "v5", "v5-heavy-large"]
+Preset = Literal["scout", "scout64", "tiny", "tiny64", "v2", "v3", "v4", "v5", "v5-heavy-large"]
 """An architecture that fits can begin with; docs/networks.md has their sizes."""
 
 Teacher = Literal["heuristic-2", "heuristic-3"]

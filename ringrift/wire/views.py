@@ -20,7 +20,7 @@ Severity = Literal["problem", "warning"]
 Subject = Literal["cluster", "node", "config", "work"]
 CircuitState = Literal["closed", "open", "half open"]
 ModelStatus = Literal["candidate", "generator", "champion", "rejected", "retired"]
-FeedbackName = Literal["velocity", "promotion", "regression", "quality"]
+FeedbackName = Literal["velocity", "promotion", "regression", "quality", "growth"]
 
 
 class View(msgspec.Struct, frozen=True, kw_only=True):

@@ -51,7 +51,7 @@ BOARDS = ("square8_4p", "hex8_2p", "square19_3p", "hexagonal_4p")
             (board, preset)
             for board in BOARDS
             for preset in PRESETS
-            if preset not in ("tiny", "scout")
+            if preset not in ("tiny", "scout", "scout64")
         ),
         *((config.name, "tiny") for config in CONFIGS),
     ],
@@ -93,7 +93,7 @@ def test_presets_answer_and_learn(config: str, preset: str):
 def test_sizes_are_those_that_the_document_tells():
     """docs/networks.md: millions of parameters on hex8_2p."""
     told = {"tiny": 0.16, "tiny64": 0.27, "v2": 0.83, "v3": 6.67, "v4": 2.71, "v5": 3.80}
-    told |= {"v5-heavy": 3.85, "v5-heavy-large": 15.86, "scout": 0.04}
+    told |= {"v5-heavy": 3.85, "v5-heavy-large": 15.86, "scout": 0.04, "scout64": 0.25}
     assert set(told) == set(PRESETS)
     board = board_of(tables_for(HEX8))
     for preset, millions in told.items():

@@ -7,7 +7,6 @@ as one of a small board. The formula is `train.feedback.shares`; here it gets wh
 import math
 from collections import Counter, defaultdict, deque
 from collections.abc import Iterable, Mapping
-from contextlib import suppress
 from dataclasses import dataclass, field
 from itertools import islice
 from typing import Final
@@ -17,7 +16,7 @@ from ringrift.node.pipeline.architectures import architectures
 from ringrift.node.pipeline.feedback import Effects, Known, by_config, feedback, on_shares
 from ringrift.node.pipeline.shared import agreed
 from ringrift.node.pipeline.training import lacks_rows, waits_for
-from ringrift.node.runtime.settings import PipelineSettings, priority
+from ringrift.node.runtime.settings import PipelineSettings, factor_of
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import SelfplayWork
 from ringrift.train.feedback.shares import Need, factors, selfplay_shares
@@ -154,19 +153,8 @@ def _need(
         hours_since_data=None if newest is None else max(0, now_ms - newest.at_ms) / HOUR_MS,
         training_waits=lacks_rows(state, config, settings),
         loops=loops,
-        priority=_priorities(settings).get(config, 1.0),
+        priority=factor_of(config, settings.priorities),
     )
-
-
-def _priorities(settings: PipelineSettings) -> dict[str, float]:
-    """By what operators have the shares of configurations multiplied."""
-    found: dict[str, float] = {}
-    for word in settings.priorities:
-        # A later version may allow what this one does not know.
-        with suppress(ValueError):
-            config, factor = priority(word)
-            found[config] = factor
-    return found
 
 
 def _failed(state: ClusterState, configs: Iterable[str], since_ms: int) -> dict[str, int]:

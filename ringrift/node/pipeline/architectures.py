@@ -3,8 +3,7 @@
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
-from msgspec import UNSET
-
+from ringrift.node.pipeline.growth import trunk_of
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.views import ArchitectureView, RatingView
 
@@ -34,8 +33,7 @@ def architectures(
         for model in state.models.of(config):
             if model.training is None:
                 continue
-            named = model.training.architecture
-            found = sums.setdefault(None if named is UNSET else named, _Sum())
+            found = sums.setdefault(trunk_of(model), _Sum())
             found.networks += 1
             found.games += max(0, model.games_seen - seen)
             found.seconds += model.training.seconds

@@ -1,9 +1,9 @@
-"""Says which work is kept for nodes with a graphics card, and whether there are any."""
+"""Says which networks the nodes can train, and which work is kept for those with a card."""
 
 from collections.abc import Set as AbstractSet
 from typing import Final
 
-from ringrift.node.state.formats import RELEASED_CARDS
+from ringrift.node.state.formats import OUTLOOKS, RELEASED_CARDS
 from ringrift.node.state.models import Model
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import Kind, Needs, TrainingWork
@@ -14,10 +14,18 @@ LARGE_BYTES: Final = 2_000_000
 over 3 MB."""
 BEGUN_ON_CARDS: Final[frozenset[Preset]] = frozenset({"v3", "v4", "v5", "v5-heavy-large"})
 """Architectures of which no fit begins without a card: it goes through all games there are."""
+WITH_OUTLOOK: Final[frozenset[Preset]] = frozenset({"scout", "scout64"})
 CELLS: Final = {"hex8": 61, "square8": 64, "square19": 361, "hexagonal": 469}
 CORE_FLOPS: Final = 1e11
 """Operations a second of a core in training. Judging positions with `v3` it does twice as many
 (docs/networks.md)."""
+
+
+def can_begin(state: ClusterState, config: str, preset: Preset, away: AbstractSet[str]) -> bool:
+    """Whether a network of this architecture suits the board, and the nodes that are there."""
+    if preset in WITH_OUTLOOK:
+        return config.startswith(("hex8_", "square8_")) and state.charter.agreed.format >= OUTLOOKS
+    return preset not in BEGUN_ON_CARDS or has_cards(state, "training", away)
 
 
 def needs_of_fit(state: ClusterState, parent: Model | None, away: AbstractSet[str]) -> Needs:

@@ -13,6 +13,8 @@ from typing import Final
 from msgspec.structs import replace
 
 from ringrift.engine.config import Config
+from ringrift.node.pipeline.devices import can_begin
+from ringrift.node.pipeline.growth import standstill
 from ringrift.node.pipeline.quality import LEAST, MOST, judgement
 from ringrift.node.pipeline.training import since_champion, waits_for
 from ringrift.node.runtime.settings import PipelineSettings
@@ -67,6 +69,7 @@ def feedback(
             _promotion(state, config, known),
             _regression(state, config, known),
             _quality(state, settings, config, known),
+            _growth(state, settings, config, known),
         ]
     return tuple(_switched(state, settings, row) for row in rows)
 
@@ -110,6 +113,7 @@ class Effects:
 SHARE: Final = "its share of selfplay"
 REUSE: Final = "how many rows the next fit draws for each new one"
 NEWEST: Final = "whether the next fit goes on from the newest network (1) or from the champion (0)"
+KEPT: Final = "whether the next fit keeps the architecture (1) or begins a larger one (0)"
 
 
 def _switched(state: ClusterState, settings: PipelineSettings, row: FeedbackView) -> FeedbackView:
@@ -118,6 +122,7 @@ def _switched(state: ClusterState, settings: PipelineSettings, row: FeedbackView
         "promotion": settings.feedback_promotion,
         "regression": settings.feedback_regression,
         "quality": settings.feedback_quality,
+        "growth": settings.feedback_growth,
     }
     given = state.settings.rows.get(SWITCH.format(row.name))
     by = None if given is None or given.by == ADOPTED else given.by
@@ -263,6 +268,27 @@ def _regression(state: ClusterState, config: str, known: Known) -> FeedbackView:
         unit="% of games below an even share against the champion",
         effect=NEWEST,
         factor=1.0 if reason is None else 0.0,
+        low=0.0,
+        high=1.0,
+        on=False,
+    )
+
+
+def _growth(
+    state: ClusterState, settings: PipelineSettings, config: str, known: Known
+) -> FeedbackView:
+    """An architecture that more games do not help gives way, unless an operator chose it."""
+    still = standstill(state, config)
+    larger = None if still is None or settings.network else still.larger
+    return FeedbackView(
+        name="growth",
+        config=config,
+        signal=None if still is None else still.times,
+        error=None,
+        age_s=None if still is None else _measured_s(state, still.last, known.now_ms),
+        unit="times the champion's games without a better one",
+        effect=KEPT,
+        factor=0.0 if larger and can_begin(state, config, larger, frozenset()) else 1.0,
         low=0.0,
         high=1.0,
         on=False,

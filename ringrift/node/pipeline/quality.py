@@ -12,7 +12,7 @@ from typing import Final
 from msgspec import UNSET
 
 from ringrift.engine.config import Config
-from ringrift.node.runtime.settings import PipelineSettings
+from ringrift.node.runtime.settings import PipelineSettings, for_config
 from ringrift.node.state.shards import Shard
 from ringrift.node.state.state import ClusterState
 from ringrift.train.feedback import clamp
@@ -47,10 +47,9 @@ def judgement(
     waits for; None while nobody knows."""
     games = state.shards.of(config).games
     newest = state.shards.newest(config, due)[-MOST_SHARDS:]
+    wanted = for_config(settings, config).full_simulations
     scores = [
-        score
-        for shard in newest
-        if (score := _score(state, shard, games, settings.full_simulations)) is not None
+        score for shard in newest if (score := _score(state, shard, games, wanted)) is not None
     ]
     if not scores or games < FEWEST_GAMES:
         return None

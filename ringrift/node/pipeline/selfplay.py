@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from ringrift.node.pipeline.allocation import Shares, Turns
 from ringrift.node.pipeline.expiry import timeout_s
 from ringrift.node.pipeline.training import begins_with_lessons
-from ringrift.node.runtime.settings import PipelineSettings
+from ringrift.node.runtime.settings import PipelineSettings, for_config
 from ringrift.node.state.commands import AddWork, Command, SetConfigMode
 from ringrift.node.state.formats import WARM_STARTS
 from ringrift.node.state.state import ClusterState
@@ -98,6 +98,7 @@ def _missing(state: ClusterState, shares: Shares, wanted: int) -> int:
 
 def selfplay(config: str, settings: PipelineSettings) -> AddWork:
     """One item of selfplay as the settings have it."""
+    settings = for_config(settings, config)
     return AddWork(
         config=config,
         priority=SELFPLAY_PRIORITY,

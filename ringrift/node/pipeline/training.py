@@ -6,21 +6,19 @@ from itertools import islice, pairwise
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
-from ringrift.engine.config import Config
 from ringrift.node.pipeline.devices import (
-    BEGUN_ON_CARDS,
-    has_cards,
+    can_begin,
     is_for_cards_only,
     needs_of_fit,
 )
 from ringrift.node.pipeline.expiry import timeout_s
+from ringrift.node.pipeline.growth import preset_of, standstill, trunk_of
 from ringrift.node.pipeline.quality import judgement
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.commands import AddWork, Command, RetireModels, RetireShards
 from ringrift.node.state.formats import (
     CHOSEN_NETWORKS,
     KNOWN_COPIES,
-    OUTLOOKS,
     RELEASED_CARDS,
     WARM_STARTS,
 )
@@ -114,34 +112,31 @@ def _lineage(
     state: ClusterState, config: str, settings: PipelineSettings, away: AbstractSet[str]
 ) -> tuple[list[Model], Preset | UnsetType]:
     """The networks that the next fit may go on from, and which architecture it begins with if there
-    are none: those of the wanted one, or all while it cannot be begun.
+    are none: those of the wanted one, or all while it cannot be begun. Unset means `tiny`.
 
     Earlier versions, and those who import networks, do not say which one they have. Such a network
     is gone on from, and the next one says it.
     """
-    models, wanted = state.models.of(config), settings.network
-    first = _first_preset(state, config)
-    if wanted == "scout" and first is UNSET:
-        wanted = ""
-    if not wanted or state.charter.agreed.format < CHOSEN_NETWORKS:
-        return models, UNSET if models else first
-    if models and _trunk(models[-1]) is None:
+    models = state.models.of(config)
+    if state.charter.agreed.format < CHOSEN_NETWORKS or (models and trunk_of(models[-1]) is None):
         return models, UNSET
-    alike = [model for model in models if _trunk(model) == TRUNKS[wanted]]
-    if not alike and wanted in BEGUN_ON_CARDS and not has_cards(state, "training", away):
-        return models, UNSET if models else first
-    return alike, wanted
+    for wanted in _wanted(state, config, settings):
+        alike = [model for model in models if trunk_of(model) == TRUNKS[wanted]]
+        if alike or can_begin(state, config, wanted, away):
+            return alike, wanted
+    return models, "scout" if not models and can_begin(state, config, "scout", away) else UNSET
 
 
-def _first_preset(state: ClusterState, config: str) -> Preset | UnsetType:
-    """What a configuration begins with unless operators choose; unset means `tiny`."""
-    small = Config.parse(config).board in ("hex8", "square8")
-    return "scout" if small and state.charter.agreed.format >= OUTLOOKS else UNSET
-
-
-def _trunk(model: Model) -> str | None:
-    named = UNSET if model.training is None else model.training.architecture
-    return None if named is UNSET else named
+def _wanted(state: ClusterState, config: str, settings: PipelineSettings) -> list[Preset]:
+    """The architectures to train, the best first; none where networks are to stay as they are."""
+    if settings.network:
+        return [settings.network]
+    newest = next(state.models.newest_first(config), None)
+    if newest is None or not settings.feedback_growth:
+        return []
+    still = standstill(state, config)
+    presets = None if still is None else still.larger, preset_of(newest)
+    return [preset for preset in presets if preset is not None]
 
 
 def _has_a_parent(

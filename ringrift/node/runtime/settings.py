@@ -5,6 +5,7 @@ these types.
 """
 
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import cache
 from typing import Annotated, Literal, get_type_hints
@@ -20,7 +21,8 @@ Seconds = Annotated[float, Meta(gt=0, le=1e7)]
 Percent = Annotated[float, Meta(gt=0, le=100)]
 Share = Annotated[float, Meta(ge=0, le=1)]
 Count = Annotated[int, Meta(ge=1, le=10_000_000)]
-Budget = Annotated[int, Meta(ge=2, le=4096)]
+MOST_SIMULATIONS = 4096
+Budget = Annotated[int, Meta(ge=2, le=MOST_SIMULATIONS)]
 
 
 class SettingsError(ValueError):
@@ -184,7 +186,7 @@ class PipelineSettings(Section, frozen=True):
         Preset | Literal[""],
         Meta(
             description="architecture of the networks to train; from v3 on it is begun once a node "
-            "with a graphics card trains; scout leaves the large boards as they are; empty: as "
+            "with a graphics card trains; scouts leave the large boards as they are; empty: as "
             "they are, at first scout on the small boards and tiny on the large"
         ),
     ] = ""
@@ -240,6 +242,13 @@ class PipelineSettings(Section, frozen=True):
             "0.25 to 4, such as hexagonal_4p=2; 1 for those not named"
         ),
     ] = ()
+    searches: Annotated[
+        tuple[str, ...],
+        Meta(
+            description="what the simulations of selfplay of some configurations are multiplied "
+            "by, 0.25 to 4, such as square19_2p=2; 1 for those not named"
+        ),
+    ] = ()
     feedback_velocity: Annotated[
         bool, Meta(description="whether configurations that gain Elo fast get more selfplay")
     ] = False
@@ -255,6 +264,10 @@ class PipelineSettings(Section, frozen=True):
         Meta(
             description="whether fits draw fewer rows when the newest games are poor to learn from"
         ),
+    ] = False
+    feedback_growth: Annotated[
+        bool,
+        Meta(description="whether a larger architecture is begun when networks get no stronger"),
     ] = False
     claim_ttl_s: Annotated[
         Seconds, Meta(description="time after which an unrenewed claim goes back to the queue")
@@ -402,11 +415,37 @@ SECTIONS: dict[str, type[Section]] = {
 }
 
 
-PRIORITIES = 0.25, 4.0
-"""The least and the most that an operator can multiply a share by."""
+FACTORS = 0.25, 4.0
+"""The least and the most that an operator can multiply a share or a search by."""
 
 
-def priority(word: str) -> tuple[str, float]:
+def factor_of(config: str, words: tuple[str, ...]) -> float:
+    """The factor that `priorities` or `searches` give a configuration."""
+    for word in words:
+        # A later version may allow what this one does not know.
+        with suppress(ValueError):
+            named, factor = _factor(word)
+            if named == config:
+                return factor
+    return 1.0
+
+
+def for_config(pipeline: PipelineSettings, config: str) -> PipelineSettings:
+    """The settings with the searches of one configuration."""
+    full, cheap = (
+        min(MOST_SIMULATIONS, max(2, round(usual * factor_of(config, pipeline.searches))))
+        for usual in (pipeline.full_simulations, pipeline.cheap_simulations)
+    )
+    return msgspec.structs.replace(
+        pipeline,
+        full_simulations=full,
+        full_considered=min(full, pipeline.full_considered),
+        cheap_simulations=cheap,
+        cheap_considered=min(cheap, pipeline.cheap_considered),
+    )
+
+
+def _factor(word: str) -> tuple[str, float]:
     """Read a configuration and its factor from `hexagonal_4p=2`.
 
     Raises `ValueError` with what is wrong.
@@ -415,7 +454,7 @@ def priority(word: str) -> tuple[str, float]:
     known = [each.name for each in CONFIGS]
     if config not in known:
         raise ValueError(f"{config!r} is unknown; valid are {', '.join(known)}")
-    least, most = PRIORITIES
+    least, most = FACTORS
     try:
         number = float(factor)
     except ValueError:
@@ -450,14 +489,18 @@ def check_together(settings: Settings, origin: Callable[..., str]) -> None:
             raise SettingsError(
                 f"{where}: [pipeline] {kind}_considered: must not exceed {kind}_simulations"
             )
-    try:
-        preferred = tuple(priority(word)[0] for word in pipeline.priorities)
-    except ValueError as error:
-        where = origin("pipeline", "priorities")
-        raise SettingsError(f"{where}: [pipeline] priorities: {error}") from error
+
+    def named(field: str) -> tuple[str, ...]:
+        try:
+            return tuple(_factor(word)[0] for word in getattr(pipeline, field))
+        except ValueError as error:
+            where = origin("pipeline", field)
+            raise SettingsError(f"{where}: [pipeline] {field}: {error}") from error
+
     for section, field, names in (
         ("pipeline", "configs", pipeline.configs),
-        ("pipeline", "priorities", preferred),
+        ("pipeline", "priorities", named("priorities")),
+        ("pipeline", "searches", named("searches")),
         ("worker", "kinds", settings.worker.kinds),
     ):
         twice = [name for name in names if names.count(name) > 1]

@@ -16,6 +16,7 @@ from ringrift.wire.decoding import convert
 
 Preset = Mapping[str, int | float]
 
+_SCOUT: Preset = {"outlook": True, "stem": 1, "squeeze": 4, "value_channels": 32}
 _V5: Preset = {
     "blocks": 6,
     "channels": 160,
@@ -26,14 +27,8 @@ _V5: Preset = {
 }
 
 PRESETS: Mapping[str, Preset] = {
-    "scout": {
-        "blocks": 2,
-        "channels": 32,
-        "stem": 1,
-        "squeeze": 4,
-        "value_channels": 32,
-        "outlook": True,
-    },
+    "scout": {**_SCOUT, "blocks": 2, "channels": 32},
+    "scout64": {**_SCOUT, "blocks": 4, "channels": 64},
     "tiny": {"blocks": 4, "channels": 48, "squeeze": 4},
     "tiny64": {"blocks": 4, "channels": 64, "squeeze": 4},
     "v2": {"blocks": 6, "channels": 96, "squeeze": 16, "value_hidden": 128},

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from ringrift.engine.config import Config
 from ringrift.node.net.views import models_view, networks_of
 from ringrift.node.pipeline.allocation import HOUR_MS, Allocation, Shares
-from ringrift.node.pipeline.selfplay import Populator
+from ringrift.node.pipeline.selfplay import Populator, selfplay
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.work import SelfplayWork
@@ -153,6 +153,21 @@ def test_what_a_later_version_allows_as_a_priority_is_passed_over() -> None:
     assert {name: share.factors["priority"] for name, share in shares(ledger).items()} == {
         SMALL: 2, LARGE: 1, THIRD: 1,
     }  # fmt: skip
+
+
+def test_operators_have_some_configurations_search_more_and_others_less() -> None:
+    settings = PipelineSettings(searches=(f"{LARGE}=2", f"{SMALL}=0.25"))
+    queued = [selfplay(config, settings).payload for config in (LARGE, SMALL, THIRD)]
+    assert [(it.full_simulations, it.full_considered) for it in queued] == [
+        (64, 16),
+        (8, 8),
+        (32, 16),
+    ]
+    assert [(it.cheap_simulations, it.cheap_considered) for it in queued] == [
+        (16, 8),
+        (2, 2),
+        (8, 8),
+    ]
 
 
 def test_a_weak_champion_gets_more_and_an_unknown_one_neither_more_nor_less() -> None:

@@ -16,10 +16,11 @@ from ringrift.node.pipeline.selfplay import Populator
 from ringrift.node.pipeline.shared import agreed
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
-from ringrift.node.state.formats import MEASURED_GAMES
+from ringrift.node.state.formats import MEASURED_GAMES, OUTLOOKS
 from ringrift.node.state.models import Verdict
 from ringrift.node.state.results import ShardKept
 from ringrift.node.state.work import SelfplayWork, TrainingWork
+from ringrift.train.header import TRUNKS
 from ringrift.wire.job import ShardQuality
 from ringrift.wire.views import FeedbackView, RatingView
 
@@ -79,7 +80,7 @@ def row(found: Shares, loop: str, config: str = CONFIG) -> FeedbackView:
 
 def test_without_a_measurement_no_loop_does_anything() -> None:
     found = shares(founded())
-    assert len(found.loops) == 8
+    assert len(found.loops) == 10
     for each in found.loops:
         assert each.signal is None
         assert each.age_s is None
@@ -242,6 +243,65 @@ def test_fits_return_to_the_champion_only_while_that_is_on() -> None:
         0,
         False,
     )
+
+
+def challenged(ledger: Ledger, preset: str, *games: int) -> str:
+    """Have networks of so many games lose to the champion; returns the last."""
+    champion, model = (
+        ledger.state.configs.rows[CONFIG].champion,
+        ledger.state.models.of(CONFIG)[-1].sha256,
+    )
+    for seen in games:
+        model = ledger.publish(seen, seen, parent=model, architecture=TRUNKS[preset])
+        ledger.record(model, champion, 20, 0, 0)
+        ledger.do(
+            c.Reject(config=CONFIG, model=model, verdict=Verdict("rejected", champion, (), ""))
+        )
+    return model
+
+
+def reigned(preset: str) -> Ledger:
+    """A cluster that lets networks grow, whose champion has had 100 games."""
+    ledger = Ledger.founded(agreed=OUTLOOKS)
+    crowned(ledger, ledger.publish(100, 100, architecture=TRUNKS[preset]))
+    ledger.register(2)
+    switch(ledger, "growth", on=True)
+    return ledger
+
+
+def next_fit(ledger: Ledger) -> TrainingWork:
+    state = ledger.state
+    (fit,) = training.fits(state, state.configs.rows[CONFIG], agreed(state, PIPELINE), frozenset())
+    return fit.payload
+
+
+def test_four_times_the_games_without_a_better_network_begin_a_larger_one_once() -> None:
+    ledger = reigned("scout")
+    challenged(ledger, "scout", *range(120, 400, 20))
+    assert next_fit(ledger).preset is UNSET
+    challenged(ledger, "scout", 400)
+    told = row(shares(ledger), "growth")
+    assert (told.signal, told.factor, told.on) == (4, 0, True)
+    assert (next_fit(ledger).parent, next_fit(ledger).preset) == (None, "scout64")
+    switch(ledger, "growth", on=False)
+    assert next_fit(ledger).preset is UNSET
+    switch(ledger, "growth", on=True)
+    young = challenged(ledger, "scout64", 410, 420, 430)
+    assert next_fit(ledger).parent == young  # it is given time
+    assert row(shares(ledger), "growth").factor == 1
+
+
+@pytest.mark.parametrize(
+    ("preset", "challengers", "chosen"),
+    [("scout", 9, ""), ("scout", 10, "scout"), ("scout64", 10, ""), ("v2", 10, "")],
+    ids=["few matches", "an operator's choice", "the largest", "no card"],
+)
+def test_what_keeps_an_architecture_that_stands_still(preset, challengers, chosen) -> None:
+    ledger = reigned(preset)
+    ledger.do(c.ShareSettings(values=(("pipeline.network", json.dumps(chosen)),), by="eve"))
+    challenged(ledger, preset, *range(400, 400 + challengers))
+    assert next_fit(ledger).parent is not None
+    assert row(shares(ledger), "growth").factor == 1
 
 
 GOOD, ALIKE = ShardQuality(32.0, 0.6, 40), ShardQuality(32.0, 0.6, 1_500)

@@ -10,6 +10,10 @@ inherit and mend slowly. Matches are drawn from the true strengths.
 Where games are `alike`, every configuration has spells in which most of them repeat others. A game
 that is repeated teaches nothing, a fit lasts as long as the rows that it draws, and it learns less
 of games that it goes through less often. That going through them too often harms is not assumed.
+
+Where networks may grow, a larger one begins with the games of the window and gains as the small
+one does, and its games take three times as long. No toy network flattens, so this tells what false
+alarms cost.
 """
 
 import argparse
@@ -33,7 +37,7 @@ from ringrift.node.pipeline.expiry import evict
 from ringrift.node.pipeline.selfplay import Populator
 from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings
 from ringrift.node.state import commands as c
-from ringrift.node.state.formats import MEASURED_GAMES
+from ringrift.node.state.formats import MEASURED_GAMES, OUTLOOKS
 from ringrift.node.state.results import Claimed
 from ringrift.node.state.shards import ShardFacts
 from ringrift.node.state.work import (
@@ -44,6 +48,7 @@ from ringrift.node.state.work import (
     SelfplayWork,
     TrainingWork,
 )
+from ringrift.train.header import TRUNKS
 from ringrift.wire.job import ShardQuality
 from ringrift.wire.views import ModelsView
 from tests.cluster_support import Ledger, able, life, match, sha, shard, trained
@@ -92,6 +97,7 @@ class Network:
     games: float
     broken: float
     luck: float
+    larger: bool = False
 
 
 class Toy:
@@ -109,7 +115,7 @@ class Toy:
         self.rng, self.settings, self.equal = random.Random(seed), settings, equal
         self.truths = truths
         self.alike, self.distinct = alike, dict[str, float]()
-        agreed = MEASURED_GAMES if alike else 3
+        agreed = OUTLOOKS if settings.feedback_growth else MEASURED_GAMES if alike else 3
         self.ledger, self.now, self.files = Ledger.founded(agreed=agreed), 0.0, 1_000
         can = replace(able(), slots=SLOTS, cores=SLOTS)
         self.ledger.do(
@@ -181,6 +187,8 @@ class Toy:
 
     def length_s(self, item: Item) -> float:
         game_s = self.truths[item.config].game_s * self.rng.uniform(0.9, 1.1)
+        player = self.networks.get(self.ledger.state.configs.rows[item.config].generator)
+        game_s *= 3 if player and player.larger else 1
         match item.payload:
             case SelfplayWork(games=games):
                 return games * game_s
@@ -226,6 +234,9 @@ class Toy:
             case TrainingWork() as work:
                 self.networks[sha(self.files)] = self.fitted(item.config, work)
                 outcome = trained(sha(self.files))
+                if self.settings.feedback_growth:
+                    preset = "scout64" if self.networks[sha(self.files)].larger else "scout"
+                    outcome = replace(outcome, architecture=TRUNKS[preset])
             case EvaluationWork() as work:
                 outcome = match(*self.played(item.config, work))
         self.do(c.CompleteWork(item=item.id, claim=claim, outcome=outcome))
@@ -235,7 +246,8 @@ class Toy:
         broken = 0.8 * before.broken + (250.0 if self.rng.random() < 0.04 else 0.0)
         a_game = self.truths[config].rows
         games = work.new_rows / a_game * (self.learned(work) if self.alike else 1.0)
-        return Network(before.games + games, broken, self.rng.gauss(0, 15))
+        larger = before.larger or work.preset == "scout64"
+        return Network(before.games + games, broken, self.rng.gauss(0, 15), larger)
 
     def measured(self, facts: ShardFacts) -> ShardFacts:
         """A shard that says how many of its games repeat others, which is true."""
@@ -276,6 +288,7 @@ WAYS: Final[Mapping[str, tuple[PipelineSettings, bool]]] = {
     "and `velocity` on": (replace(PIPELINE, feedback_velocity=True), False),
     "and `promotion` on": (replace(PIPELINE, feedback_promotion=True), False),
     "and `regression` off": (replace(PIPELINE, feedback_regression=False), False),
+    "and `growth` on": (replace(PIPELINE, feedback_growth=True), False),
     ALIKE: (PIPELINE, False),
     QUALITY: (replace(PIPELINE, feedback_quality=True), False),
 }

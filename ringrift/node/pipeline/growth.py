@@ -1,0 +1,62 @@
+"""Notices that the networks of an architecture get no stronger, and names the next larger one.
+
+Strength grows with the logarithm of the games, so a fixed time without a promotion says nothing.
+An architecture has flattened when four times the games of its champion have brought no better one;
+twice as many pass without a promotion by chance.
+"""
+
+from dataclasses import dataclass
+from itertools import takewhile
+from typing import Final
+
+from msgspec import UNSET
+
+from ringrift.node.state.models import Model
+from ringrift.node.state.state import ClusterState
+from ringrift.train.header import TRUNKS
+from ringrift.wire.job import Preset
+
+LARGER: Final[dict[Preset, Preset]] = {"scout": "scout64", "tiny": "v2", "tiny64": "v2", "v2": "v3"}
+FLAT_FROM: Final = 4.0
+FEWEST_CHALLENGERS: Final = 10
+
+
+@dataclass(frozen=True, slots=True)
+class Standstill:
+    """The `last` network that failed to replace the champion, how many `times` the champion's games
+    it had, and the `larger` architecture that is to be begun for that, if any."""
+
+    last: Model
+    times: float
+    larger: Preset | None
+
+
+def trunk_of(model: Model) -> str | None:
+    """A network's architecture in words; earlier versions and imports do not say it."""
+    named = UNSET if model.training is None else model.training.architecture
+    return None if named is UNSET else named
+
+
+def preset_of(model: Model) -> Preset | None:
+    """The preset that a network is known to be of."""
+    return next((name for name, trunk in TRUNKS.items() if trunk == trunk_of(model)), None)
+
+
+def standstill(state: ClusterState, config: str) -> Standstill | None:
+    """How long the champion has withstood the networks after it.
+
+    None before one has failed against it, and while another architecture is being tried.
+    """
+    champion = state.models.rows.get(state.configs.rows[config].champion or "")
+    if champion is None or not champion.games_seen:
+        return None
+    since = takewhile(lambda it: it.sha256 != champion.sha256, state.models.newest_first(config))
+    later = [model for model in since if model.imported is UNSET]
+    failed = [
+        it for it in later if champion.sha256 in it.matches and it.verdict and not it.promoted
+    ]
+    if not failed or any(trunk_of(model) != trunk_of(champion) for model in later):
+        return None
+    times, preset = failed[0].games_seen / champion.games_seen, preset_of(champion)
+    flat = times >= FLAT_FROM and len(failed) >= FEWEST_CHALLENGERS
+    return Standstill(failed[0], times, LARGER.get(preset) if flat and preset else None)
