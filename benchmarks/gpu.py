@@ -54,6 +54,7 @@ from ringrift.train.weights import WeightsInfo, save_weights
 from ringrift.train.world import World
 from ringrift.wire.job import JobLine, Progress, SelfplayJob, ShardWritten, TrainingJob, Weights
 
+ON_CARDS = tuple(name for name, fields in PRESETS.items() if not fields.get("outlook"))
 PEAKS = {
     "H100 PCIe": 756,
     "H100 NVL": 835,
@@ -87,7 +88,7 @@ def extent(device: str, only: str | None, *, quick: bool) -> Extent:
     if quick:
         batches = (64,) if device == "cpu" else (64, 1024)
         return Extent((only or played_with(device),), batches, (1, 2), batches, 2.0)
-    presets = (only,) if only else tuple(PRESETS)
+    presets = (only,) if only else ON_CARDS
     cores = max(2, os.cpu_count() or 1)
     counts = tuple(n for n in (1, 2, 4, 8, 12, 16, 24, 32, 48, 64) if n <= cores)
     if device == "cpu":
@@ -393,7 +394,7 @@ def main() -> None:
         description=__doc__, formatter_class=argparse.RawTextHelpFormatter
     )
     parser.add_argument("--config", default="hex8_2p")
-    parser.add_argument("--preset", choices=sorted(PRESETS), help="only this network")
+    parser.add_argument("--preset", choices=ON_CARDS, help="only this network")
     parser.add_argument("--device", default="auto", choices=["auto", "cuda", "cpu"])
     parser.add_argument("--quick", action="store_true")
     given = parser.parse_args()

@@ -1,8 +1,10 @@
 """How many positions a second each network of the family judges on one core.
 
-Run `python benchmarks/network.py [CONFIG …]`. Networks are untrained, positions are noise, a batch
-is 64. Beside what search gets stand the same network called as torch has it, and how much of what
-this core can multiply is used: the limit is that of a tile whose numbers lie in the first cache.
+Run `python benchmarks/network.py [CONFIG …]`. Networks are untrained, positions are those of random
+games, a batch is 64. Beside what search gets stand the same network called as torch has it, and how
+much of what this core can multiply is used: the limit is that of a tile whose numbers lie in the
+first cache. `search.py` tells how much of this speed selfplay keeps.
+
 Seconds are those of the processor and the best of some runs in turn, so that other processes
 disturb the figures less.
 """
@@ -17,15 +19,20 @@ from torch.utils.flop_counter import FlopCounterMode
 
 from ringrift.engine.config import Config
 from ringrift.engine.jit import kernel
+from ringrift.engine.kernels.encoding import write_batch
+from ringrift.engine.state import new_scratch, new_state, tables_for
 from ringrift.train.evaluator import Evaluator
+from ringrift.train.job import keep_memory
 from ringrift.train.network import PRESETS, initial_network
 from ringrift.train.network.fused import tile_for
-from ringrift.train.network.tile import Tile, add_products
+from ringrift.train.network.tile import Tile, filter_tile
+from ringrift.train.network.turns import MOST_CELLS
+from ringrift.train.replay import Referee
 
 BATCH = 64
-SECONDS = 3.0
+SECONDS = 1.0
 LEAST_RUNS = 2
-INPUTS, TILES = 48, 100_000
+INPUTS, TILES = 128, 50_000
 
 
 def seconds_of(*calls: Callable[[], object]) -> list[float]:
@@ -42,34 +49,52 @@ def seconds_of(*calls: Callable[[], object]) -> list[float]:
 
 
 @kernel
-def multiply(tile: Tile, rows: np.ndarray, weights: np.ndarray, sums: np.ndarray, times: int):
-    for _ in range(times):
-        add_products(tile, rows.ctypes.data, weights.ctypes.data, INPUTS, sums.ctypes.data)
+def multiply(tile: Tile, x: np.ndarray, near: np.ndarray, weight: np.ndarray, out: np.ndarray):
+    bias = weight[0, 0]
+    for _ in range(TILES):
+        filter_tile(tile, x, near, weight, bias, out, 0.0)
 
 
 def most_flops() -> float:
     """Floating-point operations a second of this core, in a tile."""
-    tile = tile_for(INPUTS)
+    tile = tile_for(48)
     cells, outputs = len(tile[0]), len(tile[1]) * len(tile[2])
-    x, sums = np.zeros((cells, INPUTS), np.float32), np.zeros((cells, outputs), np.float32)
-    rows = x.ctypes.data + np.arange(cells) * x.strides[0]
-    weights = np.zeros((INPUTS, outputs), np.float32)
-    (seconds,) = seconds_of(lambda: multiply(tile, rows, weights, sums, TILES))
+    x, out = np.zeros((cells, INPUTS), np.float32), np.zeros((cells, outputs), np.float32)
+    weight = torch.zeros(1, INPUTS, outputs).numpy()  # torch begins it with a line of the cache
+    (seconds,) = seconds_of(lambda: multiply(tile, x, np.arange(cells)[None], weight, out))
     return 2 * cells * INPUTS * outputs * TILES / seconds
+
+
+def positions(config: Config) -> np.ndarray:
+    """Planes of every fifth decision of random games."""
+    t, rng, rows = tables_for(config), np.random.default_rng(0), []
+    referee = Referee(t)
+    while len(rows) < 5 * BATCH:
+        row = new_state(t)
+        legal, _ = referee.settle(row)
+        while len(legal):
+            rows.append(row.copy())
+            legal, _ = referee.play(row, int(rng.choice(legal)))
+    planes = np.zeros((BATCH, t.planes, t.height, t.width), np.float32)
+    write_batch(t, np.stack(rows[: 5 * BATCH : 5]), planes, new_scratch(t))
+    return planes
 
 
 def main(names: list[str]) -> None:
     torch.set_num_threads(1)
+    keep_memory()
     most = most_flops()
     print(f"a tile alone: {most / 1e9:.0f} GFLOP/s")
     print("config         preset            M parameters  precision    evals/s  of torch  of tile")
     for name in names:
-        for preset in PRESETS:
+        config = Config.parse(name)
+        planes = positions(config)
+        for preset, fields in PRESETS.items():
+            if fields.get("outlook") and config.facts.cells > MOST_CELLS:
+                continue
             # As search uses them: it has no scalars to give.
-            network = initial_network(Config.parse(name), 0, preset, scalars=0).eval()
-            a, evaluator = network.architecture, Evaluator(network, device="cpu")
-            noise = np.random.default_rng(0).random((BATCH, a.planes, a.height, a.width))
-            planes = (noise < 0.2).astype(np.float32)
+            network = initial_network(config, 0, preset, scalars=0).eval()
+            evaluator = Evaluator(network, device="cpu")
             given = torch.as_tensor(planes)
             with torch.inference_mode():
                 with FlopCounterMode(display=False) as counter:
