@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 from cyclopts import Parameter
+from msgspec import UNSET
 
 from ringrift.cli.target import (
     DEFAULT_PROFILE,
@@ -169,6 +170,7 @@ class _Importer:
 
         from ringrift.node.worker.workplace import read_facts
         from ringrift.train.brought import Games
+        from ringrift.train.header import has_outlook
         from ringrift.wire.actions import ImportGames, ImportNetwork, Shard
 
         source = _in_words(self.source or found.path.name)
@@ -177,7 +179,8 @@ class _Importer:
             shard = convert(facts, Shard, from_attributes=True)
             return ImportGames(shard, found.written_ms, source)
         state = None if found.optimiser is None else found.optimiser.sha256
-        return ImportNetwork(found.config, found.sha256, source, found.parent, state)
+        outlook = has_outlook(found.path) or UNSET
+        return ImportNetwork(found.config, found.sha256, source, found.parent, state, outlook)
 
     def _copy(self, path: Path, sha256: str) -> None:
         from ringrift.node.data.blobs import BlobError

@@ -233,7 +233,7 @@ def _run(
     job: SelfplayJob, view: LiveView, stop: threading.Event, seconds: float | None
 ) -> Finished:
     from ringrift.train.job import run_job
-    from ringrift.train.warm import SELFPLAY, compile_kernels
+    from ringrift.train.warm import compile_kernels, needed_by
     from ringrift.train.world import World
 
     def stopping() -> bool:
@@ -243,7 +243,7 @@ def _run(
             view.ends_at = now + seconds
         return stop.is_set() or (view.ends_at is not None and now >= view.ends_at)
 
-    compile_kernels(World(time.monotonic, view.take, stop.is_set), time.sleep, SELFPLAY)
+    compile_kernels(World(time.monotonic, view.take, stop.is_set), time.sleep, needed_by(job))
     world = World(time.monotonic, view.take, stopping)
     try:
         return run_job(job, world)

@@ -8,7 +8,7 @@ from typing import Annotated, Literal
 
 import msgspec
 
-from ringrift.wire.job import ConfigName, Head, Preset, Sha256, Share, Simulations, Teacher, Turns
+from ringrift.wire.job import ConfigName, Head, Sha256, Share, Simulations, Teacher, Turns
 
 Stage = Literal["selfplay", "training", "evaluation"]
 
@@ -19,13 +19,13 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     Searches are small, and half of the games open with random turns: docs/learning.md says why.
     `first_rows` and `most_rows` bound the new full-search rows that a fit waits for, `rows_share`
     is their share of all so far in between. The first network of a `warm_start` learns from games
-    of that baseline. An empty `preset` is the one that suits the board.
+    of that baseline. `preset` is of the first network; empty, the one that suits the board.
     """
 
     config: ConfigName
     seed: int = 0
     warm_start: Teacher | Literal[""] = ""
-    preset: Preset | Literal[""] = ""
+    preset: str = ""
     heads: tuple[Head, ...] = ("owner", "eliminations")
     learning_rate: Annotated[float, msgspec.Meta(ge=0, le=1)] = 3e-3
     batch_size: Annotated[int, msgspec.Meta(ge=1)] = 64

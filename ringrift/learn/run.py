@@ -113,7 +113,7 @@ class Learning:
             raise self._failure
 
     async def _live(self, stack: ExitStack) -> None:
-        settings = node_settings(self.progress.settings, self.cores, self.command)
+        settings = node_settings(self.progress, self.cores, self.command)
         options = Options(settings, NodePaths(self.directory), hidden=True)
         equip = partial(replace, heard=self._hear, run_id=self._run_id)
         node = self._node = Node(await bootstrap(options, stack, self.clock), equip)

@@ -10,6 +10,7 @@ from ringrift.learn.events import Founded, Settings
 from ringrift.learn.journal import Journal, JournalError
 from ringrift.learn.progress import Progress, progress_of
 from ringrift.node.runtime import settings as node
+from ringrift.train.header import TRUNKS
 from ringrift.wire.job import Teacher
 
 
@@ -64,8 +65,9 @@ GAMES_PER_ITEM = 10_000
 """A child plays until another network does: each start of one costs the time of dozens of games."""
 
 
-def node_settings(run: Settings, cores: int, command: tuple[str, ...]) -> node.Settings:
+def node_settings(progress: Progress, cores: int, command: tuple[str, ...]) -> node.Settings:
     """What the run's node is set to; `command` is that of its children, () for the usual one."""
+    run = progress.settings
     return node.Settings(
         profile="learn",
         # Somebody watches this run, and would rather have it go on than spare the machine.
@@ -84,7 +86,7 @@ def node_settings(run: Settings, cores: int, command: tuple[str, ...]) -> node.S
             cheap_considered=run.cheap_considered,
             full_fraction=run.full_fraction,
             warm_start=run.warm_start,
-            network=run.preset,
+            network=run.preset if run.preset in TRUNKS and not progress.candidates else "",
             fit_first_rows=run.first_rows,
             fit_most_rows=run.most_rows,
             fit_rows_share=run.rows_share,

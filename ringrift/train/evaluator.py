@@ -120,7 +120,7 @@ class FittingBatches:
 
 
 class Evaluator:
-    """Judges positions of one config with one network, on the calling thread's torch threads."""
+    """Judges positions of one config with one network, on the calling thread or torch's."""
 
     def __init__(
         self, network: Network, precision: Precision = "auto", device: Device = "auto"
@@ -304,11 +304,11 @@ def load_evaluator(
 
 def _chosen(network: Network, device: torch.device, precision: Precision) -> _Judge | _FusedJudge:
     """Whatever judges fastest here, within the precision asked for."""
-    fits = device.type == "cpu" and precision != "bfloat16" and can_fuse(network.architecture)
-    if fits and network.architecture.outlook:  # noise does not say how long an outlook takes
+    fuses = device.type == "cpu" and precision != "bfloat16" and can_fuse(network.architecture)
+    if fuses and network.architecture.outlook:  # noise does not say how long an outlook takes
         return _FusedJudge(folded(network))
     judge = _by_torch(network, device, precision)
-    if not fits or torch.get_num_threads() > 1:
+    if not fuses or torch.get_num_threads() > 1:
         return judge
     fused = _FusedJudge(folded(network))
     return judge if _faster(judge, fused, _noise(network), _MUCH) else fused

@@ -199,23 +199,10 @@ def _do(spec: JobSpec, world: World) -> Finished | Failed:
     """Carry out `spec` here, or a fit that has several cards in a process for each."""
     if isinstance(spec, TrainingJob) and len(cards := own_cards()) > 1:
         return fit_on(cards, spec, world)
-    from ringrift.train.warm import compile_kernels
+    from ringrift.train.warm import compile_kernels, needed_by
 
-    compile_kernels(world, time.sleep, _kernels_of(spec))
+    compile_kernels(world, time.sleep, needed_by(spec))
     return run_job(spec, world)
-
-
-def _kernels_of(spec: JobSpec) -> tuple[str, ...]:
-    """The parts of the kernels that a job uses; a teacher is a baseline, as in matches."""
-    from ringrift.train.warm import ALL, MATCHES, SELFPLAY
-
-    match spec:
-        case SelfplayJob(teacher=None, weights=None):
-            return SELFPLAY
-        case SelfplayJob() | EvaluationJob():
-            return MATCHES
-        case _:
-            return ALL
 
 
 def run_job(spec: JobSpec, world: World) -> Finished:

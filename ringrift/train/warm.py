@@ -37,6 +37,7 @@ from ringrift.engine.rng import seed_rng
 from ringrift.engine.state import Tables, new_state, tables_for
 from ringrift.train.evaluation import play_match
 from ringrift.train.generation import Budgets, Generation, Variety
+from ringrift.train.header import has_outlook
 from ringrift.train.network import initial_network
 from ringrift.train.network.folding import folded
 from ringrift.train.network.fused import FusedNetwork
@@ -48,16 +49,16 @@ from ringrift.train.search.kernels import images_for
 from ringrift.train.search.search import Budget
 from ringrift.train.search.tree import new_forest, new_work
 from ringrift.train.world import World
-from ringrift.wire.job import COMPILING, Progress
+from ringrift.wire.job import COMPILING, EvaluationJob, JobSpec, Progress, SelfplayJob
 
-# One specialisation serves every board, so the smallest game compiles all there is; networks of
-# other widths than `tiny`, which plays the first games, and `scout` may compile a tile more.
+# One specialisation serves every board, so the smallest game compiles all there is. `tiny` plays
+# the first games and `scout` the others; a network of another width may need a tile of its own.
 _CONFIG = Config("hex8", 2)
 _WAIT_S = 0.5
 
 
-def marker(part: str) -> Path:
-    """The file that says that a part is compiled on this machine."""
+def marker(part: str = "rows") -> Path:
+    """The file that says that a part, by default the last, is compiled on this machine."""
     train = Path(__file__).parent
     sources = sources_digest(ENGINE_FOLDER, train / "search", train / "network")
     digest = hashlib.sha256(f"{sources} {COMPILER}".encode()).hexdigest()
@@ -70,11 +71,14 @@ def compiled(parts: Collection[str]) -> bool:
     return all(each.exists() or (COMPILED_FOLDER / each.name).exists() for each in markers)
 
 
-def compile_kernels(world: World, wait: Callable[[float], None], parts: Collection[str]) -> None:
-    """Return when these parts are compiled, by this process and by others that need them, too.
+def compile_kernels(
+    world: World, wait: Callable[[float], None], parts: Collection[str] | None = None
+) -> None:
+    """Return when these parts, or all, are compiled, by this process and others that need them.
 
     Asked to stop, it returns after the part that it is at; the job then stops by itself.
     """
+    parts = ALL if parts is None else parts
     cache_root().mkdir(parents=True, exist_ok=True)
     while missing := [part for part in parts if not compiled((part,))]:
         done = len(parts) - len(missing)
@@ -245,7 +249,20 @@ _PARTS = {
 ALL = tuple(_PARTS)
 MATCHES = tuple(part for part in ALL if part != "rows")
 SELFPLAY = tuple(part for part in MATCHES if part not in ("baselines", "outlook"))
-"""What fits need, and trained networks, and the first games."""
+"""What the first games need."""
+
+
+def needed_by(spec: JobSpec) -> tuple[str, ...]:
+    """The parts that a job uses; a teacher is a baseline, as in matches."""
+    match spec:
+        case SelfplayJob(teacher=None, weights=weights):
+            looks = weights is not None and has_outlook(Path(weights.path))
+            return (*SELFPLAY, "outlook") if looks else SELFPLAY
+        case SelfplayJob() | EvaluationJob():
+            return MATCHES
+        case _:
+            return ALL
+
 
 if __name__ == "__main__":  # `make wheel`
     compile_kernels(World(time.monotonic, lambda _line: None, lambda: False), time.sleep, ALL)

@@ -187,7 +187,8 @@ class ImportNetwork(_Action, frozen=True, tag="import_network"):
     """Have a network that was trained elsewhere measured as a candidate; `source` says where.
 
     Its file, and `state`, that of its optimiser, were put among the files of the node that is
-    asked, as `ringrift import` does. `parent` is the network that it was trained from.
+    asked, as `ringrift import` does. `parent` is the network that it was trained from. `outlook`
+    is set if it has one, which earlier versions cannot load.
     """
 
     config: ConfigName
@@ -195,6 +196,7 @@ class ImportNetwork(_Action, frozen=True, tag="import_network"):
     source: Source
     parent: Sha256 | None = None
     state: Sha256 | None = None
+    outlook: bool | msgspec.UnsetType = msgspec.UNSET
 
 
 ActionRequest = (

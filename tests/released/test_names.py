@@ -21,11 +21,17 @@ def missing(line: str) -> bool:
             return True
         thing = getattr(thing, part)
     wanted = [name for name in given.rstrip(")").split(",") if name]
-    if not wanted:
+    if not given or not callable(thing):
         return False
     taken = inspect.signature(getattr(thing, "py_func", thing)).parameters
     anything = any(each.kind is each.VAR_KEYWORD for each in taken.values())
-    return not anything and any(name not in taken for name in wanted)
+    needed = {
+        name
+        for name, each in taken.items()
+        if each.default is each.empty and each.kind not in (each.VAR_KEYWORD, each.VAR_POSITIONAL)
+    }
+    lost = not anything and any(name not in taken for name in wanted)
+    return lost or not needed <= {"self", *wanted}
 
 
 def test_every_released_name_takes_what_it_took():

@@ -170,7 +170,7 @@ def test_scalars_matter_where_they_are_and_are_refused_elsewhere():
 @pytest.mark.parametrize(
     ("preset", "changes", "told"),
     [
-        ("v9", {}, r"preset 'v9' is unknown; use one of tiny, "),
+        ("v9", {}, r"preset 'v9' is unknown; use one of scout, "),
         ("tiny", {"chanels": 3}, "unknown field `chanels`"),
         ("tiny", {"channels": 0}, r"channels"),
         ("tiny", {"blocks": 1.5}, r"blocks"),

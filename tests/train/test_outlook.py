@@ -207,3 +207,8 @@ def test_a_job_on_a_card_computes_its_outlooks_itself(tmp_path, monkeypatch):
 def test_large_boards_have_none(config):
     with pytest.raises(ArchitectureError, match="outlook is only for hex8 and square8"):
         initial_network(Config.parse(config), 0, "scout")
+
+
+def test_planes_of_another_board_are_refused():
+    with pytest.raises(ValueError, match="not those of square8_2p"):
+        initial_network(Config.parse("square8_2p"), 0, "scout")(torch.zeros(1, 44, 4, 4))

@@ -46,7 +46,7 @@ def test_selfplay_begins_before_the_kernels_of_other_work_are_there(place: Path)
     assert warm.compiled(warm.SELFPLAY)
     lines: list[JobLine] = []
     warm.compile_kernels(world_of(lines, []), lambda _: None, warm.MATCHES)
-    assert told(lines) == [(len(warm.SELFPLAY), len(warm.MATCHES))]
+    assert told(lines)[0] == (len(warm.SELFPLAY), len(warm.MATCHES))
     assert not warm.compiled(warm.ALL)
 
 

@@ -12,6 +12,7 @@ from typing import Any
 import msgspec
 
 from ringrift.node.net.access import RequestError
+from ringrift.node.pipeline.devices import WITH_OUTLOOK
 from ringrift.node.pipeline.evaluation import item_of
 from ringrift.node.pipeline.selfplay import selfplay
 from ringrift.node.pipeline.shared import SHARED, agreed, changed, shared_before, shared_values
@@ -272,6 +273,9 @@ def check_shared(state: ClusterState, own: Settings, values: dict[str, str]) -> 
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
             raise RequestError(400, f"{name} cannot be {value[:80]}: {error}") from error
         wanted = msgspec.structs.replace(wanted, **{section: part})
+    looks = "pipeline.network" in values and wanted.pipeline.network in WITH_OUTLOOK
+    if looks and state.charter.agreed.format < formats.OUTLOOKS:
+        raise RequestError(409, "pipeline.network: not all nodes know scouts; upgrade them first")
     try:
         check_together(wanted, lambda *_: "the cluster's settings")
     except SettingsError as error:

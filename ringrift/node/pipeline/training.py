@@ -124,7 +124,7 @@ def _lineage(
         alike = [model for model in models if trunk_of(model) == TRUNKS[wanted]]
         if alike or can_begin(state, config, wanted, away):
             return alike, wanted
-    return models, "scout" if not models and can_begin(state, config, "scout", away) else UNSET
+    return models, "scout" if can_begin(state, config, "scout", away) else UNSET
 
 
 def _wanted(state: ClusterState, config: str, settings: PipelineSettings) -> list[Preset]:

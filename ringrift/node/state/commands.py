@@ -210,7 +210,7 @@ class ImportNetwork(Operation, frozen=True, tag="import_network"):
     """Make a network that was trained elsewhere a candidate; `source` says where.
 
     Its file has so many `bytes`; `parent` is the network that it was trained from, and `state` the
-    file of its optimiser. Refused for one that is known.
+    file of its optimiser. Refused for one that is known, and before format 9 with an `outlook`.
     """
 
     config: ConfigName
@@ -219,6 +219,7 @@ class ImportNetwork(Operation, frozen=True, tag="import_network"):
     parent: Sha256 | None
     state: Sha256 | None
     source: Source
+    outlook: bool | UnsetType = UNSET
 
 
 class NoOp(CommandBase, frozen=True, tag="blank"):

@@ -107,6 +107,7 @@ SINCE: dict[str, int] = {
     "ResetCircuits.circuit": ONE_CIRCUIT,
     "ImportGames": IMPORTS,
     "ImportNetwork": IMPORTS,
+    "ImportNetwork.outlook": OUTLOOKS,
     "Model.imported": IMPORTS,
     "Boot.after": TOLD_ENDS,
     "Boot.signs": KNOWN_COPIES,

@@ -47,7 +47,7 @@ KINDS = 4
 CUT_OFF = KINDS * GAINS
 BEST = CUT_OFF + 2
 DECLINED = BEST + GAINS
-_SEATS, _OF_A_SEAT = DECLINED + GAINS, 6
+_FIRST_SEAT, _OF_A_SEAT = DECLINED + GAINS, 6
 
 # The planes of a seat, and of the turn, in `engine.kernels.encoding`.
 _CONTROLS, _HEIGHT, _CAP, _BURIED, _HEIR, _MARKER, _WALL, _HAND, _ELIMINATED = range(9)
@@ -56,7 +56,7 @@ _MUST, _OWES_RING, _OWES_CAP = 1, 2, 3
 
 def outlook_size(players: int) -> int:
     """How many numbers the outlook has for a cell."""
-    return _SEATS + _OF_A_SEAT * players
+    return _FIRST_SEAT + _OF_A_SEAT * players
 
 
 class Lookout(NamedTuple):
@@ -107,7 +107,7 @@ def _write_outlook(look: Lookout, rows: Floats) -> None:
     _write_gains(look.best, even, rows[0, first + BEST :])
     _write_gains(look.declined, even, rows[0, first + DECLINED :])
     for seat in range(t.players):
-        out, stacks = rows[0, first + _SEATS + _OF_A_SEAT * seat :], count(start[HELD + seat])
+        out, stacks = rows[0, first + _FIRST_SEAT + _OF_A_SEAT * seat :], count(start[HELD + seat])
         out[0], out[1], out[2] = stacks / 4, stacks == 0, stacks == 1
         out[3], out[4] = count(turn.markers[seat]) / 8, turn.rings[seat] / 8
         out[5] = rows[0, SEAT_PLANES * seat + _HAND] == 0
@@ -270,13 +270,18 @@ class Outlook(nn.Module):
 
     def forward(self, planes: Tensor) -> Tensor:
         """`[B, cells, P]` to `[B, cells, P + outlook]`, by way of the processor."""
-        size = outlook_size(self.config.players)
-        rows = functional.pad(planes.float().cpu().contiguous(), (0, size))
+        t = tables_for(self.config)
+        if planes.shape[1:] != (t.cells, t.planes):  # the kernel would write beyond them
+            raise ValueError(f"planes are not those of {self.config.name}; use `write_planes`.")
+        rows = planes.detach().float().cpu().contiguous()
+        rows = functional.pad(rows, (0, outlook_size(t.players)))
         write_outlooks(new_lookout(self.config), rows.numpy())
         return rows.to(planes)
 
     def logits(self, said: Tensor) -> Tensor:
         """`[B, cells, outputs]` to `[B, actions]`."""
+        # An output's gradient is a sum over many moves, too fine for bfloat16.
+        said = said.to(torch.promote_types(said.dtype, torch.float32))
         flat = functional.pad(said, (0, 0, 0, 1)).flatten(1)
         one, other = (flat.gather(1, places.expand(len(flat), -1)) for places in self.terms)
         return one + other

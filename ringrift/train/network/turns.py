@@ -46,7 +46,7 @@ NO, YES = cast(tuple[bool, bool], (np.False_, np.True_))
 
 _SIDES, _CORNERS = int64(0), int64(1)
 _KNOWN_BITS = 12
-_SCATTER = 0x1E3779B97F4A7C15
+_SCATTER = np.uint64(0x9E3779B97F4A7C15)  # Fibonacci hashing
 
 
 class Turn(NamedTuple):
@@ -56,8 +56,8 @@ class Turn(NamedTuple):
     corner: int  # the fewest cells that cut any off
     line: int  # markers that make one
     bit: Integers  # [cells] the set of one
-    rays: Integers  # [cells, directions] the next cell, -1 off the board
-    beams: Integers  # [cells, directions] all cells that way
+    neighbours: Integers  # [cells, directions] the next cell, -1 off the board
+    rays: Integers  # [cells, directions] all cells that way
     lines: Integers  # [cells, axes] the shortest line that begins there, -1 if none fits
     touched: Integers  # [_SIDES or _CORNERS, 8, 256] the cells in or by each byte of a set
     piles: Integers  # [cells]
@@ -103,8 +103,8 @@ def _unused_turn(config: Config) -> Turn:
         corner=3 if t.is_hex else 2,
         line=t.line,
         bit=bit,
-        rays=t.nbr[:, : t.directions].astype(np.int64),
-        beams=np.array(
+        neighbours=t.nbr[:, : t.directions].astype(np.int64),
+        rays=np.array(
             [[bit[ray(c, d)[1:]].sum() for d in range(t.directions)] for c in range(t.cells)]
         ),
         lines=np.array([[line(c, d) for d in t.axis[: t.axes, 0]] for c in range(t.cells)]),
@@ -123,18 +123,24 @@ def _unused_turn(config: Config) -> Turn:
 
 
 @kernel
+def _less_one(cells: int) -> int:
+    # Cell 63 is the sign, and the compiler takes it that signed numbers never overflow.
+    return int64(np.uint64(cells) - np.uint64(1))
+
+
+@kernel
 def count(cells: int) -> int:
     """Count the cells of a set; the compiler makes one instruction of it."""
     n = 0
     while cells != 0:
-        cells &= cells - 1
+        cells &= _less_one(cells)
         n += 1
     return n
 
 
 @kernel
 def _lowest(cells: int) -> int:
-    return count(~cells & (cells - 1))
+    return count(~cells & _less_one(cells))
 
 
 @kernel
@@ -164,10 +170,10 @@ def _flooded(turn: Turn, by: int, cells: int, inside: int) -> int:
 @kernel
 def _first_area(turn: Turn, inside: int) -> int:
     """The part of a set that is connected with its lowest cell."""
-    slot = inside * _SCATTER >> 64 - _KNOWN_BITS & (1 << _KNOWN_BITS) - 1
+    slot = int64(np.uint64(inside) * _SCATTER >> np.uint64(64 - _KNOWN_BITS))
     if turn.known[slot, 0] != inside:
         turn.known[slot, 0] = inside
-        turn.known[slot, 1] = _flooded(turn, _SIDES, inside & ~(inside - 1), inside)
+        turn.known[slot, 1] = _flooded(turn, _SIDES, inside & ~_less_one(inside), inside)
     return turn.known[slot, 1]
 
 
@@ -202,7 +208,7 @@ def largest_cap(turn: Turn, step: int, stacks: int) -> int:
     while stacks != 0:
         pile, height = _stack_on(turn, step, _lowest(stacks))
         most = max(most, _cap(pile, height))
-        stacks &= stacks - 1
+        stacks &= _less_one(stacks)
     return most
 
 
@@ -232,7 +238,7 @@ def _claim(turn: Turn, step: int, area: int, rings: int, walls: int) -> None:
     rings += largest_cap(turn, step, payers)
     while within != 0:
         rings += _stack_on(turn, step, _lowest(within))[1]
-        within &= within - 1
+        within &= _less_one(within)
     markers = (turn.steps[step, OWN_MARKERS] | turn.steps[step, OTHER_MARKERS]) & ~walls & ~area
     walls |= area | _flooded(turn, _CORNERS, _grown(turn, _SIDES, area) & markers, markers)
     _note(turn, turn.end, rings, walls)
@@ -246,7 +252,7 @@ def _line(turn: Turn, markers: int) -> int:
     found, rest = 0, markers
     while count(rest) >= turn.line:
         cell = _lowest(rest)
-        rest &= rest - 1
+        rest &= _less_one(rest)
         for axis in range(turn.lines.shape[1]):
             if turn.lines[cell, axis] & ~markers == 0:
                 found |= turn.lines[cell, axis]
@@ -308,17 +314,22 @@ def _land(turn: Turn, step: int, new: int, cell: int, passed: int, target: int) 
 
 @kernel
 def _go_on(turn: Turn, step: int, steps: int, moves: bool, dull: int) -> int:
-    """Add the captures after `step`, and its plain `moves`; returns `steps` and as many more.
+    """Add the captures after `step`, and its plain `moves`; returns the new number of `steps`.
 
     Of moves that touch only `dull` cells one stands for all. What has no room is only counted.
     """
     at = turn.steps[step]
     stacks = at[HELD] | at[HELD + 1] | at[HELD + 2] | at[HELD + 3]
     height, walls, cap, wanted = at[HEIGHT], at[WALLS], _cap(at[PILE], at[HEIGHT]), turn.board
-    for direction in range(turn.rays.shape[1]):
-        if not moves and turn.beams[at[CELL], direction] & stacks == 0:
+    for direction in range(turn.neighbours.shape[1]):
+        if not moves and turn.rays[at[CELL], direction] & stacks == 0:
             continue
-        cell, passed, target, distance = turn.rays[at[CELL], direction], int64(0), int64(-1), 1
+        cell, passed, target, distance = (
+            turn.neighbours[at[CELL], direction],
+            int64(0),
+            int64(-1),
+            1,
+        )
         while cell >= 0 and walls & turn.bit[cell] == 0:
             way = passed | int64(turn.bit[cell])
             if stacks & turn.bit[cell] != 0:
@@ -334,7 +345,7 @@ def _go_on(turn: Turn, step: int, steps: int, moves: bool, dull: int) -> int:
                 steps += 1
                 if way & ~dull == 0:
                     wanted = ~dull
-            cell, passed, distance = turn.rays[cell, direction], way, distance + 1
+            cell, passed, distance = turn.neighbours[cell, direction], way, distance + 1
     return steps
 
 

@@ -15,7 +15,7 @@ from ringrift.node.raft.replica import NotLeaderError, Proposed
 from ringrift.node.runtime.settings import Settings
 from ringrift.node.state import commands as c
 from ringrift.node.state.commands import Command
-from ringrift.node.state.formats import IMPORTS, RELEASED_CARDS, WARM_STARTS
+from ringrift.node.state.formats import IMPORTS, OUTLOOKS, RELEASED_CARDS, WARM_STARTS
 from ringrift.node.state.models import Imported
 from ringrift.node.state.work import EvaluationWork, SelfplayWork, TrainingWork
 from ringrift.wire.actions import (
@@ -426,3 +426,12 @@ async def test_nothing_is_imported_until_all_nodes_are_upgraded() -> None:
     with pytest.raises(RequestError, match="when all its nodes are upgraded"):
         await operators(made).act(games(7))
     assert made.state.index == begun
+
+
+async def test_nor_a_network_that_some_nodes_could_not_load() -> None:
+    scout = ImportNetwork("hex8_2p", sha(8), "laptop", outlook=True)
+    with pytest.raises(RequestError, match="when all its nodes are upgraded"):
+        await operators(Ledger.founded(agreed=OUTLOOKS - 1)).act(scout)
+    made = Ledger.founded(agreed=OUTLOOKS)
+    await operators(made).act(scout)
+    assert sha(8) in made.state.models.rows

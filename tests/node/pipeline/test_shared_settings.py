@@ -70,6 +70,7 @@ def test_what_a_later_version_shares_is_passed_over() -> None:
         ({"pipeline.full_considered": "64"}, 400, "must not exceed full_simulations"),
         ({"pipeline.priorities": '["hex9_2p=2"]'}, 400, "'hex9_2p' is unknown; valid are "),
         ({"pipeline.priorities": '["hex8_2p=5"]'}, 400, "'hex8_2p=5' needs a number from 0.25 to"),
+        ({"pipeline.network": '"scout"'}, 409, "not all nodes know scouts; upgrade"),
         ({"pipeline.searches": '["hex8_2p=64"]'}, 400, "searches: 'hex8_2p=64' needs a number"),
         ({"pipeline.priorities": '["hex8_2p"]'}, 400, "needs a number .*, as in hex8_2p=2"),
         ({"pipeline.priorities": '["hex8_2p=nan"]'}, 400, "needs a number from 0.25 to 4"),
