@@ -6,7 +6,6 @@ import shutil
 import signal
 import sys
 import tempfile
-import threading
 import time
 from collections.abc import Callable, Generator
 from contextlib import contextmanager
@@ -18,6 +17,7 @@ import msgspec
 from cyclopts import Parameter
 
 from ringrift.cli.target import AsJson, fail, print_json, weights_at
+from ringrift.train.world import Stop, World
 from ringrift.tui import text
 from ringrift.wire.decoding import convert
 from ringrift.wire.job import (
@@ -229,12 +229,9 @@ def _run_id(out: Path, config: str, seed: int) -> str:
     return hashlib.sha256("\0".join([str(seed), config, *held]).encode()).hexdigest()[:32]
 
 
-def _run(
-    job: SelfplayJob, view: LiveView, stop: threading.Event, seconds: float | None
-) -> Finished:
+def _run(job: SelfplayJob, view: LiveView, stop: Stop, seconds: float | None) -> Finished:
     from ringrift.train.job import run_job
     from ringrift.train.warm import compile_kernels, needed_by
-    from ringrift.train.world import World
 
     def stopping() -> bool:
         # First asked when play begins, which is when the time begins.
@@ -253,9 +250,9 @@ def _run(
 
 
 @contextmanager
-def _asked_to_stop() -> Generator[threading.Event]:
+def _asked_to_stop() -> Generator[Stop]:
     # The first signal asks, the second does not wait for an answer.
-    stop = threading.Event()
+    stop = Stop()
 
     def on_signal(number: int, _frame: FrameType | None) -> None:
         if stop.is_set():

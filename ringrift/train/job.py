@@ -23,7 +23,7 @@ import msgspec
 from msgspec.structs import replace
 
 from ringrift.train.ranks import fit_on, in_team, own_cards, own_team
-from ringrift.train.world import World, seed_of
+from ringrift.train.world import Stop, World, seed_of
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.job import (
     EvaluationJob,
@@ -172,7 +172,7 @@ def keep_memory() -> None:
 
 def main() -> int:
     """Run the one job on stdin; returns the exit status."""
-    stop = threading.Event()
+    stop = Stop()
     lines = Lines(_claim_stdout(), time.monotonic, unheard=stop.set)
     signal.signal(signal.SIGTERM, lambda _signal, _frame: stop.set())
     try:

@@ -6,7 +6,6 @@ exports; the one of rank 0 writes the candidate and writes job lines to stdout, 
 
 import signal
 import sys
-import threading
 from pathlib import Path
 
 import msgspec
@@ -14,6 +13,7 @@ import torch
 
 from ringrift.train.distributed import team
 from ringrift.train.fit import Surroundings, fit
+from ringrift.train.world import Stop
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.job import Failed, Finished, JobLine, TrainingJob
 
@@ -32,7 +32,7 @@ def main() -> int:
     except (OSError, msgspec.DecodeError) as error:
         _tell(Failed(reason=f"{sys.argv[1]} is no training job ({error})."))
         return 2
-    stop = threading.Event()
+    stop = Stop()
     signal.signal(signal.SIGTERM, lambda signum, frame: stop.set())
     torch.set_num_threads(job.threads)
     with team() as together:

@@ -16,6 +16,23 @@ class World:
     stopping: Callable[[], bool]
 
 
+class Stop:
+    """Remembers that a job was asked to end, also by a signal.
+
+    `threading.Event` takes a lock, for which a second signal would wait for ever within the handler
+    of the first. A job gets two at once: that of its process group, and its launcher's.
+    """
+
+    def __init__(self) -> None:
+        self._asked = False
+
+    def set(self) -> None:
+        self._asked = True
+
+    def is_set(self) -> bool:
+        return self._asked
+
+
 INTERVAL_S = 1.0
 
 

@@ -330,3 +330,30 @@ def test_no_more_games_are_played_at_once_than_that_speeds_up(
     )
     run_job(job, World(lambda: 0.0, lambda _: None, lambda: False))
     assert [spec.parallel_games for spec in played] == [at_once]
+
+
+TWO_SIGNALS = """
+import signal, sys
+from ringrift.train import job
+
+def again(*_):
+    signal.raise_signal(signal.SIGTERM)
+    return again
+
+def do(spec, world):
+    sys.settrace(again)  # at every line of the handler
+    signal.raise_signal(signal.SIGTERM)
+    sys.settrace(None)
+    return job.Finished(result=None, partial=world.stopping())
+
+job._do, job._watch_parent = do, lambda *_: None
+job.main()
+"""
+
+
+def test_a_signal_within_the_handler_of_another_does_not_hang_a_job(tmp_path: Path) -> None:
+    spec = SelfplayJob(config="hex8_2p", run_id=RUN, games=1, out_dir=str(tmp_path))
+    said = subprocess.check_output(
+        [sys.executable, "-c", TWO_SIGNALS], input=msgspec.json.encode(spec), timeout=PATIENCE_S
+    )
+    assert b'"partial":true' in said
