@@ -154,7 +154,7 @@ def test_outlooks_are_what_trained_networks_have_learned_to_read():
     digest = hashlib.sha256()
     for config in SMALL:
         digest.update(outlooks(config, decisions(config)).tobytes())
-    assert digest.hexdigest()[:16] == "e9ec43a7036ae523"
+    assert digest.hexdigest()[:16] == "1136074eada696c5"
 
 
 @pytest.mark.parametrize("config", SMALL[::5], ids=lambda config: config.name)

@@ -12,7 +12,8 @@ from typing import Final
 from msgspec import UNSET
 
 from ringrift.engine.config import Config
-from ringrift.node.runtime.settings import PipelineSettings, for_config
+from ringrift.node.pipeline.shared import for_config
+from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.shards import Shard
 from ringrift.node.state.state import ClusterState
 from ringrift.train.feedback import clamp

@@ -6,8 +6,9 @@ from msgspec.structs import replace
 
 from ringrift.node.pipeline.allocation import Shares, Turns
 from ringrift.node.pipeline.expiry import timeout_s
+from ringrift.node.pipeline.shared import for_config
 from ringrift.node.pipeline.training import begins_with_lessons
-from ringrift.node.runtime.settings import PipelineSettings, for_config
+from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.commands import AddWork, Command, SetConfigMode
 from ringrift.node.state.formats import WARM_STARTS
 from ringrift.node.state.state import ClusterState

@@ -12,7 +12,13 @@ from typing import Any, TypeVar, cast
 
 import msgspec
 
-from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings, Settings
+from ringrift.node.runtime.settings import (
+    MOST_SIMULATIONS,
+    PipelineSettings,
+    PromotionSettings,
+    Settings,
+    factor_of,
+)
 from ringrift.node.state.commands import Command, ShareSettings
 from ringrift.node.state.formats import KNOWN_COPIES
 from ringrift.node.state.state import ClusterState
@@ -47,6 +53,21 @@ def _with(own: S, given: tuple[tuple[str, str], ...]) -> S:
         with suppress(msgspec.DecodeError, AttributeError):
             own = changed(own, {name: value})
     return own
+
+
+def for_config(pipeline: PipelineSettings, config: str) -> PipelineSettings:
+    """The settings with the searches of one configuration."""
+    full, cheap = (
+        min(MOST_SIMULATIONS, max(2, round(usual * factor_of(config, pipeline.searches))))
+        for usual in (pipeline.full_simulations, pipeline.cheap_simulations)
+    )
+    return msgspec.structs.replace(
+        pipeline,
+        full_simulations=full,
+        full_considered=min(full, pipeline.full_considered),
+        cheap_simulations=cheap,
+        cheap_considered=min(cheap, pipeline.cheap_considered),
+    )
 
 
 def changed(own: S, values: dict[str, str]) -> S:

@@ -430,21 +430,6 @@ def factor_of(config: str, words: tuple[str, ...]) -> float:
     return 1.0
 
 
-def for_config(pipeline: PipelineSettings, config: str) -> PipelineSettings:
-    """The settings with the searches of one configuration."""
-    full, cheap = (
-        min(MOST_SIMULATIONS, max(2, round(usual * factor_of(config, pipeline.searches))))
-        for usual in (pipeline.full_simulations, pipeline.cheap_simulations)
-    )
-    return msgspec.structs.replace(
-        pipeline,
-        full_simulations=full,
-        full_considered=min(full, pipeline.full_considered),
-        cheap_simulations=cheap,
-        cheap_considered=min(cheap, pipeline.cheap_considered),
-    )
-
-
 def _factor(word: str) -> tuple[str, float]:
     """Read a configuration and its factor from `hexagonal_4p=2`.
 

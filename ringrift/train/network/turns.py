@@ -365,7 +365,7 @@ def follow(
     start[holder] &= ~bit
     start[CELL], start[PILE] = cell, turn.piles[cell] << 2 * placed
     start[HEIGHT] = turn.heights[cell] + placed
-    # Plain moves that touch no marker and stay in the largest area all gain the same.
+    # Plain moves that touch no marker and stay in the largest area are taken to gain the same.
     dull = ~pockets(turn, start[WALLS] | start[OWN_MARKERS] | bit)
     for seat in range(len(turn.markers)):
         dull &= ~turn.markers[seat] & ~start[HELD + seat]
