@@ -6,19 +6,51 @@ import torch
 from replacing import Instead
 from test_evaluator import RICH, lively_network, planes
 
-from ringrift.engine.config import Config
+from ringrift.engine.config import BOARDS, Config
+from ringrift.engine.state import tables_for
 from ringrift.train.evaluator import Evaluator, utilities
 from ringrift.train.network import Outputs
 from ringrift.train.network.folding import folded
 from ringrift.train.network.fused import FusedNetwork, can_fuse
+from ringrift.train.network.layers import board_of
+from ringrift.train.network.tile import tile, tile_for
+from ringrift.train.network.winograd import patches_of
 
 
-@pytest.mark.parametrize("config", ["hex8_2p", "square8_3p", "hexagonal_4p"])
-@pytest.mark.parametrize("changes", [{"squeeze": 4}, {"squeeze": 0}, {"channels": 48}])
-def test_it_answers_as_the_network(config: str, changes: dict[str, int]) -> None:
-    network = lively_network(Config.parse(config), **{"channels": 16} | changes)
+@pytest.mark.parametrize("config", ["hex8_2p", "square8_3p", "square19_2p", "hexagonal_4p"])
+@pytest.mark.parametrize(
+    "changes", [{}, {"squeeze": 0, "stem": 1, "channels": 20}, {"channels": 48}]
+)
+def test_it_answers_as_the_network(config, changes):
+    assert_same_answers(lively_network(Config.parse(config), **changes))
+
+
+def test_it_does_with_the_vectors_of_other_processors_too(instead):
+    lanes = 8 if len(tile_for(32)[2]) == 16 else 16
+    instead(tile_for, lambda _channels: tile(8, 2, lanes))
+    assert_same_answers(lively_network(Config.parse("square8_2p"), channels=40))
+
+
+def test_an_answer_does_not_depend_on_the_other_positions():
+    network = lively_network()
+    fused, given = FusedNetwork(folded(network)), torch.as_tensor(planes(network, 9))
+    given[3] = torch.nan
+    together = fused(given).policy
+    assert together[3].isnan().any()
+    for place in (0, 2, 7, 8):
+        assert torch.equal(fused(given[place][None]).policy[0], together[place])
+
+
+@pytest.mark.parametrize("board", BOARDS)
+def test_patches_cover_every_cell_once(board):
+    xy = board_of(tables_for(Config(board, 2))).xy.numpy()
+    covered = patches_of(xy)[:, 1:-1, 1:-1]
+    assert sorted(covered[covered < len(xy)]) == list(range(len(xy)))
+
+
+def assert_same_answers(network):
     fused = FusedNetwork(folded(network))
-    for batch in (1, 5):
+    for batch in (1, 7):
         given = torch.as_tensor(planes(network, batch))
         with torch.inference_mode():
             expected = network(given)

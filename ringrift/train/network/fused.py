@@ -1,8 +1,8 @@
-"""Evaluates a small network on a processor, one position after the other, in its nearest caches.
+"""Evaluates a small network on a processor, a few positions at a time, in its nearest caches.
 
 torch takes a batch through one layer after the other, and writes all of it to memory each time.
-Here a position passes the whole network before the next one begins, and what it holds of a layer,
-some 12 KB, never leaves the first cache. docs/networks.md has what that gains.
+Here a few positions pass the whole network before the next ones begin, and what they hold of a
+layer never leaves the core. docs/networks.md has what that gains.
 """
 
 from collections.abc import Sequence
@@ -13,7 +13,6 @@ import numpy as np
 import torch
 from numpy.typing import NDArray
 from torch import Tensor, nn
-from torch.nn import functional
 
 from ringrift.engine.jit import copy, kernel
 from ringrift.train.network.architecture import Architecture
@@ -21,24 +20,24 @@ from ringrift.train.network.folding import FoldedConvolution, FoldedProduct
 from ringrift.train.network.layers import ResidualBlock
 from ringrift.train.network.network import Network, Outputs
 from ringrift.train.network.outlook import new_lookout, write_outlooks
-from ringrift.train.network.tile import Floats, Tile, filter_tile, tile
+from ringrift.train.network.tile import MOST_LANES, aligned, in_strips, multiply, tile_for
+from ringrift.train.network.vectors import Floats, Tile
+from ringrift.train.network.winograd import POINTS, filter_patches, patches_of, weights_at_points
 
 Integers = NDArray[np.int64]
 
 _RELU, _LINEAR = 0.0, -np.inf
 """The floors of filters."""
-_LINE = 64
-"""Bytes of a line of the cache; vectors that begin within one are read twice."""
+_PATCHES_AT_ONCE = 24
+"""With fewer the core waits for weights; more do not fit into its second cache."""
 
 
 class _Filter(NamedTuple):
-    """float32[groups, sides, inputs, width]: a row of weights for each input, a group of outputs
-    after the other; the biases, float32[groups, width]; and the cells that each tile reads,
-    int64[tiles, sides, cells of a tile]."""
+    """Weights `in_strips` for each of Winograd's points, or for one where a cell reads only itself;
+    and biases, padded as they are."""
 
     weight: Floats
     bias: Floats
-    near: Integers
 
 
 class _Product(NamedTuple):
@@ -60,18 +59,22 @@ class _Layers(NamedTuple):
 
 
 class _Room(NamedTuple):
-    """What one position holds between layers; the last row of each stands for what is off the
-    board, and stays 0."""
+    """What a few positions hold between layers, and what `filter_patches` needs of the board.
+
+    `x` and `inner` have a last cell that stands for what is off the board, and stays 0.
+    """
 
     x: Floats
     inner: Floats
-    outer: Floats
     value: Floats
+    patches: Integers
+    points: Floats
 
 
 def can_fuse(a: Architecture) -> bool:
-    """Whether a network has filters and squeeze-excite alone."""
-    return not (a.pooling_every or a.attention or a.scalars) and a.stem <= 3 and a.blocks > 0
+    """Whether a network has filters and squeeze-excite alone, and planes to fill a vector."""
+    plain = not (a.pooling_every or a.attention or a.scalars) and a.stem <= 3
+    return plain and a.blocks > 0 and a.planes >= MOST_LANES
 
 
 class FusedNetwork:
@@ -86,8 +89,7 @@ class FusedNetwork:
         self._terms = _terms(folded, self._places, layers.policy.bias.size)
         self._look = None if folded.outlook is None else new_lookout(folded.outlook.config)
         self._alone = Lock()
-        widths = 3 * [layers.stem.bias.size] + [layers.value.bias.size]
-        self._room = _Room(*(_aligned(np.zeros((folded.cells + 1, width))) for width in widths))
+        self._room = _room_for(layers, np.stack(np.divmod(self._places, a.width), axis=1))
 
     def __call__(self, planes: Tensor, wanted: Integers | None = None) -> Outputs:
         """Answer as the network does, but for rounding.
@@ -98,7 +100,7 @@ class FusedNetwork:
         assert planes.shape[1:] == (a.planes, a.height, a.width), planes.shape
         given = np.ascontiguousarray(planes.numpy().reshape(batch, a.planes, -1))
         rows, said = (
-            np.empty((batch, len(self._room.x), width), np.float32)
+            np.empty((batch, len(self._places) + 1, width), np.float32)
             for width in (layers.stem.weight.shape[2], layers.policy.bias.size)
         )
         rows[:, -1] = said[:, -1] = 0
@@ -144,35 +146,45 @@ def _evaluate(
     layers: _Layers, tile: Tile, rows: Floats, room: _Room, said: Floats, seats: Floats
 ) -> None:
     """Fill the policy head's said[B, cells + 1, outputs] and seats[B, n + n n] for `rows`."""
-    stem, policy, value = layers.stem, layers.policy, layers.value
-    for position in range(len(rows)):
-        _filter(tile, rows[position], stem.near, stem.weight, stem.bias, room.x, _RELU)
+    stem, blocks, policy, value = layers.stem, layers.blocks, layers.policy, layers.value
+    for first in range(0, len(rows), len(room.x)):
+        given = rows[first : first + len(room.x)]
+        x, inner = room.x[: len(given)], room.inner[: len(given)]
+        _filter(tile, room, given, stem.weight, x, stem.bias, _RELU)
         for block in range(len(layers.up.bias)):
-            _block(layers, block, tile, room)
-        _filter(tile, room.x, policy.near, policy.weight, policy.bias, said[position], _LINEAR)
-        _filter(tile, room.x, value.near, value.weight, value.bias, room.value, _RELU)
-        _judge(layers, room.value, seats[position])
+            one, other = 2 * block, 2 * block + 1
+            _filter(tile, room, x, blocks.weight[one], inner, blocks.bias[one], _RELU)
+            _filter(tile, room, inner, blocks.weight[other], inner, blocks.bias[other], _LINEAR)
+            for position in range(len(x)):
+                _add_excited(layers.down, layers.up, block, inner[position], x[position])
+        _filter(tile, room, x, policy.weight, said[first:], policy.bias, _LINEAR)
+        _filter(tile, room, x, value.weight, room.value, value.bias, _RELU)
+        for position in range(len(x)):
+            _judge(layers, room.value[position], seats[first + position])
 
 
 @kernel
-def _block(layers: _Layers, block: int, tile: Tile, room: _Room) -> None:
-    """Take x through a residual block, in place."""
-    f, i = layers.blocks, 2 * block
-    _filter(tile, room.x, f.near, f.weight[i], f.bias[i], room.inner, _RELU)
-    _filter(tile, room.inner, f.near, f.weight[i + 1], f.bias[i + 1], room.outer, _LINEAR)
-    _add_excited(layers.down, layers.up, block, room)
+def _filter(
+    tile: Tile, room: _Room, x: Floats, weight: Floats, out: Floats, bias: Floats, floor: float
+) -> None:
+    """Write to `out` what a filter makes of each position of x."""
+    if len(weight) == POINTS:
+        filter_patches(tile, room.patches, room.points, x, weight, out, bias, floor)
+    else:
+        for position in range(len(x)):
+            multiply(tile, x[position, :-1], weight[0], out[position], bias, floor)
 
 
 @kernel
-def _add_excited(down: _Product, up: _Product, block: int, room: _Room) -> None:
+def _add_excited(down: _Product, up: _Product, block: int, made: Floats, x: Floats) -> None:
     """Add to x what a block made of it, scaled by its squeeze-excite if it has one."""
-    cells, channels = len(room.x) - 1, up.bias.shape[1]
+    cells, channels = len(x) - 1, up.bias.shape[1]
     scale = np.ones(channels, np.float32)
     if down.bias.shape[1] > 0:
         mean = np.zeros(channels, np.float32)
         for cell in range(cells):
             for channel in range(channels):
-                mean[channel] += room.outer[cell, channel]
+                mean[channel] += made[cell, channel]
         for channel in range(channels):
             mean[channel] *= np.float32(1 / cells)
         squeezed = _product(mean, down.weight[block], down.bias[block], _RELU)
@@ -181,8 +193,8 @@ def _add_excited(down: _Product, up: _Product, block: int, room: _Room) -> None:
             scale[channel] = np.float32(1 / (1 + np.exp(-excited[channel])))
     for cell in range(cells):
         for channel in range(channels):
-            new = room.outer[cell, channel] * scale[channel] + room.x[cell, channel]
-            room.x[cell, channel] = max(new, np.float32(0))
+            new = made[cell, channel] * scale[channel] + x[cell, channel]
+            x[cell, channel] = max(new, np.float32(0))
 
 
 @kernel
@@ -213,33 +225,20 @@ def _product(x: Floats, weight: Floats, bias: Floats, floor: float) -> Floats:
     return out
 
 
-@kernel
-def _filter(
-    tile: Tile, x: Floats, near: Integers, weight: Floats, bias: Floats, out: Floats, floor: float
-) -> None:
-    """Write to `out` what a filter makes of the cells near each, a tile at a time."""
-    size, width = near.shape[2], bias.shape[1]
-    for group in range(len(weight)):
-        for i in range(len(near)):
-            corner = out[min(i * size, len(out) - 1 - size) :, group * width :]
-            filter_tile(tile, x, near[i], weight[group], bias[group], corner, floor)
-
-
 # What is made once, of a folded network.
 
 
-def tile_for(channels: int) -> Tile:
-    """The tile that fills the registers and computes the fewest outputs that are not there."""
-    if torch.backends.cpu.get_cpu_capability().startswith("AVX512"):
-        tiles = [tile(8, 3, 16), tile(6, 4, 16), tile(8, 2, 16)]
-    else:
-        tiles = [tile(4, 3, 8), tile(6, 2, 8)]
-    return min(tiles, key=lambda each: -channels % _outputs(each))
-
-
-def _outputs(tile: Tile) -> int:
-    """The outputs of each cell of a tile."""
-    return len(tile[1]) * len(tile[2])
+def _room_for(layers: _Layers, xy: Integers) -> _Room:
+    patches, channels = patches_of(xy), layers.stem.bias.size
+    positions = -(-_PATCHES_AT_ONCE // len(patches))
+    x, inner, value = (
+        aligned(np.zeros((positions, len(xy) + 1, width)))
+        for width in (channels, channels, layers.value.bias.size)
+    )
+    points, _, planes, _ = layers.stem.weight.shape
+    widest = max(channels, planes + -planes % MOST_LANES) if points == POINTS else channels
+    values = aligned(np.zeros((positions * len(patches), POINTS + 1, widest)))
+    return _Room(x, inner, value, patches, values)
 
 
 def _layers_of(network: Network, tile: Tile) -> _Layers:
@@ -247,14 +246,13 @@ def _layers_of(network: Network, tile: Tile) -> _Layers:
     blocks = [cast(ResidualBlock, block) for block in trunk.blocks]
     units = [unit for block in blocks for unit in (block.first, block.second)]
     stem, policy, valued, *filters = (
-        _tiled(unit, network.cells, tile)
-        for unit in (trunk.stem, network.policy, value.convolution, *units)
+        _tiled(unit, tile) for unit in (trunk.stem, network.policy, value.convolution, *units)
     )
-    weights, biases, near = zip(*filters, strict=True)
+    weights, biases = zip(*filters, strict=True)
     squeezes = [block.squeeze for block in blocks if block.squeeze is not None]
     return _Layers(
         stem=stem,
-        blocks=_Filter(_aligned(np.stack(weights)), np.stack(biases), near[0]),
+        blocks=_Filter(aligned(np.stack(weights)), np.stack(biases)),
         down=_stacked([each.down for each in squeezes], (len(blocks), channels, 0)),
         up=_stacked([each.up for each in squeezes], (len(blocks), 0, channels)),
         policy=policy,
@@ -275,36 +273,24 @@ def _terms(network: Network, places: Integers, width: int) -> Integers:
     return terms.reshape(2, -1)
 
 
-def _read(unit: nn.Module, cells: int) -> tuple[Integers, Tensor, Tensor]:
-    """The cells that a folded filter reads for each, its weights with outputs last, its biases."""
+def _read(unit: nn.Module) -> tuple[Floats, Floats]:
+    """A folded filter's weights [rows, columns, inputs, outputs], and its biases."""
     if isinstance(unit, FoldedConvolution):
-        weight = unit.convolution.weight.permute(2, 3, 1, 0)
-        return _around(*unit.board), weight, cast(Tensor, unit.convolution.bias)
-    near = np.arange(cells)[:, None]
-    if isinstance(unit, FoldedProduct):
-        near, unit = near if unit.near is None else unit.near.numpy(), unit.product
-    assert isinstance(unit, nn.Linear), unit
-    return near, unit.weight.T, unit.bias
+        weight, bias = unit.convolution.weight, cast(Tensor, unit.convolution.bias)
+        return weight.permute(2, 3, 1, 0).numpy(), bias.numpy()
+    product = unit.product if isinstance(unit, FoldedProduct) else cast(nn.Linear, unit)
+    weight, bias = product.weight.T.numpy(), product.bias.numpy()
+    if not isinstance(unit, FoldedProduct) or unit.near is None:
+        return weight[None, None], bias
+    # On the slanted grid of a hexagonal board, the first and the last of nine are no neighbours.
+    nine = np.pad(weight.reshape(7, -1), ((1, 1), (0, 0)))
+    return nine.reshape(3, 3, -1, len(bias)), bias
 
 
-def _around(height: int, width: int) -> Integers:
-    """The nine cells around each of a square board, row by row; `height * width` off the board."""
-    grid = np.full((height + 2, width + 2), height * width)
-    grid[1:-1, 1:-1] = np.arange(height * width).reshape(height, width)
-    parts = [grid[y : y + height, x : x + width].ravel() for y in range(3) for x in range(3)]
-    return np.ascontiguousarray(np.stack(parts, axis=1))
-
-
-def _tiled(unit: nn.Module, cells: int, tile: Tile) -> _Filter:
-    """A filter cut into tiles: outputs are padded with 0, and the last cells overlap others."""
-    near, weight, bias = _read(unit, cells)
-    size, width = len(tile[0]), _outputs(tile)
-    weight, bias = (functional.pad(each, (0, -len(bias) % width)) for each in (weight, bias))
-    weight = weight.reshape(near.shape[1], -1, len(bias) // width, width).permute(2, 0, 1, 3)
-    firsts = np.minimum(np.arange(0, cells, size), cells - size)
-    read = near[firsts[:, None] + np.arange(size)].swapaxes(1, 2).copy()
-    read[(read == cells).all(axis=2)] = -1
-    return _Filter(_aligned(weight.numpy()), bias.reshape(-1, width).numpy(), read)
+def _tiled(unit: nn.Module, tile: Tile) -> _Filter:
+    weight, bias = _read(unit)
+    by_point = weight[0] if len(weight) == 1 else weights_at_points(weight)
+    return _Filter(in_strips(by_point, tile), in_strips(bias[None], tile).ravel())
 
 
 def _plain(layers: Sequence[nn.Linear]) -> _Product:
@@ -319,12 +305,3 @@ def _stacked(layers: Sequence[nn.Linear], shape: tuple[int, int, int]) -> _Produ
         return _Product(np.zeros(shape, np.float32), np.zeros(shape[::2], np.float32))
     weights, biases = zip(*(_plain([layer]) for layer in layers), strict=True)
     return _Product(np.stack(weights), np.stack(biases))
-
-
-def _aligned(values: NDArray[np.floating]) -> Floats:
-    """A copy in float32 that begins with a line of the cache."""
-    room = np.empty(4 * values.size + _LINE, np.uint8)
-    begin = -room.ctypes.data % _LINE
-    out = room[begin : begin + 4 * values.size].view(np.float32).reshape(values.shape)
-    out[...] = values
-    return out

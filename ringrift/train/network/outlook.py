@@ -14,7 +14,7 @@ The outlook follows from the engine's planes alone. A cell has, in this order:
   each seat its stacks, whether there is none, whether there is one, its markers, its rings on the
   board, and whether its hand is empty.
 
-Trained networks depend on every number here. Whoever changes one adds a field to `Architecture`.
+Trained networks depend on what each number means. To change that, add a field to `Architecture`.
 """
 
 import math
@@ -39,8 +39,8 @@ from ringrift.engine.state import (
     tables_for,
 )
 from ringrift.train.network import turns
-from ringrift.train.network.tile import Floats
 from ringrift.train.network.turns import GAINS, HELD, START, Integers, Turn, count, keep_most
+from ringrift.train.network.vectors import Floats
 
 PLACE_ONE, PLACE_TWO, LEAVE, LAND = range(4)
 KINDS = 4
