@@ -139,6 +139,11 @@ def test_it_sees_the_line_that_the_marker_left_behind_completes():
     assert (2 * leaving[turns.RINGS]) ** 2 == 1 and (4 * leaving[turns.TERRITORY]) ** 2 == 4
 
 
+def test_it_sees_the_pocket_between_a_new_line_and_the_markers_of_another():
+    seen = seen_in("6,3:222;6,6:2", "0,3:2;0,5:2;1,2:1;1,3:1;1,4:1")
+    assert seen["1,5"][turns.WINS] == 1
+
+
 def test_it_tells_whose_markers_cut_a_cell_off():
     seen = seen_in("3,3:1", "0,1:1;1,0:1;6,7:2;7,6:2")
     cut = {name: cell[outlook.CUT_OFF :][:2].tolist() for name, cell in seen.items()}
@@ -154,7 +159,7 @@ def test_outlooks_are_what_trained_networks_have_learned_to_read():
     digest = hashlib.sha256()
     for config in SMALL:
         digest.update(outlooks(config, decisions(config)).tobytes())
-    assert digest.hexdigest()[:16] == "1136074eada696c5"
+    assert digest.hexdigest()[:16] == "e9ec43a7036ae523"
 
 
 @pytest.mark.parametrize("config", SMALL[::5], ids=lambda config: config.name)

@@ -324,12 +324,8 @@ def _go_on(turn: Turn, step: int, steps: int, moves: bool, dull: int) -> int:
     for direction in range(turn.neighbours.shape[1]):
         if not moves and turn.rays[at[CELL], direction] & stacks == 0:
             continue
-        cell, passed, target, distance = (
-            turn.neighbours[at[CELL], direction],
-            int64(0),
-            int64(-1),
-            1,
-        )
+        cell = turn.neighbours[at[CELL], direction]
+        passed, target, distance = int64(0), int64(-1), 1
         while cell >= 0 and walls & turn.bit[cell] == 0:
             way = passed | int64(turn.bit[cell])
             if stacks & turn.bit[cell] != 0:
@@ -366,10 +362,12 @@ def follow(
     start[CELL], start[PILE] = cell, turn.piles[cell] << 2 * placed
     start[HEIGHT] = turn.heights[cell] + placed
     # Plain moves that touch no marker and stay in the largest area are taken to gain the same.
-    dull = ~pockets(turn, start[WALLS] | start[OWN_MARKERS] | bit)
+    # A line that the marker left behind completes is a wall by then.
+    walls = start[WALLS] | _line(turn, start[OWN_MARKERS] | bit)
+    dull = ~pockets(turn, walls | start[OWN_MARKERS] | bit)
     for seat in range(len(turn.markers)):
         dull &= ~turn.markers[seat] & ~start[HELD + seat]
-        dull &= ~pockets(turn, start[WALLS] | turn.markers[seat])
+        dull &= ~pockets(turn, walls | turn.markers[seat])
     step, steps = int64(1), _go_on(turn, START, int64(1), moves, 0 if deep else dull)
     has_dull = False
     while step < min(steps, MOST_STEPS):
