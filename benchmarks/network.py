@@ -3,7 +3,8 @@
 Run `python benchmarks/network.py [CONFIG …]`. Networks are untrained, positions are those of random
 games, a batch is 64. Beside what search gets stand the same network called as torch has it, and how
 much of what this core can multiply is used: the limit is that of a tile whose numbers lie in the
-first cache. `search.py` tells how much of this speed selfplay keeps.
+first cache. Operations are counted as torch does them; Winograd's filters need fewer, and so pass
+100 %. `search.py` tells how much of this speed selfplay keeps.
 
 Seconds are those of the processor and the best of some runs in turn, so that other processes
 disturb the figures less.
@@ -24,10 +25,10 @@ from ringrift.engine.state import new_scratch, new_state, tables_for
 from ringrift.train.evaluator import Evaluator
 from ringrift.train.job import keep_memory
 from ringrift.train.network import PRESETS, initial_network
-from ringrift.train.network.fused import tile_for
-from ringrift.train.network.tile import Tile, filter_tile
-from ringrift.train.network.turns import MOST_CELLS
+from ringrift.train.network.tile import in_strips, multiply, tile_for, width_of
+from ringrift.train.network.vectors import Tile
 from ringrift.train.replay import Referee
+from ringrift.wire.presets import OUTLOOK_BOARDS
 
 BATCH = 64
 SECONDS = 1.0
@@ -49,20 +50,19 @@ def seconds_of(*calls: Callable[[], object]) -> list[float]:
 
 
 @kernel
-def multiply(tile: Tile, x: np.ndarray, near: np.ndarray, weight: np.ndarray, out: np.ndarray):
-    bias = weight[0, 0]
+def repeat(tile: Tile, x: np.ndarray, weight: np.ndarray, out: np.ndarray) -> None:
     for _ in range(TILES):
-        filter_tile(tile, x, near, weight, bias, out, 0.0)
+        multiply(tile, x, weight, out)
 
 
 def most_flops() -> float:
     """Floating-point operations a second of this core, in a tile."""
     tile = tile_for(48)
-    cells, outputs = len(tile[0]), len(tile[1]) * len(tile[2])
-    x, out = np.zeros((cells, INPUTS), np.float32), np.zeros((cells, outputs), np.float32)
-    weight = torch.zeros(1, INPUTS, outputs).numpy()  # torch begins it with a line of the cache
-    (seconds,) = seconds_of(lambda: multiply(tile, x, np.arange(cells)[None], weight, out))
-    return 2 * cells * INPUTS * outputs * TILES / seconds
+    rows, outputs = len(tile[0]), width_of(tile)
+    x, out = np.zeros((rows, INPUTS), np.float32), np.zeros((rows, outputs), np.float32)
+    weight = in_strips(np.zeros((INPUTS, outputs)), tile)
+    (seconds,) = seconds_of(lambda: repeat(tile, x, weight, out))
+    return 2 * rows * INPUTS * outputs * TILES / seconds
 
 
 def positions(config: Config) -> np.ndarray:
@@ -90,7 +90,7 @@ def main(names: list[str]) -> None:
         config = Config.parse(name)
         planes = positions(config)
         for preset, fields in PRESETS.items():
-            if fields.get("outlook") and config.facts.cells > MOST_CELLS:
+            if fields.get("outlook") and config.board not in OUTLOOK_BOARDS:
                 continue
             # As search uses them: it has no scalars to give.
             network = initial_network(config, 0, preset, scalars=0).eval()

@@ -15,6 +15,7 @@ from ringrift.engine.caches import can_write
 from ringrift.node.runtime import hardware
 from ringrift.node.runtime.profile import load_settings
 from ringrift.node.runtime.settings import SettingsError
+from ringrift.wire.presets import FOR_PROCESSORS, TRUNKS
 from ringrift.wire.views import SentinelView, StatusView
 
 LOG_TIMEOUT_S = 120.0
@@ -223,17 +224,7 @@ def problems(data: Path, ask: Callable[[Path], StatusView] = _status) -> Finding
     return finding(value, cause=worst.because, fix=worst.cure or "ringrift health")
 
 
-SMALL = (
-    "",
-    "scout",
-    "scout64",
-    "tiny",
-    "tiny64",
-    "2 × 32, outlook",
-    "4 × 64, outlook",
-    "4 × 48",
-    "4 × 64",
-)
+SMALL = ("", *FOR_PROCESSORS, *(TRUNKS[preset] for preset in FOR_PROCESSORS))
 """Networks for processors, as `pipeline.network` and `/models` name them; "" is a new cluster's."""
 
 

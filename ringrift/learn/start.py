@@ -10,8 +10,8 @@ from ringrift.learn.events import Founded, Settings
 from ringrift.learn.journal import Journal, JournalError
 from ringrift.learn.progress import Progress, progress_of
 from ringrift.node.runtime import settings as node
-from ringrift.train.header import TRUNKS
 from ringrift.wire.job import Teacher
+from ringrift.wire.presets import TRUNKS
 
 
 class StartError(ValueError):

@@ -142,7 +142,7 @@ class Evaluator:
 
     @property
     def one_by_one(self) -> bool:
-        """Whether it judges positions one after the other, however many it is handed."""
+        """Whether it judges a few positions at a time, however many it is handed."""
         return isinstance(self._judge, _FusedJudge)
 
     @property

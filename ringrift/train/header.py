@@ -7,20 +7,6 @@ from typing import Any, Final, cast
 import msgspec
 
 from ringrift.wire.decoding import convert
-from ringrift.wire.job import Preset
-
-TRUNKS: Final[dict[Preset, str]] = {
-    "scout": "2 × 32, outlook",
-    "scout64": "4 × 64, outlook",
-    "tiny": "4 × 48",
-    "tiny64": "4 × 64",
-    "v2": "6 × 96",
-    "v3": "12 × 192",
-    "v4": "0 × 128, 13 attention",
-    "v5": "6 × 160, 5 attention",
-    "v5-heavy-large": "10 × 256, 8 attention",
-}
-"""What `architecture_in` says of each preset; importing the presets themselves loads PyTorch."""
 
 _LENGTH_BYTES: Final = 8
 _MOST_BYTES: Final = 1 << 20

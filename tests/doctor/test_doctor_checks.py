@@ -34,7 +34,6 @@ from ringrift.doctor.machine import (
     torch_computes,
 )
 from ringrift.doctor.node import (
-    SMALL,
     directory,
     health,
     log_readable,
@@ -46,7 +45,6 @@ from ringrift.doctor.node import (
     socket_path,
 )
 from ringrift.engine.caches import CacheError, temporary_name
-from ringrift.train.header import TRUNKS
 from ringrift.wire.views import SentinelView, StatusView
 
 HERE = Path("/nowhere")
@@ -243,10 +241,6 @@ def test_which_networks_are_trained_is_asked_of_the_node() -> None:
         node.status = msgspec.structs.replace(node.status, architectures=None)
         found = network(Path(folder), lambda: [1])
     assert found.state == "warning" and "config set pipeline.network=v3" in found.fix
-
-
-def test_small_networks_are_known_by_both_their_names() -> None:
-    assert {TRUNKS["tiny"], TRUNKS["tiny64"]} < set(SMALL)
 
 
 def test_cards_that_would_do_nothing_are_told_first() -> None:

@@ -6,10 +6,11 @@ from typing import get_args
 import pytest
 
 from ringrift.engine.config import Config
-from ringrift.train.header import TRUNKS, architecture_in
+from ringrift.train.header import architecture_in
 from ringrift.train.network import initial_network
 from ringrift.train.weights import WeightsInfo, save_weights
 from ringrift.wire.job import Preset
+from ringrift.wire.presets import TRUNKS
 
 
 def test_every_preset_that_can_be_chosen_has_its_words():

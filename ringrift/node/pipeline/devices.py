@@ -3,19 +3,19 @@
 from collections.abc import Set as AbstractSet
 from typing import Final
 
+from ringrift.engine.config import Config
 from ringrift.node.state.formats import OUTLOOKS, RELEASED_CARDS
 from ringrift.node.state.models import Model
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import Kind, Needs, TrainingWork
 from ringrift.wire.job import Preset
+from ringrift.wire.presets import OUTLOOK_BOARDS, WITH_OUTLOOK
 
 LARGE_BYTES: Final = 2_000_000
 """Weights from which on a network is slow to train on a processor: `tiny` has 0.6 to 0.9 MB, `v2`
 over 3 MB."""
 BEGUN_ON_CARDS: Final[frozenset[Preset]] = frozenset({"v3", "v4", "v5", "v5-heavy-large"})
 """Architectures of which no fit begins without a card: it goes through all games there are."""
-WITH_OUTLOOK: Final[frozenset[Preset]] = frozenset({"scout", "scout64"})
-CELLS: Final = {"hex8": 61, "square8": 64, "square19": 361, "hexagonal": 469}
 CORE_FLOPS: Final = 1e11
 """Operations a second of a core in training. Judging positions with `v3` it does twice as many
 (docs/networks.md)."""
@@ -24,7 +24,8 @@ CORE_FLOPS: Final = 1e11
 def can_begin(state: ClusterState, config: str, preset: Preset, away: AbstractSet[str]) -> bool:
     """Whether a network of this architecture suits the board, and the nodes that are there."""
     if preset in WITH_OUTLOOK:
-        return config.startswith(("hex8_", "square8_")) and state.charter.agreed.format >= OUTLOOKS
+        suits = Config.parse(config).board in OUTLOOK_BOARDS
+        return suits and state.charter.agreed.format >= OUTLOOKS
     return preset not in BEGUN_ON_CARDS or has_cards(state, "training", away)
 
 
@@ -47,7 +48,7 @@ def is_for_cards_only(
     parent = state.models.rows.get(work.parent or "")
     if parent is None or parent.made.bytes < LARGE_BYTES:
         return False
-    cells = next(cells for board, cells in CELLS.items() if config.startswith(f"{board}_"))
+    cells = Config.parse(config).facts.cells
     # Each weight of four bytes is multiplied and added on every cell, and three times to learn.
     row = 3 * 2 * parent.made.bytes / 4 * cells
     return work.max_reuse * work.new_rows * row / CORE_FLOPS > timeout_s

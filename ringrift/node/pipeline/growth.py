@@ -13,8 +13,8 @@ from msgspec import UNSET
 
 from ringrift.node.state.models import Model
 from ringrift.node.state.state import ClusterState
-from ringrift.train.header import TRUNKS
 from ringrift.wire.job import Preset
+from ringrift.wire.presets import TRUNKS
 
 LARGER: Final[dict[Preset, Preset]] = {"scout": "scout64", "tiny": "v2", "tiny64": "v2", "v2": "v3"}
 FLAT_FROM: Final = 4.0

@@ -26,9 +26,9 @@ from ringrift.node.state.models import MAX_MODELS, ConfigRow, Model, in_line
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import TRAINING_PRIORITY, Kind, Needs, TrainingWork
 from ringrift.train.feedback.regression import rollback_reason
-from ringrift.train.header import TRUNKS
 from ringrift.train.window import LESSON_ROWS, fit_cores, rows_due, window_rows
 from ringrift.wire.job import Preset
+from ringrift.wire.presets import TRUNKS
 
 MOST_ROWS = 10_000_000
 """Rows that a fit draws from at most, however many were played: a job takes no larger number."""

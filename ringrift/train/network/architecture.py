@@ -10,9 +10,10 @@ from typing import Annotated
 import msgspec
 from msgspec import Meta
 
-from ringrift.engine.config import Config
+from ringrift.engine.config import BOARDS, Config
 from ringrift.engine.state import tables_for
 from ringrift.wire.decoding import convert
+from ringrift.wire.presets import OUTLOOK_BOARDS
 
 Preset = Mapping[str, int | float]
 
@@ -55,7 +56,7 @@ PRESETS: Mapping[str, Preset] = {
     },
 }
 
-_WIDEST_OUTLOOK = 9  # the grid of hex8
+OUTLOOK_BOARD_BY_SIDE = {BOARDS[board].side: board for board in OUTLOOK_BOARDS}
 
 Size = Annotated[int, Meta(ge=1, le=2048)]
 # 0 switches a part off.
@@ -99,10 +100,10 @@ class Architecture(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     def __post_init__(self) -> None:
         if self.stem % 2 == 0:
             raise ArchitectureError(f"stem is {self.stem}; filters need an odd width.")
-        if self.outlook and self.height > _WIDEST_OUTLOOK:
+        if self.outlook and self.height not in OUTLOOK_BOARD_BY_SIDE:
             raise ArchitectureError(
-                "outlook is only for hex8 and square8; on larger boards use a preset without it, "
-                "such as tiny."
+                f"outlook is only for {' and '.join(OUTLOOK_BOARDS)}; on larger boards use a "
+                "preset without it, such as tiny."
             )
         if self.squeeze > self.channels:
             raise ArchitectureError(

@@ -7,7 +7,12 @@ from torch import Tensor, nn
 
 from ringrift.engine.config import Config
 from ringrift.engine.state import tables_for
-from ringrift.train.network.architecture import Architecture, ArchitectureError, architecture_for
+from ringrift.train.network.architecture import (
+    OUTLOOK_BOARD_BY_SIDE,
+    Architecture,
+    ArchitectureError,
+    architecture_for,
+)
 from ringrift.train.network.layers import (
     AttentionBlock,
     AuxiliaryHeads,
@@ -53,8 +58,9 @@ class Network(nn.Module):
         places = board.places if board.cells < board.height * board.width else None
         self.register_buffer("places", places, persistent=False)
         self.trunk = Trunk(a, board)
-        small = Config("hex8" if board.hexagonal else "square8", a.players)
-        self.outlook = Outlook(small) if a.outlook else None
+        self.outlook = (
+            Outlook(Config(OUTLOOK_BOARD_BY_SIDE[a.height], a.players)) if a.outlook else None
+        )
         outputs = a.policy_planes if self.outlook is None else self.outlook.outputs
         self.policy = nn.Linear(a.channels, outputs)
         self.value = ValueHead(a, board)

@@ -20,8 +20,8 @@ from ringrift.node.state.formats import MEASURED_GAMES, OUTLOOKS
 from ringrift.node.state.models import Verdict
 from ringrift.node.state.results import ShardKept
 from ringrift.node.state.work import SelfplayWork, TrainingWork
-from ringrift.train.header import TRUNKS
 from ringrift.wire.job import ShardQuality
+from ringrift.wire.presets import TRUNKS
 from ringrift.wire.views import FeedbackView, RatingView
 
 OTHER = "hex8_3p"

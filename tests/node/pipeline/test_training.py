@@ -25,8 +25,8 @@ from ringrift.node.state.formats import CHOSEN_NETWORKS, OUTLOOKS, RELEASED_CARD
 from ringrift.node.state.models import Verdict
 from ringrift.node.state.results import Done, Queued
 from ringrift.node.state.work import MAX_TRAINING_SHARDS, TrainingWork
-from ringrift.train.header import TRUNKS
 from ringrift.train.window import window_rows
+from ringrift.wire.presets import TRUNKS
 
 PIPELINE = PipelineSettings(fit_first_rows=320, evaluation_share=1.0)
 WEAK = (18, 2, 0)

@@ -48,8 +48,8 @@ from ringrift.node.state.work import (
     SelfplayWork,
     TrainingWork,
 )
-from ringrift.train.header import TRUNKS
 from ringrift.wire.job import ShardQuality
+from ringrift.wire.presets import TRUNKS
 from ringrift.wire.views import ModelsView
 from tests.cluster_support import Ledger, able, life, match, sha, shard, trained
 

@@ -1,0 +1,24 @@
+"""Says what nodes and their clients know of presets, which cannot be imported without PyTorch."""
+
+from typing import Final
+
+from ringrift.wire.job import Preset
+
+TRUNKS: Final[dict[Preset, str]] = {
+    "scout": "2 × 32, outlook",
+    "scout64": "4 × 64, outlook",
+    "tiny": "4 × 48",
+    "tiny64": "4 × 64",
+    "v2": "6 × 96",
+    "v3": "12 × 192",
+    "v4": "0 × 128, 13 attention",
+    "v5": "6 × 160, 5 attention",
+    "v5-heavy-large": "10 × 256, 8 attention",
+}
+"""What `/models` calls the architecture of each."""
+
+WITH_OUTLOOK: Final[frozenset[Preset]] = frozenset({"scout", "scout64"})
+FOR_PROCESSORS: Final[frozenset[Preset]] = frozenset({*WITH_OUTLOOK, "tiny", "tiny64"})
+"""Those that are too small to be worth a graphics card."""
+OUTLOOK_BOARDS: Final = ("hex8", "square8")
+"""Those whose cells are no more than the bits of an integer."""
