@@ -9,7 +9,7 @@ from test_evaluator import RICH, lively_network, planes
 from ringrift.engine.config import BOARDS, Config
 from ringrift.engine.state import tables_for
 from ringrift.train.evaluator import Evaluator, utilities
-from ringrift.train.network import Outputs
+from ringrift.train.network import Outputs, architecture_for
 from ringrift.train.network.folding import folded
 from ringrift.train.network.fused import FusedNetwork, can_fuse
 from ringrift.train.network.layers import board_of
@@ -25,9 +25,9 @@ def test_it_answers_as_the_network(config, changes):
     assert_same_answers(lively_network(Config.parse(config), **changes))
 
 
-def test_it_does_with_the_vectors_of_other_processors_too(instead):
-    lanes = 8 if len(tile_for(32)[2]) == 16 else 16
-    instead(tile_for, lambda _channels: tile(8, 2, lanes))
+@pytest.mark.parametrize("size", [(4, 3, 8), (6, 2, 8), (8, 3, 16), (6, 4, 16), (8, 2, 16)])
+def test_it_does_with_the_tiles_of_every_processor(instead, size):
+    instead(tile_for, lambda _channels: tile(*size))
     assert_same_answers(lively_network(Config.parse("square8_2p"), channels=40))
 
 
@@ -88,3 +88,4 @@ def test_what_has_other_layers_is_left_to_torch() -> None:
     assert can_fuse(lively_network().architecture)
     assert not can_fuse(lively_network(**RICH).architecture)
     assert not can_fuse(lively_network(scalars=3).architecture)
+    assert not can_fuse(architecture_for(Config.parse("hex8_2p"), blocks=20, channels=256))

@@ -29,7 +29,10 @@ Integers = NDArray[np.int64]
 _RELU, _LINEAR = 0.0, -np.inf
 """The floors of filters."""
 _PATCHES_AT_ONCE = 24
-"""With fewer the core waits for weights; more do not fit into its second cache."""
+"""With fewer the core waits for weights; more do not fit into its second cache. No tile has
+so many rows."""
+_MOST_WEIGHTS = 1 << 24
+"""Of all blocks at their points: 64 MB in every process, four times those of `v2`."""
 
 
 class _Filter(NamedTuple):
@@ -68,13 +71,14 @@ class _Room(NamedTuple):
     inner: Floats
     value: Floats
     patches: Integers
-    points: Floats
+    at_points: Floats
 
 
 def can_fuse(a: Architecture) -> bool:
-    """Whether a network has filters and squeeze-excite alone, and planes to fill a vector."""
+    """Whether a network is small, has filters and squeeze-excite alone, and a vector of planes."""
     plain = not (a.pooling_every or a.attention or a.scalars) and a.stem <= 3
-    return plain and a.blocks > 0 and a.planes >= MOST_LANES
+    weights = 2 * a.blocks * POINTS * a.channels**2
+    return plain and 0 < weights <= _MOST_WEIGHTS and a.planes >= MOST_LANES
 
 
 class FusedNetwork:
@@ -169,7 +173,7 @@ def _filter(
 ) -> None:
     """Write to `out` what a filter makes of each position of x."""
     if len(weight) == POINTS:
-        filter_patches(tile, room.patches, room.points, x, weight, out, bias, floor)
+        filter_patches(tile, room.patches, room.at_points, x, weight, out, bias, floor)
     else:
         for position in range(len(x)):
             multiply(tile, x[position, :-1], weight[0], out[position], bias, floor)
@@ -237,8 +241,8 @@ def _room_for(layers: _Layers, xy: Integers) -> _Room:
     )
     points, _, planes, _ = layers.stem.weight.shape
     widest = max(channels, planes + -planes % MOST_LANES) if points == POINTS else channels
-    values = aligned(np.zeros((positions * len(patches), POINTS + 1, widest)))
-    return _Room(x, inner, value, patches, values)
+    at_points = aligned(np.zeros((positions * len(patches), POINTS + 1, widest)))
+    return _Room(x, inner, value, patches, at_points)
 
 
 def _layers_of(network: Network, tile: Tile) -> _Layers:

@@ -61,18 +61,18 @@ def multiply(
 ) -> None:
     """Write out = max(x @ weight + bias, floor) for all rows of x, which has a tile's at least.
 
-    `weight` is `in_strips`, and `bias` padded as that is.
+    `weight` is `in_strips`, and `bias` and `out` are padded as that is. `out` must not overlap x.
     """
     strips, inputs, width = weight.shape
     columns = range(0, code.vectors * code.lanes, code.lanes)
     with code.loop(strips) as strip, code.loop(x.shape[0], code.rows) as top:
         left = code.build.mul(strip, width)
-        firsts = [code.zero if bias is None else bias.since(left)[c].vector() for c in columns]
+        firsts = [code.zero if bias is None else bias.shifted(left)[c].vector() for c in columns]
         sums = [[Total(first) for first in firsts] for _ in range(code.rows)]
         with code.loop(inputs) as i:
             weights = [weight[strip][i][column].vector() for column in columns]
             for row, totals in enumerate(sums):
-                number = code.spread(x.since(top)[row][i].scalar())
+                number = code.spread(x.shifted(top)[row][i].scalar())
                 for each, total in zip(weights, totals, strict=True):
                     total.add(each * number)
         for row, totals in enumerate(sums):
@@ -80,4 +80,4 @@ def multiply(
                 result = total.reached()
                 if floor is not None:
                     result = result.at_least(code.spread(floor))
-                out.since(top)[row].since(left)[column].store(result)
+                out.shifted(top)[row].shifted(left)[column].store(result)

@@ -124,9 +124,9 @@ class Array:
     strides: list[Scalar]
 
     def __getitem__(self, index: Scalar) -> "Array":
-        return Array(self.code, self.since(index).pointer, self.shape[1:], self.strides[1:])
+        return Array(self.code, self.shifted(index).pointer, self.shape[1:], self.strides[1:])
 
-    def since(self, index: Scalar) -> "Array":
+    def shifted(self, index: Scalar) -> "Array":
         """The same with `index` of its first axis as 0; `shape` still counts what lies before."""
         build = self.code.build
         index = ir.IntType(64)(index) if isinstance(index, int) else index

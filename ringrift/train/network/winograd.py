@@ -1,4 +1,4 @@
-"""Applies filters of 3 x 3 cells with a quarter of the multiplications (Lavin and Gray 2016).
+"""Applies filters of 3 x 3 cells with fewer multiplications (Lavin and Gray 2016).
 
 To filter is to multiply polynomials, and those can be multiplied value by value. So the board is
 covered with patches of 4 x 4 cells. Each, with the cells around it, becomes values at 6 x 6 points;
@@ -118,13 +118,14 @@ def filter_patches(
     """Write max(filtered x + bias, floor) to `out`, which may be x.
 
     Both are [positions, cells + 1, channels], and their last cell is 0 before and after. `values`
-    is room: [the patches of all positions but a tile's rows at least, POINTS + 1, channels].
+    is room: [max(positions x patches, a tile's rows), POINTS + 1, max(inputs, outputs)].
     """
     each = len(patches)
     for position in range(len(x)):
         for i in range(each):
             _to_points(tile, x[position], patches[i], values[position * each + i, 1:])
     rows = max(len(x) * each, len(tile[0]))
+    values[len(x) * each : rows].fill(0)  # or they shrink with each product until they are slow
     for point in range(POINTS):
         # Products replace the values of the point before, which are still in the first cache.
         multiply(tile, values[:rows, point + 1], weight[point], values[:, point])
