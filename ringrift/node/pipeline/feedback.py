@@ -13,7 +13,6 @@ from typing import Final
 from msgspec.structs import replace
 
 from ringrift.engine.config import Config
-from ringrift.node.pipeline.devices import can_begin
 from ringrift.node.pipeline.growth import standstill
 from ringrift.node.pipeline.quality import LEAST, MOST, judgement
 from ringrift.node.pipeline.training import since_champion, waits_for
@@ -112,8 +111,8 @@ class Effects:
 
 SHARE: Final = "its share of selfplay"
 REUSE: Final = "how many rows the next fit draws for each new one"
-NEWEST: Final = "whether the next fit goes on from the newest network (1) or from the champion (0)"
-KEPT: Final = "whether the next fit keeps the architecture (1) or begins a larger one (0)"
+NEWEST: Final = "the next fit's parent: the newest network (1) or the champion (0)"
+KEPT: Final = "the next network's size: the same (1) or larger (0)"
 
 
 def _switched(state: ClusterState, settings: PipelineSettings, row: FeedbackView) -> FeedbackView:
@@ -278,7 +277,7 @@ def _growth(
     state: ClusterState, settings: PipelineSettings, config: str, known: Known
 ) -> FeedbackView:
     """An architecture that more games do not help gives way, unless an operator chose it."""
-    still = standstill(state, config)
+    still = standstill(state, config, frozenset())
     larger = None if still is None or settings.network else still.larger
     return FeedbackView(
         name="growth",
@@ -288,7 +287,7 @@ def _growth(
         age_s=None if still is None else _measured_s(state, still.last, known.now_ms),
         unit="times the champion's games without a better one",
         effect=KEPT,
-        factor=0.0 if larger and can_begin(state, config, larger, frozenset()) else 1.0,
+        factor=0.0 if larger else 1.0,
         low=0.0,
         high=1.0,
         on=False,

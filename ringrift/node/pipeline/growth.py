@@ -1,18 +1,21 @@
 """Notices that the networks of an architecture get no stronger, and names the next larger one.
 
 Strength grows with the logarithm of the games, so a fixed time without a promotion says nothing.
-An architecture has flattened when four times the games of its champion have brought no better one;
-twice as many pass without a promotion by chance.
+An architecture has flattened when four times the games of its champion have brought no better one.
+That games double without a promotion happens by chance.
 """
 
+from collections.abc import Set as AbstractSet
 from dataclasses import dataclass
 from itertools import takewhile
 from typing import Final
 
 from msgspec import UNSET
 
+from ringrift.node.pipeline.devices import can_begin
 from ringrift.node.state.models import Model
 from ringrift.node.state.state import ClusterState
+from ringrift.node.state.work import TrainingWork
 from ringrift.wire.job import Preset
 from ringrift.wire.presets import TRUNKS
 
@@ -37,12 +40,17 @@ def trunk_of(model: Model) -> str | None:
     return None if named is UNSET else named
 
 
-def preset_of(model: Model) -> Preset | None:
+def differ(one: Model, other: Model) -> bool:
+    """Whether two networks are known to be of different architectures."""
+    return len({trunk_of(one), trunk_of(other)} - {None}) > 1
+
+
+def _preset_of(model: Model) -> Preset | None:
     """The preset that a network is known to be of."""
     return next((name for name, trunk in TRUNKS.items() if trunk == trunk_of(model)), None)
 
 
-def standstill(state: ClusterState, config: str) -> Standstill | None:
+def standstill(state: ClusterState, config: str, away: AbstractSet[str]) -> Standstill | None:
     """How long the champion has withstood the networks after it.
 
     None before one has failed against it, and while another architecture is being tried.
@@ -52,11 +60,24 @@ def standstill(state: ClusterState, config: str) -> Standstill | None:
         return None
     since = takewhile(lambda it: it.sha256 != champion.sha256, state.models.newest_first(config))
     later = [model for model in since if model.imported is UNSET]
-    failed = [
-        it for it in later if champion.sha256 in it.matches and it.verdict and not it.promoted
-    ]
-    if not failed or any(trunk_of(model) != trunk_of(champion) for model in later):
+    met = [it for it in later if champion.sha256 in it.matches and not differ(it, champion)]
+    withstood = [it for it in met if it.verdict and not it.promoted]
+    if not withstood or differ(later[0], champion):
         return None
-    times, preset = failed[0].games_seen / champion.games_seen, preset_of(champion)
-    flat = times >= FLAT_FROM and len(failed) >= FEWEST_CHALLENGERS
-    return Standstill(failed[0], times, LARGER.get(preset) if flat and preset else None)
+    times, preset = withstood[0].games_seen / champion.games_seen, _preset_of(later[0])
+    flat = times >= FLAT_FROM and len(withstood) >= FEWEST_CHALLENGERS
+    larger = LARGER.get(preset) if flat and preset else None
+    if larger and (
+        _has_failed(state, config, larger) or not can_begin(state, config, larger, away)
+    ):
+        larger = None
+    return Standstill(withstood[0], times, larger)
+
+
+def _has_failed(state: ClusterState, config: str, preset: Preset) -> bool:
+    """Whether a first fit of it came to nothing; it is tried again once that is forgotten."""
+    return any(
+        isinstance(item.payload, TrainingWork) and item.payload.preset == preset
+        for item in state.work.alike(config, "training")
+        if item.state in ("failed", "cancelled")
+    )

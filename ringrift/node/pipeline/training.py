@@ -12,7 +12,7 @@ from ringrift.node.pipeline.devices import (
     needs_of_fit,
 )
 from ringrift.node.pipeline.expiry import timeout_s
-from ringrift.node.pipeline.growth import preset_of, standstill, trunk_of
+from ringrift.node.pipeline.growth import differ, standstill, trunk_of
 from ringrift.node.pipeline.quality import judgement
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.commands import AddWork, Command, RetireModels, RetireShards
@@ -120,23 +120,21 @@ def _lineage(
     models = state.models.of(config)
     if state.charter.agreed.format < CHOSEN_NETWORKS or (models and trunk_of(models[-1]) is None):
         return models, UNSET
-    for wanted in _wanted(state, config, settings):
+    if wanted := _wanted(state, config, settings, away):
         alike = [model for model in models if trunk_of(model) == TRUNKS[wanted]]
         if alike or can_begin(state, config, wanted, away):
             return alike, wanted
     return models, "scout" if can_begin(state, config, "scout", away) else UNSET
 
 
-def _wanted(state: ClusterState, config: str, settings: PipelineSettings) -> list[Preset]:
-    """The architectures to train, the best first; none where networks are to stay as they are."""
+def _wanted(
+    state: ClusterState, config: str, settings: PipelineSettings, away: AbstractSet[str]
+) -> Preset | None:
+    """The architecture to train; None where networks are to stay as they are."""
     if settings.network:
-        return [settings.network]
-    newest = next(state.models.newest_first(config), None)
-    if newest is None or not settings.feedback_growth:
-        return []
-    still = standstill(state, config)
-    presets = None if still is None else still.larger, preset_of(newest)
-    return [preset for preset in presets if preset is not None]
+        return settings.network
+    still = standstill(state, config, away) if settings.feedback_growth else None
+    return None if still is None else still.larger
 
 
 def _has_a_parent(
@@ -272,6 +270,8 @@ def since_champion(
     first = state.models.rows[champion]
     models = state.models.of(first.config)
     own = [(place, model) for place, model in enumerate(models) if model.imported is UNSET]
+    if own and differ(own[-1][1], first):  # another architecture is given time to catch up
+        return [], None
     returned = [
         after
         for (place, before), (next_place, after) in pairwise(own)

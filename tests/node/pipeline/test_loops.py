@@ -4,7 +4,7 @@ import json
 from collections import Counter
 
 import pytest
-from cluster_support import CONFIG, SELFPLAY_DONE, Ledger, crowned, shard
+from cluster_support import CONFIG, SELFPLAY_DONE, Ledger, crowned, sha, shard
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
@@ -288,7 +288,33 @@ def test_four_times_the_games_without_a_better_network_begin_a_larger_one_once()
     switch(ledger, "growth", on=True)
     young = challenged(ledger, "scout64", 410, 420, 430)
     assert next_fit(ledger).parent == young  # it is given time
-    assert row(shares(ledger), "growth").factor == 1
+    assert row(shares(ledger), "growth").factor == row(shares(ledger), "regression").factor == 1
+    switch(ledger, "growth", on=False)
+    assert next_fit(ledger).parent == young
+
+
+@pytest.mark.parametrize(("small", "large", "begun"), [("tiny", "v2", "v2"), ("v2", "v3", UNSET)])
+def test_growth_tries_again_what_was_abandoned_unless_that_needs_a_card(small, large, begun):
+    ledger = reigned(small)
+    challenged(ledger, large, 110)
+    challenged(ledger, small, *range(400, 410))
+    assert next_fit(ledger).preset == begun
+
+
+def test_the_small_network_goes_on_when_the_first_fit_of_a_larger_one_came_to_nothing():
+    ledger = reigned("scout")
+    challenged(ledger, "scout", *range(400, 410))
+    assert next_fit(ledger).preset == "scout64"
+    ledger.do(c.CancelWork(item=ledger.add(next_fit(ledger)), by="eve"))
+    assert next_fit(ledger).parent is not None
+
+
+def test_growth_lets_fits_return_to_a_champion_of_unknown_architecture():
+    ledger = reigned("scout")
+    champion = ledger.publish(101, 101, parent=sha(100))
+    crowned(ledger, champion)
+    challenged(ledger, "scout", 110, 120, 130)
+    assert next_fit(ledger).parent == champion
 
 
 @pytest.mark.parametrize(
