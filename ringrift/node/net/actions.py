@@ -12,7 +12,6 @@ from typing import Any
 import msgspec
 
 from ringrift.node.net.access import RequestError
-from ringrift.node.pipeline.devices import WITH_OUTLOOK
 from ringrift.node.pipeline.evaluation import item_of
 from ringrift.node.pipeline.selfplay import selfplay
 from ringrift.node.pipeline.shared import SHARED, agreed, changed, shared_before, shared_values
@@ -40,6 +39,7 @@ from ringrift.wire.actions import (
     ShareSettings,
     TransferLeadership,
 )
+from ringrift.wire.presets import WITH_OUTLOOK
 
 Import = ImportGames | ImportNetwork
 PATIENCE_S = 4.0
@@ -273,13 +273,19 @@ def check_shared(state: ClusterState, own: Settings, values: dict[str, str]) -> 
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
             raise RequestError(400, f"{name} cannot be {value[:80]}: {error}") from error
         wanted = msgspec.structs.replace(wanted, **{section: part})
-    looks = "pipeline.network" in values and wanted.pipeline.network in WITH_OUTLOOK
-    if looks and state.charter.agreed.format < formats.OUTLOOKS:
-        raise RequestError(409, "pipeline.network: not all nodes know scouts; upgrade them first")
     try:
         check_together(wanted, lambda *_: "the cluster's settings")
     except SettingsError as error:
         raise RequestError(400, str(error)) from error
+    # An older leader would pass over these without a word.
+    newer = {
+        "pipeline.network": wanted.pipeline.network in WITH_OUTLOOK,
+        "pipeline.searches": bool(wanted.pipeline.searches),
+        "pipeline.feedback_growth": wanted.pipeline.feedback_growth,
+    }
+    for name in values:
+        if newer.get(name) and state.charter.agreed.format < formats.OUTLOOKS:
+            raise RequestError(409, f"{name}: not all nodes know this value; upgrade them first")
 
 
 def _require_config(config: str, state: ClusterState) -> None:

@@ -171,12 +171,19 @@ def _failed(state: ClusterState, configs: Iterable[str], since_ms: int) -> dict[
 
 
 def _seconds_a_game(state: ClusterState, configs: Iterable[str]) -> dict[str, float]:
-    """How long a slot takes for a game, by the selfplay that the state remembers."""
+    """How long a slot takes for a game, by the selfplay that the state remembers.
+
+    Only games count that were searched as much as the newest.
+    """
     found: dict[str, float] = {}
     for config in configs:
         milliseconds = games = 0
+        simulations = None
         for item in state.work.alike(config, "selfplay"):
             if item.outcome is not None and item.claim is not None and item.ended_at_ms is not None:
+                work = item.payload
+                if isinstance(work, SelfplayWork) and work.full_simulations != simulations:
+                    simulations, milliseconds, games = work.full_simulations, 0, 0
                 milliseconds += max(0, item.ended_at_ms - item.claim.at_ms)
                 games += item.outcome.games
         if games and milliseconds:

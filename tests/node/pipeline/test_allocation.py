@@ -155,6 +155,17 @@ def test_what_a_later_version_allows_as_a_priority_is_passed_over() -> None:
     }  # fmt: skip
 
 
+def test_a_game_is_taken_to_last_as_long_as_those_with_the_newest_search():
+    ledger = Ledger.founded(agreed=3)
+    for searches, game_s in (((), 1), ((), 1), ((f"{SMALL}=4",), 4)):
+        item = ledger.add(selfplay(SMALL, PipelineSettings(searches=searches)).payload)
+        claim = ledger.claim().claim
+        ledger.later_ms += 1000 * game_s * SELFPLAY_DONE.games
+        ledger.do(c.CompleteWork(item=item, claim=claim, outcome=SELFPLAY_DONE))
+    found = Allocation().now(ledger.state, PipelineSettings(), None, ledger.later_ms)
+    assert found.seconds[SMALL] == pytest.approx(4, 0.01)
+
+
 def test_operators_have_some_configurations_search_more_and_others_less() -> None:
     settings = PipelineSettings(searches=(f"{LARGE}=2", f"{SMALL}=0.25"))
     queued = [selfplay(config, settings).payload for config in (LARGE, SMALL, THIRD)]
