@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from math import ceil, floor, log10
+from math import ceil, floor, isclose, log10
 from string import ascii_lowercase
 from typing import Final
 
@@ -149,7 +149,10 @@ def draw(plot: Plot, width: int, height: int) -> list[Text]:
         signs |= {(y, column(mark.at)): ("│", f"dim {mark.style}") for y in bar if mark.error}
     for mark in plot.marks:
         signs[line(mark.value), column(mark.at)] = mark.sign, mark.style
-    named = {line(value): _number(value, high - low) for value in ticks(low, high, lines // 3)}
+    scale = ticks(low, high, lines // 3)
+    decimals = 0 if high - low > 5 else 2 if high - low > 0.02 else 3
+    # What lies between two numbers that can be written would repeat one of them.
+    named = {line(it): f"{it:.{decimals}f}" for it in scale if isclose(it, round(it, decimals))}
     page = [
         Text.assemble(
             (f"{named.get(y, ''):>{SCALE_WIDTH - 1}} ", "dim"),
@@ -171,10 +174,6 @@ def ticks(low: float, high: float, most: int) -> list[float]:
     unit = 10.0 ** floor(log10(least))
     step = next(unit * times for times in (1, 2, 5, 10) if unit * times >= least)
     return [step * number for number in range(ceil(low / step), floor(high / step) + 1)]
-
-
-def _number(value: float, spread: float) -> str:
-    return f"{value:.0f}" if spread > 5 else f"{value:.2f}"
 
 
 def _places(places: dict[int, float], room: int) -> str:

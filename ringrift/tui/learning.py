@@ -173,9 +173,13 @@ def feedback(views: Sequence[FeedbackView] | None, names: Mapping[str, str]) -> 
     `names` are of members, by id.
     """
 
+    def off(words: str, view: FeedbackView) -> Cell:
+        # Most loops are off until somebody wants them, which is no cause for a warning.
+        return Cell(words, "dim" if view.by is None else "warn")
+
     def sign(view: FeedbackView) -> Cell:
         if not view.on:
-            return Cell(f"‖ {view.name}", "warn")
+            return off(f"‖ {view.name}", view)
         acts = view.factor != 1
         return Cell(f"{'●' if acts else '○'} {view.name}", "strong" if acts else "plain")
 
@@ -186,7 +190,7 @@ def feedback(views: Sequence[FeedbackView] | None, names: Mapping[str, str]) -> 
 
     def switch(view: FeedbackView) -> Cell:
         by = "" if view.by is None else f", {names.get(view.by, view.by)}"
-        return Cell("on", "good") if view.on else Cell(f"off{by}", "warn")
+        return Cell("on", "good") if view.on else off(f"off{by}", view)
 
     return listing(
         [(loop.strongest, loop) for loop in loops(views or ())],
