@@ -82,6 +82,7 @@ def main() -> None:
     parser.add_argument("--run", type=Path, required=True)
     parser.add_argument("--out", type=Path, required=True)
     parser.add_argument("--minute", type=float, default=15.0)
+    parser.add_argument("--baselines", nargs="+", default=BASELINES)
     parser.add_argument("--openings", type=int, default=100)
     parser.add_argument("--simulations", type=int, default=64)
     options = parser.parse_args()
@@ -111,7 +112,7 @@ def main() -> None:
     }
     rivals = [] if earlier.sha256 == last.sha256 else [str(weights[earlier.number])]
     print(f"network {last.number} of {run.at_s / 60:.1f} min, {run.games:,} games", flush=True)
-    play(options, weights[last.number], list(BASELINES))
+    play(options, weights[last.number], options.baselines)
     if rivals:
         print(f"network {earlier.number}, that of minute {options.minute:g}", flush=True)
         play(options, weights[earlier.number], ["heuristic-1"])

@@ -31,6 +31,7 @@ from ringrift.train.results import RatedPlayer, read_raw
 
 RINGRIFT = str(Path(sys.executable).parent / "ringrift")
 BASELINES = ("heuristic-1", "heuristic-2")
+NOT_HANDED_ON = {"heads", "random_openings", "opening_turns"}
 
 
 @dataclass(frozen=True)
@@ -44,6 +45,8 @@ class Variant:
     def parse(text: str) -> "Variant":
         name, _, rest = text.partition(":")
         pairs = [part.split("=", 1) for part in rest.split(",") if part]
+        for field in dict(pairs).keys() & NOT_HANDED_ON:
+            sys.exit(f"{field} does not reach the run's node, and would change nothing.")
         return Variant(name, dict(pairs))
 
     def settings(self, config: str, seed: int) -> Settings:
