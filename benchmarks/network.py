@@ -89,6 +89,7 @@ def main(names: list[str]) -> None:
     for name in names:
         config = Config.parse(name)
         planes = positions(config)
+        wanted = np.arange(0, BATCH * tables_for(config).actions, 100)  # about as many are legal
         for preset, fields in PRESETS.items():
             if fields.get("outlook") and config.board not in OUTLOOK_BOARDS:
                 continue
@@ -100,7 +101,7 @@ def main(names: list[str]) -> None:
                 with FlopCounterMode(display=False) as counter:
                     network(given)
                 ours, torchs = seconds_of(
-                    lambda: evaluator.evaluate(planes),  # noqa: B023 (called at once)
+                    lambda: evaluator.evaluate_wanted(planes, wanted),  # noqa: B023
                     lambda: network(given),  # noqa: B023
                 )
             millions = sum(parameter.numel() for parameter in network.parameters()) / 1e6

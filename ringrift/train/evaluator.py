@@ -10,6 +10,7 @@ project's tests has either.
 import logging
 import time
 from collections.abc import Callable, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Literal, cast
 
@@ -311,7 +312,8 @@ def _chosen(network: Network, device: torch.device, precision: Precision) -> _Ju
     if not fuses or torch.get_num_threads() > 1:
         return judge
     fused = _FusedJudge(folded(network))
-    return judge if _faster(judge, fused, _noise(network), _MUCH) else fused
+    as_searched = partial(fused, wanted=np.arange(_CHECK_BATCH * _USUAL_CHOICES))
+    return judge if _faster(judge, as_searched, _noise(network), _MUCH) else fused
 
 
 def _by_torch(network: Network, device: torch.device, precision: Precision) -> _Judge:
@@ -352,7 +354,7 @@ def _worth_rounding(network: Network, exact: _Judge, rounded: _Judge) -> bool:
     return error <= _LARGEST_ERROR and _faster(rounded, exact, planes)
 
 
-def _faster(one: _Judge, other: _Judge | _FusedJudge, planes: Tensor, much: float = 1.0) -> bool:
+def _faster(one: _Judge, other: Forward, planes: Tensor, much: float = 1.0) -> bool:
     """By the shortest of some runs taken in turn, so that a busy moment does not decide."""
     # Time of the processor: on a busy machine the wall clock counts the others' work.
     clock = time.thread_time if one.device.type == "cpu" else time.perf_counter

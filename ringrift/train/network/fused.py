@@ -20,7 +20,17 @@ from ringrift.train.network.folding import FoldedConvolution, FoldedProduct
 from ringrift.train.network.layers import ResidualBlock
 from ringrift.train.network.network import Network, Outputs
 from ringrift.train.network.outlook import new_lookout, write_outlooks
-from ringrift.train.network.tile import MOST_LANES, aligned, in_strips, multiply, tile_for
+from ringrift.train.network.tile import (
+    MOST_LANES,
+    add_dot,
+    add_scaled,
+    aligned,
+    empty,
+    in_strips,
+    multiply,
+    sum_rows,
+    tile_for,
+)
 from ringrift.train.network.vectors import Floats, Tile
 from ringrift.train.network.winograd import POINTS, filter_patches, patches_of, weights_at_points
 
@@ -48,14 +58,22 @@ class _Product(NamedTuple):
     bias: Floats
 
 
+class _Policy(NamedTuple):
+    """Weights [outputs, channels] and biases of what the head says of a cell; and cell and output
+    of the summands of each logit, [actions, summands, 2]. A cell off the board adds nothing."""
+
+    weight: Floats
+    bias: Floats
+    terms: NDArray[np.int32]
+
+
 class _Layers(NamedTuple):
-    """All that a network knows, as the kernel reads it; `blocks` has an axis more, of filters."""
+    """Trunk and value head, as the kernel reads them; `blocks` has an axis more, of filters."""
 
     stem: _Filter
     blocks: _Filter
     down: _Product
     up: _Product
-    policy: _Filter
     value: _Filter
     hidden: _Product
     seats: _Product
@@ -64,10 +82,9 @@ class _Layers(NamedTuple):
 class _Room(NamedTuple):
     """What a few positions hold between layers, and what `filter_patches` needs of the board.
 
-    `x` and `inner` have a last cell that stands for what is off the board, and stays 0.
+    Here and in all features the last cell stands for what is off the board, and stays 0.
     """
 
-    x: Floats
     inner: Floats
     value: Floats
     patches: Integers
@@ -90,7 +107,7 @@ class FusedNetwork:
         self._tile = tile_for(a.channels)
         self._places = np.arange(folded.cells) if folded.places is None else folded.places.numpy()
         self._layers = layers = _layers_of(folded, self._tile)
-        self._terms = _terms(folded, self._places, layers.policy.bias.size)
+        self._policy = _policy_of(folded, self._places, layers.stem.bias.size)
         self._look = None if folded.outlook is None else new_lookout(folded.outlook.config)
         self._alone = Lock()
         self._room = _room_for(layers, np.stack(np.divmod(self._places, a.width), axis=1))
@@ -103,20 +120,20 @@ class FusedNetwork:
         a, layers, batch = self._architecture, self._layers, len(planes)
         assert planes.shape[1:] == (a.planes, a.height, a.width), planes.shape
         given = np.ascontiguousarray(planes.numpy().reshape(batch, a.planes, -1))
-        rows, said = (
-            np.empty((batch, len(self._places) + 1, width), np.float32)
-            for width in (layers.stem.weight.shape[2], layers.policy.bias.size)
+        rows, x = (
+            empty(batch, len(self._places) + 1, width)
+            for width in (layers.stem.weight.shape[2], layers.stem.bias.size)
         )
-        rows[:, -1] = said[:, -1] = 0
+        rows[:, -1] = x[:, -1] = 0
         seats = np.empty((batch, len(layers.seats.bias)), np.float32)
         _by_cell(given, self._places, rows)
         with self._alone:
             if self._look is not None:
                 write_outlooks(self._look, rows)
-            _evaluate(layers, self._tile, rows, self._room, said, seats)
-        logits = np.empty((batch, self._terms.shape[1]), np.float32)
+            _evaluate(layers, self._tile, rows, self._room, x, seats)
+        logits = np.empty((batch, len(self._policy.terms)), np.float32)
         wanted = np.arange(logits.size) if wanted is None else wanted
-        _pick(said.reshape(batch, -1), self._terms, wanted, logits)
+        _pick(self._policy, self._tile, x, wanted, logits)
         n = a.players
         ranks = torch.as_tensor(seats[:, n:].reshape(-1, n, n)) if n > 2 else None
         return Outputs(torch.as_tensor(logits), torch.as_tensor(seats[:, :n]), ranks)
@@ -133,35 +150,39 @@ def _by_cell(planes: Floats, places: Integers, rows: Floats) -> None:
 
 
 @kernel
-def _pick(said: Floats, terms: Integers, wanted: Integers, logits: Floats) -> None:
-    """Write the wanted logits, each the sum of two outputs of the policy head."""
+def _pick(policy: _Policy, tile: Tile, x: Floats, wanted: Integers, logits: Floats) -> None:
+    """Write the wanted logits of the trunk's features x; about one in a hundred is legal."""
     position = first = 0
     for place in wanted:
         if not first <= place < first + logits.shape[1]:  # to divide takes longer than all else
             assert 0 <= place < logits.size
             position = place // logits.shape[1]
             first = position * logits.shape[1]
-        one, other = terms[0, place - first], terms[1, place - first]
-        logits[position, place - first] = said[position, one] + said[position, other]
+        action = place - first
+        logits[position, action] = 0
+        for term in range(policy.terms.shape[1]):
+            cell, output = policy.terms[action, term, 0], policy.terms[action, term, 1]
+            if cell < x.shape[1] - 1:
+                logits[position, action] += policy.bias[output]
+                add_dot(tile, x[position, cell], policy.weight[output], logits[position, action:])
 
 
 @kernel
 def _evaluate(
-    layers: _Layers, tile: Tile, rows: Floats, room: _Room, said: Floats, seats: Floats
+    layers: _Layers, tile: Tile, rows: Floats, room: _Room, features: Floats, seats: Floats
 ) -> None:
-    """Fill the policy head's said[B, cells + 1, outputs] and seats[B, n + n n] for `rows`."""
-    stem, blocks, policy, value = layers.stem, layers.blocks, layers.policy, layers.value
-    for first in range(0, len(rows), len(room.x)):
-        given = rows[first : first + len(room.x)]
-        x, inner = room.x[: len(given)], room.inner[: len(given)]
+    """Fill the trunk's features[B, cells + 1, channels] and seats[B, n + n n] for `rows`."""
+    stem, blocks, value = layers.stem, layers.blocks, layers.value
+    for first in range(0, len(rows), len(room.inner)):
+        given = rows[first : first + len(room.inner)]
+        x, inner = features[first : first + len(given)], room.inner[: len(given)]
         _filter(tile, room, given, stem.weight, x, stem.bias, _RELU)
         for block in range(len(layers.up.bias)):
             one, other = 2 * block, 2 * block + 1
             _filter(tile, room, x, blocks.weight[one], inner, blocks.bias[one], _RELU)
             _filter(tile, room, inner, blocks.weight[other], inner, blocks.bias[other], _LINEAR)
             for position in range(len(x)):
-                _add_excited(layers.down, layers.up, block, inner[position], x[position])
-        _filter(tile, room, x, policy.weight, said[first:], policy.bias, _LINEAR)
+                _add_excited(layers, tile, block, inner[position], x[position])
         _filter(tile, room, x, value.weight, room.value, value.bias, _RELU)
         for position in range(len(x)):
             _judge(layers, room.value[position], seats[first + position])
@@ -180,25 +201,18 @@ def _filter(
 
 
 @kernel
-def _add_excited(down: _Product, up: _Product, block: int, made: Floats, x: Floats) -> None:
+def _add_excited(layers: _Layers, tile: Tile, block: int, made: Floats, x: Floats) -> None:
     """Add to x what a block made of it, scaled by its squeeze-excite if it has one."""
-    cells, channels = len(x) - 1, up.bias.shape[1]
-    scale = np.ones(channels, np.float32)
+    down, up, channels = layers.down, layers.up, layers.up.bias.shape[1]
+    scale = np.ones(x.shape[1], np.float32)
     if down.bias.shape[1] > 0:
-        mean = np.zeros(channels, np.float32)
-        for cell in range(cells):
-            for channel in range(channels):
-                mean[channel] += made[cell, channel]
-        for channel in range(channels):
-            mean[channel] *= np.float32(1 / cells)
-        squeezed = _product(mean, down.weight[block], down.bias[block], _RELU)
+        mean = np.empty_like(scale)
+        sum_rows(tile, made, 1 / (len(x) - 1), mean)
+        squeezed = _product(mean[:channels], down.weight[block], down.bias[block], _RELU)
         excited = _product(squeezed, up.weight[block], up.bias[block], _LINEAR)
         for channel in range(channels):
             scale[channel] = np.float32(1 / (1 + np.exp(-excited[channel])))
-    for cell in range(cells):
-        for channel in range(channels):
-            new = made[cell, channel] * scale[channel] + x[cell, channel]
-            x[cell, channel] = max(new, np.float32(0))
+    add_scaled(tile, made[:-1], scale, x)
 
 
 @kernel
@@ -235,22 +249,22 @@ def _product(x: Floats, weight: Floats, bias: Floats, floor: float) -> Floats:
 def _room_for(layers: _Layers, xy: Integers) -> _Room:
     patches, channels = patches_of(xy), layers.stem.bias.size
     positions = -(-_PATCHES_AT_ONCE // len(patches))
-    x, inner, value = (
+    inner, value = (
         aligned(np.zeros((positions, len(xy) + 1, width)))
-        for width in (channels, channels, layers.value.bias.size)
+        for width in (channels, layers.value.bias.size)
     )
     points, _, planes, _ = layers.stem.weight.shape
     widest = max(channels, planes + -planes % MOST_LANES) if points == POINTS else channels
     at_points = aligned(np.zeros((positions * len(patches), POINTS + 1, widest)))
-    return _Room(x, inner, value, patches, at_points)
+    return _Room(inner, value, patches, at_points)
 
 
 def _layers_of(network: Network, tile: Tile) -> _Layers:
     channels, trunk, value = network.architecture.channels, network.trunk, network.value
     blocks = [cast(ResidualBlock, block) for block in trunk.blocks]
     units = [unit for block in blocks for unit in (block.first, block.second)]
-    stem, policy, valued, *filters = (
-        _tiled(unit, tile) for unit in (trunk.stem, network.policy, value.convolution, *units)
+    stem, valued, *filters = (
+        _tiled(unit, tile) for unit in (trunk.stem, value.convolution, *units)
     )
     weights, biases = zip(*filters, strict=True)
     squeezes = [block.squeeze for block in blocks if block.squeeze is not None]
@@ -259,22 +273,25 @@ def _layers_of(network: Network, tile: Tile) -> _Layers:
         blocks=_Filter(aligned(np.stack(weights)), np.stack(biases)),
         down=_stacked([each.down for each in squeezes], (len(blocks), channels, 0)),
         up=_stacked([each.up for each in squeezes], (len(blocks), 0, channels)),
-        policy=policy,
         value=valued,
         hidden=_plain([value.hidden]),
         seats=_plain([value.wins, *([] if value.ranks is None else [value.ranks])]),
     )
 
 
-def _terms(network: Network, places: Integers, width: int) -> Integers:
-    """`Outlook.terms` of any network, for rows of the policy head that are padded to `width`."""
-    a, outputs = network.architecture, network.policy.out_features
-    if network.outlook is not None:
-        cell, output = np.divmod(network.outlook.terms.numpy(), outputs)
-        return cell * width + output
-    terms = np.full((2, outputs, a.height * a.width), len(places) * width)
-    terms[0][:, places] = np.arange(len(places)) * width + np.arange(outputs)[:, None]
-    return terms.reshape(2, -1)
+def _policy_of(network: Network, places: Integers, width: int) -> _Policy:
+    """The policy head, for features that are padded to `width`."""
+    a, head = network.architecture, network.policy
+    outputs = head.out_features
+    if network.outlook is None:
+        terms = np.full((outputs, a.height * a.width), len(places) * outputs)
+        terms[:, places] = np.arange(len(places)) * outputs + np.arange(outputs)[:, None]
+        terms = terms.reshape(1, -1)
+    else:
+        terms = network.outlook.terms.numpy()
+    weight = aligned(np.pad(head.weight.numpy(), ((0, 0), (0, width - a.channels))))
+    pairs = np.stack(np.divmod(terms.T, outputs), axis=2)
+    return _Policy(weight, head.bias.numpy(), np.ascontiguousarray(pairs, np.int32))
 
 
 def _read(unit: nn.Module) -> tuple[Floats, Floats]:
@@ -282,9 +299,9 @@ def _read(unit: nn.Module) -> tuple[Floats, Floats]:
     if isinstance(unit, FoldedConvolution):
         weight, bias = unit.convolution.weight, cast(Tensor, unit.convolution.bias)
         return weight.permute(2, 3, 1, 0).numpy(), bias.numpy()
-    product = unit.product if isinstance(unit, FoldedProduct) else cast(nn.Linear, unit)
-    weight, bias = product.weight.T.numpy(), product.bias.numpy()
-    if not isinstance(unit, FoldedProduct) or unit.near is None:
+    assert isinstance(unit, FoldedProduct), unit
+    weight, bias = unit.product.weight.T.numpy(), unit.product.bias.numpy()
+    if unit.near is None:
         return weight[None, None], bias
     # On the slanted grid of a hexagonal board, the first and the last of nine are no neighbours.
     nine = np.pad(weight.reshape(7, -1), ((1, 1), (0, 0)))

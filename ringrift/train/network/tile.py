@@ -1,8 +1,10 @@
-"""Multiplies matrices a tile at a time, within the processor's registers.
+"""Multiplies and sums matrices a tile at a time, within the processor's registers.
 
 Of a plain loop LLVM makes one that writes every sum back to memory. Here the sums of a tile stay
 where they are from the bias to the relu, and each weight that is read serves several rows.
 """
+
+import math
 
 import numpy as np
 import torch
@@ -41,11 +43,17 @@ def in_strips(weight: NDArray[np.floating], tile: Tile) -> Floats:
     return aligned(padded.reshape(*weight.shape[:-1], -1, width).swapaxes(-2, -3))
 
 
-def aligned(values: NDArray[np.floating]) -> Floats:
-    """A copy in float32 that begins with a line of the cache."""
-    room = np.empty(4 * values.size + _LINE, np.uint8)
+def empty(*shape: int) -> Floats:
+    """Room for floats that begins with a line of the cache."""
+    size = 4 * math.prod(shape)
+    room = np.empty(size + _LINE, np.uint8)
     begin = -room.ctypes.data % _LINE
-    out = room[begin : begin + 4 * values.size].view(np.float32).reshape(values.shape)
+    return room[begin : begin + size].view(np.float32).reshape(shape)
+
+
+def aligned(values: NDArray[np.floating]) -> Floats:
+    """A copy in such room."""
+    out = empty(*values.shape)
     out[...] = values
     return out
 
@@ -64,7 +72,7 @@ def multiply(
     `weight` is `in_strips`, and `bias` and `out` are padded as that is. `out` must not overlap x.
     """
     strips, inputs, width = weight.shape
-    columns = range(0, code.vectors * code.lanes, code.lanes)
+    columns = code.columns
     with code.loop(strips) as strip, code.loop(x.shape[0], code.rows) as top:
         left = code.build.mul(strip, width)
         firsts = [code.zero if bias is None else bias.shifted(left)[c].vector() for c in columns]
@@ -81,3 +89,37 @@ def multiply(
                 if floor is not None:
                     result = result.at_least(code.spread(floor))
                 out.shifted(top)[row].shifted(left)[column].store(result)
+
+
+# Rows of all that follows are padded to whole tiles.
+
+
+@instructions
+def add_dot(code: Code, x: Array, y: Array, out: Array) -> None:
+    """Add x @ y to out[0]."""
+    total = Total(code.zero)
+    with code.loop(x.shape[0], code.columns.stop) as left:
+        for column in code.columns:
+            total.add(x.shifted(left)[column].vector() * y.shifted(left)[column].vector())
+    out.add_lanes(total.reached())
+
+
+@instructions
+def sum_rows(code: Code, x: Array, factor: Scalar, out: Array) -> None:
+    """Write out = factor * x.sum(axis=0)."""
+    with code.loop(x.shape[1], code.columns.stop) as left:
+        totals = {column: Total(code.zero) for column in code.columns}
+        with code.loop(x.shape[0]) as row:
+            for column, total in totals.items():
+                total.add(x[row].shifted(left)[column].vector())
+        for column, total in totals.items():
+            out.shifted(left)[column].store(total.reached() * code.spread(factor))
+
+
+@instructions
+def add_scaled(code: Code, x: Array, scale: Array, out: Array) -> None:
+    """Write out = relu(out + x * scale), with a scale for each column."""
+    with code.loop(x.shape[0]) as row, code.loop(x.shape[1], code.columns.stop) as left:
+        for column in code.columns:
+            more, times, to = (it.shifted(left)[column] for it in (x[row], scale, out[row]))
+            to.store((more.vector() * times.vector() + to.vector()).at_least(code.zero))

@@ -46,6 +46,11 @@ class Code:
         return ir.VectorType(ir.FloatType(), self.lanes)
 
     @property
+    def columns(self) -> range:
+        """Where the vectors of a row begin; `stop` is its width."""
+        return range(0, self.vectors * self.lanes, self.lanes)
+
+    @property
     def zero(self) -> "Vector":
         """The vector of zeros."""
         return Vector(self.build, self.vector_type(None))
@@ -144,6 +149,15 @@ class Array:
     def store(self, vector: Vector) -> None:
         """Write over its first floats."""
         self.code.build.store(vector.value, self._as_vector(), align=_BYTES)
+
+    def add_lanes(self, vector: Vector) -> None:
+        """Add all floats of a vector to its first number."""
+        build, number = self.code.build, ir.FloatType()
+        kind = ir.FunctionType(number, [number, self.code.vector_type])
+        name = f"llvm.vector.reduce.fadd.v{self.code.lanes}f32"
+        add = cgutils.get_or_insert_function(build.module, kind, name)
+        total = build.call(add, [self.scalar(), vector.value], fastmath=("reassoc",))
+        build.store(total, self.pointer)
 
     def _as_vector(self) -> Any:
         return self.code.build.bitcast(self.pointer, self.code.vector_type.as_pointer())
