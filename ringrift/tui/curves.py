@@ -131,6 +131,8 @@ def draw(plot: Plot, width: int, height: int) -> list[Text]:
     high = max(*(mark.value + mark.error for mark in plot.marks), *plot.levels, low)
     if high == low:
         low, high = low - 1, high + 1
+    elif high - low < 0.002:  # no number of the scale might lie between them
+        low, high = low - 0.001, high + 0.001
 
     def line(value: float) -> int:
         return round((high - value) / (high - low) * (lines - 1))

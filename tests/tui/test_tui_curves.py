@@ -67,7 +67,9 @@ def test_a_scale_has_round_numbers(low: float, high: float, most: int, found: li
     assert ticks(low, high, most) == found
 
 
-@pytest.mark.parametrize(("low", "high"), [(0.671, 0.679), (0.66, 0.69), (1200, 1206)])
+@pytest.mark.parametrize(
+    ("low", "high"), [(0.6712, 0.6718), (0.671, 0.679), (0.66, 0.69), (1200, 1206)]
+)
 def test_a_scale_names_no_number_twice(low, high):
     shown = lines(Plot("", (Mark(1, low), Mark(2, high))), height=50)
     numbers = [word for line in shown for word in line[: curves.SCALE_WIDTH].split()]
