@@ -139,7 +139,7 @@ def inside(config: Config, tables: Tables) -> tuple[str, float, float]:
 
     def ask() -> None:
         nonlocal asked
-        network.evaluate_wanted(planes, np.arange(len(planes)))
+        network.evaluate_wanted(planes, np.arange(0, SLOTS * tables.actions, 100))
         asked += SLOTS
 
     search = play.search

@@ -178,12 +178,14 @@ def _seconds_a_game(state: ClusterState, configs: Iterable[str]) -> dict[str, fl
     found: dict[str, float] = {}
     for config in configs:
         milliseconds = games = 0
-        simulations = None
+        newest = None
         for item in state.work.alike(config, "selfplay"):
             if item.outcome is not None and item.claim is not None and item.ended_at_ms is not None:
                 work = item.payload
-                if isinstance(work, SelfplayWork) and work.full_simulations != simulations:
-                    simulations, milliseconds, games = work.full_simulations, 0, 0
+                assert isinstance(work, SelfplayWork), work
+                search = work.full_simulations, work.cheap_simulations, work.full_fraction
+                if search != newest:
+                    newest, milliseconds, games = search, 0, 0
                 milliseconds += max(0, item.ended_at_ms - item.claim.at_ms)
                 games += item.outcome.games
         if games and milliseconds:

@@ -64,7 +64,7 @@ def standstill(state: ClusterState, config: str, away: AbstractSet[str]) -> Stan
     withstood = [it for it in met if it.verdict and not it.promoted]
     if not withstood or differ(later[0], champion):
         return None
-    times, preset = withstood[0].games_seen / champion.games_seen, _preset_of(later[0])
+    times, preset = withstood[0].games_seen / champion.games_seen, _preset_of(champion)
     flat = times >= FLAT_FROM and len(withstood) >= FEWEST_CHALLENGERS
     larger = LARGER.get(preset) if flat and preset else None
     if larger and (

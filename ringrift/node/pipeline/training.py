@@ -112,7 +112,7 @@ def _lineage(
     state: ClusterState, config: str, settings: PipelineSettings, away: AbstractSet[str]
 ) -> tuple[list[Model], Preset | UnsetType]:
     """The networks that the next fit may go on from, and which architecture it begins with if there
-    are none: those of the wanted one, or all while it cannot be begun. Unset means `tiny`.
+    are none: those of the wanted one, else of the newest, else all. Unset means `tiny`.
 
     Earlier versions, and those who import networks, do not say which one they have. Such a network
     is gone on from, and the next one says it.
@@ -124,6 +124,9 @@ def _lineage(
         alike = [model for model in models if trunk_of(model) == TRUNKS[wanted]]
         if alike or can_begin(state, config, wanted, away):
             return alike, wanted
+    current = [model for model in models if not differ(model, models[-1])]
+    kept = state.networks_at_hand(frozenset())
+    models = current if any(model.sha256 in kept for model in current) else models
     return models, "scout" if can_begin(state, config, "scout", away) else UNSET
 
 

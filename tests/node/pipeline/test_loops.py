@@ -4,7 +4,7 @@ import json
 from collections import Counter
 
 import pytest
-from cluster_support import CONFIG, SELFPLAY_DONE, Ledger, crowned, sha, shard
+from cluster_support import CONFIG, SELFPLAY_DONE, Ledger, crowned, life, sha, shard
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
@@ -309,11 +309,21 @@ def test_the_small_network_goes_on_when_the_first_fit_of_a_larger_one_came_to_no
     assert next_fit(ledger).parent is not None
 
 
+def test_fits_wait_for_a_larger_network_that_is_away_rather_than_go_on_from_a_small_one():
+    ledger = reigned("scout")
+    challenged(ledger, "scout64", 110)
+    ledger.do(c.JoinMember(node="m", name="m", life=life(supports=OUTLOOKS)))
+    ledger.do(c.ReportFiles(node="m", has=(sha(1), sha(2), sha(100))))
+    state, away = ledger.state, frozenset({"n"})
+    assert state.networks_at_hand(away) == {sha(100)}
+    assert training.fits(state, state.configs.rows[CONFIG], PIPELINE, away) == []
+
+
 def test_growth_lets_fits_return_to_a_champion_of_unknown_architecture():
     ledger = reigned("scout")
     champion = ledger.publish(101, 101, parent=sha(100))
     crowned(ledger, champion)
-    challenged(ledger, "scout", 110, 120, 130)
+    challenged(ledger, "scout", *range(500, 510))
     assert next_fit(ledger).parent == champion
 
 
