@@ -10,6 +10,7 @@ to DIR/results.
 """
 
 import argparse
+import shutil
 import subprocess
 import time
 from collections.abc import Sequence
@@ -57,7 +58,8 @@ def learn(data: Path, configs: Sequence[str], minutes: float, offset: int) -> di
         models = client.models().models
         for config in told(client).configs:
             assert config.generator, f"{config.name} has no network yet; give more --minutes"
-            file = data / "d" / "blobs" / config.generator[:2] / config.generator
+            file = data / f"{config.name}.safetensors"  # `match` tells a network by its ending
+            shutil.copyfile(data / "d" / "blobs" / config.generator[:2] / config.generator, file)
             made = sum(model.config == config.name for model in models)
             found[config.name] = Reached(config.games, made, file)
     return found
