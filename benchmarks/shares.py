@@ -77,7 +77,8 @@ def meet(out: Path, config: str, needs: Path, equal: Path, openings: int) -> str
     command = [*RINGRIFT, "match", "--config", config, "--model", str(needs), "--cores", "1"]
     command += ["--against", str(equal), "--openings", str(openings), "--out", str(out / config)]
     subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
-    blocks = [block for match in read_raw(out / config / "matches.jsonl") for block in match.blocks]
+    # With more than two seats a second match follows, in which the other one plays alone.
+    blocks = read_raw(out / config / "matches.jsonl")[0].blocks
     score, low, high = bounds(histogram_of(blocks, Config.parse(config).players))
     return f"{score:.1%} [{low:.1%}, {high:.1%}]"
 
