@@ -31,16 +31,14 @@ from ringrift.train.network.tile import (
     sum_rows,
     tile_for,
 )
-from ringrift.train.network.vectors import Floats, Tile
+from ringrift.train.network.vectors import Floats, Integers, Tile
 from ringrift.train.network.winograd import POINTS, filter_patches, patches_of, weights_at_points
-
-Integers = NDArray[np.int64]
 
 _RELU, _LINEAR = 0.0, -np.inf
 """The floors of filters."""
 _PATCHES_AT_ONCE = 24
-"""With fewer the core waits for weights; more do not fit into its second cache. No tile has
-so many rows."""
+"""They share each weight that is read, and fill whole tiles of 4, 6 or 8 rows. Never fewer than a
+tile has rows. From 12 to 80 the speed is about the same."""
 _MOST_WEIGHTS = 1 << 24
 """Of all blocks at their points: 64 MB in every process, four times those of `v2`."""
 

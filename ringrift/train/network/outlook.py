@@ -39,8 +39,8 @@ from ringrift.engine.state import (
     tables_for,
 )
 from ringrift.train.network import turns
-from ringrift.train.network.turns import GAINS, HELD, START, Integers, Turn, count, keep_most
-from ringrift.train.network.vectors import Floats
+from ringrift.train.network.turns import GAINS, HELD, START, Turn, count, keep_most
+from ringrift.train.network.vectors import Floats, Integers
 
 PLACE_ONE, PLACE_TWO, LEAVE, LAND = range(4)
 KINDS = 4

@@ -12,13 +12,11 @@ from functools import cache
 from typing import NamedTuple, cast
 
 import numpy as np
-from numpy.typing import NDArray
 
 from ringrift.engine.config import Config
 from ringrift.engine.jit import int64, kernel
 from ringrift.engine.state import tables_for
-
-Integers = NDArray[np.int64]
+from ringrift.train.network.vectors import Integers
 
 MOST_CELLS = 64
 MOST_STEPS = 96

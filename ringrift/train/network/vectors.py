@@ -21,6 +21,7 @@ from numpy.typing import NDArray
 ir, cgutils = cast(Any, llvmlite.ir), cast(Any, numba.core.cgutils)
 
 Floats = NDArray[np.float32]
+Integers = NDArray[np.int64]
 Scalar = Any
 """An integer or a float that is known only when the kernel runs."""
 Tile = tuple[tuple[int, ...], tuple[int, ...], tuple[int, ...]]

@@ -12,9 +12,16 @@ from numpy.typing import NDArray
 
 from ringrift.engine.jit import kernel
 from ringrift.train.network.tile import multiply
-from ringrift.train.network.vectors import Array, Code, Floats, Scalar, Tile, Vector, instructions
-
-Integers = NDArray[np.int64]
+from ringrift.train.network.vectors import (
+    Array,
+    Code,
+    Floats,
+    Integers,
+    Scalar,
+    Tile,
+    Vector,
+    instructions,
+)
 
 _PATCH, _SIDE = 4, 6
 POINTS = _SIDE * _SIDE
