@@ -1,0 +1,49 @@
+"""Identify the installed build by its version and source commit.
+
+A wheel records its commit in `COMMIT_FILE` when it is built. A checkout is queried with git.
+"""
+
+import os
+import subprocess
+from functools import cache
+from pathlib import Path
+
+from ringrift import __version__
+
+PACKAGE = Path(__file__).resolve().parent
+COMMIT_FILE = "COMMIT"
+GIT_TIMEOUT_S = 10.0
+
+
+@cache
+def build_id() -> str:
+    """Return the version and commit, such as `0.2.0+1a2b3c4` or `0.2.0+1a2b3c4.dirty`.
+
+    The first call may run git, so make it before starting an event loop. Later calls return the
+    same value even if the installed code has changed.
+    """
+    return f"{__version__}+{source_commit(PACKAGE) or 'unknown'}"
+
+
+def source_commit(package: Path) -> str | None:
+    """Return the abbreviated commit of a package directory, or None if it is unknown."""
+    recorded = package / COMMIT_FILE
+    if recorded.is_file():
+        return recorded.read_text().strip() or None
+    # Without this check, git would report any repository that contains the environment.
+    if not (package.parent / ".git").exists():
+        return None
+    try:
+        described = subprocess.run(
+            ["git", "describe", "--always", "--abbrev=7", "--exclude=*", "--dirty=.dirty"],
+            cwd=package.parent,
+            env={name: value for name, value in os.environ.items() if not name.startswith("GIT_")},
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            timeout=GIT_TIMEOUT_S,
+            check=True,
+        )
+    except (OSError, subprocess.SubprocessError):
+        return None
+    return described.stdout.strip()
