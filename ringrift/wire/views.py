@@ -27,6 +27,34 @@ class View(msgspec.Struct, frozen=True, kw_only=True):
     """Base of every view: frozen, keyword-only, tolerant of fields from a newer node."""
 
 
+class FixStep(View, frozen=True):
+    """One step of a suggested fix: an instruction, and optionally a command that carries it out.
+
+    `command` holds the arguments after `ringrift`, without `--data` or `--url`; see `wire.fixes`.
+    `node` is the ID of the node on whose machine the command must run. If it is None, the command
+    runs wherever the operator is. `voter` marks a command that only a voter accepts.
+    """
+
+    text: str
+    command: tuple[str, ...] = ()
+    node: str | None = None
+    voter: bool = False
+
+
+class Advice(View, frozen=True):
+    """How to report the failure of a background loop. The loop's `reason` is the cause.
+
+    `kind` is a stable code such as `backup_failed`, `what` a short title that does not change while
+    the failure lasts, and `so` the consequence. The commands in `fix` run on the failing node.
+    """
+
+    kind: str
+    what: str
+    fix: tuple[FixStep, ...]
+    so: str = ""
+    severity: Severity = "warning"
+
+
 class LoopView(View, frozen=True):
     """One supervised loop, controller or feedback loop of this node.
 
@@ -44,6 +72,7 @@ class LoopView(View, frozen=True):
     restarts: int
     figures: dict[str, Figure] = {}
     since_s: float | None = None
+    advice: Advice | None = None
 
 
 class StageView(View, frozen=True):
@@ -274,6 +303,7 @@ class NodeView(View, frozen=True):
     """One machine: what is wanted of it and, if it is alive, what it observes now.
 
     `items` are those it works on by the queue; `alive` is None where this node cannot know.
+    `kinds` are the kinds of work that it runs. `restarting` is set during a planned restart.
     """
 
     id: str
@@ -295,6 +325,8 @@ class NodeView(View, frozen=True):
     gpus_busy_percent: tuple[float, ...] = ()
     sick_loops: tuple[str, ...] | None = None
     cards: tuple[CardView, ...] = ()
+    kinds: tuple[str, ...] | None = None
+    restarting: bool = False
 
 
 class MemberView(View, frozen=True):
@@ -402,6 +434,7 @@ class StatusView(View, frozen=True):
     resilience: HealthView | None = None
     feedback: tuple[FeedbackView, ...] | None = None
     architectures: tuple[ArchitectureView, ...] | None = None
+    timing: str | None = None
 
 
 class ModelsView(View, frozen=True):

@@ -370,6 +370,7 @@ def status_view(
         resilience=node_resilience(observed),
         feedback=observed.shares.loops,
         architectures=observed.shares.architectures,
+        timing=state.charter.agreed.timing,
     )
 
 
@@ -455,6 +456,7 @@ def _node(state: ClusterState, row: Member, observed: Observed) -> NodeView:
         gpus_busy_percent=tuple(card.busy_percent for card in soft.gpus),
         sick_loops=soft.sick_loops,
         cards=observed.cards if row.id == observed.me else _cards(row, soft),
+        kinds=None if row.life is None else row.life.abilities.kinds,
     )
 
 

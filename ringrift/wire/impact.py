@@ -1,0 +1,92 @@
+"""Predict whether an operator action would cost the quorum or stop work."""
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Literal
+
+from ringrift.wire.actions import (
+    ActionRequest,
+    ChangeRole,
+    RestartNode,
+    RevokeMember,
+    SetNodeMode,
+    SetTiming,
+)
+from ringrift.wire.views import NodeView, StatusView
+
+WORK_KINDS = ("selfplay", "training", "evaluation")
+
+
+@dataclass(frozen=True, slots=True)
+class ActionWarning:
+    """A consequence that the operator should see before an action is submitted."""
+
+    code: Literal["quorum", "last_worker"]
+    message: str
+
+
+def action_warnings(status: StatusView, action: ActionRequest) -> tuple[ActionWarning, ...]:
+    """Return the warnings for `action`, given the nodes that are reachable in `status`.
+
+    An action on an unknown or ambiguous node has no warnings, because the node rejects it.
+    """
+    return (*_quorum_warnings(status, action), *_worker_warnings(status, action))
+
+
+def _find_node(status: StatusView, given: str) -> NodeView | None:
+    matches = [node for node in status.nodes if node.id == given]
+    matches = matches or [node for node in status.nodes if node.name == given]
+    return matches[0] if len(matches) == 1 else None
+
+
+def _quorum_warnings(status: StatusView, action: ActionRequest) -> Iterator[ActionWarning]:
+    if len(status.nodes) <= 1:
+        return
+    voters = [node for node in status.nodes if node.id in status.voters]
+    available = [node for node in voters if node.alive and not node.restarting]
+    total = len(status.voters)
+    match action:
+        case RestartNode(node=given):
+            node = _find_node(status, given)
+            if node is None or node not in available:
+                return
+            effect = f"Restarting {node.name} loses the quorum until it is back"
+        case ChangeRole(member=given, role="node") | RevokeMember(member=given):
+            node = _find_node(status, given)
+            if node is None or node not in available or total == 1:
+                return
+            total -= 1
+            effect = f"Removing voter {node.name} would lose the quorum"
+        case SetTiming(timing=timing) if timing != status.timing and available:
+            effect = "A timing change restarts every voter, and each restart loses the quorum"
+        case _:
+            return
+    remaining, required = len(available) - 1, total // 2 + 1
+    if remaining < required:
+        message = f"{effect}: {remaining} of {total} voters would be up, and quorum is {required}."
+        if missing := [node.name for node in voters if node not in available]:
+            message += f" Unavailable now: {', '.join(missing)}."
+        yield ActionWarning("quorum", message)
+
+
+def _worker_warnings(status: StatusView, action: ActionRequest) -> Iterator[ActionWarning]:
+    match action:
+        case SetNodeMode(node=given, mode="draining") | RevokeMember(member=given):
+            node = _find_node(status, given)
+        case _:
+            return
+    if node is None:
+        return
+    covered = {kind for other in status.nodes if other is not node for kind in _active_kinds(other)}
+    if lost := [kind for kind in _active_kinds(node) if kind not in covered]:
+        work = " and ".join(lost) if covered else "all work"
+        role = f"node that runs {work}" if covered else "worker"
+        yield ActionWarning(
+            "last_worker", f"{node.name} is the last active {role}, so {work} will stop."
+        )
+
+
+def _active_kinds(node: NodeView) -> tuple[str, ...]:
+    if not node.alive or node.mode != "active":
+        return ()
+    return WORK_KINDS if node.kinds is None else node.kinds
