@@ -1,6 +1,7 @@
 """What verbs share: which node is meant and how it is asked, flags, and how failures are told."""
 
 import hashlib
+import shlex
 import sys
 import unicodedata
 from collections.abc import Generator, Sequence
@@ -54,7 +55,8 @@ def named_path(_kind: object, tokens: Sequence[Token]) -> Path:
 DataDirectory = Annotated[
     Path | None,
     Parameter(
-        help="Data directory of the node; ~/.local/share/ringrift/PROFILE when not given.",
+        help="Data directory. Default: ~/.local/share/ringrift/PROFILE or, if that holds no node, "
+        "the directory of this machine's cluster membership.",
         converter=named_path,
     ),
 ]
@@ -111,9 +113,14 @@ def print_json(value: object) -> None:
 
 
 def given(profile: str, data: Path | None) -> str:
-    """How the next command says for which node it is, when this one was told."""
-    named = "" if profile == DEFAULT_PROFILE else f" --profile {profile}"
-    return named if data is None else f"{named} --data {data}"
+    """Format this command's `--profile` and `--data` for use in a suggested command."""
+    named = "" if profile == DEFAULT_PROFILE else f" --profile {shlex.quote(profile)}"
+    return named if data is None else f"{named} --data {shlex.quote(str(data))}"
+
+
+def warn(message: str) -> None:
+    """Print a warning on standard error."""
+    print(f"Warning: {message}", file=sys.stderr)
 
 
 def fail(sentence: str, code: int) -> NoReturn:
@@ -133,8 +140,25 @@ def confirmed(given: str | None, wanted: Sequence[str], question: str, refusal: 
         fail(f"Nothing was changed: {refusal}", 2)
 
 
-def directory_of(profile: str, data: Path | None) -> Path:
-    """The data directory that is meant; ends the program when it cannot be one."""
+def directory_of(profile: str, data: Path | None, *, remote: bool = False) -> Path:
+    """Find this machine's node (see `locate`), or exit with code 2."""
+    from ringrift.node.lifecycle.locate import locate
+    from ringrift.node.runtime.directory import PathError
+
+    try:
+        location = locate(profile, data, remote=remote)
+    except PathError as error:
+        fail(str(error), 2)
+    for member in location.hidden:
+        warn(
+            f"using the standalone node in {location.data}, which hides this machine's cluster "
+            f"membership. To use the member, add `--data {shlex.quote(str(member))}`"
+        )
+    return profile_directory_of(profile, location.data)
+
+
+def profile_directory_of(profile: str, data: Path | None) -> Path:
+    """Return `--data` or the profile's own directory, for commands that set up a new member."""
     from ringrift.node.runtime.directory import PathError, data_directory
 
     try:
@@ -148,10 +172,36 @@ def address_of(target: Target) -> "Address":
     from ringrift.client import Remote, socket_of
 
     if target.url is not None and target.url.startswith("https:"):
-        return Remote(target.url.rstrip("/"), directory_of(target.profile, target.data))
+        credentials = directory_of(target.profile, target.data, remote=True)
+        return Remote(target.url.rstrip("/"), credentials)
     if target.url is not None:
         return target.url
-    return socket_of(directory_of(target.profile, target.data))
+    directory = directory_of(target.profile, target.data)
+    _reject_user_directory(directory)
+    return socket_of(directory)
+
+
+def _reject_user_directory(directory: Path) -> None:
+    """Exit with advice if the directory holds credentials that only work with `--url`."""
+    from ringrift.node.lifecycle.locate import holds_user_credentials
+    from ringrift.node.runtime.directory import NodePaths, PathError
+
+    paths = NodePaths(directory)
+    if not holds_user_credentials(paths):
+        return
+    from ringrift.client import url_of
+    from ringrift.node.lifecycle.create import seeds_of
+
+    try:
+        urls = [url_of(places[0]) for places in seeds_of(paths).values() if places]
+    except PathError:
+        urls = []
+    options = " or ".join(f"`--url {shlex.quote(url)}`" for url in urls or ["https://HOST:8775"])
+    fail(
+        f"{directory} holds an operator's or viewer's credentials, not a node. "
+        f"Add the address of a node: {options}",
+        2,
+    )
 
 
 @contextmanager

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.data.history import History, open_history
+from ringrift.node.lifecycle import creation_guard
 from ringrift.node.lifecycle.create import seeds_of
 from ringrift.node.lifecycle.member import boot_of, node_name
 from ringrift.node.lifecycle.options import Options
@@ -99,6 +100,9 @@ async def bootstrap(options: Options, stack: ExitStack, clock: Clock) -> Bootstr
     """Open everything; `stack` closes it. Raises one of `REFUSALS`, or DiskFullError."""
     settings, paths = options.settings, options.paths
     raise_open_files()
+    restarted = bool(options.after)
+    if not options.hidden:
+        creation_guard.check_identity(paths, restarted=restarted)
     stack.enter_context(locked(paths))
     settle(paths)
     stack.enter_context(logging_to(paths.logs, settings.node.log_level, aloud=not options.hidden))
@@ -111,6 +115,8 @@ async def bootstrap(options: Options, stack: ExitStack, clock: Clock) -> Bootstr
             f"{paths.data} holds the credentials of a person, {credentials.subject.node}; choose "
             "another directory for a node with --data"
         )
+    standalone = credentials is None and not options.hidden
+    is_new = standalone and creation_guard.check_standalone(paths, restarted=restarted)
     log_thread = InThreads(1)
     port = settings.peers.port + options.port_offset
     address = await log_thread(partial(NodeAddress.of, settings.peers, port))
@@ -124,6 +130,10 @@ async def bootstrap(options: Options, stack: ExitStack, clock: Clock) -> Bootstr
         contexts = await log_thread(credentials.contexts)
         peers = Peers(identity, credentials, contexts, seeds_of(paths), address, clock, circuits)
     replica, damage = await _replica(paths, identity, peers, clock, log_thread)
+    if standalone and not replica.state.members.is_open:
+        raise creation_guard.missing_credentials(paths)
+    if is_new:
+        log.warning("created a new cluster", cluster=identity.incarnation, data=str(paths.data))
     history = await log_thread(partial(open_history, paths.history))
     stack.callback(history.close)
     # Asking for graphics cards takes longer than the event loop may stand still.

@@ -35,6 +35,8 @@ class NodePaths:
         self.lock = data / "lock"  # held by flock while a node lives here
         self.identity = data / "identity.json"  # who this node is: id and boot counter
         self.profile = data / "profile"  # the name or path of the profile it was started with last
+        self.intent = data / "intent"  # names a join or restore that has not finished
+        self.origin = data / "origin"  # the same marker, after the operation succeeded
         self.log = data / "log"  # what was decided, durably
         self.tls = data / "tls"  # key and certificates; absent on a cluster of one
         self.seeds = data / "seeds.json"  # where voters were at the join, until the state tells

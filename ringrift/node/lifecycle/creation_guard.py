@@ -1,0 +1,77 @@
+"""Decide whether a starting node may create a cluster.
+
+Only a manual start in an unused data directory may. Anywhere else, a missing identity, Raft log or
+certificate means that data was lost, and a new cluster would hide the loss.
+"""
+
+import os
+
+from ringrift.node.lifecycle import intent
+from ringrift.node.lifecycle.recovery import Untouched
+from ringrift.node.raft import storage
+from ringrift.node.runtime.directory import NodePaths, PathError, read_identity
+
+_FIX = (
+    "Check that the disk is mounted and put the missing files back, or use an empty directory "
+    "(--data) to join, restore or start over."
+)
+
+
+def check_identity(paths: NodePaths, *, restarted: bool) -> None:
+    """Raise `PathError` if the directory has no identity and must not get a new one.
+
+    Writes nothing, so it can run before the directory is created or locked.
+    """
+    if os.path.lexists(paths.identity):
+        return
+    if restarted:
+        raise PathError(
+            f"Not creating a new cluster on an automatic restart: {paths.identity} is missing. "
+            f"{_FIX}"
+        )
+    intent.require_none(paths)
+    remains = node_data(paths) + membership_data(paths)
+    if remains:
+        raise PathError(
+            f"Not creating a new cluster: {paths.identity} is missing, but the directory holds a "
+            f"node's data ({', '.join(remains)}). {_FIX}"
+        )
+
+
+def check_standalone(paths: NodePaths, *, restarted: bool) -> bool:
+    """Check a locked directory that has no credentials; return whether it needs a new cluster.
+
+    Raises:
+        PathError: The directory has lost its identity, Raft log or credentials.
+        LogCorruptError: The vote file is damaged.
+    """
+    check_identity(paths, restarted=restarted)
+    identity = read_identity(paths)
+    if identity is not None and (not identity.votes or membership_data(paths)):
+        raise missing_credentials(paths)
+    if storage.founded(Untouched(paths.log)):
+        return False
+    # An interrupted first start leaves an identity and part of a log, but nothing else.
+    if restarted or set(node_data(paths)) - {paths.log.name}:
+        raise PathError(f"Not creating a new cluster: the Raft log {paths.log} is missing. {_FIX}")
+    return True
+
+
+def missing_credentials(paths: NodePaths) -> PathError:
+    """Build the error for a cluster member that has lost its certificate."""
+    return PathError(
+        f"This node belongs to a cluster, but its credentials in {paths.tls} are missing. {_FIX}"
+    )
+
+
+def node_data(paths: NodePaths) -> list[str]:
+    """List the entries that hold a node's Raft log, games, models or history."""
+    stores = (paths.log, paths.blobs)
+    names = [store.name for store in stores if any(files for _, _, files in os.walk(store))]
+    return [*names, paths.history.name] if os.path.lexists(paths.history) else names
+
+
+def membership_data(paths: NodePaths) -> list[str]:
+    """List the files that only a member of a joinable cluster has."""
+    files = filter(os.path.lexists, (paths.seeds, paths.tls / "node.pem"))
+    return [str(file.relative_to(paths.data)) for file in files]

@@ -1,0 +1,74 @@
+"""Record that a join or restore was attempted, so that its failure cannot lead to a new cluster.
+
+Call `record` before validating any input and `complete` after writing the identity. The marker
+only prevents cluster creation; an existing node starts regardless.
+"""
+
+import os
+import shlex
+from pathlib import Path
+from typing import Literal
+
+from ringrift.node.runtime.directory import NodePaths, PathError, make_directory
+from ringrift.train.artifacts import fsync_path
+
+Operation = Literal["join", "restore"]
+
+
+def record(paths: NodePaths, operation: Operation) -> None:
+    """Durably mark an attempt, creating the directory if needed. Raises `PathError`."""
+    make_directory(paths)
+    try:
+        # Written in place: on a full disk, an empty marker still prevents cluster creation.
+        paths.intent.write_text(f"{operation}\n")
+        fsync_path(paths.intent)
+        fsync_path(paths.data)
+    except OSError as error:
+        raise PathError(
+            f"Cannot write to the data directory {paths.data}: {error.strerror}. "
+            "Fix that, or choose another directory with --data."
+        ) from error
+
+
+def complete(paths: NodePaths) -> None:
+    """Mark the attempt as successful, so that every profile finds this directory."""
+    if paths.intent.exists():
+        paths.intent.replace(paths.origin)
+        fsync_path(paths.data)
+
+
+def clear(paths: NodePaths) -> None:
+    """Forget an attempt without marking it as successful."""
+    paths.intent.unlink(missing_ok=True)
+
+
+def pending(paths: NodePaths) -> str | None:
+    """Return the name of the unfinished operation, or None if there is none."""
+    if not _markers(paths):
+        return None
+    try:
+        with paths.intent.open("rb") as file:
+            operation = file.read(16).decode(errors="replace").strip()
+    except FileNotFoundError:
+        return "join"
+    except OSError:
+        operation = ""
+    return operation if operation in ("join", "restore") else "join or restore"
+
+
+def require_none(paths: NodePaths) -> None:
+    """Raise `PathError`, with the fix, if a join or restore is unfinished in this directory."""
+    if operation := pending(paths):
+        remove = shlex.join(["rm", *map(str, _markers(paths))])
+        raise PathError(
+            f"Not creating a new cluster: a {operation} in {paths.data} did not finish. Run the "
+            f"{operation} again, or abandon it with `{remove}`"
+        )
+
+
+def _markers(paths: NodePaths) -> list[Path]:
+    candidates = [paths.intent]
+    if not any(map(os.path.exists, (paths.identity, paths.tls / "node.pem"))):
+        # An uncertified key is the only trace of a failed join by an earlier release.
+        candidates.append(paths.tls / "node.key")
+    return list(filter(os.path.exists, candidates))
