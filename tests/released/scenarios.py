@@ -1,0 +1,387 @@
+"""Command sequences that reach every string stored in the replicated state; see README.md.
+
+Do not edit a scenario that has been recorded. Add another, then run this file to record it.
+"""
+
+from collections.abc import Callable
+from pathlib import Path
+
+from cluster_support import (
+    CONFIG,
+    SELFPLAY,
+    SELFPLAY_DONE,
+    able,
+    match,
+    sha,
+    shard,
+    trained,
+    training,
+)
+from msgspec.structs import replace
+from transcript import Scenario, Transcript, render
+
+from ringrift.node.state import commands as c
+from ringrift.node.state import formats
+from ringrift.node.state.members import Reach, Role
+from ringrift.node.state.models import Check, Verdict
+from ringrift.node.state.work import EvaluationWork, Needs, Payload
+from ringrift.wire.job import ShardQuality
+
+TRANSCRIPTS = Path(__file__).with_name("transcripts")
+OTHER_CONFIG = "square8_2p"
+UNKNOWN_ITEM = 999
+# Unlike `sha()`, these differ in the leading digits, which messages quote.
+A, B, C, D, E = (digit * 64 for digit in "abcde")
+
+FIRST_FORMAT: dict[Scenario, int] = {}
+
+
+def since(state_format: int) -> Callable[[Scenario], Scenario]:
+    """Register a scenario for this state format and all later ones."""
+
+    def register(scenario: Scenario) -> Scenario:
+        FIRST_FORMAT[scenario] = state_format
+        return scenario
+
+    return register
+
+
+def transcript_path(scenario: Scenario) -> Path:
+    return TRANSCRIPTS / f"{scenario.__name__}.txt"
+
+
+def add_work(payload: Payload = SELFPLAY, **fields: object) -> c.AddWork:
+    command = c.AddWork(
+        config=CONFIG, payload=payload, priority=50, max_attempts=1, timeout_s=60, by="n"
+    )
+    return replace(command, **fields)
+
+
+def admit(log: Transcript, member: str, role: Role, key: str, only: str | None = None) -> str:
+    """Create a token, try to admit a member with it, and return the token."""
+    token = sha(log.state.index)[::-1]
+    log.do(c.CreateToken(token=token, role=role, lifetime_s=60, member=only, by="n"))
+    log.do(c.AdmitMember(token=token, member=member, name=f"{member}-name", key=key, by="n"))
+    return token
+
+
+def publish(log: Transcript, model: str, parent: str | None = None) -> None:
+    log.publish(int(model, 16), parent=parent, state=model[:-1] + "0")
+
+
+def promote(model: str, against: str | None) -> c.Promote:
+    checks = (Check("score", "> 0.5", "0.7", True),)
+    return c.Promote(config=CONFIG, model=model, verdict=Verdict("promoted", against, checks, "R"))
+
+
+def reject(model: str, decision: str = "rejected") -> c.Reject:
+    return c.Reject(config=CONFIG, model=model, verdict=Verdict(decision, None, (), "R"))
+
+
+@since(1)
+def sessions(log: Transcript) -> None:
+    log.do(c.NoOp())
+    log.do(c.OpenSession(owner="m", boot=2))
+    session = log.state.index
+    log.do(c.OpenSession(owner="m", boot=1))
+    with log.limit("MAX_SESSIONS", 2):
+        log.do(c.OpenSession(owner="o", boot=1))
+    log.do(c.ExpireSession(session=session, last_index=1))
+    log.twice(c.ExpireSession(session=session, last_index=session))
+    command = c.EvictWork(items=(UNKNOWN_ITEM,))
+    log.enter(session, 1, command)
+    with log.limit("WINDOW", len(log.state.sessions.rows[1].kept)):
+        log.do(command)
+        log.enter(1, 1, command)
+
+
+@since(1)
+def voters(log: Transcript) -> None:
+    log.do(c.ChangeVoters())
+    log.do(c.TransferLeadership(term=1, by="n"))
+    for node in "mopqr":
+        log.join(node)
+    log.set_voters("m", "n")
+    for target in (None, "m", "o"):
+        log.do(c.TransferLeadership(term=1, to=target, by="n"))
+    log.do(c.RevokeMember(member="m", by="n"))
+    log.twice(c.SetTiming(timing="wan", by="n"))
+    log.do(c.RaiseFormat(format=1000, by="n"))
+    log.do(c.RaiseFormat(format=1000, without=("m", "o", "p"), by="n"))
+
+
+@since(1)
+def joining(log: Transcript) -> None:
+    log.join("m", boot=2)
+    log.join("m", boot=2)
+    log.join("m", boot=1)
+    log.join("m", boot=2, nonce="f" * 32)
+    log.join("m", key=A)
+    log.join("o", key=A)
+    with log.limit("MAX_MEMBERS", 2):
+        log.join("o")
+        admit(log, "o", "node", A)
+    log.join("o", reach=Reach(anchors=("n",)))
+    for relays in (("n", "n"), ("x",), ("m",), ("n",)):
+        log.join("o", reach=Reach(inbound=False, anchors=relays))
+    for _ in range(2):
+        log.add(target="m")
+    log.claim(node="m", boot=2)
+    log.join("m", boot=3)
+    log.claim(node="m", boot=3)
+    log.twice(c.RevokeMember(member="m", by="n"))
+    log.join("m", boot=4)
+    log.do(c.OpenSession(owner="m", boot=4))
+    log.do(c.RestartNode(node="n", by="m"))
+
+
+@since(1)
+def tokens(log: Transcript) -> None:
+    token = admit(log, "m", "node", A)
+    log.do(c.CreateToken(token=token, role="node", lifetime_s=60, by="n"))
+    with log.limit("MAX_TOKENS", 1):
+        admit(log, "o", "node", B)
+    for member in "mo":
+        log.do(c.AdmitMember(token=token, member=member, name="name", key=A, by="n"))
+    log.twice(c.ExpireToken(token=token, by="n"))
+    admit(log, "o", "node", B, only="p")
+    admit(log, "m", "node", B)
+    admit(log, "m", "node", B, only="m")
+    admit(log, "n", "node", B, only="n")
+    admit(log, "o", "node", A)
+    admit(log, "n", "voter", B, only="n")
+
+
+@since(1)
+def roles(log: Transcript) -> None:
+    admit(log, "ada", "operator", A)
+    admit(log, "bob", "viewer", B)
+    log.do(c.RestartNode(node="n", by="bob"))
+    log.do(c.RestartNode(node="bob", by="ada"))
+    log.join("bob", key=B)
+    for member in ("x", "n", "ada"):
+        log.do(c.RevokeMember(member=member, by="n"))
+        log.do(c.ChangeRole(member=member, role="node", by="n"))
+    log.twice(c.ChangeRole(member="bob", role="operator", by="n"))
+
+
+@since(1)
+def node_modes(log: Transcript) -> None:
+    for node in "nx":
+        log.twice(c.SetNodeMode(node=node, mode="draining", deadline_s=30, by="n"))
+        log.do(c.ClaimWork(node=node, boot=1, kinds=("selfplay",), slots=1))
+        log.do(c.SetNodeMode(node=node, mode="active", by="n"))
+        log.do(c.RestartNode(node=node, by="n"))
+        log.do(c.ResetCircuits(node=node, by="n"))
+    log.twice(c.SetConfigMode(config=CONFIG, mode="paused", by="n"))
+
+
+@since(1)
+def queueing(log: Transcript) -> None:
+    log.do(add_work(config=OTHER_CONFIG))
+    log.do(add_work(depends_on=(UNKNOWN_ITEM,)))
+    log.do(add_work(target="x"))
+    log.do(add_work(replace(SELFPLAY, weights=A)))
+    log.do(add_work(needs=Needs(gpu=True, memory_bytes=7), target="n"))
+    item = log.state.index
+    with log.limit("MAX_LIVE_ITEMS", 1), log.limit("MANY_LIVE_ITEMS", 1):
+        log.do(add_work())
+    with log.limit("MAX_PENDING", {"selfplay": 1}):
+        log.do(add_work())
+    with log.limit("MAX_ITEMS", 1):
+        log.do(add_work())
+    with log.limit("MAX_STATE_BYTES", 1_000_000), log.limit("RESERVE_BYTES", 999_999):
+        log.do(add_work())
+    dependent = log.add(after=(item,))
+    log.add(after=(dependent,))
+    log.do(c.RetryWork(item=item, by="n"))
+    for target in (item, dependent, UNKNOWN_ITEM):
+        log.twice(c.ReleaseWork(item=target))
+        log.twice(c.CancelWork(item=target, by="n"))
+        log.twice(c.RetryWork(item=target, by="n"))
+    log.do(add_work(depends_on=(item, dependent)))
+    log.do(c.EvictWork(items=(item, dependent, UNKNOWN_ITEM)))
+
+
+@since(1)
+def claims(log: Transcript) -> None:
+    item = log.add(attempts=3)
+    log.add(after=(item,))
+    log.twice(c.ReturnWork(item=item, claim=log.claim().claim, reason="R"))
+    log.do(c.ExpireClaim(item=item, claim=log.claim().claim))
+    log.do(c.ReapClaim(item=item, claim=log.claim().claim))
+    log.do(c.FailWork(item=item, claim=log.claim().claim, reason="R"))
+    item = log.add()
+    complete = c.CompleteWork(item=item, claim=log.claim().claim, outcome=SELFPLAY_DONE)
+    log.do(replace(complete, item=UNKNOWN_ITEM))
+    log.do(replace(complete, claim=1))
+    log.do(replace(complete, outcome=trained(A)))
+    log.twice(complete)
+
+
+@since(1)
+def claim_rejections(log: Transcript) -> None:
+    publish(log, A)
+    log.join("m", abilities=able(kinds=("selfplay",)))
+    item = log.add()
+    log.do(c.FailWork(item=item, claim=log.claim().claim, reason="R"))
+    log.do(c.SetConfigMode(config=OTHER_CONFIG, mode="paused", by="n"))
+    log.add(config=OTHER_CONFIG)
+    log.add(needs=Needs(gpu=True))
+    log.add(needs=Needs(memory_bytes=1 << 50))
+    log.add(target="m")
+    log.add(after=(item,))
+    for opponent in ("random-1", "heuristic-1"):
+        log.add(EvaluationWork(A, opponent, 20, 32))
+    log.add()
+    log.claim()
+    log.claim(node="m")
+    log.do(c.ClaimWork(node="n", boot=1, kinds=("training",), slots=1))
+
+
+@since(1)
+def shards(log: Transcript) -> None:
+    facts = replace(shard(1), sha256=A, run_id=C[:32])
+    item = log.add()
+    register = c.RegisterShard(item=item, claim=log.claim().claim, shard=facts)
+    log.twice(register)
+    log.do(replace(register, shard=replace(facts, games=1)))
+    log.do(replace(register, shard=replace(facts, sha256=B, first_game=5)))
+    log.do(replace(register, shard=replace(facts, config=OTHER_CONFIG)))
+    log.do(replace(register, shard=replace(facts, config=OTHER_CONFIG), item=0))
+    with log.limit("MAX_SHARDS", 1):
+        log.register(2)
+    log.register(2)
+
+
+@since(1)
+def training_jobs(log: Transcript) -> None:
+    publish(log, A)
+    log.do(add_work(training((B,))))
+    log.do(add_work(training((sha(1),), parent=B)))
+    log.twice(add_work(replace(training((sha(1),), parent=A), rollback="R")))
+    claimed = log.claim()
+    complete = c.CompleteWork(item=claimed.items[0], claim=claimed.claim, outcome=trained(A))
+    with log.limit("MAX_MODELS", 1):
+        log.do(complete)
+    log.do(complete)
+
+
+@since(1)
+def promotion(log: Transcript) -> None:
+    for model in (A, B, C):
+        publish(log, model)
+    log.do(add_work(EvaluationWork(A, D, 20, 32)))
+    evaluate = add_work(EvaluationWork(A, B, 20, 32))
+    log.twice(evaluate)
+    claimed = log.claim()
+    for outcome in (match(0, 0, 0), match(1, 4, 15)):
+        log.do(c.CompleteWork(item=claimed.items[0], claim=claimed.claim, outcome=outcome))
+    log.do(evaluate)
+    log.do(promote(A, against=B))
+    for model in (A, D):
+        log.twice(c.SetGenerator(config=CONFIG, model=model, reason="R"))
+        log.twice(promote(model, against=None))
+    log.do(reject(B, "promoted"))
+    log.twice(reject(B))
+    log.do(reject(C, "undecided"))
+
+
+@since(2)
+def partial_matches_and_lost_shards(log: Transcript) -> None:
+    log.join("m", supports=1)
+    publish(log, A)
+    log.twice(add_work(EvaluationWork(A, "random-1", 20, 32, first_opening=0)))
+    log.twice(c.ForgetShards(shards=(sha(1),)))
+
+
+@since(3)
+def shared_settings(log: Transcript) -> None:
+    values = (("pipeline.batch_size", "32"), ("pipeline.network", '"v2"'))
+    log.twice(c.ShareSettings(values=values, by="n"))
+    with log.limit("MAX_SETTINGS", 2):
+        log.do(c.ShareSettings(values=(("pipeline.max_reuse", "2"),), by="n"))
+    # Long text is truncated, and any value of 64 characters is abbreviated like a hash.
+    for value in ("null", "1" * 34, "1" * 400):
+        log.do(c.ShareSettings(values=(("pipeline.batch_size", value),), by="n"))
+
+
+@since(3)
+def manual_promotion(log: Transcript) -> None:
+    publish(log, A)
+    publish(log, B, parent=A)
+    log.do(c.SetGenerator(config=CONFIG, model=B, reason="R"))
+    log.do(c.SetChampion(config=OTHER_CONFIG, model=A, reason="R", by="n"))
+    for model in (A, B, B, A, C, None):
+        log.do(c.SetChampion(config=CONFIG, model=model, reason="R", by="n"))
+
+
+@since(3)
+def retention(log: Transcript) -> None:
+    log.join("m", signs=False, ephemeral=True)
+    for model in (A, B, C):
+        publish(log, model)
+        log.do(reject(model))
+    for node in "mx":
+        log.do(c.ReportFiles(node=node, has=(sha(1), A, A[:-1] + "0"), lacks=(B,)))
+    log.do(c.RetireModels(models=(A, B, C)))
+    log.twice(c.RetireShards(config=CONFIG, shards=(sha(1),)))
+    log.register(1)
+
+
+@since(4)
+def imports(log: Transcript) -> None:
+    games = c.ImportGames(shard=replace(shard(1), sha256=D), written_ms=7, source="S", by="n")
+    log.twice(games)
+    log.do(replace(games, shard=shard(1)))
+    log.register(2)
+    with log.limit("MAX_REMEMBERED_BYTES", 0):
+        for retired in (D, sha(2)):
+            log.do(c.RetireShards(config=CONFIG, shards=(retired,)))
+    log.do(games)
+    model = c.ImportNetwork(config=CONFIG, model=A, bytes=9, parent=B, state=C, source="S", by="n")
+    log.twice(model)
+    log.do(replace(model, config=OTHER_CONFIG))
+    with log.limit("MAX_MODELS", 1):
+        log.do(replace(model, model=B))
+    log.do(c.ResetCircuits(node="n", circuit="training", by="n"))
+
+
+@since(9)
+def optional_fields(log: Transcript) -> None:
+    log.join("m", after="R")
+    item = log.add(replace(SELFPLAY, teacher="heuristic-3"), needs=Needs(gpu=True))
+    log.do(c.ReleaseWork(item=item, card=True))
+    claim = log.claim().claim
+    facts = replace(shard(1), quality=ShardQuality(32.0, 0.75, 11))
+    log.do(c.RegisterShard(item=item, claim=claim, shard=facts))
+    log.do(c.ReturnWork(item=item, claim=claim, reason="R", left=B))
+    log.publish(5, architecture="4 × 48")
+    log.do(add_work(replace(training((sha(1),)), preset="scout")))
+    log.do(
+        c.ImportNetwork(
+            config=CONFIG,
+            model=A,
+            bytes=9,
+            parent=None,
+            state=None,
+            source="S",
+            outlook=True,
+            by="n",
+        )
+    )
+
+
+def record() -> None:
+    """Record new scenarios and new formats. Refuse to change anything already recorded."""
+    for scenario, first_format in FIRST_FORMAT.items():
+        if first_format > formats.NEWEST:
+            continue
+        path, text = transcript_path(scenario), render(scenario, first_format, formats.NEWEST)
+        if path.exists() and not text.startswith(path.read_text("utf-8")):
+            raise SystemExit(f"{path} would change. Gate the change on a new state format.")
+        path.write_text(text, "utf-8")
+
+
+if __name__ == "__main__":
+    record()

@@ -1,0 +1,160 @@
+"""Stored strings are part of the state digest, so rewording one makes mixed clusters diverge."""
+
+import ast
+import re
+import sys
+import typing
+from collections.abc import Iterator
+from pathlib import Path
+
+import msgspec
+import pytest
+from scenarios import FIRST_FORMAT, transcript_path
+from transcript import RestoringTranscript, Transcript, render, run
+
+from ringrift.node.state import commands, formats
+from ringrift.node.state.table import row_bytes
+
+STATE_PACKAGE = Path(formats.__file__).parent
+
+# Modules, classes, functions and constants whose strings never reach a row.
+UNSTORED_SCOPES = {
+    "snapshot.py",
+    "SINCE",
+    "FormatError",
+    "_needed_for",
+    "clipped",
+    "needed",
+    "champion_before",
+    "node_mode",
+    "model_status",
+}
+UNSTORED_STRINGS = {
+    # Encoding options.
+    "big",
+    "deterministic",
+    # Used only in events.
+    "{} started anew",
+    "{} was revoked",
+    # Results of commands that are never audited.
+    "session {} is open",
+    "{} items are claimed",
+    "shard {} is kept",
+    # Unreachable: an unknown item is refused earlier.
+    "Work item {} is not known.",
+}
+
+each_scenario = pytest.mark.parametrize("scenario", FIRST_FORMAT)
+
+
+@each_scenario
+def test_results_and_digests_match_the_recording(scenario):
+    recorded = transcript_path(scenario).read_text("utf-8")
+    actual = render(scenario, FIRST_FORMAT[scenario], formats.NEWEST)
+    assert actual.splitlines() == recorded.splitlines(), "see tests/released/README.md"
+
+
+@each_scenario
+def test_restoring_a_snapshot_changes_no_result(scenario):
+    assert run(scenario, formats.NEWEST, RestoringTranscript) == run(scenario, formats.NEWEST)
+
+
+def test_every_command_is_recorded():
+    recorded = "".join(transcript_path(scenario).read_text("utf-8") for scenario in FIRST_FORMAT)
+    tags = {command.__struct_config__.tag for command in typing.get_args(commands.Command)}
+    assert tags == set(re.findall(r"^ *\d+ \w{12} (\w+)", recorded, re.MULTILINE))
+
+
+def test_every_string_in_the_state_package_is_pinned():
+    stored, executed = trace_scenarios()
+    unpinned, exempt = [], set()
+    for path in sorted(STATE_PACKAGE.rglob("*.py")):
+        if path.name in UNSTORED_SCOPES:
+            continue
+        for literal, in_function in string_literals(ast.parse(path.read_text("utf-8"))):
+            template = template_of(literal)
+            pattern = ".*".join(re.escape(part) for part in template.split("{}") if part)
+            reached = not in_function or (str(path), literal.lineno) in executed
+            if template in UNSTORED_STRINGS:
+                exempt.add(template)
+            elif pattern and not (reached and re.search(pattern, stored)):
+                unpinned.append(f"{path.name}:{literal.lineno}: {template!r}")
+    advice = "Add a scenario that stores each string, or list it as unstored:"
+    assert not unpinned, "\n".join([advice, *unpinned])
+    assert exempt == UNSTORED_STRINGS
+
+
+def trace_scenarios() -> tuple[str, set[tuple[str, int]]]:
+    """Run all scenarios. Return the strings they store, one per line, and the executed lines."""
+    stored, executed = set[str](), set[tuple[str, int]]()
+    package = str(STATE_PACKAGE)
+
+    class Collector(Transcript):
+        def _apply(self, *arguments):
+            previous = sys.gettrace()
+            sys.settrace(trace)
+            try:
+                applied = super()._apply(*arguments)
+            finally:
+                sys.settrace(previous)
+            stored.update(strings_in(msgspec.to_builtins(applied.result)))
+            for table in self.state.tables().values():
+                for key, row in table.items():
+                    stored.update(strings_in(msgspec.msgpack.decode(row_bytes(key, row))))
+            return applied
+
+    def trace(frame, event, argument):
+        if not frame.f_code.co_filename.startswith(package):
+            return None
+        executed.add((frame.f_code.co_filename, frame.f_lineno))
+        return trace
+
+    for scenario, first_format in FIRST_FORMAT.items():
+        for state_format in {first_format, formats.NEWEST}:
+            run(scenario, state_format, Collector)
+    return "\n".join(stored), executed
+
+
+def strings_in(value: object) -> Iterator[str]:
+    if isinstance(value, str):
+        yield value
+    elif isinstance(value, dict | list | tuple):
+        for item in value.items() if isinstance(value, dict) else value:
+            yield from strings_in(item)
+
+
+def string_literals(node: ast.AST, in_function: bool = False) -> Iterator[tuple[ast.expr, bool]]:
+    """Yield each string literal that could be stored, and whether it is inside a function."""
+    match node:
+        case ast.Expr(value=ast.Constant()) | ast.Assert() | ast.Raise() | ast.Compare():
+            return
+        case ast.Subscript(value=ast.Name(id="Literal" | "Annotated")):
+            return
+        case ast.Call(func=ast.Name(id="TypeVar" | "Table")):
+            return
+        case (
+            ast.FunctionDef(name=name)
+            | ast.ClassDef(name=name)
+            | ast.AnnAssign(target=ast.Name(id=name))
+        ) if name in UNSTORED_SCOPES:
+            return
+        case ast.Constant(value=str()):
+            yield node, in_function
+            return
+        case ast.JoinedStr(values=values):
+            yield node, in_function
+            children = [part.value for part in values if isinstance(part, ast.FormattedValue)]
+        case ast.FunctionDef(body=children):
+            in_function = True
+        case ast.ClassDef(body=children):
+            pass
+        case _:
+            children = ast.iter_child_nodes(node)
+    for child in children:
+        yield from string_literals(child, in_function)
+
+
+def template_of(literal: ast.expr) -> str:
+    """Return the text of a literal, with `{}` for each interpolated value."""
+    parts = literal.values if isinstance(literal, ast.JoinedStr) else [literal]
+    return "".join(part.value if isinstance(part, ast.Constant) else "{}" for part in parts)
