@@ -20,6 +20,7 @@ import msgspec
 from ringrift.wire.actions import ActionReply, ActionRequest
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.join import JoinReply, JoinRequest, Place, RenewReply, RenewRequest, Token
+from ringrift.wire.proxy import Proxy
 from ringrift.wire.views import (
     AuditLineView,
     AuditView,
@@ -95,6 +96,7 @@ class Remote:
 
     url: str
     data: Path
+    proxy: Proxy | None = None
 
     def __str__(self) -> str:
         return self.url
@@ -156,7 +158,7 @@ def socket_of(data: Path) -> Path:
     return data / SOCKET_NAME
 
 
-def ask_to_join(token: Token, wish: JoinRequest) -> JoinReply:
+def ask_to_join(token: Token, wish: JoinRequest, proxy: Proxy | None = None) -> JoinReply:
     """Knock where the token says until a voter answers; see `wire.join`.
 
     Raises RefusedError with the cluster's own sentence, and NotRunningError when nobody answers.
@@ -164,7 +166,7 @@ def ask_to_join(token: Token, wish: JoinRequest) -> JoinReply:
     context = tls_context()
     context.load_verify_locations(cadata=token.root)
     urls = [url_of(place) for place in token.places]
-    return _ask_around(context, urls, "/join", msgspec.json.encode(wish), JoinReply)
+    return _ask_around(context, urls, "/join", msgspec.json.encode(wish), JoinReply, proxy)
 
 
 def url_of(place: Place) -> str:
@@ -175,15 +177,27 @@ def url_of(place: Place) -> str:
 def ask_to_renew(remote: Remote, places: Sequence[Place], wish: RenewRequest) -> RenewReply:
     """Have credentials renewed, by the remote node or at other places; raises ClientError."""
     urls = [remote.url, *map(url_of, places)]
-    return _ask_around(remote.context(), urls, "/renew", msgspec.json.encode(wish), RenewReply)
+    return _ask_around(
+        remote.context(), urls, "/renew", msgspec.json.encode(wish), RenewReply, remote.proxy
+    )
 
 
 def _ask_around(
-    context: ssl.SSLContext, urls: Sequence[str], path: str, body: bytes, kind: type[T]
+    context: ssl.SSLContext,
+    urls: Sequence[str],
+    path: str,
+    body: bytes,
+    kind: type[T],
+    proxy: Proxy | None,
 ) -> T:
+    from ringrift.wire.tunnel import Transport
+
     problems: list[str] = []
     with httpx.Client(
-        verify=context, timeout=_JOIN_TIMEOUT, headers=_HEADERS, trust_env=False
+        transport=Transport(context, proxy),
+        timeout=_JOIN_TIMEOUT,
+        headers=_HEADERS,
+        trust_env=False,
     ) as http:
         for url in urls:
             try:
@@ -235,6 +249,8 @@ def _refusal(status: int, body: bytes | bytearray) -> RefusedError:
 
 
 def _failure(error: httpx.TransportError, address: Address) -> ClientError:
+    if isinstance(error, httpx.ProxyError):
+        return NotRunningError(f"Cannot connect to {address} through {error}.")
     if isinstance(error, httpx.ReadTimeout | httpx.WriteTimeout):
         return NotRunningError(f"The node at {address} took the call but did not answer in 5 s.")
     if isinstance(address, Remote):
@@ -278,11 +294,26 @@ def _options(address: Address) -> dict[str, Any]:
     return {"base_url": url, "timeout": _TIMEOUT, "headers": _HEADERS, "trust_env": False}
 
 
+def _transport(address: Address) -> httpx.HTTPTransport:
+    from ringrift.wire.tunnel import Transport  # Deferred, because it imports trio.
+
+    if isinstance(address, Remote):
+        return Transport(address.context(), address.proxy)
+    return httpx.HTTPTransport(**_connection(address))
+
+
+def _async_transport(address: Address) -> httpx.AsyncHTTPTransport:
+    from ringrift.wire.tunnel import AsyncTransport
+
+    if isinstance(address, Remote):
+        return AsyncTransport(address.context(), address.proxy)
+    return httpx.AsyncHTTPTransport(**_connection(address))
+
+
 def _connection(address: Address) -> dict[str, Any]:
-    verify = address.context() if isinstance(address, Remote) else True
     uds = str(address) if isinstance(address, Path) else None
     # A stale SSL_CERT_FILE would end every verb here, though none asks anybody whom it is about.
-    return {"verify": verify, "uds": uds, "trust_env": False}
+    return {"uds": uds, "trust_env": False}
 
 
 def _check_peer(response: httpx.Response, address: Address) -> None:
@@ -308,7 +339,7 @@ class Client:
 
     def __init__(self, address: Address) -> None:
         self.address = _checked(address)
-        transport = httpx.HTTPTransport(**_connection(address))
+        transport = _transport(address)
         self._http = httpx.Client(transport=transport, **_options(address))
 
     def __enter__(self) -> "Client":
@@ -403,7 +434,7 @@ class AsyncClient:
     def __init__(self, address: Address) -> None:
         self.address = _checked(address)
         self._models: tuple[str, ModelsView] | None = None
-        transport = httpx.AsyncHTTPTransport(**_connection(address))
+        transport = _async_transport(address)
         self._http = httpx.AsyncClient(transport=transport, **_options(address))
 
     async def __aenter__(self) -> "AsyncClient":
