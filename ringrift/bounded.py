@@ -42,7 +42,7 @@ def open_bounded(path: Path, max_bytes: int | None, *, pipes: bool = False) -> i
     raw = io.FileIO(
         os.fspath(path), opener=lambda name, flags: os.open(name, flags | os.O_NONBLOCK)
     )
-    file = io.BufferedReader(raw)
+    file: io.BufferedReader = io.BufferedReader(raw)
     try:
         os.set_blocking(file.fileno(), True)
         status = os.fstat(file.fileno())

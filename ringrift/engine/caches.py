@@ -31,6 +31,15 @@ def cache_directory(spare: Path | None = None) -> Path:
     return _temporary()
 
 
+def kernel_directories() -> tuple[Path, ...]:
+    """Return the writable kernel cache, followed by the usual one if that is read-only.
+
+    Running ringrift once with sudo can leave a cache that only root can write to.
+    """
+    usual = cache_directory() / "ringrift" / "numba"
+    return (usual,) if can_write(usual) else (_temporary() / "ringrift" / "numba", usual)
+
+
 def with_caches(environment: Mapping[str, str], spare: Path) -> dict[str, str]:
     """The environment of a child that is to have its caches where `cache_directory` says."""
     return {**environment, VARIABLE: str(cache_directory(spare))}

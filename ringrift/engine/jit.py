@@ -7,12 +7,10 @@ and of what compiled them. Where the sources lie does not matter, nor which proc
 (x86-64-v2 to v4) this is: checkouts and machines with one home share what was compiled.
 """
 
-import fcntl
 import hashlib
 import os
 import sys
 from collections.abc import Callable, Collection
-from contextlib import suppress
 from functools import cache
 from pathlib import Path
 from typing import Any, ParamSpec, TypeVar, cast, get_origin
@@ -25,7 +23,8 @@ from numba.core import config as numba_config  # noqa: TID251
 from numpy.typing import NDArray
 
 from ringrift.engine.by_address import by_address
-from ringrift.engine.caches import CacheError, cache_directory, can_write
+from ringrift.engine.caches import CacheError, can_write, kernel_directories
+from ringrift.engine.kernel_cache import KernelFiles
 
 ENGINE_FOLDER = Path(__file__).parent
 
@@ -33,7 +32,9 @@ COMPILED_FOLDER = ENGINE_FOLDER.parent / "compiled"
 """What a wheel brings of the cache, under the same names; a checkout has none."""
 
 # Plain Python that no kernel imports: editing it must not throw compiled kernels away.
-NOT_COMPILED = frozenset({"bench.py", "game.py", "notation.py", "terminal", "verify.py"})
+NOT_COMPILED = frozenset(
+    {"bench.py", "caches.py", "game.py", "kernel_cache.py", "notation.py", "terminal", "verify.py"}
+)
 
 # Row slots are int16, and int() keeps them so in compiled code: every kernel called with one would
 # be compiled a second time. In plain Python it keeps arithmetic on them from overflowing.
@@ -47,17 +48,23 @@ _CHOSEN_BY_USER = os.environ.get("NUMBA_CACHE_DIR")
 
 
 def cache_root() -> Path:
-    """The user's own NUMBA_CACHE_DIR, or the folder under which every digest has its own.
+    """Return the directory that compiled kernels are written to.
 
-    Raises CacheError where this user cannot write.
+    Raises:
+        CacheError: No writable directory is available.
     """
+    return cache_roots()[0]
+
+
+def cache_roots() -> tuple[Path, ...]:
+    """Return the directories that kernels are loaded from. Only the first is written to."""
     if not _CHOSEN_BY_USER:
-        return cache_directory() / "ringrift" / "numba"
+        return (*kernel_directories(), COMPILED_FOLDER)
     if not can_write(Path(_CHOSEN_BY_USER).absolute()):
         raise CacheError(
             f"NUMBA_CACHE_DIR is {_CHOSEN_BY_USER}, where this user cannot write; choose another"
         )
-    return Path(_CHOSEN_BY_USER)
+    return Path(_CHOSEN_BY_USER), COMPILED_FOLDER
 
 
 _LEVELS = {
@@ -117,7 +124,7 @@ def _folder_of(source: Path = ENGINE_FOLDER) -> str:
 
 def compiled_before() -> bool:
     """Whether kernels of these sources were compiled before."""
-    return any((cache / _folder_of()).is_dir() for cache in (cache_root(), COMPILED_FOLDER))
+    return any(os.access(root / _folder_of(), os.R_OK) for root in cache_roots())
 
 
 class _BySources(cast(Any, caching)._CacheLocator):
@@ -135,6 +142,9 @@ class _BySources(cast(Any, caching)._CacheLocator):
     def get_cache_path(self) -> str:
         return str(self._folder)
 
+    def ensure_cache_path(self) -> None:
+        """Do nothing: `KernelFiles.save` creates the directory and handles errors."""
+
     def get_source_stamp(self) -> str:
         return ""
 
@@ -147,36 +157,26 @@ class _MachineCode(cast(Any, caching).CompileResultCacheImpl):
 
 
 class _SharedCache(cast(Any, caching).FunctionCache):
-    """The cached machine code of a kernel, for processes that compile it at the same time.
-
-    numba numbers a file by the index that it has read. Two that saved at one moment would take the
-    same number, and one run the other's machine code from then on. What a wheel brought is read
-    where it lies.
-    """
+    """A kernel's cached machine code, shared between processes and verified before loading."""
 
     _impl_class = _MachineCode
 
     def __init__(self, function: Any) -> None:
         super().__init__(function)  # pyright: ignore[reportUnknownMemberType]
-        folder = COMPILED_FOLDER / Path(self.cache_path).relative_to(cache_root())
-        self._brought = cast(Any, caching).IndexDataCacheFile(
-            str(folder), self._impl.filename_base, ""
-        )
+        folder = Path(*Path(self.cache_path).parts[-2:])
+        dumps, trace = cast(Any, caching).dumps, cast(Any, caching)._cache_log
+        self._sources = [
+            KernelFiles(root / folder, self._impl.filename_base, dumps, trace)
+            for root in cache_roots()
+        ]
+        self._cache_file = self._sources[0]
 
     def _load_overload(self, sig: Any, target_context: Any) -> Any:
-        found = super()._load_overload(sig, target_context)  # pyright: ignore
-        if found is None:
-            data = self._brought.load(self._index_key(sig, target_context.codegen()))
-            found = None if data is None else self._impl.rebuild(target_context, data)
-        return cast(Any, found)
-
-    def save_overload(self, sig: Any, data: Any) -> None:
-        folder = Path(self.cache_path)
-        folder.mkdir(parents=True, exist_ok=True)
-        with (folder / "lock").open("w") as lock:
-            with suppress(OSError):  # a file system without locks
-                fcntl.flock(lock, fcntl.LOCK_EX)
-            super().save_overload(sig, data)  # pyright: ignore[reportUnknownMemberType]
+        key = self._index_key(sig, target_context.codegen())
+        for source in self._sources:
+            if (code := source.load(key)) is not None:
+                return self._impl.rebuild(target_context, code)
+        return None
 
 
 def kernel(function: Callable[P, R]) -> Callable[P, R]:

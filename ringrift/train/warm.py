@@ -8,6 +8,7 @@ of baselines and fits are there.
 
 import fcntl
 import hashlib
+import os
 import time
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
@@ -20,7 +21,8 @@ from numpy.typing import NDArray
 
 from ringrift.engine.baselines import BASELINES, RANDOM_NAME
 from ringrift.engine.config import Config
-from ringrift.engine.jit import COMPILED_FOLDER, COMPILER, ENGINE_FOLDER, cache_root, sources_digest
+from ringrift.engine.jit import COMPILER, ENGINE_FOLDER, cache_root, cache_roots, sources_digest
+from ringrift.engine.kernel_cache import warn_unwritable
 from ringrift.engine.kernels import (
     choose,
     list_choices,
@@ -56,6 +58,9 @@ from ringrift.wire.job import COMPILING, EvaluationJob, JobSpec, Progress, Selfp
 _CONFIG = Config("hex8", 2)
 _WAIT_S = 0.5
 
+_in_memory: set[Path] = set()
+"""Markers of the parts that this process has loaded. They stay usable if the cache is lost."""
+
 
 def marker(part: str = "rows") -> Path:
     """The file that says that a part, by default the last, is compiled on this machine."""
@@ -66,9 +71,13 @@ def marker(part: str = "rows") -> Path:
 
 
 def compiled(parts: Collection[str]) -> bool:
-    """Whether these are compiled on this machine, or came with the wheel."""
-    markers = [marker(part) for part in parts]
-    return all(each.exists() or (COMPILED_FOLDER / each.name).exists() for each in markers)
+    """Return whether all `parts` are in memory, in the cache or included in the wheel."""
+    read_only = cache_roots()[1:]
+    return all(
+        path in _in_memory
+        or any(os.access(root / path.name, os.F_OK) for root in (path.parent, *read_only))
+        for path in map(marker, parts)
+    )
 
 
 def compile_kernels(
@@ -79,7 +88,6 @@ def compile_kernels(
     Asked to stop, it returns after the part that it is at; the job then stops by itself.
     """
     parts = ALL if parts is None else parts
-    cache_root().mkdir(parents=True, exist_ok=True)
     while missing := [part for part in parts if not compiled((part,))]:
         done = len(parts) - len(missing)
         world.emit(Progress(done=done, total=len(parts), unit=COMPILING, rate=None))
@@ -91,18 +99,30 @@ def compile_kernels(
 
 def use_kernels() -> None:
     """Use every kernel once, so that this process has their machine code."""
-    for part in _PARTS.values():
-        part.use(tables_for(_CONFIG))
+    for name in _PARTS:
+        _load(name)
+
+
+def _load(name: str) -> None:
+    _PARTS[name].use(tables_for(_CONFIG))
+    _in_memory.add(marker(name))
 
 
 def _compile(name: str) -> bool:
-    """Compile a part, unless another process is at it or just was."""
-    with marker(name).with_suffix(".lock").open("w") as lock:
-        if not _locked(lock.fileno()) or marker(name).exists():
-            return False
-        _PARTS[name].use(tables_for(_CONFIG))
-        marker(name).touch()
-        return True
+    """Compile a part. Return False if another process is compiling it or has just finished."""
+    path = marker(name)
+    try:
+        path.parent.mkdir(parents=True, exist_ok=True)
+        with path.with_suffix(".lock").open("w") as lock:
+            if not _locked(lock.fileno()) or path.exists():
+                return False
+            _load(name)
+            path.touch()
+    except OSError as error:
+        if not isinstance(error, FileNotFoundError):  # a deleted cache is simply created again
+            warn_unwritable(path.parent, error)
+        _load(name)
+    return True
 
 
 def _locked(fd: int) -> bool:

@@ -117,6 +117,13 @@ def test_what_a_wheel_brings_is_not_compiled_again(tmp_path: Path) -> None:
     assert not [*own.rglob("double*")]
 
 
+def test_damaged_wheel_kernel_is_recompiled_into_the_users_cache(tmp_path: Path) -> None:
+    assert hits(tmp_path / "built", tmp_path / "build") == 0
+    wheel = tmp_path / "build" / "ringrift" / "numba"
+    next(wheel.rglob("*.nbc")).write_bytes(b"")
+    assert [hits(tmp_path / "installed", tmp_path / "own", wheel) for _ in range(2)] == [0, 1]
+
+
 def test_importing_players_names_their_versions() -> None:
     assert baselines.RANDOM_NAME == "random-1"
     assert heuristic.HEURISTIC_NAME == "heuristic-1"

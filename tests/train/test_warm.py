@@ -12,6 +12,7 @@ import pytest
 from replacing import Instead
 
 import ringrift
+from ringrift.engine import jit
 from ringrift.train import warm
 from ringrift.train.world import World
 from ringrift.wire.job import JobLine, Progress
@@ -85,10 +86,22 @@ def test_without_locks_each_job_compiles_for_itself(
     assert warm.compiled(warm.ALL)
 
 
+def test_unwritable_cache_does_not_fail_the_job(place: Path) -> None:
+    place.touch()
+    warm.compile_kernels(world_of([], []), lambda _: None, warm.SELFPLAY)
+    assert warm.compiled(warm.SELFPLAY)
+
+
+def test_compilation_finishes_while_the_cache_keeps_being_deleted(place: Path) -> None:
+    world = World(lambda: 0.0, lambda _: shutil.rmtree(place, ignore_errors=True), lambda: False)
+    warm.compile_kernels(world, lambda _: None, warm.SELFPLAY)
+    assert warm.compiled(warm.SELFPLAY)
+
+
 def test_what_came_with_the_wheel_is_not_compiled(place: Path, instead: Instead) -> None:
     brought = place.with_name("brought")
     brought.mkdir()
-    instead(warm.COMPILED_FOLDER, brought)
+    instead(jit.COMPILED_FOLDER, brought)
     assert not warm.compiled(warm.SELFPLAY)
     for part in warm.SELFPLAY:
         (brought / warm.marker(part).name).touch()

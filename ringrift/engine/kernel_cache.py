@@ -1,0 +1,117 @@
+"""Store compiled kernels in checksummed files.
+
+numba's own cache files have no checksum: a truncated file raises an exception, and a flipped bit is
+executed. Here a damaged or unreadable file is a cache miss, so the kernel is recompiled and the
+file replaced. A cache that cannot be written costs compile time but never fails a job.
+"""
+
+import fcntl
+import hashlib
+import logging
+import os
+import pickle
+from collections.abc import Callable, Hashable
+from contextlib import suppress
+from functools import cache
+from pathlib import Path
+from typing import Any
+
+from ringrift.bounded import MIB, read_bounded
+
+MAX_FILE_BYTES = 256 * MIB
+_CHECKSUM_BYTES = hashlib.sha256().digest_size
+
+_logger = logging.getLogger(__name__)
+
+
+class KernelFiles:
+    """One kernel's cache files: an index of its signatures and a data file for each signature.
+
+    This replaces numba's `IndexDataCacheFile`.
+
+    Args:
+        folder: Directory that holds the files. It is created when needed.
+        stem: Prefix of the file names.
+        dumps: Pickler that can serialize numba's types.
+        trace: Logging function for `NUMBA_DEBUG_CACHE`.
+    """
+
+    def __init__(
+        self, folder: Path, stem: str, dumps: Callable[[Any], bytes], trace: Callable[..., None]
+    ) -> None:
+        self._folder, self._stem, self._dumps, self._trace = folder, stem, dumps, trace
+        self._index = folder / f"{stem}.nbi"
+
+    def load(self, key: Hashable) -> Any:
+        """Return the code saved under `key`, or None if it is missing or damaged."""
+        keys = self._keys()
+        if key not in keys:
+            return None
+        entry = self._read(self._data(keys.index(key)), "data")
+        # File numbers are reused after an index is lost, so each data file repeats its key.
+        return entry[1] if entry is not None and entry[0] == key else None
+
+    def save(self, key: Hashable, code: Any) -> None:
+        """Save `code` under `key`, or log a warning if the cache cannot be written."""
+        try:
+            self._folder.mkdir(parents=True, exist_ok=True)
+            with (self._folder / "lock").open("w") as lock:
+                with suppress(OSError):  # some file systems do not support locks
+                    fcntl.flock(lock, fcntl.LOCK_EX)
+                keys = self._keys()
+                if key not in keys:
+                    keys.append(key)
+                self._write(self._data(keys.index(key)), "data", (key, code))
+                self._write(self._index, "index", keys)
+        except OSError as error:
+            warn_unwritable(self._folder.parents[1], error)
+
+    def flush(self) -> None:
+        """Discard all entries."""
+        self._index.unlink(missing_ok=True)
+
+    def _keys(self) -> list[Hashable]:
+        return self._read(self._index, "index") or []
+
+    def _data(self, position: int) -> Path:
+        return self._folder / f"{self._stem}.{position + 1}.nbc"
+
+    def _read(self, path: Path, kind: str) -> Any:
+        try:
+            content = read_bounded(path, MAX_FILE_BYTES)
+        except OSError:
+            return None
+        payload, checksum = content[:-_CHECKSUM_BYTES], content[-_CHECKSUM_BYTES:]
+        if checksum != _checksum(path, payload):
+            _warn_once(f"Found damaged kernels in {self._folder.parents[1]}; recompiling them.")
+            return None
+        self._trace("[cache] %s loaded from %r", kind, str(path))
+        return pickle.loads(payload)
+
+    def _write(self, path: Path, kind: str, value: Any) -> None:
+        payload = self._dumps(value)
+        temporary = path.with_name(f"{path.name}.{os.getpid()}.tmp")
+        try:
+            temporary.write_bytes(payload + _checksum(path, payload))
+            temporary.replace(path)
+        finally:
+            temporary.unlink(missing_ok=True)
+        self._trace("[cache] %s saved to %r", kind, str(path))
+
+
+def warn_unwritable(root: Path, error: OSError) -> None:
+    """Warn, once per process and cause, that the kernel cache at `root` cannot be written."""
+    _warn_once(
+        f"Cannot write to the kernel cache {root} ({error.strerror}), so every process will "
+        "recompile its kernels. Fix the directory or set NUMBA_CACHE_DIR to a writable one."
+    )
+
+
+def _checksum(path: Path, payload: bytes) -> bytes:
+    """Hash the name as well, to reject a file that holds another file's intact contents."""
+    return hashlib.sha256(path.name.encode() + b"\0" + payload).digest()
+
+
+@cache
+def _warn_once(message: str) -> None:
+    _logger.warning(message)

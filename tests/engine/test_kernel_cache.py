@@ -1,0 +1,71 @@
+"""Damage to the kernel cache causes a cache miss, never an error or the wrong code."""
+
+import errno
+import pickle
+import shutil
+import tempfile
+from pathlib import Path
+
+import pytest
+
+from ringrift.engine.caches import kernel_directories, temporary_name
+from ringrift.engine.kernel_cache import KernelFiles
+
+
+def files_in(folder: Path, stem: str = "kernel") -> KernelFiles:
+    return KernelFiles(folder, stem, pickle.dumps, lambda *_: None)
+
+
+@pytest.mark.parametrize("pattern", ["*.nbi", "*.nbc"])
+def test_any_truncation_or_flipped_bit_is_a_miss_and_is_repaired(tmp_path, pattern):
+    files = files_in(tmp_path)
+    files.save("int", b"code")
+    (path,) = tmp_path.glob(pattern)
+    good = path.read_bytes()
+    for at in range(len(good)):
+        for damaged in (good[:at], good[:at] + bytes([good[at] ^ 1]) + good[at + 1 :]):
+            path.write_bytes(damaged)
+            assert files.load("int") is None
+            files.save("int", b"code")
+            assert files.load("int") == b"code"
+
+
+def test_stale_index_never_returns_code_for_another_signature(tmp_path):
+    files = files_in(tmp_path)
+    files.save("int", b"integer code")
+    stale = (tmp_path / "kernel.nbi").read_bytes()
+    files.flush()
+    files.save("float", b"float code")
+    (tmp_path / "kernel.nbi").write_bytes(stale)
+    assert files.load("int") is None
+
+
+def test_file_of_another_kernel_is_rejected(tmp_path):
+    for stem in "ab":
+        files_in(tmp_path, stem).save("int", stem)
+    shutil.copy(tmp_path / "a.1.nbc", tmp_path / "b.1.nbc")
+    assert files_in(tmp_path, "b").load("int") is None
+
+
+def test_full_disk_warns_once_and_keeps_existing_entries(tmp_path, monkeypatch, caplog):
+    def full(path, content):
+        path.touch()
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    files = files_in(tmp_path / "digest" / "kernels")
+    files.save("int", b"code")
+    monkeypatch.setattr(Path, "write_bytes", full)
+    files.save("float", b"code")
+    files.save("bool", b"code")
+    assert (files.load("int"), files.load("float")) == (b"code", None)
+    assert len(caplog.records) == 1
+    assert not list(tmp_path.rglob("*.tmp"))
+
+
+def test_unwritable_cache_falls_back_to_a_temporary_directory(tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
+    (tmp_path / "ringrift").touch()
+    writable, usual = kernel_directories()
+    assert writable.is_relative_to(temporary_name())
+    assert usual == tmp_path / "ringrift" / "numba"
