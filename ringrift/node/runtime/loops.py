@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from ringrift.node.runtime.clock import Clock
 from ringrift.node.runtime.settings import NodeSettings
-from ringrift.wire.views import Figure, LoopState, LoopView
+from ringrift.wire.views import Advice, Figure, LoopState, LoopView
 
 GOOD_SPELL_S = 300.0
 """A loop, or a node, that ran this long before it failed counts its failures from zero again."""
@@ -69,6 +69,7 @@ class LoopRecord:
     state: LoopState = "starting"
     reason: str = "starting"
     well: bool = True
+    advice: Advice | None = None
     runs: int = 0
     failures: int = 0
     failures_in_a_row: int = 0
@@ -99,13 +100,15 @@ class Pulse:
         reason: str = "running",
         *,
         well: bool = True,
+        advice: Advice | None = None,
     ) -> None:
         """Report one round, its figures and, in a few words, what it found.
 
         Not `well`: the loop itself goes on, but what it is there for fails, for that reason.
+        `advice` then tells health reports how to name and fix the failure.
         """
         record = self._record
-        record.well = well
+        record.well, record.advice = well, None if well else advice
         record.runs += 1
         record.last_run_at = self._clock.now()
         if figures is not None:
@@ -179,6 +182,7 @@ def loop_view(loop: Loop, record: LoopRecord, now: float) -> LoopView:
         failures=record.failures,
         restarts=record.restarts,
         figures=dict(record.figures),
+        advice=record.advice,
     )
 
 
@@ -327,7 +331,7 @@ class Supervisor:
         pause_s = self._policy.pause_s(record.failures_in_a_row, self._rng)
         crash_loop = record.failures_in_a_row >= self._policy.crash_loop_failures
         record.state = "crash-looping" if crash_loop else "backing-off"
-        record.reason = reason
+        record.reason, record.advice = reason, None
         record.retry_at = now + pause_s
         log.error("loop failed", loop=loop.name, reason=reason, exc_info=error)
         self._on_failure(loop.name, reason)
