@@ -9,6 +9,7 @@ import msgspec
 from cyclopts import App, Parameter
 
 from ringrift.cli.target import AsJson, Profile, fail, flag, print_json
+from ringrift.wire.proxy import parse_proxy
 
 app = App(name="profile")
 
@@ -47,6 +48,7 @@ def show(
         for section in SECTIONS
         for field, value in msgspec.to_builtins(getattr(settings, section)).items()
     }
+    values["peers.proxy"] = str(parse_proxy(settings.peers.proxy) or "")  # Hides credentials.
     variables = {name: f"{ENV_PREFIX}{name.replace('.', '_')}".upper() for name in values}
     origins = given | {n: f"variable {v}" for n, v in variables.items() if v in os.environ}
     if as_json:

@@ -216,7 +216,7 @@ class NodeAddress:
         hosts = settings.advertise or own_addresses(settings.listen)
         addresses = tuple(Place(host, port) for host in hosts) if settings.inbound else ()
         return NodeAddress(
-            settings.listen, port, Reach(inbound=settings.inbound, addresses=addresses)
+            settings.listen, port, Reach(inbound=bool(settings.inbound), addresses=addresses)
         )
 
 

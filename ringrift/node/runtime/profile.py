@@ -279,6 +279,8 @@ def _choices(hint: object) -> tuple[str, ...]:
     """Return the words that a type allows, wherever in it they are listed; all in lower case."""
     if typing.get_origin(hint) is Literal:
         return tuple(map(str, typing.get_args(hint)))
+    if hint == bool | Literal["auto"]:
+        return ("auto", "true", "false")
     if hint == ConfigName:
         return tuple(config.name for config in CONFIGS)
     return tuple(word for inner in typing.get_args(hint) for word in _choices(inner))
@@ -313,6 +315,8 @@ def _parse_text(hint: object, text: str) -> object:
     inner = typing.get_args(hint)[0] if typing.get_origin(hint) is Annotated else hint
     if str not in (inner, *typing.get_args(inner)):  # a path keeps its letters
         text = as_typed(text)
+    if bool in typing.get_args(inner):
+        return {"true": True, "1": True, "false": False, "0": False}.get(text.strip().lower(), text)
     if typing.get_origin(inner) is tuple:
         return [part.strip() for part in text.split(",") if part.strip()]
     return text

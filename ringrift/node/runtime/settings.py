@@ -14,7 +14,9 @@ import msgspec
 from msgspec import Meta
 
 from ringrift.engine.config import CONFIGS
+from ringrift.wire.address import parse_address
 from ringrift.wire.job import ConfigName, Preset, Teacher
+from ringrift.wire.proxy import parse_proxy
 
 Kind = Literal["selfplay", "training", "evaluation"]
 Seconds = Annotated[float, Meta(gt=0, le=1e7)]
@@ -336,13 +338,22 @@ class PeersSettings(Section, frozen=True):
         tuple[Annotated[str, Meta(min_length=1, max_length=255)], ...],
         Meta(
             max_length=8,
-            description="addresses that others reach this node by; empty means those it listens on",
+            description="addresses that peers connect to, as HOST, HOST:PORT or [IPV6]:PORT; "
+            "empty means the listening addresses",
         ),
     ] = ()
     inbound: Annotated[
-        bool,
-        Meta(description="whether others can open connections to this node; no behind most NATs"),
-    ] = True
+        bool | Literal["auto"],
+        Meta(description="whether peers can connect to this node: true, false, or auto to test it"),
+    ] = "auto"
+    proxy: Annotated[
+        str,
+        Meta(
+            max_length=2000,
+            description="proxy for outbound connections: http://[USER:PASSWORD@]HOST:PORT or "
+            "socks5://[USER:PASSWORD@]HOST:PORT; empty means direct connections",
+        ),
+    ] = ""
     copy_bytes_per_s: Annotated[
         int,
         Meta(
@@ -451,6 +462,19 @@ def _factor(word: str) -> tuple[str, float]:
     return config, number
 
 
+def _check_peers(peers: PeersSettings, origin: Callable[..., str]) -> None:
+    try:
+        for entry in peers.advertise:
+            parse_address(entry, peers.port)
+    except ValueError as error:
+        where = origin("peers", "advertise")
+        raise SettingsError(f"{where}: [peers] advertise: {error}") from error
+    try:
+        parse_proxy(peers.proxy)
+    except ValueError as error:
+        raise SettingsError(f"{origin('peers', 'proxy')}: [peers] proxy: {error}") from error
+
+
 def check_together(settings: Settings, origin: Callable[..., str]) -> None:
     """Refuse fields that are right alone and wrong together, each where it was given.
 
@@ -466,6 +490,7 @@ def check_together(settings: Settings, origin: Callable[..., str]) -> None:
     if settings.peers.port in (settings.http.port, settings.http.sentinel_port):
         where = origin("peers", "port")
         raise SettingsError(f"{where}: [peers] port: must differ from the ports of [http]")
+    _check_peers(settings.peers, origin)
     pipeline = settings.pipeline
     for kind in ("full", "cheap"):
         considered: int = getattr(pipeline, f"{kind}_considered")
