@@ -3,12 +3,14 @@
 import datetime as dt
 import os
 import secrets
-import socket
+import shlex
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 from cyclopts import App, Parameter
 
+from ringrift.cli.join_token import JoinFile, TokenSource
 from ringrift.cli.target import (
     DEFAULT_PROFILE,
     HERE,
@@ -16,22 +18,24 @@ from ringrift.cli.target import (
     Profile,
     Target,
     client_of,
-    directory_of,
     fail,
     given,
+    name_of,
+    profile_directory_of,
     seconds_in,
+    settings_of,
+    setup_errors,
+    warn,
 )
 from ringrift.wire.actions import CreateToken
-from ringrift.wire.join import Role, Timing, WordError, read_token
+from ringrift.wire.join import Role, Timing
 
 if TYPE_CHECKING:
     from ringrift.node.runtime.directory import NodePaths
 
 ROOT_FILE = "ringrift-root.pem"
 
-Name = Annotated[
-    str | None, Parameter(help="Name of this machine for people; its host name when not given.")
-]
+Name = Annotated[str | None, Parameter(help="Name of this member. Default: the host name.")]
 
 token_app = App(name="token")
 
@@ -40,7 +44,7 @@ def init(
     *,
     name: Name = None,
     timing: Annotated[
-        Timing, Parameter(help="How far apart its machines are: all timeouts follow from it.")
+        Timing, Parameter(help="Network latency class, which determines all timeouts.")
     ] = "lan",
     root: Annotated[
         Path, Parameter(help="Where to write the root key; move it off this machine.")
@@ -48,40 +52,75 @@ def init(
     profile: Profile = DEFAULT_PROFILE,
     data: DataDirectory = None,
 ) -> None:
-    """Found a cluster that other machines can join; this machine is its first voter."""
-    from ringrift.node.lifecycle.create import found_cluster
-    from ringrift.node.net.credentials import put
-    from ringrift.node.raft.log import LogCorruptError
-    from ringrift.node.runtime.directory import PathError
+    """Create a cluster that other machines can join, with this machine as its first voter."""
+    from ringrift.node.lifecycle import intent
+    from ringrift.node.runtime.directory import NodePaths, locked
 
-    paths = _empty(profile, data)
-    if root.exists():
-        fail(f"{root} exists; name another file with --root", 2)
-
-    def keep_root(pem: bytes) -> None:
-        try:
-            put(root, pem)
-        except OSError as error:
-            sentence = f"The root key cannot be written to {root} ({error.strerror})"
-            fail(f"{sentence}; name another file with --root", 2)
-
-    try:
-        identity = found_cluster(
-            paths,
-            name_of(profile, name),
-            timing,
-            lambda count: secrets.token_hex(count)[:count],
-            dt.datetime.now(dt.UTC),
-            keep_root,
-        )
-    except (PathError, LogCorruptError) as error:
-        fail(str(error), 2)
+    paths = NodePaths(profile_directory_of(profile, data))
+    settings_of(profile)
+    with setup_errors(), locked(paths):
+        print(_initialize(paths, name_of(profile, name), timing, root, renames=name is not None))
+        intent.clear(paths)
+        _finish_setup(paths, profile, data)
     here = given(profile, data)
     print(
-        f"{identity.node_id} founded a cluster in {paths.data}.\n"
-        f"Its root key is in {root}: move it to a safe place off this machine.\n"
-        f"Next: ringrift node{here}, then ringrift token create --role voter{here}"
+        f"Next: ringrift node{here}, then ringrift token create --role voter{here}\n"
+        "Only this voter can sign certificates: while it is down, no machine can join or renew. "
+        "Once a second voter has joined, copy the root key to it and run there: "
+        f"ringrift operator authority --root {shlex.quote(root.name)}"
     )
+
+
+def _initialize(paths: "NodePaths", name: str, timing: Timing, root: Path, *, renames: bool) -> str:
+    """Create a cluster or convert a standalone node in a locked directory; return a summary."""
+    from ringrift.cli.enroll import has_joined
+    from ringrift.node.lifecycle.convert import convert_standalone, finish_conversion
+    from ringrift.node.lifecycle.create import found_cluster, require_unused
+    from ringrift.node.runtime.directory import read_identity
+
+    now, keep_root = dt.datetime.now(dt.UTC), partial(_write_root_key, root)
+    if finish_conversion(paths, int(now.timestamp() * 1000)):
+        return f"Finished the interrupted init in {paths.data}. Keep the root key that it wrote."
+    identity = read_identity(paths)
+    if identity is None or has_joined(paths):
+        require_unused(paths)
+        identity = found_cluster(
+            paths, name, timing, lambda count: secrets.token_hex(count)[:count], now, keep_root
+        )
+        summary = f"{identity.node_id} created cluster {identity.incarnation[:8]} in {paths.data}."
+    else:
+        convert_standalone(paths, identity, timing, now, keep_root)
+        if renames:
+            warn(f"an existing node keeps its name. To change it, set RINGRIFT_NODE_NAME={name}")
+        summary = (
+            f"{identity.node_id} in {paths.data} is now the first voter of a cluster that other "
+            "machines can join. It keeps its games, models and ratings."
+        )
+    return f"{summary}\nThe root key is in {root}: move it to a safe place off this machine."
+
+
+def _write_root_key(path: Path, pem: bytes) -> None:
+    from ringrift.node.net.credentials import put
+
+    if os.path.lexists(path):
+        fail(f"{path} exists; name another file with --root", 2)
+    try:
+        put(path, pem)
+    except OSError as error:
+        problem = f"The root key cannot be written to {path} ({error.strerror})"
+        fail(f"{problem}; name another file with --root", 2)
+
+
+def _finish_setup(paths: "NodePaths", profile: str, data: Path | None) -> None:
+    """Remember an explicitly chosen profile, and warn if the machine now has several members."""
+    from ringrift.node.lifecycle.locate import is_member, sibling_directories
+    from ringrift.node.runtime.directory import keep_profile
+
+    if profile != DEFAULT_PROFILE:
+        keep_profile(paths, profile)
+    if data is None and is_member(paths):
+        for other in filter(is_member, sibling_directories(paths.data)):
+            warn(f"this machine has another membership in {other.data}. Use --data to choose one.")
 
 
 @token_app.command
@@ -102,69 +141,49 @@ def create(
 
 
 def join(
-    token: Annotated[str, Parameter(help="What `ringrift token create` printed.")],
-    /,
-    *,
+    # Variadic, because the shell splits a wrapped token in `ringrift join $(cat token)`.
+    *token: Annotated[
+        str,
+        Parameter(
+            help="The output of `ringrift token create`, a file with it, or - for standard input.",
+            allow_leading_hyphen=True,
+        ),
+    ],
+    join_file: JoinFile = None,
     name: Name = None,
     profile: Profile = DEFAULT_PROFILE,
     data: DataDirectory = None,
 ) -> None:
-    """Join a cluster by a token; a machine then runs `ringrift node`, a person looks and acts."""
-    from ringrift.client import ClientError, RefusedError, ask_to_join, url_of
-    from ringrift.node.lifecycle.create import take_place, wish_of
-    from ringrift.node.net.certificates import CertificateError
+    """Join a cluster as a node, operator or viewer. Does nothing if already a member."""
+    from ringrift.cli.enroll import begin_join, enroll, existing_member
+    from ringrift.client import url_of
+    from ringrift.node.lifecycle import intent
+    from ringrift.node.lifecycle.create import joined_with
+    from ringrift.node.lifecycle.locate import sibling_directories
+    from ringrift.node.runtime.directory import NodePaths
 
-    try:
-        known = read_token(token)
-    except WordError as error:
-        fail(str(error), 2)
-    paths = _empty(profile, data)
-    try:
-        reply = ask_to_join(known, wish_of(paths, known, name_of(profile, name)))
-        identity = take_place(paths, known, reply)
-    except RefusedError as error:
-        fail(str(error), 2)
-    except (ClientError, CertificateError) as error:
-        fail(str(error), 1)
+    paths = NodePaths(profile_directory_of(profile, data))
+    with setup_errors():
+        parsed = begin_join(paths, TokenSource.take(join_file, " ".join(token) if token else None))
+        siblings = sibling_directories(paths.data) if data is None else []
+        for candidate in [paths, *(other for other in siblings if joined_with(other, parsed))]:
+            if member := existing_member(candidate, parsed):
+                intent.clear(paths)
+                print(
+                    f"{member.node_id} in {candidate.data} is already a member of this cluster; "
+                    "nothing changed. To add another member, choose another directory with --data."
+                )
+                return
+        reply = enroll(paths, parsed, profile, name, retry=False)
+        _finish_setup(paths, profile, data)
+    joined = f"{reply.node} joined cluster {reply.incarnation[:8]} as {reply.role}."
     if reply.role in ("node", "voter"):
-        print(
-            f"{identity.node_id} is in, as {reply.role}. Next: ringrift node{given(profile, data)}"
-        )
-    else:
-        places = [place for voter in reply.voters.values() for place in voter] or known.places
-        print(
-            f"{identity.node_id} is in, as {reply.role}. Next: ringrift tui --url "
-            f"{url_of(places[0])}{given(profile, data)}, or any other verb with these.\n"
-            f"What proves it is in {paths.tls}: keep it to yourself. It is good for 30 days, and "
-            "renewed by any verb that is used after 20."
-        )
-
-
-def _empty(profile: str, data: Path | None) -> "NodePaths":
-    from ringrift.node.lifecycle.create import refuse_if_settled
-    from ringrift.node.runtime.directory import NodePaths, PathError, make_directory
-
-    paths = NodePaths(directory_of(profile, data))
-    try:
-        refuse_if_settled(paths)
-        make_directory(paths)
-    except PathError as error:
-        fail(str(error), 2)
-    return paths
-
-
-def name_of(profile: str, given: str | None) -> str:
-    """The name of this machine for people: the given one, or what a node of the profile has."""
-    from ringrift.node.runtime.profile import load_settings, plain_name
-    from ringrift.node.runtime.settings import SettingsError
-
-    if given is not None:
-        known = plain_name(given)
-        if known != given:
-            fail(f"--name {given!r}: use up to 48 letters, digits, - and _, as in {known!r}", 2)
-        return given
-    try:
-        settings = load_settings(profile, os.environ)
-    except SettingsError as error:
-        fail(str(error), 2)
-    return plain_name(settings.node.name or socket.gethostname().split(".")[0])
+        print(f"{joined} Next: ringrift node{given(profile, data)}")
+        return
+    places = [place for voter in reply.voters.values() for place in voter] or parsed.places
+    url = shlex.quote(url_of(places[0]))
+    print(
+        f"{joined} Next: ringrift tui --url {url}{given(profile, data)}\n"
+        f"Other commands take the same options. Keep the credentials in {paths.tls} private. They "
+        "are valid for 30 days, and any command run after 20 days renews them."
+    )

@@ -1,7 +1,9 @@
 """What verbs share: which node is meant and how it is asked, flags, and how failures are told."""
 
 import hashlib
+import os
 import shlex
+import socket
 import sys
 import unicodedata
 from collections.abc import Generator, Sequence
@@ -16,6 +18,7 @@ from ringrift.wire.job import Weights
 
 if TYPE_CHECKING:
     from ringrift.client import Address, Client, Remote
+    from ringrift.node.runtime.settings import Settings
 
 DEFAULT_PROFILE = "laptop"
 
@@ -164,6 +167,48 @@ def profile_directory_of(profile: str, data: Path | None) -> Path:
     try:
         return data_directory(profile, data)
     except PathError as error:
+        fail(str(error), 2)
+
+
+def settings_of(profile: str) -> "Settings":
+    """Load a profile with the environment's overrides, or exit with code 2."""
+    from ringrift.node.runtime.profile import load_settings
+    from ringrift.node.runtime.settings import SettingsError
+
+    try:
+        return load_settings(profile, os.environ)
+    except SettingsError as error:
+        fail(str(error), 2)
+
+
+def name_of(profile: str, given: str | None) -> str:
+    """Return the validated `--name`, the profile's node name or the host name."""
+    from ringrift.node.runtime.profile import plain_name
+
+    if given is None:
+        return plain_name(settings_of(profile).node.name or socket.gethostname().split(".")[0])
+    plain = plain_name(given)
+    if plain != given:
+        fail(f"--name {given!r}: use up to 48 letters, digits, - and _, as in {plain!r}", 2)
+    return given
+
+
+@contextmanager
+def setup_errors() -> Generator[None]:
+    """Report an unusable token, data directory or credentials, and exit with code 2."""
+    try:
+        yield
+    except BrokenPipeError:
+        raise
+    except OSError as error:
+        fail(f"{error.filename or 'The data directory'} cannot be used: {error.strerror}", 2)
+    except Exception as error:
+        # Imported on failure only, to keep a normal start fast.
+        from ringrift.node.lifecycle.bootstrap import REFUSALS
+        from ringrift.wire.join import WordError
+
+        if not isinstance(error, (*REFUSALS, WordError)):
+            raise
         fail(str(error), 2)
 
 

@@ -9,12 +9,14 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Iterable, Iterator
-from contextlib import suppress
+from collections.abc import Generator, Iterable, Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from ringrift.cli.join_token import JoinFile, TokenSource
+from ringrift.cli.startup import check_start, join_if_needed
 from ringrift.cli.target import (
     DEFAULT_PROFILE,
     DataDirectory,
@@ -38,16 +40,41 @@ def sentinel_command(profile: str, data: Path, port_offset: int) -> list[str]:
 
 
 def node(
-    *, profile: SuitedProfile = None, data: DataDirectory = None, port_offset: PortOffset = 0
+    *,
+    profile: SuitedProfile = None,
+    data: DataDirectory = None,
+    port_offset: PortOffset = 0,
+    join_file: JoinFile = None,
 ) -> None:
-    """Become the sentinel of a node, which founds its data directory when there is none."""
+    """Join a cluster if a token is given, then replace this process with the node's sentinel."""
+    token = TokenSource.take(join_file)
     directory = directory_of(profile or DEFAULT_PROFILE, data)
     if profile is None:
         profile, why = _suited(directory)
         print(f"Profile {profile}: {why}. --profile names another.")
+    if data is None:
+        print(f"Data directory: {directory}", file=sys.stderr)
+    if token.is_given:
+        with _exit_on_signals():
+            join_if_needed(directory, token, profile)
+    if announcement := check_start(directory, is_default=data is None):
+        _require_settings(profile)
+        print(announcement, file=sys.stderr, flush=True)
     command = sentinel_command(profile, directory, port_offset)
     sys.stdout.flush()
     os.execv(command[0], command)  # the sentinel is the process that signals are meant for
+
+
+@contextmanager
+def _exit_on_signals() -> Generator[None]:
+    """Exit with code 0 on SIGTERM or SIGINT, as a running node does, even as PID 1."""
+    numbers = (signal.SIGTERM, signal.SIGINT)
+    previous = {number: signal.signal(number, lambda *_: sys.exit(0)) for number in numbers}
+    try:
+        yield
+    finally:
+        for number, handler in previous.items():
+            signal.signal(number, handler)
 
 
 def _suited(directory: Path) -> "Choice":
@@ -253,11 +280,16 @@ def _sentence(line: str) -> str:
 
 
 def up(
-    *, profile: SuitedProfile = None, data: DataDirectory = None, port_offset: PortOffset = 0
+    *,
+    profile: SuitedProfile = None,
+    data: DataDirectory = None,
+    port_offset: PortOffset = 0,
+    join_file: JoinFile = None,
 ) -> None:
     """Start a node, or attach to the one that runs, and show it until told to end."""
     from ringrift.client import Client, socket_of
 
+    token = TokenSource.take(join_file)
     directory, why = directory_of(profile or DEFAULT_PROFILE, data), ""
     if profile is None:
         profile, why = _suited(directory)
@@ -266,12 +298,17 @@ def up(
     _obey_signals()
     child: _Started | None = None
     try:
+        if token.is_given:
+            join_if_needed(directory, token, profile)
         with Client(socket_of(directory)) as client:
             if _running(client):
                 _tell(f"A node already runs in {directory}: attaching, it is left running.")
             else:
                 _require_settings(profile, why)
-                child = _start(profile, directory, port_offset, why)
+                notes = [f"Profile {profile}: {why}."] if why else []
+                if announcement := check_start(directory, is_default=data is None):
+                    notes.append(announcement)
+                child = _start(profile, directory, port_offset, notes)
                 _await_answer(client, child)
             _watch(client, child)
     except KeyboardInterrupt:
@@ -327,7 +364,7 @@ def _running(client: "Client") -> bool:
     return True
 
 
-def _start(profile: str, directory: Path, port_offset: int, why: str) -> _Started:
+def _start(profile: str, directory: Path, port_offset: int, notes: list[str]) -> _Started:
     from ringrift.doctor.node import directory as examined
 
     try:
@@ -340,8 +377,7 @@ def _start(profile: str, directory: Path, port_offset: int, why: str) -> _Starte
         fail(f"The data directory {directory} cannot be used: {error.strerror}; choose --data.", 2)
     with log:
         begun = log.seek(0, os.SEEK_END)
-        chosen = f" Profile {profile}: {why}." if why else ""
-        _tell(f"Starting a node in {directory} (its words go to {LOG_NAME} there).{chosen}")
+        _tell(" ".join([f"Starting a node in {directory} (log file: {LOG_NAME}).", *notes]))
         # Its own session: Ctrl-C reaches this command alone, which then ends the node in order.
         process = subprocess.Popen(
             sentinel_command(profile, directory, port_offset),

@@ -19,6 +19,7 @@ from ringrift.wire.raft import NodeId, Number
 
 PREFIX = "rr1."
 REJOIN_PREFIX = "rrf1."
+TOKEN_VARIABLE = "RINGRIFT_JOIN_TOKEN"
 MAX_CHARS = 8_192
 MAX_JOIN_BYTES = 16 * 1024
 MAX_PLACES = 16

@@ -4,6 +4,7 @@ Everything that can refuse to start is tried in here before anything runs, and i
 a refusal leaves nothing changed.
 """
 
+import os
 import random
 import secrets
 from contextlib import ExitStack
@@ -17,10 +18,11 @@ from msgspec.structs import replace
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.data.history import History, open_history
 from ringrift.node.lifecycle import creation_guard
+from ringrift.node.lifecycle.convert import finish_conversion
 from ringrift.node.lifecycle.create import seeds_of
 from ringrift.node.lifecycle.member import boot_of, node_name
 from ringrift.node.lifecycle.options import Options
-from ringrift.node.lifecycle.recovery import settle
+from ringrift.node.lifecycle.recovery import RecoveryError, settle
 from ringrift.node.membership.addresses import StaticError
 from ringrift.node.net import credentials as own
 from ringrift.node.net.certificates import CertificateError, is_of_machine
@@ -47,6 +49,7 @@ from ringrift.node.runtime.settings import Settings, SettingsError
 from ringrift.node.state.formats import FormatError
 from ringrift.node.state.members import Boot, Reach
 from ringrift.node.state.snapshot import SnapshotError
+from ringrift.wire.join import TOKEN_VARIABLE
 
 log: structlog.stdlib.BoundLogger = structlog.get_logger("node")
 
@@ -92,6 +95,7 @@ REFUSALS = (
     FormatError,
     CertificateError,
     StaticError,
+    RecoveryError,
 )
 """Why a node cannot run like this, each one sentence."""
 
@@ -99,12 +103,14 @@ REFUSALS = (
 async def bootstrap(options: Options, stack: ExitStack, clock: Clock) -> Bootstrap:
     """Open everything; `stack` closes it. Raises one of `REFUSALS`, or DiskFullError."""
     settings, paths = options.settings, options.paths
+    os.environ.pop(TOKEN_VARIABLE, None)  # jobs must not inherit the secret
     raise_open_files()
     restarted = bool(options.after)
     if not options.hidden:
         creation_guard.check_identity(paths, restarted=restarted)
     stack.enter_context(locked(paths))
     settle(paths)
+    finish_conversion(paths, clock.wall_ms())
     stack.enter_context(logging_to(paths.logs, settings.node.log_level, aloud=not options.hidden))
     # A taken port must be reported before anything changes; the loop binds it again.
     if not options.hidden:

@@ -5,7 +5,9 @@ be done again.
 """
 
 import datetime as dt
+import hashlib
 from collections.abc import Callable
+from contextlib import closing
 
 import msgspec
 
@@ -21,12 +23,46 @@ from ringrift.wire.decoding import json_decoder
 from ringrift.wire.join import JoinReply, JoinRequest, Place, Timing, Token
 
 
-def refuse_if_settled(paths: NodePaths) -> None:
-    """Raises PathError when somebody lives in the directory."""
+def require_unused(paths: NodePaths) -> None:
+    """Raise `PathError` if the directory belongs to a member, or did until it lost its identity."""
     if paths.identity.exists():
         raise PathError(
-            f"a node lives in {paths.data} already; choose another directory with --data"
+            f"{paths.data} already belongs to a cluster. Choose another directory with --data."
         )
+    if paths.history.exists():
+        raise _missing_identity(paths)
+
+
+def prepare_to_join(paths: NodePaths) -> None:
+    """Check that the directory is unused and undo an interrupted join. Raises `PathError`."""
+    require_unused(paths)
+    if not paths.log.exists():
+        return
+    with closing(RealDisk(paths.log)) as disk:
+        vote = read_vote(disk)
+        if vote is not None and vote.term == 0:  # written by `take_place` and never used
+            disk.remove(storage.NAME)
+        if storage.founded(disk):
+            raise _missing_identity(paths)
+
+
+def _missing_identity(paths: NodePaths) -> PathError:
+    return PathError(
+        f"{paths.data} holds the data of a node whose identity.json is gone. Put that file back, "
+        "or choose another directory with --data."
+    )
+
+
+def joined_with(paths: NodePaths, token: Token) -> bool:
+    """Return whether the directory's member was admitted with this token."""
+    try:
+        return paths.token_hash.read_bytes() == _hash_of(token)
+    except OSError:
+        return False
+
+
+def _hash_of(token: Token) -> bytes:
+    return hashlib.sha256(token.secret).hexdigest().encode()
 
 
 def found_cluster(
@@ -65,10 +101,7 @@ def _begun(paths: NodePaths, disk: RealDisk) -> tuple[str, str] | None:
         return None
     if vote is not None and (vote.term, vote.voted_for) == (storage.FOUNDING_TERM, None):
         return vote.node, vote.incarnation
-    raise PathError(
-        f"{paths.log} is the log of a node whose identity.json is gone; put that back, or choose "
-        "another directory with --data"
-    )
+    raise _missing_identity(paths)
 
 
 def wish_of(paths: NodePaths, token: Token, name: str) -> JoinRequest:
@@ -98,6 +131,7 @@ def take_place(paths: NodePaths, token: Token, reply: JoinReply) -> Identity:
     identity = Identity(reply.node, reply.incarnation, 0, reply.role == "voter", reply.timing)
     own.write(paths.tls, own.Credentials(root, key, chain))
     write_atomically(RealDisk(paths.data), paths.seeds.name, [msgspec.json.encode(reply.voters)])
+    own.put(paths.token_hash, _hash_of(token))
     keep_agreed(paths, identity)
     return identity
 

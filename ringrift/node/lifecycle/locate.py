@@ -32,9 +32,9 @@ def locate(profile: str, given: Path | None, *, remote: bool = False) -> Locatio
     """
     own = NodePaths(named_directory(profile, given))
     others = [] if given is not None else sibling_directories(own.data)
-    if not others or _is_member(own):
+    if not others or is_member(own):
         return Location(own.data)
-    candidates = [other.data for other in others if _is_member(other)]
+    candidates = [other.data for other in others if is_member(other)]
     if remote:
         if holds_user_credentials(own):
             return Location(own.data)
@@ -71,8 +71,8 @@ def holds_user_credentials(paths: NodePaths) -> bool:
     return not certificates.is_of_machine(chain[0])
 
 
-def _is_member(paths: NodePaths) -> bool:
-    """Include damaged members, so that the damage is reported and no cluster is created."""
+def is_member(paths: NodePaths) -> bool:
+    """Return whether `init`, `join` or `restore` set up a node here, even if it is now damaged."""
     traces = (paths.origin, paths.seeds, paths.tls / "node.pem")
     return _any_exists(*traces) and not holds_user_credentials(paths)
 

@@ -62,7 +62,7 @@ class JoinHandler:
 
     async def admit(self, wish: JoinRequest) -> JoinReply:
         """Let a newcomer in; raises RequestError with the status and a sentence."""
-        self.signing.require()
+        self._require_signer()
         key = key_in(wish.request)
         seen = certificates.fingerprint(key)
         member = f"{wish.name}-{seen[:6]}"
@@ -72,7 +72,7 @@ class JoinHandler:
         try:
             result = (await self.propose(command)).result
         except ReplicaError as error:
-            raise RequestError(503, f"nothing can be decided now: {error}") from error
+            raise RequestError(503, f"the cluster cannot commit the admission: {error}") from error
         if isinstance(result, Refused):
             log.warning("a newcomer was refused", name=wish.name, reason=result.reason)
             raise RequestError(403, result.reason)
@@ -81,6 +81,19 @@ class JoinHandler:
         chain = self.signing.chain(member, key, role)
         log.info("a newcomer was let in", member=member, role=role)
         return JoinReply(member, role, self.incarnation, timing, chain, places_of(state))
+
+    def _require_signer(self) -> None:
+        """Raise `RequestError`, naming the voters that can sign, if this node cannot."""
+        try:
+            self.signing.require()
+        except RequestError as error:
+            others = sorted(set(self.state().members.signers() or ()) - {self.signing.node})
+            known = f" ({', '.join(others)})" if others else ""
+            raise RequestError(
+                error.status,
+                f"{error}. Joining requires a reachable signer{known}; to add one, run "
+                "`ringrift operator authority --root FILE` on a voter",
+            ) from error
 
 
 def places_of(state: ClusterState) -> dict[str, tuple[Place, ...]]:
@@ -116,7 +129,7 @@ def join_route(handler: JoinHandler, now: Callable[[], float]) -> Route:
     async def join(request: Request) -> Response:
         nonlocal at_work
         if at_work >= MOST_AT_ONCE or not rate.allows():
-            raise RequestError(429, "too many ask to join; try again in a minute")
+            raise RequestError(429, "too many join requests; try again in a minute")
         at_work += 1
         try:
             wish = decoded(_join_decoder, await request.body(), "join request")

@@ -39,6 +39,8 @@ class NodePaths:
         self.origin = data / "origin"  # the same marker, after the operation succeeded
         self.log = data / "log"  # what was decided, durably
         self.tls = data / "tls"  # key and certificates; absent on a cluster of one
+        self.pending_tls = data / "tls.pending"  # credentials of a node that `init` is converting
+        self.token_hash = data / "token.sha256"  # identifies the token that this member joined with
         self.seeds = data / "seeds.json"  # where voters were at the join, until the state tells
         self.blobs = data / "blobs"  # shards, datasets and weights by content hash
         self.history = data / "history.sqlite"  # events and games; rebuilt from the log

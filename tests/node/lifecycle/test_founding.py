@@ -17,7 +17,7 @@ from trio.testing import MockClock
 from ringrift.node.health.clocks import Clocks
 from ringrift.node.lifecycle.create import (
     found_cluster,
-    refuse_if_settled,
+    require_unused,
     seeds_of,
     take_place,
     wish_of,
@@ -115,8 +115,8 @@ async def test_a_newcomer_becomes_a_member_with_its_own_key(
         assert identity == Identity(identity.node_id, "ab" * 16, 0, votes=role == "voter")
         assert (paths.log / "vote").exists() == (role == "voter")
         assert seeds_of(paths) == reply.voters
-        with pytest.raises(PathError, match="lives in"):
-            refuse_if_settled(paths)
+        with pytest.raises(PathError, match="already belongs"):
+            require_unused(paths)
         # The same key may ask again, for its answer may have been lost; another may not.
         again = await here.ask(msgspec.json.encode(wish))
         assert again.status_code == 200

@@ -1,0 +1,109 @@
+"""Make a data directory a member of a token's cluster, for `join` and `node --join-file`."""
+
+import random
+import shlex
+import sys
+import time
+from collections.abc import Callable
+from functools import partial
+from http import HTTPStatus
+
+from ringrift.cli.join_token import TokenSource
+from ringrift.cli.target import fail, name_of, settings_of, setup_errors, warn
+from ringrift.client import ClientError, NotRunningError, RefusedError, ask_to_join
+from ringrift.node.lifecycle import intent
+from ringrift.node.lifecycle.create import prepare_to_join, take_place, wish_of
+from ringrift.node.net import certificates, credentials
+from ringrift.node.runtime.directory import Identity, NodePaths, PathError, locked, read_identity
+from ringrift.wire.join import JoinReply, Token
+from ringrift.wire.text import printable
+
+MIN_BACKOFF_S = 2.0
+MAX_BACKOFF_S = 30.0
+
+
+def has_joined(paths: NodePaths) -> bool:
+    """Return whether the directory holds an identity with credentials for any cluster."""
+    return paths.identity.exists() and (paths.tls / credentials.CHAIN).exists()
+
+
+def begin_join(paths: NodePaths, source: TokenSource) -> Token:
+    """Record the attempt, then read the token. Raises `PathError` or `WordError`."""
+    if not has_joined(paths):
+        intent.record(paths, "join")
+    return source.read()
+
+
+def existing_member(paths: NodePaths, token: Token) -> Identity | None:
+    """Return the directory's identity in the token's cluster, or None if it has no identity.
+
+    Raises:
+        PathError: The directory belongs to a different cluster.
+        CertificateError: Its credentials are damaged.
+    """
+    identity = read_identity(paths)
+    if identity is None:
+        return None
+    own = credentials.read(paths.tls)
+    # Disaster recovery changes the cluster ID but keeps the root certificate.
+    if own is None or own.root != certificates.read_certificates(token.root.encode())[0]:
+        kind = "a standalone node" if own is None else "a member"
+        elsewhere = shlex.quote(f"{paths.data}-{token.incarnation[:8]}")
+        raise PathError(
+            f"{paths.data} already holds {identity.node_id}, {kind} of cluster "
+            f"{identity.incarnation[:8]}, but the token is for cluster {token.incarnation[:8]}. "
+            f"Join in another directory, for example with `--data {elsewhere}`"
+        )
+    if identity.incarnation != token.incarnation:
+        warn(
+            f"the cluster ID of this node ({identity.incarnation[:8]}) and of the token "
+            f"({token.incarnation[:8]}) differ because of a recovery. If the token is newer, run "
+            "the rejoin command that the recovery printed."
+        )
+    return identity
+
+
+def enroll(
+    paths: NodePaths, token: Token, profile: str, name: str | None, *, retry: bool
+) -> JoinReply:
+    """Obtain and store credentials. Exit with code 2 on a permanent failure, otherwise 1."""
+    settings_of(profile)  # an invalid profile must not use up the token
+    name = name_of(profile, name)
+    with setup_errors(), locked(paths):
+        prepare_to_join(paths)
+        request = partial(ask_to_join, token, wish_of(paths, token, name))
+        try:
+            reply = with_backoff(request, time.sleep, random.Random()) if retry else request()
+        except ClientError as error:
+            if is_transient(error):
+                fail(f"Could not join: {error}", 1)
+            fail(f"Could not join: {error} Get a new token from `ringrift token create`", 2)
+        take_place(paths, token, reply)
+        intent.complete(paths)
+    return reply
+
+
+def is_transient(error: ClientError) -> bool:
+    """Return whether the same join request may succeed later."""
+    if isinstance(error, RefusedError):
+        busy = error.status in (HTTPStatus.REQUEST_TIMEOUT, HTTPStatus.TOO_MANY_REQUESTS)
+        return busy or error.status >= HTTPStatus.INTERNAL_SERVER_ERROR
+    return isinstance(error, NotRunningError)
+
+
+def with_backoff(
+    request: Callable[[], JoinReply], sleep: Callable[[float], None], rng: random.Random
+) -> JoinReply:
+    """Repeat a request until it succeeds or fails permanently, with jittered backoff."""
+    ceiling_s = MIN_BACKOFF_S
+    while True:
+        try:
+            return request()
+        except ClientError as error:
+            if not is_transient(error):
+                raise
+            delay_s = rng.uniform(ceiling_s / 4, ceiling_s)
+            message = f"Could not join, retrying in {delay_s:.1f} s: {error}"
+            print(printable(message), file=sys.stderr, flush=True)
+        sleep(delay_s)
+        ceiling_s = min(2 * ceiling_s, MAX_BACKOFF_S)

@@ -1,0 +1,105 @@
+"""Read a join token from an argument, a file, standard input or the environment.
+
+Errors name the source of the token, never its contents.
+"""
+
+import json
+import os
+import re
+import sys
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Annotated
+
+from cyclopts import Parameter
+
+from ringrift.bounded import KIB, read_bounded
+from ringrift.wire.join import PREFIX, TOKEN_VARIABLE, Token, WordError, read_token
+
+MAX_FILE_BYTES = 64 * KIB
+_TOKEN_LIKE = re.compile(r"rr1\.[\w-]{20}|[\w-]{64}", re.IGNORECASE)
+_OPTION = re.compile(r"(?:^| )(--[a-z][a-z_-]{2,19})(?:[ =]|$)")
+
+JoinFile = Annotated[
+    str | None,
+    Parameter(
+        help=f"File that holds a join token, or - for standard input. Default: ${TOKEN_VARIABLE}.",
+        allow_leading_hyphen=True,
+    ),
+]
+
+
+@dataclass(frozen=True, slots=True)
+class TokenSource:
+    """The places where a token may have been given. The command line overrides the variable."""
+
+    argument: str | None = field(default=None, repr=False)
+    file: str | None = field(default=None, repr=False)
+    variable: str | None = field(default=None, repr=False)
+
+    @classmethod
+    def take(cls, file: str | None, argument: str | None = None) -> "TokenSource":
+        """Collect the sources, removing the variable so that no subprocess inherits it."""
+        return cls(argument, file, os.environ.pop(TOKEN_VARIABLE, None))
+
+    @property
+    def is_given(self) -> bool:
+        """Whether a join was requested. An empty value counts: its script meant to join."""
+        return self != TokenSource()
+
+    def read(self) -> Token:
+        """Read and validate the token. Raises `WordError`."""
+        if option := _OPTION.search(self.argument or ""):
+            raise WordError(f"Unknown option {option[1]}; see `ringrift join --help`")
+        if self.argument is not None and self.file is not None:
+            raise WordError("Pass either a token or --join-file, not both.")
+        if self.file is not None:
+            return _read_file(self.file)
+        if self.argument is not None:
+            if self.argument == "-" or os.access(self.argument, os.F_OK):
+                return _read_file(self.argument)
+            return _parse(self.argument, "the argument (which is not an existing file either)")
+        if self.variable is not None:
+            return _parse(self.variable, TOKEN_VARIABLE)
+        if sys.stdin.isatty():
+            raise WordError(
+                f"No join token given. Pass it as an argument, with --join-file or in "
+                f"{TOKEN_VARIABLE}."
+            )
+        return _read_file("-")
+
+
+def _read_file(name: str) -> Token:
+    if not name:
+        raise WordError("--join-file is empty: expected the path of a file that holds a token.")
+    source = "standard input" if name == "-" else name
+    try:
+        if name == "-":
+            data = sys.stdin.buffer.read(MAX_FILE_BYTES)
+        else:
+            data = read_bounded(Path(name), MAX_FILE_BYTES, pipes=True)
+    except OSError as error:
+        if _TOKEN_LIKE.search(Path(name).name):
+            raise WordError(
+                f"--join-file expects a path. To pass the token itself, set {TOKEN_VARIABLE}."
+            ) from None
+        raise WordError(f"Cannot read the join token from {source}: {error.strerror}.") from error
+    return _parse(data.decode(json.detect_encoding(data), errors="replace"), source)
+
+
+def _parse(text: str, source: str) -> Token:
+    from ringrift.node.net.certificates import CertificateError, read_certificates
+
+    # A commented-out token is usually the one that was replaced.
+    text = "\n".join(line for line in text.splitlines() if not line.lstrip().startswith("#"))
+    fix = f"Copy the whole output of `ringrift token create`, which begins with {PREFIX}"
+    if not text.strip():
+        raise WordError(f"No join token in {source}: it is empty. {fix}")
+    if text.count(PREFIX) > 1:
+        raise WordError(f"Found several join tokens in {source}; keep only one.")
+    try:
+        token = read_token(text)
+        read_certificates(token.root.encode("ascii"))
+    except (WordError, CertificateError, UnicodeError) as error:
+        raise WordError(f"Invalid or incomplete join token in {source}. {fix}") from error
+    return token

@@ -1,0 +1,58 @@
+"""Settle which cluster `node` and `up` run in: an existing one, a token's, or a new one."""
+
+import os
+import shlex
+from pathlib import Path
+
+from ringrift.cli.join_token import TokenSource
+from ringrift.cli.target import setup_errors, warn
+from ringrift.node.lifecycle import intent
+from ringrift.node.lifecycle.locate import sibling_directories
+from ringrift.node.runtime.directory import NodePaths
+from ringrift.wire.join import WordError
+
+
+def join_if_needed(directory: Path, source: TokenSource, profile: str) -> None:
+    """Return once the directory belongs to the token's cluster, or exit with code 2."""
+    from ringrift.cli.enroll import begin_join, enroll, existing_member, has_joined
+
+    paths = NodePaths(directory)
+    with setup_errors():
+        try:
+            token = begin_join(paths, source)
+        except WordError as error:
+            if not has_joined(paths):
+                raise
+            warn(f"ignoring the token because this node has already joined a cluster. {error}")
+            return
+        if existing_member(paths, token) is not None:
+            return
+    reply = enroll(paths, token, profile, None, retry=True)
+    print(f"Joined cluster {reply.incarnation[:8]} as {reply.node} ({reply.role}).", flush=True)
+
+
+def check_start(directory: Path, *, is_default: bool) -> str | None:
+    """Exit with code 2 if a start would wrongly create a cluster.
+
+    Args:
+        directory: The data directory.
+        is_default: `--data` was not given, so failed attempts with other profiles count too.
+
+    Returns:
+        The announcement to print if the node will create a cluster.
+    """
+    paths = NodePaths(directory)
+    with setup_errors():
+        if os.path.lexists(paths.identity):
+            if operation := intent.pending(paths):
+                warn(
+                    f"the last {operation} in {directory} did not finish; starting the existing "
+                    f"node. To dismiss this warning, run `rm {shlex.quote(str(paths.intent))}`"
+                )
+            return None
+        from ringrift.node.lifecycle.creation_guard import check_identity
+
+        check_identity(paths, restarted=False)
+        for other in sibling_directories(directory) if is_default else ():
+            intent.require_none(other)
+    return f"Creating a new cluster in {directory}, with this node as its only member."

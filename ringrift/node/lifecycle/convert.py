@@ -1,0 +1,105 @@
+"""Convert a stopped standalone node into the first voter of a joinable cluster.
+
+The node keeps its IDs, Raft log and files, and gains credentials:
+
+    1. Write the new timing to identity.json and the credentials to `tls.pending`.
+    2. Append the log entries that bind the node to its key.
+    3. Rename `tls.pending` to `tls`.
+
+After a crash in step 1 the node is still standalone. After a later crash, the next start or `init`
+finishes the conversion. The caller holds the directory's lock.
+"""
+
+import datetime as dt
+import secrets
+import shutil
+from collections.abc import Callable
+from contextlib import closing
+
+from msgspec.structs import replace
+
+from ringrift.node.lifecycle.creation_guard import check_standalone, missing_credentials
+from ringrift.node.lifecycle.recovery import RecoveryError, identity_in, settle, survey
+from ringrift.node.net import certificates, credentials
+from ringrift.node.raft import storage
+from ringrift.node.raft.ready import HardState, Ready
+from ringrift.node.runtime.directory import Identity, NodePaths, write_identity
+from ringrift.node.runtime.disk import RealDisk
+from ringrift.node.state import commands
+from ringrift.node.state.results import Refused, SessionLost
+from ringrift.train.artifacts import fsync_path
+from ringrift.wire.join import Timing
+from ringrift.wire.raft import NO_SESSION, Entry
+
+
+def convert_standalone(
+    paths: NodePaths,
+    identity: Identity,
+    timing: Timing,
+    now: dt.datetime,
+    keep_root: Callable[[bytes], None],
+) -> None:
+    """Give a standalone node credentials, after passing the new root key to `keep_root`.
+
+    Raises `PathError`, `LogCorruptError` or `RecoveryError` if the directory is damaged.
+    """
+    settle(paths)
+    if check_standalone(paths, restarted=False):
+        with closing(RealDisk(paths.log)) as disk:
+            storage.found(disk, identity.incarnation, identity.node_id, (identity.node_id,))
+    if not survey(paths).state.members.is_open:
+        raise missing_credentials(paths)
+    now_ms = int(now.timestamp() * 1000)
+    own, root = credentials.found(identity.node_id, now)
+    identity = replace(identity, timing=timing, boot=identity.boot + 1)
+    _admission_entries(paths, identity, own, now_ms)  # fail now if the state would refuse them
+    keep_root(certificates.pem_of(root.certificate) + certificates.key_pem(root.key))
+    write_identity(paths, identity)
+    credentials.write(paths.pending_tls, own)
+    finish_conversion(paths, now_ms)
+
+
+def finish_conversion(paths: NodePaths, now_ms: int) -> bool:
+    """Run steps 2 and 3 if step 1 is complete; return whether it was."""
+    own = credentials.read(paths.pending_tls)
+    if own is None:
+        return False
+    identity = identity_in(paths)
+    entries = _admission_entries(paths, identity, own, now_ms)
+    with closing(RealDisk(paths.log)) as disk:
+        log, _ = storage.Storage.recover(disk, identity.incarnation, identity.node_id)
+        log.write(Ready(1, HardState(entries[0].term, identity.node_id), entries=entries))
+        log.sync()
+        log.seal()
+    shutil.rmtree(paths.tls, ignore_errors=True)  # at most the unused key of a failed join
+    paths.pending_tls.rename(paths.tls)
+    fsync_path(paths.data)
+    return True
+
+
+def _admission_entries(
+    paths: NodePaths, identity: Identity, own: credentials.Credentials, now_ms: int
+) -> tuple[Entry, ...]:
+    """Build and check the entries still needed. A sole voter commits whatever is in its log."""
+    found = survey(paths)
+    state, node, key = found.state, identity.node_id, own.subject.fingerprint
+    needed: list[commands.Command] = [
+        commands.OpenSession(owner=node, boot=identity.boot),
+        commands.SetTiming(by=node, timing=identity.timing),
+    ]
+    row = state.members.rows.get(node)
+    if row is not None and row.key != key:  # without a row, the first start registers the key
+        token = secrets.token_hex(32)  # the hash of no known secret
+        needed += [
+            commands.CreateToken(by=node, token=token, role=row.role, lifetime_s=1, member=node),
+            commands.AdmitMember(by=node, token=token, member=node, name=row.name, key=key),
+        ]
+    entries: list[Entry] = []
+    for seq, command in enumerate(needed):
+        session = entries[0].index if entries else NO_SESSION
+        encoded = commands.encode_command(command)
+        entries.append(Entry(state.index + 1, found.term + 1, now_ms, session, seq, encoded))
+        result = state.apply(entries[-1]).result
+        if isinstance(result, Refused | SessionLost):
+            raise RecoveryError(f"Cannot convert the node in {paths.data}: {result.reason}")
+    return tuple(entries)
