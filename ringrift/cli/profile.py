@@ -2,6 +2,7 @@
 
 import json
 import os
+import sys
 from pathlib import Path
 from typing import Annotated
 
@@ -36,8 +37,9 @@ def show(
     as_json: AsJson = False,
 ) -> None:
     """Show every setting that a node with this profile has, variables included."""
-    from ringrift.node.runtime.profile import ENV_PREFIX, fields_given, load_settings
+    from ringrift.node.runtime.profile import fields_given, load_settings
     from ringrift.node.runtime.settings import SECTIONS, SettingsError
+    from ringrift.node.runtime.variables import setting_variables
 
     try:
         settings, given = load_settings(profile, os.environ), fields_given(profile)
@@ -49,8 +51,9 @@ def show(
         for field, value in msgspec.to_builtins(getattr(settings, section)).items()
     }
     values["peers.proxy"] = str(parse_proxy(settings.peers.proxy) or "")  # Hides credentials.
-    variables = {name: f"{ENV_PREFIX}{name.replace('.', '_')}".upper() for name in values}
-    origins = given | {n: f"variable {v}" for n, v in variables.items() if v in os.environ}
+    overrides = setting_variables(os.environ)
+    origins = given | {".".join(field): f"variable {name}" for name, field in overrides.items()}
+    _warn_about_variables()
     if as_json:
         print_json(
             {name: {"value": v, "origin": origins.get(name)} for name, v in values.items()}
@@ -74,7 +77,15 @@ def check(profile: Profile, /) -> None:
         load_settings(profile, os.environ)
     except SettingsError as error:
         fail(str(error), 2)
+    _warn_about_variables()
     print(f"{profile} can be used")
+
+
+def _warn_about_variables() -> None:
+    from ringrift.node.runtime.variables import variable_warnings
+
+    for warning in variable_warnings(os.environ):
+        print(f"Warning: {warning}", file=sys.stderr)
 
 
 @app.command

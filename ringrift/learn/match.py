@@ -5,7 +5,6 @@ are joined in order of their openings, so that the result does not depend on the
 """
 
 import itertools
-import sys
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
@@ -16,6 +15,7 @@ import trio
 
 from ringrift.node.runtime.clock import Clock
 from ringrift.node.worker.child import Child, ChildLimits
+from ringrift.processes import PYTHON
 from ringrift.wire.job import (
     EvaluationDone,
     EvaluationJob,
@@ -25,7 +25,7 @@ from ringrift.wire.job import (
     Weights,
 )
 
-COMMAND = (sys.executable, "-m", "ringrift.train.job")
+COMMAND = (*PYTHON, "-m", "ringrift.train.job")
 LIMITS = ChildLimits(silence_s=120.0, run_s=24 * 3600.0, grace_s=60.0)
 _PART = 20  # openings; a job has no fewer
 

@@ -80,7 +80,7 @@ def main(template: str) -> int:
         except OSError:  # nobody listens, or the template ended before there was a copy
             code = 1 if jobs else None
     if code is None and not asked:
-        os.execv(sys.executable, [sys.executable, "-m", "ringrift.train.job"])
+        os.execv(sys.executable, [sys.executable, "-P", "-m", "ringrift.train.job"])
     ends_by = signal.SIGTERM if code is None else -code
     if ends_by > 0:
         signal.signal(signal.SIGTERM, signal.SIG_DFL)

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
+from ringrift.processes import PYTHON
 from ringrift.train.cards import TOO_SMALL, VISIBLE, CardError, own_cards, without_cuda
 from ringrift.train.world import World
 from ringrift.wire.decoding import json_decoder
@@ -30,7 +31,7 @@ if TYPE_CHECKING:
 TEAM: Final = "RINGRIFT_TEAM"
 """Tells a process that `fit_on` starts its rank, how many there are, in how many parts each goes
 through its rows of a step, and the folder they share."""
-COMMAND: Final = (sys.executable, "-m", "ringrift.train.job")
+COMMAND: Final = (*PYTHON, "-m", "ringrift.train.job")
 LOOK_S = 0.2
 
 _decoder: msgspec.json.Decoder[JobLine] = json_decoder(JobLine)

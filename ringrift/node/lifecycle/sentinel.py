@@ -33,6 +33,7 @@ from ringrift.node.runtime.limits import raise_open_files
 from ringrift.node.runtime.loops import RestartPolicy
 from ringrift.node.runtime.reporting import logging_to
 from ringrift.node.runtime.settings import SettingsError
+from ringrift.processes import PYTHON
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.views import NodeView, SentinelView, StatusView
 
@@ -135,7 +136,7 @@ class Sentinel:
 
     async def _one_boot(self) -> int:
         """Start the node and wait for its end; it never outlives this call."""
-        command = [sys.executable, "-m", "ringrift.node", *self._arguments, "--end-with-stdin"]
+        command = [*PYTHON, "-m", "ringrift.node", *self._arguments, "--end-with-stdin"]
         command += ["--after", self._keeper.last_exit] if self._keeper.last_exit else []
         environment = node_environment(os.environ, self._options.paths)
         process = await trio.lowlevel.open_process(

@@ -26,10 +26,10 @@ from ringrift.node.runtime.settings import (
     SettingsError,
     check_together,
 )
+from ringrift.node.runtime.variables import setting_variables
 from ringrift.wire.decoding import convert
 from ringrift.wire.job import ConfigName
 
-ENV_PREFIX = "RINGRIFT_"
 EXTENDS = "extends"
 
 
@@ -53,8 +53,12 @@ def shipped_profiles() -> dict[str, Path]:
 def profile_path(profile: str) -> Path:
     """Find a profile by name or by path."""
     if is_path(profile):
-        path = Path(profile).expanduser()
-        if not path.is_file():
+        try:
+            path = Path(profile).expanduser()
+            exists = path.is_file()
+        except (OSError, RuntimeError) as error:
+            raise SettingsError(f"the profile {profile} cannot be read: {error}") from error
+        if not exists:
             raise SettingsError(f"the profile {profile} does not exist; give the path of a file")
         return path
     found = shipped_profiles()
@@ -77,8 +81,8 @@ def load_settings(profile: str | Path, env: Mapping[str, str]) -> Settings:
     """
     path = profile_path(str(profile))
     sections = _read(path)
-    for section, field, value, origin in _env_fields(env):
-        sections[section][field] = (value, origin)
+    for name, (section, field) in setting_variables(env).items():
+        sections[section][field] = (env[name], f"variable {name}")
     built: dict[str, Any] = {
         name: _build(SECTIONS[name], name, fields) for name, fields in sections.items()
     }
@@ -203,25 +207,6 @@ def _sections_of(path: Path, text: str, table: Mapping[str, object]) -> dict[str
                 ) from error
             sections[section][field] = (value, place)
     return sections
-
-
-def _env_fields(env: Mapping[str, str]) -> list[tuple[str, str, str, str]]:
-    known = {
-        f"{ENV_PREFIX}{section}_{field}".upper(): (section, field)
-        for section, kind in SECTIONS.items()
-        for field in kind.__struct_fields__
-    }
-    found: list[tuple[str, str, str, str]] = []
-    for name in sorted(env):
-        if not name.startswith(ENV_PREFIX):
-            continue
-        if name not in known:
-            close = difflib.get_close_matches(name, sorted(known), n=1, cutoff=0.85)
-            hint = f"did you mean {close[0]}?" if close else "docs/settings.md lists all there are"
-            raise SettingsError(f"unknown variable {name}; {hint}")
-        section, field = known[name]
-        found.append((section, field, env[name], f"variable {name}"))
-    return found
 
 
 def _nearest(wrong: str, valid: typing.Iterable[str]) -> str:

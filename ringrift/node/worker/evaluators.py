@@ -4,7 +4,6 @@ The node listens at the socket itself and hands it on: who asks while the proces
 started again, waits in line. The process ends when nobody has played on its card for a while.
 """
 
-import sys
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -17,9 +16,10 @@ from ringrift.node.net.server import bind_unix
 from ringrift.node.runtime.loops import Pulse
 from ringrift.node.worker.devices import VISIBLE
 from ringrift.node.worker.helpers import helper, last_words
+from ringrift.processes import PYTHON
 from ringrift.train.serving import socket_name
 
-COMMAND: Final = (sys.executable, "-m", "ringrift.train.serving", "cuda")
+COMMAND: Final = (*PYTHON, "-m", "ringrift.train.serving", "cuda")
 """Followed by the number of the listening socket."""
 
 log: structlog.stdlib.BoundLogger = structlog.get_logger("evaluator")

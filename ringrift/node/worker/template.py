@@ -12,10 +12,11 @@ import trio
 
 from ringrift.node.runtime.loops import Pulse
 from ringrift.node.worker.helpers import helper, last_words
+from ringrift.processes import PYTHON
 from ringrift.train import launch
 
 SOCKET: Final = "template.sock"
-ANEW: Final = (sys.executable, "-m", "ringrift.train.job")
+ANEW: Final = (*PYTHON, "-m", "ringrift.train.job")
 COMMAND: Final = (sys.executable, "-I", "-S", launch.__file__, f"../{SOCKET}")
 """Starts a job in the directory of its claim, which lies beside the socket."""
 
@@ -35,7 +36,7 @@ class Template:
         """Keep it until cancelled."""
         pulse.ready("jobs start by themselves: none has ended yet")
         await self.worth.wait()
-        command = (sys.executable, "-m", "ringrift.train.template", SOCKET)
+        command = (*PYTHON, "-m", "ringrift.train.template", SOCKET)
         async with helper(command, self._directory) as process:
             assert process.stdout is not None
             if await process.stdout.receive_some(64):

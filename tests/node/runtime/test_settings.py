@@ -143,7 +143,6 @@ def test_a_wrong_profile_is_refused_with_place_and_fix(
         ("RINGRIFT_PIPELINE_TIMEOUT_FACTOR", "1e7", "timeout_factor"),
         ("RINGRIFT_PIPELINE_FULL_CONSIDERED", "65", "must not exceed full_simulations"),
         ("RINGRIFT_HTTP_PORT", "8790", "sentinel_port: must differ from port"),
-        ("RINGRIFT_COLOUR", "red", "docs/settings.md"),
     ],
 )
 def test_a_wrong_variable_is_refused_by_name(variable: str, value: str, hint: str) -> None:

@@ -1,0 +1,88 @@
+"""Classify ``RINGRIFT_*`` environment variables as settings, misspellings or unrelated names.
+
+Other software uses the prefix too, so only a likely misspelling is an error. Messages never include
+the value of an unknown variable, which may be a secret.
+"""
+
+import difflib
+import re
+from collections.abc import Mapping
+
+from ringrift.node.runtime.settings import SECTIONS, SettingsError
+from ringrift.wire.text import printable
+
+PREFIX = "RINGRIFT_"
+SETTINGS = {
+    f"{PREFIX}{section}_{field}".upper(): (section, field)
+    for section, kind in SECTIONS.items()
+    for field in kind.__struct_fields__
+}
+PUBLIC = (*SETTINGS, "RINGRIFT_JOIN_TOKEN")
+INTERNAL = ("RINGRIFT_TEAM",)
+"""Variables that ringrift sets for its own subprocesses."""
+LONG_NAME_LETTERS = 14
+"""A misspelling differs by one letter, or by two in a name of at least this length."""
+
+_SERVICE_NAME = re.compile(
+    r".*_(SERVICE_HOST|SERVICE_PORT(_.+)?|PORT_\d+_(TCP|UDP|SCTP)(_PROTO|_PORT|_ADDR)?)"
+)
+_SERVICE_URL = re.compile(r"(tcp|udp|sctp)://.+:\d+")
+
+
+def setting_variables(env: Mapping[str, str]) -> dict[str, tuple[str, str]]:
+    """Return the section and field of each variable in `env` that overrides a setting.
+
+    Raises:
+        SettingsError: A variable is a likely misspelling of a known one.
+    """
+    for name in _unknown_names(env):
+        closest = min(PUBLIC, key=lambda known, name=name: _distance(name, known))
+        if _distance(name, closest) <= (2 if len(_letters(closest)) >= LONG_NAME_LETTERS else 1):
+            raise SettingsError(f"unknown variable {printable(name)}; did you mean {closest}?")
+    return {
+        name: SETTINGS[name]
+        for name in sorted(env)
+        if name in SETTINGS and not _is_service_link(name, env[name])
+    }
+
+
+def variable_warnings(env: Mapping[str, str]) -> list[str]:
+    """Return warnings that name the ``RINGRIFT_*`` variables that have no effect."""
+    warnings = [f"Ignoring unknown variable {name}; {_hint(name)}" for name in _unknown_names(env)]
+    if links := [name for name in sorted(env) if _is_service_link(name, env[name])]:
+        warnings.append(f"Ignoring Kubernetes service variables: {', '.join(links)}.")
+    return [printable(warning) for warning in warnings]
+
+
+def _unknown_names(env: Mapping[str, str]) -> list[str]:
+    return [
+        name
+        for name in sorted(env.keys() - {*PUBLIC, *INTERNAL})
+        if name.startswith(PREFIX) and not _is_service_link(name, env[name])
+    ]
+
+
+def _is_service_link(name: str, value: str) -> bool:
+    """Return whether Kubernetes injected this variable for a Service named `ringrift[-*]`."""
+    if not name.startswith(PREFIX):
+        return False
+    # A Service named ringrift-http sets RINGRIFT_HTTP_PORT. Only the value distinguishes the two.
+    is_url = name.endswith("_PORT") and _SERVICE_URL.fullmatch(value)
+    return bool(is_url or _SERVICE_NAME.fullmatch(name))
+
+
+def _hint(name: str) -> str:
+    matches = [known for known in PUBLIC if known.endswith(f"_{name.removeprefix(PREFIX)}")]
+    matches = matches or difflib.get_close_matches(name, PUBLIC, n=1, cutoff=0.85)
+    return f"did you mean {' or '.join(matches)}?" if matches else "see docs/settings.md."
+
+
+def _letters(name: str) -> str:
+    return name.removeprefix(PREFIX).replace("_", "").upper()
+
+
+def _distance(first: str, second: str) -> int:
+    """Count the unmatched letters of the longer name, ignoring case and underscores."""
+    first, second = _letters(first), _letters(second)
+    blocks = difflib.SequenceMatcher(None, first, second).get_matching_blocks()
+    return max(len(first), len(second)) - sum(block.size for block in blocks)
