@@ -7,8 +7,8 @@ A test compares the committed page with this text, so the page cannot lie.
 
 import sys
 
-from ringrift.node.runtime.profile import ENV_PREFIX
 from ringrift.node.runtime.settings import SECTIONS, Section, meanings
+from ringrift.node.runtime.variables import ENV_PREFIX
 
 HEAD = """# Settings
 

@@ -11,9 +11,9 @@ from collections.abc import Mapping
 from ringrift.node.runtime.settings import SECTIONS, SettingsError
 from ringrift.wire.text import printable
 
-PREFIX = "RINGRIFT_"
+ENV_PREFIX = "RINGRIFT_"
 SETTINGS = {
-    f"{PREFIX}{section}_{field}".upper(): (section, field)
+    f"{ENV_PREFIX}{section}_{field}".upper(): (section, field)
     for section, kind in SECTIONS.items()
     for field in kind.__struct_fields__
 }
@@ -58,13 +58,13 @@ def _unknown_names(env: Mapping[str, str]) -> list[str]:
     return [
         name
         for name in sorted(env.keys() - {*PUBLIC, *INTERNAL})
-        if name.startswith(PREFIX) and not _is_service_link(name, env[name])
+        if name.startswith(ENV_PREFIX) and not _is_service_link(name, env[name])
     ]
 
 
 def _is_service_link(name: str, value: str) -> bool:
     """Return whether Kubernetes injected this variable for a Service named `ringrift[-*]`."""
-    if not name.startswith(PREFIX):
+    if not name.startswith(ENV_PREFIX):
         return False
     # A Service named ringrift-http sets RINGRIFT_HTTP_PORT. Only the value distinguishes the two.
     is_url = name.endswith("_PORT") and _SERVICE_URL.fullmatch(value)
@@ -72,13 +72,13 @@ def _is_service_link(name: str, value: str) -> bool:
 
 
 def _hint(name: str) -> str:
-    matches = [known for known in PUBLIC if known.endswith(f"_{name.removeprefix(PREFIX)}")]
+    matches = [known for known in PUBLIC if known.endswith(f"_{name.removeprefix(ENV_PREFIX)}")]
     matches = matches or difflib.get_close_matches(name, PUBLIC, n=1, cutoff=0.85)
     return f"did you mean {' or '.join(matches)}?" if matches else "see docs/settings.md."
 
 
 def _letters(name: str) -> str:
-    return name.removeprefix(PREFIX).replace("_", "").upper()
+    return name.removeprefix(ENV_PREFIX).replace("_", "").upper()
 
 
 def _distance(first: str, second: str) -> int:
