@@ -16,6 +16,7 @@ from ringrift.node.lifecycle.create import prepare_to_join, take_place, wish_of
 from ringrift.node.net import certificates, credentials
 from ringrift.node.runtime.directory import Identity, NodePaths, PathError, locked, read_identity
 from ringrift.wire.join import JoinReply, Token
+from ringrift.wire.proxy import parse_proxy
 from ringrift.wire.text import printable
 
 MIN_BACKOFF_S = 2.0
@@ -67,11 +68,11 @@ def enroll(
     paths: NodePaths, token: Token, profile: str, name: str | None, *, retry: bool
 ) -> JoinReply:
     """Obtain and store credentials. Exit with code 2 on a permanent failure, otherwise 1."""
-    settings_of(profile)  # an invalid profile must not use up the token
+    proxy = parse_proxy(settings_of(profile).peers.proxy)
     name = name_of(profile, name)
     with setup_errors(), locked(paths):
         prepare_to_join(paths)
-        request = partial(ask_to_join, token, wish_of(paths, token, name))
+        request = partial(ask_to_join, token, wish_of(paths, token, name), proxy)
         try:
             reply = with_backoff(request, time.sleep, random.Random()) if retry else request()
         except ClientError as error:

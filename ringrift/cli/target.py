@@ -214,11 +214,12 @@ def setup_errors() -> Generator[None]:
 
 def address_of(target: Target) -> "Address":
     """Where the node that is meant can be reached, and as whom."""
+    from ringrift.cli.proxy import proxy_of
     from ringrift.client import Remote, socket_of
 
     if target.url is not None and target.url.startswith("https:"):
         credentials = directory_of(target.profile, target.data, remote=True)
-        return Remote(target.url.rstrip("/"), credentials)
+        return Remote(target.url.rstrip("/"), credentials, proxy_of(target.profile))
     if target.url is not None:
         return target.url
     directory = directory_of(target.profile, target.data)
