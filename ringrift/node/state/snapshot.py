@@ -19,11 +19,12 @@ import msgspec
 from ringrift.node.state import formats
 from ringrift.node.state import tables as checks
 from ringrift.node.state.charter import Agreed, AuditLine, Session, SharedSetting
-from ringrift.node.state.members import Member, Token
+from ringrift.node.state.members import Member
 from ringrift.node.state.models import ConfigRow, Model
 from ringrift.node.state.shards import Retired, Shard, Totals
 from ringrift.node.state.table import Table, print_of, row_bytes
 from ringrift.node.state.tables import Tables
+from ringrift.node.state.tokens import Token
 from ringrift.node.state.work import Item
 from ringrift.wire.decoding import msgpack_decoder
 from ringrift.wire.raft import Voters

@@ -31,7 +31,7 @@ from collections.abc import Callable, Iterable, Iterator
 from collections.abc import Set as AbstractSet
 from typing import Any, Literal
 
-from ringrift.node.state import apply_files, apply_members, apply_work, files
+from ringrift.node.state import apply_files, apply_members, apply_models, apply_work, files
 from ringrift.node.state import commands as c
 from ringrift.node.state import tables as checks
 from ringrift.node.state.apply_work import Rejection, claimant, rejection
@@ -81,10 +81,10 @@ TRANSITIONS: dict[type[c.Command], Callable[[Tables, Any, LogPosition], Effect]]
     c.RetireShards: apply_files.retire_shards,
     c.RetireModels: apply_files.retire_models,
     c.ReportFiles: apply_files.report_files,
-    c.SetGenerator: apply_members.set_generator,
-    c.Promote: apply_members.promote,
-    c.Reject: apply_members.reject,
-    c.SetChampion: apply_members.set_champion,
+    c.SetGenerator: apply_models.set_generator,
+    c.Promote: apply_models.promote,
+    c.Reject: apply_models.reject,
+    c.SetChampion: apply_models.set_champion,
     c.ImportGames: apply_files.import_games,
     c.ImportNetwork: apply_files.import_network,
 }

@@ -17,11 +17,12 @@ from ringrift.node.state.charter import (
     Sessions,
     SharedSettings,
 )
-from ringrift.node.state.members import MAX_TOKENS, Members, Tokens
+from ringrift.node.state.members import Members
 from ringrift.node.state.models import MAX_MATCHES, MAX_MODELS, ConfigRow, Configs, Model, Models
 from ringrift.node.state.queue import WorkQueue
 from ringrift.node.state.results import Refused
 from ringrift.node.state.shards import Shard, Shards
+from ringrift.node.state.tokens import MAX_TOKENS, Tokens
 from ringrift.node.state.work import Item
 from ringrift.wire.raft import Voters
 
