@@ -19,12 +19,13 @@ from typing import TypeVar
 
 from ringrift.node.state.charter import MAX_LINES, MAX_SESSIONS, WINDOW, AuditLine, Kept, Session
 from ringrift.node.state.commands import SetConfigMode, encode_command
-from ringrift.node.state.members import MAX_MEMBERS, MAX_TOKENS, Abilities, Boot, Member, Token
+from ringrift.node.state.members import MAX_MEMBERS, Abilities, Boot, Member
 from ringrift.node.state.models import MAX_MODELS, Check, ConfigRow, Model, Verdict
 from ringrift.node.state.results import Done
 from ringrift.node.state.shards import MAX_SHARDS, Shard, ShardFacts, Totals
 from ringrift.node.state.snapshot import Loader
 from ringrift.node.state.state import MAX_STATE_BYTES, ClusterState
+from ringrift.node.state.tokens import MAX_TOKENS, Token
 from ringrift.node.state.work import (
     MAX_ITEMS,
     MAX_LIVE_ITEMS,

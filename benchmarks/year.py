@@ -32,8 +32,9 @@ from ringrift.node.pipeline import allocation, expiry
 from ringrift.node.pipeline.allocation import Allocation
 from ringrift.node.pipeline.evaluation import choose_generators, decide, evaluate
 from ringrift.node.pipeline.expiry import LeaseTable, Patience, evict
+from ringrift.node.pipeline.retirement import retire
 from ringrift.node.pipeline.selfplay import Populator, slots_of
-from ringrift.node.pipeline.training import retire, slots_taken, trigger
+from ringrift.node.pipeline.training import slots_taken, trigger
 from ringrift.node.raft.autopilot import next_format
 from ringrift.node.runtime.settings import NodeSettings, PipelineSettings, PromotionSettings
 from ringrift.node.state import commands as c
@@ -286,7 +287,7 @@ class Year:
             ("format", lambda: next_format(state, away)),
             ("populator", lambda: self.populate(slots_of(state, away), wall_ms)),
             ("training-trigger", lambda: trigger(state, settings, away)),
-            ("retirement", lambda: retire(state, settings, next(self.turns))),
+            ("retirement", lambda: retire(state, settings, next(self.turns), wall_ms)),
             ("evaluation", lambda: evaluate(state, settings)),
             ("promotion", lambda: decide(state, PromotionSettings())),
             ("generator", lambda: choose_generators(state, away)),

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from ringrift.node.pipeline import evaluation
 from ringrift.node.runtime.settings import PromotionSettings
 from ringrift.node.state import commands as c
-from ringrift.node.state.formats import KNOWN_COPIES
+from ringrift.node.state.formats import KNOWN_COPIES, SAFE_OPERATIONS
 from ringrift.node.state.members import Abilities, Boot, Reach, Role
 from ringrift.node.state.models import Verdict
 from ringrift.node.state.results import Applied, Claimed, Queued, Result
@@ -325,6 +325,22 @@ def _wish(ledger: Ledger, rng: random.Random) -> c.Command:
             options.append(c.RetireShards(config=CONFIG, shards=files[1:]))
         if len(models) > 6:
             options.append(c.RetireModels(models=(rng.choice(models),)))
+    if state.charter.agreed.format >= SAFE_OPERATIONS:
+        champion = state.configs.rows[CONFIG].champion or sha(7)
+        chosen = (rng.choice(shards), rng.choice(shards))
+        ephemeral = replace(life(boot, supports=state.charter.agreed.format), ephemeral=True)
+        options += [
+            c.RollBack(config=CONFIG, champion=champion, reason="drawn", by="n"),
+            c.SetChampion(
+                config=CONFIG, model=rng.choice(models), reason="", restart_lineage=True, by="n"
+            ),
+            c.DropGames(config=CONFIG, selection="drawn", shards=chosen, by="n"),
+            c.UndropGames(config=CONFIG, selection="drawn", shards=chosen, by="n"),
+            c.ForgetShards(shards=chosen, only_dropped=True),
+            c.ScheduleRetirement(config=CONFIG, through=number),
+            c.JoinMember(node=node, name=node, life=ephemeral),
+            c.LeaveCluster(node=node, boot=boot, by=node),
+        ]
     busy = (c.AddWork, c.ClaimWork, c.CompleteWork, c.RegisterShard)
     rare = (c.RevokeMember, c.AdmitMember)
     weights = [8 if isinstance(w, busy) else 1 if isinstance(w, rare) else 2 for w in options]

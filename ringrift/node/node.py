@@ -39,13 +39,14 @@ from ringrift.node.net.routes import Pictures
 from ringrift.node.net.server import Bind, bind_loopback, bind_unix, serving
 from ringrift.node.net.settings import settings_view
 from ringrift.node.net.views import ProcessInfo
-from ringrift.node.pipeline import expiry, shared
+from ringrift.node.pipeline import departures, expiry, shared
 from ringrift.node.pipeline.allocation import Allocation, Shares
 from ringrift.node.pipeline.evaluation import choose_generators, decide, evaluate
 from ringrift.node.pipeline.expiry import LeaseTable, Patience, evict
+from ringrift.node.pipeline.retirement import retire
 from ringrift.node.pipeline.selfplay import Populator, slots_of
 from ringrift.node.pipeline.shared import agreed
-from ringrift.node.pipeline.training import retire, trigger
+from ringrift.node.pipeline.training import trigger
 from ringrift.node.raft import autopilot
 from ringrift.node.raft.proposer import Proposer
 from ringrift.node.raft.replica import FeedBehindError
@@ -257,7 +258,7 @@ class Node:
         settings, leases, clock = self.base.settings, self.leases, self.clock
         often, rarely = settings.node.control_interval_s, settings.node.eviction_interval_s
         state, dead, populator = self._state, self.cluster.dead, Populator()
-        turns = itertools.count()
+        turns, member_expiry = itertools.count(), departures.MemberExpiry()
 
         def pipeline() -> PipelineSettings:
             return agreed(state(), settings.pipeline)
@@ -265,6 +266,10 @@ class Node:
         def populate() -> Sequence[Command]:
             slots = slots_of(state(), dead())
             return populator.decide(state(), pipeline(), slots, self._shares())
+
+        def expire_members() -> Sequence[Command]:
+            timeout_s = pipeline().ephemeral_timeout_s
+            return member_expiry.decide(self.replica.term, state(), dead(), timeout_s, clock.now())
 
         def resting() -> frozenset[str]:
             """Who says that it may not train now, for want of disk or memory, or after failures."""
@@ -283,7 +288,11 @@ class Node:
             (shared.NAME, rarely, lambda: shared.adopt(state(), settings)),
             ("populator", often, populate),
             ("training-trigger", often, lambda: trigger(state(), pipeline(), dead(), resting())),
-            ("retirement", often, lambda: retire(state(), pipeline(), next(turns))),
+            (
+                "retirement",
+                often,
+                lambda: retire(state(), pipeline(), next(turns), clock.wall_ms()),
+            ),
             ("evaluation", often, lambda: evaluate(state(), pipeline())),
             ("promotion", often, lambda: decide(state(), agreed(state(), settings.promotion))),
             ("generator", often, lambda: choose_generators(state(), dead())),
@@ -305,6 +314,7 @@ class Node:
             ),
             ("session-expiry", rarely, ended(leases.ended_sessions)),
             (expiry.NAME, rarely, lambda: expiry.expired(state(), clock.wall_ms())),
+            (departures.NAME, often, expire_members),
             (autopilot.NAME, rarely, lambda: autopilot.next_format(state(), dead())),
             (
                 "eviction",
@@ -329,7 +339,11 @@ class Node:
         join = JoinMember(
             node=identity.node_id,
             name=node_name(settings, identity.node_id),
-            life=self.base.boot,
+            life=replace(
+                self.base.boot,
+                data=str(self.base.paths.data.absolute()),
+                port_offset=self.base.options.port_offset,
+            ),
             key=self.cluster.key,
         )
         return Membership(

@@ -61,6 +61,17 @@ class MemberRevoked(Event, frozen=True, tag="MEMBER_REVOKED"):
     member: str
 
 
+class MemberLeft(Event, frozen=True, tag="MEMBER_LEFT"):
+    """An ephemeral member shut down, or `expired` after being unreachable."""
+
+    says: ClassVar = "{member} left the cluster"
+    member: str
+    expired: bool
+
+    def summary(self) -> str:
+        return super().summary() + (" (expired while unreachable)" if self.expired else "")
+
+
 class MemberRoleChanged(Event, frozen=True, tag="MEMBER_ROLE_CHANGED"):
     says: ClassVar = "{member} is now {role}"
     member: str
@@ -170,6 +181,27 @@ class GamesRetired(Event, frozen=True, tag="GAMES_RETIRED"):
     config: str
     shards: int
     games: int
+
+
+class GamesDropped(Event, frozen=True, tag="GAMES_DROPPED"):
+    says: ClassVar = "{games} {config} games were dropped from training ({selection})"
+    config: str
+    games: int
+    selection: str
+
+
+class GamesUndropped(Event, frozen=True, tag="GAMES_UNDROPPED"):
+    says: ClassVar = "{games} dropped {config} games were returned to training ({selection})"
+    config: str
+    games: int
+    selection: str
+
+
+class ChampionRolledBack(Event, frozen=True, tag="CHAMPION_ROLLED_BACK"):
+    says: ClassVar = "{config} champion {model:.8} was rolled back (models rejected: {rejected})"
+    config: str
+    model: str
+    rejected: int
 
 
 class TrainingRolledBack(Event, frozen=True, tag="TRAINING_ROLLED_BACK"):
@@ -291,6 +323,7 @@ AnyEvent = (
     | NodeCircuitsReset
     | MemberAdmitted
     | MemberRevoked
+    | MemberLeft
     | MemberRoleChanged
     | TimingChanged
     | TransferRequested
@@ -309,6 +342,9 @@ AnyEvent = (
     | GamesImported
     | GamesLost
     | GamesRetired
+    | GamesDropped
+    | GamesUndropped
+    | ChampionRolledBack
     | TrainingRolledBack
     | ModelPublished
     | ModelImported

@@ -6,10 +6,10 @@ import typing
 import msgspec
 import pytest
 from cluster_support import CONFIG, Ledger, joins, life, sha, shard, training, wander
-from replacing import Bounds
 
 from ringrift.node.data.history import event_name
 from ringrift.node.state import commands as c
+from ringrift.node.state.formats import NEWEST
 from ringrift.node.state.results import Refused
 from ringrift.node.state.state import ClusterState
 from ringrift.wire import events as e
@@ -22,16 +22,13 @@ OF_A_NODE = {
 """What a node tells of itself, and no command brings about."""
 
 
-def test_every_command_can_be_decided_and_what_comes_of_it_is_told(
-    bounds: Bounds,
-) -> None:
-    bounds(NEWEST=4)
+def test_every_command_can_be_decided_and_what_comes_of_it_is_told() -> None:
     busy, rare = Ledger.founded(), Ledger()
     wander(busy, random.Random(1), 4_000)
     rare.enter(0, 0, c.OpenSession(owner="n", boot=1))
     rare.enter(0, 0, c.NoOp())
     for node in ("n", "m"):
-        rare.do(msgspec.structs.replace(joins(node), life=life(supports=4)))
+        rare.do(msgspec.structs.replace(joins(node), life=life(supports=NEWEST)))
     for voters in (("n",), ("n", "m")):
         named = c.encode_command(c.ChangeVoters())
         rare.entries.append(Entry(rare.state.index + 1, 1, 1_000, 0, 0, named, voters))
@@ -40,7 +37,7 @@ def test_every_command_can_be_decided_and_what_comes_of_it_is_told(
     rare.do(c.SetConfigMode(config=CONFIG, mode="active", by="n"))
     fit = training((sha(1),), parent=rare.publish(5))
     rare.add(msgspec.structs.replace(fit, rollback="3 networks in a row"))
-    rare.do(c.RaiseFormat(format=4, by="n"))
+    rare.do(c.RaiseFormat(format=NEWEST, by="n"))
     rare.do(c.ForgetShards(shards=(sha(1),)))
     rare.do(c.ShareSettings(values=(("pipeline.batch_size", "32"),), by="n"))
     rare.do(c.ImportGames(shard=shard(3), written_ms=1, source="elsewhere", by="n"))
@@ -55,6 +52,14 @@ def test_every_command_can_be_decided_and_what_comes_of_it_is_told(
             config=CONFIG, model=sha(6), bytes=9, parent=None, state=None, source="x", by="n"
         )
     )
+    rare.do(c.SetChampion(config=CONFIG, model=sha(6), reason="it is better", by="n"))
+    rare.do(c.RollBack(config=CONFIG, champion=sha(6), reason="it is worse", by="n"))
+    for command in (c.DropGames, c.UndropGames):
+        rare.do(command(config=CONFIG, selection="run 3", shards=(sha(3),), by="n"))
+    rare.do(c.ScheduleRetirement(config=CONFIG, through=1))
+    ephemeral = msgspec.structs.replace(life(supports=NEWEST), ephemeral=True)
+    rare.do(c.JoinMember(node="spot", name="spot", life=ephemeral))
+    rare.do(c.LeaveCluster(node="spot", boot=1, by="spot"))
 
     told, decided = set[type](), set[type]()
     for ledger in (busy, rare):

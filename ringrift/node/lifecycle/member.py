@@ -14,9 +14,9 @@ from dataclasses import dataclass
 import msgspec
 from msgspec import UNSET
 
-from ringrift import __version__
+from ringrift.build import build_id
 from ringrift.node.health.machine import Card, cards, torch_finds_cards
-from ringrift.node.raft.replica import Proposed, Replica
+from ringrift.node.raft.replica import Proposed, Replica, ReplicaError
 from ringrift.node.runtime.clock import Clock
 from ringrift.node.runtime.limits import usable_cores, usable_memory
 from ringrift.node.runtime.loops import Pulse, Wakeup
@@ -24,13 +24,14 @@ from ringrift.node.runtime.profile import plain_name
 from ringrift.node.runtime.settings import Settings, WorkerSettings
 from ringrift.node.state import formats
 from ringrift.node.state.charter import Timing
-from ringrift.node.state.commands import Command, JoinMember, SetTiming
-from ringrift.node.state.formats import KNOWN_COPIES, TOLD_ENDS
+from ringrift.node.state.commands import Command, CommandError, JoinMember, LeaveCluster, SetTiming
+from ringrift.node.state.formats import KNOWN_COPIES, SAFE_OPERATIONS, TOLD_ENDS
 from ringrift.node.state.members import Abilities, Boot, Reach
 from ringrift.node.state.results import Refused
 from ringrift.node.worker.admission import Slots, slots_for
 from ringrift.node.worker.devices import VISIBLE, Devices, visible_cards
 
+LEAVE_TIMEOUT_S = 2.0
 CHECK_S = 1.0
 
 
@@ -90,11 +91,12 @@ def boot_of(settings: Settings, boot: int, reach: Reach) -> Boot:
     return Boot(
         boot=boot,
         nonce=secrets.token_hex(16),
-        version=__version__,
+        version=build_id(),
         supports=formats.NEWEST,
         abilities=abilities,
         reach=reach,
         ephemeral=settings.node.ephemeral,
+        instance=settings.node.instance_id or UNSET,
     )
 
 
@@ -125,6 +127,7 @@ class Membership:
     _started_with: int | None = None
     _resets: int = 0
     _drains_since: float | None = None
+    _leaving: bool = False
 
     @property
     def hands_in(self) -> bool:
@@ -168,12 +171,27 @@ class Membership:
                 self.on_reset(None if one is UNSET else one)
             await self.wakeup.wait(CHECK_S)
 
+    async def leave(self) -> None:
+        """Leave the cluster if this node is ephemeral. If no leader responds, it expires later."""
+        state, node = self.replica.state, self.join.node
+        row = state.members.rows.get(node)
+        if row is None or not row.expires or state.charter.agreed.format < SAFE_OPERATIONS:
+            return
+        self._leaving = True
+        with self.clock.at_most(LEAVE_TIMEOUT_S), suppress(ReplicaError, CommandError):
+            await self.propose(LeaveCluster(node=node, boot=self.join.life.boot, by=node))
+
     def _life(self) -> Boot:
         """What this node says of itself now, as far as the state takes it."""
         life = msgspec.structs.replace(self.join.life, reach=self.reach())
+        row = self.replica.state.members.rows.get(self.join.node)
+        if row is not None and row.ephemeral and row.role == "node":
+            life = msgspec.structs.replace(life, ephemeral=True)
         if not self.has_card():
             able = msgspec.structs.replace(life.abilities, gpu=None)
             life = msgspec.structs.replace(life, abilities=able)
+        if self.replica.state.charter.agreed.format < SAFE_OPERATIONS:
+            life = msgspec.structs.replace(life, instance=UNSET, data=UNSET, port_offset=UNSET)
         if self.replica.state.charter.agreed.format < TOLD_ENDS:
             life = msgspec.structs.replace(life, after=UNSET)
         if self.replica.state.charter.agreed.format >= KNOWN_COPIES:
@@ -186,9 +204,10 @@ class Membership:
             raise MembershipError(result.reason)
 
     async def _tell_changes(self) -> None:
-        """Say anew what this node is like, when that has changed."""
-        said, life = self.replica.state.members.rows[self.join.node].life, self._life()
-        if said is not None and said != life and said.boot == life.boot:
+        """Update this node's record if it changed, or if it expired during a partition."""
+        row, life = self.replica.state.members.rows[self.join.node], self._life()
+        outdated = row.life != life or row.left is not None
+        if outdated and row.boot == life.boot and not self._leaving:
             await self._join(life)
 
     async def _settle_timing(self) -> None:

@@ -256,7 +256,7 @@ class Admittance:
 def forbidden(state: ClusterState, peer: str, session: int, command: c.Command) -> str | None:
     """Why a peer may not propose a command in a session, None when it may."""
     row = state.members.rows.get(peer)
-    if row is None or not row.machine:
+    if row is None or not row.may_connect:
         return f"{peer} is no node of this cluster."
     opened = state.sessions.rows.get(session)
     if opened is not None and opened.owner != peer:
@@ -266,6 +266,8 @@ def forbidden(state: ClusterState, peer: str, session: int, command: c.Command) 
             mine = owner == peer
         case c.JoinMember(node=node) | c.ClaimWork(node=node) | c.ReportFiles(node=node):
             mine = node == peer
+        case c.LeaveCluster(node=node, by=by) if row.role != "voter":
+            mine = node == by == peer
         case c.CompleteWork() | c.ReturnWork() | c.FailWork() | c.RegisterShard():
             item = state.work.rows.get(command.item)
             claim = None if item is None else item.claim
@@ -284,7 +286,8 @@ def forbidden(state: ClusterState, peer: str, session: int, command: c.Command) 
         ):  # fmt: skip
             mine = _speaks_for(state, peer, by)
         case _:
-            return f"{type(command).__name__} is for voters, and {peer} is a node: ask a voter."
+            voters = ", ".join(state.voters)
+            return f"{peer} is a non-voter and cannot do this; ask a voter ({voters})."
     return None if mine else f"{peer} may not propose a {type(command).__name__} for another."
 
 

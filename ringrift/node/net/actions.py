@@ -296,7 +296,7 @@ def _require_config(config: str, state: ClusterState) -> None:
 
 def _former_champion(state: ClusterState, config: str) -> str:
     """The champion before the one of now."""
-    before = state.models.champion_before(config, state.configs.rows[config].champion)
+    before = state.models.champion_before(state.configs.rows[config])
     if before is None:
         raise RequestError(409, f"{config} has no earlier champion to go back to")
     return before.sha256

@@ -311,7 +311,7 @@ class Peers:
         if state.index == 0:
             return None
         row = state.members.rows.get(peer)
-        known = self._is_lost() if row is None else row.machine
+        known = self._is_lost() if row is None else row.may_connect
         return None if known else f"{peer} is no node of this cluster."
 
     # Where they are: hints of all kinds, of which the certificate says what they are worth.

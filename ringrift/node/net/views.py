@@ -531,7 +531,7 @@ def _config(
     stages: Mapping[str, tuple[StageAgeView, ...]],
 ) -> ConfigView:
     totals = state.shards.of(row.name)
-    before = state.models.champion_before(row.name, row.champion)
+    before = state.models.champion_before(row)
     return ConfigView(
         name=row.name,
         mode=row.mode,

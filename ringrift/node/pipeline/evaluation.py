@@ -347,7 +347,7 @@ def choose_generators(state: ClusterState, away: AbstractSet[str] = frozenset())
     for config in sorted(state.configs.rows):
         row = state.configs.rows[config]
         models = [model for model in state.models.of(config) if model.sha256 in at_hand]
-        chosen = _generator(row, in_line(models, row.champion))
+        chosen = _generator(row, in_line(models, row))
         if chosen is not None and chosen.sha256 != row.generator:
             reason = f"generation {chosen.generation} is the newest not shown worse"
             commands.append(SetGenerator(config=config, model=chosen.sha256, reason=reason))

@@ -26,7 +26,7 @@ def slots_of(state: ClusterState, dead: AbstractSet[str]) -> int:
     """How many items the nodes that are to work, and are not dead, can do at a time: as they said
     of themselves."""
     lives = [row.life for row in state.members.machines() if row.works and row.id not in dead]
-    return sum(life.abilities.slots for life in lives if life is not None)
+    return sum(life.abilities.slots for life in lives if life and life.abilities.kinds)
 
 
 class Populator:

@@ -1,4 +1,4 @@
-"""Opens a training item when a config has enough rows that no fit has seen; retires old games."""
+"""Queue a training job when a configuration has enough new samples."""
 
 from collections.abc import Set as AbstractSet
 from itertools import islice, pairwise
@@ -15,10 +15,9 @@ from ringrift.node.pipeline.expiry import timeout_s
 from ringrift.node.pipeline.growth import differ, standstill, trunk_of
 from ringrift.node.pipeline.quality import judgement
 from ringrift.node.runtime.settings import PipelineSettings
-from ringrift.node.state.commands import AddWork, Command, RetireModels, RetireShards
+from ringrift.node.state.commands import AddWork, Command
 from ringrift.node.state.formats import (
     CHOSEN_NETWORKS,
-    KNOWN_COPIES,
     RELEASED_CARDS,
     WARM_STARTS,
 )
@@ -32,16 +31,10 @@ from ringrift.wire.presets import TRUNKS
 
 MOST_ROWS = 10_000_000
 """Rows that a fit draws from at most, however many were played: a job takes no larger number."""
-RESERVE = 1.25
-"""How much further back than the window shards are kept: those in it may turn out to be lost."""
-RETIRED_FROM, RETIRED_AT_ONCE = 32, 512
-"""Shards, or networks, of one entry."""
 LEAST_STEPS = 64
 """A fit has so many at least: large ones only where there are rows enough."""
 AT_ONCE = 3
 """Fits of one round: each names up to 1,500 shards, and the event loop is not to wait for all."""
-MOST_NETWORKS = 3_600
-"""Kept in the registry, shared by all configurations; beyond, the older half is thinned out."""
 
 
 def trigger(
@@ -73,8 +66,11 @@ def slots_taken(kind: Kind, slots: int) -> int:
 
 def new_rows(state: ClusterState, config: str) -> int:
     """Full-search rows of a config since the last fit, or since the last try of one."""
-    tried = [state.configs.rows[config].rows_fitted]
+    row = state.configs.rows[config]
+    tried = [row.rows_fitted]
     for item in state.work.alike(config, "training"):
+        if item.id < (row.training_reset or 0):
+            continue  # That job had another parent or other games.
         if item.state in ("failed", "cancelled") and isinstance(item.payload, TrainingWork):
             tried.append(item.payload.rows_seen)
     return state.shards.of(config).full_rows - max(tried)
@@ -117,14 +113,16 @@ def _lineage(
     Earlier versions, and those who import networks, do not say which one they have. Such a network
     is gone on from, and the next one says it.
     """
-    models = state.models.of(config)
-    if state.charter.agreed.format < CHOSEN_NETWORKS or (models and trunk_of(models[-1]) is None):
+    models = [model for model in state.models.of(config) if not model.rolled_back]
+    row = state.configs.rows[config]
+    recent = [model for model in models if not row.supersedes(model)] or models
+    if state.charter.agreed.format < CHOSEN_NETWORKS or (recent and trunk_of(recent[-1]) is None):
         return models, UNSET
     if wanted := _wanted(state, config, settings, away):
         alike = [model for model in models if trunk_of(model) == TRUNKS[wanted]]
         if alike or can_begin(state, config, wanted, away):
             return alike, wanted
-    current = [model for model in models if not differ(model, models[-1])]
+    current = [model for model in models if not differ(model, recent[-1])]
     kept = state.networks_at_hand(frozenset())
     models = current if any(model.sha256 in kept for model in current) else models
     return models, "scout" if can_begin(state, config, "scout", away) else UNSET
@@ -141,12 +139,12 @@ def _wanted(
 
 
 def _has_a_parent(
-    state: ClusterState, models: list[Model], champion: str | None, away: AbstractSet[str]
+    state: ClusterState, models: list[Model], row: ConfigRow, away: AbstractSet[str]
 ) -> bool:
     """Whether a fit can go on from one of `models`. It begins anew only if no machine of the
     cluster has any of them, and not because those that have are away."""
     at_hand, everywhere = state.networks_at_hand(away), state.networks_at_hand(frozenset())
-    models = in_line(models, champion)
+    models = in_line(models, row)
     return any(model.sha256 in at_hand for model in models) or not any(
         model.sha256 in everywhere for model in models
     )
@@ -162,10 +160,10 @@ def fits(
     """The next fit of a configuration; none while its games, or its networks, are on machines that
     are away."""
     lineage, preset = _lineage(state, row.name, settings, away)
-    if not _has_a_parent(state, lineage, row.champion, away):
+    if not _has_a_parent(state, lineage, row, away):
         return []
     totals = state.shards.of(row.name)
-    rows = _window(state, row.name, settings)
+    rows = training_window(state, row.name, settings)
     window = state.shards.newest(
         row.name, rows, lambda shard: state.can_be_had(shard.holders, away)
     )
@@ -224,7 +222,7 @@ def _reuse(state: ClusterState, config: str, settings: PipelineSettings) -> floa
     return settings.max_reuse * (1.0 if found is None else found.factor)
 
 
-def _window(state: ClusterState, config: str, settings: PipelineSettings) -> int:
+def training_window(state: ClusterState, config: str, settings: PipelineSettings) -> int:
     """How far back the fits of a configuration look, in full-search rows."""
     seen = state.shards.of(config).full_rows
     return min(window_rows(seen, settings.window_start_rows), MOST_ROWS)
@@ -253,7 +251,7 @@ def _parent(
     """
     at_hand = state.networks_at_hand(away)
     here = [model for model in models if model.sha256 in at_hand]
-    newest = next(reversed(in_line(here, row.champion)), None)
+    newest = next(reversed(in_line(here, row)), None)
     if newest is None or row.champion is None or row.champion == newest.sha256 or not may_return:
         return newest, None
     _, reason = since_champion(state, row.champion, newest.at_ms)
@@ -293,47 +291,3 @@ def since_champion(
         now_ms / 1000,
     )
     return met, reason
-
-
-def retire(state: ClusterState, settings: PipelineSettings, turn: int) -> list[Command]:
-    """Take out old networks, and shards that no fit will read any more; their games count on.
-
-    Of one configuration, whose `turn` it is: all of them at once would take too long.
-    """
-    if state.charter.agreed.format < KNOWN_COPIES or not state.configs.rows:
-        return []
-    config = sorted(state.configs.rows)[turn % len(state.configs.rows)]
-    commands = _thinned_out(state.models.of(config), MOST_NETWORKS // len(state.configs.rows))
-    read = {
-        shard
-        for item in [*state.work.pending(), *state.work.claimed()]
-        if isinstance(item.payload, TrainingWork)
-        for shard in item.payload.shards
-    }
-    rows = _window(state, config, settings)
-    known = state.shards.by_age(config)
-    kept = len(state.shards.newest(config, int(RESERVE * rows)))
-    old = [shard for shard in known[: len(known) - kept] if shard not in read]
-    if len(old) >= RETIRED_FROM:
-        commands += [
-            RetireShards(config=config, shards=tuple(old[begin : begin + RETIRED_AT_ONCE]))
-            for begin in range(0, len(old), RETIRED_AT_ONCE)
-        ]
-    return commands
-
-
-def _thinned_out(models: list[Model], most: int) -> list[Command]:
-    """Take every second of the older half of too many networks, so that the others still tell how
-    strength grew; of champions only when they alone are too many."""
-    if len(models) <= most:
-        return []
-    older = [model for model in models[: -(most // 2)] if model.verdict is not None]
-    champions = [model for model in older if model.promoted]
-    thinned = [model for model in older if not model.promoted][1::2]
-    if len(champions) >= most // 2:
-        thinned += champions[1::2]
-    gone = [model.sha256 for model in thinned]
-    return [
-        RetireModels(models=tuple(gone[begin : begin + RETIRED_AT_ONCE]))
-        for begin in range(0, len(gone), RETIRED_AT_ONCE)
-    ]

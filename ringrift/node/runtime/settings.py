@@ -46,6 +46,14 @@ class NodeSettings(Section, frozen=True):
             description="name shown to people; empty means the machine's host name",
         ),
     ] = ""
+    instance_id: Annotated[
+        str,
+        Meta(
+            max_length=128,
+            pattern="^[!-~]*$",
+            description="the provider's ID for this machine, shown in `members` and /status",
+        ),
+    ] = ""
     log_level: Annotated[
         Literal["debug", "info", "warning", "error"],
         Meta(description="least severe message that is written to the log"),
@@ -288,6 +296,17 @@ class PipelineSettings(Section, frozen=True):
     terminal_retention_s: Annotated[
         Seconds, Meta(description="age at which finished work leaves the replicated state")
     ] = 86_400.0
+    undo_grace_s: Annotated[
+        Seconds,
+        Meta(
+            description="how long games are kept after they are dropped or leave the training "
+            "window, so that the change can be undone"
+        ),
+    ] = 86_400.0
+    ephemeral_timeout_s: Annotated[
+        Seconds,
+        Meta(description="how long an ephemeral member may be unreachable before it expires"),
+    ] = 900.0
 
 
 class PromotionSettings(Section, frozen=True):

@@ -2,16 +2,24 @@
 
 from collections.abc import Iterable
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from ringrift.node.state import commands as c
 from ringrift.node.state.files import models_in_use
-from ringrift.node.state.models import MAX_MODELS, Imported, Model
+from ringrift.node.state.formats import SAFE_OPERATIONS
+from ringrift.node.state.models import MAX_MODELS, Imported, Model, Retirement
 from ringrift.node.state.results import Done, Effect, Refused
 from ringrift.node.state.shards import Shard
 from ringrift.node.state.tables import LogPosition, Tables
-from ringrift.node.state.work import SelfplayWork
-from ringrift.wire.events import GamesImported, GamesLost, GamesRetired
+from ringrift.node.state.work import SelfplayWork, TrainingWork
+from ringrift.wire.events import (
+    GamesDropped,
+    GamesImported,
+    GamesLost,
+    GamesRetired,
+    GamesUndropped,
+)
 
 
 def register_shard(tables: Tables, command: c.RegisterShard, place: LogPosition) -> Effect:
@@ -44,6 +52,9 @@ def register_shard(tables: Tables, command: c.RegisterShard, place: LogPosition)
 def import_games(tables: Tables, command: c.ImportGames, place: LogPosition) -> Effect:
     facts, config = command.shard, command.shard.config
     if facts.sha256 in tables.shards.rows:
+        if tables.shards.rows[facts.sha256].dropped:
+            undo = f"ringrift games undrop --run {facts.run_id}"
+            return Effect(Refused(f"These games were dropped. To use them again, run `{undo}`."))
         return Effect(Refused(f"These games of {config} are here already."))
     if command.written_ms < tables.shards.remembered_since_ms(config):
         return Effect(
@@ -55,6 +66,11 @@ def import_games(tables: Tables, command: c.ImportGames, place: LogPosition) -> 
     kept = register_shard(tables, c.RegisterShard(item=0, claim=0, shard=facts), place)
     if isinstance(kept.result, Refused):
         return kept
+    if tables.charter.agreed.format >= SAFE_OPERATIONS:
+        shard = tables.shards.rows[facts.sha256]
+        tables.shards.rows[facts.sha256] = replace(
+            shard, copies=shard.holders, imported_from=command.source
+        )
     total = tables.shards.of(config).games
     event = GamesImported(
         config=config, shard=facts.sha256, games=facts.games, total=total, source=command.source
@@ -94,8 +110,15 @@ def import_network(tables: Tables, command: c.ImportNetwork, place: LogPosition)
 
 
 def forget_shards(tables: Tables, command: c.ForgetShards, place: LogPosition) -> Effect:
-    events = [_forget(tables, sha256) for sha256 in command.shards if sha256 in tables.shards.rows]
-    return Effect(Done(f"{len(events)} shards left the index"), tuple(events))
+    before = len(tables.shards.rows)
+    events: list[GamesLost] = []
+    for sha256 in command.shards:
+        shard = tables.shards.rows.get(sha256)
+        if shard is not None and shard.dropped:
+            tables.shards.purge(shard)
+        elif shard is not None and not command.only_dropped:
+            events.append(_forget(tables, sha256))
+    return Effect(Done(f"{before - len(tables.shards.rows)} shards left the index"), tuple(events))
 
 
 def _forget(tables: Tables, sha256: str) -> GamesLost:
@@ -114,6 +137,84 @@ def _forget(tables: Tables, sha256: str) -> GamesLost:
 
 def _within(seen: int, most: int) -> int:
     return min(max(seen, 0), most)
+
+
+def drop_games(tables: Tables, command: c.DropGames, place: LogPosition) -> Effect:
+    config = command.config
+    shards = _select(tables, config, command.shards, dropped=False)
+    if not shards:
+        return Effect(Done(f"no {config} games to drop"))
+    untrained = _untrained_shards(tables, config)
+    trained = [shard.facts for sha256, shard in shards.items() if sha256 not in untrained]
+    for shard in shards.values():
+        tables.shards.drop(shard, place.at_ms)
+    row, totals = tables.configs.rows[config], tables.shards.of(config)
+    games_fitted = row.games_fitted - sum(facts.games for facts in trained)
+    rows_fitted = row.rows_fitted - sum(facts.full_rows for facts in trained)
+    tables.configs.rows[config] = replace(
+        row,
+        games_fitted=_within(games_fitted, totals.games),
+        rows_fitted=_within(rows_fitted, totals.full_rows),
+        training_reset=place.index,
+    )
+    reading = (
+        item
+        for item in tables.work.live(config, "training")
+        if isinstance(item.payload, TrainingWork) and shards.keys() & item.payload.shards
+    )
+    cancelled = tables.work.cancel_all(reading, place.at_ms)
+    games = sum(shard.facts.games for shard in shards.values())
+    event = GamesDropped(config=config, games=games, selection=command.selection)
+    return Effect(Done(f"dropped {games} {config} games"), (event, *cancelled))
+
+
+def undrop_games(tables: Tables, command: c.UndropGames, place: LogPosition) -> Effect:
+    config = command.config
+    shards = _select(tables, config, command.shards, dropped=True)
+    if not shards:
+        return Effect(Done(f"no dropped {config} games to restore"))
+    for shard in shards.values():
+        tables.shards.undrop(shard)
+    # Like any other shard, a restored shard gets a full grace period before it is retired.
+    tables.configs.rows[config] = replace(tables.configs.rows[config], retirement=UNSET)
+    games = sum(shard.facts.games for shard in shards.values())
+    event = GamesUndropped(config=config, games=games, selection=command.selection)
+    return Effect(Done(f"restored {games} dropped {config} games"), (event,))
+
+
+def _select(
+    tables: Tables, config: str, hashes: Iterable[str], *, dropped: bool
+) -> dict[str, Shard]:
+    return {
+        sha256: shard
+        for sha256 in hashes
+        if (shard := tables.shards.rows.get(sha256)) is not None
+        and (shard.facts.config, shard.dropped) == (config, dropped)
+    }
+
+
+def _untrained_shards(tables: Tables, config: str) -> set[str]:
+    """Return the shards that arrived after the last completed training job was queued."""
+    games = tables.shards.of(config).games - tables.configs.rows[config].games_fitted
+    untrained: set[str] = set()
+    for shard in tables.shards.newest_first(config):
+        if games <= 0:
+            break
+        untrained.add(shard.facts.sha256)
+        games -= shard.facts.games
+    return untrained
+
+
+def schedule_retirement(
+    tables: Tables, command: c.ScheduleRetirement, place: LogPosition
+) -> Effect:
+    config = command.config
+    row = tables.configs.rows.get(config)
+    if row is None:
+        return Effect(Refused(f"Config {config} is not in the cluster."))
+    retirement = Retirement(command.through, place.at_ms) if command.through else UNSET
+    tables.configs.rows[config] = replace(row, retirement=retirement)
+    return Effect(Done(f"updated the retirement schedule of {config}"))
 
 
 def retire_shards(tables: Tables, command: c.RetireShards, place: LogPosition) -> Effect:
@@ -147,19 +248,25 @@ def report_files(tables: Tables, command: c.ReportFiles, place: LogPosition) -> 
 def _note(tables: Tables, sha256: str, node: str, *, has: bool) -> None:
     shard, model = tables.shards.rows.get(sha256), tables.models.rows.get(sha256)
     if shard is not None:
-        tables.shards.rows[sha256] = replace(shard, copies=_changed(shard.holders, node, has))
+        tables.shards.rows[sha256] = replace(
+            shard, copies=_changed(tables, shard.holders, node, has)
+        )
     elif model is not None:
-        holders = _changed(model.holders, node, has)
+        holders = _changed(tables, model.holders, node, has)
         tables.models.rows[sha256] = replace(
             model, copies=holders, state_copies=model.state_holders
         )
     elif (trained := tables.models.with_state(sha256)) is not None:
-        holders = _changed(trained.state_holders, node, has)
+        holders = _changed(tables, trained.state_holders, node, has)
         tables.models.rows[trained.sha256] = replace(
             trained, copies=trained.holders, state_copies=holders
         )
 
 
-def _changed(holders: Iterable[str], node: str, has: bool) -> tuple[str, ...]:
+def _changed(tables: Tables, holders: Iterable[str], node: str, has: bool) -> tuple[str, ...]:
     others = {holder for holder in holders if holder != node}
+    if has and tables.charter.agreed.format >= SAFE_OPERATIONS:
+        # Otherwise departed workers accumulate. A node that returns reports its files again.
+        members = tables.members.rows
+        others = {other for other in others if other in members and members[other].machine}
     return tuple(sorted({*others, node} if has else others))

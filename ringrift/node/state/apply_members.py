@@ -4,15 +4,18 @@ Every function takes the tables, its command and where in the log it stands, and
 Whatever is wrong with the wish is a `Refused`; an assertion means that the state itself is broken.
 """
 
+from msgspec import UNSET
+
 from ringrift.node.state import commands as c
 from ringrift.node.state import formats
-from ringrift.node.state.members import MACHINES, Member, Role
+from ringrift.node.state.members import MACHINES, Member, Role, has_left
 from ringrift.node.state.queue import Failure
 from ringrift.node.state.results import Done, Effect, Refused
 from ringrift.node.state.tables import LogPosition, Tables
 from ringrift.node.state.tokens import Token, Used
 from ringrift.wire.events import (
     AnyEvent,
+    MemberLeft,
     VotersChanged,
 )
 
@@ -65,11 +68,15 @@ def _give_back(
 
 
 def create_token(tables: Tables, command: c.CreateToken, place: LogPosition) -> Effect:
+    if (command.reusable or command.ephemeral) and command.role != "node":
+        return Effect(Refused("Only tokens for the role node can be reusable or ephemeral."))
     row = Token(
         role=command.role,
         member=command.member,
         created_at_ms=place.at_ms,
         lifetime_s=command.lifetime_s,
+        uses=0 if command.reusable else UNSET,
+        ephemeral=command.ephemeral,
     )
     return tables.tokens.create(command.token, row)
 
@@ -84,17 +91,19 @@ def admit_member(tables: Tables, command: c.AdmitMember, place: LogPosition) -> 
     if token is None:
         return Effect(Refused("The token is not known, or no longer good."))
     row = tables.members.rows.get(member)
+    known = row is not None and row.key == key and row.revoked is None
+    if known and (token.reusable or token.used == Used(member, key)):
+        return Effect(Done(f"{member} is admitted as {token.role}"))
     if token.used is not None:
-        known = row is not None and row.key == key and row.revoked is None
-        if known and token.used == Used(member, key):
-            return Effect(Done(f"{member} is admitted as {token.role}"))
         return Effect(Refused("The token was used already."))
     if token.member not in (None, member):
         return Effect(Refused(f"The token is not for {member}."))
     if row is not None and token.member is None:
         # Else whoever has a token could take the place of a member that has no key yet.
         return Effect(Refused(f"{member} is a member already; choose another id."))
-    effect = tables.members.admit(member, command.name, token.role, key)
+    effect = tables.members.admit(
+        member, command.name, token.role, key, ephemeral=token.ephemeral is True
+    )
     if not isinstance(effect.result, Refused):
         tables.tokens.use(command.token, member, key)
     return effect
@@ -114,10 +123,30 @@ def revoke_member(tables: Tables, command: c.RevokeMember, place: LogPosition) -
         return Effect(refused)
     effect = tables.members.revoke(member, place.index)
     tables.sessions.end_of(member)
-    returned = _give_back(tables, member, None, f"{member} was revoked", place)
-    meant = [item.id for item in tables.work.pending() if item.target == member]
-    freed = [event for item in meant for event in tables.work.widen(item).events]
-    return Effect(effect.result, (*effect.events, *returned, *freed))
+    released = _release_all_work(tables, member, f"{member} was revoked", place)
+    return Effect(effect.result, (*effect.events, *released))
+
+
+def leave_cluster(tables: Tables, command: c.LeaveCluster, place: LogPosition) -> Effect:
+    node = command.node
+    row = tables.members.rows.get(node)
+    if row is None or not row.expires or node in place.deciding:
+        return Effect(Refused(f"{node} is not an ephemeral non-voter of this cluster."))
+    if row.boot != command.boot:
+        return Effect(Refused(f"{node} has restarted since boot {command.boot}."))
+    tables.members.leave(node, place.index)
+    text = f"{node} left the cluster"
+    event = MemberLeft(member=node, expired=command.by != node)
+    return Effect(Done(text), (event, *_release_all_work(tables, node, text, place)))
+
+
+def _release_all_work(
+    tables: Tables, node: str, reason: str, place: LogPosition
+) -> tuple[AnyEvent, ...]:
+    """Requeue a node's claims, and open the work that targets it to all nodes."""
+    returned = _give_back(tables, node, None, reason, place)
+    targeted = [item.id for item in tables.work.pending() if item.target == node]
+    return (*returned, *(event for item in targeted for event in tables.work.widen(item).events))
 
 
 def change_role(tables: Tables, command: c.ChangeRole, place: LogPosition) -> Effect:
@@ -125,6 +154,8 @@ def change_role(tables: Tables, command: c.ChangeRole, place: LogPosition) -> Ef
     row = tables.members.rows.get(member)
     if row is None or row.revoked is not None:
         return Effect(Refused(f"{member} is not a member (any more)."))
+    if row.left is not None:
+        return Effect(has_left(member))
     if row.role == role:
         return Effect(Done(f"{member} is {role} already"))
     if (row.role in MACHINES) != (role in MACHINES):

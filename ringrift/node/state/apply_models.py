@@ -1,21 +1,29 @@
 """Apply commands that choose the champion and the self-play model."""
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from ringrift.node.state import commands as c
-from ringrift.node.state.models import Verdict
+from ringrift.node.state.files import FORMER_CHAMPIONS
+from ringrift.node.state.formats import SAFE_OPERATIONS
+from ringrift.node.state.models import Model, Verdict
 from ringrift.node.state.results import Done, Effect, Refused
-from ringrift.node.state.tables import LogPosition, Tables, no_model
+from ringrift.node.state.tables import LogPosition, Tables, no_model, unusable_model
+from ringrift.node.state.work import EvaluationWork, Item, SelfplayWork, TrainingWork
 from ringrift.wire.events import (
+    AnyEvent,
     ChampionLost,
+    ChampionRolledBack,
     GeneratorChanged,
     ModelPromoted,
     PromotionRejected,
 )
 
+MAX_FORMER_CHAMPIONS = 32
+
 
 def set_generator(tables: Tables, command: c.SetGenerator, place: LogPosition) -> Effect:
-    refused = no_model(tables, command.config, command.model)
+    refused = unusable_model(tables, command.config, command.model)
     if refused is not None:
         return Effect(refused)
     row = tables.configs.rows[command.config]
@@ -36,10 +44,15 @@ def promote(tables: Tables, command: c.Promote, place: LogPosition) -> Effect:
         return Effect(
             Refused(f"The verdict on {command.model[:12]} is not against the champion of now.")
         )
-    tables.models.decide(command.model, verdict)
-    tables.configs.rows[command.config] = replace(row, champion=command.model)
+    model = tables.models.decide(command.model, verdict)
+    _replace_champion(tables, command.config, command.model)
+    # Newer models do not descend from an imported champion, so they would hide it from training.
+    restarts = model.imported is not UNSET and tables.charter.agreed.format >= SAFE_OPERATIONS
+    restarted = _restart_lineage(tables, model, place) if restarts else ()
     event = ModelPromoted(config=command.config, model=command.model, reason=verdict.reason)
-    return Effect(Done(f"{command.model[:12]} is champion of {command.config}"), (event,))
+    return Effect(
+        Done(f"{command.model[:12]} is champion of {command.config}"), (event, *restarted)
+    )
 
 
 def reject(tables: Tables, command: c.Reject, place: LogPosition) -> Effect:
@@ -64,17 +77,111 @@ def set_champion(tables: Tables, command: c.SetChampion, place: LogPosition) -> 
     if refused is not None:
         return Effect(refused)
     if row.champion == model:
+        if model is not None and command.restart_lineage:
+            restarted = _restart_lineage(tables, tables.models.rows[model], place)
+            return Effect(Done(f"{config} continues from its champion {model[:12]}"), restarted)
         return Effect(Done(f"{config} has that champion already"))
-    tables.configs.rows[config] = replace(row, champion=model)
+    _replace_champion(tables, config, model)
     if model is None:
         return Effect(
             Done(f"{config} has no champion now"), (ChampionLost(config=config, reason=reason),)
         )
-    if tables.models.rows[model].verdict is None:
+    champion = tables.models.rows[model]
+    if champion.verdict is None or champion.rolled_back:
         verdict = Verdict(decision="promoted", against=row.champion, checks=(), reason=reason)
         tables.models.decide(model, verdict)
     event = ModelPromoted(config=config, model=model, reason=reason)
-    return Effect(Done(f"{model[:12]} is champion of {config}"), (event,))
+    restarted = _restart_lineage(tables, champion, place) if command.restart_lineage else ()
+    return Effect(Done(f"{model[:12]} is champion of {config}"), (event, *restarted))
+
+
+def roll_back(tables: Tables, command: c.RollBack, place: LogPosition) -> Effect:
+    config, champion = command.config, command.champion
+    row = tables.configs.rows.get(config)
+    if row is None or row.champion != champion:
+        return Effect(Refused(f"{champion[:12]} is no longer the champion of {config}."))
+    previous = tables.models.champion_before(row)
+    restored = None if previous is None else previous.sha256
+    reason = c.clipped(f"rollback of {champion[:12]}: {command.reason}")
+    rejected = _rejected_by_rollback(tables, tables.models.rows[champion], previous)
+    for sha256 in sorted(rejected):
+        tables.models.decide(sha256, Verdict("rejected", restored, (), reason, rolled_back=True))
+
+    former = [sha256 for sha256 in row.former_champions or () if sha256 not in rejected]
+    while former and former.pop() != restored:
+        pass
+    tables.configs.rows[config] = replace(
+        row,
+        champion=restored,
+        generator=None if row.generator in rejected else row.generator,
+        former_champions=tuple(former),
+        rolled_back=(*(row.rolled_back or ()), champion)[-FORMER_CHAMPIONS:],
+        training_reset=place.index,
+    )
+    live = (*tables.work.pending(), *tables.work.claimed())
+    events: list[AnyEvent] = [
+        ChampionRolledBack(config=config, model=champion, rejected=len(rejected)),
+        *tables.work.cancel_all((item for item in live if _uses(item, rejected)), place.at_ms),
+    ]
+    if previous is None:
+        outcome = f"{config} has no champion"
+        events.append(ChampionLost(config=config, reason=reason))
+    else:
+        outcome = f"{previous.sha256[:12]} is champion of {config}"
+        events.append(ModelPromoted(config=config, model=previous.sha256, reason=reason))
+        events += _restart_lineage(tables, previous, place)
+    text = f"rolled back {champion[:12]} (models rejected: {len(rejected)}); {outcome}"
+    return Effect(Done(text), tuple(events))
+
+
+def _rejected_by_rollback(tables: Tables, champion: Model, previous: Model | None) -> set[str]:
+    """Return the champion and its descendants, except the lineage of the restored champion."""
+    restored_generation = 0 if previous is None else previous.generation
+    rejected = {champion.sha256}
+    for model in tables.models.of(champion.config):
+        if model.parent in rejected and model.generation > restored_generation:
+            rejected.add(model.sha256)
+    # When a former champion was promoted a second time, its first promotion remains valid.
+    if previous is not None and champion.generation < restored_generation and champion.promoted:
+        assert champion.verdict is not None
+        if champion.verdict.against != previous.sha256:
+            rejected.remove(champion.sha256)
+    return rejected
+
+
+def _uses(item: Item, models: set[str]) -> bool:
+    """Whether a live item would produce results from one of the models."""
+    match item.payload:
+        case SelfplayWork(weights=weights):
+            # A pending item gets the current self-play model when it is claimed.
+            return item.state == "claimed" and weights in models
+        case TrainingWork(parent=parent):
+            return parent in models
+        case EvaluationWork(candidate=candidate, opponent=opponent):
+            return candidate in models or opponent in models
+
+
+def _replace_champion(tables: Tables, config: str, model: str | None) -> None:
+    """Set the champion, and remember the previous champion for a rollback."""
+    row = tables.configs.rows[config]
+    former = row.former_champions
+    if row.champion is not None and tables.charter.agreed.format >= SAFE_OPERATIONS:
+        former = (*(former or ()), row.champion)[-MAX_FORMER_CHAMPIONS:]
+    tables.configs.rows[config] = replace(row, champion=model, former_champions=former)
+
+
+def _restart_lineage(tables: Tables, champion: Model, place: LogPosition) -> tuple[AnyEvent, ...]:
+    """Make the champion the self-play model and the parent of the next training job."""
+    config, sha256 = champion.config, champion.sha256
+    row = tables.configs.rows[config]
+    tables.configs.rows[config] = replace(
+        row, generator=sha256, superseded_through=row.generation, training_reset=place.index
+    )
+    outdated = (item for item in tables.work.live(config, "training") if not _uses(item, {sha256}))
+    cancelled = tables.work.cancel_all(outdated, place.at_ms)
+    if row.generator == sha256:
+        return cancelled
+    return (GeneratorChanged(config=config, model=sha256, reason="it is the champion"), *cancelled)
 
 
 def _undecidable(tables: Tables, config: str, sha256: str) -> Refused | None:

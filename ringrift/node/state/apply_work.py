@@ -11,7 +11,7 @@ from ringrift.node.state.members import Member
 from ringrift.node.state.models import MAX_MODELS, Model
 from ringrift.node.state.queue import Failure
 from ringrift.node.state.results import Claimed, Done, Effect, Refused
-from ringrift.node.state.tables import LogPosition, Tables, no_model
+from ringrift.node.state.tables import LogPosition, Tables, no_model, unusable_model
 from ringrift.node.state.work import (
     Claim,
     EvaluationOutcome,
@@ -237,9 +237,9 @@ def _unfounded(tables: Tables, config: str, payload: Payload) -> Refused | None:
                 return Refused(f"{config} has training #{open_item.id} open already.")
             for shard in shards:
                 row = tables.shards.rows.get(shard)
-                if row is None or row.facts.config != config:
+                if row is None or row.dropped or row.facts.config != config:
                     return Refused(f"{config} has no shard {shard[:12]}.")
-            return None if parent is None else no_model(tables, config, parent)
+            return None if parent is None else unusable_model(tables, config, parent)
         case EvaluationWork(candidate=candidate, opponent=opponent) as work:
             refused = no_model(tables, config, candidate)
             if refused is None and len(opponent) == SHA256_LENGTH:

@@ -89,16 +89,29 @@ class RetryWork(Operation, frozen=True, tag="retry_work"):
 
 
 class CreateToken(Operation, frozen=True, tag="create_token"):
-    """Let one newcomer in, as `role`, who shows the secret whose sha256 is `token`.
+    """Create a join token for `role`. `token` is the SHA-256 of its secret.
 
-    Good for `lifetime_s`, which the leader judges. With `member` it is for that id alone, and may
-    then give a key to a member that has none.
+    The leader expires it after `lifetime_s`. With `member` it admits only that ID, and can give a
+    key to a member that has none. A `reusable` token admits any number of members, and an
+    `ephemeral` token marks them as ephemeral; both are limited to the role `node`.
     """
 
     token: Sha256
     role: Role
     lifetime_s: Seconds
     member: NodeId | None = None
+    reusable: bool | UnsetType = UNSET
+    ephemeral: bool | UnsetType = UNSET
+
+
+class LeaveCluster(Operation, frozen=True, tag="leave_cluster"):
+    """Mark a non-voter as departed and release its work. It can return with the same key.
+
+    Refused if the node has restarted since `boot`, which is 0 for a node that never started.
+    """
+
+    node: NodeId
+    boot: Count
 
 
 class RevokeMember(Operation, frozen=True, tag="revoke_member"):
@@ -186,12 +199,51 @@ class AdmitMember(Operation, frozen=True, tag="admit_member"):
 class SetChampion(Operation, frozen=True, tag="set_champion"):
     """Make a network champion of its configuration without a test, or have none (`model` None).
 
-    For an operator who knows better, and for a champion whose file nobody has any more.
+    For an operator who knows better, and for a champion whose file nobody has any more. With
+    `restart_lineage`, self-play and training also continue from the new champion.
     """
 
     config: ConfigName
     model: Sha256 | None
     reason: Reason
+    restart_lineage: bool | UnsetType = UNSET
+
+
+class RollBack(Operation, frozen=True, tag="roll_back"):
+    """Undo the promotion of `champion`, and reject it and its descendants.
+
+    The previous champion becomes the champion, self-play model and training parent. Refused if
+    `champion` has been replaced in the meantime.
+    """
+
+    config: ConfigName
+    champion: Sha256
+    reason: Reason
+
+
+MAX_SHARDS_PER_COMMAND = 512
+ShardBatch = Annotated[
+    tuple[Sha256, ...], msgspec.Meta(min_length=1, max_length=MAX_SHARDS_PER_COMMAND)
+]
+
+
+class DropGames(Operation, frozen=True, tag="drop_games"):
+    """Exclude shards from training and from the totals, but keep their files.
+
+    `selection` records how the operator chose them. `ForgetShards` removes them permanently.
+    """
+
+    config: ConfigName
+    selection: Reason
+    shards: ShardBatch
+
+
+class UndropGames(Operation, frozen=True, tag="undrop_games"):
+    """Reverse `DropGames`."""
+
+    config: ConfigName
+    selection: Reason
+    shards: ShardBatch
 
 
 class ImportGames(Operation, frozen=True, tag="import_games"):
@@ -376,9 +428,23 @@ class RegisterShard(CommandBase, frozen=True, tag="register_shard"):
 
 
 class ForgetShards(CommandBase, frozen=True, tag="forget_shards"):
-    """Take shards out of the index whose files nobody has any more: their games count no longer."""
+    """Remove lost or dropped shards from the index. Their games no longer count.
 
-    shards: Annotated[tuple[Sha256, ...], msgspec.Meta(min_length=1, max_length=512)]
+    `only_dropped` protects shards that were undropped while this command was in flight.
+    """
+
+    shards: ShardBatch
+    only_dropped: bool | UnsetType = UNSET
+
+
+class ScheduleRetirement(CommandBase, frozen=True, tag="schedule_retirement"):
+    """Start the grace period of the shards registered up to log index `through`.
+
+    Replaces the configuration's previous schedule. 0 cancels it.
+    """
+
+    config: ConfigName
+    through: Count
 
 
 class RetireShards(CommandBase, frozen=True, tag="retire_shards"):
@@ -388,7 +454,7 @@ class RetireShards(CommandBase, frozen=True, tag="retire_shards"):
     """
 
     config: ConfigName
-    shards: Annotated[tuple[Sha256, ...], msgspec.Meta(min_length=1, max_length=512)]
+    shards: ShardBatch
 
 
 class RetireModels(CommandBase, frozen=True, tag="retire_models"):
@@ -473,6 +539,11 @@ Command = (
     | SetChampion
     | ImportGames
     | ImportNetwork
+    | LeaveCluster
+    | RollBack
+    | DropGames
+    | UndropGames
+    | ScheduleRetirement
 )
 
 _decoder: msgspec.msgpack.Decoder[Command] = msgpack_decoder(Command)

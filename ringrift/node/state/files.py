@@ -52,6 +52,10 @@ def models_in_use(tables: Tables) -> tuple[list[Model], list[Model]]:
         going_on |= {} if row.champion is None else {row.champion: None}
         playing |= {} if row.generator is None else {row.generator: None}
         playing |= dict.fromkeys(model.sha256 for model in champions[-1 - FORMER_CHAMPIONS :])
+        # Keep what is needed to undo the latest promotions and rollbacks.
+        for undoable in (row.former_champions or (), row.rolled_back or ()):
+            playing |= dict.fromkeys(undoable[-FORMER_CHAMPIONS:])
+            going_on |= dict.fromkeys(undoable[-1:])
     for item in [*tables.work.pending(), *tables.work.claimed()]:
         match item.payload:
             case TrainingWork(parent=str() as parent):

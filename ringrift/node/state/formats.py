@@ -92,7 +92,10 @@ TOLD_CIRCUITS = 8
 OUTLOOKS = 9
 """The format from which on a fit may begin `scout`: all nodes can load networks with an outlook."""
 
-NEWEST = 9
+SAFE_OPERATIONS = 10
+"""Adds rollback, dropped games, delayed retirement, reusable tokens and departed members."""
+
+NEWEST = 10
 """The newest format that this version understands."""
 
 SINCE: dict[str, int] = {
@@ -120,6 +123,19 @@ SINCE: dict[str, int] = {
     "ShareSettings": KNOWN_COPIES,
     "retired": KNOWN_COPIES,
     "settings": KNOWN_COPIES,
+    "Boot.instance": SAFE_OPERATIONS,
+    "Boot.data": SAFE_OPERATIONS,
+    "Boot.port_offset": SAFE_OPERATIONS,
+    "CreateToken.reusable": SAFE_OPERATIONS,
+    "CreateToken.ephemeral": SAFE_OPERATIONS,
+    "DropGames": SAFE_OPERATIONS,
+    "ForgetShards.only_dropped": SAFE_OPERATIONS,
+    "LeaveCluster": SAFE_OPERATIONS,
+    "RollBack": SAFE_OPERATIONS,
+    "ScheduleRetirement": SAFE_OPERATIONS,
+    "SetChampion.restart_lineage": SAFE_OPERATIONS,
+    "UndropGames": SAFE_OPERATIONS,
+    "Verdict.rolled_back": SAFE_OPERATIONS,
 }
 """What came after format 1: "Command", "Struct.field" or "table", and the format it came with."""
 
@@ -138,8 +154,8 @@ def require(command: CommandBase, agreed: int) -> None:
     """Raises CommandError when anything in a command is newer than the format agreed on."""
     if agreed < NEWEST and (needed := _needed_for(command)) > agreed:
         raise CommandError(
-            f"{type(command).__name__} needs format {needed} of the state, and the cluster has "
-            f"agreed on {agreed}; the next one begins when all its nodes are upgraded."
+            f"{type(command).__name__} needs format {needed} of the state, but the cluster uses "
+            f"format {agreed}. Upgrade every node first; `ringrift members` lists their builds."
         )
 
 

@@ -4,8 +4,8 @@ Machines (nodes, and nodes that may become voters) join with every boot; people 
 viewers) are only admitted. A member is known by its key once it was let in by a token; a cluster
 none of whose members has a key is open, and takes whoever joins: that of a laptop.
 
-A revoked member keeps its row, so that screens say why it is turned away, until the table is full.
-Then the one revoked first makes room: whoever is not known is turned away just the same.
+A revoked or departed member keeps its row until the table is full. Then the oldest such row is
+evicted, and its key is rejected like any unknown key.
 """
 
 from collections.abc import Iterable, Iterator
@@ -74,7 +74,8 @@ class Boot(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     the same count are told apart. `supports` is the newest format of the state it understands.
     `signs` is whether it can sign certificates, `ephemeral` whether its disk may go with it at any
     time: both from format 3 on. `after` says how the life before ended, if its sentinel saw that:
-    from format 8 on.
+    from format 8 on. From format 10, `instance` is the provider's instance ID, and `data` and
+    `port_offset` are its command-line options, for suggesting commands while it is down.
     """
 
     boot: Annotated[int, msgspec.Meta(ge=1, le=2**53)]
@@ -86,6 +87,9 @@ class Boot(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     signs: bool | UnsetType = UNSET
     ephemeral: bool | UnsetType = UNSET
     after: Annotated[str, msgspec.Meta(max_length=100)] | UnsetType = UNSET
+    instance: Annotated[str, msgspec.Meta(max_length=128)] | UnsetType = UNSET
+    data: Annotated[str, msgspec.Meta(max_length=4096)] | UnsetType = UNSET
+    port_offset: Annotated[int, msgspec.Meta(ge=0, le=65_535)] | UnsetType = UNSET
 
 
 class Member(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
@@ -97,6 +101,9 @@ class Member(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=F
     generations are desired state: it drains while its `mode` is "draining", ends when it sees a
     restart generation above the one it started with, and closes its circuits, or only `circuit`,
     when it sees another circuit generation.
+
+    `ephemeral` is set if its join token was ephemeral. `left` is the log index at which it left the
+    cluster, and is cleared when it returns.
     """
 
     id: str
@@ -111,6 +118,8 @@ class Member(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=F
     restart_generation: int = 0
     circuits_generation: int = 0
     circuit: str | UnsetType = UNSET
+    ephemeral: bool = False
+    left: int | None = None
 
     @property
     def boot(self) -> int:
@@ -125,7 +134,18 @@ class Member(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=F
     @property
     def machine(self) -> bool:
         """Whether it is a node that belongs to the cluster."""
+        return self.may_connect and self.left is None
+
+    @property
+    def may_connect(self) -> bool:
+        """Whether it is a node with a valid key, even if it has left the cluster."""
         return self.role in MACHINES and self.revoked is None
+
+    @property
+    def expires(self) -> bool:
+        """Whether it is an ephemeral non-voter, which leaves when it stops or stays unreachable."""
+        declared = self.life is not None and self.life.ephemeral is True
+        return self.machine and self.role == "node" and (self.ephemeral or declared)
 
     @property
     def works(self) -> bool:
@@ -179,11 +199,11 @@ class Members:
             role: Role = "node" if self.rows else "voter"
             self._make_room()
             row = Member(id=node, name=name, role=role, key=key)
-        if row.life is not None and row.life.boot == life.boot:
+        if row.life is not None and row.life.boot == life.boot and row.left is None:
             self.rows[node] = replace(row, name=name, life=life)
             effect = Effect(Done(f"node {node} is up already"))
         else:
-            self.rows[node] = replace(row, name=name, life=life, joined_at_ms=at_ms)
+            self.rows[node] = replace(row, name=name, life=life, joined_at_ms=at_ms, left=None)
             event = NodeStarted(node=node, boot=life.boot, after=life.after or "")
             effect = Effect(Done(f"node {node} started"), (event,))
         if not life.reach.inbound:
@@ -197,7 +217,7 @@ class Members:
             if self.rows and not (self.is_open and key is None):
                 return Refused(f"Node {node} was never admitted; it needs a token.")
             return self._no_room()
-        if not row.machine:
+        if not row.may_connect:
             return Refused(f"{node} is {_standing(row)} and no node of the cluster.")
         if row.key != key:
             return Refused(f"Node {node} was admitted with another key.")
@@ -229,7 +249,9 @@ class Members:
             return None
         return Refused(f"{wanted} of the anchors of {node} must be voters.")
 
-    def admit(self, member: str, name: str, role: Role, key: Sha256) -> Effect:
+    def admit(
+        self, member: str, name: str, role: Role, key: Sha256, *, ephemeral: bool = False
+    ) -> Effect:
         """Take a member in under its key, or give one that has none its key."""
         row = self.rows.get(member)
         if row is None:
@@ -244,7 +266,7 @@ class Members:
             return Effect(Refused(f"{member} is a {row.role}, but the token is for a {role}."))
         if any(other.key == key for other in self.rows.values()):
             return Effect(Refused(f"The key of {member} is another member's already."))
-        self.rows[member] = replace(row, name=name, key=key)
+        self.rows[member] = replace(row, name=name, key=key, ephemeral=ephemeral)
         event = MemberAdmitted(member=member, role=role)
         return Effect(Done(f"{member} is admitted as {role}"), (event,))
 
@@ -261,6 +283,11 @@ class Members:
         self.rows[member] = replace(self.rows[member], revoked=index)
         self._no_anchor(member)
         return Effect(Done(f"{member} is revoked"), (MemberRevoked(member=member),))
+
+    def leave(self, node: str, index: int) -> None:
+        """Mark a node as departed. The caller has checked that it may leave."""
+        self.rows[node] = replace(self.rows[node], left=index)
+        self._no_anchor(node)
 
     def change_role(self, member: str, role: Role) -> Effect:
         """Give a member another role; the caller has made sure that it may have it."""
@@ -313,24 +340,28 @@ class Members:
         row = self.rows.get(node)
         if row is None:
             return Refused(f"Node {node} is not a member.")
+        if row.left is not None:
+            return has_left(node)
         if not row.machine:
             return Refused(f"{node} is {_standing(row)} and no node of the cluster.")
         return row
 
     def _no_room(self) -> Refused | None:
-        if len(self.rows) < MAX_MEMBERS or self._first_revoked() is not None:
+        if len(self.rows) < MAX_MEMBERS or self._first_departed() is not None:
             return None
         return Refused(f"The cluster has {MAX_MEMBERS} members, its most.")
 
     def _make_room(self) -> None:
         if len(self.rows) >= MAX_MEMBERS:
-            gone = self._first_revoked()
+            gone = self._first_departed()
             assert gone is not None
             del self.rows[gone]
 
-    def _first_revoked(self) -> str | None:
-        revoked = [(row.revoked, row.id) for row in self.rows.values() if row.revoked is not None]
-        return min(revoked)[1] if revoked else None
+    def _first_departed(self) -> str | None:
+        departed = [
+            (index, row.id) for row in self.rows.values() if (index := row.revoked or row.left)
+        ]
+        return min(departed)[1] if departed else None
 
     def _no_anchor(self, node: str) -> None:
         """Take a node out of everybody's anchors."""
@@ -339,6 +370,11 @@ class Members:
                 kept = tuple(anchor for anchor in row.life.reach.anchors if anchor != node)
                 reach = replace(row.life.reach, anchors=kept)
                 self.rows[row.id] = replace(row, life=replace(row.life, reach=reach))
+
+
+def has_left(node: str) -> Refused:
+    """Return the refusal of a command that needs a departed node."""
+    return Refused(f"{node} has left the cluster. Start it to make it a member again.")
 
 
 def _standing(row: Member) -> str:

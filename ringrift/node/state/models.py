@@ -51,6 +51,7 @@ class Verdict(msgspec.Struct, frozen=True, gc=False, array_like=True):
     against: Sha256 | None
     checks: Annotated[tuple[Check, ...], msgspec.Meta(max_length=32)]
     reason: Annotated[str, msgspec.Meta(max_length=500)]
+    rolled_back: bool | UnsetType = UNSET
 
 
 class Imported(msgspec.Struct, frozen=True, gc=False, array_like=True):
@@ -107,6 +108,11 @@ class Model(msgspec.Struct, frozen=True, kw_only=True, gc=False, array_like=True
         return self.verdict is not None and self.verdict.decision == "promoted"
 
     @property
+    def rolled_back(self) -> bool:
+        """Whether a rollback rejected it. It is never used again unless an operator promotes it."""
+        return self.verdict is not None and self.verdict.rolled_back is True
+
+    @property
     def holders(self) -> tuple[str, ...]:
         """The nodes that have its file, as far as they said."""
         return (self.maker,) if self.copies is UNSET else self.copies
@@ -117,18 +123,21 @@ class Model(msgspec.Struct, frozen=True, kw_only=True, gc=False, array_like=True
         return (self.maker,) if self.state_copies is UNSET else self.state_copies
 
 
-def in_line(models: list[Model], champion: str | None) -> list[Model]:
-    """Those of a configuration's models that may play selfplay and that fits go on from.
+def in_line(models: list[Model], row: "ConfigRow") -> list[Model]:
+    """Return the models that are eligible as self-play model and training parent.
 
-    Nobody knows how strong an imported one is, so it is among them once it was promoted, or while
-    there are no others.
+    Superseded models, and imported models that were never promoted, are eligible only if no other
+    model is. Rolled-back models never are.
     """
-    return [model for model in models if is_in_line(model, champion)] or models
+    trusted = [model for model in models if is_in_line(model, row.champion)]
+    current = [model for model in trusted if not row.supersedes(model)]
+    return current or trusted or [model for model in models if not model.rolled_back]
 
 
 def is_in_line(model: Model, champion: str | None) -> bool:
-    """Whether a model was made here, or is known to be strong."""
-    return model.imported is UNSET or model.promoted or model.sha256 == champion
+    """Whether a model was trained in this cluster or promoted, and has not been rolled back."""
+    trusted = model.imported is UNSET or model.promoted or model.sha256 == champion
+    return trusted and not model.rolled_back
 
 
 class Models:
@@ -152,18 +161,21 @@ class Models:
         """Those of a configuration that were decided on like this, or not yet; oldest first."""
         return [self.rows[sha256] for _, sha256 in self._by_verdict.get((config, decision), ())]
 
-    def champion_before(self, config: str, now: str | None) -> Model | None:
-        """The champion before the one of now: the one that it was promoted over, if that is known.
-
-        Generations alone do not tell: an operator may have made an older network champion.
-        """
-        promoted = self.with_verdict(config, "promoted")
-        champion = next((model for model in promoted if model.sha256 == now), None)
+    def champion_before(self, row: "ConfigRow") -> Model | None:
+        """Return the champion that a rollback restores, or None if there was none."""
+        for sha256 in reversed(row.former_champions or ()):
+            if sha256 in self.rows and sha256 != row.champion:
+                return self.rows[sha256]
+        # Older promotions are recorded only in verdicts.
+        promoted = self.with_verdict(row.name, "promoted")
+        champion = next((model for model in promoted if model.sha256 == row.champion), None)
         if champion is None:
             return promoted[-1] if promoted else None
-        over = champion.verdict and champion.verdict.against
+        replaced = self.rows.get((champion.verdict and champion.verdict.against) or "")
+        if replaced is not None and not replaced.rolled_back:
+            return replaced
         earlier = promoted[: promoted.index(champion)]
-        return self.rows.get(over or "") or (earlier[-1] if earlier else None)
+        return earlier[-1] if earlier else None
 
     def with_state(self, sha256: str) -> Model | None:
         """The model whose fit left this file of its optimiser."""
@@ -229,10 +241,9 @@ class Models:
         )
 
     def decide(self, sha256: str, verdict: Verdict) -> Model:
-        """Enter the one decision on a model."""
+        """Record a model's verdict, replacing any earlier verdict."""
         model = self.rows[sha256]
-        assert model.verdict is None, f"{sha256} is decided already"
-        self._by_verdict[model.config, None].remove((model.generation, sha256))
+        self._orders(model)[1].remove((model.generation, sha256))
         self.rows[sha256] = decided = replace(model, verdict=verdict)
         insort(self._orders(decided)[1], (model.generation, sha256))
         return decided
@@ -249,12 +260,26 @@ class Models:
 Mode = Literal["active", "paused"]
 
 
+class Retirement(msgspec.Struct, frozen=True, gc=False, array_like=True):
+    """Shards up to log index `through` have been outside the training window since `since_ms`."""
+
+    through: int
+    since_ms: int
+
+
 class ConfigRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """One configuration.
 
     `generation` counts published models. `generator` plays selfplay (None: untrained), `champion`
     passed the promotion test. `games_fitted` and `rows_fitted` are the totals that the newest fit
     had before it: what came since is new. `teacher` is the baseline whose games it began with.
+
+    Added in format 10:
+        former_champions: Replaced champions that a rollback can restore, most recent last.
+        rolled_back: The most recently rolled-back champions, whose files are kept.
+        superseded_through: The newest generation when the lineage last restarted at a champion.
+        training_reset: Log index at which the training parent or data was last changed manually.
+        retirement: The shards that are waiting for their grace period to end.
     """
 
     name: ConfigName
@@ -265,6 +290,15 @@ class ConfigRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     games_fitted: int = 0
     rows_fitted: int = 0
     teacher: Teacher | UnsetType = UNSET
+    former_champions: tuple[Sha256, ...] | UnsetType = UNSET
+    rolled_back: tuple[Sha256, ...] | UnsetType = UNSET
+    superseded_through: int | UnsetType = UNSET
+    training_reset: int | UnsetType = UNSET
+    retirement: Retirement | UnsetType = UNSET
+
+    def supersedes(self, model: Model) -> bool:
+        """Whether the lineage restarted at another model after this model was published."""
+        return model.generation <= (self.superseded_through or 0) and model.sha256 != self.champion
 
 
 class Configs:

@@ -259,6 +259,11 @@ class WorkQueue:
         failed = self._fail_waiting(item, at_ms, "was cancelled")
         return Effect(Done(f"{row.kind} #{item} is cancelled"), (event, *failed))
 
+    def cancel_all(self, items: Iterable[Item], at_ms: int) -> tuple[AnyEvent, ...]:
+        """Cancel several items and return the resulting events."""
+        ids = sorted(item.id for item in items)
+        return tuple(event for item in ids for event in self.cancel(item, at_ms).events)
+
     def widen(self, item: int, *, without_card: bool = False) -> Effect:
         """Let any node that can do a pending item have it, also `without_card` if it needs one."""
         row = self.rows.get(item)

@@ -7,6 +7,9 @@ counts twice.
 Shards too old for any fit are retired: they leave the index, and their games count on. Which games
 those were is remembered for a while (`MAX_REMEMBERED_BYTES`), because a node that was away may hand
 them in again.
+
+A shard that an operator dropped keeps its row and its file until the grace period ends, but is
+excluded from the totals and from every listing by age.
 """
 
 from bisect import bisect_left, bisect_right, insort
@@ -63,7 +66,8 @@ class Shard(msgspec.Struct, frozen=True, kw_only=True, array_like=True, gc=False
     """A shard in the index: its facts, the entry that put it there, what it was made for.
 
     `maker` is the node that registered it, and so had its file then; `copies` are all that have it,
-    from format 3 on, once any of them said so.
+    from format 3 on, once any of them said so. From format 10, `imported_from` is the source of an
+    import, and `dropped_at_ms` is when an operator dropped the shard.
     """
 
     facts: ShardFacts
@@ -73,6 +77,12 @@ class Shard(msgspec.Struct, frozen=True, kw_only=True, array_like=True, gc=False
     late: bool
     maker: str
     copies: tuple[str, ...] | UnsetType = UNSET
+    imported_from: str | UnsetType | None = UNSET
+    dropped_at_ms: int | UnsetType = UNSET
+
+    @property
+    def dropped(self) -> bool:
+        return self.dropped_at_ms is not UNSET
 
     @property
     def holders(self) -> tuple[str, ...]:
@@ -133,6 +143,7 @@ class Shards:
         self.totals: Table[str, Totals] = Table("totals")
         self.retired: Table[int, Retired] = Table("retired")
         self._by_age: dict[str, list[tuple[int, str]]] = {}
+        self._dropped: dict[str, list[tuple[int, str]]] = {}
         self._runs: dict[str, tuple[tuple[int, int, str], ...]] = {}
         self._counted: dict[str, Totals] = {}
         # By run: the entry that retired its newest shard, and the first game after that, in one
@@ -150,6 +161,10 @@ class Shards:
     def newest_first(self, config: str) -> Iterator[Shard]:
         """The shards of a config that are in the index, for who needs few of them."""
         return (self.rows[sha256] for _, sha256 in reversed(self._by_age.get(config, [])))
+
+    def dropped(self, config: str) -> list[Shard]:
+        """Return the dropped shards of a configuration, oldest first."""
+        return [self.rows[sha256] for _, sha256 in self._dropped.get(config, ())]
 
     def newest(
         self, config: str, full_rows: int, usable: Callable[[Shard], bool] = lambda _: True
@@ -214,12 +229,41 @@ class Shards:
         for other in self.by_age(config)[: self._place(self.rows[sha256])]:
             older = older.plus(self.rows[other].facts)
         self._leave(self.rows[sha256])
+        self._subtract(facts)
+        return facts, older
+
+    def drop(self, shard: Shard, at_ms: int) -> None:
+        """Exclude a shard from training and from the totals."""
+        self._leave(shard)
+        self._subtract(shard.facts)
+        # Rows are encoded as arrays, so the preceding optional fields must be set too.
+        dropped = self.rows[shard.facts.sha256] = replace(
+            shard,
+            copies=shard.holders,
+            imported_from=shard.imported_from or None,
+            dropped_at_ms=at_ms,
+        )
+        self.entered(dropped)
+
+    def undrop(self, shard: Shard) -> None:
+        """Return a dropped shard to its original position."""
+        self._leave(shard)
+        restored = self.rows[shard.facts.sha256] = replace(shard, dropped_at_ms=UNSET)
+        self.entered(restored)
+        self.totals[shard.facts.config] = self._counted[shard.facts.config]
+
+    def purge(self, shard: Shard) -> None:
+        """Permanently remove a dropped shard."""
+        assert shard.dropped, shard
+        self._leave(shard)
+
+    def _subtract(self, facts: ShardFacts) -> None:
+        config = facts.config
         self._counted[config] = self._counted[config].plus(facts, -1)
         if self._counted[config].shards:
             self.totals[config] = self._counted[config]
         else:
             del self._counted[config], self.totals[config]
-        return facts, older
 
     def retire(self, index: int, config: str, shards: Iterable[str], at_ms: int) -> Totals:
         """Take old shards of a config out of the index while their games count on; returns the sums
@@ -228,7 +272,7 @@ class Shards:
         ends: dict[bytes, int] = {}
         for sha256 in shards:
             row = self.rows.get(sha256)
-            if row is not None and row.facts.config == config:
+            if row is not None and row.facts.config == config and not row.dropped:
                 self._leave(row)
                 gone = gone.plus(row.facts)
                 run, end = _key(row.facts.run_id), row.facts.first_game + row.facts.games
@@ -291,11 +335,16 @@ class Shards:
         facts = shard.facts
         own = (facts.first_game, facts.first_game + facts.games, facts.sha256)
         self._runs[facts.run_id] = tuple(sorted((*self._runs.get(facts.run_id, ()), own)))
-        self._counted[facts.config] = self._counted.get(facts.config, Totals()).plus(facts)
-        insort(self._by_age.setdefault(facts.config, []), (shard.index, facts.sha256))
+        if not shard.dropped:
+            self._counted[facts.config] = self._counted.get(facts.config, Totals()).plus(facts)
+        insort(self._order(shard), (shard.index, facts.sha256))
+
+    def _order(self, shard: Shard) -> list[tuple[int, str]]:
+        orders = self._dropped if shard.dropped else self._by_age
+        return orders.setdefault(shard.facts.config, [])
 
     def _place(self, shard: Shard) -> int:
-        order = self._by_age[shard.facts.config]
+        order = self._order(shard)
         place = bisect_left(order, (shard.index, shard.facts.sha256))
         assert order[place] == (shard.index, shard.facts.sha256)
         return place
@@ -303,7 +352,7 @@ class Shards:
     def _leave(self, shard: Shard) -> None:
         """Take a row out of the index and its order; the sums are the caller's."""
         facts = shard.facts
-        del self._by_age[facts.config][self._place(shard)], self.rows[facts.sha256]
+        del self._order(shard)[self._place(shard)], self.rows[facts.sha256]
         runs = tuple(games for games in self._runs.pop(facts.run_id) if games[2] != facts.sha256)
         if runs:
             self._runs[facts.run_id] = runs

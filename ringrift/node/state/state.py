@@ -87,6 +87,11 @@ TRANSITIONS: dict[type[c.Command], Callable[[Tables, Any, LogPosition], Effect]]
     c.SetChampion: apply_models.set_champion,
     c.ImportGames: apply_files.import_games,
     c.ImportNetwork: apply_files.import_network,
+    c.LeaveCluster: apply_members.leave_cluster,
+    c.RollBack: apply_models.roll_back,
+    c.DropGames: apply_files.drop_games,
+    c.UndropGames: apply_files.undrop_games,
+    c.ScheduleRetirement: apply_files.schedule_retirement,
 }
 
 

@@ -72,6 +72,14 @@ def no_model(tables: Tables, config: str, sha256: str) -> Refused | None:
     return None
 
 
+def unusable_model(tables: Tables, config: str, sha256: str) -> Refused | None:
+    """Return why a model cannot be the self-play model or training parent, or None if it can."""
+    refused = no_model(tables, config, sha256)
+    if refused is None and tables.models.rows[sha256].rolled_back:
+        return Refused(f"Model {sha256[:12]} was rolled back.")
+    return refused
+
+
 def row(tables: Tables, entered: object) -> None:
     """Check a row of a large table that is in it."""
     match entered:

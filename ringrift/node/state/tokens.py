@@ -5,6 +5,7 @@ that a node that missed the response can retry with the same key.
 """
 
 import msgspec
+from msgspec import UNSET, UnsetType
 
 from ringrift.node.state.results import Done, Effect, Refused
 from ringrift.node.state.table import Table
@@ -23,13 +24,26 @@ class Used(msgspec.Struct, frozen=True, gc=False):
 
 
 class Token(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """One token: for a newcomer in `role`, if given only for that member id."""
+    """A token that admits a member as `role`, optionally only the ID `member`.
+
+    A single-use token records its user in `used`. A reusable token counts its `uses` instead.
+    """
 
     role: Role
     member: str | None
     created_at_ms: int
     lifetime_s: int
     used: Used | None = None
+    uses: int | UnsetType = UNSET
+    ephemeral: bool | UnsetType = UNSET
+
+    @property
+    def reusable(self) -> bool:
+        return self.uses is not UNSET
+
+    @property
+    def expires_at_ms(self) -> int:
+        return self.created_at_ms + 1000 * self.lifetime_s
 
 
 class Tokens:
@@ -44,13 +58,18 @@ class Tokens:
         if len(self.rows) >= MAX_TOKENS:
             return Effect(Refused(f"{MAX_TOKENS} tokens exist, the most; let some expire."))
         self.rows[token] = row
+        if row.reusable:
+            return Effect(Done(f"created reusable token {token[:12]}"))
         return Effect(Done(f"token {token[:12]} lets one {row.role} in"))
 
     def use(self, token: Sha256, member: str, key: Sha256) -> None:
-        """Use an unused token up."""
+        """Record that a token admitted a member."""
         row = self.rows[token]
         assert row.used is None, row
-        self.rows[token] = msgspec.structs.replace(row, used=Used(member, key))
+        if row.uses is UNSET:
+            self.rows[token] = msgspec.structs.replace(row, used=Used(member, key))
+        else:
+            self.rows[token] = msgspec.structs.replace(row, uses=row.uses + 1)
 
     def expire(self, token: Sha256) -> Effect:
         if token not in self.rows:

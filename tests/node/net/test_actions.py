@@ -423,14 +423,14 @@ async def test_what_is_imported_must_be_among_the_files_of_the_node() -> None:
 async def test_nothing_is_imported_until_all_nodes_are_upgraded() -> None:
     made = Ledger.founded(agreed=IMPORTS - 1)
     begun = made.state.index
-    with pytest.raises(RequestError, match="when all its nodes are upgraded"):
+    with pytest.raises(RequestError, match="needs format"):
         await operators(made).act(games(7))
     assert made.state.index == begun
 
 
 async def test_nor_a_network_that_some_nodes_could_not_load() -> None:
     scout = ImportNetwork("hex8_2p", sha(8), "laptop", outlook=True)
-    with pytest.raises(RequestError, match="when all its nodes are upgraded"):
+    with pytest.raises(RequestError, match="needs format"):
         await operators(Ledger.founded(agreed=OUTLOOKS - 1)).act(scout)
     made = Ledger.founded(agreed=OUTLOOKS)
     await operators(made).act(scout)

@@ -65,7 +65,7 @@ def test_a_node_passes_on_what_operators_do_daily_and_no_more() -> None:
     assert forbidden(state, "m", 0, drain) is None
     assert "for another" in str(forbidden(state, "x", 0, drain))
     for command in (*rare("m"), c.ExpireClaim(item=1, claim=1)):
-        assert "is for voters" in str(forbidden(state, "m", 0, command))
+        assert "ask a voter" in str(forbidden(state, "m", 0, command))
     for command in (*rare("n"), *rare("token-expiry"), c.ExpireClaim(item=1, claim=1)):
         assert forbidden(state, "n", 0, command) is None
     for command in (c.ChangeVoters(), c.NoOp()):

@@ -15,17 +15,14 @@ from cluster_support import (
     upgraded,
 )
 from msgspec import UNSET
-from replacing import Bounds
 
 from ringrift.node.pipeline import training as fits
 from ringrift.node.pipeline.expiry import LeaseTable, Patience
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import CHOSEN_NETWORKS, OUTLOOKS, RELEASED_CARDS
-from ringrift.node.state.models import Verdict
 from ringrift.node.state.results import Done, Queued
 from ringrift.node.state.work import MAX_TRAINING_SHARDS, TrainingWork
-from ringrift.train.window import window_rows
 from ringrift.wire.presets import TRUNKS
 
 PIPELINE = PipelineSettings(fit_first_rows=320, evaluation_share=1.0)
@@ -118,27 +115,6 @@ def test_a_fit_reads_what_can_be_had_and_never_begins_anew_because_machines_are_
     assert fits.trigger(ledger.state, PIPELINE, away | {"m"}) == []
 
 
-def test_shards_are_retired_when_they_are_behind_every_window() -> None:
-    ledger, settings = upgraded(), msgspec.structs.replace(PIPELINE, window_start_rows=1_600)
-    for number in range(1, 101):
-        ledger.register(number)
-    assert window_rows(16_000, 1_600) == 5_545
-    read = ledger.add(training((sha(1),)))
-    (command,) = fits.retire(ledger.state, settings, 0)
-    # 6,931 rows are kept, a quarter more than the window has: the newest 44 shards of 160 rows.
-    assert command == c.RetireShards(
-        config=CONFIG, shards=tuple(sha(number) for number in range(2, 57))
-    )
-    ledger.do(c.CancelWork(item=read, by="n"))
-    ledger.do(command)
-    assert fits.retire(ledger.state, settings, 0) == []
-    assert ledger.state.shards.of(CONFIG).full_rows == 16_000
-    (fit,) = fits.trigger(ledger.state, settings)
-    assert isinstance(fit, c.AddWork) and isinstance(fit.payload, TrainingWork)
-    assert (len(fit.payload.shards), fit.payload.rows_seen) == (35, 16_000)
-    assert fits.retire(Ledger.founded().state, settings, 0) == []
-
-
 def test_a_fit_begins_anew_only_when_no_machine_of_the_cluster_has_a_network() -> None:
     ledger = upgraded("m")
     model = ledger.publish(7)
@@ -153,49 +129,6 @@ def test_a_fit_begins_anew_only_when_no_machine_of_the_cluster_has_a_network() -
     assert fit.payload.parent is None
     ledger.do(c.ReportFiles(node="n", lacks=(sha(1), sha(2), sha(3))))
     assert fits.trigger(ledger.state, PIPELINE) == []  # there is nothing to read
-
-
-def test_too_many_networks_are_thinned_out_and_champions_last(bounds: Bounds) -> None:
-    ledger = upgraded()
-    models = [ledger.publish(number) for number in range(10, 22)]
-    champion = None
-    for place, model in enumerate(models):
-        promoted = place % 4 == 0
-        verdict = Verdict("promoted" if promoted else "rejected", champion, (), "")
-        decide = c.Promote if promoted else c.Reject
-        ledger.do(decide(config=CONFIG, model=model, verdict=verdict))
-        champion = model if promoted else champion
-    assert fits.retire(ledger.state, PIPELINE, 0) == []
-    bounds(MOST_NETWORKS=8)
-    (command,) = fits.retire(ledger.state, PIPELINE, 0)
-    # Of the eight before the newest four, six were rejected.
-    assert command == c.RetireModels(models=(models[2], models[5], models[7]))
-    ledger.do(command)
-    left = [model.sha256 for model in ledger.state.models.of(CONFIG)]
-    assert left == [model for model in models if model not in command.models]
-    ledger.state.check()
-    while retired := fits.retire(ledger.state, PIPELINE, 0):
-        for each in retired:
-            ledger.do(each)
-    left = [model.sha256 for model in ledger.state.models.of(CONFIG)]
-    assert len(left) <= 8 and {models[8], *models[-4:]} <= set(left)
-
-
-def test_champions_alone_do_not_become_too_many(bounds: Bounds) -> None:
-    bounds(MOST_NETWORKS=8)
-    ledger = upgraded()
-    for number in range(10, 90):
-        model = ledger.publish(number)
-        if number % 3:
-            verdict = Verdict("rejected", None, (), "")
-            ledger.do(c.Reject(config=CONFIG, model=model, verdict=verdict))
-        else:
-            crowned(ledger, model)
-        if number % 6:
-            continue
-        for command in fits.retire(ledger.state, PIPELINE, 0):
-            ledger.do(command)
-        assert len(ledger.state.models.of(CONFIG)) <= 12
 
 
 def test_the_window_takes_the_newest_shards_oldest_first() -> None:

@@ -108,7 +108,7 @@ def test_what_the_cluster_does_not_train_is_refused() -> None:
 
 def test_before_every_node_is_upgraded_nothing_is_imported() -> None:
     for command in (games(1), network(5)):
-        with pytest.raises(c.CommandError, match="when all its nodes are upgraded"):
+        with pytest.raises(c.CommandError, match="needs format"):
             require(command, IMPORTS - 1)
         require(command, IMPORTS)
 

@@ -20,9 +20,8 @@ from ringrift.node.pipeline import selfplay
 from ringrift.node.pipeline.allocation import UNKNOWN
 from ringrift.node.pipeline.training import trigger
 from ringrift.node.runtime.settings import PipelineSettings
-from ringrift.node.state import charter, members, models, queue, shards, state
+from ringrift.node.state import charter, members, models, queue, shards, state, tokens
 from ringrift.node.state import commands as c
-from ringrift.node.state import members as tokens
 from ringrift.node.state.results import Done, Refused, SessionOpened, ShardKept
 from ringrift.node.state.table import row_bytes
 

@@ -1,0 +1,38 @@
+"""Expire ephemeral members that stay unreachable or never start."""
+
+from collections.abc import Set as AbstractSet
+
+from ringrift.node.pipeline.expiry import Since
+from ringrift.node.state.commands import Command, LeaveCluster
+from ringrift.node.state.formats import SAFE_OPERATIONS
+from ringrift.node.state.state import ClusterState
+
+NAME = "member-expiry"
+
+
+class MemberExpiry:
+    """Tracks how long this leader has seen each ephemeral member absent during its term."""
+
+    def __init__(self) -> None:
+        self._absent = Since[tuple[int, str, int]]()
+
+    def decide(
+        self,
+        term: int,
+        state: ClusterState,
+        unreachable: AbstractSet[str],
+        timeout_s: float,
+        now: float,
+    ) -> list[Command]:
+        """Return a `LeaveCluster` for each ephemeral member absent for `timeout_s`."""
+        if state.charter.agreed.format < SAFE_OPERATIONS:
+            return []
+        absent = {
+            (term, row.id, row.boot): timeout_s
+            for row in state.members.machines()
+            if row.expires and (row.id in unreachable or row.life is None)
+        }
+        return [
+            LeaveCluster(node=node, boot=boot, by=NAME)
+            for _, node, boot in self._absent.overdue(absent, now)
+        ]

@@ -1,0 +1,113 @@
+"""Remove old shards, dropped shards and surplus models from the state.
+
+Removal is permanent, but its causes can be mistakes: a mistyped window size, or a large import that
+pushes good games out of the window. A shard is therefore retired only after it has stayed outside
+the training window for `pipeline.undo_grace_s`. The start of that period is stored in the state, so
+it survives restarts and elections.
+"""
+
+from collections.abc import Iterator, Sequence
+
+from msgspec import UNSET
+
+from ringrift.node.pipeline.training import training_window
+from ringrift.node.runtime.settings import PipelineSettings
+from ringrift.node.state.commands import (
+    MAX_SHARDS_PER_COMMAND,
+    Command,
+    ForgetShards,
+    RetireModels,
+    RetireShards,
+    ScheduleRetirement,
+)
+from ringrift.node.state.formats import KNOWN_COPIES, SAFE_OPERATIONS
+from ringrift.node.state.state import ClusterState
+from ringrift.node.state.work import TrainingWork
+
+RESERVE = 1.25
+"""Multiple of the training window that is kept, in case shards inside it are lost."""
+MIN_RETIRED_SHARDS = 32
+"""Smallest number of shards that is worth a log entry."""
+MAX_INDEXED_SHARDS = 24_000
+"""Above this, the oldest shards are retired early to leave room in the state for new games."""
+MAX_KEPT_MODELS = 3_600
+"""Models in the registry, shared by all configurations, before the older half is thinned out."""
+
+
+def retire(
+    state: ClusterState, settings: PipelineSettings, turn: int, now_ms: int
+) -> list[Command]:
+    """Return the removal commands for one configuration, chosen round-robin by `turn`."""
+    if state.charter.agreed.format < KNOWN_COPIES or not state.configs.rows:
+        return []
+    config = sorted(state.configs.rows)[turn % len(state.configs.rows)]
+    cutoff_ms = now_ms - int(1000 * settings.undo_grace_s)
+    expired = [
+        shard.facts.sha256
+        for shard in state.shards.dropped(config)
+        if (shard.dropped_at_ms or 0) <= cutoff_ms
+    ]
+    return [
+        *(RetireModels(models=batch) for batch in batches(_surplus_models(state, config))),
+        *(ForgetShards(shards=batch, only_dropped=True) for batch in batches(expired)),
+        *_retire_shards(state, config, settings, cutoff_ms),
+    ]
+
+
+def batches(hashes: Sequence[str]) -> Iterator[tuple[str, ...]]:
+    """Split hashes into groups that fit into one command."""
+    for start in range(0, len(hashes), MAX_SHARDS_PER_COMMAND):
+        yield tuple(hashes[start : start + MAX_SHARDS_PER_COMMAND])
+
+
+def _retire_shards(
+    state: ClusterState, config: str, settings: PipelineSettings, cutoff_ms: int
+) -> list[Command]:
+    """Retire shards whose grace period began by `cutoff_ms`, and keep the schedule current."""
+    rows, indexed = state.shards.rows, state.shards.by_age(config)
+    window = state.shards.newest(config, int(RESERVE * training_window(state, config, settings)))
+    outside = indexed[: len(indexed) - len(window)]
+
+    scheduled = state.configs.rows[config].retirement
+    through = 0 if scheduled is UNSET else scheduled.through
+    window_grew = bool(window) and window[0].index <= through
+    finished = not outside or rows[outside[0]].index > through
+    if (window_grew or finished) and state.charter.agreed.format >= SAFE_OPERATIONS:
+        wanted = rows[outside[-1]].index if len(outside) >= MIN_RETIRED_SHARDS else 0
+        if wanted != through:
+            return [ScheduleRetirement(config=config, through=wanted)]
+
+    excess = len(rows) - MAX_INDEXED_SHARDS
+    if scheduled is not UNSET and scheduled.since_ms <= cutoff_ms:
+        due = [sha256 for sha256 in outside if rows[sha256].index <= through]
+    elif state.full:
+        due = outside[:MAX_SHARDS_PER_COMMAND]
+    elif min(excess, len(outside)) >= MIN_RETIRED_SHARDS:
+        due = outside[:excess]
+    else:
+        return []
+    in_use = {
+        sha256
+        for item in state.work.live(config, "training")
+        if isinstance(item.payload, TrainingWork)
+        for sha256 in item.payload.shards
+    }
+    unused = [sha256 for sha256 in due if sha256 not in in_use]
+    return [RetireShards(config=config, shards=batch) for batch in batches(unused)]
+
+
+def _surplus_models(state: ClusterState, config: str) -> list[str]:
+    """Return every second model of the older half, so that the rest still form an Elo curve.
+
+    Former champions are included only if they alone exceed half of the configuration's share.
+    """
+    models, share = state.models.of(config), MAX_KEPT_MODELS // len(state.configs.rows)
+    # Adding a configuration shrinks every share, which alone must not delete any history.
+    if len(models) <= share or len(state.models.rows) <= MAX_KEPT_MODELS:
+        return []
+    older = [model for model in models[: -(share // 2)] if model.verdict is not None]
+    champions = [model for model in older if model.promoted]
+    surplus = [model for model in older if not model.promoted][1::2]
+    if len(champions) >= share // 2:
+        surplus += champions[1::2]
+    return [model.sha256 for model in surplus]
