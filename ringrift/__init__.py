@@ -6,6 +6,6 @@ physician (``ringrift doctor``). docs/architecture.md says where everything is.
 
 from ringrift.moved import find_moved_modules
 
-__version__ = "0.1.0"
+__version__ = "0.2.0"
 
 find_moved_modules()

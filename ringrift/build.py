@@ -1,6 +1,7 @@
 """Identify the installed build by its version and source commit.
 
-A wheel records its commit in `COMMIT_FILE` when it is built. A checkout is queried with git.
+Wheels and sdists record their commit in `COMMIT_FILE`. A checkout is queried with git. The build
+hook imports this module before dependencies are installed, so it uses only the standard library.
 """
 
 import os

@@ -8,9 +8,8 @@ import codecs
 import io
 import os
 import sys
+from itertools import takewhile
 from typing import TYPE_CHECKING, Final
-
-from ringrift import __version__
 
 if TYPE_CHECKING:
     import cyclopts
@@ -166,6 +165,14 @@ def page() -> str:
     )
 
 
+def version_line() -> str:
+    """Return the output of `ringrift --version`. Its first word is a PEP 440 version."""
+    from ringrift.build import build_id
+    from ringrift.node.state.formats import NEWEST
+
+    return f"{build_id()} (state formats 1-{NEWEST})"
+
+
 def parser() -> "cyclopts.App":
     """The parser of everything else; a verb's module is imported when the verb is used."""
     import cyclopts
@@ -173,7 +180,7 @@ def parser() -> "cyclopts.App":
     app = cyclopts.App(
         name="ringrift",
         help=ABOUT,
-        version=__version__,
+        version=version_line,
         help_format="plaintext",  # parsing Markdown would double the time to the first word
     )
     for verb, where, about in VERBS:
@@ -223,6 +230,9 @@ def main() -> None:
         if sys.argv[1:] in ([], ["--help"], ["-h"]):
             sys.stdout.write(page())
             sys.stdout.flush()
+        elif "--version" in takewhile(lambda argument: argument != "--", sys.argv[1:]):
+            # In a command group, the parser would print its own version instead.
+            print(version_line(), flush=True)
         else:
             parser()()
     except KeyboardInterrupt:
