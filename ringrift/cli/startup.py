@@ -5,11 +5,11 @@ import shlex
 from pathlib import Path
 
 from ringrift.cli.join_token import TokenSource
-from ringrift.cli.target import setup_errors, warn
+from ringrift.cli.target import fail, setup_errors, warn
 from ringrift.node.lifecycle import intent
 from ringrift.node.lifecycle.locate import sibling_directories
 from ringrift.node.runtime.directory import NodePaths
-from ringrift.wire.join import WordError
+from ringrift.wire.join import PREFIX, TOKEN_VARIABLE, WordError
 
 
 def join_if_needed(directory: Path, source: TokenSource, profile: str) -> None:
@@ -55,4 +55,7 @@ def check_start(directory: Path, *, is_default: bool) -> str | None:
         check_identity(paths, restarted=False)
         for other in sibling_directories(directory) if is_default else ():
             intent.require_none(other)
+    for name, value in os.environ.items():
+        if name.startswith("RINGRIFT_") and "TOKEN" in name and PREFIX in value:
+            fail(f"{name} holds a join token. Rename it to {TOKEN_VARIABLE}, or unset it", 2)
     return f"Creating a new cluster in {directory}, with this node as its only member."

@@ -24,7 +24,9 @@ from ringrift.cli.target import (
     SuitedProfile,
     directory_of,
     fail,
+    warn,
 )
+from ringrift.processes import PYTHON
 from ringrift.tui import text
 from ringrift.wire.views import EventView, ModelsView, ModelView, StatusView
 
@@ -36,7 +38,7 @@ if TYPE_CHECKING:
 def sentinel_command(profile: str, data: Path, port_offset: int) -> list[str]:
     """The command that runs a node under its sentinel."""
     options = ["--profile", profile, "--data", str(data), "--port-offset", str(port_offset)]
-    return [sys.executable, "-m", "ringrift.node.lifecycle.sentinel", *options]
+    return [*PYTHON, "-m", "ringrift.node.lifecycle.sentinel", *options]
 
 
 def node(
@@ -68,8 +70,12 @@ def node(
 @contextmanager
 def _exit_on_signals() -> Generator[None]:
     """Exit with code 0 on SIGTERM or SIGINT, as a running node does, even as PID 1."""
+
+    def stop(*_: object) -> None:
+        sys.exit(0)
+
     numbers = (signal.SIGTERM, signal.SIGINT)
-    previous = {number: signal.signal(number, lambda *_: sys.exit(0)) for number in numbers}
+    previous = {number: signal.signal(number, stop) for number in numbers}
     try:
         yield
     finally:
@@ -263,10 +269,15 @@ class _Started:
     begun: int
 
     def last_words(self) -> str:
-        """What it or its node said last to people, empty if nothing."""
-        with self.log.open("rb") as file:
-            file.seek(max(self.begun, file.seek(0, os.SEEK_END) - MAX_WORDS_BYTES))
-            lines = file.read().decode(errors="replace").splitlines()
+        """Return the last plain-text line of this run's log, or an empty string."""
+        try:
+            with self.log.open("rb") as file:
+                size = file.seek(0, os.SEEK_END)
+                start = self.begun if size >= self.begun else 0  # the log may have been rotated
+                file.seek(max(start, size - MAX_WORDS_BYTES))
+                lines = file.read().decode(errors="replace").splitlines()
+        except OSError as error:
+            return f"cannot read {self.log} ({error.strerror}); check the data directory"
         sentences = (_sentence(line) for line in reversed(lines))
         return next((each for each in sentences if each), "")
 
@@ -288,6 +299,7 @@ def up(
 ) -> None:
     """Start a node, or attach to the one that runs, and show it until told to end."""
     from ringrift.client import Client, socket_of
+    from ringrift.node.runtime.variables import variable_warnings
 
     token = TokenSource.take(join_file)
     directory, why = directory_of(profile or DEFAULT_PROFILE, data), ""
@@ -305,6 +317,8 @@ def up(
                 _tell(f"A node already runs in {directory}: attaching, it is left running.")
             else:
                 _require_settings(profile, why)
+                for warning in variable_warnings(os.environ):
+                    warn(warning)
                 notes = [f"Profile {profile}: {why}."] if why else []
                 if announcement := check_start(directory, is_default=data is None):
                     notes.append(announcement)

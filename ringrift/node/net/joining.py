@@ -1,11 +1,9 @@
-"""Lets newcomers in by a token, and renews members' certificates, at the peers' port.
+"""Admit new members and renew certificates on the peer port.
 
-`POST /join` is all that is done for who has no certificate. The token's hash is used up by the very
-command that admits the key, so a token lets one key in; the same key may ask again, and gets
-another certificate.
+`POST /join` is the only route that needs no client certificate. One Raft command consumes the token
+and admits the key. A retry with the same key receives another certificate.
 
-`POST /renew`: the certificate that is shown says who asks, the signing request proves the same key
-once more. So nobody becomes anybody by it, and a key that was let in stays the member's.
+`POST /renew` identifies the member by its client certificate and signs only that member's key.
 """
 
 import hashlib
@@ -43,9 +41,9 @@ from ringrift.wire.join import (
     RenewRequest,
 )
 
-MOST_AT_ONCE = 4
-MOST_A_MINUTE = 60
-"""Attempts that are looked at; guessing 32 random bytes is hopeless, but each costs a signature."""
+MAX_CONCURRENT_JOINS = 4
+MAX_JOINS_PER_MINUTE = 60
+"""Applies separately to usable and unusable tokens, so that the latter cannot block a join."""
 
 _join_decoder = json_decoder(JoinRequest)
 log: structlog.stdlib.BoundLogger = structlog.get_logger("join")
@@ -53,34 +51,59 @@ log: structlog.stdlib.BoundLogger = structlog.get_logger("join")
 
 @dataclass(frozen=True, slots=True)
 class JoinHandler:
-    """What is needed to let somebody in: the right to sign, the cluster, its state."""
+    """Admits members. `barrier` returns the leader's commit index.
+
+    Without a barrier, an unknown token is rejected through the Raft log.
+    """
 
     signing: Signing
     incarnation: str
     state: Callable[[], ClusterState]
     propose: Callable[[Command], Awaitable[Proposed]]
+    barrier: Callable[[], Awaitable[int]] | None = None
 
     async def admit(self, wish: JoinRequest) -> JoinReply:
-        """Let a newcomer in; raises RequestError with the status and a sentence."""
+        """Admit a member and issue its certificate. Raises `RequestError`."""
         self._require_signer()
         key = key_in(wish.request)
         seen = certificates.fingerprint(key)
         member = f"{wish.name}-{seen[:6]}"
-        secret = hashlib.sha256(bytes.fromhex(wish.secret)).hexdigest()
+        secret = _token_hash(wish)
         me = self.signing.node
         command = AdmitMember(by=me, token=secret, member=member, name=wish.name, key=seen)
         try:
-            result = (await self.propose(command)).result
+            result = await self._check_token(command) or (await self.propose(command)).result
         except ReplicaError as error:
             raise RequestError(503, f"the cluster cannot commit the admission: {error}") from error
         if isinstance(result, Refused):
-            log.warning("a newcomer was refused", name=wish.name, reason=result.reason)
+            log.warning("join rejected", name=wish.name, reason=result.reason)
             raise RequestError(403, result.reason)
         state = self.state()
         role, timing = state.members.rows[member].role, state.charter.agreed.timing
         chain = self.signing.chain(member, key, role)
-        log.info("a newcomer was let in", member=member, role=role)
+        log.info("member admitted", member=member, role=role)
         return JoinReply(member, role, self.incarnation, timing, chain, places_of(state))
+
+    def has_usable_token(self, request: JoinRequest) -> bool:
+        """Return whether the local state has the request's token, and it is not used up."""
+        token = self.state().tokens.rows.get(_token_hash(request))
+        return token is not None and token.used is None
+
+    async def _check_token(self, command: AdmitMember) -> Refused | None:
+        """Reject a bad token without writing a log entry. Raises `ReplicaError`."""
+        # A token may be in an entry that this voter has not applied yet. Then the log decides.
+        if command.token not in self.state().tokens.rows and (
+            self.barrier is None or await self.barrier() > self.state().index
+        ):
+            return None
+        token = self.state().tokens.rows.get(command.token)
+        if token is None:
+            return Refused("The token is unknown, has expired or was revoked.")
+        if self.signing.now().timestamp() * 1000 >= token.expires_at_ms:
+            return Refused("The token has expired.")
+        if token.used is not None and token.used.key != command.key:
+            return Refused("The token was used already.")
+        return None
 
     def _require_signer(self) -> None:
         """Raise `RequestError`, naming the voters that can sign, if this node cannot."""
@@ -94,6 +117,10 @@ class JoinHandler:
                 f"{error}. Joining requires a reachable signer{known}; to add one, run "
                 "`ringrift operator authority --root FILE` on a voter",
             ) from error
+
+
+def _token_hash(request: JoinRequest) -> str:
+    return hashlib.sha256(bytes.fromhex(request.secret)).hexdigest()
 
 
 def places_of(state: ClusterState) -> dict[str, tuple[Place, ...]]:
@@ -118,21 +145,24 @@ class Rate:
         if self._now() - self._since >= 60.0:
             self._since, self._count = self._now(), 0
         self._count += 1
-        return self._count <= MOST_A_MINUTE
+        return self._count <= MAX_JOINS_PER_MINUTE
 
 
 def join_route(handler: JoinHandler, now: Callable[[], float]) -> Route:
-    """Where those without a certificate ask."""
-    rate = Rate(now)
+    """Build the rate-limited route for clients without a certificate."""
+    usable, unusable = Rate(now), Rate(now)
+    busy = "too many join requests; try again in a minute"
     at_work = 0
 
     async def join(request: Request) -> Response:
         nonlocal at_work
-        if at_work >= MOST_AT_ONCE or not rate.allows():
-            raise RequestError(429, "too many join requests; try again in a minute")
+        if at_work >= MAX_CONCURRENT_JOINS:
+            raise RequestError(429, busy)
         at_work += 1
         try:
             wish = decoded(_join_decoder, await request.body(), "join request")
+            if not (usable if handler.has_usable_token(wish) else unusable).allows():
+                raise RequestError(429, busy)
             return json_response(await handler.admit(wish))
         finally:
             at_work -= 1

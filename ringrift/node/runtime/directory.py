@@ -74,6 +74,10 @@ def named_directory(profile: str, given: Path | None) -> Path:
     try:
         data = given or Path.home() / ".local" / "share" / "ringrift" / stem
         return data.expanduser().absolute()
+    except FileNotFoundError as error:
+        raise PathError(
+            "The working directory was deleted. Change to another one, or give an absolute --data."
+        ) from error
     except RuntimeError as error:
         whose = f"that {given} names" if given else "of this user"
         raise PathError(

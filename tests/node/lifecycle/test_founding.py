@@ -4,6 +4,7 @@ import datetime as dt
 import hashlib
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
@@ -36,7 +37,7 @@ from ringrift.node.state.results import Done
 from ringrift.wire.join import JoinReply, Place, Token
 from tests.node.virtual_clock import VirtualClock
 
-NOW = dt.datetime.now(dt.UTC).replace(microsecond=0)
+NOW = dt.datetime.fromtimestamp(1_700_000_000, dt.UTC)  # where VirtualClock starts
 SECRET = bytes(range(32))
 HASH = hashlib.sha256(SECRET).hexdigest()
 AT = Place("127.0.0.1", 8775)
@@ -58,8 +59,9 @@ class House:
         self.propose, self.voter = propose, voter
         credentials = own.read(paths.tls)
         assert credentials is not None
-        signing = Signing(voter.node_id, lambda: credentials, lambda: NOW, Clocks())
-        keeper = JoinHandler(signing, "ab" * 16, lambda: voter.state, propose)
+        self.credentials, self.now = credentials, NOW
+        signing = Signing(voter.node_id, lambda: self.credentials, lambda: self.now, Clocks())
+        keeper = JoinHandler(signing, "ab" * 16, lambda: voter.state, propose, voter.read_barrier)
         self.clock = VirtualClock()
         transport = httpx.ASGITransport(
             guarded([join_route(keeper, self.clock.now)], 1 << 20, local=False)
@@ -176,12 +178,30 @@ async def test_a_guessed_secret_is_refused_and_guessing_is_slow(
     async with house(tmp_path) as here:
         token = msgspec.structs.replace(await here.token(), secret=bytes(32))
         wish = msgspec.json.encode(wish_of(NodePaths(tmp_path / "second"), token, "gpu"))
+        index = here.voter.applied_index
         statuses = [(await here.ask(wish)).status_code for _ in range(70)]
         assert set(statuses[:60]) == {403}
         assert set(statuses[60:]) == {429}
+        assert here.voter.applied_index == index
+        valid = msgspec.structs.replace(token, secret=SECRET)
+        request = wish_of(NodePaths(tmp_path / "third"), valid, "gpu")
+        assert (await here.ask(msgspec.json.encode(request))).status_code == 200
         await trio.sleep(61)
         assert (await here.ask(wish)).status_code == 403
         assert (await here.client.get("/join")).status_code == 405
+
+
+async def test_expired_token_is_permanent_and_missing_signer_is_transient(
+    tmp_path: Path, autojump_clock: MockClock
+) -> None:
+    async with house(tmp_path) as here:
+        request = wish_of(NodePaths(tmp_path / "second"), await here.token(), "gpu")
+        expires_at_ms = here.voter.state.tokens.rows[HASH].expires_at_ms
+        here.now = dt.datetime.fromtimestamp(expires_at_ms / 1000 + 1, dt.UTC)
+        assert (await here.ask(msgspec.json.encode(request))).status_code == 403
+        here.credentials = replace(here.credentials, signer=None)
+        response = await here.ask(msgspec.json.encode(request))
+        assert response.status_code == 503 and "operator authority" in response.text
 
 
 async def test_an_answer_that_does_not_fit_is_not_taken(

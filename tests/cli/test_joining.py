@@ -1,0 +1,202 @@
+"""`join`, `init` and `node`: token sources, retries and the choice of data directory."""
+
+import datetime as dt
+import io
+import os
+import random
+import re
+import shlex
+import signal
+import subprocess
+import tempfile
+import textwrap
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from in_process import ringrift
+
+from ringrift.cli import enroll
+from ringrift.cli.join_token import TokenSource
+from ringrift.cli.target import Target, address_of
+from ringrift.client import NotRunningError, RefusedError
+from ringrift.node.health.clocks import Clocks
+from ringrift.node.lifecycle import intent
+from ringrift.node.net import certificates, credentials
+from ringrift.node.runtime.directory import Identity, NodePaths, write_identity
+from ringrift.wire.join import TOKEN_VARIABLE, JoinReply, Place, Token, write_token
+
+VOTER = Place("127.0.0.1", 8775)
+
+
+class FakeCluster:
+    """Raises the queued `failures`, then issues real certificates."""
+
+    def __init__(self) -> None:
+        now = dt.datetime.now(dt.UTC)
+        own, _ = credentials.found("first", now)
+        self.signing = credentials.Signing("first", lambda: own, lambda: now, Clocks())
+        self.token = Token("ab" * 16, (VOTER,), certificates.pem_of(own.root).decode(), bytes(32))
+        self.text = write_token(self.token)
+        self.role, self.failures, self.requests = "node", [], 0
+
+    def admit(self, token, request, proxy) -> JoinReply:
+        self.requests += 1
+        if self.failures:
+            raise self.failures.pop(0)
+        chain = self.signing.chain("new", credentials.key_in(request.request), self.role)
+        return JoinReply("new", self.role, token.incarnation, "lan", chain, {"first": (VOTER,)})
+
+
+@pytest.fixture(autouse=True)
+def cluster(monkeypatch) -> FakeCluster:
+    fake = FakeCluster()
+    monkeypatch.setattr(enroll, "ask_to_join", fake.admit)
+    monkeypatch.setattr(enroll, "MIN_BACKOFF_S", 0.001)
+    return fake
+
+
+@pytest.fixture(autouse=True)
+def root(monkeypatch, tmp_path) -> Iterator[Path]:
+    """The parent of the default data directories, in a home whose name needs quoting."""
+    monkeypatch.chdir(tmp_path)
+    with tempfile.TemporaryDirectory(prefix="rr ") as home:
+        monkeypatch.setenv("HOME", home)
+        yield Path(home, ".local/share/ringrift")
+
+
+@pytest.fixture(autouse=True)
+def started(monkeypatch) -> list[list[str]]:
+    """The sentinel commands that `node` would have run."""
+    commands = []
+    monkeypatch.setattr("os.execv", lambda _, command: commands.append(command))
+    return commands
+
+
+def make_standalone(data: Path) -> None:
+    write_identity(NodePaths(data), Identity("alone", "cd" * 16, 1))
+
+
+@pytest.mark.parametrize("setup", ["init", "join", "restore"])
+@pytest.mark.parametrize("profile", ["laptop", "voter"])
+def test_member_is_found_with_any_profile(cluster, root, started, setup, profile):
+    data = root / profile
+    if setup == "restore":
+        intent.record(NodePaths(data), "restore")
+        make_standalone(data)
+        intent.complete(NodePaths(data))
+    else:
+        token = [cluster.text] if setup == "join" else []
+        assert ringrift(setup, *token, "--profile", profile).returncode == 0
+    for options in ([], ["--profile", "h100"]):
+        assert "new cluster" not in ringrift("node", *options).stderr
+        assert str(data) in started.pop()
+    assert address_of(Target(profile="cpu")) == data / "node.sock"
+
+
+def test_standalone_directory_wins_with_a_warning(cluster, root, started):
+    make_standalone(root / "h100")
+    ringrift("join", cluster.text)
+    assert str(root / "laptop") in ringrift("node", "--profile", "h100").stderr
+    assert str(root / "h100") in started.pop()
+
+
+def test_several_memberships_are_ambiguous(cluster, root, started):
+    ringrift("init", "--profile", "voter")
+    ringrift("join", cluster.text, "--profile", "h100")
+    assert ringrift("node").returncode == ringrift("status").returncode == 2
+    ringrift("node", "--profile", "voter")
+    assert str(root / "voter") in started.pop()
+
+
+@pytest.mark.parametrize("failure", ["missing", "malformed", "option", "refused", "unreachable"])
+def test_failed_join_blocks_creation_until_abandoned(cluster, started, failure):
+    cluster.failures = [RefusedError("used", 403) if failure == "refused" else NotRunningError("")]
+    arguments = {"missing": [], "malformed": ["rr1.x"], "option": [cluster.text, "--nmae", "x"]}
+    done = ringrift("join", *arguments.get(failure, [cluster.text]))
+    assert done.returncode == (1 if failure == "unreachable" else 2)
+    assert ringrift("node").returncode == 2
+    refused = ringrift("node", "--profile", "h100")
+    assert refused.returncode == 2 and not started
+    subprocess.run(shlex.split(re.findall("`(.*)`", refused.stderr)[0]), check=True)
+    assert "Creating a new cluster" in ringrift("node").stderr and started
+
+
+def test_failed_join_leaves_an_existing_node_usable(cluster, root):
+    make_standalone(root / "laptop")
+    assert ringrift("join", cluster.text).returncode == 2
+    assert ringrift("node", "--profile", "h100").returncode == 2
+    assert ringrift("node").returncode == 0
+    assert cluster.requests == 0
+
+
+def test_node_retries_and_keeps_the_token_secret(cluster, started, monkeypatch):
+    cluster.failures = [NotRunningError("down"), RefusedError("bad gateway", 502)]
+    monkeypatch.setenv(TOKEN_VARIABLE, cluster.text)
+    monkeypatch.setattr("os.execv", lambda _, argv: started.append([*argv, *os.environ.values()]))
+    done = ringrift("node")
+    assert (done.returncode, cluster.requests, len(started)) == (0, 3, 1)
+    assert cluster.text not in repr((done, started))
+
+
+def test_token_given_as_a_path_is_not_echoed(cluster):
+    done = ringrift("node", "--join-file", cluster.text)
+    assert done.returncode == 2 and cluster.text[-40:] not in done.stderr
+
+
+@pytest.mark.parametrize(("name", "value"), [(TOKEN_VARIABLE, ""), ("RINGRIFT_TOKEN", "rr1.x")])
+def test_empty_or_misnamed_variable_does_not_create_a_cluster(monkeypatch, name, value):
+    monkeypatch.setenv(name, value)
+    assert ringrift("node").returncode == 2
+
+
+def test_sigterm_stops_a_join(cluster, started, monkeypatch):
+    monkeypatch.setenv(TOKEN_VARIABLE, cluster.text)
+    monkeypatch.setattr(enroll, "ask_to_join", lambda *_: signal.raise_signal(signal.SIGTERM))
+    assert ringrift("node").returncode == 0 and not started
+
+
+def test_backoff_is_jittered_capped_and_ends_on_rejection(cluster):
+    cluster.failures = [NotRunningError("down")] * 40 + [RefusedError("expired", 403)]
+    delays = []
+    with pytest.raises(RefusedError):
+        enroll.with_backoff(lambda: cluster.admit(*[None] * 3), delays.append, random.Random(0))
+    assert len(set(delays)) == 40
+    assert delays[0] < 1 < delays[-1] and max(delays) <= enroll.MAX_BACKOFF_S
+
+
+def test_member_does_not_join_twice_or_switch_clusters(cluster):
+    Path("token").write_text(cluster.text)
+    Path("foreign").write_text(FakeCluster().text)
+    assert ringrift("join", *textwrap.wrap(cluster.text, 76)).returncode == 0
+    for command in ("join", "node"):
+        assert ringrift(command, "--join-file", "foreign").returncode == 2
+        assert ringrift(command, "--join-file", "token").returncode == 0
+        assert ringrift(command, "--join-file", "token", "--profile", "h100").returncode == 0
+    assert ringrift("node", "--join-file", "deleted").returncode == 0
+    assert cluster.requests == 1
+
+
+def test_interrupted_join_can_be_repeated(cluster, root):
+    cluster.role = "voter"
+    ringrift("join", cluster.text)
+    (root / "laptop/identity.json").unlink()
+    assert ringrift("node").returncode == 2
+    assert ringrift("join", cluster.text).returncode == 0
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "cp1252"])
+def test_token_file_formats(cluster, encoding, monkeypatch):
+    lines = ["# expiré: rr1.old", *textwrap.wrap(f'"{cluster.text}"', 72), "# end", ""]
+    data = "\r\n".join(lines).encode(encoding)
+    Path("token").write_bytes(data)
+    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(data)))
+    for source in (TokenSource(file="token"), TokenSource("token"), TokenSource("-")):
+        assert source.read() == cluster.token
+
+
+def test_operator_directory_suggests_a_url(cluster):
+    cluster.role = "operator"
+    ringrift("join", cluster.text)
+    done = ringrift("status")
+    assert done.returncode == 2 and f"--url https://{VOTER}" in done.stderr

@@ -1,0 +1,113 @@
+"""When a start may create a cluster, and converting a standalone node to a joinable one."""
+
+import datetime as dt
+import itertools
+import os
+import shutil
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+import trio
+
+from ringrift.node.lifecycle.bootstrap import bootstrap, hex_digits
+from ringrift.node.lifecycle.convert import convert_standalone, finish_conversion
+from ringrift.node.lifecycle.options import Options
+from ringrift.node.lifecycle.recovery import survey
+from ringrift.node.net import credentials
+from ringrift.node.runtime.clock import SystemClock
+from ringrift.node.runtime.directory import NodePaths, PathError, next_boot, read_identity
+from ringrift.node.runtime.profile import load_settings
+
+RELEASED = Path(__file__).parents[2] / "released" / "laptop"
+
+
+@pytest.fixture(autouse=True)
+def no_ports(monkeypatch):
+    for name in ("bind", "bind_loopback"):
+        monkeypatch.setattr(f"ringrift.node.lifecycle.bootstrap.{name}", lambda *_: ExitStack())
+
+
+@pytest.fixture
+def paths(tmp_path) -> NodePaths:
+    return NodePaths(shutil.copytree(RELEASED, tmp_path / "data"))
+
+
+def start(paths: NodePaths, after: str = ""):
+    settings = load_settings("laptop", {"RINGRIFT_PEERS_LISTEN": "127.0.0.1"})
+    with ExitStack() as stack:
+        return trio.run(bootstrap, Options(settings, paths, after=after), stack, SystemClock())
+
+
+def convert(paths: NodePaths) -> None:
+    convert_standalone(paths, read_identity(paths), "wan", dt.datetime.now(dt.UTC), lambda _: None)
+
+
+def test_automatic_restart_does_not_recreate_the_directory(tmp_path):
+    paths = NodePaths(tmp_path / "unmounted")
+    with pytest.raises(PathError):
+        start(paths, after="killed")
+    assert not paths.data.exists()
+
+
+@pytest.mark.parametrize("lost", [["identity.json"], ["log"], ["identity.json", "log"], ["tls"]])
+def test_partial_loss_is_refused_and_can_be_undone(paths, tmp_path, lost):
+    cluster = read_identity(paths).incarnation
+    if "tls" in lost:
+        convert(paths)
+    for name in lost:
+        (paths.data / name).rename(tmp_path / name)
+    with pytest.raises(PathError, match=lost[0]):
+        start(paths)
+    for name in lost:
+        (tmp_path / name).rename(paths.data / name)
+    assert start(paths).identity.incarnation == cluster
+
+
+def test_interrupted_first_start_resumes_only_manually(tmp_path):
+    paths = NodePaths(tmp_path)
+    identity = next_boot(paths, "first", hex_digits)
+    with pytest.raises(PathError):
+        start(paths, after="killed")
+    assert start(paths).replica.state.voters == (identity.node_id,)
+
+
+def test_start_finishes_an_interrupted_conversion(paths):
+    convert(paths)
+    paths.tls.rename(paths.pending_tls)
+    assert start(paths).peers is not None
+
+
+class CrashError(Exception):
+    pass
+
+
+def test_conversion_survives_a_crash_at_every_sync(paths, tmp_path, monkeypatch):
+    before = survey(paths)
+    for crash_at in itertools.count():
+        copy = NodePaths(shutil.copytree(RELEASED, tmp_path / str(crash_at)))
+        syncs = itertools.count()
+
+        def sync(*_, syncs=syncs, crash_at=crash_at):
+            if next(syncs) == crash_at:
+                raise CrashError
+
+        with monkeypatch.context() as patch:
+            patch.setattr(os, "fsync", sync)
+            patch.setattr("fcntl.fcntl", sync)  # macOS syncs with F_FULLFSYNC
+            try:
+                convert(copy)
+            except CrashError:
+                finish_conversion(copy, 1)
+            else:
+                break
+        if credentials.read(copy.tls) is None:
+            assert survey(copy).state.digest() == before.state.digest()
+            convert(copy)
+        state = survey(copy).state
+        key = credentials.read(copy.tls).subject.fingerprint
+        assert state.members.rows[before.identity.node_id].key == key
+        assert state.charter.agreed.timing == "wan"
+        for table in ("models", "shards", "configs"):
+            assert dict(state.tables()[table].items()) == dict(before.state.tables()[table].items())
+    assert crash_at > 10
