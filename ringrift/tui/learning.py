@@ -70,6 +70,8 @@ def _age(name: str, view: ConfigView) -> Cell:
     if view.mode == "paused":
         return Cell(f"‖ {words}", "dim")
     used = stage.age_s / stage.limit_s if stage.limit_s > 0 else 1.0
+    if used > 1 and stage.uptime_s is not None and stage.uptime_s < stage.limit_s:
+        return Cell(f"· {words}", "dim")  # The cluster was stopped for part of that time.
     if used > 1:
         return Cell(f"▲ {words}", "bad")
     sign = text.LEVELS[round(used * (len(text.LEVELS) - 1))]

@@ -43,7 +43,7 @@ def _quorum_warnings(status: StatusView, action: ActionRequest) -> Iterator[Acti
     if len(status.nodes) <= 1:
         return
     voters = [node for node in status.nodes if node.id in status.voters]
-    available = [node for node in voters if node.alive and not node.restarting]
+    available = [node for node in voters if node.alive and not (node.restarting or node.silent)]
     total = len(status.voters)
     match action:
         case RestartNode(node=given):

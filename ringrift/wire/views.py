@@ -20,6 +20,9 @@ Severity = Literal["problem", "warning"]
 Subject = Literal["cluster", "node", "config", "work"]
 CircuitState = Literal["closed", "open", "half open"]
 ModelStatus = Literal["candidate", "generator", "champion", "rejected", "retired"]
+Readiness = Literal[
+    "ready", "starting", "no_leader", "catching_up", "stopping", "duplicate", "diverged"
+]
 FeedbackName = Literal["velocity", "promotion", "regression", "quality", "growth"]
 
 
@@ -33,12 +36,17 @@ class FixStep(View, frozen=True):
     `command` holds the arguments after `ringrift`, without `--data` or `--url`; see `wire.fixes`.
     `node` is the ID of the node on whose machine the command must run. If it is None, the command
     runs wherever the operator is. `voter` marks a command that only a voter accepts.
+
+    `wire.fixes` sets `shell` to the complete command line and `host` to the machine to run it on,
+    which is empty for the operator's own.
     """
 
     text: str
     command: tuple[str, ...] = ()
     node: str | None = None
     voter: bool = False
+    shell: str = ""
+    host: str = ""
 
 
 class Advice(View, frozen=True):
@@ -204,12 +212,14 @@ class ModelView(View, frozen=True):
 
 class StageAgeView(View, frozen=True):
     """How long ago a stage of one config ended last, None if it never did; over `limit_s` it counts
-    as stalled. `busy` says that it runs now."""
+    as stalled. `busy` says that it runs now. `uptime_s` is the longest uptime of a current node:
+    a stage is not stalled until the cluster has also been running for `limit_s`."""
 
     name: str
     age_s: float | None
     limit_s: float
     busy: bool
+    uptime_s: float | None = None
 
 
 class ShareView(View, frozen=True):
@@ -304,6 +314,7 @@ class NodeView(View, frozen=True):
 
     `items` are those it works on by the queue; `alive` is None where this node cannot know.
     `kinds` are the kinds of work that it runs. `restarting` is set during a planned restart.
+    `silent` marks a voter that has stopped responding, before gossip confirms that it is down.
     """
 
     id: str
@@ -327,13 +338,16 @@ class NodeView(View, frozen=True):
     cards: tuple[CardView, ...] = ()
     kinds: tuple[str, ...] | None = None
     restarting: bool = False
+    silent: bool = False
 
 
 class MemberView(View, frozen=True):
     """One who belongs to the cluster, or did: a machine or a person.
 
     `alive` is None where this node cannot know; `addresses` are as host:port; `warnings`
-    are sentences on what the cluster would lose with it.
+    are sentences on what the cluster would lose with it. `version` is its build ID, `instance_id`
+    its ID at the machine's provider and `data` its data directory. `left` marks an ephemeral member
+    that has left. `heard_s` is the age of the last gossip message received directly from it.
     """
 
     id: str
@@ -347,13 +361,21 @@ class MemberView(View, frozen=True):
     version: str | None
     addresses: tuple[str, ...]
     warnings: tuple[str, ...] = ()
+    supported_format: int | None = None
+    ephemeral: bool | None = None
+    instance_id: str | None = None
+    left: bool = False
+    data: str | None = None
+    port_offset: int | None = None
+    heard_s: float | None = None
 
 
 class ProblemView(View, frozen=True):
     """One cause of trouble: what is wrong for how long, because of what, and what follows from it.
 
     `subject` and `about` say where to look: at the node, loop, work item or configuration of that
-    name. `cure` is what a person can do, `remedy` the action that does it, if one does.
+    name. `fix` lists the steps that resolve it and `cure` has the same steps on one line. `remedy`
+    is the action that resolves it, if there is one.
     """
 
     kind: str
@@ -366,6 +388,7 @@ class ProblemView(View, frozen=True):
     about: str = ""
     since_s: float | None = None
     remedy: ActionRequest | None = None
+    fix: tuple[FixStep, ...] = ()
 
 
 class PartView(View, frozen=True):
@@ -435,6 +458,14 @@ class StatusView(View, frozen=True):
     feedback: tuple[FeedbackView, ...] | None = None
     architectures: tuple[ArchitectureView, ...] | None = None
     timing: str | None = None
+    readiness: Readiness | None = None
+    build: str | None = None
+    supported_format: int | None = None
+    active_format: int | None = None
+    ephemeral: bool | None = None
+    instance_id: str | None = None
+    data: str | None = None
+    port_offset: int | None = None
 
 
 class ModelsView(View, frozen=True):

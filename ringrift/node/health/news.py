@@ -65,8 +65,11 @@ class News:
         for name in sorted(self._resting - failing.keys()):
             self._resting.remove(name)
             told.append(CircuitClosed(circuit=name))
+        may_be_down = [node.id for node in status.nodes if node.restarting]
+        may_be_down += [member.id for member in status.members if member.ephemeral]
+        quiet = self._resting | {f"link to {node}" for node in may_be_down}
         for name, each in failing.items():
-            if name not in self._resting and each.failures >= FAILS_STILL:
+            if name not in quiet and each.failures >= FAILS_STILL:
                 self._resting.add(name)
                 told.append(CircuitOpened(circuit=name, failures=each.failures, reason=each.reason))
         return told

@@ -7,6 +7,7 @@ from typing import Protocol
 from ringrift.node.membership.beliefs import Kept
 from ringrift.node.membership.swim import Standing
 from ringrift.node.pipeline.allocation import UNKNOWN, Shares
+from ringrift.node.state.state import ClusterState
 from ringrift.wire.peer import SoftState
 from ringrift.wire.views import CardView, CircuitView, LoopView, ProgressView
 
@@ -34,6 +35,11 @@ class Observed:
     `progress` maps (item, claim) of a running child to what it said last, `hindered` each kind of
     work that this node may not claim now to why. `shares` are those of selfplay, and
     what feedback does, `cards` the graphics cards of this node.
+
+    `voters` come from the Raft log, so they are known before any entry is committed. `heard_s` is
+    the age of the last gossip message from each peer. `joined` is whether the cluster has recorded
+    this boot, and `planned_boot` whether it follows a planned restart. `Reachability` sets
+    `silent`, `unreachable` and `restarting`.
     """
 
     me: str
@@ -57,16 +63,37 @@ class Observed:
     drained: frozenset[str] | None = None
     shares: Shares = UNKNOWN
     cards: tuple[CardView, ...] = ()
+    voters: tuple[str, ...] = ()
+    heard_s: Mapping[str, float] = field(default_factory=dict[str, float])
+    joined: bool = True
+    planned_boot: bool = False
+    stopping: bool = False
+    diverged: bool = False
+    silent: frozenset[str] = frozenset()
+    unreachable: frozenset[str] = frozenset()
+    restarting: frozenset[str] = frozenset()
+
+    def voters_in(self, state: ClusterState) -> tuple[str, ...]:
+        """Return the current voters, even if `state` has not caught up with the Raft log."""
+        return self.voters or state.voters
 
     def age_s(self, at_ms: int | None) -> float | None:
         """Return how long ago a wall-clock time was; never negative."""
         return None if at_ms is None else max(0.0, (self.now_ms - at_ms) / 1000)
 
     def lives(self, node: str) -> bool | None:
-        """Whether a machine lives, as far as this node can know: who is only suspect still does.
+        """Return whether a node is alive, or None if unknown or down for a planned restart."""
+        alive = self._is_alive(node)
+        return None if not alive and node in self.restarting else alive
 
-        Gossip knows better than a stream, which stands for a while when a process hangs.
-        """
+    def is_down(self, node: str) -> bool:
+        """Return whether a node is known to be down, planned or not."""
+        return self._is_alive(node) is False
+
+    def _is_alive(self, node: str) -> bool | None:
+        # Gossip takes precedence, because a connection to a hung process stays open for a while.
+        if node in self.unreachable:
+            return False
         standing = self.standings.get(node)
         if node == self.me:
             return True

@@ -5,26 +5,35 @@ with it: without a quorum nothing else is reported, because most of it would be 
 """
 
 import math
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from collections.abc import Set as AbstractSet
 from itertools import islice
 
 from msgspec.structs import replace
 
+from ringrift.node.health.loop_failures import leaderless_problems, loop_problems, stranded_files
+from ringrift.node.health.names import member_names
 from ringrift.node.health.observed import Observed
+from ringrift.node.health.quorum import (
+    consensus_problem,
+    has_quorum,
+    signer_problems,
+    unreachable_node,
+)
+from ringrift.node.health.readiness import DUPLICATE_NODE, readiness
 from ringrift.node.health.stalls import KINDS, alike, missed, newest_games, playing, stalls
 from ringrift.node.pipeline.expiry import Since
-from ringrift.node.state.members import Member
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.peer import SoftState
-from ringrift.wire.views import ProblemView
+from ringrift.wire.views import FixStep, ProblemView
 
 LOOK_EVERY_S = 1.0
 """A look goes through all work that the state remembers: ten milliseconds of the event loop."""
 PATIENCE_S: dict[str, float] = {
     "no_leader": 5.0,
     "loop_fails": 15.0,
+    "files_unavailable": 15.0,
     "loop_lags": 60.0,
     "nobody_can": 60.0,
     "work_waits": 60.0,
@@ -34,11 +43,12 @@ PATIENCE_S: dict[str, float] = {
 GRAVE_AFTER_S: dict[str, float] = {
     "loop_lags": 600.0,
     "loop_fails": 1800.0,
+    "no_signer": 1800.0,
     "nobody_can": 1800.0,
     "work_failed": 1800.0,
 }
 """When a warning becomes a problem. It may have passed by itself, or be meant, as a drain is."""
-LINGERS_S: dict[str, float] = {"disk_full": 60.0, "loop_lags": 60.0}
+LINGERS_S: dict[str, float] = {"disk_full": 60.0, "loop_lags": 60.0, "single_signer": 3.0}
 """For how long what is measured at a limit must be well before it is over."""
 OF_A_MACHINE = ("node_away", "disk_full", "memory_short")
 """Kinds of trouble with a machine that may keep work from being done, the worst first."""
@@ -56,7 +66,9 @@ OFTEN, HOUR_S = 3, 3600.0
 """So often within so long is a machine away that comes and goes."""
 CUT_OFF_S = 60.0
 """Who loses sight of the others loses them one by one, within so long."""
-UNDECIDED = ("quorum_lost", "no_leader")
+REJECTED = (DUPLICATE_NODE, "node_rejected")
+"""Kinds of problem in which the cluster refuses this node's connections."""
+UNDECIDED = ("quorum_lost", "no_leader", *REJECTED)
 """Kinds of problems that hide all others: these are neither over nor known to last."""
 
 
@@ -70,6 +82,7 @@ class Problems:
         self.lasting: tuple[ProblemView, ...] = ()
         self._since, self._quiet = Since[tuple[str, str]](), Since[tuple[str, str]]()
         self._undecided = Since[tuple[str, str]]()
+        self._cut_off = False
         self._told: tuple[ProblemView, ...] = ()
         self._hidden = frozenset[tuple[str, str]]()
         self._looked_at = -LOOK_EVERY_S
@@ -82,25 +95,27 @@ class Problems:
         """What is wrong at `now`, by a clock that never goes back; the gravest and oldest first."""
         standings = observed.standings.items()
         dead = frozenset(node for node, standing in standings if standing.status == "dead")
-        seen = dead, observed.leader_id is None
+        seen = dead | observed.unreachable, observed.leader_id is None
         if seen != self._seen or now - self._looked_at >= LOOK_EVERY_S:
             self._told = self._look(state, observed, now)
             self._looked_at, self._seen = now, seen
         return self._told
 
     def _look(self, state: ClusterState, observed: Observed, now: float) -> tuple[ProblemView, ...]:
-        if self._undecided:
+        if self._cut_off:
             for clocks in (self._since, self._quiet):  # much waits for a leader only
                 _stand_still(clocks, now - self._looked_at, self._hidden)
-        nobody_decides = undecided(state, observed)
-        if nobody_decides is None or nobody_decides.kind == "quorum_lost":
-            self._count(observed, now, decided=nobody_decides is None)
-        if nobody_decides is not None:
-            told = _lasting([nobody_decides], self._undecided, now)
+        self._cut_off = _is_cut_off(state, observed)
+        if self._cut_off:
+            found = _cut_off_problems(state, observed)
+            if any(each.kind == "quorum_lost" for each in found):
+                self._count(observed, now, decided=False)
+            told = _lasting(found, self._undecided, now)
             passed_s = now - self._looked_at
             self.lasting = (*told, *(_longer(it, passed_s) for it in self._not_over(told)))
             # An election takes a moment, in which what was told last is not over.
             return told or self._told
+        self._count(observed, now, decided=True)
         self._undecided.clear()
         plays = playing(state, observed)
         if plays:
@@ -119,7 +134,12 @@ class Problems:
 
     def _not_over(self, told: tuple[ProblemView, ...]) -> list[ProblemView]:
         """What was wrong before nobody decided, which lasts on for all that is known."""
-        return [each for each in self.lasting if not told or each.kind not in UNDECIDED]
+        current = {(each.kind, each.what) for each in told}
+        return [
+            each
+            for each in self.lasting
+            if not told or (each.kind not in UNDECIDED and (each.kind, each.what) not in current)
+        ]
 
     def _with_lingering(self, found: list[ProblemView], now: float) -> Iterator[ProblemView]:
         """All that is found, and what was found a moment ago at a limit."""
@@ -154,17 +174,22 @@ class Problems:
 
     def _coming_and_going(self, state: ClusterState) -> Iterator[ProblemView]:
         """Machines that went away again and again; those that may vanish are not missed."""
-        called = _names(state)
+        called = member_names(state)
         for row in state.members.machines():
             went = self._went[row.id]
             if len(went) >= OFTEN and row.life is not None and row.life.ephemeral is not True:
                 yield ProblemView(
                     kind="node_flaps",
                     severity="warning",
-                    what=f"{called[row.id]} comes and goes",
-                    because=f"it was away {len(went)} times within an hour",
-                    so="its work is begun again and again",
-                    cure=f"see to its network; until then: ringrift drain {called[row.id]}",
+                    what=f"{called[row.id]} is flapping",
+                    because=f"it was unreachable {len(went)} times within an hour",
+                    so="its work is repeatedly requeued",
+                    fix=(
+                        FixStep(
+                            text="Check its network, and drain it until it is stable",
+                            command=("drain", called[row.id]),
+                        ),
+                    ),
                     subject="node",
                     about=row.id,
                 )
@@ -195,7 +220,12 @@ def _longer(problem: ProblemView, passed_s: float) -> ProblemView:
 
 def _gravest_first(told: Iterable[ProblemView]) -> tuple[ProblemView, ...]:
     """In the order in which to see to them: of alike ones the oldest first."""
-    return tuple(sorted(told, key=lambda p: (p.severity != "problem", -(p.since_s or 0.0))))
+    return tuple(
+        sorted(
+            told,
+            key=lambda p: (p.severity != "problem", p.kind == "single_signer", -(p.since_s or 0.0)),
+        )
+    )
 
 
 def _aged(problem: ProblemView, seen_s: float) -> ProblemView:
@@ -207,26 +237,42 @@ def _aged(problem: ProblemView, seen_s: float) -> ProblemView:
 def problems(
     state: ClusterState, observed: Observed, quiet_s: Mapping[str, float]
 ) -> Iterator[ProblemView]:
-    """Everything that is wrong, or may turn out to be if it lasts; `quiet_s` as in `stalls`."""
-    if not state.voters:  # this copy of the state is not here yet
+    """Yield every current problem, however brief. See `stalls` for `quiet_s`."""
+    if _is_cut_off(state, observed):
+        yield from _cut_off_problems(state, observed)
         return
-    nobody_decides = undecided(state, observed)
-    if nobody_decides is not None:
-        yield nobody_decides
+    if not state.voters:  # The state has not arrived yet.
         return
-    called = _names(state)
-    away = missed(state, observed)
-    for row in away:
-        yield _away(state, observed, row, called)
-    yield from _machines(state, observed, called)
-    # Nodes whose loops fail because of what is told already. Copies are short while a machine that
-    # has the only one is away.
-    blamed = {(row.id, "copies") for row in state.members.machines() if away}
-    for found in stalls(state, observed, quiet_s):
+    names = member_names(state)
+    unreachable = missed(state, observed)
+    for row in unreachable:
+        yield unreachable_node(state, observed, row, names)
+    if not unreachable:
+        yield from stranded_files(state, observed, names)
+    yield from _machines(state, observed, names)
+    explained = set[tuple[str, str]]()
+    for found in (*stalls(state, observed, quiet_s), *signer_problems(state, observed, names)):
         if found.kind == "work_failed":
-            blamed.update((node, "worker") for node in state.work.rows[int(found.about)].excluded)
+            nodes = state.work.rows[int(found.about)].excluded
+            explained.update((node, "worker") for node in nodes)
+        elif found.kind == "no_signer":
+            explained.update((node, "credentials") for node in names if node != observed.me)
         yield found
-    yield from _loops(state, observed, called, blamed)
+    yield from loop_problems(state, observed, names, explained)
+
+
+def _is_cut_off(state: ClusterState, observed: Observed) -> bool:
+    return readiness(state, observed) == "duplicate" or not has_quorum(state, observed)
+
+
+def _cut_off_problems(state: ClusterState, observed: Observed) -> list[ProblemView]:
+    """Return what a node can report while its view of the cluster may be out of date."""
+    local = list(leaderless_problems(observed, member_names(state).get(observed.me, observed.me)))
+    # Voters that reject this node only appear to be down.
+    if rejected := [each for each in local if each.kind in REJECTED]:
+        return rejected
+    consensus = consensus_problem(state, observed)
+    return local if consensus is None else [consensus, *local]
 
 
 def joined(state: ClusterState, found: Iterable[ProblemView]) -> list[ProblemView]:
@@ -279,75 +325,6 @@ def _with(problem: ProblemView, follows: list[ProblemView]) -> ProblemView:
     )
 
 
-def _names(state: ClusterState) -> dict[str, str]:
-    """What each member is called: its name, or its id where several have that name."""
-    rows = state.members.rows
-    shared = Counter(row.name for row in rows.values())
-    return {row.id: row.name if shared[row.name] == 1 else row.id for row in rows.values()}
-
-
-def undecided(state: ClusterState, observed: Observed) -> ProblemView | None:
-    """Why nothing is decided, if so: an election is under way, or too many voters are gone.
-
-    Then one that led may not have noticed yet.
-    """
-    voters, spare = len(state.voters), _spare(state, observed)
-    if not voters or (observed.leader_id is not None and spare >= 0):
-        return None
-    if spare >= 0:
-        return ProblemView(
-            kind="no_leader",
-            severity="problem",
-            what="nobody leads",
-            because="the voters have not agreed on a leader yet",
-            so="nothing is decided meanwhile; what runs goes on",
-            cure="ringrift doctor",
-        )
-    called = _names(state)
-    away = [called.get(node, node) for node in state.voters if observed.lives(node) is False]
-    return ProblemView(
-        kind="quorum_lost",
-        severity="problem",
-        what="nothing can be decided",
-        because=f"{_listed(away)} {'is' if len(away) == 1 else 'are'} away, and it takes "
-        f"{voters // 2 + 1} of the {voters} voters",
-        so="nobody claims work; after a minute nodes play on by themselves",
-        cure=f"start ringrift on {_listed(away)}; if they are gone for good: ringrift operator "
-        "recover",
-    )
-
-
-def _spare(state: ClusterState, observed: Observed) -> int:
-    """How many more voters may go before nothing can be decided; below 0 nothing can be."""
-    left = sum(observed.lives(voter) is not False for voter in state.voters)
-    return left - (len(state.voters) // 2 + 1)
-
-
-def _away(
-    state: ClusterState, observed: Observed, row: Member, called: Mapping[str, str]
-) -> ProblemView:
-    so, grave = "others do its work, as far as they can", False
-    if row.id in state.voters:
-        voters, spare = len(state.voters), _spare(state, observed)
-        left = spare + voters // 2 + 1
-        so = f"{left} of {voters} voters are left, which tolerates {spare or 'no'} more loss"
-        so += "es" if spare > 1 else ""
-        grave = spare == 0 and voters > 1
-    standing = observed.standings.get(row.id)
-    return ProblemView(
-        kind="node_away",
-        severity="problem" if grave else "warning",
-        what=f"{called[row.id]} is away",
-        because="it does not answer any more",
-        so=so,
-        cure=f"start ringrift on {called[row.id]}; if it is gone for good: ringrift operator "
-        f"revoke {called[row.id]}",
-        subject="node",
-        about=row.id,
-        since_s=None if standing is None else standing.since_s,
-    )
-
-
 def _machines(
     state: ClusterState, observed: Observed, called: Mapping[str, str]
 ) -> Iterator[ProblemView]:
@@ -364,7 +341,7 @@ def _machines(
                 what=f"the disk of {name} is full",
                 because=full,
                 so="it takes no work",
-                cure=f"make room on {name}",
+                fix=(FixStep(text=f"Free disk space on {name}"),),
                 subject="node",
                 about=row.id,
             )
@@ -376,7 +353,7 @@ def _machines(
                 what=f"{name} runs out of memory",
                 because=f"{soft.memory_percent or 0:.0f} % are in use: {soft.memory_tier}",
                 so="it takes no work" if grave else "it plays no new games",
-                cure=f"end other programs on {name}, or give it fewer slots (worker.slots)",
+                fix=(FixStep(text=f"Stop other programs on {name}, or lower its worker.slots"),),
                 subject="node",
                 about=row.id,
             )
@@ -387,7 +364,7 @@ def _machines(
                 what=f"{name} answers late",
                 because=f"its event loop stood still for {soft.loop_lag_ms:.0f} ms",
                 so="others may take it for dead",
-                cure=f"give it processor time: see top on {name}",
+                fix=(FixStep(text=f"Reduce the CPU load on {name}"),),
                 subject="node",
                 about=row.id,
             )
@@ -406,34 +383,3 @@ def _full(soft: SoftState) -> str:
     silent = soft.hindered is None or len(said) == len(KINDS)
     free = soft.disk_free_bytes
     return f"{free / 1e9:.1f} GB free" if silent and free is not None and free < FULL_BYTES else ""
-
-
-def _loops(
-    state: ClusterState,
-    observed: Observed,
-    called: Mapping[str, str],
-    blamed: AbstractSet[tuple[str, str]],
-) -> Iterator[ProblemView]:
-    """Nodes of which a part fails, but for those `blamed`; why, only the node itself knows."""
-    for row in state.members.machines():
-        said = observed.soft_of(row.id).sick_loops or ()
-        sick = [loop for loop in said if (row.id, loop) not in blamed]
-        if not sick or observed.lives(row.id) is False:
-            continue
-        reasons = [f"{loop.name}: {loop.reason}" for loop in observed.loops if loop.name in sick]
-        because = reasons[0] if row.id == observed.me and reasons else f"{_listed(sick)} failed"
-        yield ProblemView(
-            kind="loop_fails",
-            severity="warning",
-            what=f"a part of {called[row.id]} fails",
-            because=because,
-            so="it is tried again and again",
-            cure=f"on {called[row.id]}: ringrift doctor",
-            subject="node",
-            about=row.id,
-        )
-
-
-def _listed(names: Iterable[str]) -> str:
-    *others, last = names
-    return f"{', '.join(others)} and {last}" if others else last

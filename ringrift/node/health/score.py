@@ -5,7 +5,10 @@ Every node sees nearly the same, by the state and by gossip.
 
 from collections.abc import Iterable
 
+from ringrift.node.health.loop_failures import excused_loops
 from ringrift.node.health.observed import Observed
+from ringrift.node.health.quorum import has_quorum, is_planned_outage
+from ringrift.node.health.readiness import readiness
 from ringrift.node.health.resilience import QUORUM_LOST_AT_MOST, WEIGHTS, level, resilience
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.views import HealthView, PartView, ProblemView
@@ -26,55 +29,69 @@ def cluster_health(
     parts = (
         _quorum(state, observed),
         _gossip(state, observed),
-        _circuits(observed),
+        _circuits(state, observed),
         _loops(state, observed),
     )
     known = [part.weight * part.value for part in parts if part.value is not None]
-    if len(known) < len(parts):
+    is_critical = parts[0].value == 0 and not is_planned_outage(state, observed)
+    is_ready = readiness(state, observed) in ("ready", "stopping")
+    if not is_critical and (len(known) < len(parts) or not is_ready):
         return HealthView(score=None, level=None, parts=parts)
     score = sum(known)
     if any(each.severity == "problem" or each.kind in UNDONE for each in problems):
         score = min(score, TROUBLED_AT_MOST)
-    if not parts[0].value:
+    if is_critical:
         score = min(score, QUORUM_LOST_AT_MOST)
     return HealthView(score=score, level=level(score), parts=parts)
 
 
-def node_resilience(observed: Observed) -> HealthView:
+def node_resilience(state: ClusterState, observed: Observed) -> HealthView:
     """What this node can still bear: the score that its sentinel shows, with reasons."""
     tier, leads = observed.here.memory_tier, observed.leader_id is not None
-    healthy = tuple(loop.healthy for loop in observed.loops)
-    judged = resilience(tier, leads, leads, healthy)
+    quorum, excused = has_quorum(state, observed), excused_loops(state, observed)
+    healthy = tuple(loop.name in excused or loop.healthy for loop in observed.loops)
+    judged = resilience(tier, leads, quorum, healthy)
     sick = sum(each is False for each in healthy)
     reasons = {
         "memory": f"its memory tier is {tier}" if tier else "its memory is not measured yet",
-        "coordinator": "a leader is known" if leads else "nobody leads",
-        "quorum": "it is held" if leads else "it is lost, or nobody was elected yet",
+        "coordinator": "a leader is known" if leads else "no leader",
+        "quorum": "it is held" if quorum else "it is lost, or no leader is elected yet",
         "daemons": f"{sick} of {len(healthy)} loops fail" if sick else "no loop fails",
     }
     parts = tuple(
         PartView(name=name, weight=WEIGHTS[name], value=value, reason=reasons[name])
         for name, value in judged.components.items()
     )
-    named = None if judged.score is None else level(judged.score)
-    return HealthView(score=judged.score, level=named, parts=parts)
+    is_known = readiness(state, observed) in ("ready", "stopping", "no_leader")
+    score = judged.score if is_known else None
+    return HealthView(score=score, level=None if score is None else level(score), parts=parts)
 
 
 def _quorum(state: ClusterState, observed: Observed) -> PartView:
-    voters = len(state.voters)
-    alive = sum(observed.lives(voter) is not False for voter in state.voters)
+    members = observed.voters_in(state)
+    if not members:
+        return PartView(name="quorum", weight=0.4, value=None, reason="the voters are not known")
+    voters = len(members)
+    alive = sum(observed.lives(voter) is not False for voter in members)
+    unknown = sum(observed.lives(voter) is None for voter in set(members) - observed.restarting)
     spare = alive - (voters // 2 + 1)
     value = 0.0
     if observed.leader_id is not None and spare >= 0:
         value = 1.0 if alive == voters else MISSING if spare else LAST
-    told = f"{alive} of {voters} voters live"
-    if spare < 0:
+    if value and unknown:
+        reason = f"{unknown} of {voters} voters have not responded yet"
+        return PartView(name="quorum", weight=0.4, value=None, reason=reason)
+    restarting = len(observed.restarting.intersection(members))
+    told = f"{alive - unknown - restarting} of {voters} voters live"
+    if restarting:
+        told += f", {restarting} restarting"
+    elif spare < 0:
         told += f", and it takes {voters // 2 + 1}"
     elif observed.leader_id is None:
-        told += ", and nobody leads"
+        told += ", but there is no leader"
     elif voters > 1:
         told += f", which tolerates {spare or 'no'} loss{'es' if spare > 1 else ''}"
-    return PartView(name="quorum", weight=0.4, value=value if voters else None, reason=told)
+    return PartView(name="quorum", weight=0.4, value=value, reason=told)
 
 
 def _gossip(state: ClusterState, observed: Observed) -> PartView:
@@ -82,32 +99,48 @@ def _gossip(state: ClusterState, observed: Observed) -> PartView:
         row.id
         for row in state.members.machines()
         if row.id != observed.me
-        and (observed.lives(row.id) or row.life is None or row.life.ephemeral is not True)
+        and row.life is not None
+        and row.id not in observed.restarting
+        and (observed.lives(row.id) or row.life.ephemeral is not True)
     ]
     answer = sum(observed.lives(node) is True for node in others)
+    if not state.members.rows:
+        return PartView(name="gossip", weight=0.2, value=None, reason="the members are not known")
     if not others:
-        return PartView(name="gossip", weight=0.2, value=1.0, reason="there is no other node")
+        return PartView(name="gossip", weight=0.2, value=1.0, reason="no other node is expected")
     told = f"{answer} of {len(others)} other nodes answer"
     return PartView(name="gossip", weight=0.2, value=answer / len(others), reason=told)
 
 
-def _circuits(observed: Observed) -> PartView:
-    """Of all nodes that live and say it; earlier versions do not."""
-    failing, count = sum(it.state != "closed" for it in observed.circuits), len(observed.circuits)
+def _circuits(state: ClusterState, observed: Observed) -> PartView:
+    """Score the circuit breakers of all live nodes that report them."""
+    counts = [(sum(it.state != "closed" for it in observed.circuits), len(observed.circuits))]
     for node, kept in observed.soft.items():
         if node != observed.me and kept.state.circuits is not None and observed.lives(node):
-            failing, count = failing + kept.state.circuits[0], count + kept.state.circuits[1]
-    value = 1.0 - failing / count if count else 1.0
-    open_now = f"{failing} of {count} {'is' if failing == 1 else 'are'} open"
-    told = open_now if failing else f"none of {count} is open"
-    return PartView(name="circuits", weight=0.2, value=value, reason=told)
+            counts.append(kept.state.circuits)
+    # Each node has an open breaker for every peer that is down, even if that is expected.
+    expected = sum(
+        row.id in observed.restarting
+        or (row.life is not None and row.life.ephemeral is True and not observed.lives(row.id))
+        for row in state.members.machines()
+    )
+    failing, total = sum(count for count, _ in counts), sum(count for _, count in counts)
+    unexpected = sum(max(0, count - expected) for count, _ in counts)
+    value = 1.0 - unexpected / total if total else 1.0
+    reason = f"{failing} of {total} open across all nodes"
+    return PartView(name="circuits", weight=0.2, value=value, reason=reason)
 
 
 def _loops(state: ClusterState, observed: Observed) -> PartView:
     """By machines, not loops: how many loops others have they do not say."""
     alive = [row.id for row in state.members.machines() if observed.lives(row.id) is True]
     sick = {node: observed.soft_of(node).sick_loops for node in alive}
-    known = {node: loops for node, loops in sick.items() if loops is not None}
+    excused = excused_loops(state, observed)
+    known = {
+        node: [loop for loop in loops if loop not in excused]
+        for node, loops in sick.items()
+        if loops is not None
+    }
     if not known:
         return PartView(name="loops", weight=0.2, value=None, reason="no node has said so far")
     names = {row.id: row.name for row in state.members.machines()}

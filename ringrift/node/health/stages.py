@@ -49,7 +49,10 @@ def _unit(item: Item, observed: Observed) -> str | None:
 def stage_ages(state: ClusterState, observed: Observed) -> dict[str, tuple[StageAgeView, ...]]:
     """The seven stages of every configuration, in the order in which a game passes through them."""
     busy = {(item.config, _stage(item, observed)) for item in state.work.claimed()}
-    return {config: _ages(state, observed, config, busy) for config in state.configs.rows}
+    alive = (row for row in state.members.machines() if observed.lives(row.id))
+    others = (observed.age_s(row.joined_at_ms) or 0.0 for row in alive if row.id != observed.me)
+    uptime_s = max([observed.uptime_s, *others])
+    return {config: _ages(state, observed, config, busy, uptime_s) for config in state.configs.rows}
 
 
 def _stage(item: Item, observed: Observed) -> str:
@@ -61,7 +64,11 @@ def _stage(item: Item, observed: Observed) -> str:
 
 
 def _ages(
-    state: ClusterState, observed: Observed, config: str, busy: set[tuple[str, str]]
+    state: ClusterState,
+    observed: Observed,
+    config: str,
+    busy: set[tuple[str, str]],
+    uptime_s: float,
 ) -> tuple[StageAgeView, ...]:
     limits = {
         "SELFPLAY": games_late_s(state, config),
@@ -77,6 +84,7 @@ def _ages(
             ),
             limit_s=limit_s,
             busy=(config, name) in busy,
+            uptime_s=uptime_s,
         )
         for name, limit_s in limits.items()
     )

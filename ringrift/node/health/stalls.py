@@ -7,6 +7,7 @@ from itertools import islice
 
 from msgspec.structs import replace
 
+from ringrift.node.health.names import member_names
 from ringrift.node.health.observed import Observed
 from ringrift.node.pipeline.pace import (
     fit_late_s,
@@ -20,7 +21,7 @@ from ringrift.node.state.members import Member
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import Item, Kind
 from ringrift.wire.actions import RetryWork, SetNodeMode
-from ringrift.wire.views import ProblemView
+from ringrift.wire.views import FixStep, ProblemView
 
 STILL_S, MANY_IN_VAIN = 86_400.0, 5
 """A configuration stands still when for a day no network beat the champion, of so many that met
@@ -170,22 +171,48 @@ def _nobody_can(state: ClusterState, observed: Observed, items: list[Item]) -> P
         what=LACKS[waiting[0].kind][0].format(waiting[0].config),
         because=f"no node can do it: {', '.join(told)}",
         so=f"{len(waiting)} items wait",
-        cure=f"ringrift undrain {drains[0]}" if drains else "ringrift doctor",
+        fix=_capacity_fix(state, waiting[0], reasons, drains),
         subject="work",
         about=str(waiting[0].id),
         remedy=SetNodeMode(node=drains[0], mode="active") if drains else None,
     )
 
 
+def _capacity_fix(
+    state: ClusterState, item: Item, reasons: Mapping[str, int], draining: list[str]
+) -> tuple[FixStep, ...]:
+    """Suggest how to get `item` running, given the `reasons` why no node claims it."""
+    if draining:
+        return (_run("undrain", member_names(state)[draining[0]]),)
+    if item.target is not None or "excluded" in reasons:
+        return (FixStep(text="Cancel the item", command=("work", "cancel", str(item.id))),)
+    if reasons.keys() - WHY_NOT.keys():
+        return (FixStep(text="Correct the cause on those nodes; work then resumes automatically"),)
+    if "gpu" in reasons or "memory" in reasons:
+        text = f"Add a worker with {'a GPU' if 'gpu' in reasons else 'more memory'}"
+    else:
+        text = f"Start a node whose worker.kinds setting includes {item.kind}"
+    if state.members.is_open:  # A standalone node cannot create tokens.
+        return (FixStep(text=text),)
+    command = ("token", "create", "--role", "node")
+    return FixStep(text=text), FixStep(text="To add a machine", command=command, voter=True)
+
+
+def _run(*command: str) -> FixStep:
+    return FixStep(text="", command=command)
+
+
 def _why_not(state: ClusterState, observed: Observed, row: Member, item: Item) -> str | None:
     """Why a machine does not take an item; None when it can, now or once it has a slot free."""
     if observed.lives(row.id) is False or row.life is None:
         return "away"
+    reason = state.why_not(row.id, item)
+    if reason not in (None, "same"):  # Undraining this node would not help.
+        return reason
     if not row.works:
         return "draining"
-    reason = state.why_not(row.id, item)
-    if reason not in (None, "same"):
-        return reason
+    if row.id in observed.restarting:
+        return None
     return dict(observed.soft_of(row.id).hindered or ()).get(item.kind)
 
 
@@ -206,14 +233,18 @@ def _failed(state: ClusterState, observed: Observed, items: list[Item]) -> Probl
     if again is not None and again.state == "claimed":
         return None
     same = sum(item.error == last.error for item in ended[-LAST_TRIES:] if item.state == "failed")
-    where = [state.members.rows[node].name for node in last.excluded if node in state.members.rows]
+    where = [row.id for row in state.members.machines() if row.id in last.excluded]
     if again is not None:
-        cure = f"it is queued again as #{again.id}"
+        fix = (FixStep(text=f"Wait for its retry, which is queued as #{again.id}"),)
     elif same > 1:
-        there = f"on {where[-1]}: " if where else ""
-        cure = f"{there}ringrift doctor, then ringrift circuits reset"
+        node = where[-1] if where else observed.me
+        fix = (
+            FixStep(text="Find the cause", command=("doctor",), node=node),
+            FixStep(text="Once it is corrected", command=("circuits", "reset", node)),
+            _run("work", "retry", str(last.id)),
+        )
     else:
-        cure = f"ringrift work retry {last.id}"
+        fix = (_run("work", "retry", str(last.id)),)
     games = state.shards.by_age(last.config)[-1:] if last.kind == "selfplay" else []
     if any(state.shards.rows[sha256].at_ms > (last.ended_at_ms or 0) for sha256 in games):
         return None
@@ -223,7 +254,7 @@ def _failed(state: ClusterState, observed: Observed, items: list[Item]) -> Probl
         what=LACKS[last.kind][0].format(last.config),
         because=f"{last.kind} #{last.id} failed for good: {last.error or 'no reason is known'}",
         so=f"it was tried {last.attempts} times",
-        cure=cure,
+        fix=fix,
         subject="work",
         about=str(last.id),
         since_s=observed.age_s(last.ended_at_ms),
@@ -244,7 +275,7 @@ def _waits(observed: Observed, items: list[Item]) -> ProblemView | None:
         severity="warning",
         what=LACKS[waiting[0].kind][0].format(waiting[0].config),
         because=f"{waiting[0].kind} #{waiting[0].id} waits for a node with a free slot",
-        cure="add machines, or have these do more of it (worker.kinds)",
+        fix=(FixStep(text=f"Add workers whose worker.kinds includes {waiting[0].kind}"),),
         subject="work",
         about=str(waiting[0].id),
         since_s=age_s,
@@ -273,7 +304,7 @@ def _late(
                 late,
                 because=f"{kind} #{item.id} runs on {where} for longer than the "
                 f"{item.timeout_s / 60:.0f} min that it may",
-                cure=f"ringrift work cancel {item.id}",
+                fix=(_run("work", "cancel", str(item.id)),),
                 subject="work",
                 about=str(item.id),
                 since_s=age_s,
@@ -289,7 +320,13 @@ def _late(
     return replace(
         late,
         because=because,
-        cure="ringrift doctor",
+        fix=(
+            FixStep(
+                text=f"Check the leader's {QUEUED_BY[kind]} loop",
+                command=("status",),
+                node=observed.leader_id,
+            ),
+        ),
         subject="config",
         about=config,
         since_s=observed.age_s(since_ms),
@@ -359,7 +396,7 @@ def _no_games(state: ClusterState, config: str, quiet_s: Mapping[str, float]) ->
         if running
         else "no node claims any of them",
         so="" if usual_s is None else f"usually there are new ones every {usual_s / 60:.0f} min",
-        cure="ringrift events",
+        fix=(FixStep(text="Look for failed work", command=("events", "--match", config)),),
         subject="config",
         about=config,
         since_s=quiet_s[config],
@@ -384,8 +421,10 @@ def _still(state: ClusterState, observed: Observed, config: str) -> Iterator[Pro
             what=f"{config} gets no stronger",
             because=f"{len(in_vain)} networks have met generation {champion.generation}, and none "
             "has beaten it",
-            cure="look at its curve (ringrift tui, key 2); more games, longer searches or a larger "
-            "network may help (ringrift config set)",
+            fix=(
+                FixStep(text="Check its Elo curve", command=("tui", "--screen", "models")),
+                FixStep(text="More games, longer searches or a larger network may help"),
+            ),
             subject="config",
             about=config,
             since_s=age_s,

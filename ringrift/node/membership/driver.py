@@ -11,19 +11,17 @@ from dataclasses import asdict
 
 from ringrift.node.membership.beliefs import Peer, places_of
 from ringrift.node.membership.swim import Gossip, Sends, Standing
-from ringrift.node.membership.timing import PUBLISH_S, GossipTiming, Partition
+from ringrift.node.membership.timing import PUBLISH_S, GossipTiming
 from ringrift.node.runtime.clock import Clock
 from ringrift.node.runtime.loops import Pulse, Wakeup
 from ringrift.node.state.members import Member
-from ringrift.wire.peer import GossipMessage, SoftState
+from ringrift.wire.peer import Ack, GossipMessage, Ping, SoftState, Talk
 from ringrift.wire.views import Figure
 
 LOOK_EVERY_S = 1.0
-APART: dict[Partition, str] = {
-    "none": "",
-    "minority": ", sees a minority",
-    "isolated": ", sees nobody",
-}
+HEARTBEAT = Talk(Ping(0), (), ())
+"""Sent to each voter every second. SWIM numbers its probes from 1, so it ignores the reply."""
+HEARTBEAT_REPLY = Talk(Ack(0), (), ())
 
 
 class Gossiping:
@@ -49,17 +47,31 @@ class Gossiping:
         self._core = Gossip(me, boot, timing, rng, clock.now())
         self.soft_states, self.counters = self._core.soft_states, self._core.counters
         self._table: dict[str, Peer] = {}
+        self._links: set[str] = set()
+        self._heard_at: dict[str, float] = {}
 
     def receive(self, peer: str, message: GossipMessage) -> None:
         """A linked peer has said something."""
-        self._carry(self._core.receive(peer, message, self._clock.now()))
+        now = self._heard_at[peer] = self._clock.now()
+        if message == HEARTBEAT:
+            self._send(peer, HEARTBEAT_REPLY)
+        elif message != HEARTBEAT_REPLY:
+            self._carry(self._core.receive(peer, message, now))
+
+    def heard_s(self) -> dict[str, float]:
+        """Return the age in seconds of the last message from each peer."""
+        now = self._clock.now()
+        return {peer: now - at for peer, at in self._heard_at.items()}
 
     def linked(self, peer: str) -> None:
         """There is a stream to a peer now."""
+        self._links.add(peer)
+        self._send(peer, HEARTBEAT)
         self._carry(self._core.linked(peer, self._clock.now()))
 
     def lost(self, peer: str) -> None:
         """The stream to a peer has ended."""
+        self._links.discard(peer)
         self._carry(self._core.lost(peer, self._clock.now()))
 
     def redial_failed(self, peer: str) -> None:
@@ -70,6 +82,8 @@ class Gossiping:
         """The member table may have changed."""
         table = places_of(self._members())
         if table != self._table:
+            for departed in self._table.keys() - table.keys():
+                self._heard_at.pop(departed, None)
             self._table = table
             self._carry(self._core.place(table, self._clock.now()))
 
@@ -81,6 +95,7 @@ class Gossiping:
             if now >= looks_at:
                 looks_at = now + LOOK_EVERY_S
                 self.look()
+                self._send_heartbeats()
                 self._report(pulse, now)
             if now >= publishes_at:
                 publishes_at = now + PUBLISH_S
@@ -93,12 +108,25 @@ class Gossiping:
         """What is believed of every other member."""
         return self._core.standings(self._clock.now())
 
+    def _send_heartbeats(self) -> None:
+        for peer in sorted(self._links):
+            # After a restart the table can be empty until there is a leader.
+            if peer not in self._table or self._table[peer].votes:
+                self._send(peer, HEARTBEAT)
+
     def _report(self, pulse: Pulse, now: float) -> None:
-        core, apart = self._core, self._core.partition(now)
-        seen = Counter(standing.status for standing in core.standings(now).values())
+        core, standings = self._core, self._core.standings(now)
+        seen = Counter(standing.status for standing in standings.values())
         figures: dict[str, Figure] = {**seen, "ill_health": core.health.score}
         figures |= asdict(core.counters)
-        pulse.ran(figures, f"{core.pacing.pace}{APART[apart]}", well=apart == "none")
+        # Only voters count: any number of workers may be down without a partition.
+        voters = [node for node, peer in self._table.items() if peer.votes]
+        down = sum(node in standings and standings[node].status == "dead" for node in voters)
+        if voters and 2 * down >= len(voters):
+            reason = f"partitioned: {down} of {len(voters)} voters are unreachable"
+            pulse.ran(figures, reason, well=False)
+        else:
+            pulse.ran(figures, f"{seen['alive']} of {len(standings)} peers are alive")
 
     def _carry(self, sends: Sends) -> None:
         """Say what an event from outside calls for; it may also call for an earlier tick."""

@@ -27,6 +27,7 @@ from ringrift.engine.config import CONFIGS
 from ringrift.node.health.news import News
 from ringrift.node.health.observed import Observed
 from ringrift.node.health.problems import Problems
+from ringrift.node.health.reachability import Reachability
 from ringrift.node.net.access import (
     Guard,
     RequestError,
@@ -68,6 +69,8 @@ MODELS_PAUSE_S = 60.0
 """Longest time between two pictures of the same networks: only their ages differ."""
 LOOK_S = 0.1
 """How often it is looked whether another node leads, which is told at once."""
+MAX_AGE_S = 30.0
+"""The status is stale once its update is this late."""
 KEEP_ALIVE_S = 15.0
 """Pause after which a silent event stream says that it is still open."""
 MAX_EVENTS = 1_000
@@ -114,18 +117,28 @@ class Pictures:
     problems: Problems = field(default_factory=Problems)
     news: News = field(default_factory=News)
     _shown: int = 0
+    _built_at: float | None = None
+
+    @property
+    def is_stale(self) -> bool:
+        """Whether `status` has stopped being updated."""
+        built_at = self._built_at
+        return built_at is not None and self.clock.now() - built_at > self.interval_s + MAX_AGE_S
 
     async def run(self, pulse: Pulse) -> None:
         pulse.ready()
+        reachability = Reachability(self.interval_s)
         async with trio.open_nursery() as nursery:
             await nursery.start(self._keep_models)
             while True:
                 started = self.clock.now()
                 assert self.models is not None
-                state, observed = self.replica.state, self.observe()
+                state = self.replica.state
+                observed = reachability.update(state, self.observe(), started)
                 problems = self.problems.now(state, observed, started)
                 await trio.lowlevel.checkpoint()  # each of the two may take 20 ms
                 self.status = status_view(state, self.models, self.who, observed, problems)
+                self._built_at = started
                 for event in self.news.since(self.status, self.problems.lasting):
                     self.tell(event)
                 pulse.ran({"build_ms": round(1000 * (self.clock.now() - started), 2)})
@@ -190,6 +203,7 @@ def _node_samples(status: StatusView) -> Iterator[Metric]:
     here = next((node for node in status.nodes if node.id == status.node_id), None)
     samples: tuple[tuple[str, str, float | None], ...] = (
         ("ringrift_voter_quorum_ok", "1 while a quorum holds", float(status.voter_quorum_ok)),
+        ("ringrift_ready", "1 while the node is ready", float(status.readiness == "ready")),
         ("ringrift_term", "Leadership epoch", status.term),
         ("ringrift_applied_index", "Newest log entry applied", status.applied_index),
         ("ringrift_uptime_seconds", "Age of the process", status.uptime_s),
@@ -409,7 +423,7 @@ async def _refuse_http(request: Request, error: Exception) -> Response:
     )
     sentences = {
         404: f"{place} does not exist; there are /status /health /models /events /day "
-        "/settings /audit /metrics",
+        "/settings /audit /metrics /live /ready",
         405: f"{place} is not possible here; {where}",
     }
     if request.method == "POST" and error.status_code == 404:

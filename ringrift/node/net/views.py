@@ -17,10 +17,15 @@ import msgspec
 from msgspec import UNSET
 
 from ringrift.engine.config import CONFIGS
+from ringrift.node.health.loop_failures import excused_loops
 from ringrift.node.health.observed import Observed
+from ringrift.node.health.quorum import has_quorum
+from ringrift.node.health.reachability import has_direct_link
+from ringrift.node.health.readiness import readiness
 from ringrift.node.health.score import cluster_health, node_resilience
 from ringrift.node.health.stages import FETCH_UNIT, exports, last_done_ms, stage_ages
 from ringrift.node.pipeline.training import new_rows
+from ringrift.node.state import formats
 from ringrift.node.state.members import MACHINES, Member
 from ringrift.node.state.models import ConfigRow, Model, Status
 from ringrift.node.state.state import ClusterState
@@ -35,6 +40,7 @@ from ringrift.node.state.work import (
 )
 from ringrift.train.promotion import HEURISTIC
 from ringrift.train.rating import Match, Score, bounds, fit_ratings, too_uniform
+from ringrift.wire.fixes import resolve_fixes
 from ringrift.wire.peer import SoftState
 from ringrift.wire.views import (
     CardView,
@@ -49,6 +55,7 @@ from ringrift.wire.views import (
     NodeView,
     ProblemView,
     RatingView,
+    Readiness,
     StageAgeView,
     StageState,
     StageView,
@@ -208,6 +215,11 @@ class ProcessInfo:
     version: str
     profile: str
     pid: int
+    build: str | None = None
+    ephemeral: bool | None = None
+    instance_id: str | None = None
+    data: str | None = None
+    port_offset: int | None = None
 
 
 Stage = tuple[StageState, str, dict[str, Figure]]
@@ -330,21 +342,22 @@ def status_view(
     observed: Observed,
     problems: tuple[ProblemView, ...],
 ) -> StatusView:
-    """Return the whole node on one page; a voter is in the quorum when a leader leads it."""
-    healthy, reason = node_health(observed.loops)
+    """Return the whole node on one page."""
+    ready = readiness(state, observed)
+    healthy, reason = _own_health(state, observed, ready)
     ratings = {model.sha256: model.rating for model in models.models}
     counts, stages = (
         Counter(item.state for item in state.work.rows.values()),
         stage_ages(state, observed),
     )
-    return StatusView(
+    status = StatusView(
         **asdict(who),
         at=observed.now_ms / 1000,
         uptime_s=observed.uptime_s,
         leader_id=observed.leader_id,
         term=observed.term,
-        voter_quorum_ok=observed.leader_id is not None,
-        voters=state.voters,
+        voter_quorum_ok=has_quorum(state, observed),
+        voters=observed.voters_in(state),
         alive_peers=sum(
             row.id != who.node_id and observed.lives(row.id) is True
             for row in state.members.machines()
@@ -367,11 +380,30 @@ def status_view(
         problems=problems,
         circuits=observed.circuits,
         health=cluster_health(state, observed, problems),
-        resilience=node_resilience(observed),
+        resilience=node_resilience(state, observed),
         feedback=observed.shares.loops,
         architectures=observed.shares.architectures,
-        timing=state.charter.agreed.timing,
+        timing=state.charter.agreed.timing if state.index else None,
+        readiness=ready,
+        supported_format=formats.NEWEST,
+        active_format=state.charter.agreed.format if state.index else None,
     )
+    return resolve_fixes(status)
+
+
+def _own_health(
+    state: ClusterState, observed: Observed, ready: Readiness
+) -> tuple[bool | None, str]:
+    """Return whether this node is healthy (None if not known yet), and the reason."""
+    excused = excused_loops(state, observed)
+    loops = tuple(it for it in observed.loops if it.healthy is not False or it.name not in excused)
+    healthy, reason = node_health(loops)
+    if healthy is not False and ready == "no_leader":
+        is_starting = not observed.joined and not observed.unreachable
+        return (None, "starting: no leader yet") if is_starting else (False, "no leader")
+    if healthy and ready not in ("ready", "stopping"):
+        return None, ready.replace("_", " ")
+    return healthy, reason
 
 
 def node_health(loops: tuple[LoopView, ...]) -> tuple[bool | None, str]:
@@ -435,7 +467,10 @@ def work_summary(item: Item) -> str:
 
 def _node(state: ClusterState, row: Member, observed: Observed) -> NodeView:
     """A machine among the members, with how it is as far as it has said."""
-    soft = observed.soft_of(row.id)
+    # The last measurements of a node that is down no longer describe it.
+    soft = SoftState() if observed.is_down(row.id) else observed.soft_of(row.id)
+    computes = row.life is None or bool(row.life.abilities.kinds)
+    is_watched = row.id in state.voters and has_direct_link(state, observed.me, row.id)
     return NodeView(
         id=row.id,
         name=row.name,
@@ -446,7 +481,7 @@ def _node(state: ClusterState, row: Member, observed: Observed) -> NodeView:
         alive=observed.lives(row.id),
         age_s=observed.age_s(row.joined_at_ms),
         version=None if row.life is None else row.life.version,
-        slots=soft.slots,
+        slots=soft.slots if computes else 0,
         slots_busy=soft.slots_busy,
         cpu_percent=soft.cpu_percent,
         memory_percent=soft.memory_percent,
@@ -457,6 +492,8 @@ def _node(state: ClusterState, row: Member, observed: Observed) -> NodeView:
         sick_loops=soft.sick_loops,
         cards=observed.cards if row.id == observed.me else _cards(row, soft),
         kinds=None if row.life is None else row.life.abilities.kinds,
+        restarting=row.id in observed.restarting,
+        silent=is_watched and (row.id in observed.silent or row.id not in observed.linked),
     )
 
 
@@ -491,6 +528,7 @@ def _members(state: ClusterState, observed: Observed) -> tuple[MemberView, ...]:
 def _member(
     state: ClusterState, row: Member, observed: Observed, *, only_signer: bool
 ) -> MemberView:
+    life = row.life
     return MemberView(
         id=row.id,
         name=row.name,
@@ -503,6 +541,9 @@ def _member(
         version=None if row.life is None else row.life.version,
         addresses=tuple(map(str, row.reach.addresses)),
         warnings=_warnings(row, observed, only_signer=only_signer),
+        supported_format=None if life is None else life.supports,
+        ephemeral=None if life is None or life.ephemeral is UNSET else life.ephemeral,
+        heard_s=observed.heard_s.get(row.id),
     )
 
 

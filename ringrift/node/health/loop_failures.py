@@ -1,0 +1,115 @@
+"""Report failing background loops, except those that fail only because another node is down."""
+
+from collections.abc import Iterator, Mapping
+from collections.abc import Set as AbstractSet
+
+from msgspec.structs import replace
+
+from ringrift.node.health.names import join_names
+from ringrift.node.health.observed import Observed
+from ringrift.node.state.state import ClusterState
+from ringrift.wire.views import FixStep, ProblemView
+
+TRANSFER_LOOPS = frozenset({"copies", "fetch", "push"})
+CONSENSUS_LOOPS = frozenset({"replica", "credentials", "door", "standing"})
+"""Loops whose failure can be the reason that a node has no leader."""
+
+
+def excused_loops(state: ClusterState, observed: Observed) -> frozenset[str]:
+    """Return the loops whose failure currently says nothing about the node that runs them."""
+    # Gossip reports unreachable peers, which have their own problems.
+    excused = {"gossip"}
+    if any(observed.is_down(row.id) for row in state.members.machines()):
+        excused |= TRANSFER_LOOPS
+    crashed = {it.name for it in observed.loops if it.state in ("backing-off", "crash-looping")}
+    return frozenset(excused - crashed)
+
+
+def advised_problems(observed: Observed, name: str) -> Iterator[ProblemView]:
+    """Report the loops of this node, called `name`, that supply their own cause and fix."""
+    for loop in observed.loops:
+        if loop.healthy is False and (advice := loop.advice) is not None:
+            yield ProblemView(
+                kind=advice.kind,
+                severity=advice.severity,
+                what=f"{name}: {advice.what}",
+                because=loop.reason,
+                so=advice.so,
+                fix=tuple(
+                    step if step.voter else replace(step, node=step.node or observed.me)
+                    for step in advice.fix
+                ),
+                subject="node",
+                about=observed.me,
+                since_s=loop.since_s,
+            )
+
+
+def leaderless_problems(observed: Observed, name: str) -> Iterator[ProblemView]:
+    """Report the local failures that remain meaningful without a leader."""
+    yield from advised_problems(observed, name)
+    failing = [
+        loop.name
+        for loop in observed.loops
+        if loop.healthy is False and loop.advice is None and loop.name in CONSENSUS_LOOPS
+    ]
+    if failing:
+        yield _loop_problem(observed, observed.me, name, failing)
+
+
+def loop_problems(
+    state: ClusterState,
+    observed: Observed,
+    names: Mapping[str, str],
+    explained: AbstractSet[tuple[str, str]],
+) -> Iterator[ProblemView]:
+    """Report failing loops on all nodes, except the (node, loop) pairs in `explained`."""
+    yield from advised_problems(observed, names.get(observed.me, observed.me))
+    explained = {*explained, *((observed.me, it.name) for it in observed.loops if it.advice)}
+    excused = excused_loops(state, observed)
+    for row in state.members.machines():
+        failing = [
+            loop
+            for loop in observed.soft_of(row.id).sick_loops or ()
+            if loop not in excused and (row.id, loop) not in explained
+        ]
+        if failing and observed.lives(row.id) is not False:
+            yield _loop_problem(observed, row.id, names[row.id], failing)
+
+
+def stranded_files(
+    state: ClusterState, observed: Observed, names: Mapping[str, str]
+) -> Iterator[ProblemView]:
+    """Report files that vanished with ephemeral nodes, whose absence is not itself a problem."""
+    down = [row.id for row in state.members.machines() if observed.lives(row.id) is False]
+    for loop in observed.loops if down else ():
+        if loop.name == "copies" and loop.healthy is False and loop.advice is None:
+            holders = join_names(names[node] for node in down)
+            yield ProblemView(
+                kind="files_unavailable",
+                severity="warning",
+                what="some files are unavailable",
+                because=loop.reason,
+                so="training continues without them",
+                fix=(FixStep(text=f"Start {holders} again, if the disk still exists"),),
+            )
+
+
+def _loop_problem(observed: Observed, node: str, name: str, failing: list[str]) -> ProblemView:
+    reasons = [f"{loop.name}: {loop.reason}" for loop in observed.loops if loop.name in failing]
+    if node == observed.me and reasons:
+        because = "; ".join(reasons)
+        fix = FixStep(text="Correct the cause, then retry", command=("circuits", "reset", name))
+    else:
+        because = f"{join_names(failing)} failed"
+        fix = FixStep(text="Show the cause and its fix", command=("health",), node=node)
+    return ProblemView(
+        kind="loop_fails",
+        severity="warning",
+        what=f"a background loop is failing on {name}",
+        because=because,
+        so="it is retried automatically",
+        fix=(fix,),
+        subject="node",
+        about=node,
+    )

@@ -1,0 +1,27 @@
+"""Decide whether this node is a working member of its cluster."""
+
+from ringrift.node.health.observed import Observed
+from ringrift.node.health.quorum import has_quorum
+from ringrift.node.state.state import ClusterState
+from ringrift.wire.views import Readiness
+
+MAX_LAG_ENTRIES = 100
+DUPLICATE_NODE = "duplicate_node"
+"""The problem kind for a node that runs from a copy of another node's data directory."""
+
+
+def readiness(state: ClusterState, observed: Observed) -> Readiness:
+    """Return "ready", or the reason why this node is not. Other nodes' problems do not count."""
+    if any(loop.advice and loop.advice.kind == DUPLICATE_NODE for loop in observed.loops):
+        return "duplicate"
+    if observed.diverged:
+        return "diverged"
+    if not has_quorum(state, observed):
+        return "no_leader"
+    if not observed.joined or any(
+        it.state == "starting" and not it.restarts for it in observed.loops
+    ):
+        return "starting"
+    if observed.commit_index - observed.applied_index > MAX_LAG_ENTRIES:
+        return "catching_up"
+    return "stopping" if observed.stopping else "ready"
