@@ -19,6 +19,7 @@ import msgspec
 
 from ringrift.wire.actions import ActionReply, ActionRequest
 from ringrift.wire.decoding import json_decoder
+from ringrift.wire.fixes import RemoteAccess, resolve_fixes
 from ringrift.wire.join import JoinReply, JoinRequest, Place, RenewReply, RenewRequest, Token
 from ringrift.wire.proxy import Proxy
 from ringrift.wire.views import (
@@ -334,6 +335,13 @@ def _newest(limit: int, after: int | None) -> dict[str, int | str]:
 _STREAM_ENDS = (httpx.ReadTimeout, httpx.RemoteProtocolError, httpx.ReadError)
 
 
+def _with_fixes(status: StatusView, address: Address) -> StatusView:
+    """Adapt suggested commands, which a node writes for its own machine, to a remote operator."""
+    if isinstance(address, Remote):
+        return resolve_fixes(status, RemoteAccess(address.url, str(address.data)))
+    return status
+
+
 class Client:
     """A node's operator interface for plain programs; closes with `with` or `close()`."""
 
@@ -352,7 +360,7 @@ class Client:
         self._http.close()
 
     def status(self) -> StatusView:
-        return self._call("GET", "/status", StatusView)
+        return _with_fixes(self._call("GET", "/status", StatusView), self.address)
 
     def models(self) -> ModelsView:
         return self._call("GET", "/models", ModelsView)
@@ -447,7 +455,7 @@ class AsyncClient:
         await self._http.aclose()
 
     async def status(self) -> StatusView:
-        return await self._call("GET", "/status", StatusView)
+        return _with_fixes(await self._call("GET", "/status", StatusView), self.address)
 
     async def models(self) -> ModelsView:
         """All networks; what this client has already is not sent again."""

@@ -194,6 +194,10 @@ def pulse(status: StatusView) -> str:
     parts += [f"{stage.name} is blocked: {stage.reason}" for stage in waiting]
     if status.healthy is False:
         parts.append(f"unhealthy: {status.reason}")
+    elif status.healthy is None:
+        parts.append(status.reason)
+    problems = (each for each in status.problems or () if each.severity == "problem")
+    parts += [f"{problem.what}: {problem.because}" for problem in problems]
     return " | ".join(parts) or "waiting for the first work"
 
 

@@ -29,14 +29,17 @@ from ringrift.node.health.machine import HostObserver, soft_state
 from ringrift.node.health.observed import Observed
 from ringrift.node.leader import ControllerDriver
 from ringrift.node.lifecycle.bootstrap import Bootstrap
-from ringrift.node.lifecycle.keeper import EXIT_REFUSED, EXIT_RESTART, EXIT_STOPPED
+from ringrift.node.lifecycle.duplicates import DuplicateCheck, has_joined
+from ringrift.node.lifecycle.keeper import EXIT_REFUSED, EXIT_RESTART, EXIT_STOPPED, exit_text
 from ringrift.node.lifecycle.member import Membership, devices_of, node_name, slots_of_machine
 from ringrift.node.lifecycle.role_change import RoleChange, keep_agreed
 from ringrift.node.net import routes
 from ringrift.node.net.actions import Operators
 from ringrift.node.net.leader_api import LeaderApi
+from ringrift.node.net.probes import probe_app, probe_routes
 from ringrift.node.net.routes import Pictures
 from ringrift.node.net.server import Bind, bind_loopback, bind_unix, serving
+from ringrift.node.net.server import bind as bind_address
 from ringrift.node.net.settings import settings_view
 from ringrift.node.net.views import ProcessInfo
 from ringrift.node.pipeline import departures, expiry, shared
@@ -210,6 +213,7 @@ class Node:
             routes.settings_route(lambda: settings_view(self.replica.state, self.base.settings)),
             routes.audit_route(self._state),
             routes.day_route(self.day.view),
+            *probe_routes(self.pictures),
         ]
         inside = [*looking, routes.acting_route(self.operators.act)]
         restart = partial(self.ending.ask, EXIT_RESTART)
@@ -249,9 +253,32 @@ class Node:
         return [
             Loop("views", self.pictures.run, settings.node.view_interval_s),
             Loop("day", self.day.run, LOOK_S),
+            Loop("identity", self._duplicate_check().run),
+            *self._probe_port(),
             Loop("http", self._serving(looking, bind_http)),
             Loop("operators", self._serving([*inside, snapshot], bind_socket)),
         ]
+
+    def _probe_port(self) -> list[Loop]:
+        """Return the loop that serves `/live` and `/ready` to other machines, if enabled."""
+        http, offset = self.base.settings.http, self.base.options.port_offset
+        if not http.probe_port:
+            return []
+        listen = partial(bind_address, http.probe_listen, http.probe_port + offset)
+        return [Loop("probes", serving(probe_app(self.pictures), listen, http.keep_alive_s))]
+
+    def _duplicate_check(self) -> DuplicateCheck:
+        base, cluster = self.base, self.cluster
+        return DuplicateCheck(
+            base.identity.node_id,
+            base.boot,
+            base.paths.data,
+            self._state,
+            cluster.heard_s,
+            cluster.witness,
+            self.clock,
+            base.blocking,
+        )
 
     def _controllers(self) -> list[Loop]:
         """The leader's reconcilers: the state in, commands out."""
@@ -565,6 +592,10 @@ class Node:
             version=__version__,
             profile=settings.profile,
             pid=os.getpid(),
+            build=self.base.boot.version,
+            ephemeral=settings.node.ephemeral,
+            data=str(self.base.paths.data),
+            port_offset=self.base.options.port_offset,
         )
 
     def _reset(self, circuit: str | None) -> None:
@@ -611,4 +642,10 @@ class Node:
             drained=self.replication.drained,
             hindered=hindered(self.base.settings.worker.kinds, self._admit()),
             shares=self._shares(),
+            voters=replica.voters,
+            heard_s=cluster.heard_s(),
+            joined=has_joined(replica.state, self.base.identity.node_id, self.base.boot),
+            planned_boot=self.base.options.after == exit_text(EXIT_RESTART),
+            stopping=self.ending.asked.is_set(),
+            diverged=bool(cluster.divergence),
         )

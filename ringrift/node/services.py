@@ -19,6 +19,7 @@ from ringrift.node.data.server import BlobIntake, BlobServer, blob_route, with_i
 from ringrift.node.data.transfer import Sources
 from ringrift.node.leader import autopilot
 from ringrift.node.lifecycle.bootstrap import Bootstrap
+from ringrift.node.lifecycle.duplicates import contact_route, find_witness
 from ringrift.node.lifecycle.role_change import COMPARE_S, StateDivergence
 from ringrift.node.membership.beliefs import Kept
 from ringrift.node.membership.discovery import Discovery
@@ -48,7 +49,7 @@ UNHEARD_S = 600.0
 class SingleNode:
     """A cluster of one: there is nobody to ask, to fetch from, to tell or to let in."""
 
-    invite = key = None
+    invite = key = witness = None
     divergence = ""
     reach = Reach
     fetch, publish = staticmethod(nothing_else), staticmethod(fetched_from_here)
@@ -71,6 +72,9 @@ class SingleNode:
         return False
 
     def standings(self) -> Mapping[str, Standing]:
+        return {}
+
+    def heard_s(self) -> Mapping[str, float]:
         return {}
 
     def soft_states(self) -> Mapping[str, Kept]:
@@ -107,6 +111,8 @@ class ClusterServices:
         )
         peers.router.connect_gossip(self._gossip)
         self.standings, self.soft_states = self._gossip.standings, self._gossip.soft_states
+        self.heard_s = self._gossip.heard_s
+        self.witness = partial(find_witness, peers.wanted, partial(ask_node, peers), clock)
         self._divergence = StateDivergence(identity.node_id, replica, self.soft_states, clock)
         self._fetcher = Fetcher(
             base.blobs,
@@ -205,6 +211,7 @@ class ClusterServices:
             join_route(joining, clock.now),
             renew_route(signing, self._state),
             blob_route(BlobServer(base.blobs, base.bulk, clock)),
+            contact_route(self.heard_s),
             *inside,
         ]
         app = routes.guarded(every, base.settings.http.max_body_bytes, local=False)

@@ -257,7 +257,7 @@ class ChampionLost(Event, frozen=True, tag="CHAMPION_LOST"):
 
 
 class PromotionRejected(Event, frozen=True, tag="PROMOTION_REJECTED"):
-    says: ClassVar = "{config} {model:.8} not promoted: {reason}"
+    says: ClassVar = "{config} {model:.8} rejected: {reason}"
     config: str
     model: str
     reason: str

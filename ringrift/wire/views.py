@@ -347,7 +347,7 @@ class MemberView(View, frozen=True):
     `alive` is None where this node cannot know; `addresses` are as host:port; `warnings`
     are sentences on what the cluster would lose with it. `version` is its build ID, `instance_id`
     its ID at the machine's provider and `data` its data directory. `left` marks an ephemeral member
-    that has left. `heard_s` is the age of the last gossip message received directly from it.
+    that has left.
     """
 
     id: str
@@ -367,7 +367,6 @@ class MemberView(View, frozen=True):
     left: bool = False
     data: str | None = None
     port_offset: int | None = None
-    heard_s: float | None = None
 
 
 class ProblemView(View, frozen=True):

@@ -115,6 +115,8 @@ async def bootstrap(options: Options, stack: ExitStack, clock: Clock) -> Bootstr
     # A taken port must be reported before anything changes; the loop binds it again.
     if not options.hidden:
         bind_loopback(settings.http.port + options.port_offset).close()
+        if settings.http.probe_port:
+            bind(settings.http.probe_listen, settings.http.probe_port + options.port_offset).close()
     credentials = own.read(paths.tls)
     if credentials is not None and not is_of_machine(credentials.chain[0]):
         raise PathError(

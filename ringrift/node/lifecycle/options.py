@@ -66,7 +66,7 @@ def options_of(given: argparse.Namespace, *, end_with_stdin: bool) -> Options:
     offset: int = given.port_offset
     settings = load_settings(profile, os.environ)
     http = settings.http
-    highest = max(http.port, http.sentinel_port, settings.peers.port) + offset
+    highest = max(http.port, http.sentinel_port, http.probe_port, settings.peers.port) + offset
     if offset < 0 or highest > MAX_PORT:
         raise SettingsError(
             f"--port-offset {offset}: the highest port would be {highest}; "

@@ -33,7 +33,7 @@ from ringrift.node.state.state import ClusterState
 from ringrift.train.artifacts import create_directory, fsync_descriptor, fsync_path
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.join import Place, RenewReply, RenewRequest
-from ringrift.wire.views import ErrorView
+from ringrift.wire.views import Advice, ErrorView, FixStep
 
 ROOT, KEY, CHAIN = "root.pem", "node.key", "node.pem"
 SIGNER_KEY, SIGNER = "signer.key", "signer.pem"
@@ -235,6 +235,14 @@ Ask = Callable[[str, Address, str, str, bytes], Awaitable[bytes]]
 """`ask(node, address, method, path, body)` at a node's port; raises RenewalError."""
 
 
+REJECTED = Advice(
+    kind="node_rejected",
+    severity="problem",
+    what="the cluster rejects this node",
+    fix=(FixStep(text="Stop it, then join from an empty data directory with a new token"),),
+)
+
+
 class Holder(Protocol):
     """Whose credentials they are: the `Peers` of this node."""
 
@@ -291,6 +299,7 @@ class Renewal:
             {"days_left": round(days, 2), "renewed": self.renewed},
             away or "; ".join(filter(None, said)),
             well=days >= UNHEALTHY_DAYS and not (away or ends or clock or unsigned),
+            advice=REJECTED if away else None,
         )
 
     async def _renew(self) -> str:

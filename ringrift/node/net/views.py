@@ -543,7 +543,6 @@ def _member(
         warnings=_warnings(row, observed, only_signer=only_signer),
         supported_format=None if life is None else life.supports,
         ephemeral=None if life is None or life.ephemeral is UNSET else life.ephemeral,
-        heard_s=observed.heard_s.get(row.id),
     )
 
 

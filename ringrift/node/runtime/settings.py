@@ -329,6 +329,12 @@ class HttpSettings(Section, frozen=True):
     sentinel_port: Annotated[
         int, Meta(ge=1, le=65_535, description="the sentinel's status on 127.0.0.1")
     ] = 8790
+    probe_port: Annotated[
+        int, Meta(ge=0, le=65_535, description="port that serves only /live and /ready; 0 is off")
+    ] = 0
+    probe_listen: Annotated[
+        str, Meta(min_length=1, max_length=64, description="address of the probe port; :: is all")
+    ] = "::"
     max_body_bytes: Annotated[
         Count, Meta(description="largest request body; a longer one is refused unread")
     ] = 65_536
@@ -506,6 +512,10 @@ def check_together(settings: Settings, origin: Callable[..., str]) -> None:
     if settings.http.port == settings.http.sentinel_port:
         where = origin("http", "sentinel_port", "port")
         raise SettingsError(f"{where}: [http] sentinel_port: must differ from port")
+    http = settings.http
+    if http.probe_port in (http.port, http.sentinel_port, settings.peers.port):
+        where = origin("http", "probe_port")
+        raise SettingsError(f"{where}: [http] probe_port: must differ from the node's other ports")
     if settings.peers.port in (settings.http.port, settings.http.sentinel_port):
         where = origin("peers", "port")
         raise SettingsError(f"{where}: [peers] port: must differ from the ports of [http]")

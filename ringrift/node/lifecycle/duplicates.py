@@ -1,0 +1,186 @@
+"""Detect that this node runs from a copy of another node's data directory.
+
+Peers refuse a second process with the same node ID, which looks like a network failure from the
+inside. Three kinds of evidence tell them apart: the directory's record of its last location, a
+different boot of this node in the cluster state, and a peer that is in contact with the original.
+"""
+
+import socket
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import closing, suppress
+from dataclasses import dataclass
+from functools import partial
+from itertools import islice
+from pathlib import Path
+
+import msgspec
+import structlog
+from starlette.requests import Request
+from starlette.responses import Response
+from starlette.routing import Route
+
+from ringrift.node.health.readiness import DUPLICATE_NODE
+from ringrift.node.membership.addresses import Address
+from ringrift.node.net.access import json_response
+from ringrift.node.net.credentials import Ask, RenewalError
+from ringrift.node.runtime.clock import Blocking, Clock
+from ringrift.node.runtime.directory import NodePaths, PathError, read_identity
+from ringrift.node.runtime.disk import RealDisk, write_atomically
+from ringrift.node.runtime.loops import Pulse
+from ringrift.node.state.members import Boot
+from ringrift.node.state.state import ClusterState
+from ringrift.wire.views import Advice, FixStep
+
+CHECK_INTERVAL_S = 1.0
+REQUEST_TIMEOUT_S = 2.0
+MAX_PEERS_ASKED = 3
+RECENT_CONTACT_S = 10.0
+LOCATION_FILE = "location.json"
+
+_REPLACE = FixStep(
+    text="Stop this node. To add a machine, join from an empty data directory with a new token"
+)
+DUPLICATE = Advice(
+    kind=DUPLICATE_NODE,
+    severity="problem",
+    what="its data directory is a copy",
+    so="the cluster accepts only one process for each node ID",
+    fix=(_REPLACE, FixStep(text="To move the node instead, stop the original before you copy it")),
+)
+COPIED = Advice(
+    kind="data_copied",
+    what="its data directory is a copy",
+    so="both directories have the same node ID and cluster ID",
+    fix=(
+        FixStep(
+            text="If this copy is intended, restart it to clear the warning", command=("restart",)
+        ),
+    ),
+)
+
+log: structlog.stdlib.BoundLogger = structlog.get_logger("identity")
+
+
+class Location(msgspec.Struct, frozen=True):
+    """Where a data directory was when its node last joined the cluster."""
+
+    node: str
+    host: str
+    path: str
+    inode: int
+
+    def is_copy_of(self, other: "Location") -> bool:
+        """Return whether the directory was copied, as opposed to renamed or mounted again."""
+        moved = (self.host, self.path) != (other.host, other.path)
+        return self.node == other.node and moved and self.inode != other.inode
+
+
+class Contact(msgspec.Struct, frozen=True):
+    """GET /contact: the age of the last gossip message from the caller's node ID."""
+
+    heard_s: float | None
+
+
+def contact_route(heard_s: Callable[[], Mapping[str, float]]) -> Route:
+    """Return the `/contact` route of the peer port."""
+
+    async def contact(request: Request) -> Response:
+        return json_response(Contact(heard_s().get(request.state.subject.node)))
+
+    return Route("/contact", contact, methods=["GET"])
+
+
+async def find_witness(
+    peers: Callable[[], Mapping[str, Sequence[Address]]], ask: Ask, clock: Clock, within_s: float
+) -> str | None:
+    """Return a peer that has heard from this node's ID in the last `within_s` seconds."""
+    for peer, addresses in list(islice(peers().items(), MAX_PEERS_ASKED)):
+        # Older peers have no such route.
+        with clock.at_most(REQUEST_TIMEOUT_S), suppress(RenewalError, msgspec.DecodeError):
+            body = await ask(peer, addresses[0], "GET", "/contact", b"")
+            heard_s = msgspec.json.decode(body, type=Contact).heard_s
+            if heard_s is not None and heard_s < within_s:
+                return peer
+    return None
+
+
+def has_joined(state: ClusterState, node: str, boot: Boot) -> bool:
+    """Return whether the cluster state records this boot as the node's current one."""
+    row = state.members.rows.get(node)
+    return row is not None and row.life is not None and row.life.nonce == boot.nonce
+
+
+@dataclass(slots=True)
+class DuplicateCheck:
+    """The background loop that reports a copy. `witness` is None on a standalone node."""
+
+    node: str
+    boot: Boot
+    data: Path
+    state: Callable[[], ClusterState]
+    heard_s: Callable[[], Mapping[str, float]]
+    witness: Callable[[float], Awaitable[str | None]] | None
+    clock: Clock
+    blocking: Blocking
+
+    async def run(self, pulse: Pulse) -> None:
+        """Check until cancelled."""
+        started_at = self.clock.now()
+        here, saved = await self.blocking(self._locations)
+        source = saved if saved is not None and here.is_copy_of(saved) else None
+        if source is not None:
+            log.warning("the data directory is a copy", host=source.host, path=source.path)
+        witness = None
+        while True:
+            joined = has_joined(self.state(), self.node, self.boot)
+            reason, advice = await self._diagnose(source, witness, joined=joined)
+            pulse.ran(reason=reason, well=advice is None, advice=advice)
+            if joined and advice is not DUPLICATE and saved != here:
+                await self.blocking(partial(self._save, here))
+                saved = here
+            if self.witness is not None and not self.heard_s():
+                witness = await self.witness(min(RECENT_CONTACT_S, self.clock.now() - started_at))
+            await self.clock.sleep(CHECK_INTERVAL_S)
+
+    async def _diagnose(
+        self, source: Location | None, witness: str | None, *, joined: bool
+    ) -> tuple[str, Advice | None]:
+        row = self.state().members.rows.get(self.node)
+        if not joined and row is not None and row.boot >= self.boot.boot:
+            return f"{self.node} has since started from another copy of this directory", DUPLICATE
+        if witness is not None and not self.heard_s():
+            return f"another copy of {self.node} is running and connected to {witness}", DUPLICATE
+        if source is not None:
+            reason = f"this directory is a copy of {source.path} on {source.host}"
+            exists, is_running = await self.blocking(partial(self._inspect, Path(source.path)))
+            if is_running and self.witness is not None:
+                return f"{reason}, whose node is still running", DUPLICATE
+            if exists or not joined:
+                return reason, COPIED
+        return "no duplicate of this node found", None
+
+    def _locations(self) -> tuple[Location, Location | None]:
+        """Return the current location of the data directory and the recorded one."""
+        path = self.data.resolve()
+        here = Location(self.node, socket.gethostname(), str(path), path.stat().st_ino)
+        try:
+            return here, msgspec.json.decode((path / LOCATION_FILE).read_bytes(), type=Location)
+        except (OSError, ValueError, msgspec.DecodeError):
+            return here, None
+
+    def _save(self, location: Location) -> None:
+        with closing(RealDisk(self.data)) as disk:
+            write_atomically(disk, LOCATION_FILE, [msgspec.json.encode(location)])
+
+    def _inspect(self, original: Path) -> tuple[bool, bool]:
+        """Return whether the original is on this machine, and whether its node is running."""
+        paths = NodePaths(original)
+        try:
+            identity = read_identity(paths)
+            if identity is None or identity.node_id != self.node or original.samefile(self.data):
+                return False, False
+            with socket.socket(socket.AF_UNIX) as connection:
+                connection.settimeout(REQUEST_TIMEOUT_S)
+                return True, connection.connect_ex(str(paths.socket)) == 0
+        except (OSError, PathError):
+            return False, False
