@@ -6,9 +6,9 @@ from cyclopts import App, Parameter
 
 from ringrift.cli.steer import NodeName, act
 from ringrift.cli.target import HERE, AsJson, Target, client_of, fail, flag, print_json
-from ringrift.tui import text
+from ringrift.tui.health import details, unsettled
 from ringrift.wire.actions import ResetCircuits
-from ringrift.wire.views import HealthView, ProblemView
+from ringrift.wire.views import HealthView
 
 OLDER = "this node is of a version that does not say; upgrade it"
 
@@ -19,17 +19,18 @@ def health(
     target: Target = HERE,
     as_json: AsJson = False,
 ) -> None:
-    """Say how well the cluster is, and what is wrong with what mends it.
+    """Show the health score of the cluster, and each problem with its fix.
 
-    Exits 1 while there is a problem, 0 otherwise, also when there are warnings.
+    Exits 1 if there is a problem, there is no leader or health is not known yet. Warnings exit 0.
     """
     with client_of(target) as client:
         status = client.status()
     if status.health is None or status.problems is None:
         fail(OLDER, 1)
+    condition = unsettled(status)
     if as_json:
         told_of = {"health": status.health, "resilience": status.resilience}
-        print_json({**told_of, "problems": status.problems})
+        print_json({**told_of, "problems": status.problems, "readiness": status.readiness})
     else:
         for of, score in (("the cluster", status.health), ("this node", status.resilience)):
             if score is not None and (explain or score is status.health):
@@ -37,9 +38,14 @@ def health(
             for part in score.parts if explain and score is not None else ():
                 got = "  ?" if part.value is None else f"{100 * part.weight * part.value:3.0f}"
                 print(f"  {part.name:<12}{got} of {100 * part.weight:.0f}  {part.reason}")
+        if condition not in ("", "unknown"):
+            print(f"this node is not ready: {condition}")
+        if restarting := [node.name for node in status.nodes if node.restarting]:
+            print(f"restarting as planned: {', '.join(restarting)}")
         for problem in status.problems:
-            print("\n" + "\n".join(told(problem)))
-    raise SystemExit(any(problem.severity == "problem" for problem in status.problems))
+            print("\n" + "\n".join(details(problem)))
+    has_problem = any(problem.severity == "problem" for problem in status.problems)
+    raise SystemExit(1 if has_problem or condition else 0)
 
 
 def score_of(health: HealthView) -> str:
@@ -47,15 +53,6 @@ def score_of(health: HealthView) -> str:
     if health.score is None or health.level is None:
         return "not known yet"
     return f"{100 * health.score:.0f} of 100: {health.level.lower()}"
-
-
-def told(problem: ProblemView) -> list[str]:
-    """What is wrong, since when, why, what follows and what mends it."""
-    sign = "▲" if problem.severity == "problem" else "△"
-    lines = [f"{sign} {problem.what}, for {text.age(problem.since_s)}"]
-    lines += [f"  because {problem.because}"]
-    lines += [f"  so      {problem.so}"] if problem.so else []
-    return lines + ([f"  mend    {problem.cure}"] if problem.cure else [])
 
 
 circuits = App(name="circuits")

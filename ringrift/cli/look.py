@@ -17,7 +17,6 @@ from ringrift.cli.target import (
     AsJson,
     DataDirectory,
     PortOffset,
-    Profile,
     Target,
     address_of,
     client_of,
@@ -30,7 +29,8 @@ from ringrift.tui import text
 from ringrift.tui.columns import clip
 from ringrift.tui.frame import ScreenName
 from ringrift.tui.rows import matching
-from ringrift.wire.views import EventView
+from ringrift.wire.text import printable
+from ringrift.wire.views import EventView, MemberView, StatusView
 
 if TYPE_CHECKING:
     from ringrift.client import Client
@@ -54,20 +54,53 @@ def members(*, target: Target = HERE, as_json: AsJson = False) -> None:
     if as_json:
         print_json(status.members)
         return
-    lines = [("MEMBER", "ROLE", "", "SEEN", "MODE", "VERSION", "AT")]
-    for member in status.members:
-        standing = "leads" if member.id == status.leader_id else "votes" if member.votes else ""
-        seen = {True: "linked", False: "not linked", None: "unknown"}[member.alive]
-        here = "this node" if member.id == status.node_id else seen
-        mode = "revoked" if member.revoked else member.mode
-        lines.append(
-            (member.id, member.role, standing, here if member.machine else "", mode,
-             member.version or "", " ".join(member.addresses))
-        )  # fmt: skip
+    lines = [MEMBER_COLUMNS, *(_member_row(member, status) for member in status.members)]
     widths = [max(map(cell_len, column)) for column in zip(*lines, strict=True)]
     for line in lines:
         padded = (clip(text, width) for text, width in zip(line, widths, strict=True))
         print("  ".join(padded).rstrip())
+
+    if not status.voter_quorum_ok:
+        print("This node has no leader, so the list may be out of date.", file=sys.stderr)
+
+
+MEMBER_COLUMNS = (
+    "MEMBER",
+    "ROLE",
+    "",
+    "SEEN",
+    "MODE",
+    "VERSION",
+    "AT",
+    "FORMAT (ACTIVE/MAX)",
+    "EPHEMERAL",
+    "INSTANCE",
+)
+
+
+def _member_row(member: MemberView, status: StatusView) -> tuple[str, ...]:
+    vote = "leads" if member.id == status.leader_id else "votes" if member.votes else ""
+    if not member.machine or member.left or member.revoked:
+        seen = ""
+    elif member.id == status.node_id:
+        seen = "this node"
+    elif any(node.id == member.id and node.restarting for node in status.nodes):
+        seen = "restarting"
+    else:
+        seen = {True: "linked", False: "not linked", None: "unknown"}[member.alive]
+    cells = (
+        member.id,
+        member.role,
+        vote,
+        seen,
+        "revoked" if member.revoked else "left" if member.left else member.mode,
+        member.version or "",
+        " ".join(member.addresses),
+        f"{status.active_format}/{member.supported_format}" if member.supported_format else "",
+        {True: "yes", False: "no", None: ""}[member.ephemeral],
+        member.instance_id or "",
+    )
+    return tuple(map(printable, cells))
 
 
 RETRY_S = 1.0
@@ -203,19 +236,22 @@ def _require_folder(picture: Path) -> None:
 
 def doctor(
     *,
-    profile: Profile = DEFAULT_PROFILE,
+    profile: Annotated[
+        str | None,
+        Parameter(help="Profile name or .toml path. Default: the one that the node last used."),
+    ] = None,
     data: DataDirectory = None,
     port_offset: PortOffset = 0,
     as_json: AsJson = False,
 ) -> None:
     """Run every check at once and print what was found."""
-    from ringrift.doctor.check import Site
-    from ringrift.doctor.examine import checks_of, examine, report, sound
-    from ringrift.node.runtime.directory import PathError, named_directory
+    from ringrift.doctor.examine import checks_of, examine, report, site_of, sound
+    from ringrift.node.lifecycle.locate import locate
+    from ringrift.node.runtime.directory import PathError
 
     # Not `directory_of`: a directory that cannot be used is a finding here, not a refusal.
     try:
-        site = Site(profile, named_directory(profile, data), port_offset)
+        site = site_of(locate(profile or DEFAULT_PROFILE, data).data, profile, port_offset)
     except PathError as error:
         fail(str(error), 2)
     if sys.stderr.isatty():

@@ -4,14 +4,18 @@ import os
 import time
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from functools import partial
+from pathlib import Path
 from typing import Final
 
 import msgspec
 from msgspec.structs import asdict
 
+from ringrift.client import ClientError
 from ringrift.doctor import machine, node
 from ringrift.doctor.check import Check, Finding, Site, State
+from ringrift.node.runtime.directory import EARLIER_PROFILE, NodePaths, PathError, kept_profile
 from ringrift.node.runtime.profile import load_settings
 from ringrift.node.runtime.settings import HttpSettings, SettingsError
 
@@ -41,6 +45,16 @@ def _ports(profile: str) -> HttpSettings:
         return load_settings(profile, os.environ).http
     except SettingsError:
         return HttpSettings()  # the check of the profile says what is wrong with it
+
+
+def site_of(data: Path, profile: str | None, port_offset: int) -> Site:
+    """Default to the profile and ports that the node in `data` uses."""
+    # The checks report an unusable directory and a node that does not respond.
+    with suppress(OSError, PathError):
+        profile = profile or kept_profile(NodePaths(data))
+    with suppress(ClientError):
+        port_offset = port_offset or node.fetch_status(data).port_offset or 0
+    return Site(profile or EARLIER_PROFILE, data, port_offset)
 
 
 def checks_of(site: Site) -> tuple[Check, ...]:

@@ -2,6 +2,7 @@
 
 import json
 import os
+import shlex
 import socket
 import stat
 from collections.abc import Callable, Mapping, Sequence
@@ -12,9 +13,11 @@ import psutil
 from ringrift.client import MAX_SOCKET_PATH_BYTES, Client, ClientError, NotRunningError, socket_of
 from ringrift.doctor.check import ChildError, Finding, failed, not_applicable, ok, tell, warning
 from ringrift.engine.caches import can_write
+from ringrift.node.lifecycle.keeper import EXIT_RESTART, exit_text
 from ringrift.node.runtime import hardware
 from ringrift.node.runtime.profile import load_settings
 from ringrift.node.runtime.settings import SettingsError
+from ringrift.node.runtime.variables import variable_warnings
 from ringrift.wire.presets import FOR_PROCESSORS, TRUNKS
 from ringrift.wire.views import SentinelView, StatusView
 
@@ -42,6 +45,10 @@ print(json.dumps(answer))
 """
 
 
+def _command(data: Path, *arguments: str) -> str:
+    return shlex.join(["ringrift", *arguments, "--data", str(data)])
+
+
 def socket_path(data: Path) -> Finding:
     """The operators' socket fits into an address of the kernel."""
     length = len(os.fsencode(socket_of(data)))
@@ -67,20 +74,20 @@ def directory(data: Path) -> Finding:
         cause = "this user cannot make it"
         return failed(value, cause=cause, fix="choose another with --data, or set HOME")
     if not data.exists():
-        return not_applicable(f"{value} does not exist yet; `ringrift up` founds it")
+        return not_applicable(f"{value} does not exist yet; `{_command(data, 'up')}` creates it")
     if not data.is_dir():
         return failed(value, cause="it is no directory", fix="choose another with --data")
     if not os.access(data, os.R_OK | os.W_OK | os.X_OK):
-        fix = f"chown it to the user who runs the node, or chmod u+rwx {value}"
+        fix = f"chown it to the user who runs the node, or chmod u+rwx {shlex.quote(value)}"
         return failed(value, cause="it cannot be read and written by this user", fix=fix)
     foreign = _foreign(data)
     if foreign is not None:
         cause = f"{foreign} cannot be written by this user, as after a call with sudo"
-        return failed(value, cause=cause, fix=f"sudo chown -R {os.getuid()} {value}")
+        return failed(value, cause=cause, fix=f"sudo chown -R {os.getuid()} {shlex.quote(value)}")
     mode = stat.S_IMODE(data.stat().st_mode)
     if mode & (stat.S_IWGRP | stat.S_IWOTH):
         cause = f"others may write there (mode {mode:04o})"
-        return warning(value, cause=cause, fix=f"chmod go-w {value}")
+        return warning(value, cause=cause, fix=f"chmod go-w {shlex.quote(value)}")
     return ok(f"{value}, mode {mode:04o}")
 
 
@@ -95,13 +102,12 @@ def log_readable(data: Path) -> Finding:
         fix = "look at the permissions of the files in it"
         return failed(f"{log} cannot be read", cause=str(error), fix=fix)
     if "damage" in told:
-        fix = "keep a copy, then move the directory away: `ringrift up` founds a new node"
+        fix = "keep a copy, then join again or restore a backup: see docs/recovery.md"
         return failed(f"{log} is damaged", cause=told["damage"], fix=fix)
     return ok(f"intact up to entry {told['last']:,}")
 
 
 BAD_LAG_MS = 200.0
-LONG_START_S = 120.0
 RECENT_RESTART_S = 300.0
 
 
@@ -114,7 +120,14 @@ def profile(
     except SettingsError as error:
         fix = "mend that field; docs/settings.md lists them all"
         return failed(profile, cause=str(error), fix=fix)
-    return ok(f"{profile}: trains {', '.join(settings.pipeline.configs)}")
+    work = (
+        f"trains {', '.join(settings.pipeline.configs)}"
+        if settings.worker.kinds
+        else "runs no jobs"
+    )
+    if unknown := variable_warnings(environment()):
+        return warning(f"{profile}: {work}", cause=" ".join(unknown), fix="unset or rename it")
+    return ok(f"{profile}: {work}")
 
 
 def _bound(port: int) -> bool:
@@ -173,31 +186,28 @@ def port(
     return failed(f"{port} is taken", cause=cause, fix=fix)
 
 
-def _status(data: Path) -> StatusView:
+def fetch_status(data: Path) -> StatusView:
+    """Return the status of the node in `data`. Raises `ClientError`."""
     with Client(socket_of(data)) as client:
         return client.status()
 
 
-def health(data: Path, ask: Callable[[Path], StatusView] = _status) -> Finding:
+def health(data: Path, ask: Callable[[Path], StatusView] = fetch_status) -> Finding:
     """If a node runs here, it answers and says that it is healthy."""
     try:
         status = ask(data)
     except NotRunningError:
-        return not_applicable("no node runs here; `ringrift up` starts one")
+        return not_applicable(f"no node runs here; `{_command(data, 'up')}` starts one")
     except ClientError as error:
-        fix = f"look at the end of {data / 'node.jsonl'}, then `ringrift restart`"
+        fix = f"look at the end of {data / 'node.jsonl'}; its sentinel restarts a hung node"
         return failed("it does not answer as it should", cause=str(error), fix=fix)
     value = f"{status.name}, process {status.pid}, entry {status.applied_index:,}"
-    if not status.voter_quorum_ok:
-        fix = "start the missing voters"
-        return failed(value, cause="the voters have no quorum: nothing is decided", fix=fix)
+    fix = _command(data, "health")
     if status.healthy is False:
-        return failed(value, cause=status.reason, fix="see `ringrift status` for that loop")
-    if status.healthy is None and status.uptime_s > LONG_START_S:
-        fix = (
-            f"look at the end of {data / 'node.jsonl'}; if {data} was copied from another machine, "
-            "take an empty one and join the cluster with a new token"
-        )
+        return failed(value, cause=status.reason, fix=fix)
+    if not status.voter_quorum_ok:
+        return failed(value, cause="there is no leader or no quorum", fix=fix)
+    if status.healthy is None:
         return warning(value, cause=f"after {status.uptime_s:.0f} s: {status.reason}", fix=fix)
     lags = [n.loop_lag_ms for n in status.nodes if n.id == status.node_id and n.loop_lag_ms]
     if lags and lags[0] > BAD_LAG_MS:
@@ -206,22 +216,25 @@ def health(data: Path, ask: Callable[[Path], StatusView] = _status) -> Finding:
     return ok(value)
 
 
-def problems(data: Path, ask: Callable[[Path], StatusView] = _status) -> Finding:
+def problems(data: Path, ask: Callable[[Path], StatusView] = fetch_status) -> Finding:
     """Nothing is wrong in the cluster, as far as the node that runs here knows."""
     try:
-        found = ask(data).problems
+        status = ask(data)
     except NotRunningError:
         return not_applicable("no node runs here")
     except ClientError as error:
         return not_applicable(str(error))
+    found = status.problems
     if found is None:
         return not_applicable("the node is of a version that does not say")
+    if not found and (status.healthy is None or not status.voter_quorum_ok):
+        return warning("unknown", cause=status.reason, fix=_command(data, "health"))
     if not found:
         return ok("none")
     worst = found[0]
     value = f"{worst.what}, and {len(found) - 1} more" if len(found) > 1 else worst.what
     finding = failed if worst.severity == "problem" else warning
-    return finding(value, cause=worst.because, fix=worst.cure or "ringrift health")
+    return finding(value, cause=worst.because, fix=worst.cure or _command(data, "health"))
 
 
 SMALL = ("", *FOR_PROCESSORS, *(TRUNKS[preset] for preset in FOR_PROCESSORS))
@@ -252,7 +265,7 @@ def network(
     if large := known.difference(SMALL):
         return ok(", ".join(sorted(large)))
     cause = "the machine that founded this cluster had none, and networks stay as they are"
-    fix = "ringrift config set pipeline.network=v3"
+    fix = _command(data, "config", "set", "pipeline.network=v3")
     return warning(
         f"{there} NVIDIA card{'s' if there > 1 else ''} here, but small networks are trained",
         cause=cause,
@@ -283,11 +296,14 @@ def sentinel(
         return not_applicable("the sentinel that answers keeps another data directory")
     score = "–" if view.resilience_score is None else f"{view.resilience_score:.2f}"
     value = f"resilience {score}, {view.restarts} restarts"
-    fix = "look at the end of node.jsonl in the data directory"
+    fix = f"look at the end of {data / 'node.jsonl'}"
     if not view.node_answers:
         ended = f"; it last ended so: {view.last_exit}" if view.last_exit else ""
         return failed(value, cause=f"its node does not answer{ended}", fix=fix)
-    if view.last_restart_age_s is not None and view.last_restart_age_s < RECENT_RESTART_S:
-        cause = f"its node was started anew {view.last_restart_age_s:.0f} s ago"
+    age_s, was_planned = view.last_restart_age_s, view.last_exit == exit_text(EXIT_RESTART)
+    if age_s is not None and age_s < RECENT_RESTART_S and not was_planned:
+        cause = f"its node restarted {age_s:.0f} s ago"
         return warning(value, cause=f"{cause} ({view.last_exit})", fix=fix)
+    if view.resilience_score is None or view.resilience_level == "CRITICAL":
+        return warning(value, cause="its node is not ready", fix=_command(data, "health"))
     return ok(value)

@@ -239,8 +239,8 @@ ACTIONS: tuple[Action, ...] = (
         "Take its vote from the selected node.",
         target="member",
         danger=True,
-        confirm="Make {target} a plain node? It starts anew and works on, but votes and leads no "
-        "more; the others decide without it.",
+        confirm="Make {target} a non-voter? It restarts and keeps working, but no longer votes or "
+        "leads.",
         footer=13,
         request=lambda it: ChangeRole(member=it.key, role="node"),
     ),

@@ -35,6 +35,7 @@ from ringrift.tui.health import key_of
 from ringrift.tui.listing import ListingView
 from ringrift.tui.screens import SCREENS, EventsPane
 from ringrift.tui.seen import Seen, changes
+from ringrift.wire.impact import action_warnings
 from ringrift.wire.views import ProblemView
 
 LOOK_INTERVAL_S = 1.0
@@ -341,6 +342,10 @@ class Dashboard(App[None]):
 
     async def _confirmed(self, action: Action, subject: Subject) -> bool:
         question = f"{action.confirm.format(target=subject.name)} {subject.note}".rstrip()
+        warnings = ()
+        if self.seen.status is not None and action.request is not None:
+            warnings = action_warnings(self.seen.status, action.request(subject))
+        question = "\n\n".join([*(f"▲ {warning.message}" for warning in warnings), question])
         typed = subject.name if action.typed else ""
         asked = Confirm(question, action.title, danger=action.danger, typed=typed)
         self.clear_notifications()  # they would lie over the question

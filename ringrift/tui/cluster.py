@@ -87,6 +87,7 @@ def quorum_of(status: StatusView) -> Quorum:
 
 CHANGES: Final = ("NODE_", "MEMBER_", "VOTERS_", "TRANSFER_", "TIMING_", "FORMAT_")
 _NONE: Final = Cell(text.UNKNOWN, "dim")
+_RESTARTING: Final = Cell("◌ restarting", "accent")
 _SEEN: dict[bool | None, Cell] = {
     True: Cell("● alive", "good"),
     False: Cell("✗ away", "bad"),
@@ -127,10 +128,13 @@ def summary(status: StatusView) -> Listing:
     """Leader, quorum, members and this copy, each with what it means."""
     columns = (Column("CLUSTER"), Column("STATE"), Column("", flex=True, least=40))
     quorum = quorum_of(status)
+    state = quorum.cell
+    if status.leader_id is None and quorum.tolerance >= 0:
+        state = Cell("△ no leader", "warn")
     even = f"{quorum.voters} voters tolerate no more failures than {quorum.voters - 1}"
     facts = (
         ("leader", *_leader(status)),
-        ("quorum", quorum.cell, quorum.meaning),
+        ("quorum", state, quorum.meaning),
         *((("", Cell("△ even", "warn"), even),) if quorum.is_even else ()),
         ("members", *_belonging(status)),
         ("this copy", *_copy(status)),
@@ -148,7 +152,7 @@ def _leader(status: StatusView) -> tuple[Cell, str]:
 
 
 def _belonging(status: StatusView) -> tuple[Cell, str]:
-    machines = [member for member in status.members if member.machine and not member.revoked]
+    machines = [m for m in status.members if m.machine and not (m.revoked or m.left)]
     people = sum(not member.machine and not member.revoked for member in status.members)
     seen = Counter(m.alive for m in machines if m.id != status.node_id)
     parts = ["this node"] if any(m.id == status.node_id for m in machines) else []
@@ -179,16 +183,20 @@ def members(status: StatusView) -> Listing:
     def seen(member: MemberView) -> Cell:
         if member.id == status.node_id:
             return Cell("● here", "accent")
+        if member.id in nodes and nodes[member.id].restarting:
+            return _RESTARTING
         return _SEEN[member.alive] if member.id in nodes else _NONE
 
     def mode(member: MemberView) -> Cell:
+        if member.left and not member.revoked:
+            return Cell("· left", "dim")
         if member.revoked or member.id not in nodes:
             return Cell("✗ revoked", "dim") if member.revoked else _NONE
         node = nodes[member.id]
         return _mode(node) if node.alive else Cell(node.mode, "dim")
 
     return listing(
-        sorted(status.members, key=lambda m: (m.revoked, not m.machine, m.name, m.id)),
+        sorted(status.members, key=lambda m: (m.revoked or m.left, not m.machine, m.name, m.id)),
         lambda m: m.id,
         {
             Column("MEMBER"): lambda m: Cell(called[m.id], "dim" if m.revoked else "strong"),
@@ -269,6 +277,8 @@ def _memory(view: NodeView) -> Cell:
 
 def node_mode(view: NodeView) -> Cell:
     """What is wanted of a node and how far it has come, if that can be known."""
+    if view.restarting:
+        return _RESTARTING
     if view.alive is False:
         return Cell(f"✗ away, {view.mode}", "bad")
     return Cell(f"? {view.mode}", "warn") if view.alive is None else _mode(view)

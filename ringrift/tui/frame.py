@@ -34,12 +34,16 @@ def _page(width: int, *parts: Listing | Sequence[str]) -> str:
     return "\n\n".join(map("\n".join, drawn)) + "\n"
 
 
+def _problems(status: StatusView) -> str:
+    """Format all problems without clipping, so that their commands can be pasted."""
+    return "".join("\n".join(wellbeing.details(each)) + "\n\n" for each in status.problems or ())
+
+
 def overview(status: StatusView, width: int) -> str:
     """The node on one page."""
-    return _page(
+    heading = f"{_page(width, _identity(status))}\n{_problems(status)}"
+    return heading + _page(
         width,
-        _identity(status),
-        *((wellbeing.problems(status.problems),) if status.problems else ()),
         cluster.summary(status),
         rows.stages(status.stages),
         rows.work(status.work, cluster.names(status), status.node_id),
@@ -51,12 +55,11 @@ def overview(status: StatusView, width: int) -> str:
 
 def health(status: StatusView, width: int) -> str:
     """How the cluster is, what is wrong, and what rests after failures."""
-    return _page(
+    verdict = "  ".join(cell.text for cell in wellbeing.verdict(status))
+    return f"{verdict}\n\n{_problems(status)}" + _page(
         width,
-        ["  ".join(cell.text for cell in wellbeing.verdict(status))],
         wellbeing.parts("CLUSTER", status.health),
         wellbeing.parts("THIS NODE", status.resilience),
-        wellbeing.problems(status.problems),
         wellbeing.circuits(status.circuits),
     )
 

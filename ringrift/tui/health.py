@@ -6,6 +6,8 @@ from typing import Final
 from ringrift.tui import rows, text
 from ringrift.tui.columns import Cell, Column, Listing
 from ringrift.tui.rows import listing
+from ringrift.wire.fixes import fix_lines
+from ringrift.wire.text import printable
 from ringrift.wire.views import CircuitView, HealthView, PartView, ProblemView, StatusView
 
 NOT_TOLD: Final = "the node is of a version that does not tell this"
@@ -17,20 +19,31 @@ _CIRCUITS: dict[str, Cell] = {
 }
 
 
+def unsettled(status: StatusView) -> str:
+    """Return why the cluster cannot be called healthy even if no problem is listed, or ""."""
+    if not status.voter_quorum_ok:
+        return "no leader"
+    if status.readiness is not None and status.readiness not in ("ready", "stopping"):
+        return status.readiness.replace("_", " ")
+    return "unknown" if status.health is None or status.health.score is None else ""
+
+
 def verdict(status: StatusView) -> tuple[Cell, ...]:
     """Whether all is well in the cluster, or how much is not, and the score."""
     if status.problems is None:
-        return (rows.health(status.healthy),)
+        return (rows.health(status.voter_quorum_ok and status.healthy),)
     grave = sum(problem.severity == "problem" for problem in status.problems)
     others = len(status.problems) - grave
     found = [Cell(f"▲ {grave} problem{'s' if grave > 1 else ''}", "bad")] if grave else []
     found += [Cell(f"△ {others} warning{'s' if others > 1 else ''}", "warn")] if others else []
     level = None if status.health is None else status.health.level
     score = None if status.health is None else status.health.score
-    if not found and level in (None, "HEALTHY"):
-        found = [Cell("● all is well", "good")]
-    elif not found:
+    if not grave and (condition := unsettled(status)):
+        found.insert(0, Cell(f"○ {condition}", "warn"))
+    elif not found and level != "HEALTHY":
         found = [Cell(f"△ {str(level).lower()}", "warn")]
+    elif not found:
+        found = [Cell("● all is well", "good") if status.healthy else rows.health(status.healthy)]
     return (*found, Cell(f"health {text.UNKNOWN if score is None else f'{100 * score:.0f}'}"))
 
 
@@ -50,19 +63,31 @@ def problems(views: Sequence[ProblemView] | None) -> Listing:
         views or (),
         key_of,
         {
-            Column("WHAT IS WRONG"): sign,
+            Column("PROBLEM"): sign,
             Column("FOR", right=True): lambda v: text.age(v.since_s),
-            Column("BECAUSE", flex=True, least=30): lambda v: v.because,
-            Column("MEND IT", flex=True, least=24, drop=1): lambda v: Cell(v.cure, "accent"),
+            Column("CAUSE", flex=True, least=30): lambda v: v.because,
+            Column("FIX", flex=True, least=24, drop=1): lambda v: Cell(v.cure, "accent"),
         },
-        NOT_TOLD if views is None else "nothing is wrong",
+        NOT_TOLD if views is None else "no problems reported",
     )
 
 
 def meaning(problem: ProblemView) -> str:
     """What follows from a problem and what mends it, in full."""
     follows = f"{problem.so[:1].upper()}{problem.so[1:]}. " if problem.so else ""
-    return f"{follows}To mend it: {problem.cure}" if problem.cure else follows.rstrip()
+    return f"{follows}Fix: {problem.cure}" if problem.cure else follows.rstrip()
+
+
+def details(problem: ProblemView) -> list[str]:
+    """Format a problem in full, with each suggested command on its own line."""
+    symbol = "▲" if problem.severity == "problem" else "△"
+    lines = [f"{symbol} {problem.what}, for {text.age(problem.since_s)}"]
+    lines.append(f"  cause   {problem.because}")
+    if problem.so:
+        lines.append(f"  effect  {problem.so}")
+    for number, line in enumerate(fix_lines(problem)):
+        lines.append(f"  {'' if number else 'fix':<8}{line}")
+    return [printable(line) for line in lines]
 
 
 def parts(title: str, view: HealthView | None) -> Listing:
@@ -110,5 +135,5 @@ def circuits(views: Sequence[CircuitView] | None) -> Listing:
             Column("TRIES AGAIN", right=True): again,
             Column("WHY", flex=True, least=30): lambda v: v.reason,
         },
-        NOT_TOLD if views is None else f"all {closed} are closed: nothing rests after failures",
+        NOT_TOLD if views is None else f"0 of {closed} open on this node",
     )

@@ -288,8 +288,9 @@ def checks(status: StatusView, config: ConfigView) -> Iterator[CheckView]:
     leader = status.leader_id
     leads = "nobody" if leader is None else cluster.names(status).get(leader, leader)
     yield _check("decisions", "a leader", f"{leads} leads", passed=leader is not None)
-    able = sum(node.mode == "active" and node.alive is True for node in status.nodes)
-    unknown = any(node.mode == "active" and node.alive is None for node in status.nodes)
+    trainers = [node for node in status.nodes if node.kinds is None or "training" in node.kinds]
+    able = sum(node.mode == "active" and node.alive is True for node in trainers)
+    unknown = any(node.mode == "active" and node.alive is None for node in trainers)
     found = f"{able} of {len(status.nodes)} take work"
     yield _check("machines", "one", found, passed=able > 0 or (None if unknown else False))
     waiting = _waiting(status, config.name)

@@ -36,6 +36,7 @@ class OverviewPane(VerticalScroll, can_focus=False):
 
     def compose(self) -> ComposeResult:
         yield ListingView(id="problems")
+        yield Static("", id="outage", markup=False)
         yield DayBand(id="day")
         with Container(id="overview-columns"):
             with Container(id="overview-left"):
@@ -55,10 +56,15 @@ class OverviewPane(VerticalScroll, can_focus=False):
         if status is None:
             return
         rated = [] if seen.models is None else [m for m in seen.models.models if m.rating.games]
+        kinds = {problem.kind for problem in status.problems or ()}
+        outage = self.query_one("#outage", Static)
+        outage.display = bool(kinds) and not status.voter_quorum_ok and seen.followed is None
+        if status.problems and outage.display:
+            outage.update("\n".join(health.details(status.problems[0])[1:]))
         self.update_classes(  # all at once: each change styles the whole screen anew
             {
                 "-troubled": bool(status.problems),
-                "-calm": not status.problems,
+                "-calm": kinds <= {"single_signer"},
                 "-several": len(status.nodes) > 1,
                 "-rated": bool(rated),
             }

@@ -223,6 +223,17 @@ def soft_state(
     )
 
 
+def cpu_percent(before: Mapping[str, float], after: Mapping[str, float]) -> float | None:
+    """Return CPU usage between two readings of `psutil.cpu_times`, or None if no time passed."""
+    spent = {
+        name: max(0.0, after[name] - before[name])
+        for name in after
+        if name not in ("guest", "guest_nice")  # Linux includes these in user and nice.
+    }
+    total, idle = sum(spent.values()), spent["idle"] + spent.get("iowait", 0.0)
+    return round(100 * (total - idle) / total, 1) if total else None
+
+
 class HostObserver:
     """Measures the machine at an interval; `host` is what came of it last.
 
@@ -245,6 +256,7 @@ class HostObserver:
         self._gpu, self._data, self._heed = settings.gpu, data, heed
         self._clock = clock
         self._blocking = blocking
+        self._cpu_times: Mapping[str, float] | None = None
         self.host = SoftState()
 
     @property
@@ -279,12 +291,12 @@ class HostObserver:
             await self._clock.sleep(self._interval_s)
 
     def _measure(self) -> tuple[float | None, float, int, tuple[Card, ...], str]:
-        # The first answer of psutil spans no time at all and means nothing.
-        cpu = psutil.cpu_percent(None)
-        known = cpu if self.host.memory_percent is not None else None
+        # psutil.cpu_percent keeps one baseline per thread, and this runs in a thread pool.
+        before, self._cpu_times = self._cpu_times, psutil.cpu_times()._asdict()
+        cpu = None if before is None else cpu_percent(before, self._cpu_times)
         memory, disk = usable_memory().used_percent, shutil.disk_usage(self._data).free
         found, chosen = cards(), os.environ.get(VISIBLE)
         used = [card for card in found if chosen is None or card.is_among(chosen)]
         open_now = psutil.Process().num_fds()
         strained = strain(used, open_now, open_files(), gpu=self._gpu and not found)
-        return known, memory, disk, found, strained
+        return cpu, memory, disk, found, strained
