@@ -1,13 +1,14 @@
 """What a check is and finds, and how it tries something heavy in a child process."""
 
 import subprocess
-import sys
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Literal, cast
 
 import msgspec
+
+from ringrift.processes import PYTHON, existing_cwd
 
 State = Literal["ok", "warning", "failed", "crashed", "not applicable"]
 
@@ -66,10 +67,11 @@ def tell(
     environment: Mapping[str, str] | None = None,
 ) -> dict[str, Any]:
     """Run Python source that prints one JSON object as its last line; raises ChildError."""
-    command = [sys.executable, "-c", script, *arguments]
+    command = [*PYTHON, "-c", script, *arguments]
     try:
         done = subprocess.run(
             command,
+            cwd=existing_cwd(),
             capture_output=True,
             text=True,
             timeout=timeout_s,

@@ -19,7 +19,7 @@ from textual.binding import Binding, BindingType
 from textual.color import Color
 from textual.driver import Driver
 from textual.drivers.linux_driver import LinuxDriver
-from textual.events import Event, InputEvent
+from textual.events import Event, InputEvent, Key
 from textual.filter import Monochrome
 from textual.widgets import ContentSwitcher, Input
 
@@ -171,7 +171,22 @@ class Dashboard(App[None]):
             if self._rests():
                 self._at_once.set()
             self._touched_at = self._now()
+        if isinstance(event, Key) and await self._open_prompt(event):
+            return
         await super().on_event(event)
+
+    async def _open_prompt(self, event: Key) -> bool:
+        """Open and focus the command prompt if `event` is its key, and return whether it was.
+
+        A binding would run only after the keys typed ahead had been sent to the previous widget.
+        """
+        is_typing = len(self.screen_stack) > 1 or isinstance(self.focused, Input)
+        if event.key != BY_VERB["command"].key or event.is_forwarded or is_typing:
+            return False
+        prompt = Menu(typing=True, readonly=self._readonly)
+        await self.push_screen(prompt, self._chosen)
+        prompt.set_focus(prompt.query_one(Input))
+        return True
 
     # Looking
 

@@ -171,7 +171,12 @@ class Menu(ModalScreen[tuple[str, str] | None]):
     def compose(self) -> ComposeResult:
         with Vertical(classes="dialog", id="menu"):
             if self._typing:
-                yield Input(placeholder="an action, e.g. drain", id="command", compact=True)
+                yield Input(
+                    placeholder="an action, e.g. drain",
+                    id="command",
+                    compact=True,
+                    select_on_focus=False,
+                )
             else:
                 yield Label("Keys and commands: enter runs the selected one, esc closes")
             actions = [_option(action, readonly=self._readonly) for action in ACTIONS]

@@ -86,6 +86,8 @@ def _resolve_step(step: FixStep, status: StatusView, remote: RemoteAccess | None
     host = node if location is None else location.name
     arguments = ["ringrift", *step.command]
     if location is None or location.data is None:
+        if step.command == ("node",):  # In the wrong directory, this would create a new cluster.
+            return step
         host += ", adding its --data if it has one"
     else:
         arguments += ["--data", location.data]

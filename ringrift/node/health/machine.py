@@ -3,7 +3,6 @@
 import os
 import shutil
 import subprocess
-import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -19,6 +18,7 @@ from ringrift.node.runtime.clock import Blocking, Clock
 from ringrift.node.runtime.limits import open_files, usable_memory
 from ringrift.node.runtime.loops import Pulse
 from ringrift.node.runtime.settings import NodeSettings
+from ringrift.processes import PYTHON, existing_cwd
 from ringrift.train.cards import VISIBLE
 from ringrift.wire.peer import MAX_GPUS, MAX_SICK, MAX_WHY, Gpu, SoftState
 from ringrift.wire.views import LoopView
@@ -161,7 +161,8 @@ def torch_finds_cards(program: str = ASKS_TORCH) -> bool:
     """
     try:
         asked = subprocess.run(
-            [sys.executable, "-c", program],
+            [*PYTHON, "-c", program],
+            cwd=existing_cwd(),
             stdin=subprocess.DEVNULL,
             capture_output=True,
             check=False,

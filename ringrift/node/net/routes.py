@@ -48,6 +48,7 @@ from ringrift.node.raft.replica import Replica
 from ringrift.node.runtime.clock import Blocking, Clock
 from ringrift.node.runtime.loops import Pulse
 from ringrift.node.runtime.reporting import EventBus
+from ringrift.node.state.charter import MAX_TEXT
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.actions import ActionReply, ActionRequest
 from ringrift.wire.decoding import json_decoder
@@ -75,6 +76,7 @@ KEEP_ALIVE_S = 15.0
 """Pause after which a silent event stream says that it is still open."""
 MAX_EVENTS = 1_000
 MAX_WORDS_CHARS = 200
+MAX_STORED_SETTINGS_CHARS = 200
 
 
 def snapshot_route(state: Callable[[], Iterator[bytes]]) -> Route:
@@ -277,6 +279,17 @@ def looking_routes(shown: Pictures, events: EventBus[EventView], recent: Recent)
     ]
 
 
+def mark_truncation(result: str) -> str:
+    """End an audit result that the state truncated at a whole setting or word, with an ellipsis.
+
+    The stored text is part of the state digest, so it can only be corrected for display.
+    """
+    changes, suffix, _ = result.partition(" for the whole cluster")
+    if suffix and len(changes) == MAX_STORED_SETTINGS_CHARS:
+        return f"{changes.rsplit(', ', 1)[0]}, …{suffix}"
+    return f"{result.rsplit(' ', 1)[0]} …" if len(result) >= MAX_TEXT else result
+
+
 def audit_route(state: Callable[[], ClusterState]) -> Route:
     """Shows what operators did."""
 
@@ -289,7 +302,7 @@ def audit_route(state: Callable[[], ClusterState]) -> Route:
                 at=line.at_ms / 1000,
                 by=line.actor,
                 action=line.action,
-                result=line.result,
+                result=mark_truncation(line.result),
                 refused=line.refused,
             )
             for index, line in state().audit.newest(limit)

@@ -57,7 +57,7 @@ def test_what_explains_that_no_fit_is_queued_is_told_alone() -> None:
     gone = ledger.do(c.ReportFiles(node="x", has=(sha(1), sha(2))))
     assert gone
     ledger.do(c.ReportFiles(node="n", lacks=(sha(1), sha(2))))
-    assert told(ledger, 9_000, observed(("x",))).keys() == {"x is away"}
+    assert told(ledger, 9_000, observed(("x",))).keys() == {"x is unreachable"}
     ledger.do(c.ReportFiles(node="a", has=(sha(2), sha(109))))
     assert told(ledger, 9_000, observed(("x",))).keys() == {"x is away", FITS}
     sick = observed(soft={"n": SoftState(sick_loops=("training-trigger",))})

@@ -23,7 +23,7 @@ def test_what_changed_between_two_looks_is_told_as_events() -> None:
             for kind in kinds
         )
         return SimpleNamespace(
-            at=at, leader_id=leader, term=int(at), nodes=(), problems=found, circuits=()
+            at=at, leader_id=leader, term=int(at), members=(), nodes=(), problems=found, circuits=()
         )  # type: ignore[return-value]
 
     news = News()
@@ -51,21 +51,23 @@ def test_a_night_with_a_lost_quorum_reads_as_it_was() -> None:
         leader = None if 102 <= at < 302 else "n"
         seen = observed(names, leader=leader)
         status = SimpleNamespace(
-            at=float(at), leader_id=leader, term=1, nodes=(), circuits=(),
+            at=float(at), leader_id=leader, term=1, members=(), nodes=(), circuits=(),
             problems=known.now(state, seen, float(at)),
         )  # fmt: skip
         told += [(at, event.summary()) for event in news.since(status, known.lasting)]  # type: ignore[arg-type]
     assert [(at, said.partition(",")[0]) for at, said in told] == [
-        (10, "a is away: it does not answer any more"),
-        (100, "nothing can be decided: a and b are away"),
-        (302, "over after 201 s: nothing can be decided"),
+        (10, "a is unreachable: it does not respond"),
+        (100, "no quorum: a and b are unreachable; quorum is 2 of 3 voters"),
+        (302, "over after 201 s: no quorum"),
     ]
 
 
 def test_another_pressure_on_the_memory_of_a_node_is_news() -> None:
     def look(tier: str | None) -> StatusView:
-        node = SimpleNamespace(id="a-1", name="a", memory_pressure_tier=tier)
-        return SimpleNamespace(at=1.0, leader_id=None, nodes=(node,), problems=(), circuits=())  # type: ignore[return-value]
+        node = SimpleNamespace(id="a-1", name="a", restarting=False, memory_pressure_tier=tier)
+        return SimpleNamespace(
+            at=1.0, leader_id=None, members=(), nodes=(node,), problems=(), circuits=()
+        )  # type: ignore[return-value]
 
     news = News()
     assert news.since(look("NORMAL"), ()) == news.since(look("NORMAL"), ()) == []
@@ -81,7 +83,7 @@ def test_a_circuit_is_news_once_it_failed_again_and_again_and_when_it_is_closed(
             reason="no memory",
         )  # fmt: skip
         return SimpleNamespace(  # type: ignore[return-value]
-            at=1.0, leader_id=None, nodes=(), problems=(), circuits=(circuit,)
+            at=1.0, leader_id=None, members=(), nodes=(), problems=(), circuits=(circuit,)
         )
 
     news = News()

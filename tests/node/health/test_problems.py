@@ -18,7 +18,7 @@ from ringrift.wire.peer import SoftState
 from ringrift.wire.views import LoopView, ProblemView
 
 HOUR_MS = 3_600_000
-ALONE = "others do its work, as far as they can"
+ALONE = "other nodes take over its work where they can"
 
 
 class Past:
@@ -78,8 +78,8 @@ def test_a_lost_quorum_is_told_alone_with_who_is_missing() -> None:
     soft = {"a": SoftState(sick_loops=("gossip",)), "n": SoftState(disk_free_bytes=5)}
     (found,) = found_in(cluster("a", "b"), observed(("a", "b", "x"), soft, leader=None))
     assert (found.kind, found.severity) == ("quorum_lost", "problem")
-    assert found.because == "a and b are away, and it takes 2 of the 3 voters"
-    assert "start ringrift on a and b" in found.cure
+    assert found.because == "a and b are unreachable; quorum is 2 of 3 voters"
+    assert [step.node for step in found.fix if step.command == ("node",)] == ["a", "b"]
 
 
 def test_without_a_leader_while_enough_voters_live_it_is_an_election_that_fails() -> None:
@@ -92,10 +92,10 @@ def test_the_last_voter_that_may_go_is_a_problem_and_any_other_node_a_warning() 
     assert told(three, observed(("x",)))["node_away"].severity == "warning"
     found = told(three, observed(("a",)))["node_away"]
     assert (found.severity, found.about, found.since_s) == ("problem", "a", 60.0)
-    assert found.so == "2 of 3 voters are left, which tolerates no more loss"
+    assert found.so == "2 of 3 voters are up, which tolerates no more failures"
     found = told(five, observed(("a",)))["node_away"]
     assert found.severity == "warning"
-    assert found.so == "4 of 5 voters are left, which tolerates 1 more loss"
+    assert found.so == "4 of 5 voters are up, which tolerates 1 more failure"
 
 
 def test_a_machine_that_may_vanish_is_not_missed() -> None:
@@ -112,21 +112,19 @@ def test_what_failed_for_good_is_told_until_a_node_tries_it_again() -> None:
     found = told(ledger, observed())["work_failed"]
     assert found.what == f"{CONFIG} gets no games"
     assert found.because == f"selfplay #{item} failed for good: no memory"
-    assert found.cure == f"ringrift work retry {item}"
+    assert found.fix[0].command == ("work", "retry", str(item))
     assert found.remedy is not None
     soft = {"n": SoftState(sick_loops=("worker",)), "x": SoftState(sick_loops=("worker",))}
     (loops,) = [it for it in found_in(ledger, observed(soft=soft)) if it.kind == "loop_fails"]
     assert loops.about == "x"  # that the worker of "n" fails is told with the work
     again = ledger.do(c.RetryWork(item=item, by="n")).item
     found = told(ledger, observed())["work_failed"]
-    assert (found.cure, found.remedy) == (f"it is queued again as #{again}", None)
+    assert f"#{again}" in found.fix[0].text and found.remedy is None
     claim = ledger.claim().claim
     assert told(ledger, observed()) == {}
     ledger.do(c.FailWork(item=again, claim=claim, reason="no memory"))
     found = told(ledger, observed())["work_failed"]  # one more try would end the same
-    assert (found.cure, found.remedy) == (
-        "on n: ringrift doctor, then ringrift circuits reset", None,
-    )  # fmt: skip
+    assert (found.fix[0].command, found.fix[0].node, found.remedy) == (("doctor",), "n", None)
 
 
 def test_a_failure_is_told_before_what_keeps_its_retry_waiting() -> None:
@@ -154,7 +152,7 @@ def test_work_that_no_node_can_do_is_told_with_reasons_counted_over_all() -> Non
     found = told(ledger, observed(("b",)))["nobody_can"]
     assert found.what == f"{CONFIG} is not trained"
     assert found.because == "no node can do it: 2 do no such work, 1 drains, 1 is away"
-    assert (found.about, found.cure) == (str(item), "ringrift undrain a")
+    assert (found.about, found.fix[0].command) == (str(item), ("undrain", "a"))
 
 
 def test_what_only_a_missing_machine_can_do_is_told_with_it() -> None:
@@ -168,11 +166,11 @@ def test_what_only_a_missing_machine_can_do_is_told_with_it() -> None:
     ledger.register(1)
     ledger.add(training((sha(1),)))
     (found,) = found_in(ledger, observed(("x",)))
-    assert (found.what, found.severity) == ("x is away", "problem")
+    assert (found.what, found.severity) == ("x is unreachable", "problem")
     stuck = f"{CONFIG} is not trained: no node can do it: 3 do no such work, 1 is away"
     assert found.so == f"{ALONE}; {stuck}"
     (found,) = (each for each in found_in(ledger, observed(("a", "x"))) if each.about == "a")
-    assert found.so == "2 of 3 voters are left, which tolerates no more loss"
+    assert found.so == "2 of 3 voters are up, which tolerates no more failures"
 
 
 FLOOR = "disk: 5.0 GB free, 10.0 GB needed"
@@ -417,7 +415,7 @@ def test_a_machine_that_comes_and_goes_is_told_until_it_stays_for_an_hour() -> N
         known.now(state, observed(), 60.0 * minute + 30)
     (found,) = known.now(state, observed(), 1_400.0)
     assert (found.kind, found.about) == ("node_flaps", "a")
-    assert found.because == "it was away 3 times within an hour"
+    assert found.because == "it was unreachable 3 times within an hour"
     assert known.now(state, observed(), 3_700.0) == ()
 
 
@@ -426,7 +424,7 @@ def test_a_machine_that_comes_and_goes_is_one_problem_while_it_is_away() -> None
     for minute in range(3):
         (found,) = known.now(state, observed(("a",)), 60.0 * minute)
         known.now(state, observed(), 60.0 * minute + 30)
-    assert found.kind == "node_away" and "a comes and goes" in found.so
+    assert found.kind == "node_away" and "a is flapping" in found.so
 
 
 def test_who_was_cut_off_itself_accuses_nobody() -> None:

@@ -34,7 +34,7 @@ def test_three_voters_of_three_are_healthy() -> None:
 def test_only_a_missing_voter_takes_from_the_quorum(
     away: tuple[str, ...], voters: str, value: float
 ) -> None:
-    assert parts(observed(away), *voters)["quorum"] == value
+    assert parts(observed(away, alive=tuple(voters)), *voters)["quorum"] == value
 
 
 @given(st.data(), st.integers(1, 7), st.booleans())
@@ -102,13 +102,15 @@ def test_what_is_not_known_makes_the_score_unknown() -> None:
 
 
 def test_the_resilience_of_a_node_says_what_it_lacks() -> None:
-    assert node_resilience(observed()).level is None  # its memory is not measured yet
+    assert (
+        node_resilience(cluster().state, observed()).level is None
+    )  # its memory is not measured yet
     here = {"n": SoftState(memory_tier="WARNING")}
     loop = LoopView(
         name="backup", state="running", healthy=True, reason="", interval_s=None,
         last_run_age_s=None, runs=0, failures=0, restarts=0,
     )  # fmt: skip
-    found = node_resilience(observed(soft=here, loops=(loop,), leader=None))
+    found = node_resilience(cluster().state, observed(soft=here, loops=(loop,), leader=None))
     assert found.level == "CRITICAL"
     assert [part.reason for part in found.parts][:2] == [
         "its memory tier is WARNING", "nobody leads",
@@ -136,7 +138,10 @@ def test_the_circuits_of_all_nodes_that_live_count_once() -> None:
     seen = observed(away=("x",), soft=WELL, alive=("a", "b"))
     seen = replace(seen, soft=dict(seen.soft) | soft, circuits=(closed, opened))
     health = cluster_health(cluster("a", "b").state, seen, ())
-    assert next(p.reason for p in health.parts if p.name == "circuits") == "2 of 7 are open"
+    assert (
+        next(p.reason for p in health.parts if p.name == "circuits")
+        == "2 of 7 open across all nodes"
+    )
 
 
 def test_work_that_waits_for_long_is_not_healthy() -> None:

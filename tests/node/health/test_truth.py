@@ -190,7 +190,10 @@ class Town:
 
 def says(found: Found, health: HealthView) -> str:
     """The verdict on the second line of every screen."""
-    return verdict(SimpleNamespace(problems=found, health=health))[0].text  # type: ignore[arg-type]
+    status = SimpleNamespace(
+        problems=found, health=health, voter_quorum_ok=True, readiness="ready", healthy=True
+    )
+    return verdict(status)[0].text  # type: ignore[arg-type]
 
 
 def causes(found: Found, said: str) -> list[str]:
