@@ -22,6 +22,7 @@ from ringrift.wire.decoding import json_decoder
 from ringrift.wire.fixes import RemoteAccess, resolve_fixes
 from ringrift.wire.join import JoinReply, JoinRequest, Place, RenewReply, RenewRequest, Token
 from ringrift.wire.proxy import Proxy
+from ringrift.wire.tokens import TokensView, TokenView
 from ringrift.wire.views import (
     AuditLineView,
     AuditView,
@@ -378,6 +379,10 @@ class Client:
     def audit(self, limit: int = 100) -> tuple[AuditLineView, ...]:
         """What operators did last, oldest first."""
         return self._call("GET", "/audit", AuditView, params={"limit": limit}).lines
+
+    def tokens(self) -> tuple[TokenView, ...]:
+        """Return the unexpired join tokens, without their secrets."""
+        return self._call("GET", "/tokens", TokensView).tokens
 
     def settings(self) -> SettingsView:
         """By which settings the cluster goes."""

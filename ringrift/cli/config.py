@@ -14,7 +14,14 @@ from ringrift.tui.cluster import names
 from ringrift.tui.columns import lines
 from ringrift.tui.settings import NO_BEFORE, NO_HISTORY, changes
 from ringrift.wire.actions import ShareSettings
-from ringrift.wire.views import SWITCH, FeedbackName, FeedbackView, SettingsView, SettingView
+from ringrift.wire.views import (
+    FROM_PROFILE,
+    SWITCH,
+    FeedbackName,
+    FeedbackView,
+    SettingsView,
+    SettingView,
+)
 
 app = App(name="config")
 
@@ -29,7 +36,8 @@ def show(*, target: Target = HERE, as_json: AsJson = False) -> None:
         return
     width = max(len(each.name) for each in view.settings)
     for each in view.settings:
-        by = "" if each.before is None else f"  ({each.by} changed it from {each.before})"
+        changed = each.by is not None and each.before not in (None, each.value)
+        by = "" if not changed else f"  ({each.by} changed it from {each.before})"
         print(f"{each.name:<{width}}  {each.value}{by}")
 
 
@@ -69,9 +77,23 @@ def undo(name: SettingName, /, *, target: Target = HERE) -> None:
     """Give a setting the value that it had before."""
     with client_of(target) as client:
         (setting,) = _named(client.settings(), name)
-    if setting.before is None:
+    if setting.undo_value is None:
         fail(NO_BEFORE.format(setting.name), 1)
-    _share(target, {setting.name: setting.before})
+    _share(target, {setting.name: setting.undo_value})
+
+
+@app.command
+def unset(*settings: SettingName, target: Target = HERE) -> None:
+    """Return settings to their profile values.
+
+    A single node follows its profile again, including later edits. A cluster of several machines
+    adopts the current value from the profile of the voter that receives the command.
+    """
+    if not settings:
+        fail("Expected at least one setting, such as pipeline.learning_rate", 2)
+    with client_of(target) as client:
+        view = client.settings()
+    _share(target, {each.name: FROM_PROFILE for name in settings for each in _named(view, name)})
 
 
 @app.command

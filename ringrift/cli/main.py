@@ -45,7 +45,7 @@ VERBS: Final = (
             "Prints what to do next. `ringrift up` needs none of this: it founds a cluster of one."
         ),
     ),
-    ("token", "ringrift.cli.join:token_app", "Let somebody in: make a token to join with."),
+    ("token", "ringrift.cli.tokens:app", "Create, list and revoke join tokens."),
     ("join", "ringrift.cli.join:join", "Join a cluster by a token; then run `ringrift node`."),
     (
         "tui",
@@ -82,7 +82,7 @@ VERBS: Final = (
     (
         "config",
         "ringrift.cli.config:app",
-        "Settings of the whole cluster: show, set, import, undo.",
+        "Show and change cluster settings.",
     ),
     ("profile", "ringrift.cli.profile:app", "Profiles of machines: list, show, check, new."),
     (
@@ -96,8 +96,25 @@ VERBS: Final = (
             "use here, 1 when trying again may help."
         ),
     ),
-    ("promote", "ringrift.cli.steer:promote", "Make a network champion, without a test."),
-    ("rollback", "ringrift.cli.steer:rollback", "Go back to the champion before this one."),
+    ("games", "ringrift.cli.games:app", "Drop games from training, or undo a drop."),
+    (
+        "promote",
+        "ringrift.cli.steer:promote",
+        (
+            "Promote a model without evaluating it.\n\n"
+            "Self-play and training continue from it. `ringrift rollback` undoes this."
+        ),
+    ),
+    (
+        "rollback",
+        "ringrift.cli.steer:rollback",
+        (
+            "Undo the latest promotion.\n\n"
+            "Rejects the champion and its descendants, and cancels jobs that use them. Self-play "
+            "and training continue from the previous champion. To undo a rollback, promote the "
+            "model again."
+        ),
+    ),
     (
         "restore",
         "ringrift.cli.disaster:restore_all",

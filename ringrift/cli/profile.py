@@ -70,13 +70,16 @@ def show(
 @app.command
 def check(profile: Profile, /) -> None:
     """Say whether a node can use a profile, and if not, what is wrong where."""
+    from ringrift.node.runtime.conflicts import find_conflicts
     from ringrift.node.runtime.profile import load_settings
     from ringrift.node.runtime.settings import SettingsError
 
     try:
-        load_settings(profile, os.environ)
+        settings = load_settings(profile, os.environ)
     except SettingsError as error:
         fail(str(error), 2)
+    for conflict in find_conflicts(settings):
+        fail(f"{profile}: {conflict}", 2)
     _warn_about_variables()
     print(f"{profile} can be used")
 

@@ -1,5 +1,6 @@
 """The verbs that change desired state: nodes, configurations, work, members and voters."""
 
+import re
 import sys
 import time
 from typing import TYPE_CHECKING, Annotated, Literal
@@ -19,6 +20,7 @@ from ringrift.cli.target import (
     seconds_in,
 )
 from ringrift.wire import actions
+from ringrift.wire.impact import action_warnings
 from ringrift.wire.join import Role, Timing
 from ringrift.wire.views import WorkView
 
@@ -34,6 +36,7 @@ NodeName = Annotated[
         help="Name or id of a node; the one that is asked, if none.", allow_leading_hyphen=True
     ),
 ]
+Yes = Annotated[bool, flag("Do not ask for confirmation if this would lose the quorum.")]
 ConfigText = Annotated[str, Parameter(help="A configuration, e.g. hex8_2p.")]
 
 
@@ -48,23 +51,29 @@ def drain(
             "given."
         ),
     ] = None,
+    timeout: Annotated[
+        str | None,
+        Parameter(help="Exit with code 1 if the node is not drained in this time, such as 10m."),
+    ] = None,
     detach: Annotated[bool, flag("Do not wait until the node is drained.")] = False,
     target: Target = HERE,
 ) -> None:
     """Let a node claim no more work; its children hand in what they have."""
     for_s = None if deadline is None else seconds_in(deadline, "--deadline", least="1s", most="30d")
+    timeout_s = (
+        None if timeout is None else seconds_in(timeout, "--timeout", least="1s", most="30d")
+    )
     with client_of(target) as client:
         drained = _node_id(client, node)
-        since = _decide(
-            client, actions.SetNodeMode(node=drained, mode="draining", deadline_s=for_s)
-        )
+        request = actions.SetNodeMode(node=drained, mode="draining", deadline_s=for_s)
+        since = _submit_with_warnings(client, request)
         if not detach:
-            _await_drained(client, drained, since)
+            _await_drained(client, drained, since, timeout_s)
 
 
-def _await_drained(client: "Client", node: str, since: int) -> None:
+def _await_drained(client: "Client", node: str, since: int, timeout_s: int | None) -> None:
     """Say how much is left until nothing is; the drain itself goes on if this is interrupted."""
-    told = -1
+    told, started = -1, time.monotonic()
     while True:
         status = client.status()
         if status.applied_index < since:  # a picture from before it was decided
@@ -76,9 +85,13 @@ def _await_drained(client: "Client", node: str, since: int) -> None:
         if found[0].mode == "drained":
             print(f"{node} is drained.")
             return
-        if found[0].items != told:
-            told = found[0].items
-            print(f"{told} items left on {node}; Ctrl-C waits no longer.", file=sys.stderr)
+        items = found[0].items
+        waiting = f"{items} items left on {node}" if items else f"Copying files from {node}"
+        if timeout_s is not None and time.monotonic() - started >= timeout_s:
+            fail(f"Timed out after {timeout_s} s; the drain continues. {waiting}", 1)
+        if items != told:
+            told = items
+            print(f"{waiting}; press Ctrl-C to stop waiting.", file=sys.stderr)
         time.sleep(LOOK_S)
 
 
@@ -88,10 +101,10 @@ def undrain(node: NodeName = None, /, *, target: Target = HERE) -> None:
         _decide(client, actions.SetNodeMode(node=_node_id(client, node), mode="active"))
 
 
-def restart(node: NodeName = None, /, *, target: Target = HERE) -> None:
+def restart(node: NodeName = None, /, *, yes: Yes = False, target: Target = HERE) -> None:
     """End a node cleanly; its sentinel starts it anew."""
     with client_of(target) as client:
-        _decide(client, actions.RestartNode(node=_node_id(client, node)))
+        _submit_with_warnings(client, actions.RestartNode(node=_node_id(client, node)), yes=yes)
 
 
 def pause(config: ConfigText, /, *, target: Target = HERE) -> None:
@@ -112,7 +125,7 @@ def promote(
     target: Target = HERE,
 ) -> None:
     """Make a network champion of its configuration, without a test."""
-    act(target, actions.SetChampion(config=known_config(config), model=_digits(network)))
+    act(target, actions.SetChampion(config=known_config(config), model=hash_prefix(network)))
 
 
 def rollback(config: ConfigText, /, *, target: Target = HERE) -> None:
@@ -128,6 +141,21 @@ def act(target: Target, request: actions.ActionRequest) -> None:
     """Have something decided, and say what came of it."""
     with client_of(target) as client:
         _decide(client, request)
+
+
+def _submit_with_warnings(
+    client: "Client", request: actions.ActionRequest, *, yes: bool = False
+) -> int:
+    """Print an action's warnings and submit it. On a terminal, confirm a loss of quorum first."""
+    warnings = action_warnings(client.status(), request)
+    for warning in warnings:
+        print(f"Warning: {warning.message}", file=sys.stderr)
+    if any(warning.code == "quorum" for warning in warnings) and not yes and sys.stdin.isatty():
+        # The prompt goes to stderr so that it is visible when stdout is redirected.
+        print("Continue? [y/N] ", end="", file=sys.stderr, flush=True)
+        if sys.stdin.readline().strip().lower() not in ("y", "yes"):
+            fail("Cancelled; nothing was changed", 2)
+    return _decide(client, request)
 
 
 def _decide(client: "Client", request: actions.ActionRequest) -> int:
@@ -168,7 +196,7 @@ def known_config(wanted: str) -> str:
 
 work = App(name="work")
 
-Item = Annotated[int, number("Its number.", 1)]
+Item = Annotated[str, Parameter(help="Work item IDs, such as 9 or '#9'.")]
 
 
 @work.command(name="list")
@@ -251,7 +279,7 @@ def add(
         case "evaluation":
             asked = actions.AddEvaluation(
                 config=name, opponent=_player(against or "heuristic-3"), openings=openings,
-                model=None if model is None else _digits(model), priority=priority, node=node,
+                model=None if model is None else hash_prefix(model), priority=priority, node=node,
             )  # fmt: skip
     act(target, asked)
 
@@ -260,27 +288,42 @@ def _player(given: str) -> str:
     """An opponent as the node takes it: the name of a baseline, or digits of a hash."""
     from ringrift.engine.baselines import BASELINES
 
-    return given if given in BASELINES else _digits(given, f", or one of {', '.join(BASELINES)}")
+    return (
+        given
+        if given in BASELINES
+        else hash_prefix(given, "opponent", f", or one of {', '.join(BASELINES)}")
+    )
 
 
-def _digits(given: str, more: str = "") -> str:
-    """A network's hash, or its beginning, as the node takes it."""
-    digits = given.lower()
+def hash_prefix(given: str, noun: str = "model hash", alternatives: str = "") -> str:
+    """Normalize a hexadecimal prefix, or exit with code 2."""
+    digits = given.strip().lower()
     if not (4 <= len(digits) <= 64 and set(digits) <= set("0123456789abcdef")):
-        fail(f"{given!r} is no hash of a network; give 4 hex digits of it or more{more}", 2)
+        fail(f"Invalid {noun} {given!r}: expected 4 to 64 hex digits{alternatives}", 2)
     return digits
 
 
 @work.command
-def cancel(item: Item, /, *, target: Target = HERE) -> None:
-    """Cancel one work item, pending or claimed."""
-    act(target, actions.CancelWork(item=item))
+def cancel(*items: Item, target: Target = HERE) -> None:
+    """Cancel pending or running work items."""
+    for item in _item_ids(items):
+        act(target, actions.CancelWork(item=item))
 
 
 @work.command
-def retry(item: Item, /, *, target: Target = HERE) -> None:
-    """Queue a failed or cancelled item anew."""
-    act(target, actions.RetryWork(item=item))
+def retry(*items: Item, target: Target = HERE) -> None:
+    """Requeue failed or cancelled work items."""
+    for item in _item_ids(items):
+        act(target, actions.RetryWork(item=item))
+
+
+def _item_ids(given: tuple[str, ...]) -> list[int]:
+    if not given:
+        fail("Expected a work item ID, such as 9. An unquoted #9 starts a shell comment", 2)
+    for text in given:
+        if not re.fullmatch(r"#?0*[1-9][0-9]{0,15}", text.strip()):
+            fail(f"Invalid work item ID {text!r}: expected a positive number, such as 9", 2)
+    return [int(text.strip().removeprefix("#")) for text in given]
 
 
 def _line(item: WorkView) -> str:
@@ -344,9 +387,9 @@ def add_voter(member: Member, /, *, target: Target = HERE) -> None:
 
 
 @raft.command
-def remove_peer(member: Member, /, *, target: Target = HERE) -> None:
+def remove_peer(member: Member, /, *, yes: Yes = False, target: Target = HERE) -> None:
     """Make a voter a plain node; the others go on without its vote."""
-    role(member, "node", target=target)
+    role(member, "node", yes=yes, target=target)
 
 
 @operator.command
@@ -355,10 +398,12 @@ def role(
     role: Annotated[Role, Parameter(help="The new role.")],
     /,
     *,
+    yes: Yes = False,
     target: Target = HERE,
 ) -> None:
     """Give a member another role."""
-    act(target, actions.ChangeRole(member=member, role=role))
+    with client_of(target) as client:
+        _submit_with_warnings(client, actions.ChangeRole(member=member, role=role), yes=yes)
 
 
 @operator.command
@@ -377,7 +422,11 @@ def revoke(
 ) -> None:
     """Turn a member away for good; its key is never let in again."""
     with client_of(target) as client:
-        members = [each for each in client.status().members if member in (each.id, each.name)]
+        status = client.status()
+        members = [each for each in status.members if member in (each.id, each.name)]
+        if len(members) == 1 and members[0].id in status.voters:
+            demote = f"ringrift operator role {members[0].id} node"
+            print(f"To revoke a voter, first run `{demote}`.", file=sys.stderr)
         name = members[0].name if len(members) == 1 else member
         for warning in members[0].warnings if len(members) == 1 else ():
             print(warning, file=sys.stderr)
@@ -394,7 +443,9 @@ def timing(
     profile: Annotated[Timing, Parameter(help="How far apart the machines are.")],
     /,
     *,
+    yes: Yes = False,
     target: Target = HERE,
 ) -> None:
     """Choose the timing of the whole cluster; every node starts anew with it."""
-    act(target, actions.SetTiming(timing=profile))
+    with client_of(target) as client:
+        _submit_with_warnings(client, actions.SetTiming(timing=profile), yes=yes)

@@ -15,11 +15,13 @@ from functools import partial
 
 import structlog
 import trio
+from msgspec import UNSET
 from msgspec.structs import replace
 from starlette.routing import Route
 
 from ringrift import __version__
 from ringrift.node.data import replication
+from ringrift.node.data.blobs import BlobError
 from ringrift.node.data.bucket import Backup, Bucket
 from ringrift.node.data.copies import Wanted
 from ringrift.node.data.day import LOOK_S, Day
@@ -27,6 +29,7 @@ from ringrift.node.data.history import Recorder
 from ringrift.node.data.replication import Replication, Retention
 from ringrift.node.health.machine import HostObserver, soft_state
 from ringrift.node.health.observed import Observed
+from ringrift.node.health.settings_check import settings_check
 from ringrift.node.leader import ControllerDriver
 from ringrift.node.lifecycle.bootstrap import Bootstrap
 from ringrift.node.lifecycle.duplicates import DuplicateCheck, has_joined
@@ -35,12 +38,14 @@ from ringrift.node.lifecycle.member import Membership, devices_of, node_name, sl
 from ringrift.node.lifecycle.role_change import RoleChange, keep_agreed
 from ringrift.node.net import routes
 from ringrift.node.net.actions import Operators
+from ringrift.node.net.certificates import pin_of
 from ringrift.node.net.leader_api import LeaderApi
 from ringrift.node.net.probes import probe_app, probe_routes
 from ringrift.node.net.routes import Pictures
 from ringrift.node.net.server import Bind, bind_loopback, bind_unix, serving
 from ringrift.node.net.server import bind as bind_address
 from ringrift.node.net.settings import settings_view
+from ringrift.node.net.tokens import tokens_route
 from ringrift.node.net.views import ProcessInfo
 from ringrift.node.pipeline import departures, expiry, shared
 from ringrift.node.pipeline.allocation import Allocation, Shares
@@ -180,7 +185,7 @@ class Node:
             self.cluster.invite,
             settings,
             clock,
-            lambda sha256: base.blocking(partial(base.blobs.size_of, sha256)),
+            self._obtain_file,
             self.cluster.dead,
         )
         self.supervisor = Supervisor(
@@ -215,7 +220,11 @@ class Node:
             routes.day_route(self.day.view),
             *probe_routes(self.pictures),
         ]
-        inside = [*looking, routes.acting_route(self.operators.act)]
+        inside = [
+            *looking,
+            routes.acting_route(self.operators.act),
+            tokens_route(self._state, self.clock),
+        ]
         restart = partial(self.ending.ask, EXIT_RESTART)
         ttl_s = self.leases.patience.claim_s
         leases = renewing(self.worker, self.cluster.gateway.renew, self.clock, ttl_s)
@@ -242,6 +251,11 @@ class Node:
             Loop("retention", self._retention().run, node.eviction_interval_s),
             *self._backup(),
             *self._controllers(),
+            settings_check(
+                lambda: shared.effective_settings(self._state(), self.base.settings),
+                self._leads,
+                self.clock,
+            ),
         ]
 
     def _open(self, looking: Sequence[Route], inside: Sequence[Route]) -> list[Loop]:
@@ -362,7 +376,7 @@ class Node:
     # The parts that take some words to make.
 
     def _membership(self) -> Membership:
-        identity, settings = self.base.identity, self.base.settings
+        identity, settings, peers = self.base.identity, self.base.settings, self.base.peers
         join = JoinMember(
             node=identity.node_id,
             name=node_name(settings, identity.node_id),
@@ -370,6 +384,7 @@ class Node:
                 self.base.boot,
                 data=str(self.base.paths.data.absolute()),
                 port_offset=self.base.options.port_offset,
+                root=UNSET if peers is None else pin_of(peers.credentials.root),
             ),
             key=self.cluster.key,
         )
@@ -558,6 +573,15 @@ class Node:
         if state.charter.agreed.format < KNOWN_COPIES:
             spare = sys.maxsize  # any network may play again
         return self.replication.wanted(here, spare)
+
+    async def _obtain_file(self, sha256: str) -> int | None:
+        """Verify or fetch a file. Return its size, or None if no intact copy is available."""
+        try:
+            if await self.base.bulk(partial(self.base.blobs.lacking, [sha256])):
+                await self.cluster.fetch(sha256)
+        except BlobError:
+            return None
+        return await self.base.blocking(partial(self.base.blobs.size_of, sha256))
 
     def _full_disks(self) -> set[str]:
         """The nodes whose disks are nearly as full as they may be: these are for new work only."""

@@ -8,7 +8,7 @@ import msgspec
 from ringrift.tui import text
 from ringrift.tui.columns import Cell, Column, Listing
 from ringrift.tui.rows import NO_NAMES, listing
-from ringrift.wire.views import ADOPTED, SettingChangeView, SettingView
+from ringrift.wire.views import ADOPTED, FROM_PROFILE, SettingChangeView, SettingView
 
 NOT_TOLD: Final = "this node is of an earlier release and does not say what it means"
 NO_HISTORY: Final = "this node is of an earlier release and does not say who changed it"
@@ -20,6 +20,8 @@ def plain(value: str | None) -> str:
     """A value as a person writes it: lists by their commas."""
     if value is None:
         return text.UNKNOWN
+    if value == FROM_PROFILE:
+        return "(profile)"
     try:
         decoded = msgspec.json.decode(value)
     except _UNREADABLE:

@@ -12,6 +12,7 @@ from ringrift.wire.job import ConfigName, RunId, Sha256
 from ringrift.wire.join import Role, Timing
 
 Name = Annotated[str, msgspec.Meta(min_length=1, max_length=64)]
+HashPrefix = Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{4,64}$")]
 Seconds = Annotated[int, msgspec.Meta(ge=1, le=30 * 86_400)]
 
 
@@ -52,11 +53,13 @@ class SetConfigMode(_Action, frozen=True, tag="set_config_mode"):
 
 
 class SetChampion(_Action, frozen=True, tag="set_champion"):
-    """Make a network champion without a test: `model` is its hash or the beginning of it, None the
-    champion before this one."""
+    """Promote a model without evaluating it, and continue self-play and training from it.
+
+    `model` is a hash prefix. None rolls back the latest promotion instead.
+    """
 
     config: ConfigName
-    model: Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{4,64}$")] | None = None
+    model: HashPrefix | None = None
     reason: Annotated[str, msgspec.Meta(min_length=1, max_length=200)] = "an operator chose it"
 
 
@@ -97,17 +100,29 @@ class AddEvaluation(_Action, frozen=True, tag="add_evaluation"):
 
     config: ConfigName
     opponent: Annotated[str, msgspec.Meta(pattern="^([0-9a-f]{4,64}|[a-z]{1,20}-[0-9v]{1,10})$")]
-    model: Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{4,64}$")] | None = None
+    model: HashPrefix | None = None
     openings: Annotated[int, msgspec.Meta(ge=20, le=10_000)] | None = None
     priority: Annotated[int, msgspec.Meta(ge=0, le=1_000)] | None = None
     node: Name | None = None
 
 
 class CreateToken(_Action, frozen=True, tag="create_token"):
-    """Make a token by which one newcomer may join; the reply has it, and it is nowhere else."""
+    """Create a join token. Its secret appears only in the reply.
+
+    A `reusable` token admits any number of nodes until it expires. Nodes admitted by an `ephemeral`
+    token leave the cluster when they stop. Both require the role `node`.
+    """
 
     role: Role
     lifetime_s: Seconds
+    reusable: bool | msgspec.UnsetType = msgspec.UNSET
+    ephemeral: bool | msgspec.UnsetType = msgspec.UNSET
+
+
+class RevokeToken(_Action, frozen=True, tag="revoke_token"):
+    """Revoke a join token by its ID. Members that already joined are not affected."""
+
+    token: HashPrefix
 
 
 class ChangeRole(_Action, frozen=True, tag="change_role"):
@@ -132,7 +147,7 @@ class SetTiming(_Action, frozen=True, tag="set_timing"):
 
 class ShareSettings(_Action, frozen=True, tag="share_settings"):
     """Have the whole cluster go by some settings, as (`section.field`, JSON); `GET /settings` has
-    them all."""
+    them all. The value `null` unsets a setting."""
 
     values: Annotated[
         tuple[
@@ -199,6 +214,28 @@ class ImportNetwork(_Action, frozen=True, tag="import_network"):
     outlook: bool | msgspec.UnsetType = msgspec.UNSET
 
 
+class DropGames(_Action, frozen=True, tag="drop_games"):
+    """Exclude the games that match every given filter from training.
+
+    Attributes:
+        node: The node that played them.
+        run: Their self-play run.
+        source: The source that they were imported from.
+        model: The model that played them.
+        config: Their game configuration. At least one other filter is required.
+        undo: Return dropped games to training instead.
+        dry_run: Only count the matching games.
+    """
+
+    node: Name | None = None
+    run: HashPrefix | None = None
+    source: Source | None = None
+    model: HashPrefix | None = None
+    config: ConfigName | None = None
+    undo: bool = False
+    dry_run: bool = False
+
+
 ActionRequest = (
     SetNodeMode
     | RestartNode
@@ -218,6 +255,8 @@ ActionRequest = (
     | TransferLeadership
     | ImportGames
     | ImportNetwork
+    | RevokeToken
+    | DropGames
 )
 
 

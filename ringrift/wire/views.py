@@ -516,6 +516,8 @@ class EventsView(View, frozen=True):
 
 SWITCH: Final = "pipeline.feedback_{}"
 """The setting that turns a loop of feedback on, by its name."""
+FROM_PROFILE: Final = "null"
+"""The JSON value that unsets a cluster setting, so that the profile applies again."""
 ADOPTED: Final = "settings"
 """Who gave a setting that the cluster took over from its leader's profile."""
 
@@ -539,7 +541,7 @@ class SettingView(View, frozen=True):
 
     `by` is who shared it and `before` the value that it had, both None where the profile of the
     node that leads decides. `history` has its changes, newest first. What follows `before` is None
-    from nodes that do not tell it yet.
+    from nodes that do not tell it yet. `was_unset` means that `before` came from the profile.
     """
 
     name: str
@@ -550,6 +552,12 @@ class SettingView(View, frozen=True):
     bounds: str | None = None
     meaning: str | None = None
     history: tuple[SettingChangeView, ...] | None = None
+    was_unset: bool = False
+
+    @property
+    def undo_value(self) -> str | None:
+        """The JSON value that reverses the last change, or None if there was no change."""
+        return FROM_PROFILE if self.was_unset else self.before
 
 
 class SettingsView(View, frozen=True):

@@ -75,7 +75,7 @@ def test_every_command_can_be_decided_and_what_comes_of_it_is_told() -> None:
 
 @pytest.mark.parametrize("event", typing.get_args(e.AnyEvent))
 def test_every_event_tells_itself_in_one_sentence(event: type[e.Event]) -> None:
-    values = {"str": "x" * 64, "int": 3, "float": 1.5, "tuple": ("x" * 64, "y")}
+    values = {"str": "x" * 64, "int": 3, "bool": True, "float": 1.5, "tuple": ("x" * 64, "y")}
     fields = {f.name: values[f.type.__name__] for f in msgspec.structs.fields(event)}
     made = event(**fields)
     assert isinstance(made, e.AnyEvent)

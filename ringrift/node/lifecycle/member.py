@@ -191,7 +191,9 @@ class Membership:
             able = msgspec.structs.replace(life.abilities, gpu=None)
             life = msgspec.structs.replace(life, abilities=able)
         if self.replica.state.charter.agreed.format < SAFE_OPERATIONS:
-            life = msgspec.structs.replace(life, instance=UNSET, data=UNSET, port_offset=UNSET)
+            life = msgspec.structs.replace(
+                life, instance=UNSET, data=UNSET, port_offset=UNSET, root=UNSET
+            )
         if self.replica.state.charter.agreed.format < TOLD_ENDS:
             life = msgspec.structs.replace(life, after=UNSET)
         if self.replica.state.charter.agreed.format >= KNOWN_COPIES:

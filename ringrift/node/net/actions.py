@@ -1,4 +1,4 @@
-"""Makes a command of the log of what an operator asks, and a sentence of what the log answers.
+"""Convert operator actions to Raft commands and format their results.
 
 An action (`wire.actions`) and its command (`state.commands`) have one name and the same fields; the
 command's docstring says what it does.
@@ -12,19 +12,26 @@ from typing import Any
 import msgspec
 
 from ringrift.node.net.access import RequestError
-from ringrift.node.pipeline.evaluation import item_of
-from ringrift.node.pipeline.selfplay import selfplay
-from ringrift.node.pipeline.shared import SHARED, agreed, changed, shared_before, shared_values
-from ringrift.node.pipeline.training import begins_with_lessons, fits
+from ringrift.node.net.game_selection import describe_selection, drop_commands, select_shards
+from ringrift.node.net.manual_work import manual_work
+from ringrift.node.net.references import (
+    resolve_config,
+    resolve_member,
+    resolve_model,
+    resolve_prefix,
+)
+from ringrift.node.net.setting_changes import setting_commands
+from ringrift.node.pipeline.shared import agreed
+from ringrift.node.raft.proposer import SessionLostError
 from ringrift.node.raft.replica import Proposed, ReplicaError
 from ringrift.node.runtime.clock import Clock
-from ringrift.node.runtime.settings import Settings, SettingsError, check_together
+from ringrift.node.runtime.settings import Settings
 from ringrift.node.state import commands, formats
 from ringrift.node.state.commands import AddWork, Command, CommandError
 from ringrift.node.state.results import Done, Queued, Refused, told
 from ringrift.node.state.shards import ShardFacts
 from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import EvaluationWork, Needs, kind_of
+from ringrift.node.state.work import EvaluationWork, kind_of
 from ringrift.wire.actions import (
     ActionReply,
     ActionRequest,
@@ -32,25 +39,41 @@ from ringrift.wire.actions import (
     AddSelfplay,
     AddTraining,
     CreateToken,
+    DropGames,
     ImportGames,
     ImportNetwork,
     ResetCircuits,
+    RevokeToken,
     SetChampion,
     ShareSettings,
     TransferLeadership,
 )
-from ringrift.wire.presets import WITH_OUTLOOK
+from ringrift.wire.setting_text import describe_changes
+from ringrift.wire.tokens import TOKEN_ID_LENGTH
 
 Import = ImportGames | ImportNetwork
 PATIENCE_S = 4.0
 """How long an operator waits for a decision; clients give up at 5 s."""
 LOOK_S = 0.05
 """Between two looks at who leads."""
-UNDECIDED = (
-    "nobody has decided this: no leader answers (a majority of the voters must live); look at "
-    "`ringrift members`, and ask again"
+FETCH_TIMEOUT_S = 2.0
+FORMAT_TIMEOUT_S = 2.0
+OUTCOME_UNKNOWN = (
+    "Timed out waiting for the leader: outcome unknown. The request may still be applied, so check "
+    "`ringrift audit` before retrying"
 )
-ALONE = "this node is a cluster of its own; `ringrift init` founds one that others can join"
+NO_LEADER = (
+    "The cluster has no leader, so the request was not submitted. A majority of the voters must be "
+    "reachable; see `ringrift health`"
+)
+STANDALONE = (
+    "This node is standalone, so other machines cannot join it. Stop it and run `ringrift init` on "
+    "its data directory; its games and models are kept"
+)
+LABEL_ONLY = (
+    "Warning: only the champion changed. Resetting the self-play model and training parent "
+    "requires every node to be upgraded"
+)
 
 
 @dataclass(slots=True)
@@ -59,8 +82,8 @@ class Operators:
 
     `leading` says the term and who leads in it, None for nobody known. `node` is this one, `away`
     are those that cannot be reached; `invite` makes a secret's sha256 and the token that carries
-    the secret, None where nobody can join. `size_of` says how long a file of this node is, None for
-    one that it has not got.
+    the secret, None where nobody can join. `size_of` fetches and verifies a file and returns its
+    size, or None if no intact copy is available.
     """
 
     state: Callable[[], ClusterState]
@@ -74,23 +97,127 @@ class Operators:
     away: Callable[[], AbstractSet[str]] = frozenset
 
     async def act(self, request: ActionRequest, member: str | None = None) -> ActionReply:
-        """Have an action decided that a member asks for, or whoever has this node's socket.
+        """Commit an action for a remote `member`, or for the user of this node's socket.
 
-        The audit names the member, or this node. Raises `RequestError` when it is refused.
+        Raises `RequestError` if it is refused or times out.
         """
-        by, token = self.node if member is None else member, None
-        if isinstance(request, Import):
-            command = command_of(request, self.state(), by, **await self._look_at(request))
-        else:
-            command, token = self._command(request, by)
-        if isinstance(request, ShareSettings):
-            for before in shared_before(
-                self.state(), self.settings, self.node, dict(request.values)
-            ):
-                await self._decide(before)
+        by = self.node if member is None else member
+        await self._await_format()
+        match request:
+            case ImportGames() | ImportNetwork():
+                command = command_of(request, self.state(), by, **await self._look_at(request))
+            case AddSelfplay() | AddTraining() | AddEvaluation():
+                settings = agreed(self.state(), self.settings.pipeline)
+                command = manual_work(self.state(), request, settings, self.away(), by)
+                if isinstance(work := command.payload, EvaluationWork):
+                    for model in self.state().models.rows.keys() & {work.candidate, work.opponent}:
+                        await self._require_file(model, "Choose another model")
+            case CreateToken():
+                return await self._create_token(request, by)
+            case RevokeToken():
+                return await self._revoke_token(request, by)
+            case ShareSettings():
+                return await self._change_settings(request, by)
+            case SetChampion():
+                return await self._change_champion(request, by)
+            case DropGames():
+                return await self._drop_games(request, by)
+            case _:
+                command = command_of(request, self.state(), by)
         if isinstance(command, commands.TransferLeadership):
             return await self._hand_over(command)
-        return _reply(command, await self._decide(command), token)
+        return await self._submit(command)
+
+    async def _await_format(self) -> None:
+        """Wait briefly while a new or fully upgraded cluster raises its state format."""
+        with self.clock.at_most(FORMAT_TIMEOUT_S):
+            while (
+                (state := self.state()).charter.agreed.format < formats.NEWEST
+                and self.leading()[1] is not None
+                and not state.members.behind(formats.NEWEST, state.voters)
+            ):
+                await self.clock.sleep(LOOK_S)
+
+    async def _create_token(self, request: CreateToken, by: str) -> ActionReply:
+        if self.invite is None:
+            raise RequestError(409, STANDALONE)
+        digest, token = self.invite()
+        reply = await self._submit(command_of(request, self.state(), by, token=digest))
+        return msgspec.structs.replace(reply, token=token)
+
+    async def _revoke_token(self, request: RevokeToken, by: str) -> ActionReply:
+        digest = resolve_prefix(request.token, self.state().tokens.rows, "token")
+        reply = await self._submit(commands.ExpireToken(token=digest, by=by))
+        return ActionReply(reply.index, f"revoked token {digest[:TOKEN_ID_LENGTH]}")
+
+    async def _change_settings(self, request: ShareSettings, by: str) -> ActionReply:
+        *before, change = setting_commands(self.state(), self.settings, dict(request.values), by)
+        for command in before:
+            await self._submit(command)
+        reply = await self._submit(change)
+        return ActionReply(reply.index, f"{describe_changes(change.values)} for the whole cluster")
+
+    async def _change_champion(self, request: SetChampion, by: str) -> ActionReply:
+        """Promote the requested model, or roll back if there is none."""
+        state, config, reason = self.state(), request.config, request.reason
+        row = resolve_config(state, config)
+        supported = state.charter.agreed.format >= formats.SAFE_OPERATIONS
+        if request.model is not None:
+            model = resolve_model(state, config, request.model)
+        else:
+            previous = state.models.champion_before(row)
+            model = None if previous is None else previous.sha256
+        if model is not None:
+            await self._require_file(model, "Use `ringrift promote` to choose another model")
+        if request.model is None and row.champion is not None and supported:
+            return await self._submit(
+                commands.RollBack(config=config, champion=row.champion, reason=reason, by=by)
+            )
+        if model is None:
+            raise RequestError(409, f"{config} has no earlier champion to roll back to")
+        reply = await self._submit(
+            commands.SetChampion(
+                config=config,
+                model=model,
+                reason=reason,
+                restart_lineage=supported or msgspec.UNSET,
+                by=by,
+            )
+        )
+        return reply if supported else ActionReply(reply.index, f"{reply.text}. {LABEL_ONLY}")
+
+    async def _require_file(self, model: str, advice: str) -> None:
+        """Raise `RequestError` unless an intact copy of a registered model can be fetched."""
+        with self.clock.at_most(FETCH_TIMEOUT_S):
+            if await self.size_of(model) is not None:
+                return
+            raise RequestError(
+                409,
+                f"No reachable node has an intact file for model {model[:12]}; it may have been "
+                f"deleted by retention. {advice}",
+            )
+        # The link is slow. Holders keep their reports current only for files that are in use.
+        if model not in self.state().networks_at_hand(self.away()):
+            raise RequestError(
+                503, f"Timed out fetching model {model[:12]}. Nothing was changed; try again"
+            )
+
+    async def _drop_games(self, request: DropGames, by: str) -> ActionReply:
+        shards, index = select_shards(self.state(), request), self.state().index
+        games = sum(shard.facts.games for shard in shards)
+        matched = f"{games} games in {len(shards)} shards ({describe_selection(request)})"
+        if request.dry_run:
+            return ActionReply(index, f"would {'restore' if request.undo else 'drop'} {matched}")
+        for command in drop_commands(request, shards, by):
+            index = (await self._submit(command)).index
+        if request.undo:
+            return ActionReply(index, f"restored {matched}")
+        grace_h = agreed(self.state(), self.settings.pipeline).undo_grace_s / 3600
+        undo = f"`ringrift games undrop` with the same options reverses this for {grace_h:.4g} h"
+        return ActionReply(index, f"dropped {matched}; {undo}")
+
+    async def _submit(self, command: Command) -> ActionReply:
+        return _reply(command, await self._decide(command))
 
     async def _hand_over(self, wish: commands.TransferLeadership) -> ActionReply:
         """Have another voter lead, and see to it for as long as an operator waits.
@@ -98,7 +225,7 @@ class Operators:
         A wish ends with the term in which it was decided. Where a third voter won the election, it
         is decided anew.
         """
-        reply = None
+        reply, former = None, None
         with self.clock.at_most(PATIENCE_S):
             former = await self._elected(0, None)
             while True:
@@ -109,8 +236,10 @@ class Operators:
                     name = self.state().members.rows[leader].name
                     return msgspec.structs.replace(reply, text=f"{name} leads now")
         if reply is None:
-            raise RequestError(503, UNDECIDED)
-        return msgspec.structs.replace(reply, text=f"{reply.text}, and has not yet")
+            raise RequestError(503, NO_LEADER if former is None else OUTCOME_UNKNOWN)
+        return msgspec.structs.replace(
+            reply, text="leadership transfer was requested, but has not finished: outcome unknown"
+        )
 
     async def _elected(self, term: int, wanted: str | None) -> str:
         """Who leads as soon as a term is over, or somebody wanted leads."""
@@ -129,10 +258,14 @@ class Operators:
                 proposed = await self.propose(command)
         except CommandError as error:
             raise RequestError(403, str(error)) from error
+        except SessionLostError as error:
+            raise RequestError(503, f"The request was not applied. {error}") from error
         except ReplicaError as error:
-            raise RequestError(503, f"nothing can be decided now: {error}") from error
+            raise RequestError(
+                503, f"The request was interrupted: outcome unknown. {error}"
+            ) from error
         if proposed is None:
-            raise RequestError(503, UNDECIDED)
+            raise RequestError(503, OUTCOME_UNKNOWN)
         return proposed
 
     async def _look_at(self, request: Import) -> dict[str, object]:
@@ -154,77 +287,15 @@ class Operators:
             )
         return size
 
-    def _command(self, request: ActionRequest, by: str) -> tuple[Command, str | None]:
-        """The command of an action, and the token that it makes good."""
-        state = self.state()
-        match request:
-            case AddSelfplay() | AddTraining() | AddEvaluation():
-                return self._by_hand(request, by), None
-            case CreateToken():
-                if self.invite is None:
-                    raise RequestError(409, ALONE)
-                digest, token = self.invite()
-                return command_of(request, state, by, token=digest), token
-            case ShareSettings():
-                check_shared(state, self.settings, dict(request.values))
-                return command_of(request, state, by), None
-            case _:
-                return command_of(request, state, by), None
 
-    def _by_hand(self, request: AddSelfplay | AddTraining | AddEvaluation, by: str) -> AddWork:
-        """The item of work that the leader would queue, but for what was asked."""
-        state, config = self.state(), request.config
-        _require_config(config, state)
-        settings = agreed(state, self.settings.pipeline)
-        match request:
-            case AddSelfplay(games=games):
-                usual = selfplay(config, settings)
-                payload = msgspec.structs.replace(usual.payload, games=games)
-                if begins_with_lessons(state, config, settings):
-                    payload = msgspec.structs.replace(payload, teacher=settings.warm_start)
-                usual = msgspec.structs.replace(usual, payload=payload)
-            case AddTraining():
-                due = fits(state, state.configs.rows[config], settings, self.away())
-                if not due:
-                    raise RequestError(
-                        409, f"no node that can be reached has games and networks of {config}"
-                    )
-                (usual,) = due
-            case AddEvaluation():
-                candidate = _network(state, config, request.model or _strongest(state, config))
-                opponent = _opponent(state, config, request.opponent)
-                if candidate == opponent:
-                    raise RequestError(409, "a network is not measured against itself")
-                if state.models.rows[candidate].verdict is None:
-                    raise RequestError(
-                        409,
-                        f"{candidate[:12]} is being measured; ask again when it has its verdict",
-                    )
-                work = EvaluationWork(
-                    candidate=candidate,
-                    opponent=opponent,
-                    openings=request.openings or settings.evaluation_openings,
-                    simulations=settings.evaluation_simulations,
-                )
-                longer = work.openings / settings.evaluation_openings
-                usual = item_of(config, work, settings, settings.timeout_factor * max(1, longer))
-        return msgspec.structs.replace(
-            usual,
-            priority=usual.priority if request.priority is None else request.priority,
-            target=None if request.node is None else _node_id(request.node, state),
-            needs=usual.needs if request.node is None else Needs(),  # it was chosen by hand
-            by=by,
-        )
-
-
-def _reply(command: Command, proposed: Proposed, token: str | None = None) -> ActionReply:
+def _reply(command: Command, proposed: Proposed) -> ActionReply:
     """What the log answered to an operator's command. Raises `RequestError` when it refused."""
     match proposed.result:
         case Queued(item=item) if isinstance(command, AddWork):
             what = f"{kind_of(command.payload)} of {command.config} is queued as #{item}"
-            return ActionReply(proposed.index, what, token)
+            return ActionReply(proposed.index, what)
         case Done() | Queued() as result:
-            return ActionReply(proposed.index, told(result), token)
+            return ActionReply(proposed.index, told(result))
         case Refused(reason=reason):
             raise RequestError(409, reason)
         case result:
@@ -243,97 +314,9 @@ def command_of(request: ActionRequest, state: ClusterState, by: str, **more: obj
         fields["term"] = state.term
     for name in ("node", "member", "to"):
         if fields.get(name) is not None:
-            fields[name] = _node_id(fields[name], state)
+            fields[name] = resolve_member(state, fields[name])
     if "config" in fields:
-        _require_config(fields["config"], state)
-    if isinstance(request, SetChampion):
-        fields["model"] = (
-            _former_champion(state, request.config)
-            if request.model is None
-            else _network(state, request.config, request.model)
-        )
+        resolve_config(state, fields["config"])
     if "item" in fields and fields["item"] not in state.work.rows:
         raise RequestError(404, f"item {fields['item']} does not exist (any more)")
     return getattr(commands, type(request).__name__)(**fields, by=by)
-
-
-def check_shared(state: ClusterState, own: Settings, values: dict[str, str]) -> None:
-    """Raise `RequestError` for a setting that does not exist, is not shared, or cannot be so."""
-    known = [name for name, _ in shared_values(own)]
-    wanted = msgspec.structs.replace(
-        own, **{section: agreed(state, getattr(own, section)) for section in SHARED}
-    )
-    for name, value in values.items():
-        section, _, field = name.partition(".")
-        if name not in known:
-            there_are = ", ".join(known)
-            raise RequestError(404, f"{name} is no setting of a cluster; there are {there_are}")
-        try:
-            part = changed(getattr(wanted, section), {field: value})
-        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-            raise RequestError(400, f"{name} cannot be {value[:80]}: {error}") from error
-        wanted = msgspec.structs.replace(wanted, **{section: part})
-    try:
-        check_together(wanted, lambda *_: "the cluster's settings")
-    except SettingsError as error:
-        raise RequestError(400, str(error)) from error
-    # An older leader would pass over these without a word.
-    newer = {
-        "pipeline.network": wanted.pipeline.network in WITH_OUTLOOK,
-        "pipeline.searches": bool(wanted.pipeline.searches),
-        "pipeline.feedback_growth": wanted.pipeline.feedback_growth,
-    }
-    for name in values:
-        if newer.get(name) and state.charter.agreed.format < formats.OUTLOOKS:
-            raise RequestError(409, f"{name}: not all nodes know this value; upgrade them first")
-
-
-def _require_config(config: str, state: ClusterState) -> None:
-    if config not in state.configs.rows:
-        known = ", ".join(state.configs.rows)
-        raise RequestError(404, f"config {config} is not trained here; there are {known}")
-
-
-def _former_champion(state: ClusterState, config: str) -> str:
-    """The champion before the one of now."""
-    before = state.models.champion_before(state.configs.rows[config])
-    if before is None:
-        raise RequestError(409, f"{config} has no earlier champion to go back to")
-    return before.sha256
-
-
-def _strongest(state: ClusterState, config: str) -> str:
-    """The champion."""
-    champion = state.configs.rows[config].champion
-    if champion is None:
-        raise RequestError(409, f"{config} has no champion yet; name a network with --model")
-    return champion
-
-
-def _network(state: ClusterState, config: str, digits: str) -> str:
-    """The network of a configuration whose hash begins like this."""
-    known = (model.sha256 for model in state.models.of(config))
-    named = [sha256 for sha256 in known if sha256.startswith(digits)]
-    if len(named) != 1:
-        several = "begins the hashes of several networks" if named else "is no network"
-        raise RequestError(404, f"{digits} {several} of {config}")
-    return named[0]
-
-
-def _opponent(state: ClusterState, config: str, given: str) -> str:
-    """A network as above, or a baseline: whether that exists, only the children know."""
-    is_baseline = "-" in given
-    return given if is_baseline else _network(state, config, given)
-
-
-def _node_id(given: str, state: ClusterState) -> str:
-    """Return the id of a node given by id, or by a name that only one member has."""
-    rows = state.members.rows
-    if given in rows:
-        return given
-    named = [row.id for row in rows.values() if row.name == given]
-    if len(named) != 1:
-        known = ", ".join(rows)
-        several = "names several nodes" if named else "does not exist"
-        raise RequestError(404, f"node {given!r} {several}; give an id: {known}")
-    return named[0]

@@ -12,11 +12,11 @@ from functools import lru_cache
 
 from msgspec.structs import replace
 
-from ringrift.node.pipeline.shared import SHARED, agreed, shared_values
+from ringrift.node.pipeline.shared import SHARED, effective_settings, shared_values
 from ringrift.node.runtime.settings import Settings, meanings
 from ringrift.node.state.charter import AuditLine, SharedSetting
 from ringrift.node.state.state import ClusterState
-from ringrift.wire.views import SettingChangeView, SettingsView, SettingView
+from ringrift.wire.views import FROM_PROFILE, SettingChangeView, SettingsView, SettingView
 
 MOST_LINES = 200
 """How many lines of the audit are read for the history of settings, the newest."""
@@ -27,7 +27,7 @@ _PAIR = re.compile(rf"(?:, )?\(({_TEXT}), ({_TEXT})\)")
 
 def settings_view(state: ClusterState, own: Settings) -> SettingsView:
     """By what the cluster goes now, where this node's profile is `own`."""
-    now = replace(own, pipeline=agreed(state, own.pipeline), promotion=agreed(state, own.promotion))
+    now, profile = effective_settings(state, own), dict(shared_values(own))
     known = {
         f"{section}.{each.field}": each
         for section, kind in SHARED.items()
@@ -39,8 +39,9 @@ def settings_view(state: ClusterState, own: Settings) -> SettingsView:
             SettingView(
                 name=name,
                 value=value,
-                by=row.by if row else None,
-                before=row.before if row else None,
+                by=row.by if row and row.value != FROM_PROFILE else None,
+                before=profile[name] if before == FROM_PROFILE else before,
+                was_unset=before == FROM_PROFILE,
                 default=known[name].default,
                 bounds=known[name].bounds,
                 meaning=known[name].words,
@@ -48,6 +49,7 @@ def settings_view(state: ClusterState, own: Settings) -> SettingsView:
             )
             for name, value in shared_values(now)
             for row in [rows.get(name)]
+            for before in [row.before if row else None]
         )
     )
 
@@ -88,7 +90,7 @@ def _history(
     """The changes of a setting, newest first."""
     at = next((line.at for line in given if line.index == row.index), None)
     last = SettingChangeView(index=row.index, at=at, by=row.by, value=row.value)
-    if row.before is None:  # nobody had given it a value before
+    if row.before is None:  # This is its first value.
         return (last,)
     known = [
         SettingChangeView(index=line.index, at=line.at, by=line.by, value=line.values.get(name))

@@ -3,9 +3,11 @@
 What the cluster does must not change when another node leads. So from the second machine on, the
 leader's profile is what all go by; afterwards only operators change it (`ringrift config`). A node
 alone goes by its own profile, as whoever edits that expects.
+
+The stored value `FROM_PROFILE` means that a setting is unset. It is valid for no setting, so
+earlier releases also fall back to their profile.
 """
 
-from collections.abc import Container
 from contextlib import suppress
 from functools import lru_cache
 from typing import Any, TypeVar, cast
@@ -23,7 +25,7 @@ from ringrift.node.state.commands import Command, ShareSettings
 from ringrift.node.state.formats import KNOWN_COPIES
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.decoding import convert
-from ringrift.wire.views import ADOPTED
+from ringrift.wire.views import ADOPTED, FROM_PROFILE
 
 S = TypeVar("S", PipelineSettings, PromotionSettings)
 SHARED: dict[str, type[PipelineSettings | PromotionSettings]] = {
@@ -41,9 +43,20 @@ def agreed(state: ClusterState, own: S) -> S:
     given = tuple(
         (name.removeprefix(f"{section}."), row.value)
         for name, row in state.settings.rows.items()
-        if name.startswith(f"{section}.")
+        if name.startswith(f"{section}.") and row.value != FROM_PROFILE
     )
     return cast("S", _with(own, given)) if given else own
+
+
+def effective_settings(state: ClusterState, profile: Settings) -> Settings:
+    """Return this node's profile with all cluster settings applied."""
+    sections = {section: agreed(state, getattr(profile, section)) for section in SHARED}
+    return msgspec.structs.replace(profile, **sections)
+
+
+def follows_profile(state: ClusterState) -> bool:
+    """Whether the cluster has a single machine, so that unset settings follow its profile."""
+    return sum(row.life is not None for row in state.members.machines()) <= 1
 
 
 @lru_cache(maxsize=16)
@@ -94,29 +107,14 @@ def shared_values(settings: Settings) -> tuple[tuple[str, str], ...]:
     )
 
 
-def shared_before(
-    state: ClusterState, settings: Settings, node: str, names: Container[str]
-) -> list[Command]:
-    """Have a node alone share what its profile says of these settings, before they change.
-
-    So the first change can be undone, too. Where there are several machines, `adopt` did it.
-    """
-    alone = [row.id for row in state.members.machines()] == [node]
-    missing = tuple(
-        (name, value)
-        for name, value in shared_values(settings)
-        if name in names and name not in state.settings.rows
-    )
-    return [ShareSettings(values=missing, by=ADOPTED)] if alone and missing else []
-
-
 def adopt(state: ClusterState, settings: Settings) -> list[Command]:
     """Have the cluster go by this leader's profile, where nothing is shared yet, once there is a
     second machine."""
-    several = sum(row.life is not None for row in state.members.machines()) > 1
-    if state.charter.agreed.format < KNOWN_COPIES or not several:
+    if state.charter.agreed.format < KNOWN_COPIES or follows_profile(state):
         return []
     missing = tuple(
-        (name, value) for name, value in shared_values(settings) if name not in state.settings.rows
+        (name, value)
+        for name, value in shared_values(settings)
+        if state.settings.value(name) in (None, FROM_PROFILE)
     )
     return [ShareSettings(values=missing, by=ADOPTED)] if missing else []

@@ -20,6 +20,7 @@ from ringrift.node.state.results import Done, Effect, Refused, Result, SessionLo
 from ringrift.node.state.table import Table
 from ringrift.wire.events import FormatRaised, SettingsChanged, TimingChanged, TransferRequested
 from ringrift.wire.join import Timing
+from ringrift.wire.setting_text import describe_changes
 
 _KEY = "cluster"
 
@@ -105,7 +106,7 @@ class SharedSettings:
         for name, value in changed:
             self.rows[name] = SharedSetting(value, self.value(name), by, index)
         said = ", ".join(f"{name} is now {value}" for name, value in changed)[:200]
-        event = SettingsChanged(names=said, count=len(changed))
+        event = SettingsChanged(names=describe_changes(changed), count=len(changed))
         return Effect(Done(f"{said} for the whole cluster"), (event,))
 
     def value(self, name: str) -> str | None:

@@ -126,6 +126,7 @@ SINCE: dict[str, int] = {
     "Boot.instance": SAFE_OPERATIONS,
     "Boot.data": SAFE_OPERATIONS,
     "Boot.port_offset": SAFE_OPERATIONS,
+    "Boot.root": SAFE_OPERATIONS,
     "CreateToken.reusable": SAFE_OPERATIONS,
     "CreateToken.ephemeral": SAFE_OPERATIONS,
     "DropGames": SAFE_OPERATIONS,

@@ -76,6 +76,7 @@ class Boot(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     time: both from format 3 on. `after` says how the life before ended, if its sentinel saw that:
     from format 8 on. From format 10, `instance` is the provider's instance ID, and `data` and
     `port_offset` are its command-line options, for suggesting commands while it is down.
+    `root` is the SHA-256 of the root certificate, which a restore checks the root key against.
     """
 
     boot: Annotated[int, msgspec.Meta(ge=1, le=2**53)]
@@ -90,6 +91,7 @@ class Boot(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     instance: Annotated[str, msgspec.Meta(max_length=128)] | UnsetType = UNSET
     data: Annotated[str, msgspec.Meta(max_length=4096)] | UnsetType = UNSET
     port_offset: Annotated[int, msgspec.Meta(ge=0, le=65_535)] | UnsetType = UNSET
+    root: Sha256 | UnsetType = UNSET
 
 
 class Member(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):

@@ -26,12 +26,13 @@ from ringrift.wire.actions import (
     CancelWork,
     ChangeRole,
     CreateToken,
+    DropGames,
     ImportGames,
     ImportNetwork,
     RestartNode,
     RetryWork,
     RevokeMember,
-    SetChampion,
+    RevokeToken,
     SetConfigMode,
     SetNodeMode,
     SetTiming,
@@ -114,37 +115,9 @@ def test_an_action_becomes_its_command(request_: ActionRequest, command: Command
     assert command_of(request_, ledger().state, "n") == command
 
 
-def test_a_champion_is_named_by_the_beginning_of_its_hash_or_is_the_one_before() -> None:
-    made = Ledger.founded(agreed=3)
-    models = [made.publish(number << 240) for number in (0xABC1, 0xABC2, 0xDEF0)]
-
-    def choose(digits: str | None) -> Command:
-        command = command_of(SetChampion(config="hex8_2p", model=digits), made.state, "n")
-        made.do(command)
-        return command
-
-    with pytest.raises(RequestError, match="no earlier champion") as caught:
-        choose(None)
-    assert caught.value.status == 409
-    for digits, model in (("abc2", models[1]), ("def0", models[2]), (None, models[1])):
-        said = c.SetChampion(config="hex8_2p", model=model, reason="an operator chose it", by="n")
-        assert choose(digits) == said
-    for digits, why in (("abcd", "is no network"), ("abc", "begins the hashes of several")):
-        with pytest.raises(RequestError, match=why):
-            choose(digits)
-
-
-def test_a_rollback_undoes_what_an_operator_chose_whatever_its_generation() -> None:
-    made = Ledger.founded(agreed=3)
-    first, second = (made.publish(number << 240) for number in (0xABC1, 0xABC2))
-    for digits, champion in (("abc2", second), ("abc1", first), (None, second), (None, first)):
-        made.do(command_of(SetChampion(config="hex8_2p", model=digits), made.state, "n"))
-        assert made.state.configs.rows["hex8_2p"].champion == champion
-
-
 def test_what_an_action_says_its_command_says_in_the_same_words() -> None:
     for action in get_args(ActionRequest):
-        if action not in (AddSelfplay, AddTraining, AddEvaluation):  # these queue ordinary work
+        if action not in (AddSelfplay, AddTraining, AddEvaluation, DropGames, RevokeToken):
             command = getattr(c, action.__name__)
             assert set(action.__struct_fields__) < set(command.__struct_fields__)
 
@@ -152,9 +125,9 @@ def test_what_an_action_says_its_command_says_in_the_same_words() -> None:
 @pytest.mark.parametrize(
     ("request_", "words"),
     [
-        (SetNodeMode(node="y", mode="active"), "node 'y' does not exist; give an id: n, x-1, x-2"),
-        (RestartNode(node="x"), "node 'x' names several nodes"),
-        (SetConfigMode(config="square8_2p", mode="paused"), "there are hex8_2p"),
+        (SetNodeMode(node="y", mode="active"), "n, x-1, x-2"),
+        (RestartNode(node="x"), "x-1, x-2"),
+        (SetConfigMode(config="square8_2p", mode="paused"), "hex8_2p"),
         (CancelWork(item=99), "item 99 does not exist"),
         (RetryWork(item=99), "item 99 does not exist"),
     ],
@@ -189,7 +162,7 @@ async def test_the_first_change_of_a_setting_can_be_undone() -> None:
     await operators(made).act(ShareSettings(values=(("pipeline.batch_size", "32"),)))
     row = made.state.settings.rows["pipeline.batch_size"]
     assert (row.value, row.by) == ("32", "n")
-    assert row.before == str(SETTINGS.pipeline.batch_size)
+    assert row.before == "null"
     assert list(made.state.settings.rows) == ["pipeline.batch_size"]
 
 
@@ -264,7 +237,7 @@ async def test_selfplay_by_hand_has_the_teacher_of_a_warm_start() -> None:
 
 async def test_a_fit_that_is_not_due_is_queued_on_all_that_there_is() -> None:
     made = ledger()
-    with pytest.raises(RequestError, match="games and networks of hex8_2p"):
+    with pytest.raises(RequestError, match="games and models of hex8_2p"):
         await operators(made).act(AddTraining(config="hex8_2p"))
     made.register(1)
     reply = await operators(made).act(AddTraining(config="hex8_2p", node="x-2"))
@@ -331,7 +304,7 @@ async def test_where_nobody_leads_it_is_said_before_the_asker_gives_up(
     lost = Operators(
         lambda: ledger().state, propose, nobody, "n", None, SETTINGS, VirtualClock(), size_of
     )
-    with pytest.raises(RequestError, match="no leader answers") as caught:
+    with pytest.raises(RequestError, match="outcome unknown") as caught:
         await lost.act(RestartNode(node="n"))
     assert caught.value.status == 503
     assert trio.current_time() < 5
@@ -372,7 +345,7 @@ class Elections:
         ("a", ("b", "n", "a"), "a leads now"),
         (None, ("n", "b"), "b leads now"),
         ("n", (None,), "n leads now"),
-        ("a", (None,), "the leader of term 4 hands over to a, and has not yet"),
+        ("a", (None,), "leadership transfer was requested, but has not finished: outcome unknown"),
     ],
 )
 async def test_who_is_to_lead_is_elected_again_where_another_won(

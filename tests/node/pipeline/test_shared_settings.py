@@ -5,7 +5,7 @@ from cluster_support import Ledger, joins
 from msgspec.structs import replace
 
 from ringrift.node.net.access import RequestError
-from ringrift.node.net.actions import check_shared
+from ringrift.node.net.setting_changes import setting_commands
 from ringrift.node.pipeline import shared
 from ringrift.node.pipeline.shared import agreed
 from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings, Settings
@@ -62,17 +62,17 @@ def test_what_a_later_version_shares_is_passed_over() -> None:
 @pytest.mark.parametrize(
     ("values", "status", "why"),
     [
-        ({"pipeline.batchsize": "1"}, 404, "no setting of a cluster; there are pipeline.configs"),
-        ({"node.name": '"x"'}, 404, "no setting of a cluster"),
+        ({"pipeline.batchsize": "1"}, 404, "expected one of pipeline.configs"),
+        ({"node.name": '"x"'}, 404, "Unknown cluster setting"),
         ({"pipeline.batch_size": "0"}, 400, "pipeline.batch_size cannot be 0: Expected"),
         ({"pipeline.batch_size": "many"}, 400, "cannot be many"),
         ({"pipeline.configs": '["hex9_2p"]'}, 400, "cannot be"),
         ({"pipeline.full_considered": "64"}, 400, "must not exceed full_simulations"),
         ({"pipeline.priorities": '["hex9_2p=2"]'}, 400, "'hex9_2p' is unknown; valid are "),
         ({"pipeline.priorities": '["hex8_2p=5"]'}, 400, "'hex8_2p=5' needs a number from 0.25 to"),
-        ({"pipeline.network": '"scout"'}, 409, "not all nodes know this value; upgrade"),
-        ({"pipeline.searches": '["hex8_2p=2"]'}, 409, "searches: not all nodes know"),
-        ({"pipeline.feedback_growth": "true"}, 409, "feedback_growth: not all nodes know"),
+        ({"pipeline.network": '"scout"'}, 409, "upgrade"),
+        ({"pipeline.searches": '["hex8_2p=2"]'}, 409, "searches: some nodes"),
+        ({"pipeline.feedback_growth": "true"}, 409, "feedback_growth: some nodes"),
         ({"pipeline.searches": '["hex8_2p=64"]'}, 400, "searches: 'hex8_2p=64' needs a number"),
         ({"pipeline.priorities": '["hex8_2p"]'}, 400, "needs a number .*, as in hex8_2p=2"),
         ({"pipeline.priorities": '["hex8_2p=nan"]'}, 400, "needs a number from 0.25 to 4"),
@@ -83,7 +83,7 @@ def test_a_setting_that_cannot_be_is_refused_with_what_is_wrong(
     values: dict[str, str], status: int, why: str
 ) -> None:
     with pytest.raises(RequestError, match=why) as caught:
-        check_shared(Ledger.founded(agreed=3).state, FIRST, values)
+        setting_commands(Ledger.founded(agreed=3).state, FIRST, values, "n")
     assert caught.value.status == status
 
 
@@ -92,9 +92,9 @@ def test_settings_that_belong_together_are_changed_together() -> None:
     ledger.do(joins("m", supports=3))
     ledger.do(shared.adopt(ledger.state, FIRST)[0])
     together = {"pipeline.full_considered": "64", "pipeline.full_simulations": "128"}
-    check_shared(ledger.state, SECOND, together)
+    setting_commands(ledger.state, SECOND, together, "n")
     with pytest.raises(RequestError, match="must not exceed"):
-        check_shared(ledger.state, SECOND, {"pipeline.full_simulations": "8"})
+        setting_commands(ledger.state, SECOND, {"pipeline.full_simulations": "8"}, "n")
 
 
 def test_what_is_not_shared_yet_is_taken_from_who_leads_then() -> None:

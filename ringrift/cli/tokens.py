@@ -1,0 +1,85 @@
+"""`ringrift token`: create, list and revoke join tokens."""
+
+import datetime as dt
+import hashlib
+from typing import Annotated
+
+from cyclopts import App, Parameter
+from msgspec import UNSET
+
+from ringrift.cli.steer import act, hash_prefix
+from ringrift.cli.target import HERE, AsJson, Target, client_of, fail, flag, print_json, seconds_in
+from ringrift.wire.actions import CreateToken, RevokeToken
+from ringrift.wire.join import Role, WordError, read_token
+
+app = App(name="token")
+
+
+@app.command
+def create(
+    *,
+    role: Annotated[
+        Role, Parameter(help="Role of the new member. Workers have the role node.")
+    ] = "node",
+    lifetime: Annotated[
+        str, Parameter(help="Time until the token expires, such as 30m or 7d (at most 30d).")
+    ] = "1h",
+    reusable: Annotated[bool, flag("Admit any number of workers until the token expires.")] = False,
+    ephemeral: Annotated[
+        bool | None,
+        Parameter(
+            help="Workers leave the cluster when they stop or stay unreachable. This is the "
+            "default for reusable tokens."
+        ),
+    ] = None,
+    target: Target = HERE,
+) -> None:
+    """Create a join token and print it. By default it can be used once."""
+    seconds = seconds_in(lifetime, "--lifetime", least="1s", most="30d")
+    if (reusable or ephemeral) and role != "node":
+        fail(f"--reusable and --ephemeral require --role node. Create one token for each {role}", 2)
+    # Earlier releases reject these fields, so they are sent only when set.
+    request = CreateToken(
+        role=role,
+        lifetime_s=seconds,
+        reusable=reusable or UNSET,
+        ephemeral=(reusable if ephemeral is None else ephemeral) or UNSET,
+    )
+    with client_of(target) as client:
+        print(client.act(request).token)
+
+
+@app.command(name="list")
+def list_tokens(*, target: Target = HERE, as_json: AsJson = False) -> None:
+    """List unexpired join tokens. Their secrets are not stored and cannot be shown."""
+    with client_of(target) as client:
+        tokens = client.tokens()
+    if as_json:
+        print_json(tokens)
+        return
+    if not tokens:
+        print("No unexpired tokens.")
+        return
+    row = "{:<12}  {:<8}  {:<10}  {:<9}  {:>4}  {}".format
+    print(row("ID", "ROLE", "TYPE", "EPHEMERAL", "USES", "EXPIRES"))
+    for token in tokens:
+        kind = "reusable" if token.reusable else "single-use"
+        ephemeral = "yes" if token.ephemeral else "no"
+        expires = f"{dt.datetime.fromtimestamp(token.expires_at).astimezone():%Y-%m-%d %H:%M %Z}"
+        print(row(token.id, token.role, kind, ephemeral, token.uses, expires))
+
+
+@app.command
+def revoke(
+    token: Annotated[str, Parameter(help="ID from `ringrift token list`, or the token itself.")],
+    /,
+    *,
+    target: Target = HERE,
+) -> None:
+    """Revoke a join token. Members that already joined are not affected."""
+    if "." in token:
+        try:
+            token = hashlib.sha256(read_token(token).secret).hexdigest()
+        except WordError as error:
+            fail(str(error), 2)
+    act(target, RevokeToken(token=hash_prefix(token, "token ID")))

@@ -1,0 +1,43 @@
+"""Report conflicts in the settings that a running node uses."""
+
+from collections.abc import Callable
+
+from ringrift.node.pipeline.shared import SHARED
+from ringrift.node.runtime.clock import Clock
+from ringrift.node.runtime.conflicts import Conflict, find_conflicts
+from ringrift.node.runtime.loops import Loop, Pulse
+from ringrift.node.runtime.settings import Settings
+from ringrift.wire.views import Advice, FixStep
+
+CHECK_INTERVAL_S = 2.0
+
+
+def settings_check(
+    effective: Callable[[], Settings], leads: Callable[[], bool], clock: Clock
+) -> Loop:
+    """Return the background loop. Only the leader reports conflicts in cluster settings."""
+
+    async def run(pulse: Pulse) -> None:
+        while True:
+            conflicts = [it for it in find_conflicts(effective()) if leads() or not _is_shared(it)]
+            if conflicts:
+                fix = tuple(map(_fix, conflicts))
+                advice = Advice(kind="settings_conflict", what="conflicting settings", fix=fix)
+                reason = "; ".join(conflict.message for conflict in conflicts)
+                pulse.ran(reason=reason, well=False, advice=advice)
+            else:
+                pulse.ran(reason="no conflicts")
+            await clock.sleep(CHECK_INTERVAL_S)
+
+    return Loop("settings-check", run, CHECK_INTERVAL_S)
+
+
+def _is_shared(conflict: Conflict) -> bool:
+    return conflict.setting.partition(".")[0] in SHARED
+
+
+def _fix(conflict: Conflict) -> FixStep:
+    assignment = f"{conflict.setting}={conflict.value}"
+    if _is_shared(conflict):
+        return FixStep(text="Change the setting", command=("config", "set", assignment), voter=True)
+    return FixStep(text=f"Set {assignment} in the profile, then restart", command=("restart",))

@@ -1,0 +1,55 @@
+"""Resolve the names and hash prefixes in operator actions.
+
+Every function raises `RequestError` if the reference is unknown or ambiguous.
+"""
+
+from collections.abc import Iterable
+
+from ringrift.node.net.access import RequestError
+from ringrift.node.state.models import ConfigRow
+from ringrift.node.state.state import ClusterState
+
+
+def resolve_config(state: ClusterState, config: str) -> ConfigRow:
+    """Return a game configuration of this cluster."""
+    if config not in state.configs.rows:
+        known = ", ".join(state.configs.rows)
+        raise RequestError(
+            404, f"Configuration {config} is not trained here; expected one of {known}"
+        )
+    return state.configs.rows[config]
+
+
+def resolve_model(state: ClusterState, config: str, prefix: str) -> str:
+    """Return the full hash of a configuration's model."""
+    hashes = (model.sha256 for model in state.models.of(config))
+    return resolve_prefix(prefix, hashes, f"{config} model")
+
+
+def resolve_prefix(prefix: str, known: Iterable[str], noun: str) -> str:
+    """Return the only value in `known` that starts with `prefix`."""
+    matches = {value for value in known if value.startswith(prefix)}
+    if not matches:
+        raise RequestError(404, f"Unknown {noun} {prefix}")
+    if len(matches) > 1:
+        raise RequestError(404, f"Ambiguous {noun} {prefix}; use a longer prefix")
+    return matches.pop()
+
+
+def resolve_member(state: ClusterState, given: str) -> str:
+    """Return a member's ID, given its ID or a unique name.
+
+    A replacement machine often reuses a name, so current members take precedence.
+    """
+    rows = state.members.rows
+    if given in rows:
+        return given
+    current = [row for row in rows.values() if row.revoked is None and row.left is None]
+    named = [row.id for row in current if row.name == given]
+    named = named or [row.id for row in rows.values() if row.name == given]
+    if not named:
+        known = ", ".join(row.id for row in current)
+        raise RequestError(404, f"Node {given!r} does not exist; expected one of {known}")
+    if len(named) > 1:
+        raise RequestError(404, f"{given!r} names several nodes; use an ID: {', '.join(named)}")
+    return named[0]

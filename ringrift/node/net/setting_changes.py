@@ -1,0 +1,75 @@
+"""Validate changes to cluster settings and convert them to commands."""
+
+import msgspec
+
+from ringrift.node.net.access import RequestError
+from ringrift.node.pipeline.shared import (
+    changed,
+    effective_settings,
+    follows_profile,
+    shared_values,
+)
+from ringrift.node.runtime.conflicts import find_conflicts
+from ringrift.node.runtime.settings import Settings, SettingsError, check_together
+from ringrift.node.state import commands, formats
+from ringrift.node.state.state import ClusterState
+from ringrift.wire.presets import WITH_OUTLOOK
+from ringrift.wire.views import ADOPTED, FROM_PROFILE
+
+
+def setting_commands(
+    state: ClusterState, profile: Settings, values: dict[str, str], by: str
+) -> list[commands.ShareSettings]:
+    """Return the commands that apply `values`. The last command is the operator's change.
+
+    Raises:
+        RequestError: A setting is unknown, a value is invalid, or the change adds a conflict.
+    """
+    defaults = dict(shared_values(profile))
+    for name in values:
+        if name not in defaults:
+            known = ", ".join(defaults)
+            raise RequestError(404, f"Unknown cluster setting {name}; expected one of {known}")
+    resolved = {
+        name: defaults[name] if value == FROM_PROFILE else value for name, value in values.items()
+    }
+    _validate(state, effective_settings(state, profile), resolved)
+    if not follows_profile(state):
+        # Every leader must use the same value, so unsetting stores this node's profile value.
+        return [commands.ShareSettings(values=tuple(resolved.items()), by=by)]
+    change = commands.ShareSettings(values=tuple(values.items()), by=by)
+    # Record that the profile applied, so that the first change can be undone too.
+    unset = tuple((name, FROM_PROFILE) for name in values if name not in state.settings.rows)
+    return [commands.ShareSettings(values=unset, by=ADOPTED), change] if unset else [change]
+
+
+def _validate(state: ClusterState, current: Settings, values: dict[str, str]) -> None:
+    wanted = current
+    for name, value in values.items():
+        section, _, field = name.partition(".")
+        try:
+            part = changed(getattr(wanted, section), {field: value})
+        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+            raise RequestError(400, f"{name} cannot be {value[:80]}: {error}") from error
+        wanted = msgspec.structs.replace(wanted, **{section: part})
+    try:
+        check_together(wanted, lambda *_: "the cluster's settings")
+    except SettingsError as error:
+        raise RequestError(400, str(error)) from error
+    # An existing conflict must not block unrelated changes, or fixing conflicts one at a time.
+    existing = {conflict.setting for conflict in find_conflicts(current)}
+    for conflict in find_conflicts(wanted):
+        if conflict.setting not in existing or conflict.setting in values:
+            advice = "Nothing was changed; related settings can be set in one command"
+            raise RequestError(400, f"{conflict.message}. {advice}")
+    # An older leader would silently ignore these values.
+    required_format = {
+        "pipeline.network": formats.OUTLOOKS if wanted.pipeline.network in WITH_OUTLOOK else 1,
+        "pipeline.searches": formats.OUTLOOKS if wanted.pipeline.searches else 1,
+        "pipeline.feedback_growth": formats.OUTLOOKS if wanted.pipeline.feedback_growth else 1,
+        "pipeline.undo_grace_s": formats.SAFE_OPERATIONS,
+        "pipeline.ephemeral_timeout_s": formats.SAFE_OPERATIONS,
+    }
+    for name in values:
+        if state.charter.agreed.format < required_format.get(name, 1):
+            raise RequestError(409, f"{name}: some nodes do not support this; upgrade them first")

@@ -1,0 +1,70 @@
+"""Dropping games from training, and undoing that."""
+
+import pytest
+from cluster_support import CONFIG, Ledger, sha, shard, training
+from msgspec.structs import replace
+from operator_support import PROFILE, perform
+
+from ringrift.node.net.access import RequestError
+from ringrift.node.pipeline.training import fits, new_rows
+from ringrift.node.state import commands as c
+from ringrift.node.state.formats import SAFE_OPERATIONS
+from ringrift.wire.actions import DropGames
+
+
+@pytest.fixture
+def ledger():
+    return Ledger.founded(SAFE_OPERATIONS)
+
+
+def add_games(ledger):
+    ledger.register(1)
+    ledger.do(c.RegisterShard(item=0, claim=0, shard=replace(shard(2), source=sha(77))))
+    ledger.do(c.ImportGames(shard=shard(3), written_ms=1, source="winter", by="n"))
+
+
+def training_shards(ledger):
+    (work,) = fits(ledger.state, ledger.state.configs.rows[CONFIG], PROFILE.pipeline, frozenset())
+    return [int(sha256, 16) for sha256 in work.payload.shards]
+
+
+@pytest.mark.parametrize(
+    ("action", "remaining"),
+    [
+        (DropGames(node="n"), [3]),
+        (DropGames(run=shard(1).run_id), [2, 3]),
+        (DropGames(source="winter"), [1, 2]),
+        (DropGames(node="n", model=sha(77), config=CONFIG), [1, 3]),
+    ],
+)
+def test_dropped_games_leave_training_and_can_be_restored(ledger, action, remaining):
+    add_games(ledger)
+    perform(ledger, replace(action, dry_run=True))
+    assert training_shards(ledger) == [1, 2, 3]
+    perform(ledger, action)
+    add_games(ledger)  # Submitting them again does not undo the drop.
+    assert training_shards(ledger) == remaining
+    assert ledger.state.shards.of(CONFIG).games == 32 * len(remaining)
+    assert len(list(ledger.state.needed_files())) == 3
+    perform(ledger, replace(action, undo=True))
+    assert training_shards(ledger) == [1, 2, 3]
+
+
+@pytest.mark.parametrize(
+    ("action", "status"),
+    [(DropGames(config=CONFIG), 400), (DropGames(node="x"), 404), (DropGames(run="0000"), 404)],
+)
+def test_empty_unknown_or_ambiguous_selection_drops_nothing(ledger, action, status):
+    add_games(ledger)
+    with pytest.raises(RequestError) as caught:
+        perform(ledger, action)
+    assert caught.value.status == status
+    assert training_shards(ledger) == [1, 2, 3]
+
+
+def test_training_on_dropped_games_is_cancelled_without_delaying_the_next_job(ledger):
+    add_games(ledger)
+    item = ledger.add(training((sha(1), sha(3)), games=480))
+    perform(ledger, DropGames(source="winter"))
+    assert ledger.state.work.rows[item].state == "cancelled"
+    assert new_rows(ledger.state, CONFIG) == 320

@@ -1,0 +1,165 @@
+"""Manual promotion and rollback, and their effect on self-play and training."""
+
+import random
+
+import pytest
+from cluster_support import (
+    CONFIG,
+    INCARNATION,
+    Ledger,
+    crowned,
+    sha,
+    training,
+    wander,
+)
+from hypothesis import given
+from hypothesis import strategies as st
+from operator_support import PROFILE, perform
+
+from ringrift.node.net.access import RequestError
+from ringrift.node.pipeline.evaluation import choose_generators
+from ringrift.node.pipeline.training import fits
+from ringrift.node.state import commands as c
+from ringrift.node.state.formats import SAFE_OPERATIONS
+from ringrift.node.state.results import Refused
+from ringrift.node.state.snapshot import Loader
+from ringrift.node.state.state import ClusterState
+from ringrift.wire.actions import SetChampion
+
+
+@pytest.fixture
+def ledger():
+    return Ledger.founded(SAFE_OPERATIONS)
+
+
+ROLLBACK = SetChampion(config=CONFIG)
+
+
+def lineage(ledger, length):
+    models = []
+    for number in range(10, 10 + length):
+        models.append(ledger.publish(number, parent=models[-1] if models else None))
+    return models
+
+
+def promote(ledger, *models):
+    for model in models:
+        perform(ledger, SetChampion(config=CONFIG, model=model))
+
+
+def roles(ledger):
+    """Return the champion, self-play model and next training parent."""
+    for command in choose_generators(ledger.state):
+        ledger.do(command)
+    row = ledger.state.configs.rows[CONFIG]
+    (work,) = fits(ledger.state, row, PROFILE.pipeline, frozenset())
+    return row.champion, row.generator, work.payload.parent
+
+
+def rolled_back(ledger):
+    return [model.sha256 for model in ledger.state.models.of(CONFIG) if model.rolled_back]
+
+
+def test_rollback_rejects_descendants_and_resets_selfplay_and_training(ledger):
+    good, _, bad, child, grandchild = lineage(ledger, 5)
+    crowned(ledger, good)
+    crowned(ledger, bad)
+    assert roles(ledger) == (bad, grandchild, grandchild)
+    running = [ledger.add(), ledger.add(training((sha(1),), grandchild))]
+    ledger.claim(slots=2)
+    pending = ledger.add()
+
+    perform(ledger, ROLLBACK)
+
+    assert roles(ledger) == (good, good, good)
+    assert rolled_back(ledger) == [bad, child, grandchild]
+    assert {ledger.state.work.rows[item].state for item in running} == {"cancelled"}
+    assert ledger.state.work.rows[pending].live
+    assert isinstance(ledger.do(c.RetryWork(item=running[1], by="n")), Refused)
+    assert isinstance(ledger.do(c.SetGenerator(config=CONFIG, model=bad, reason="")), Refused)
+    successor = ledger.publish(30, parent=good)
+    assert roles(ledger) == (good, successor, successor)
+
+
+def test_rollback_undoes_the_promotion_of_a_former_champion(ledger):
+    first, second = lineage(ledger, 2)
+    promote(ledger, first, second, first)
+    for expected in (second, first, None):
+        perform(ledger, ROLLBACK)
+        assert roles(ledger) == (expected,) * 3
+    with pytest.raises(RequestError) as caught:
+        perform(ledger, ROLLBACK)
+    assert caught.value.status == 409
+
+
+@given(st.lists(st.integers(0, 4), min_size=1, max_size=8), st.integers(0, 4))
+def test_rollback_reverses_any_promotion(earlier, last):
+    ledger = Ledger.founded(SAFE_OPERATIONS)
+    models = lineage(ledger, 5)
+    promote(ledger, *(models[index] for index in earlier))
+    if last != earlier[-1]:
+        promote(ledger, models[last])
+        perform(ledger, ROLLBACK)
+    assert roles(ledger) == (models[earlier[-1]],) * 3
+
+
+def test_promotion_undoes_a_rollback(ledger):
+    first, second = lineage(ledger, 2)
+    promote(ledger, first, second)
+    perform(ledger, ROLLBACK)
+    assert second in {file.sha256 for file in ledger.state.needed_files()}
+    promote(ledger, second)
+    assert roles(ledger) == (second,) * 3
+
+
+def test_imported_champion_replaces_newer_unrelated_models(ledger):
+    ledger.do(
+        c.ImportNetwork(
+            config=CONFIG, model=sha(5), bytes=9, parent=None, state=None, source="x", by="n"
+        )
+    )
+    lineage(ledger, 2)
+    crowned(ledger, sha(5))
+    assert roles(ledger) == (sha(5),) * 3
+
+
+def test_model_without_a_file_cannot_become_champion(ledger):
+    first, second = lineage(ledger, 2)
+    promote(ledger, first, second)
+    for request in (ROLLBACK, SetChampion(config=CONFIG, model=first)):
+        with pytest.raises(RequestError) as caught:
+            perform(ledger, request, missing={first})
+        assert caught.value.status == 409
+    assert roles(ledger) == (second,) * 3
+
+
+@pytest.mark.parametrize("prefix", ["0000", "abcd"])
+def test_ambiguous_or_unknown_prefix_is_rejected(ledger, prefix):
+    lineage(ledger, 2)
+    with pytest.raises(RequestError) as caught:
+        promote(ledger, prefix)
+    assert caught.value.status == 404
+
+
+def test_rollback_in_a_partly_upgraded_cluster_warns():
+    ledger = Ledger.founded(SAFE_OPERATIONS - 1)
+    first, second = lineage(ledger, 2)
+    promote(ledger, first, second)
+    assert "Warning" in perform(ledger, ROLLBACK).text
+    assert ledger.state.configs.rows[CONFIG].champion == first
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_random_commands_keep_invariants_across_snapshots(ledger, seed):
+    rng = random.Random(seed)
+    for _ in range(15):
+        loader = Loader(INCARNATION)
+        for chunk in ledger.state.snapshot(INCARNATION):
+            loader.feed(chunk)
+        copy = ClusterState.restored(loader)
+        wander(ledger, rng, 100)
+        for entry in ledger.entries[-100:]:
+            copy.apply(entry)
+        assert copy.digest() == ledger.state.digest()
+        row = copy.configs.rows[CONFIG]
+        assert not {row.champion, row.generator} & set(rolled_back(ledger))

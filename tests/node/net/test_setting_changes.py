@@ -1,0 +1,88 @@
+"""Unsetting cluster settings, and rejecting conflicts between them."""
+
+import pytest
+from cluster_support import Ledger, joins
+from msgspec.structs import replace
+from operator_support import PROFILE, perform
+
+from ringrift.node.net.access import RequestError
+from ringrift.node.net.settings import settings_view
+from ringrift.node.pipeline.shared import adopt, effective_settings
+from ringrift.node.runtime.conflicts import find_conflicts
+from ringrift.node.state import commands as c
+from ringrift.node.state.formats import SAFE_OPERATIONS
+from ringrift.wire.actions import ShareSettings
+from ringrift.wire.views import FROM_PROFILE
+
+
+@pytest.fixture
+def ledger():
+    return Ledger.founded(SAFE_OPERATIONS)
+
+
+BATCH = "pipeline.batch_size"
+EDITED = replace(PROFILE, pipeline=replace(PROFILE.pipeline, batch_size=256))
+
+
+def change(ledger, values, profile=PROFILE):
+    perform(
+        ledger,
+        ShareSettings(tuple((name, str(value)) for name, value in values.items())),
+        profile=profile,
+    )
+
+
+def undo(ledger):
+    (view,) = (it for it in settings_view(ledger.state, PROFILE).settings if it.name == BATCH)
+    change(ledger, {BATCH: view.undo_value})
+
+
+def batch_size_with_edited_profile(ledger):
+    return effective_settings(ledger.state, EDITED).pipeline.batch_size
+
+
+def test_single_node_follows_its_profile_after_undo(ledger):
+    change(ledger, {BATCH: 128})
+    undo(ledger)
+    assert batch_size_with_edited_profile(ledger) == 256
+    undo(ledger)
+    assert batch_size_with_edited_profile(ledger) == 128
+
+
+def test_unset_settings_do_not_depend_on_which_node_leads(ledger):
+    change(ledger, {BATCH: FROM_PROFILE})
+    ledger.do(joins("m", supports=SAFE_OPERATIONS))
+    ledger.do(*adopt(ledger.state, PROFILE))
+    assert batch_size_with_edited_profile(ledger) == 64
+    change(ledger, {BATCH: 128})
+    change(ledger, {BATCH: FROM_PROFILE})
+    assert batch_size_with_edited_profile(ledger) == 64
+
+
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [
+        ("promotion.minimum_games", 100),
+        ("promotion.minimum_openings", 21),
+        ("pipeline.fit_first_rows", 20_000),
+        ("pipeline.max_reuse", 0.0001),
+        ("pipeline.timeout_factor", 0.0001),
+    ],
+)
+def test_conflict_is_rejected_and_its_suggested_fix_works(ledger, name, value):
+    with pytest.raises(RequestError) as caught:
+        change(ledger, {name: value})
+    assert caught.value.status == 400
+    assert not ledger.state.settings.rows
+
+    ledger.do(c.ShareSettings(values=((name, str(value)),), by="n"))  # As an older node would.
+    change(ledger, {BATCH: 32})
+    (conflict,) = find_conflicts(effective_settings(ledger.state, PROFILE))
+    change(ledger, {conflict.setting: conflict.value})
+    assert not find_conflicts(effective_settings(ledger.state, PROFILE))
+
+
+def test_unset_cannot_create_a_conflict(ledger):
+    change(ledger, {"promotion.minimum_games": 100, "pipeline.evaluation_openings": 50})
+    with pytest.raises(RequestError):
+        change(ledger, {"pipeline.evaluation_openings": FROM_PROFILE})
