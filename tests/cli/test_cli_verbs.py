@@ -76,6 +76,11 @@ def test_the_parser_knows_the_verbs_that_the_page_lists() -> None:
         (("promote", "hex8_2p", "best"), "Invalid model hash 'best'"),
         (("config", "set", "pipeline.batchsize=3"), "did you mean pipeline.batch_size?"),
         (("config", "set", "pipeline.batch_size=0"), "pipeline.batch_size: Expected int >= 1"),
+        (("games", "drop", "--config", "hex8_2p"), "--import"),
+        (("games", "drop", "--run", "xyz"), "Invalid run ID"),
+        (("token", "create", "--role", "voter", "--reusable"), "--role node"),
+        (("token", "revoke", "x"), "Invalid token ID"),
+        (("config", "unset"), "at least one"),
         (("work", "cancel", "zero"), "zero"),
         (
             ("work", "add", "hex8_2p", "--openings", "20"),

@@ -269,7 +269,7 @@ async def test_a_match_is_queued_of_the_champion_or_of_whom_was_named() -> None:
     made = ledger()
     with pytest.raises(RequestError, match="no champion yet"):
         await operators(made).act(AddEvaluation(config="hex8_2p", opponent="heuristic-3"))
-    first, second, third = (made.publish(number) for number in (1, 2, 3))
+    first, second, third = (made.publish(number) for number in (7, 8, 9))
     for model in (first, second):
         made.do(c.SetChampion(config="hex8_2p", model=model, reason="x", by="n"))
     for asked, (candidate, opponent, openings) in (
@@ -284,9 +284,9 @@ async def test_a_match_is_queued_of_the_champion_or_of_whom_was_named() -> None:
         assert isinstance(work, EvaluationWork)
         assert (work.candidate, work.opponent, work.openings) == (candidate, opponent, openings)
     for model, opponent, why in (
-        (None, "abcdef", "is no network of hex8_2p"),
-        (None, second, "not measured against itself"),
-        (third, "heuristic-3", "is being measured"),
+        (None, "abcdef", "Unknown hex8_2p model"),
+        (None, second, "against itself"),
+        (third, "heuristic-3", "is being evaluated"),
     ):
         with pytest.raises(RequestError, match=why):
             await operators(made).act(

@@ -1,0 +1,41 @@
+"""An action that would lose the quorum asks on a terminal and warns in scripts."""
+
+import io
+from contextlib import nullcontext
+from unittest.mock import Mock
+
+import pytest
+
+from ringrift.cli import steer
+from ringrift.wire.actions import ActionReply
+from ringrift.wire.impact import ActionWarning
+
+
+class Terminal(io.StringIO):
+    def isatty(self):
+        return True
+
+
+@pytest.mark.parametrize(
+    ("command", "arguments"),
+    [(steer.restart, ()), (steer.remove_peer, ("b",)), (steer.timing, ("wan",))],
+)
+@pytest.mark.parametrize(
+    ("stdin", "typed", "yes", "submitted"),
+    [
+        (Terminal, "y\n", False, True),
+        (Terminal, "\n", False, False),
+        (Terminal, "", False, False),
+        (Terminal, "", True, True),
+        (io.StringIO, "", False, True),
+    ],
+)
+def test_quorum_warning(monkeypatch, capsys, command, arguments, stdin, typed, yes, submitted):
+    client = Mock(act=Mock(return_value=ActionReply(1, "done")))
+    monkeypatch.setattr(steer, "client_of", lambda _: nullcontext(client))
+    monkeypatch.setattr(steer, "action_warnings", lambda *_: (ActionWarning("quorum", "at risk"),))
+    monkeypatch.setattr("sys.stdin", stdin(typed))
+    with nullcontext() if submitted else pytest.raises(SystemExit, match="2"):
+        command(*arguments, yes=yes)
+    assert client.act.called == submitted
+    assert "at risk" in capsys.readouterr().err
