@@ -10,7 +10,9 @@ from typing import TYPE_CHECKING, Annotated
 
 from cyclopts import App, Parameter
 
+from ringrift.bounded import UnsuitableFileError
 from ringrift.cli.target import fail, flag
+from ringrift.wire.text import printable
 
 if TYPE_CHECKING:
     from ringrift.engine.verify import Report
@@ -55,7 +57,7 @@ def verify(*files: Path) -> None:
             fail(str(error), 2)
         seconds = time.monotonic() - started
         differences += report.differences
-        print("\n".join(_summary(report, seconds)))
+        print("\n".join(map(printable, _summary(report, seconds))))
     raise SystemExit(1 if differences else 0)
 
 
@@ -170,7 +172,7 @@ def play(
         fail("--moves needs --load FILE.", 2)
     if load is not None and (config is not None or swap):
         fail("--load brings its own --config and --swap; leave them out.", 2)
-    _tell_of_compiling()
+    announce_compilation()
     from ringrift.engine.config import EngineError
     from ringrift.engine.terminal.screen import by_lines, on_screen
     from ringrift.engine.terminal.session import Session, parse_seats
@@ -184,7 +186,7 @@ def play(
         else:
             trace = Trace(new_start((config or _DEFAULT_CONFIG).lower(), swap), (), None, None)
         if moves:
-            sys.stdout.write("".join(move + "\n" for move in trace.moves))
+            sys.stdout.write("".join(printable(move) + "\n" for move in trace.moves))
             return
         players = parse_seats(
             trace.seats if seats is None else seats, trace.start.game().tables.players
@@ -199,10 +201,14 @@ def play(
     if sys.stdin.isatty() and sys.stdout.isatty():
         on_screen(session, not os.environ.get("NO_COLOR"))
     else:
-        by_lines(session, typed_lines(sys.stdin.buffer), sys.stdout)
+        try:
+            by_lines(session, map(printable, typed_lines(sys.stdin.buffer)), sys.stdout)
+        except UnsuitableFileError as error:
+            fail(f"Cannot read moves from standard input: {error}", 2)
 
 
-def _tell_of_compiling() -> None:
+def announce_compilation() -> None:
+    """Explain the delay if the kernels have not been compiled yet."""
     from ringrift.engine.jit import compiled_before
 
     if not compiled_before():

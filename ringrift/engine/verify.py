@@ -15,7 +15,7 @@ from ringrift.engine.config import EngineError, shown
 from ringrift.engine.kernels import Scratch, apply_move, new_scratch, ranking
 from ringrift.engine.notation import format_state, legal_texts, parse_state
 from ringrift.engine.state import Row, Tables
-from ringrift.engine.terminal.textfile import json_lines, open_text
+from ringrift.engine.terminal.textfile import bounded_lines, json_lines, open_text
 
 EXAMPLES_KEPT = 20
 
@@ -216,7 +216,8 @@ def verify_file(path: Path, progress: Progress) -> Report:
     report = Report(str(path))
     at = 0
     try:
-        with open_text(path) as lines:
+        with open_text(path) as file:
+            lines = bounded_lines(file)
             for at, line in json_lines(lines):  # noqa: B007 (it is told when something is wrong)
                 record: object = json.loads(line)
                 if not isinstance(record, dict):

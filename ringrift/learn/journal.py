@@ -13,10 +13,12 @@ from pathlib import Path
 
 import msgspec
 
+from ringrift.bounded import GIB, read_bounded
 from ringrift.learn.events import Event
 from ringrift.train.artifacts import create_directory, fsync_path
 from ringrift.wire.decoding import json_decoder
 
+MAX_JOURNAL_BYTES = GIB
 _LOCK_ATTEMPTS = 10
 _LOCK_PAUSE_S = 0.1
 
@@ -100,7 +102,14 @@ class Journal:
             raise JournalError(
                 f"{path} is in use: another learning runs there; end it, or choose another --out."
             )
-        self.events, whole = read_events(path.read_bytes(), str(path))
+        try:
+            content = read_bounded(path, MAX_JOURNAL_BYTES)
+        except OSError as error:
+            os.close(self._file)
+            raise JournalError(
+                f"Cannot read {path} ({error.strerror}). Choose another --out."
+            ) from error
+        self.events, whole = read_events(content, str(path))
         os.ftruncate(self._file, whole)
 
     def append(self, event: Event) -> None:

@@ -11,6 +11,7 @@ import errno
 import fcntl
 import hashlib
 import os
+import re
 import struct
 import tempfile
 from collections.abc import Callable, Collection
@@ -19,6 +20,13 @@ from pathlib import Path
 from typing import BinaryIO, Final, Literal
 
 import zstandard
+
+from ringrift.bounded import GIB, MIB, read_bounded
+
+MAX_ARTIFACT_BYTES = GIB
+"""Nodes do not transfer larger files."""
+MAX_SEALED_BYTES = 256 * MIB
+"""Limit for an imported shard or a file of unfinished games."""
 
 
 class ArtifactError(ValueError):
@@ -75,12 +83,17 @@ def read_artifact(path: Path, sha256: str | None = None) -> bytes:
     Raises ArtifactError if the file is missing, unreadable or has other bytes.
     """
     try:
-        content = path.read_bytes()
+        content = read_bounded(path, MAX_ARTIFACT_BYTES)
     except OSError as error:
         raise ArtifactError(f"{path} cannot be read ({error.strerror}).") from error
     if sha256 is not None and hashlib.sha256(content).hexdigest() != sha256:
         raise ArtifactError(f"{path} is damaged: it does not hash to {sha256}; fetch it again.")
     return content
+
+
+def hash_in_name(path: Path) -> str | None:
+    """Return the SHA-256 that a file is named after, if any."""
+    return path.stem if re.fullmatch("[0-9a-f]{64}", path.stem) else None
 
 
 def check_artifact(path: Path, sha256: str) -> None:
@@ -140,6 +153,9 @@ _MAGICS: Final[dict[Kind, bytes]] = {"shard": b"RRSHARD\n", "carry": b"RRCARRY\n
 _PREFIX = struct.Struct("<8sH32s")
 _LEVEL = 10
 _LARGEST_BODY = 1 << 30
+# A body may always expand to _SMALL_BODY. Beyond that, a higher ratio means a decompression bomb.
+_SMALL_BODY = 32 * MIB
+_MAX_COMPRESSION_RATIO = 100
 
 
 class SealError(ValueError):
@@ -160,20 +176,23 @@ def unseal(kind: Kind, content: bytes, readable: Collection[int]) -> tuple[int, 
     if len(content) < _PREFIX.size or not content.startswith(_MAGICS[kind]):
         raise SealError(f"is not a ringrift {kind}, or only its beginning.")
     _, version, digest = _PREFIX.unpack_from(content)
-    body = content[_PREFIX.size :]
+    body = memoryview(content)[_PREFIX.size :]
     if _digest(version, body) != digest:
         raise SealError("is damaged: its checksum does not hold.")
     if version not in readable:
         raise SealError(
             f"has format version {version}; this ringrift reads up to {max(readable)}: upgrade it."
         )
+    limit = min(_LARGEST_BODY, max(_SMALL_BODY, _MAX_COMPRESSION_RATIO * len(body)))
     try:
-        if zstandard.get_frame_parameters(body).content_size > _LARGEST_BODY:
-            raise SealError(f"unpacks to more than {_LARGEST_BODY} bytes.")
-        return version, zstandard.ZstdDecompressor().decompress(body, max_output_size=_LARGEST_BODY)
+        if zstandard.get_frame_parameters(body).content_size > limit:
+            raise SealError(f"unpacks to more than {limit} bytes.")
+        return version, zstandard.ZstdDecompressor().decompress(body, max_output_size=limit)
     except zstandard.ZstdError as error:
         raise SealError(f"cannot be used: {error}.") from error
 
 
-def _digest(version: int, body: bytes) -> bytes:
-    return hashlib.sha256(version.to_bytes(2, "little") + body).digest()
+def _digest(version: int, body: bytes | memoryview) -> bytes:
+    digest = hashlib.sha256(version.to_bytes(2, "little"))
+    digest.update(body)
+    return digest.digest()

@@ -25,9 +25,17 @@ import numpy as np
 from msgspec.structs import asdict
 from numpy.typing import NDArray
 
+from ringrift.bounded import read_bounded
 from ringrift.engine.rng import Rng, below, seed_rng, uniform
 from ringrift.engine.state import PART, SEAT, TURN, Moves, Row, Tables, new_state
-from ringrift.train.artifacts import SealError, fsync_path, seal, unseal, write_file
+from ringrift.train.artifacts import (
+    MAX_SEALED_BYTES,
+    SealError,
+    fsync_path,
+    seal,
+    unseal,
+    write_file,
+)
 from ringrift.train.player import Player, Position, baseline
 from ringrift.train.records import (
     DecisionRow,
@@ -113,7 +121,7 @@ def read_carry(path: Path, config: str) -> list[Unfinished]:
     Raises CarryError when it is damaged, of another config, or holds games that cannot be.
     """
     try:
-        _, packed = unseal("carry", path.read_bytes(), (VERSION,))
+        _, packed = unseal("carry", read_bounded(path, MAX_SEALED_BYTES), (VERSION,))
         body = msgpack_decoder(_Body).decode(packed)
         if body.config != config:
             raise CarryError(f"{path} holds unfinished games of {body.config}, not of {config}.")

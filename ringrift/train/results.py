@@ -11,6 +11,7 @@ import json
 import math
 import os
 import re
+import zlib
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -18,6 +19,7 @@ from typing import Annotated, Literal, cast
 
 import msgspec
 
+from ringrift.bounded import MIB, open_bounded
 from ringrift.engine.config import Config
 from ringrift.engine.terminal.textfile import json_lines, open_text
 from ringrift.train.artifacts import create_directory, fsync_path
@@ -84,6 +86,7 @@ def search_hash(settings: Mapping[str, int | float | str | bool]) -> str:
     return hashlib.sha256(text.encode()).hexdigest()[:12]
 
 
+MAX_FILE_BYTES = 64 * MIB
 SUMMARY = "summary.json"
 _RAW = "matches.jsonl"
 _RELATIVE, _ABSOLUTE = 1e-6, 1e-9
@@ -241,6 +244,8 @@ def require_whole(path: Path) -> None:
     written.
     """
     create_directory(path.parent)
+    if path.exists():
+        open_bounded(path, MAX_FILE_BYTES).close()
     with path.open("a+b") as file:
         file.seek(0)
         if not json.detect_encoding(file.read(4)).startswith("utf-8"):
@@ -275,12 +280,14 @@ def read_raw(path: Path) -> list[RawMatch]:
     matches: list[RawMatch] = []
     number = 0
     try:
-        with open_text(path) as text:
+        with open_text(path, MAX_FILE_BYTES) as text:
             for number, line in json_lines(text):  # noqa: B007 (it is told when something is wrong)
                 matches.append(json_decoder(RawMatch).decode(line))
+    except OSError as error:
+        raise ResultsError(f"{path} cannot be read ({error.strerror or error}).") from error
     except UnicodeError as error:
         raise ResultsError(f"{path}, line {number}: no text; save it as UTF-8.") from error
-    except (msgspec.MsgspecError, ValueError) as error:
+    except (msgspec.MsgspecError, ValueError, EOFError, RecursionError, zlib.error) as error:
         raise ResultsError(f"{path}, line {number}: {error}.") from None
     return matches
 
@@ -297,9 +304,9 @@ def read_folder(folder: Path) -> dict[str, list[RawMatch]]:
 def read_summary(path: Path) -> Summary:
     """A stated summary. Raises ResultsError when it is none."""
     try:
-        with open_text(path) as text:
+        with open_text(path, MAX_FILE_BYTES) as text:
             return json_decoder(Summary).decode(text.read())
-    except (msgspec.MsgspecError, UnicodeError) as error:
+    except (msgspec.MsgspecError, UnicodeError, EOFError, RecursionError, zlib.error) as error:
         raise ResultsError(f"{path}: {error}.") from None
 
 

@@ -332,7 +332,7 @@ def test_a_full_disk_is_one_sentence_and_leaves_nothing(
 def test_a_body_that_is_too_large_is_not_unpacked(tmp_path: Path):
     # A frame header alone: single segment, 8-byte content size of 2**40.
     bomb = bytes.fromhex("28b52ffde0") + (1 << 40).to_bytes(8, "little") + b"\x00" * 8
-    with pytest.raises(RecordError, match="unpacks to more than 1073741824 bytes"):
+    with pytest.raises(RecordError, match="unpacks to more than"):
         read_shard(foreign_shard(tmp_path / "bomb.shard", 2, bomb))
     with pytest.raises(RecordError, match="cannot be used"):
         read_shard(foreign_shard(tmp_path / "noise.shard", 2, b"noise" * 20))

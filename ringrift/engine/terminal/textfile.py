@@ -14,6 +14,13 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import BinaryIO, Final, TextIO, cast
 
+from ringrift.bounded import MIB, UnsuitableFileError, format_size, open_bounded, too_large
+
+MAX_RECORD_BYTES = 16 * MIB
+"""Limit for one line or record. A long game on the largest board takes less than 1 MiB."""
+MAX_RECORD_LINES = 1_000_000
+"""Limit for the lines of one indented record, including the blank lines before it."""
+
 _GZIP = b"\x1f\x8b"
 _MARK = "\ufeff"  # the byte-order mark, where files were joined also at the start of later lines
 _PLAIN: Final = str.maketrans(
@@ -23,14 +30,35 @@ _PLAIN: Final = str.maketrans(
 
 
 @contextmanager
-def open_text(path: Path) -> Generator[TextIO]:
-    """Open a text file, gzip-compressed or not; every line ends in "\\n". Raises OSError.
+def open_text(path: Path, max_bytes: int | None = None) -> Generator[TextIO]:
+    """Open a text file or pipe, optionally gzip-compressed, with universal newlines.
 
-    Bytes that are no letters in its encoding become lone surrogates: in a remark they do no harm.
+    Undecodable bytes become lone surrogates, so they are harmless in comments.
+
+    Args:
+        path: The file to open.
+        max_bytes: Size limit, before and after decompression. Without a limit, read the file
+            through `bounded_lines`.
+
+    Raises:
+        OSError: The file cannot be read, is a device or exceeds the limit.
     """
-    with path.open("rb") as file:
-        compressed = file.peek(2)[:2] == _GZIP
-        yield text_of(gzip.GzipFile(fileobj=file) if compressed else file)
+    with open_bounded(path, max_bytes, pipes=True) as file:
+        source = gzip.GzipFile(fileobj=file) if file.peek(2)[:2] == _GZIP else file
+        if max_bytes is not None:
+            content = source.read(max_bytes + 1)
+            if len(content) > max_bytes:
+                raise too_large(max_bytes, path)
+            source = io.BufferedReader(io.BytesIO(content))
+        yield text_of(source)
+
+
+def bounded_lines(text: TextIO) -> Iterator[str]:
+    """Yield the lines of `text`. Raises UnsuitableFileError if a line is too long."""
+    while line := text.readline(MAX_RECORD_BYTES + 1):
+        if len(line) > MAX_RECORD_BYTES:
+            raise UnsuitableFileError(f"a line is longer than {format_size(MAX_RECORD_BYTES)}")
+        yield line
 
 
 def text_of(file: BinaryIO | gzip.GzipFile) -> TextIO:
@@ -41,7 +69,7 @@ def text_of(file: BinaryIO | gzip.GzipFile) -> TextIO:
 
 def typed_lines(file: BinaryIO) -> Iterator[str]:
     """The lines of a pipe; it is not looked at before the first is wanted."""
-    yield from text_of(file)
+    yield from bounded_lines(text_of(file))
 
 
 def json_lines(lines: Iterable[str]) -> Iterator[tuple[int, str]]:
@@ -64,17 +92,21 @@ def json_lines(lines: Iterable[str]) -> Iterator[tuple[int, str]]:
 
 def _records(lines: Iterable[str]) -> Iterator[tuple[int, str]]:
     spread: list[str] = []  # an editor that formats JSON spreads a record over many lines
-    begun = 0
+    begun = previous_end = size = 0
     for number, line in enumerate(lines, 1):
+        size += len(line)
+        if size > MAX_RECORD_BYTES or number - previous_end > MAX_RECORD_LINES:
+            raise UnsuitableFileError(f"the record from line {previous_end + 1} is too long")
         text = line.strip(f"{_MARK} \t\n")
         if spread or text == "{":
             begun = begun if spread else number
             spread.append(text)
             if line.startswith("}"):
                 yield begun, " ".join(spread)
-                spread = []
+                spread, previous_end, size = [], number, 0
         elif text:
             yield number, text
+            previous_end, size = number, 0
     if spread:
         yield begun, " ".join(spread)
 

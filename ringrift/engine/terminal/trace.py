@@ -9,7 +9,7 @@ from typing import Any, cast
 from ringrift.engine.config import EngineError
 from ringrift.engine.game import Game
 from ringrift.engine.notation import board_of
-from ringrift.engine.terminal.textfile import json_lines, open_text
+from ringrift.engine.terminal.textfile import bounded_lines, json_lines, open_text
 from ringrift.engine.verify import (
     Record,
     field_of,
@@ -21,7 +21,6 @@ from ringrift.engine.verify import (
 )
 
 _STEPS_BETWEEN_STATES = 25
-_LONGEST_LINE = 1 << 26
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,7 +107,7 @@ def record(
 
 def _first_record(path: Path) -> Record:
     with open_text(path) as file:
-        lines = iter(lambda: file.readline(_LONGEST_LINE), "")
+        lines = bounded_lines(file)
         found: object = json.loads(next(json_lines(lines), (0, ""))[1])
     if not isinstance(found, dict):
         raise ValueError("no object")
