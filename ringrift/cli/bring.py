@@ -1,15 +1,13 @@
-"""`ringrift import`: brings games and networks that lie in files into a running cluster."""
+"""`ringrift import`: add games and models from files to a running cluster."""
 
 import os
-import shutil
 import sys
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 from cyclopts import Parameter
-from msgspec import UNSET
 
 from ringrift.cli.target import (
     DEFAULT_PROFILE,
@@ -19,188 +17,183 @@ from ringrift.cli.target import (
     client_of,
     directory_of,
     fail,
+    given,
 )
-from ringrift.wire.actions import ImportGames, ImportNetwork
-from ringrift.wire.decoding import convert
+from ringrift.wire.text import printable
 
 if TYPE_CHECKING:
+    from ringrift.cli.importer import Importer
     from ringrift.client import Client
-    from ringrift.node.data.blobs import BlobStore
     from ringrift.train.brought import Found, Games, Network
 
-WRONG, MAY_PASS = 2, 1
-LONGEST_SOURCE = 200
-UNREADABLE = 400
-_OLDER = (
-    "the node runs an older version than this one, which cannot import; start it anew with "
-    "`ringrift restart`"
-)
-
-
-class _LeftOutError(Exception):
-    """Why a file was not imported, with the exit code that this means."""
-
-    def __init__(self, sentence: str, code: int) -> None:
-        super().__init__(sentence)
-        self.code = code
+MAX_SOURCE_CHARS = 200
 
 
 def import_files(
-    *files: Annotated[Path, Parameter(help="Shards of games, networks, and optimisers of these.")],
+    *files: Annotated[
+        Path, Parameter(help="Shards, models and optimizer states, or directories to search.")
+    ],
     source: Annotated[
         str | None,
         Parameter(
-            name="--from", help="Where they come from, in your words; the file's name if not given."
+            name="--from",
+            help="Label for this import, as used by `games drop --import`. Default: the file's "
+            "name or the directory's path.",
         ),
     ] = None,
     profile: Profile = DEFAULT_PROFILE,
     data: DataDirectory = None,
 ) -> None:
-    """Bring games and networks from files into the cluster of a node on this machine."""
-    from ringrift.node.data.blobs import BlobStore
-    from ringrift.node.runtime.directory import NodePaths
-    from ringrift.node.runtime.profile import load_settings
-    from ringrift.node.runtime.settings import SettingsError
+    """Import games and models through a node on this machine."""
     from ringrift.train.brought import arranged
 
     if not files:
-        fail("Give at least one file: a shard of games, or a network", 2)
-    if source is not None and not _in_words(source):
-        fail("--from is empty; say where the files come from, or leave it out", 2)
+        fail("Specify at least one shard, model or directory to import", 2)
+    if source is not None and not _label(source):
+        fail("--from is empty. Provide a label or omit the option", 2)
+    directory = directory_of(profile, data)
+    with client_of(Target(profile, directory)) as client:
+        importer = _connect(client, directory, profile, given(profile, data))
+        batch = _Batch(files, directory)
+        ordered, orphans = arranged(batch.validate())
+        for state in orphans:
+            batch.skip(
+                state.path,
+                f"{state.path} is the optimizer state of model {state.network[:12]}. "
+                "Import the two files together.",
+            )
+        for found in ordered:
+            batch.submit(importer, found, source)
+    batch.finish()
+
+
+def _connect(client: "Client", directory: Path, profile: str, options: str) -> "Importer":
+    from ringrift.cli.importer import Importer, fetch_state
+    from ringrift.node.data.blobs import BlobStore
+    from ringrift.node.lifecycle.recovery import RecoveryError
+    from ringrift.node.runtime.directory import NodePaths
+    from ringrift.node.runtime.profile import load_settings
+    from ringrift.node.runtime.settings import SettingsError
+
     try:
         floor_bytes = load_settings(profile, os.environ).node.disk_floor_bytes
+        state = fetch_state(client)
     except SettingsError as error:
         fail(str(error), 2)
-    paths = NodePaths(directory_of(profile, data))
-    with client_of(Target(profile, data)) as client:
-        client.status()  # nothing is read for a node that is not there
-        if paths.data.stat().st_uid != os.geteuid():
-            fail(f"The node in {paths.data} is another user's; run this as that user", 2)
-        troubles: list[int] = []
-        coming, left = arranged(_found(files, troubles))
-        for optimiser in left:
-            network = optimiser.network[:12]
-            _tell(f"{optimiser.path} is the optimiser of network {network}; give both.", troubles)
-        importer = _Importer(client, BlobStore(paths.blobs, runs=True), floor_bytes, source)
-        done = 0
-        for each in coming:
-            try:
-                done += importer.bring(each)
-            except _LeftOutError as error:
-                _tell(f"{each.path}: {error}", troubles, error.code)
-    print(f"{done} of {len(files)} files are imported.")
-    if troubles:
-        raise SystemExit(max(troubles))
+    except (RecoveryError, OSError) as error:
+        fail(f"Cannot load the node's state to check for duplicates: {error}", 1)
+    if directory.stat().st_uid != os.geteuid():
+        fail(f"The node in {directory} belongs to another user. Run the import as that user", 2)
+    store = BlobStore(NodePaths(directory).blobs, runs=True)
+    return Importer(client, state, store, floor_bytes, options)
 
 
-def _tell(sentence: str, troubles: list[int], code: int = WRONG) -> None:
-    print(sentence if sentence.endswith((".", "`")) else f"{sentence}.", file=sys.stderr)
-    troubles.append(code)
-
-
-def _found(files: Sequence[Path], troubles: list[int]) -> "Iterator[Found]":
-    """What can be used of some files; says of the others why not."""
-    from ringrift.train.brought import BroughtError, look_into
-
-    seen: dict[str, Path] = {}
-    for number, path in enumerate(files, start=1):
-        if sys.stderr.isatty():  # games are played again, which takes a while
-            print(f"\rlooking into file {number} of {len(files)}\033[K\r", end="", file=sys.stderr)
-        try:
-            found = look_into(path)
-        except BroughtError as error:
-            _tell(str(error), troubles)
-            continue
-        if found.sha256 in seen:
-            _tell(f"{path} is the same as {seen[found.sha256]}.", troubles)
-            continue
-        seen[found.sha256] = path
-        yield found
-
-
-def _in_words(text: str) -> str:
-    """A text as the cluster takes it: on one line, and not too long."""
-    readable = text.encode(errors="replace").decode()
-    return " ".join(readable.split())[:LONGEST_SOURCE]
+def _label(text: str) -> str:
+    """Normalize a source label to one line of printable text."""
+    return " ".join(printable(text.encode(errors="replace").decode()).split())
 
 
 @dataclass(frozen=True, slots=True)
-class _Importer:
-    """Puts files among those of a node, and has it register them."""
+class _Origin:
+    """A file's default source label, and whether it was named on the command line."""
 
-    client: "Client"
-    store: "BlobStore"
-    floor_bytes: int
-    source: str | None
+    source: str
+    explicit: bool
 
-    def bring(self, found: "Games | Network") -> int:
-        """Import a file, a network with its optimiser; returns how many files that were."""
-        from ringrift.client import NotRunningError, RefusedError
-        from ringrift.node.data.blobs import BlobError
-        from ringrift.train.brought import Games
-        from ringrift.train.records import RecordError
 
-        optimiser = None if isinstance(found, Games) else found.optimiser
-        files = [found] if optimiser is None else [found, optimiser]
-        new: list[str] = []
+class _Batch:
+    """The files of one import command and their outcomes."""
+
+    def __init__(self, arguments: Sequence[Path], node_directory: Path) -> None:
+        self._origins: dict[Path, _Origin] = {}
+        self._imported = self._skipped = self._exit_code = 0
+        for path in arguments:
+            if os.access(path, os.F_OK) and path.is_dir():
+                self._scan(path, node_directory.resolve())
+            else:
+                self._origins[path] = _Origin(_label(path.name) or "unnamed file", explicit=True)
+
+    def validate(self) -> "Iterator[Found]":
+        """Yield each distinct usable file and report the others."""
+        from ringrift.train.brought import BroughtError, UnfinishedWorkError, look_into
+
+        seen: dict[str, Path] = {}
+        for number, path in enumerate(self._origins, start=1):
+            if sys.stderr.isatty():
+                print(f"Checking file {number} of {len(self._origins)}", end="\r", file=sys.stderr)
+            try:
+                found = look_into(path)
+            except UnfinishedWorkError as error:
+                self.skip(path, str(error))
+            except BroughtError as error:
+                self._error(str(error))
+            else:
+                if seen.setdefault(found.sha256, path) == path:
+                    yield found
+                else:
+                    self.skip(path, f"{path} is the same as {seen[found.sha256]}.")
+
+    def submit(self, importer: "Importer", found: "Games | Network", source: str | None) -> None:
+        """Import a shard or a model and print the outcome."""
+        from ringrift.cli.importer import DuplicateError, NotImportedError
+        from ringrift.train.brought import BroughtError, Network, check_optimizer
+
+        files = 1
+        if isinstance(found, Network) and found.optimiser is not None:
+            try:
+                check_optimizer(found)
+                files = 2
+            except BroughtError as error:
+                self._error(f"{error} Importing the model without it.")
+                found = replace(found, optimiser=None)
+        label = _label(source or self._origins[found.path].source)[:MAX_SOURCE_CHARS]
         try:
-            new = self.store.lacking(file.sha256 for file in files)
-            for file in files:
-                if file.sha256 in new:
-                    self._copy(file.path, file.sha256)
-            reply = self.client.act(self._request(found))
-        except _LeftOutError:
-            self.store.remove(new)
-            raise
-        except (RecordError, BlobError) as error:
-            self.store.remove(new)
-            raise _LeftOutError(str(error), WRONG) from error
-        except RefusedError as error:
-            may_pass = error.status >= 500  # and may have been decided after all
-            if not may_pass:
-                self.store.remove(new)
-            reason = _OLDER if error.status == UNREADABLE else str(error)
-            raise _LeftOutError(reason, MAY_PASS if may_pass else WRONG) from error
-        except NotRunningError as error:
-            raise _LeftOutError(str(error), MAY_PASS) from error
-        print(f"{found.path}: {reply.text} (log #{reply.index})")
-        return len(files)
+            print(printable(f"{found.path}: {importer.add(found, label)}"))
+            self._imported += files
+        except DuplicateError as error:
+            self.skip(found.path, f"{found.path}: {error}", files)
+        except NotImportedError as error:
+            self._error(f"{found.path}: {error}", error.code)
 
-    def _request(self, found: "Games | Network") -> ImportGames | ImportNetwork:
+    def skip(self, path: Path, reason: str, files: int = 1) -> None:
+        """Leave out an intact file. This is an error only if the user named the file."""
+        if self._origins[path].explicit:
+            self._error(reason)
+        else:
+            print(printable(f"Skipped: {reason}"))
+            self._skipped += files
 
-        from ringrift.node.worker.workplace import read_facts
-        from ringrift.train.brought import Games
-        from ringrift.train.header import has_outlook
-        from ringrift.wire.actions import ImportGames, ImportNetwork, Shard
+    def finish(self) -> None:
+        """Print the totals, and exit with an error code if any file failed."""
+        skipped = f" Skipped {self._skipped}." if self._skipped else ""
+        print(f"{self._imported} of {len(self._origins)} files are imported.{skipped}")
+        if self._exit_code:
+            raise SystemExit(self._exit_code)
 
-        source = _in_words(self.source or found.path.name)
-        if isinstance(found, Games):
-            facts = read_facts(self.store.path(found.sha256))
-            shard = convert(facts, Shard, from_attributes=True)
-            return ImportGames(shard, found.written_ms, source)
-        state = None if found.optimiser is None else found.optimiser.sha256
-        outlook = has_outlook(found.path) or UNSET
-        return ImportNetwork(found.config, found.sha256, source, found.parent, state, outlook)
+    def _scan(self, directory: Path, node_directory: Path) -> None:
+        from ringrift.node.runtime.directory import NodePaths
+        from ringrift.train.scan import find_artifacts
 
-    def _copy(self, path: Path, sha256: str) -> None:
-        from ringrift.node.data.blobs import BlobError
+        def unreadable(error: OSError) -> None:
+            self._error(f"{error.filename} cannot be read ({error.strerror}).")
 
-        try:
-            size, free = path.stat().st_size, shutil.disk_usage(self.store.directory).free
-            if free - size < self.floor_bytes:
-                raise _LeftOutError(
-                    f"the node's disk is too full: {free / 1e9:.1f} GB are free, and "
-                    f"{self.floor_bytes / 1e9:.1f} GB are to stay so; make room, then import it",
-                    MAY_PASS,
-                )
-            self.store.copy(path, sha256)
-        except BlobError as error:
-            raise _LeftOutError(
-                "it changed while it was read; import it again", MAY_PASS
-            ) from error
-        except OSError as error:
-            raise _LeftOutError(
-                f"it cannot be copied to {self.store.directory} ({error.strerror}); see to that, "
-                "then import it again",
-                MAY_PASS,
-            ) from error
+        # Importing the node's own files would bring back models and games that it has removed.
+        node = NodePaths(node_directory)
+        own = {node.blobs.resolve(), node.work.resolve()}
+        found = list(find_artifacts(directory, unreadable))
+        foreign = [path for path in found if own.isdisjoint(path.parent.resolve().parents)]
+        if not found:
+            self._error(
+                f"{directory} contains nothing to import: expected .shard, .safetensors or .state "
+                "files, or the blobs of a data directory."
+            )
+        elif not foreign:
+            self._error(f"{directory} contains only this node's own files.")
+        origin = _Origin(_label(str(directory.resolve()))[-MAX_SOURCE_CHARS:], explicit=False)
+        for path in foreign:
+            self._origins.setdefault(path, origin)
+
+    def _error(self, message: str, code: int = 2) -> None:
+        ending = "" if message.endswith((".", "`")) else "."
+        print(printable(message + ending), file=sys.stderr)
+        self._exit_code = max(self._exit_code, code)

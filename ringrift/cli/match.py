@@ -8,8 +8,10 @@ from typing import TYPE_CHECKING, Annotated
 
 from cyclopts import App, Parameter
 
-from ringrift.cli.target import fail, weights_at
+from ringrift.cli.model_file import checked_weights
+from ringrift.cli.target import fail
 from ringrift.wire.job import EvaluationDone, Weights
+from ringrift.wire.text import printable
 
 if TYPE_CHECKING:
     from ringrift.learn.match import Matches, Plan
@@ -51,12 +53,12 @@ def match(
         fail(f"config: {error}", 2)
     if out is not None:
         _require_writable(out)
-    measured = weights_at("model", model)
-    judging = None if judge is None else weights_at("judge", judge)
+    measured = checked_weights("model", model, board.name)
+    judging = None if judge is None else checked_weights("judge", judge, board.name)
     plans: list[Plan] = []
     names: list[str] = []
     for name in against:
-        opponent = _opponent(name, measured)
+        opponent = _opponent(name, measured, board.name)
         both = directions(
             Plan(board.name, measured, opponent, openings, simulations, seed, judging)
         )
@@ -81,10 +83,10 @@ def match(
         _play(Matches(Path(directory), cores or usable_cores(), SystemClock(), told, ended), plans)
 
 
-def _opponent(name: str, measured: Weights) -> Weights | str:
+def _opponent(name: str, measured: Weights, config: str) -> Weights | str:
     if not name.endswith(".safetensors"):
         return name
-    opponent = weights_at("against", Path(name))
+    opponent = checked_weights("against", Path(name), config)
     if opponent.sha256 == measured.sha256:
         fail("against: a network cannot be measured against itself; name another.", 2)
     return opponent
@@ -237,13 +239,15 @@ def verify(
             differing += len(wrong)
             for figure in wrong if quiet else figures:
                 if figure.equal:
-                    print(f"equal    {figure.path} = {figure.stated}")
+                    line = f"equal    {figure.path} = {figure.stated}"
                 else:
-                    print(
+                    line = (
                         f"differs  {figure.path}: stated {figure.stated}, "
                         f"the raw matches give {figure.computed}"
                     )
-            print(f"{path}: {len(figures) - len(wrong)} figures equal, {len(wrong)} differ")
+                print(printable(line))
+            equal = len(figures) - len(wrong)
+            print(printable(f"{path}: {equal} figures equal, {len(wrong)} differ"))
         for path in sorted(raw):
             raise ResultsError(f"{path} has no {SUMMARY} in its folder or above.")
     except (ResultsError, OSError, ValueError) as error:

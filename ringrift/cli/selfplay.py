@@ -16,7 +16,9 @@ from typing import Annotated, TextIO
 import msgspec
 from cyclopts import Parameter
 
-from ringrift.cli.target import AsJson, fail, print_json, weights_at
+from ringrift.bounded import UnsuitableFileError, read_bounded
+from ringrift.cli.model_file import checked_weights
+from ringrift.cli.target import AsJson, fail, print_json
 from ringrift.train.world import Stop, World
 from ringrift.tui import text
 from ringrift.wire.decoding import convert
@@ -72,7 +74,8 @@ def selfplay(
         "opponent_share": 0.0 if opponent is None else opponent_share,
     }
     config = config.lower()
-    job = _job(config, out, None if model is None else weights_at("--model", model), seed, wanted)
+    weights = None if model is None else checked_weights("--model", model, config)
+    job = _job(config, out, weights, seed, wanted)
     view = LiveView(job, sys.stderr, time.monotonic, live=sys.stderr.isatty())
     with _asked_to_stop() as stop:
         end = _run(job, view, stop, None if minutes is None else 60 * minutes)
@@ -187,6 +190,7 @@ def _job(
     config: str, out: Path, weights: Weights | None, seed: int, wanted: dict[str, object]
 ) -> SelfplayJob:
     from ringrift.engine.config import Config, EngineError
+    from ringrift.train.run_ids import derive_run_id
 
     try:
         Config.parse(config)
@@ -194,7 +198,7 @@ def _job(
             {
                 "kind": "selfplay",
                 "config": config,
-                "run_id": _run_id(out, config, seed),
+                "run_id": _seed_for(out, config, seed),
                 "out_dir": str(out),
                 "carry": str(_carry(out, config)),
                 "weights": weights,
@@ -204,7 +208,7 @@ def _job(
         )
         out.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryFile(dir=out):
-            return job
+            return msgspec.structs.replace(job, run_id=derive_run_id(job), seed=job.run_id)
     except EngineError as error:
         fail(str(error), 2)
     except msgspec.ValidationError as error:
@@ -212,6 +216,8 @@ def _job(
         option = {"parallel_games": "parallel", "full_simulations": "simulations"}
         name = field.rstrip("`")
         fail(f"--{option.get(name, name)}: {problem[:1].lower() + problem[1:]}.", 2)
+    except UnsuitableFileError as error:
+        fail(f"Cannot resume unfinished games from {error}. Move it or choose another --out.", 2)
     except OSError as error:
         fail(f"--out {out} cannot be written to ({error.strerror}).", 2)
 
@@ -220,12 +226,14 @@ def _carry(out: Path, config: str) -> Path:
     return out / f"unfinished-{config}.carry"
 
 
-def _run_id(out: Path, config: str, seed: int) -> str:
+def _seed_for(out: Path, config: str, seed: int) -> str:
+    from ringrift.train.artifacts import MAX_SEALED_BYTES
+
     # Another one each time something was added to the directory, or games would be opened twice.
     held = sorted(path.name for path in out.glob("*.shard"))
     carry = _carry(out, config)
     if carry.exists():
-        held.append(hashlib.sha256(carry.read_bytes()).hexdigest())
+        held.append(hashlib.sha256(read_bounded(carry, MAX_SEALED_BYTES)).hexdigest())
     return hashlib.sha256("\0".join([str(seed), config, *held]).encode()).hexdigest()[:32]
 
 

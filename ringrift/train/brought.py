@@ -1,24 +1,31 @@
-"""Says what a file holds that somebody brings: games, a network, or what its optimiser remembers.
-
-A file is read whole before anything is done with it, so that what cannot be used here is refused
-while its owner is there to hear why.
-"""
+"""Identify and validate files for import: shards, model weights and optimizer state."""
 
 import hashlib
 import json
+import re
+import shlex
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any, cast
+from typing import Any
 
+import numpy as np
+
+from ringrift.bounded import open_bounded, too_large
 from ringrift.engine.config import Config, EngineError
+from ringrift.train.artifacts import MAX_ARTIFACT_BYTES, MAX_SEALED_BYTES, hash_in_name
+from ringrift.train.header import MAX_HEADER_BYTES, HeaderError, read_header
 from ringrift.train.records import RecordError, read_shard
 
-MOST_HEADER_BYTES = 16 << 20
+MOST_HEADER_BYTES = MAX_HEADER_BYTES  # released name
 
 
 class BroughtError(ValueError):
-    """A file that cannot be imported: one sentence that names it, and says what to do."""
+    """A file cannot be imported. The message names the file."""
+
+
+class UnfinishedWorkError(BroughtError):
+    """A file holds unfinished games or a training checkpoint."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,66 +62,122 @@ Found = Games | Network | Optimiser
 
 
 def look_into(path: Path) -> Found:
-    """Read a file and say what it is. Raises BroughtError when it is of no use here."""
+    """Identify a file, replay its games or run its model, and describe it.
+
+    Optimizer state can only be checked together with its model; see `check_optimizer`.
+
+    Raises:
+        BroughtError: The file cannot be imported.
+    """
     try:
-        if path.exists() and not path.is_file():
-            raise BroughtError(f"{path} is no plain file; name the files in it one by one.")
-        with path.open("rb") as file:
-            begin = file.read(8)
-            size = int.from_bytes(begin, "little")
-            header = file.read(size) if size <= MOST_HEADER_BYTES else b""
+        with open_bounded(path, MAX_ARTIFACT_BYTES) as file:
+            magic, status = file.read(8), path.stat()
+            if magic == b"RRCARRY\n":
+                raise UnfinishedWorkError(
+                    f"{path} holds unfinished games. To finish them, repeat the selfplay command "
+                    f"with `--out {shlex.quote(str(path.parent))}`, then import the shards."
+                )
+            header = None if magic == b"RRSHARD\n" else read_header(file)
+            if header is None and status.st_size > MAX_SEALED_BYTES:
+                raise too_large(MAX_SEALED_BYTES)
             file.seek(0)
             sha256 = hashlib.file_digest(file, "sha256").hexdigest()
-            written_ms = max(0, int(1000 * path.stat().st_mtime))
     except OSError as error:
         raise BroughtError(f"{path} cannot be read ({error.strerror}).") from error
-    if begin == b"RRSHARD\n":
+    except HeaderError as error:
+        raise _unrecognized(path, str(error)) from error
+    written_ms = max(0, int(1000 * status.st_mtime))
+    if header is None:
         _replay(path, sha256)
         return Games(path, sha256, written_ms)
-    if begin == b"RRCARRY\n":
+    if hash_in_name(path) not in (None, sha256):  # safetensors files have no checksum of their own
         raise BroughtError(
-            f"{path} holds unfinished games: `ringrift selfplay --out {path.parent}` plays on, and "
-            "its shards can be imported."
+            f"{path} is damaged: its contents do not match the hash in its name. Use another "
+            "copy, or rename the file if you changed it on purpose."
         )
-    return _tensors(path, sha256, written_ms, header)
+    if "facts" in header:
+        return _optimizer(path, sha256)
+    return _model(path, sha256, written_ms, header)
+
+
+def check_optimizer(model: Network) -> None:
+    """Raise BroughtError if training cannot resume from the model's optimizer state."""
+    from ringrift.train.validation import ModelCheckError, check_optimizer_state
+    from ringrift.train.weights import CheckpointError, WeightsError, load_state, load_weights
+
+    if (state := model.optimiser) is None:
+        return
+    config = Config.parse(model.config)
+    try:
+        tensors, facts = load_state(state.path, state.sha256)
+        if facts.config != model.config or not 0 <= facts.rows <= 2**53:
+            raise ModelCheckError(f"it reports {facts.rows} samples of {facts.config!r}")
+        check_optimizer_state(tensors, load_weights(model.path, config, model.sha256)[1], config)
+    except (CheckpointError, WeightsError) as error:
+        raise BroughtError(str(error)) from error
+    except ModelCheckError as error:
+        raise BroughtError(f"{state.path} is not usable optimizer state: {error}.") from error
+
+
+def _unrecognized(path: Path, reason: str) -> BroughtError:
+    return BroughtError(f"{path} is not a ringrift shard, model or optimizer state ({reason}).")
 
 
 def _replay(path: Path, sha256: str) -> None:
-    """Play the games of a shard again, as fits do: one that cannot be would fail every fit."""
-    from ringrift.train.dataset import rows_of  # loads the compiled rules
-
+    """Build the shard's training samples. One invalid sample would fail every training job."""
     try:
         header, games = read_shard(path, sha256)
     except RecordError as error:
         raise BroughtError(str(error)) from error
-    try:
-        rows_of(Config.parse(header.config), header, games)
-    except (EngineError, RecordError) as error:
-        raise BroughtError(f"{path} has games by other rules than these: {error}") from error
 
-
-def _tensors(path: Path, sha256: str, written_ms: int, header: bytes) -> Network | Optimiser:
-    """A file of safetensors, which begins with a header in JSON."""
-    from ringrift.train.weights import CheckpointError, WeightsError, load_state, load_weights
+    from ringrift.train.dataset import rows_of  # loads the compiled rules
 
     try:
-        named = cast(dict[str, Any], json.loads(header))
-        if "facts" in named:
-            return Optimiser(path, sha256, load_state(path, sha256)[1].weights)
-        config = Config.parse(json.loads(named["__metadata__"]["ringrift"])["config"])
-    except CheckpointError as error:
-        raise BroughtError(f"{error} Import the network that came of it.") from error
-    except EngineError as error:
-        raise BroughtError(f"{path} is a network of another game: {error}") from error
-    except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
+        with np.errstate(all="ignore"):
+            samples = rows_of(Config.parse(header.config), header, games)
+    except (ValueError, OverflowError) as error:
+        raise BroughtError(f"{path} has games that cannot be replayed: {error}") from error
+    # Surprise is a KL divergence: NaN if unknown, and negative only through rounding.
+    bad_surprise = np.isinf(samples.surprise) | (samples.surprise < -1)
+    if not np.isfinite(samples.later).all() or (samples.policy < 0).any() or bad_surprise.any():
         raise BroughtError(
-            f"{path} is no file of ringrift: give shards of games (.shard) and networks "
-            "(.safetensors)."
-        ) from error
+            f"{path} has training targets that are negative or not finite. The model that played "
+            "these games may have diverged."
+        )
+
+
+def _optimizer(path: Path, sha256: str) -> Optimiser:
+    from ringrift.train.weights import CheckpointError, load_checkpoint, load_state
+
     try:
-        info, _ = load_weights(path, config, sha256)
+        return Optimiser(path, sha256, load_state(path, sha256)[1].weights)
+    except CheckpointError as error:
+        try:
+            load_checkpoint(path)
+        except CheckpointError:
+            raise BroughtError(str(error)) from error
+        raise UnfinishedWorkError(
+            f"{path} is a training checkpoint. Import the model that the job produced instead."
+        ) from error
+
+
+def _model(path: Path, sha256: str, written_ms: int, header: dict[str, Any]) -> Network:
+    try:
+        config = Config.parse(json.loads(header["__metadata__"]["ringrift"])["config"])
+    except EngineError as error:
+        raise BroughtError(f"{path} is a model for another game: {error}") from error
+    except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
+        raise _unrecognized(path, "no ringrift metadata") from error
+
+    from ringrift.train.validation import load_checked  # loads PyTorch
+    from ringrift.train.weights import WeightsError
+
+    try:
+        info, _ = load_checked(path, config, sha256)
     except WeightsError as error:
         raise BroughtError(str(error)) from error
+    if info.parent is not None and not re.fullmatch("[0-9a-f]{64}", info.parent):
+        raise BroughtError(f"{path} is damaged: its parent is not a SHA-256 hash.")
     return Network(path, sha256, written_ms, config.name, info.parent)
 
 

@@ -28,6 +28,7 @@ from ringrift.train.exports import export_missing
 from ringrift.train.learner import TERMS, Learner, LossMonitor, Step
 from ringrift.train.network import initial_network
 from ringrift.train.sampling import draw_rows, facts_of, row_weights, strategy_weights
+from ringrift.train.validation import ModelCheckError, check_model
 from ringrift.train.weights import (
     CheckpointError,
     FitFacts,
@@ -93,6 +94,7 @@ def fit(job: TrainingJob, around: Surroundings) -> TrainingDone | None:
         return None
     if not around.team.leads:
         return None
+    _refuse_diverged(learner, config)
     held_out = np.flatnonzero(window.dataset.held_out)[-_HOLDOUT_ROWS:]
     holdout = measure(learner, run.batches, held_out, job.batch_size)
     candidate, state = _publish(job, learner, budget_of(window.dataset))
@@ -381,6 +383,17 @@ def budget_of(data: Dataset) -> str:
         for name, each in searched.items()
         if len(each)
     )
+
+
+def _refuse_diverged(learner: Learner, config: Config) -> None:
+    # The training loss covers neither the last update nor the averaged weights that are published.
+    try:
+        check_model(learner.average, config)
+    except ModelCheckError as error:
+        raise FitError(
+            f"the model diverged and was not published: {error}. Lower learning_rate or choose "
+            "another parent."
+        ) from error
 
 
 def _publish(job: TrainingJob, learner: Learner, budget: str) -> tuple[Artifact, Artifact]:

@@ -218,7 +218,7 @@ def run_job(spec: JobSpec, world: World) -> Finished:
     if isinstance(spec, SelfplayJob):
         with judges(spec.config) as judge:
             games = max(spec.parallel_games, SHARED_GAMES)
-            evaluator = judge(spec.weights, seed_of(spec.run_id, "network"), games)
+            evaluator = judge(spec.weights, seed_of(spec.seed or spec.run_id, "network"), games)
             return run_selfplay(_suited(spec, evaluator), evaluator, world)
     if isinstance(spec, EvaluationJob):
         with judges(spec.config) as judge:

@@ -62,8 +62,9 @@ def run_selfplay(job: SelfplayJob, evaluator: Evaluates, world: World) -> Finish
         tables_for(Config.parse(job.config)),
         ENDLESS_GAMES if job.ongoing else job.games,
     )
+    seed = job.seed or job.run_id
     if job.teacher is not None:
-        lessons = Lessons(tables, job.teacher, _variety(job), run_id=job.run_id, games=games)
+        lessons = Lessons(tables, job.teacher, _variety(job), run_id=seed, games=games)
         return _play(job, lessons, world, lambda: 0)
     play = Generation(
         tables,
@@ -74,7 +75,7 @@ def run_selfplay(job: SelfplayJob, evaluator: Evaluates, world: World) -> Finish
             full_fraction=job.full_fraction,
         ),
         _variety(job),
-        run_id=job.run_id,
+        run_id=seed,
         source=_source(job),
         games=games,
         slots=job.parallel_games,

@@ -35,6 +35,7 @@ _METADATA_KEY = "ringrift"
 # What a network cannot choose: fields that `architecture_for` takes from the config.
 _OF_THE_CONFIG = ("planes", "policy_planes", "height", "width", "players")
 _LENGTH_BYTES = 8
+_SMALL_NETWORK = 1 << 20  # parameters; cheap to build, which gives a more precise error
 
 
 class WeightsError(ValueError):
@@ -89,9 +90,10 @@ def load_weights(
         tensors = load(content)
     except ArtifactError as error:
         raise WeightsError(str(error)) from error
-    except (SafetensorError, ValueError, KeyError) as error:
+    except (SafetensorError, ValueError, KeyError, TypeError, RecursionError) as error:
         raise WeightsError(f"{path} is not a ringrift weights file ({error}).") from error
     _refuse_mismatch(path, info, config)
+    _refuse_oversized(path, info.architecture, tensors)
     network = Network(info.architecture, board_of(tables_for(config)))
     _refuse_tensors(path, tensors, network.state_dict())
     network.load_state_dict(tensors)
@@ -117,6 +119,13 @@ def _refuse_mismatch(path: Path, info: WeightsInfo, config: Config) -> None:
     ours = architecture_for(config)
     if any(getattr(info.architecture, field) != getattr(ours, field) for field in _OF_THE_CONFIG):
         raise WeightsError(f"{path} has other planes or actions than {config.name}: train anew.")
+
+
+def _refuse_oversized(path: Path, declared: Architecture, tensors: dict[str, Tensor]) -> None:
+    """Reject a header that would allocate a far larger network than the file holds."""
+    at_least = max(1, declared.blocks + declared.attention) * declared.channels**2
+    if at_least > max(_SMALL_NETWORK, sum(tensor.numel() for tensor in tensors.values())):
+        raise WeightsError(f"{path} is damaged: it is too small for the architecture it declares.")
 
 
 def _refuse_tensors(path: Path, found: dict[str, Tensor], expected: dict[str, Tensor]) -> None:
@@ -201,6 +210,6 @@ def _read(path: Path, sha256: str | None, kind: type[Facts]) -> tuple[dict[str, 
         facts = json_decoder(kind).decode(tensors.pop(_FACTS).numpy().tobytes())
     except ArtifactError as error:
         raise CheckpointError(str(error)) from error
-    except (SafetensorError, ValueError, KeyError) as error:
+    except (SafetensorError, ValueError, KeyError, TypeError, RecursionError) as error:
         raise CheckpointError(f"{path} holds no state of training ({error}).") from error
     return tensors, facts

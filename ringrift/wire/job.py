@@ -66,6 +66,8 @@ class SelfplayJob(_Job, frozen=True, tag="selfplay"):
     the baseline `opponent` ("heuristic-1") plays one seat: only where it is asked for.
 
     A `teacher` plays every seat of every game instead, and what it chooses is the policy to learn.
+
+    `seed`, if set, replaces `run_id` as the random seed.
     """
 
     games: Positive
@@ -89,6 +91,7 @@ class SelfplayJob(_Job, frozen=True, tag="selfplay"):
     opponent: Annotated[str, msgspec.Meta(max_length=64)] | None = None
     opponent_share: Share = 0.0
     teacher: Teacher | None = None
+    seed: RunId | msgspec.UnsetType = msgspec.UNSET
 
 
 class TrainingJob(_Job, frozen=True, tag="training"):

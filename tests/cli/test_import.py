@@ -1,5 +1,6 @@
 """`ringrift import`: what reaches the node, and that nothing else stays half done."""
 
+import dataclasses
 import shutil
 import tempfile
 from collections.abc import Iterator
@@ -7,11 +8,19 @@ from pathlib import Path
 
 import msgspec
 import pytest
+from cluster_support import Ledger
 from fake_node import FakeNode, fake_node
+from msgspec.structs import asdict, replace
 
 from ringrift.cli.bring import import_files
+from ringrift.cli.selfplay import selfplay
 from ringrift.client import socket_of
 from ringrift.node.data.blobs import BlobStore
+from ringrift.node.net.actions import command_of
+from ringrift.node.state import commands, formats
+from ringrift.node.state.results import Refused
+from ringrift.node.state.shards import ShardFacts
+from ringrift.train.records import read_shard, write_shard
 from ringrift.wire.actions import ImportGames, ImportNetwork
 from ringrift.wire.views import ErrorView
 
@@ -27,8 +36,32 @@ def data() -> Iterator[Path]:
 
 
 @pytest.fixture
-def node(data: Path) -> Iterator[FakeNode]:
+def ledger() -> Ledger:
+    return Ledger.founded(formats.SAFE_OPERATIONS)
+
+
+def publish(node: FakeNode, ledger: Ledger) -> None:
+    chunks = ledger.state.snapshot("0" * 32)
+    node.raw["/snapshot"] = (200, b"".join(len(c).to_bytes(4, "big") + c for c in chunks))
+
+
+@pytest.fixture
+def node(data: Path, ledger: Ledger) -> Iterator[FakeNode]:
+    """A fake node that applies imports to a real cluster state."""
     with fake_node(socket_of(data)) as server:
+        record = server.answer
+
+        def answer(method: str, target: str, body: bytes):
+            reply = record(method, target, body)
+            request, more = server.asked[-1], {"bytes": 1}
+            if isinstance(request, ImportGames):
+                more = {"shard": ShardFacts(**asdict(request.shard), bytes=1)}
+            result = ledger.do(command_of(request, ledger.state, "n", **more))
+            publish(server, ledger)
+            return (409, ErrorView(error=str(result))) if isinstance(result, Refused) else reply
+
+        server.answer = answer
+        publish(server, ledger)
         yield server
 
 
@@ -79,7 +112,7 @@ def test_the_others_go_in_when_some_are_of_no_use(
     first, second, third = said.err.splitlines()
     assert first.startswith(f"{missing} cannot be read")
     assert second == f"{same} is the same as {SHARD}."
-    assert third == f"{OPTIMISER} is the optimiser of network {NETWORK.stem[:12]}; give both."
+    assert str(OPTIMISER) in third and NETWORK.stem[:12] in third
     assert len(node.asked) == 1
 
 
@@ -101,7 +134,7 @@ def test_a_node_that_was_not_started_since_an_upgrade_is_to_be(
 ) -> None:
     node.raw["/actions"] = (400, msgspec.json.encode(ErrorView(error="the body is no action")))
     assert code_of(SHARD, data=data) == 2
-    assert capsys.readouterr().err.endswith("start it anew with `ringrift restart`\n")
+    assert "ringrift restart --data" in capsys.readouterr().err
 
 
 def test_a_file_that_is_damaged_in_the_store_comes_anew(node: FakeNode, data: Path) -> None:
@@ -120,7 +153,7 @@ def test_a_disk_that_would_be_too_full_takes_nothing(
 ) -> None:
     monkeypatch.setenv("RINGRIFT_NODE_DISK_FLOOR_BYTES", str(2**53))
     assert code_of(SHARD, data=data) == 1
-    assert "make room, then import it" in capsys.readouterr().err
+    assert "GB free" in capsys.readouterr().err
     assert (stored(data), node.asked) == (set(), [])
 
 
@@ -128,3 +161,89 @@ def test_nothing_is_begun_without_a_file_or_with_an_origin_that_says_nothing(dat
     assert code_of(data=data) == 2
     assert code_of(SHARD, data=data, source=" ") == 2
     assert not (data / "blobs").exists()
+
+
+def total_games(ledger: Ledger) -> int:
+    return ledger.state.shards.of("hex8_2p").games
+
+
+def shard_of(folder: Path, picks: list[int], first: int = 0, **settings: int) -> Path:
+    """Write some games of SHARD under its run ID, as another run with the same seed would."""
+    header, games = read_shard(SHARD)
+    chosen = [dataclasses.replace(games[pick], number=n) for n, pick in enumerate(picks, first)]
+    header = replace(header, first_game=first, games=len(picks), **settings)
+    return write_shard(folder, header, chosen).path
+
+
+@pytest.mark.parametrize("together", [True, False])
+def test_runs_with_one_id_add_each_distinct_game_once(node, data, ledger, tmp_path, together):
+    shards = [
+        shard_of(tmp_path, [0, 1]),
+        shard_of(tmp_path, [2, 3], full_simulations=99),
+        shard_of(tmp_path, [4, 1, 0]),
+        shard_of(tmp_path, [5]),
+        shard_of(tmp_path, [0, 6], first=10),
+    ]
+    for files in [shards] if together else [[shard] for shard in shards]:
+        assert code_of(*files, data=data) == 0
+    assert total_games(ledger) == 7
+    assert [code_of(shard, data=data) for shard in shards] == [2] * len(shards)
+    assert total_games(ledger) == 7
+    assert stored(data) == set(ledger.state.shards.rows)
+
+
+def test_colliding_run_gets_one_new_id_that_is_printed(node, data, tmp_path, capsys):
+    others = [shard_of(tmp_path, [n + 1], first=n, full_simulations=99) for n in range(2)]
+    assert code_of(shard_of(tmp_path, [0]), data=data) == 0
+    assert code_of(*others, data=data, source="attic") == 0
+    original, second, third = (request.shard.run_id for request in node.asked)
+    assert original != second == third
+    output = capsys.readouterr().out
+    assert second in output and "attic" in output
+
+
+@pytest.mark.parametrize("retired", [True, False])
+def test_games_that_cannot_be_compared_are_rejected(node, data, ledger, tmp_path, retired):
+    first = shard_of(tmp_path, [0, 1])
+    assert code_of(first, data=data) == 0
+    BlobStore(data / "blobs").remove([first.stem])
+    if retired:
+        ledger.do(commands.RetireShards(config="hex8_2p", shards=(first.stem,)))
+        publish(node, ledger)
+    assert code_of(shard_of(tmp_path, [1, 0]), data=data) == 2
+    assert total_games(ledger) == 2
+
+
+def test_selfplay_run_id_depends_on_settings(node, data, ledger, tmp_path, monkeypatch):
+    monkeypatch.setattr("ringrift.train.job.give_way", lambda threads: None)
+    for name, games, simulations in (("a", 1, 2), ("b", 1, 8), ("c", 2, 2)):
+        selfplay(out=tmp_path / name, games=games, parallel=1, simulations=simulations, seed=1)
+    a, b, c = (read_shard(path)[0].run_id for path in sorted(tmp_path.glob("*/*.shard")))
+    assert a == c != b
+    assert code_of(tmp_path, data=data) == 0
+    assert total_games(ledger) == 3
+
+
+def test_importing_a_data_directory_can_be_repeated(node, data, ledger, tmp_path):
+    old = BlobStore(tmp_path / "blobs")
+    for path in (SHARD, NETWORK, OPTIMISER):
+        old.copy(path, path.stem)
+    (tmp_path / "identity.json").write_text("{}")
+    (tmp_path / "loop").symlink_to(tmp_path)
+    assert [code_of(tmp_path, data=data) for _ in range(2)] == [0, 0]
+    assert [request.source for request in node.asked] == [str(tmp_path.resolve())] * 2
+    assert stored(data) == old.names()
+    old.path(SHARD.stem).write_bytes(b"")
+    assert code_of(tmp_path, data=data) == 2
+
+
+def test_empty_directory_and_the_nodes_own_directory_are_errors(node, data, tmp_path):
+    BlobStore(data / "blobs").copy(SHARD, SHARD.stem)
+    assert (code_of(tmp_path, data=data), code_of(data, data=data), node.asked) == (2, 2, [])
+
+
+def test_import_restores_a_registered_file_that_was_lost(node, data, ledger):
+    assert code_of(SHARD, data=data) == 0
+    BlobStore(data / "blobs").remove([SHARD.stem])
+    assert code_of(SHARD, data=data) == 0
+    assert (stored(data), total_games(ledger)) == ({SHARD.stem}, 8)

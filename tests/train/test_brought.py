@@ -56,11 +56,11 @@ def test_when_a_shard_was_written_is_known(tmp_path: Path) -> None:
     ("content", "words"),
     [
         (None, "No such file"),
-        (b"", "is no file of ringrift"),
-        (b"\x08\0\0\0\0\0\0\0not json", "is no file of ringrift"),
-        (b"\x02\0\0\0\0\0\0\0[]", "is no file of ringrift"),
-        (save({}, {"format": "pt"}), "is no file of ringrift"),
-        (save({}, {"ringrift": '{"config": "chess"}'}), "network of another game: .*'chess'"),
+        (b"", "is not a ringrift shard"),
+        (b"\x08\0\0\0\0\0\0\0not json", "is not a ringrift shard"),
+        (b"\x02\0\0\0\0\0\0\0[]", "is not a ringrift shard"),
+        (save({}, {"format": "pt"}), "is not a ringrift shard"),
+        (save({}, {"ringrift": '{"config": "chess"}'}), "model for another game: .*'chess'"),
         (save({}, {"ringrift": '{"config": "hex8_2p"}'}), "is not a ringrift weights file"),
         (SHARDS[0].read_bytes()[:-9], "is damaged"),
         (b"RRCARRY\n", "unfinished games"),
@@ -78,7 +78,7 @@ def test_what_is_of_no_use_is_one_sentence_that_names_the_file(
 
 
 def test_a_directory_is_no_file() -> None:
-    with pytest.raises(BroughtError, match="no plain file"):
+    with pytest.raises(BroughtError, match="directory"):
         look_into(LEARN)
 
 
@@ -92,5 +92,5 @@ def test_a_network_of_another_version_is_refused(tmp_path: Path) -> None:
 def test_games_that_these_rules_do_not_allow_are_refused(tmp_path: Path) -> None:
     header, games = read_shard(SHARDS[0])
     other = write_shard(tmp_path, replace(header, config="square8_2p"), games)
-    with pytest.raises(BroughtError, match="by other rules than these"):
+    with pytest.raises(BroughtError, match="cannot be replayed"):
         look_into(other.path)

@@ -426,3 +426,10 @@ def test_with_several_cores_shards_are_replayed_side_by_side(
     several = job(shards=shards, threads=2, export_dir=str(tmp_path / "new"))
     assert fit(several, surroundings(told, stop=lambda: bool(told))) is None
     assert told[0].unit == SHARDS_UNIT
+
+
+def test_model_that_diverges_in_the_last_step_is_not_published(job: MakeJob) -> None:
+    spec = job(new_rows=64, max_reuse=1.0, learning_rate=1e12)
+    with pytest.raises(FitError, match="not published"):
+        run(spec)
+    assert not list(Path(spec.out_dir).glob("*.safetensors"))

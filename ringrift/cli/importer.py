@@ -1,0 +1,194 @@
+"""Copy validated files into a local node's blob store and register them with the cluster."""
+
+import shutil
+import tempfile
+from collections.abc import Generator
+from contextlib import contextmanager
+from pathlib import Path
+
+from msgspec import UNSET
+
+from ringrift.client import Client, ClientError, RefusedError
+from ringrift.node.data.blobs import BlobError, BlobStore
+from ringrift.node.data.deduplication import Deduplicator, ShardContents, UnverifiableError
+from ringrift.node.lifecycle import backup
+from ringrift.node.state.state import ClusterState
+from ringrift.node.worker.workplace import read_facts
+from ringrift.train.brought import Games, Network
+from ringrift.train.header import has_outlook
+from ringrift.train.records import RecordError, ShardHeader, read_shard, write_shard
+from ringrift.train.run_ids import derive_run_id
+from ringrift.wire.actions import ActionReply, ImportGames, ImportNetwork, Shard
+from ringrift.wire.decoding import convert
+
+INVALID, RETRYABLE = 2, 1
+_BAD_REQUEST, _SERVER_ERROR = 400, 500
+
+
+class NotImportedError(Exception):
+    """A file was not imported. `code` is the command's exit code."""
+
+    def __init__(self, message: str, code: int = INVALID) -> None:
+        super().__init__(message)
+        self.code = code
+
+
+class DuplicateError(NotImportedError):
+    """The cluster already has everything in the file."""
+
+
+def fetch_state(client: Client) -> ClusterState:
+    """Return a copy of the node's state. Raises ClientError, RecoveryError or OSError."""
+    with tempfile.NamedTemporaryFile() as file:
+        file.writelines(client.snapshot())
+        file.flush()
+        return backup.load(Path(file.name)).state
+
+
+class Importer:
+    """Imports files one at a time, leaving at least `floor_bytes` free on the node's disk.
+
+    `options` are the command-line options that select this node in suggested commands.
+    """
+
+    def __init__(
+        self, client: Client, state: ClusterState, store: BlobStore, floor_bytes: int, options: str
+    ) -> None:
+        self._client, self._state, self._options = client, state, options
+        self._store, self._floor_bytes = store, floor_bytes
+        registered = (row.facts for row in state.shards.rows.values())
+        self._deduplicator = Deduplicator(registered, state.shards.was_retired, self._read)
+
+    def add(self, found: Games | Network, source: str) -> str:
+        """Import a shard, or a model with its optimizer state, and describe the result.
+
+        Raises:
+            NotImportedError: The file was rejected, or the request failed.
+        """
+        try:
+            if isinstance(found, Games):
+                return self._add_games(found, source)
+            return self._add_model(found, source)
+        except (RecordError, UnverifiableError) as error:
+            raise NotImportedError(str(error)) from error
+        except BlobError as error:
+            message = "The file changed while it was being read. Import it again."
+            raise NotImportedError(message, RETRYABLE) from error
+        except OSError as error:
+            message = f"Cannot copy the file to the node ({error}). Fix this and import it again."
+            raise NotImportedError(message, RETRYABLE) from error
+        except ClientError as error:
+            if isinstance(error, RefusedError) and error.status == _BAD_REQUEST:
+                raise NotImportedError(
+                    "The node runs an older version that cannot import this file. Restart it with "
+                    f"`ringrift restart{self._options}`."
+                ) from error
+            code = RETRYABLE if _may_be_applied(error) else INVALID
+            raise NotImportedError(str(error), code) from error
+
+    def _add_model(self, model: Network, source: str) -> str:
+        files, state = {model.sha256: model.path}, None
+        if model.optimiser is not None:
+            state = model.optimiser.sha256
+            files[state] = model.optimiser.path
+        if (known := self._state.models.rows.get(model.sha256)) is not None:
+            if state is not None and self._state.models.with_state(state) is None:
+                del files[state]
+            return self._repair(files, f"this model as generation {known.generation}")
+        outlook = has_outlook(model.path) or UNSET
+        with self._stage(files):
+            reply = self._client.act(
+                ImportNetwork(model.config, model.sha256, source, model.parent, state, outlook)
+            )
+        return _describe(reply, f"model {model.sha256[:12]}", source)
+
+    def _add_games(self, found: Games, source: str) -> str:
+        path, sha256 = found.path, found.sha256
+        if (known := self._state.shards.rows.get(sha256)) is not None and not known.dropped:
+            return self._repair({sha256: path}, "these games")
+        header, games = read_shard(path, sha256)
+        selected = self._deduplicator.select(header, games)
+        if known is not None or selected is None:
+            raise self._duplicate(header)
+        with tempfile.TemporaryDirectory() as scratch:
+            if selected[0] != header:
+                rewritten = write_shard(Path(scratch), *selected)
+                path, sha256 = rewritten.path, rewritten.sha256
+            with self._stage({sha256: path}):
+                facts = read_facts(self._store.path(sha256))
+                shard = convert(facts, Shard, from_attributes=True)
+                reply = self._client.act(ImportGames(shard, found.written_ms, source))
+        self._deduplicator.add(facts)
+        result = _describe(reply, f"run {facts.run_id}", source)
+        if facts.run_id != header.run_id:
+            result += f"; its original run ID {header.run_id[:12]} belongs to different games"
+        if facts.games < header.games:
+            result += f"; skipped {header.games - facts.games} that the cluster already has"
+        return result
+
+    def _duplicate(self, header: ShardHeader) -> NotImportedError:
+        dropped = {row.facts.run_id for row in self._state.shards.dropped(header.config)}
+        for run_id in (derive_run_id(header), header.run_id):
+            if run_id in dropped:
+                return NotImportedError(
+                    f"The cluster already has these games, but run {run_id[:12]} was dropped. To "
+                    f"use it again, run `ringrift games undrop --run {run_id}{self._options}`."
+                )
+        return DuplicateError("The cluster already has these games.")
+
+    def _repair(self, files: dict[str, Path], contents: str) -> str:
+        """Store registered files that this node lacks, or raise DuplicateError if it has them."""
+        with self._stage(files) as copied:
+            if not copied:
+                raise DuplicateError(f"The cluster already has {contents}.")
+        return "already registered; copied to this node, which had no intact copy"
+
+    @contextmanager
+    def _stage(self, files: dict[str, Path]) -> Generator[list[str]]:
+        """Copy files into the store, and remove the new ones if the import definitely fails."""
+        new = self._store.lacking(files)
+        try:
+            for sha256 in new:
+                self._check_space(files[sha256].stat().st_size)
+                self._store.copy(files[sha256], sha256)
+            yield new
+        except Exception as error:
+            if new and not _may_be_applied(error):
+                self._remove_unregistered(new)
+            raise
+
+    def _remove_unregistered(self, hashes: list[str]) -> None:
+        # A concurrent import may have registered the same files in the meantime.
+        state = fetch_state(self._client)
+        self._store.remove(
+            sha256
+            for sha256 in hashes
+            if sha256 not in state.shards.rows
+            and sha256 not in state.models.rows
+            and state.models.with_state(sha256) is None
+        )
+
+    def _check_space(self, size: int) -> None:
+        free = shutil.disk_usage(self._store.directory).free
+        if free - size < self._floor_bytes:
+            raise NotImportedError(
+                f"The node's disk has {free / 1e9:.1f} GB free and must keep "
+                f"{self._floor_bytes / 1e9:.1f} GB free. Free some space and import it again.",
+                RETRYABLE,
+            )
+
+    def _read(self, sha256: str) -> ShardContents | None:
+        try:
+            return read_shard(self._store.path(sha256), sha256)
+        except RecordError:
+            return None
+
+
+def _may_be_applied(error: Exception) -> bool:
+    if isinstance(error, RefusedError):
+        return error.status >= _SERVER_ERROR
+    return isinstance(error, ClientError)
+
+
+def _describe(reply: ActionReply, identity: str, source: str) -> str:
+    return f"{reply.text} (log #{reply.index}), {identity}, source {source!r}"

@@ -1,0 +1,42 @@
+"""Validate a model file named on the command line."""
+
+import hashlib
+from pathlib import Path
+
+from ringrift.cli.engine import announce_compilation
+from ringrift.cli.target import fail
+from ringrift.wire.job import Weights
+
+
+def checked_weights(option: str, path: Path, config: str) -> Weights:
+    """Return the weights at `path` after a test run, or exit with code 2."""
+    from ringrift.bounded import open_bounded
+    from ringrift.engine.config import Config, EngineError
+    from ringrift.train.artifacts import MAX_ARTIFACT_BYTES
+    from ringrift.train.header import HeaderError, read_header
+
+    try:
+        game = Config.parse(config)
+        with open_bounded(path, MAX_ARTIFACT_BYTES) as file:
+            metadata = read_header(file).get("__metadata__")
+            if not isinstance(metadata, dict) or "ringrift" not in metadata:
+                raise HeaderError("no ringrift metadata")
+            file.seek(0)
+            sha256 = hashlib.file_digest(file, "sha256").hexdigest()
+    except EngineError as error:
+        fail(str(error), 2)
+    except OSError as error:
+        fail(f"{option}: {path} cannot be read ({error.strerror}).", 2)
+    except HeaderError as error:
+        fail(f"{option}: {path} is not a ringrift weights file ({error}).", 2)
+
+    # Imported only now, so that a wrong file is rejected without waiting for PyTorch.
+    from ringrift.train.validation import load_checked
+    from ringrift.train.weights import WeightsError
+
+    announce_compilation()
+    try:
+        load_checked(path, game, sha256)
+    except WeightsError as error:
+        fail(f"{option}: {error}", 2)
+    return Weights(sha256, str(path.resolve()))
