@@ -8,27 +8,22 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
-from cyclopts import App, Parameter
+from cyclopts import Parameter
 
 from ringrift.cli.join_token import JoinFile, TokenSource
 from ringrift.cli.target import (
     DEFAULT_PROFILE,
-    HERE,
     DataDirectory,
     Profile,
-    Target,
-    client_of,
     fail,
     given,
     name_of,
     profile_directory_of,
-    seconds_in,
     settings_of,
     setup_errors,
     warn,
 )
-from ringrift.wire.actions import CreateToken
-from ringrift.wire.join import Role, Timing
+from ringrift.wire.join import Timing
 
 if TYPE_CHECKING:
     from ringrift.node.runtime.directory import NodePaths
@@ -36,8 +31,6 @@ if TYPE_CHECKING:
 ROOT_FILE = "ringrift-root.pem"
 
 Name = Annotated[str | None, Parameter(help="Name of this member. Default: the host name.")]
-
-token_app = App(name="token")
 
 
 def init(
@@ -121,23 +114,6 @@ def _finish_setup(paths: "NodePaths", profile: str, data: Path | None) -> None:
     if data is None and is_member(paths):
         for other in filter(is_member, sibling_directories(paths.data)):
             warn(f"this machine has another membership in {other.data}. Use --data to choose one.")
-
-
-@token_app.command
-def create(
-    *,
-    role: Annotated[
-        Role, Parameter(help="What the newcomer is: a machine, one that may vote, a person.")
-    ],
-    lifetime: Annotated[
-        str, Parameter(help="How long the token is good: a number and s, m, h or d.")
-    ] = "1h",
-    target: Target = HERE,
-) -> None:
-    """Make a token by which one newcomer can join, once; print it and nothing else."""
-    seconds = seconds_in(lifetime, "--lifetime", least="1s", most="30d")
-    with client_of(target) as client:
-        print(client.act(CreateToken(role=role, lifetime_s=seconds)).token)
 
 
 def join(

@@ -37,7 +37,7 @@ from ringrift.node.state.results import Done
 from ringrift.wire.join import JoinReply, Place, Token
 from tests.node.virtual_clock import VirtualClock
 
-NOW = dt.datetime.fromtimestamp(1_700_000_000, dt.UTC)  # where VirtualClock starts
+NOW = dt.datetime.now(dt.UTC).replace(microsecond=0)
 SECRET = bytes(range(32))
 HASH = hashlib.sha256(SECRET).hexdigest()
 AT = Place("127.0.0.1", 8775)
@@ -49,6 +49,13 @@ async def in_line(function):  # type: ignore[no-untyped-def]
 
 def digits(count: int) -> str:
     return "ab" * (count // 2)
+
+
+class CurrentDateClock(VirtualClock):
+    """Dates tokens by the same day as certificates."""
+
+    def wall_ms(self) -> int:
+        return int(NOW.timestamp() * 1000)
 
 
 class House:
@@ -86,11 +93,11 @@ async def house(tmp_path: Path) -> AsyncIterator[House]:
     identity = found_cluster(paths, "first", "lan", digits, NOW, roots.append)
     async with trio.open_nursery() as nursery:
         voter = await alone(
-            RealDisk(paths.log), VirtualClock(), in_line,
+            RealDisk(paths.log), CurrentDateClock(), in_line,
             node_id=identity.node_id, incarnation=identity.incarnation,
         )  # fmt: skip
         await nursery.start(voter.run)
-        propose = Proposer(voter, VirtualClock(), identity.node_id, 1).propose
+        propose = Proposer(voter, CurrentDateClock(), identity.node_id, 1).propose
         here = House(paths, roots[0], propose, voter)
         yield here
         await here.client.aclose()
