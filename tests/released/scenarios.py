@@ -372,6 +372,68 @@ def optional_fields(log: Transcript) -> None:
     )
 
 
+@since(10)
+def reusable_tokens_and_departures(log: Transcript) -> None:
+    for role in ("voter", "node"):
+        log.do(
+            c.CreateToken(token=E, role=role, lifetime_s=60, reusable=True, ephemeral=True, by="n")
+        )
+    for member, key in (("m", A), ("m", A), ("o", B)):
+        log.do(c.AdmitMember(token=E, member=member, name=member, key=key, by="n"))
+    log.join("m", key=A, boot=2, instance="i-1", data="/data", port_offset=10)
+    log.register(1)
+    log.do(c.ReportFiles(node="m", has=(sha(1),)))
+    for _ in range(2):
+        log.add(target="m")
+    log.claim(node="m", boot=2)
+    for node, boot in (("n", 1), ("m", 1), ("m", 2), ("m", 2), ("o", 0)):
+        log.do(c.LeaveCluster(node=node, boot=boot, by=node))
+    log.do(c.RestartNode(node="m", by="n"))
+    log.do(c.ChangeRole(member="m", role="voter", by="n"))
+    log.do(c.ReportFiles(node="n", has=(sha(1),)))
+    log.join("m", key=A, boot=2)
+
+
+@since(10)
+def rollback(log: Transcript) -> None:
+    for model, parent in ((A, None), (B, A)):
+        publish(log, model, parent)
+        log.do(promote(model, against=parent))
+    publish(log, C, parent=B)
+    use_descendant = c.SetGenerator(config=CONFIG, model=C, reason="R")
+    log.do(use_descendant)
+    log.add()
+    log.claim()
+    log.add(EvaluationWork(C, B, 20, 32))
+    item = log.add(training((sha(1),), parent=C))
+    log.twice(c.RollBack(config=CONFIG, champion=B, reason="R", by="n"))
+    log.do(use_descendant)
+    log.do(c.RetryWork(item=item, by="n"))
+    log.do(c.RollBack(config=CONFIG, champion=A, reason="R", by="n"))
+    log.add(training((sha(1),)))
+    restart = c.SetChampion(config=CONFIG, model=B, reason="R", restart_lineage=True, by="n")
+    log.twice(restart)
+    publish(log, D, parent=B)
+    log.do(c.SetGenerator(config=CONFIG, model=D, reason="R"))
+    log.do(restart)
+
+
+@since(10)
+def dropped_games(log: Transcript) -> None:
+    log.publish(5, games=32)
+    games = c.ImportGames(shard=replace(shard(2), sha256=E), written_ms=7, source="S", by="n")
+    log.do(games)
+    log.register(3)
+    log.add(training((E,)))
+    log.twice(c.DropGames(config=CONFIG, selection="S", shards=(sha(1), E, sha(3)), by="n"))
+    log.do(games)
+    log.do(add_work(training((E,))))
+    log.twice(c.UndropGames(config=CONFIG, selection="S", shards=(sha(1),), by="n"))
+    log.do(c.ForgetShards(shards=(sha(1), sha(3)), only_dropped=True))
+    for config, through in ((OTHER_CONFIG, 5), (CONFIG, 0), (CONFIG, 5)):
+        log.do(c.ScheduleRetirement(config=config, through=through))
+
+
 def record() -> None:
     """Record new scenarios and new formats. Refuse to change anything already recorded."""
     for scenario, first_format in FIRST_FORMAT.items():

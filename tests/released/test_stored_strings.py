@@ -36,6 +36,7 @@ UNSTORED_STRINGS = {
     # Used only in events.
     "{} started anew",
     "{} was revoked",
+    "it is the champion",
     # Results of commands that are never audited.
     "session {} is open",
     "{} items are claimed",
