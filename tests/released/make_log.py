@@ -21,6 +21,8 @@ from cluster_support import (
 )
 from msgspec import UNSET
 from msgspec.structs import replace
+from scenarios import dropped_games, reusable_tokens_and_departures, rollback
+from transcript import Transcript
 
 from ringrift.node.raft.ready import HardState, Ready
 from ringrift.node.raft.storage import Storage, found_empty
@@ -189,6 +191,15 @@ def outlooks() -> list[Entry]:
     return ledger.entries
 
 
+def safe_operations() -> list[Entry]:
+    """Format 10: dropped games, departed members, reusable tokens and rollback."""
+    log = Transcript(10)
+    log.set_voters("n")
+    for scenario in (dropped_games, reusable_tokens_and_departures, rollback):
+        scenario(log)
+    return log.entries
+
+
 def write_entries(directory: Path, entries: list[Entry]) -> None:
     disk = RealDisk(directory)
     found_empty(disk, INCARNATION, "n")
@@ -231,5 +242,6 @@ if __name__ == "__main__":
     later = {
         "format-2": pieces, "format-3": files, "format-4": imports, "format-5": devices,
         "format-6": measures, "format-7": architectures, "format-8": ends, "format-9": outlooks,
+        "format-10": safe_operations,
     }  # fmt: skip
     write_entries(made, later[made.name]()) if made.name in later else main(made)

@@ -183,6 +183,20 @@ def test_format_9_means_what_it_meant(tmp_path: Path) -> None:
     assert found.state.digest() == digest
 
 
+def test_format_10_log_replays_to_the_same_state(tmp_path: Path) -> None:
+    found = opened("format-10", tmp_path)
+    state = found.state
+    for entry in found.entries:
+        assert encode_command(decode_command(entry.command)) == entry.command
+        state.apply(entry)
+    state.check()
+    assert [shard.imported_from for shard in state.shards.dropped(CONFIG)] == ["S"]
+    assert [model.sha256[0] for model in state.models.of(CONFIG) if model.rolled_back] == ["a", "c"]
+    assert [row.id for row in state.members.rows.values() if row.left] == ["o"]
+    assert [token.uses for token in state.tokens.rows.values()] == [2]
+    assert state.digest() == "8609d12c2294b35d81d8b21e2a3d45d3b667a056ef8b8bb5460657b4a29ec1b4"
+
+
 def test_a_voters_directory_opens_with_snapshot_and_tail(tmp_path: Path) -> None:
     found = opened("log", tmp_path)
     assert found.hard_state == HardState(2, "n") and found.origin == Origin(
