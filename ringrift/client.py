@@ -22,6 +22,7 @@ from ringrift.wire.decoding import json_decoder
 from ringrift.wire.fixes import RemoteAccess, resolve_fixes
 from ringrift.wire.join import JoinReply, JoinRequest, Place, RenewReply, RenewRequest, Token
 from ringrift.wire.proxy import Proxy
+from ringrift.wire.text import printable_json
 from ringrift.wire.tokens import TokensView, TokenView
 from ringrift.wire.views import (
     AuditLineView,
@@ -234,6 +235,9 @@ class EventParser:
 
 
 def _decode(body: bytes | bytearray, kind: type[T]) -> T:
+    """Decode a response, removing control characters from text that may be displayed."""
+    if kind not in (JoinReply, RenewReply):  # PEM certificates need their newlines
+        body = printable_json(body)
     try:
         return json_decoder(kind).decode(body)
     except _UNREADABLE as error:
@@ -245,7 +249,7 @@ def _decode(body: bytes | bytearray, kind: type[T]) -> T:
 
 def _refusal(status: int, body: bytes | bytearray) -> RefusedError:
     try:
-        return RefusedError(json_decoder(ErrorView).decode(body).error, status)
+        return RefusedError(json_decoder(ErrorView).decode(printable_json(body)).error, status)
     except _UNREADABLE:
         return RefusedError(f"The node answered with HTTP status {status} and no reason.", status)
 

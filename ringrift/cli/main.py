@@ -251,7 +251,10 @@ def main() -> None:
             # In a command group, the parser would print its own version instead.
             print(version_line(), flush=True)
         else:
-            parser()()
+            from ringrift.cli.output import filter_echoed_input
+
+            filter_echoed_input()
+            parser()(sys.argv[1:])
     except KeyboardInterrupt:
         raise SystemExit(130) from None
     except BrokenPipeError:

@@ -11,6 +11,7 @@ from cyclopts import App, Parameter
 
 from ringrift.cli.target import AsJson, Profile, fail, flag, print_json
 from ringrift.wire.proxy import parse_proxy
+from ringrift.wire.text import printable
 
 app = App(name="profile")
 
@@ -64,7 +65,7 @@ def show(
     width = max(map(len, values))
     for name, value in values.items():
         where = f"  ({origins.get(name, 'default')})" if origin else ""
-        print(f"{name:<{width}}  {msgspec.json.encode(value).decode()}{where}")
+        print(printable(f"{name:<{width}}  {msgspec.json.encode(value).decode()}{where}"))
 
 
 @app.command

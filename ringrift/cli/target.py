@@ -1,6 +1,5 @@
 """What verbs share: which node is meant and how it is asked, flags, and how failures are told."""
 
-import hashlib
 import os
 import shlex
 import socket
@@ -14,7 +13,7 @@ from typing import TYPE_CHECKING, Annotated, NoReturn
 
 from cyclopts import Parameter, Token, validators
 
-from ringrift.wire.job import Weights
+from ringrift.wire.text import printable_lines
 
 if TYPE_CHECKING:
     from ringrift.client import Address, Client, Remote
@@ -123,11 +122,12 @@ def given(profile: str, data: Path | None) -> str:
 
 def warn(message: str) -> None:
     """Print a warning on standard error."""
-    print(f"Warning: {message}", file=sys.stderr)
+    print(f"Warning: {printable_lines(message)}", file=sys.stderr)
 
 
 def fail(sentence: str, code: int) -> NoReturn:
     """End with one sentence: code 2 for a wrong request, 1 for one that could not be met."""
+    sentence = printable_lines(sentence)
     print(sentence if sentence.endswith((".", "`", "?")) else f"{sentence}.", file=sys.stderr)
     raise SystemExit(code)
 
@@ -320,12 +320,3 @@ def _renew(remote: "Remote") -> str:
     except (ClientError, certificates.CertificateError, PathError, OSError) as error:
         return str(error)
     return ""
-
-
-def weights_at(option: str, path: Path) -> Weights:
-    """The file with its hash; ends the program when it cannot be read."""
-    try:
-        with path.open("rb") as file:
-            return Weights(hashlib.file_digest(file, "sha256").hexdigest(), str(path.resolve()))
-    except OSError as error:
-        fail(f"{option}: {path} cannot be read ({error.strerror}).", 2)

@@ -18,6 +18,7 @@ from ringrift.doctor.check import Check, Finding, Site, State
 from ringrift.node.runtime.directory import EARLIER_PROFILE, NodePaths, PathError, kept_profile
 from ringrift.node.runtime.profile import load_settings
 from ringrift.node.runtime.settings import HttpSettings, SettingsError
+from ringrift.wire.text import printable_lines
 
 SIGNS: Final[dict[State, str]] = {
     "ok": "✓",
@@ -124,4 +125,4 @@ def report(found: Sequence[Examined]) -> str:
     counts = {state: sum(one.state == state for one in found) for state in SIGNS}
     told = ", ".join(f"{number} {state}" for state, number in counts.items() if number)
     lines.append(f"\n{len(found)} checks: {told}.")
-    return "\n".join(lines) + "\n"
+    return printable_lines("\n".join(lines)) + "\n"

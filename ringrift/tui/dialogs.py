@@ -62,7 +62,9 @@ class Confirm(ModalScreen[bool]):
         if event.value.strip() == self._typed:
             self.dismiss(True)
         else:
-            self.notify(f"not done: {event.value!r} is not {self._typed}", severity="warning")
+            self.notify(
+                f"not done: {event.value!r} is not {self._typed}", severity="warning", markup=False
+            )
 
 
 class Change(ModalScreen[str | None]):
@@ -197,7 +199,7 @@ class Menu(ModalScreen[tuple[str, str] | None]):
         if hits:
             self.dismiss((hits[0].verb, name_in(event.value, hits[0])))
         else:
-            self.notify(f"there is no action {event.value!r}", severity="warning")
+            self.notify(f"there is no action {event.value!r}", severity="warning", markup=False)
 
     def on_option_list_option_selected(self, event: OptionList.OptionSelected) -> None:
         verb = str(event.option_id)

@@ -17,6 +17,7 @@ from typing import Annotated, Any, Literal
 
 import msgspec
 
+from ringrift.bounded import MIB
 from ringrift.engine.config import CONFIGS
 from ringrift.engine.terminal.textfile import as_typed, open_text
 from ringrift.node.runtime.settings import (
@@ -30,6 +31,7 @@ from ringrift.node.runtime.variables import setting_variables
 from ringrift.wire.decoding import convert
 from ringrift.wire.job import ConfigName
 
+MAX_PROFILE_BYTES = MIB
 EXTENDS = "extends"
 
 
@@ -120,10 +122,12 @@ def _read(path: Path, heirs: tuple[Path, ...] = ()) -> dict[str, _Given]:
     `heirs` are those that extend it, one after the other.
     """
     try:
-        with open_text(path) as file:
+        with open_text(path, MAX_PROFILE_BYTES) as file:
             text = file.read()
     except OSError as error:
-        raise SettingsError(f"the profile {path} cannot be read: {error}") from error
+        raise SettingsError(
+            f"the profile {path} cannot be read: {error.strerror or error}"
+        ) from error
     except (EOFError, UnicodeDecodeError, zlib.error) as error:
         raise SettingsError(f"the profile {path} is cut off, or no text") from error
     text, table = _parsed(path, text)

@@ -1,0 +1,95 @@
+"""Control characters and markup in outside text never reach the terminal as such."""
+
+import json
+import random
+import sys
+import tempfile
+import unicodedata
+from pathlib import Path
+from typing import get_args
+
+import msgspec
+import pytest
+from fake_node import fake_node
+
+from ringrift.cli.main import main
+from ringrift.client import AsyncClient, Client, socket_of
+from ringrift.tui.app import Dashboard
+from ringrift.tui.frame import ScreenName
+from ringrift.tui.run import once
+from ringrift.wire.text import printable, printable_json
+
+UNSAFE = "[/x]\x1b[2J\x1b]0;title\x07\x9b31m\r\u202e"
+FREE_TEXT = {"name", "text", "reason", "error", "source", "cause", "fix", "by"}
+
+
+def controls_in(text: str) -> set[str]:
+    return {c for c in text if unicodedata.category(c) == "Cc" or c == "\u202e"} - {"\n"}
+
+
+def taint(fields: dict[str, object]) -> dict[str, object]:
+    return {
+        name: UNSAFE + value if name in FREE_TEXT and isinstance(value, str) else value
+        for name, value in fields.items()
+    }
+
+
+@pytest.fixture
+def socket():
+    """The socket of a node whose free-text fields all start with `UNSAFE`."""
+    with tempfile.TemporaryDirectory(prefix="rr-") as folder:
+        path = socket_of(Path(folder))
+        with fake_node(path) as node:
+            clean = node.answer
+
+            def answer(*request):
+                status, view = clean(*request)
+                return status, json.loads(msgspec.json.encode(view), object_hook=taint)
+
+            node.answer = answer
+            yield path
+
+
+def test_filtering_json_equals_filtering_each_string():
+    rng = random.Random(0)
+    for _ in range(500):
+        text = "".join(rng.choices(UNSAFE + 'nu\\"\n\0\x7f\u2066é\U0001f600', k=6))
+        clean = printable(text)
+        assert not controls_in(clean)
+        for document in (msgspec.json.encode({text: text}), json.dumps({text: text}).encode()):
+            assert msgspec.json.decode(printable_json(document)) == {clean: clean}
+
+
+def test_text_screens_have_no_control_characters(socket):
+    with Client(socket) as client:
+        output = "".join(once(client, screen) for screen in get_args(ScreenName))
+    assert "[/x]" in output
+    assert not controls_in(output)
+
+
+@pytest.mark.asyncio
+async def test_dashboard_shows_markup_literally(socket):
+    async with AsyncClient(socket) as client:
+        app = Dashboard(client)
+        async with app.run_test(size=(120, 40), notifications=True) as pilot:
+            await app.settled.wait()
+            await pilot.pause()
+            assert "[/x]" in app.export_screenshot()
+            await pilot.press(":", *"[/x]", "enter")
+            await pilot.pause()
+            assert not controls_in(app.export_screenshot())
+
+
+@pytest.mark.parametrize("command", ["audit --data {data}", "profile new {file}", "status {file}"])
+def test_error_replies_and_echoed_arguments_are_filtered(socket, command, capsys, monkeypatch):
+    file = socket.with_name(UNSAFE.replace("/", "") + ".toml")
+    arguments = [word.format(data=socket.parent, file=file) for word in command.split()]
+    with monkeypatch.context() as patch:
+        patch.setattr(sys, "argv", ["ringrift", *arguments])
+        for stream in ("stdout", "stderr"):  # main() replaces them
+            patch.setattr(sys, stream, getattr(sys, stream))
+        with pytest.raises(SystemExit):
+            main()
+    output = "".join(capsys.readouterr())
+    assert "x]" in output
+    assert not controls_in(output)
