@@ -12,7 +12,7 @@ from ringrift.node.state.models import MAX_MODELS, Imported, Model, Retirement
 from ringrift.node.state.results import Done, Effect, Refused
 from ringrift.node.state.shards import Shard
 from ringrift.node.state.tables import LogPosition, Tables
-from ringrift.node.state.work import SelfplayWork, TrainingWork
+from ringrift.node.state.work import SelfplayWork
 from ringrift.wire.events import (
     GamesDropped,
     GamesImported,
@@ -157,12 +157,8 @@ def drop_games(tables: Tables, command: c.DropGames, place: LogPosition) -> Effe
         rows_fitted=_within(rows_fitted, totals.full_rows),
         training_reset=place.index,
     )
-    reading = (
-        item
-        for item in tables.work.live(config, "training")
-        if isinstance(item.payload, TrainingWork) and shards.keys() & item.payload.shards
-    )
-    cancelled = tables.work.cancel_all(reading, place.at_ms)
+    # Even a job that does not read these shards was queued with totals that include them.
+    cancelled = tables.work.cancel_all(tables.work.live(config, "training"), place.at_ms)
     games = sum(shard.facts.games for shard in shards.values())
     event = GamesDropped(config=config, games=games, selection=command.selection)
     return Effect(Done(f"dropped {games} {config} games"), (event, *cancelled))
