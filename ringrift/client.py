@@ -49,7 +49,8 @@ NODE_SCHEME: Final = "ringrift:"  # of the URI by which a certificate names a no
 _TIMEOUT = httpx.Timeout(5.0, connect=2.0)
 _JOIN_TIMEOUT = httpx.Timeout(15.0, connect=3.0)
 _STREAM_TIMEOUT = httpx.Timeout(5.0, connect=2.0, read=STREAM_SILENCE_S)
-_BUSY = (429, 503)
+_RETRYABLE = (408, 429)
+_CERTIFICATE_TIME_ERRORS = (9, 10)  # OpenSSL: not yet valid, expired
 _HEADERS = {"accept-encoding": "identity"}  # so that the bound on a body is a bound on memory
 _UNREADABLE = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
 _JOIN_AGAIN = "join again: `ringrift join TOKEN --data DIR` with another directory"
@@ -196,6 +197,7 @@ def _ask_around(
     from ringrift.wire.tunnel import Transport
 
     problems: list[str] = []
+    foreign_servers = 0
     with httpx.Client(
         transport=Transport(context, proxy),
         timeout=_JOIN_TIMEOUT,
@@ -207,14 +209,28 @@ def _ask_around(
                 answer = http.post(f"{url}{path}", content=body)
             except httpx.TransportError as error:
                 problems.append(f"{url} ({error})")
+                foreign_servers += _is_foreign_certificate(error)
                 continue
-            if answer.status_code in _BUSY:
-                problems.append(f"{url} (busy, without a leader, or no voter that signs)")
+            if answer.status_code in _RETRYABLE or answer.is_server_error:
+                problems.append(f"{url} ({_refusal(answer.status_code, answer.content)})")
                 continue
             if answer.status_code >= 400:
                 raise _refusal(answer.status_code, answer.content)
             return _decode(answer.content, kind)
+    if urls and foreign_servers == len(urls):
+        raise CredentialsError(
+            f"No server at {', '.join(urls)} has a certificate from this cluster. "
+            "If the cluster was replaced or moved, join with a new token."
+        )
     raise NotRunningError(f"No voter answers that now; asked {'; '.join(problems)}.")
+
+
+def _is_foreign_certificate(error: BaseException | None) -> bool:
+    while error is not None:
+        if isinstance(error, ssl.SSLCertVerificationError):
+            return error.verify_code not in _CERTIFICATE_TIME_ERRORS
+        error = error.__cause__ or error.__context__
+    return False
 
 
 class EventParser:

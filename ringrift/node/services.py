@@ -7,15 +7,20 @@ import datetime as dt
 import hashlib
 import random
 import secrets
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
+from pathlib import Path
 
 from starlette.routing import Route
 from starlette.types import ASGIApp
 
 from ringrift import __version__
-from ringrift.node.data.fetch import Fetcher, Pusher
+from ringrift.node.data.evacuation import Evacuation
+from ringrift.node.data.fetch import Fetcher
+from ringrift.node.data.push import Pusher, Target, upload_targets
+from ringrift.node.data.receipts import UploadReceipts
 from ringrift.node.data.server import BlobIntake, BlobServer, blob_route, with_intake
+from ringrift.node.data.stranded import Stranded, StrandedReporter
 from ringrift.node.data.transfer import Sources
 from ringrift.node.leader import autopilot
 from ringrift.node.lifecycle.bootstrap import Bootstrap
@@ -33,13 +38,14 @@ from ringrift.node.net.credentials import LONGEST_PAUSE_S, Renewal, Signing, ask
 from ringrift.node.net.joining import JoinHandler, join_route, renew_route
 from ringrift.node.net.leader_api import Asking, Gateway, LeaderApi
 from ringrift.node.net.peers import Peers
+from ringrift.node.net.reachability import ReachabilityMonitor
 from ringrift.node.raft.timing import TIMINGS
 from ringrift.node.raft.voter import Voter
 from ringrift.node.runtime.loops import Loop, Wakeup
 from ringrift.node.state.members import Reach
 from ringrift.node.state.state import ClusterState
 from ringrift.node.worker.worker import Propose
-from ringrift.node.worker.workplace import fetched_from_here, nothing_else
+from ringrift.node.worker.workplace import fetched_from_here, nothing_else, places
 from ringrift.wire.peer import SoftState
 
 UNHEARD_S = 600.0
@@ -67,6 +73,18 @@ class SingleNode:
         """Everybody else: a state that was restored here may name machines of before."""
         me = self._base.identity.node_id
         return frozenset(self._base.replica.state.members.rows) - {me}
+
+    def unconfirmed(self) -> Mapping[str, float]:
+        return {}
+
+    async def upload(self, sha256: str) -> bool:
+        return False
+
+    async def evacuate(
+        self, stop_jobs: Callable[[], Awaitable[None]], propose: Propose
+    ) -> Stranded:
+        await stop_jobs()
+        return Stranded()
 
     def signs(self) -> bool:
         return False
@@ -116,21 +134,73 @@ class ClusterServices:
         self._divergence = StateDivergence(identity.node_id, replica, self.soft_states, clock)
         self._fetcher = Fetcher(
             base.blobs,
-            Sources(identity.node_id),
+            Sources(identity.node_id, peers.addresses),
             self._state,
             lambda: peers.contexts.https,
             peers.knows,
             clock,
             bulk,
             _rng(),
+            peers.address.proxy,
         )
-        self.fetch, self.publish = self._fetcher.fetch, fetched_from_here
-        self._pusher: Pusher | None = None
-        if not peers.address.reach.inbound:
-            self._pusher = Pusher(
-                base.blobs, peers.anchor_places, lambda: peers.contexts.https, clock, bulk
-            )
-            self.publish = self._pusher.push
+        self._pusher = Pusher(
+            base.blobs,
+            self._upload_targets,
+            lambda: peers.contexts.https,
+            clock,
+            bulk,
+            peers.address.proxy,
+        )
+        self.fetch, self.upload = self._fetcher.fetch, self._pusher.try_push
+
+    async def publish(self, sha256: str) -> None:
+        """Upload a new file before it is registered, unless peers can safely fetch it later."""
+        peers = self._peers
+        may_vanish = self._base.settings.node.ephemeral or peers.router.stopping
+        if may_vanish or peers.reachability != "reachable":
+            await self._pusher.push(sha256, required=lambda: not peers.reach().inbound)
+
+    async def evacuate(
+        self, stop_jobs: Callable[[], Awaitable[None]], propose: Propose
+    ) -> Stranded:
+        """Run `stop_jobs` and upload sole copies, then report and return what is stranded."""
+        base, peers = self._base, self._peers
+        peers.router.announce_shutdown()
+        evacuation = Evacuation(
+            me=peers.me,
+            state=self._state,
+            pusher=self._pusher,
+            propose=propose,
+            may_vanish=base.settings.node.ephemeral or not peers.is_voter(),
+            running=self._running_peers,
+            voter_stopped=lambda: not peers.router.stopped_peers.isdisjoint(base.replica.voters),
+            has_leader=lambda: base.replica.leader_id is not None,
+            unregistered=self._unregistered_shards,
+            report=StrandedReporter(base.blobs, base.paths.data).report,
+            clock=base.clock,
+            blocking=base.blocking,
+        )
+        return await evacuation.run(stop_jobs, base.settings.worker.stop_grace_s)
+
+    def _unregistered_shards(self) -> tuple[Path, ...]:
+        claims = places(self._base.paths.work)
+        return tuple(path for claim in claims for path in sorted(claim.out.glob("*.shard")))
+
+    def _running_peers(self) -> frozenset[str]:
+        running = self.linked()
+        if not self.reach().inbound:  # This node has links to its relays only.
+            running |= {node for node, seen in self.standings().items() if seen.status == "alive"}
+        return running - self._peers.router.stopped_peers
+
+    def _upload_targets(self) -> list[Target]:
+        peers = self._peers
+        available = peers.linked() - peers.router.stopped_peers
+        return upload_targets(self._state(), peers.me, available, peers.addresses)
+
+    def unconfirmed(self) -> Mapping[str, float]:
+        """Return the nodes whose liveness is unknown, with the seconds for which it has been."""
+        standings = self.standings().items()
+        return {node: seen.since_s for node, seen in standings if seen.status == "unknown"}
 
     @property
     def divergence(self) -> str:
@@ -170,12 +240,22 @@ class ClusterServices:
         """The loops of all this. Members find the routes `inside` at the peers' port; `restart`
         ends the process to be started again, for a reason."""
         base, peers = self._base, self._peers
-        port = self._port(propose, inside)
+        receipts = UploadReceipts(peers.me, self._state, propose, base.clock)
+        port = self._port(propose, inside, receipts)
+        discovery = self._discovery()
+        reachability = ReachabilityMonitor(
+            peers,
+            base.settings.peers,
+            self._state,
+            lambda: discovery.userspace_ips,
+            base.clock,
+            base.blocking,
+        )
         renewal = Renewal(
             peers,
             base.paths.tls,
             self._state,
-            partial(ask_node, peers),
+            partial(ask_node, peers, proxy=peers.address.proxy),
             self._utc,
             base.clock,
             base.blocking,
@@ -187,10 +267,11 @@ class ClusterServices:
             Loop("agreement", lambda pulse: self._divergence.run(pulse, restart), COMPARE_S),
             Loop("fetch", self._fetcher.run, 1.0),
             Loop("credentials", renewal.run, LONGEST_PAUSE_S),
-            *self._discovery().loops(),
+            *discovery.loops(),
+            Loop("reachability", reachability.run),
+            Loop("push", self._pusher.run, 1.0),
+            Loop("receipts", receipts.run),
         ]
-        if self._pusher is not None:
-            loops.append(Loop("push", self._pusher.run, 1.0))
         if isinstance(base.replica, Voter):
             pilot = autopilot(base.replica, peers.linked, self._strained, wakeup, base.clock, 1.0)
             loops.append(Loop("autopilot", pilot, 1.0))
@@ -202,7 +283,7 @@ class ClusterServices:
         wanted = base.settings.discovery
         return Discovery(me, at.listen, wanted, peers.book, peers.look, base.clock, base.bulk)
 
-    def _port(self, propose: Propose, inside: Sequence[Route]) -> ASGIApp:
+    def _port(self, propose: Propose, inside: Sequence[Route], receipts: UploadReceipts) -> ASGIApp:
         """What is answered at the peers' port: newcomers, members, operators."""
         base, peers, clock = self._base, self._peers, self._base.clock
         signing = Signing(base.identity.node_id, lambda: peers.credentials, self._utc, peers.clocks)
@@ -215,7 +296,9 @@ class ClusterServices:
             *inside,
         ]
         app = routes.guarded(every, base.settings.http.max_body_bytes, local=False)
-        intake = BlobIntake(base.blobs, base.bulk, clock, base.settings.node.disk_floor_bytes)
+        intake = BlobIntake(
+            base.blobs, base.bulk, clock, base.settings.node.disk_floor_bytes, receipts.add
+        )
         return Admittance(with_intake(app, intake), self._state, clock)
 
     def _state(self) -> ClusterState:

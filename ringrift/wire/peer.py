@@ -11,6 +11,7 @@ from typing import Annotated, Literal
 
 import msgspec
 
+from ringrift.wire.join import Place
 from ringrift.wire.raft import Entry, NodeId, Number, RaftMessage
 
 MAX_MEMBERS = 1_000
@@ -153,6 +154,8 @@ GossipMessage = Talk | Compare | Fill
 
 
 Text = Annotated[str, msgspec.Meta(max_length=500)]
+DIAL_BACK_PROTOCOL = 3
+"""The protocol version that added `DialBack`, `DialBackResult` and `Stopping`."""
 MAX_CLAIMS = 256
 MAX_FEED_ENTRIES = 256
 FEED_AHEAD = 16
@@ -181,6 +184,24 @@ class Shown(_Peer, frozen=True, gc=False, tag="shown"):
     """What the sender's clock shows; said to who speaks format 2 only."""
 
     at_ms: Number
+
+
+class DialBack(_Peer, frozen=True, gc=False, tag="dial_back"):
+    """Request a test connection to any of the sender's addresses."""
+
+    request: Number
+    addresses: Annotated[tuple[Place, ...], msgspec.Meta(max_length=8)]
+
+
+class DialBackResult(_Peer, frozen=True, gc=False, tag="dial_back_result"):
+    """Whether a test connection reached the requesting node."""
+
+    request: Number
+    reached: bool
+
+
+class Stopping(_Peer, frozen=True, gc=False, tag="stopping"):
+    """The sender is shutting down, so peers must not rely on it to store their files."""
 
 
 class Consensus(_Peer, frozen=True, gc=False, tag="consensus"):
@@ -296,6 +317,9 @@ PeerMessage = (
     Hello
     | Alive
     | Shown
+    | DialBack
+    | DialBackResult
+    | Stopping
     | Consensus
     | Gossip
     | Propose

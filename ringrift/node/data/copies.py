@@ -24,6 +24,11 @@ YOUNG_S = 3600.0
 """A file may be needed by something that the state does not know yet, if it is younger."""
 
 
+def is_ephemeral(row: Member) -> bool:
+    """Return whether a node may disappear together with its disk."""
+    return row.life is not None and row.life.ephemeral is True
+
+
 @dataclass(frozen=True, slots=True)
 class Keepers:
     """The nodes whose copies count: they work, and others can fetch from them.
@@ -46,7 +51,7 @@ class Keepers:
             for row in state.members.machines()
             if row.works and row.reach.inbound and row.id not in away
         ]
-        lasting = [row for row in able if row.life is not None and row.life.ephemeral is not True]
+        lasting = [row for row in able if not is_ephemeral(row)]
         chosen = lasting if len(lasting) >= FEW else able
         return Keepers({r.id: r for r in chosen}, frozenset(row.id for row in lasting), full)
 
@@ -82,7 +87,7 @@ class Survey:
     `push` those that it must send since nobody can come for them, `has` and `lacks` what it has to
     tell the others. By kind of file, `files` counts all, `few` those with too few copies, and
     `away_now` those that only machines have which are away. `alone` says of how many a node has the
-    only copy.
+    only available copy. `awaiting_fetch` are local files that other nodes should fetch from here.
     """
 
     state: ClusterState
@@ -92,6 +97,7 @@ class Survey:
     keepers: Keepers
     fetch: list[tuple[int, str]] = field(default_factory=list[tuple[int, str]])
     push: list[str] = field(default_factory=list[str])
+    awaiting_fetch: list[str] = field(default_factory=list[str])
     has: list[str] = field(default_factory=list[str])
     lacks: list[str] = field(default_factory=list[str])
     files: Counter[str] = field(default_factory=Counter[str])
@@ -102,12 +108,14 @@ class Survey:
     def look(self, files: Iterable[NeededFile]) -> None:
         """Take in some of the files."""
         reachable = self.state.members.rows[self.me].reach.inbound
+        members = {row.id for row in self.state.members.machines()}
         for sha256, kind, holders in files:
             self.files[kind] += 1
-            if len(holders) == 1:
-                self.alone[holders[0]] += 1
+            current = members.intersection(holders)
+            if len(available := current - self.away or current) == 1:
+                self.alone.update(available)
             is_here = sha256 in self.here
-            if is_here and self.me not in holders and len(holders) < MOST_HOLDERS:
+            if is_here and self.me not in holders and self._should_report(holders):
                 self.has.append(sha256)
             elif not is_here and self.me in holders:
                 self.lacks.append(sha256)
@@ -118,10 +126,19 @@ class Survey:
                 if self.state.can_be_had(holders, frozenset()):
                     self.away_now[kind] += 1
             elif is_here:
-                if not reachable and self.keepers.able.keys().isdisjoint(holders):
-                    self.push.append(sha256)
+                if self.keepers.able.keys().isdisjoint(current - {self.me}):
+                    if not reachable:
+                        self.push.append(sha256)
+                    elif self.keepers.takers(sha256, holders):
+                        self.awaiting_fetch.append(sha256)
             elif self.me in self.keepers.takers(sha256, holders):
                 self.fetch.append((len(holders), sha256))
+
+    def _should_report(self, holders: tuple[str, ...]) -> bool:
+        # Departed and unreachable holders must not crowd out a replica that counts.
+        return len(holders) < MOST_HOLDERS or (
+            self.me in self.keepers.able and self.keepers.missing(holders) > 0
+        )
 
 
 class StoredFile(NamedTuple):

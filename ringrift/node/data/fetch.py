@@ -1,4 +1,4 @@
-"""Fetches blobs from other nodes, and pushes its own to anchors when nobody can come for them.
+"""Fetch blobs from other nodes.
 
 Every blob is asked of one node after the other until its bytes have the hash asked for. Who ask for
 the same blob at once share one transfer.
@@ -7,10 +7,9 @@ the same blob at once share one transfer.
 import random
 import ssl
 from collections import Counter
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
+from collections.abc import AsyncGenerator, Callable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
-from functools import partial
 from pathlib import Path
 
 import httpx
@@ -19,11 +18,12 @@ import trio
 
 from ringrift.node.data.blobs import BlobError, BlobStore, Incoming, is_sha256
 from ringrift.node.data.transfer import Fault, Receiving, SourceError, Sources, origin_of
-from ringrift.node.membership.addresses import Address
-from ringrift.node.net.certificates import Subject, answering
+from ringrift.node.net.certificates import Subject
 from ringrift.node.runtime.clock import Blocking, Clock
 from ringrift.node.runtime.loops import Pulse
 from ringrift.node.state.state import ClusterState
+from ringrift.wire.proxy import Proxy
+from ringrift.wire.tunnel import AsyncTransport
 from ringrift.wire.views import Figure
 
 MOST_AT_ONCE = 4
@@ -33,10 +33,6 @@ CONNECT_S, SILENCE_S, CLOSE_S, PULSE_S = 5.0, 20.0, 1.0, 1.0
 AGAIN_S: dict[Fault, float] = {"busy": 120.0, "unreachable": 10.0, "lacks": 0.0, "wrong": 0.0}
 """For how long a blob is asked again of a node that did not send it, by what was wrong."""
 AGAIN_PAUSE_S = 1.0
-BLOCK_BYTES = 256 * 1024
-PUSH_CONNECT_S, PUSH_SILENCE_S = 5.0, 40.0
-PUSH_PAUSE_S, PUSH_PULSE_S = 5.0, 1.0
-TAKEN, ABSENT = (200, 201), 404
 
 log: structlog.stdlib.BoundLogger = structlog.get_logger("blobs")
 
@@ -66,9 +62,10 @@ class Fetcher:
         clock: Clock,
         blocking: Blocking,
         rng: random.Random,
+        proxy: Proxy | None = None,
     ) -> None:
         self._store, self._sources, self._state = store, sources, state
-        self._context, self._knows = context, knows
+        self._context, self._knows, self._proxy = context, knows, proxy
         self._clock, self._blocking, self._rng = clock, blocking, rng
         self._room = trio.CapacityLimiter(MOST_AT_ONCE)
         self._transfers: dict[str, Transfer] = {}
@@ -146,7 +143,7 @@ class Fetcher:
                 if until.get(source.id, now) < now:
                     continue
                 try:
-                    return await receiving.from_node(source)
+                    return await receiving.from_node(source, self._sources.addresses(source))
                 except SourceError as error:
                     reason = f"{source.id}: {error}"
                     until[source.id] = begun + AGAIN_S[error.fault]
@@ -174,7 +171,9 @@ class Fetcher:
         if self._client is None:
             timeout = httpx.Timeout(SILENCE_S, connect=CONNECT_S, pool=None)
             self._client = httpx.AsyncClient(
-                verify=self._context(), trust_env=False, timeout=timeout
+                transport=AsyncTransport(self._context(), self._proxy),
+                trust_env=False,
+                timeout=timeout,
             )
         client = self._client
         self._users += 1
@@ -186,72 +185,3 @@ class Fetcher:
                 self._client = None
                 with trio.CancelScope(shield=True), self._clock.at_most(CLOSE_S):
                     await client.aclose()
-
-
-@dataclass(slots=True)
-class Pusher:
-    """`push` has a blob on one other node at least.
-
-    `anchors()` says to whom and where to send it; `context` is the TLS of a client that speaks
-    HTTP.
-    """
-
-    store: BlobStore
-    anchors: Callable[[], Sequence[tuple[str, Address]]]
-    context: Callable[[], ssl.SSLContext]
-    clock: Clock
-    blocking: Blocking
-    last_error: str = ""
-    _counts: Counter[str] = field(default_factory=lambda: Counter(pushed=0, refused=0))
-
-    def figures(self) -> dict[str, Figure]:
-        """Blobs that were taken, and attempts that were not."""
-        return dict(self._counts)
-
-    async def run(self, pulse: Pulse) -> None:
-        """Say how it goes, until cancelled; a loop."""
-        while True:
-            said = self.last_error or "sending what is made here to the anchors"
-            pulse.ran(self.figures(), said, well=not self.last_error)
-            await self.clock.sleep(PUSH_PULSE_S)
-
-    async def push(self, sha256: str) -> None:
-        """Send a blob to an anchor, trying one after the other for as long as it takes."""
-        while True:
-            for anchor, (host, port) in self.anchors():
-                try:
-                    self.last_error = await self._send(sha256, anchor, host, port)
-                except (httpx.TransportError, httpx.InvalidURL, OSError) as error:
-                    self.last_error = f"{host}:{port} cannot be reached: {error!r}"
-                if not self.last_error:
-                    self._counts["pushed"] += 1
-                    return
-                self._counts["refused"] += 1
-                log.info("a blob was not taken", sha256=sha256, reason=self.last_error)
-            await self.clock.sleep(PUSH_PAUSE_S)
-
-    async def _send(self, sha256: str, anchor: str, host: str, port: int) -> str:
-        """Send a blob to one anchor; return why it was not taken, empty when it was."""
-        path = self.store.path(sha256)
-        size = (await self.blocking(path.stat)).st_size
-        url = httpx.URL(scheme="https", host=host, port=port, path=f"/blobs/{sha256}")
-        timeout = httpx.Timeout(PUSH_SILENCE_S, connect=PUSH_CONNECT_S)
-        context = self.context()
-        async with httpx.AsyncClient(verify=context, trust_env=False, timeout=timeout) as client:
-            # Asked first: who refuses a body that it has not read breaks the connection off.
-            answer = await client.head(url)
-            subject = answering(answer.extensions)
-            if subject is None or subject.node != anchor:
-                return f"who answers at {host}:{port} is not {anchor}"
-            if answer.status_code == ABSENT:
-                answer = await client.put(
-                    url, content=self._blocks(sha256), headers={"content-length": str(size)}
-                )
-        if answer.status_code in TAKEN:
-            return ""
-        return f"{host}:{port} answers {answer.status_code}: {answer.text[:300]}"
-
-    async def _blocks(self, sha256: str) -> AsyncIterator[bytes]:
-        with await self.blocking(partial(self.store.path(sha256).open, "rb")) as file:
-            while block := await self.blocking(partial(file.read, BLOCK_BYTES)):
-                yield block

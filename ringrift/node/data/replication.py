@@ -4,7 +4,7 @@ Every node looks at the replicated state for itself: what it is to have, it fetc
 the others what it has. Both are slow on purpose, so that work has the network and the disk.
 """
 
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field
 
@@ -32,8 +32,10 @@ REPORTED = 512
 """Files of one command."""
 MOUNTED_AGAIN_S = 600.0
 """How long it waits, when most of its files are gone, before it says so: a disk may come back."""
-PUSHED_S = 60.0
-"""How long it tries to send a file that nobody can fetch."""
+FETCH_OVERDUE_S = 20.0
+"""A sole copy that no peer has fetched within this time is uploaded instead."""
+CONTACT_TIMEOUT_S = 30.0
+"""A node without any contact for this long after startup no longer counts as a replica."""
 
 
 @dataclass(slots=True)
@@ -41,8 +43,9 @@ class Replication:
     """Copies what this node is to have from the others, and says what it has.
 
     `away()` are nodes that cannot be reached, `full()` those whose disks take no more, this one
-    among them. `fetch` has a file come here, at `bytes_per_s` on average, and `publish` sends one
-    to where others can fetch it.
+    among them. `fetch` has a file come here, at `bytes_per_s` on average, and `publish` uploads a
+    file and returns whether it succeeded. `unconfirmed()` returns the nodes whose liveness is
+    unknown, with the seconds for which it has been.
 
     By the last look `needed` are all files that work may read, `worthless` the optimisers that no
     fit goes on with, `alone` says of how many a node has the only copy, and `drained` are nodes
@@ -55,12 +58,13 @@ class Replication:
     away: Callable[[], AbstractSet[str]]
     full: Callable[[], AbstractSet[str]]
     fetch: Callable[[str], Awaitable[object]]
-    publish: Callable[[str], Awaitable[None]]
+    publish: Callable[[str], Awaitable[bool]]
     propose: Callable[[Command], Awaitable[Proposed]]
     clock: Clock
     blocking: Blocking
     bytes_per_s: float
     wakeup: Wakeup
+    unconfirmed: Callable[[], Mapping[str, float]] = dict[str, float]
     needed: frozenset[str] = frozenset()
     worthless: frozenset[str] = frozenset()
     alone: dict[str, int] = field(default_factory=dict[str, int])
@@ -69,6 +73,7 @@ class Replication:
     _looks: int = 0
     _error: str = ""
     _failed: dict[str, int] = field(default_factory=dict[str, int])
+    _waiting_since: dict[str, float] = field(default_factory=dict[str, float])
     _gone_since: float | None = None
 
     def wanted(self, here: Iterable[str], spare_bytes: int) -> Wanted:
@@ -79,6 +84,7 @@ class Replication:
         """Look, tell and fetch, until cancelled."""
         while True:
             survey = await self._look()
+            unconfirmed = self._unconfirmed_keepers(survey)
             if self.state().charter.agreed.format < KNOWN_COPIES:
                 pulse.ran(reason="copies begin when every node of the cluster is upgraded")
             else:
@@ -86,13 +92,15 @@ class Replication:
                 pulse.ran(self._figures(survey), self._in_words(survey), well=well)
                 await self._tell(survey.has, await self._gone(survey))
                 self._error = ""
-                await self._push(survey.push)
+                await self._push(survey)
                 await self._tell(await self._fetch(survey.fetch), [])
             await self.clock.sleep(SHORTEST_PAUSE_S)
-            await self.wakeup.wait(LONGEST_PAUSE_S)
+            if not self._waiting_since and not unconfirmed:
+                await self.wakeup.wait(LONGEST_PAUSE_S)
 
     async def _look(self) -> Survey:
-        state, away = self.state(), self.away()
+        silent = {node for node, age_s in self.unconfirmed().items() if age_s >= CONTACT_TIMEOUT_S}
+        state, away = self.state(), self.away() | silent
         idle = [
             row.id
             for row in state.members.machines()
@@ -152,11 +160,21 @@ class Replication:
             await self.clock.sleep(size / self.bytes_per_s)
         return came
 
-    async def _push(self, wanted: list[str]) -> None:
-        """Send files that nobody can come for."""
-        with self.clock.at_most(PUSHED_S):
-            for sha256 in wanted[:FETCHED]:
-                await self.publish(sha256)
+    async def _push(self, survey: Survey) -> None:
+        """Upload files that peers cannot fetch, or have not fetched in time."""
+        now = self.clock.now()
+        self._waiting_since = {
+            sha256: self._waiting_since.get(sha256, now) for sha256 in survey.awaiting_fetch
+        }
+        overdue = [
+            sha256 for sha256, at in self._waiting_since.items() if now - at >= FETCH_OVERDUE_S
+        ]
+        for sha256 in [*survey.push, *overdue][:FETCHED]:
+            if await self.publish(sha256):
+                size = origin_of(self.state(), sha256).bytes or 0
+                await self.clock.sleep(size / self.bytes_per_s)
+            elif self.clock.now() - now >= LONGEST_PAUSE_S:
+                break
 
     async def _tell(self, has: list[str], lacks: list[str]) -> None:
         """Say what this node has, and what it has no longer."""
@@ -176,6 +194,9 @@ class Replication:
         waits = self._gone_since is not None and now - self._gone_since < MOUNTED_AGAIN_S
         return [] if waits else gone
 
+    def _unconfirmed_keepers(self, survey: Survey) -> list[str]:
+        return sorted(survey.keepers.able.keys() & self.unconfirmed().keys())
+
     def _figures(self, survey: Survey) -> dict[str, Figure]:
         figures: dict[str, Figure] = {"copied": self._copied, "to_copy": len(survey.fetch)}
         for kind, count in sorted(survey.files.items()):
@@ -191,6 +212,8 @@ class Replication:
         if away:
             files = " and ".join(f"{count} {kind}s" for kind, count in sorted(away.items()))
             return f"no node that can be reached has {files}; start the machines that are away"
+        if unconfirmed := self._unconfirmed_keepers(survey):
+            return f"replica counts are unknown: no contact yet with {', '.join(unconfirmed)}"
         if wanted < 2:
             return "no other node can take copies"
         if few:

@@ -166,6 +166,7 @@ class BlobIntake:
     blocking: Blocking
     clock: Clock
     floor_bytes: int
+    on_stored: Callable[[str], None] = lambda sha256: None
     _under_way: set[str] = field(default_factory=set[str])
 
     async def put(self, request: Request) -> Response:
@@ -178,6 +179,7 @@ class BlobIntake:
                     return json_response({"kept": False})
                 await self._require_room(size)
                 await self._take(request, sha256, size)
+                self.on_stored(sha256)
             finally:
                 self._under_way.discard(sha256)
         except RequestError as error:

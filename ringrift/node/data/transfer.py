@@ -1,7 +1,7 @@
 """Chooses which nodes to ask for a blob, and receives it from one of them."""
 
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Literal
@@ -10,6 +10,7 @@ import httpx
 import trio
 
 from ringrift.node.data.blobs import Incoming, WrongBytesError
+from ringrift.node.membership.addresses import Address
 from ringrift.node.net.certificates import Subject, answering
 from ringrift.node.runtime.clock import Blocking
 from ringrift.node.state.members import Member
@@ -48,9 +49,16 @@ def origin_of(state: ClusterState, sha256: str) -> Origin:
 class Sources:
     """The other nodes as sources of blobs, from the point of view of node `me`."""
 
-    def __init__(self, me: str) -> None:
-        self._me = me
+    def __init__(
+        self, me: str, known_addresses: Callable[[str], Sequence[Address]] = lambda _: ()
+    ) -> None:
+        self._me, self._known_addresses = me, known_addresses
         self._noted: dict[tuple[str, str | None], float] = {}
+
+    def addresses(self, source: Member) -> list[Place]:
+        """Return a node's addresses, starting with the one that peer links prefer."""
+        preferred = [Place(*address) for address in self._known_addresses(source.id)[:1]]
+        return list(dict.fromkeys([*preferred, *source.reach.addresses]))
 
     def failed(self, node: str, now: float) -> None:
         """Note that a node could not be reached, or sent what it should not."""
@@ -120,7 +128,7 @@ class Receiving:
     resumed: int = 0
     _failure: WrongBytesError | OSError | None = None
 
-    async def from_node(self, source: Member) -> Path:
+    async def from_node(self, source: Member, addresses: Sequence[Place]) -> Path:
         """Have the blob in the store, sent by this node alone, so that it answers for every byte.
 
         Raises `SourceError`, and OSError for this node's disk.
@@ -128,7 +136,7 @@ class Receiving:
         self._failure = None
         await self.blocking(self.incoming.restart)
         reason = "it has no address"
-        for address in source.reach.addresses:
+        for address in addresses:
             for _ in range(MOST_RESUMES):
                 before = self.incoming.received
                 try:
@@ -141,7 +149,7 @@ class Receiving:
                         raise
                     reason = str(error)
                 except (httpx.TransportError, httpx.InvalidURL, UnicodeError) as error:
-                    reason = f"it cannot be reached at {address.host}:{address.port}: {_why(error)}"
+                    reason = f"it cannot be reached at {address}: {_why(error)}"
                 if self.incoming.received <= before:
                     break
                 self.resumed += 1
@@ -218,6 +226,8 @@ class Receiving:
 
 def _why(error: BaseException) -> str:
     """What was wrong in the first place: those who pass it on say nothing, and hide the cause."""
+    if isinstance(error, httpx.ProxyError):
+        return str(error)
     while (cause := error.__cause__ or error.__context__) is not None:
         error = cause
     return str(error) or type(error).__name__

@@ -18,7 +18,6 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Literal, TypeVar
 
-import idna
 import msgspec
 import psutil
 import trio
@@ -276,17 +275,6 @@ class StaticError(ValueError):
     """An entry that is no place; one sentence that names it and the fix."""
 
 
-def require_name(host: str, where: str) -> None:
-    """Raises `StaticError`, saying where it stands, for what no resolver could look up."""
-    try:
-        # As trio has it: what is ASCII is left to the system's resolver.
-        host.encode("idna") if host.isascii() else idna.encode(host, uts46=True)
-    except UnicodeError as error:
-        raise StaticError(
-            f"{where}: {host!r} is no host name ({error.__cause__ or error}); correct it"
-        ) from error
-
-
 def static_hints(entries: Iterable[str], default_port: int) -> tuple[Hint, ...]:
     """Read entries; without a port they mean `default_port`. Raises `StaticError`."""
     return tuple(Hint(*_place(entry.strip(), default_port), None, "static") for entry in entries)
@@ -355,6 +343,7 @@ class _Machine(msgspec.Struct):
 
 class _Status(msgspec.Struct):
     state: str = msgspec.field(default="", name="BackendState")
+    tun: bool = msgspec.field(default=True, name="TUN")
     me: _Machine | None = msgspec.field(default=None, name="Self")
     peers: dict[str, _Machine] | None = msgspec.field(default=None, name="Peer")
 
@@ -364,12 +353,15 @@ class Tailnet:
     """What is known of the tailnet: in a few words how it is, and where nodes may be.
 
     `machines` are the others that belong to it, `online` those of them that are on.
+    In userspace mode no interface has this machine's tailnet addresses; `userspace_ips` lists them.
     """
 
     reason: str
     hints: tuple[Hint, ...] = ()
     machines: int = 0
     online: int = 0
+    userspace: bool = False
+    userspace_ips: tuple[str, ...] = ()
 
 
 def read_status(data: bytes, port: int) -> Tailnet:
@@ -397,7 +389,11 @@ def read_status(data: bytes, port: int) -> Tailnet:
         if address not in mine
     )
     reason = f"{len(online)} of {len(machines)} other machines in the tailnet are on"
-    return Tailnet(reason, hints, len(machines), len(online))
+    if status.tun:
+        return Tailnet(reason, hints, len(machines), len(online))
+    reason += "; in userspace mode they are reachable only through peers.proxy"
+    own_ips = tuple(_addresses(status.me))
+    return Tailnet(reason, hints, len(machines), len(online), userspace=True, userspace_ips=own_ips)
 
 
 async def ask(port: int, clock: Clock, programs: Sequence[str] = PROGRAMS) -> Tailnet:

@@ -51,6 +51,8 @@ class Discovery:
         self._me, self._listen, self._settings = me, listen, settings
         self._book, self._found = book, found
         self._clock, self._blocking, self._programs = clock, blocking, programs
+        self.userspace_ips: tuple[str, ...] = ()
+        """This machine's tailnet addresses, if Tailscale runs without a network interface."""
         book.replace("static", static_hints(settings.seeds, me.port), clock.now())
 
     def loops(self) -> list[Loop]:
@@ -70,6 +72,7 @@ class Discovery:
             except TailscaleError as error:
                 pulse.ran(reason=str(error), well=False)
             else:
+                self.userspace_ips = net.userspace_ips
                 self._note(net.hints)
                 pulse.ran({"machines": net.machines, "online": net.online}, net.reason)
             await self._clock.sleep(ROUND_S)

@@ -33,6 +33,8 @@ from ringrift.node.state.state import ClusterState
 from ringrift.train.artifacts import create_directory, fsync_descriptor, fsync_path
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.join import Place, RenewReply, RenewRequest
+from ringrift.wire.proxy import Proxy
+from ringrift.wire.tunnel import AsyncTransport
 from ringrift.wire.views import Advice, ErrorView, FixStep
 
 ROOT, KEY, CHAIN = "root.pem", "node.key", "node.pem"
@@ -382,15 +384,21 @@ def _own_chain(mine: Credentials, now: dt.datetime) -> bytes:
 
 
 async def ask_node(
-    holder: Holder, node: str, address: Address, method: str, path: str, body: bytes
+    holder: Holder,
+    node: str,
+    address: Address,
+    method: str,
+    path: str,
+    body: bytes,
+    proxy: Proxy | None = None,
 ) -> bytes:
     """Ask another node over HTTPS, with the certificate of `holder`; else see `Ask`."""
     place, headers = Place(*address), {"accept-encoding": "identity"}
     url = httpx.URL(scheme="https", host=place.host, port=place.port, path=path)
-    context = holder.contexts.https
+    transport = AsyncTransport(holder.contexts.https, proxy)
     try:
         async with (
-            httpx.AsyncClient(verify=context, timeout=ANSWER_S, trust_env=False) as client,
+            httpx.AsyncClient(transport=transport, timeout=ANSWER_S, trust_env=False) as client,
             client.stream(method, url, content=body, headers=headers) as answer,
         ):
             # Nothing that was asked is a secret; nothing that is answered is looked at before this.

@@ -90,6 +90,10 @@ class LinkError(Exception):
     """Why a stream to a peer ended or never began; one sentence."""
 
 
+class LinkClosedError(LinkError):
+    """The connection was closed or reset."""
+
+
 @dataclass(slots=True)
 class _Queue:
     """Frames of one class that wait to be written; `limit` in bytes, one frame always fits."""
@@ -151,6 +155,10 @@ class Link:
     def is_heard(self) -> bool:
         """Whether the peer has said something lately."""
         return self._clock.now() - self._heard < HEARD_S
+
+    def supports(self, protocol: int) -> bool:
+        """Return whether the peer understands this protocol version."""
+        return self.hello is not None and self.hello.format >= protocol
 
     def say(self, message: p.PeerMessage) -> bool:
         """Queue a message; False, and counted, when its queue is full."""
@@ -219,13 +227,13 @@ class Link:
             try:
                 data = await self._stream.receive_some(RECEIVE_BYTES)
                 if not data:
-                    raise LinkError(f"{self.peer} hung up.")
+                    raise LinkClosedError(f"{self.peer} hung up.")
                 self._heard = self._clock.now()
                 messages = self._reader.feed(bytes(data))
             except FrameError as error:
                 raise LinkError(f"{self.peer} sent no frame: {error}") from error
             except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
-                raise LinkError(f"The stream to {self.peer} broke.") from error
+                raise LinkClosedError(f"The stream to {self.peer} broke.") from error
             if messages:
                 return messages
 
@@ -244,7 +252,7 @@ class Link:
         try:
             await self._stream.send_all(data)
         except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
-            raise LinkError(f"The stream to {self.peer} broke.") from error
+            raise LinkClosedError(f"The stream to {self.peer} broke.") from error
 
     def _next_bytes(self) -> bytes:
         frames: list[bytes] = []

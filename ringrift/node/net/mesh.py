@@ -20,7 +20,7 @@ import structlog
 import trio
 
 from ringrift.node.membership.addresses import Address
-from ringrift.node.net.link import Link, LinkError
+from ringrift.node.net.link import Link, LinkClosedError, LinkError
 from ringrift.node.runtime.circuits import Circuits, Policy
 from ringrift.node.runtime.clock import Clock
 from ringrift.node.runtime.loops import Wakeup
@@ -137,7 +137,7 @@ class Mesh:
 
     async def _keep(self, peer: str) -> None:
         """Dial a peer, at one of its addresses after the other, for as long as it is wanted."""
-        tried, circuit = 0, f"link to {peer}"
+        tried, circuit = 0, _circuit_name(peer)
         try:
             while addresses := self._contacts.wanted().get(peer):
                 if peer in self.links or self._contacts.admits(peer) is not None:
@@ -155,7 +155,7 @@ class Mesh:
                     link = Link(stream, self._incarnation, peer, self._clock, dialled=True)
                     await self._live(link)
                 pause, now = PAUSE_S, self._clock.now()
-                if stream is not None and now - began > SHORT_S:
+                if peer in self.links or (stream is not None and now - began > SHORT_S):
                     self._contacts.circuits.succeeded(circuit, now)
                 else:
                     pause = self._contacts.circuits.failed(circuit, reason, now, UNREACHED)
@@ -185,8 +185,10 @@ class Mesh:
             self._keep_one(link)
             log.info("linked", peer=link.peer, dialled=link.dialled)
             self._found(link.peer)
-            await link.run(lambda message: self._receive(link, message))
+            await self._carry(link)
         except LinkError as error:
+            if isinstance(error, LinkClosedError) and link.hello is None and not link.dialled:
+                return  # A dial-back or discovery probe, which ends after the TLS handshake.
             self.refused += link.hello is None
             log.info("a link ended", peer=link.peer, reason=str(error))
         finally:
@@ -195,6 +197,22 @@ class Mesh:
                 self._lost(link.peer)
             with trio.CancelScope(shield=True):
                 await link.bury()
+
+    async def _carry(self, link: Link) -> None:
+        """Run a link, and close its circuit breaker once it is stable, whichever side dialed."""
+
+        async def close_circuit() -> None:
+            await self._clock.sleep(SHORT_S)
+            if link.peer in self._dialling:
+                self._contacts.circuits.succeeded(_circuit_name(link.peer), self._clock.now())
+
+        try:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(close_circuit)
+                await link.run(lambda message: self._receive(link, message))
+                nursery.cancel_scope.cancel()
+        except* LinkError as errors:
+            raise LinkError(str(errors.exceptions[0])) from None
 
     def _keep_one(self, link: Link) -> None:
         """Let a new link take its peer's place, or raise LinkError when the old one is to stay."""
@@ -207,6 +225,10 @@ class Mesh:
                 raise LinkError(f"{link.peer} is linked already.")
             other.close()
         self.links[link.peer] = link
+
+
+def _circuit_name(peer: str) -> str:
+    return f"link to {peer}"
 
 
 def _refuse_copy(link: Link, other: Link) -> None:

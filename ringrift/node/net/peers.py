@@ -7,19 +7,26 @@ of this.
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from typing import Literal
 
-import msgspec
 import structlog
 import trio
 from starlette.types import ASGIApp
 
 from ringrift import __version__
 from ringrift.node.health.clocks import Clocks
-from ringrift.node.membership.addresses import Hint, HintBook, own_addresses, require_name
+from ringrift.node.membership.addresses import (
+    MAX_ADDRESSES,
+    Hint,
+    HintBook,
+    StaticError,
+    own_addresses,
+)
 from ringrift.node.membership.driver import Gossiping
 from ringrift.node.net.access import RequestError, turned_away
 from ringrift.node.net.certificates import Subject, pem_of
 from ringrift.node.net.credentials import Credentials
+from ringrift.node.net.dialback import DialBacks
 from ringrift.node.net.joining import places_of
 from ringrift.node.net.leader_api import Asking, Gateway, LeaderApi
 from ringrift.node.net.link import Link, LinkError
@@ -38,16 +45,20 @@ from ringrift.node.runtime.settings import PeersSettings
 from ringrift.node.state.members import Reach
 from ringrift.node.state.state import ClusterState
 from ringrift.wire import peer as p
+from ringrift.wire.address import parse_address
 from ringrift.wire.join import MAX_PLACES, Place, Token, write_token
 from ringrift.wire.peer import GossipMessage, Hello
+from ringrift.wire.proxy import Proxy, parse_proxy
 
-PROTOCOL = 2
-"""The newest form of what nodes say to each other; in format 1 they showed no clocks."""
+PROTOCOL = p.DIAL_BACK_PROTOCOL
+"""The newest peer protocol version. Version 2 added clock comparison."""
 SHOW_CLOCK_S = 60.0
 LOOK_S = 1.0
 AWAY_S = 30.0
 """For how long a node must not have been reached to count as away."""
 ASKED_AT_ONCE = 8
+
+Reachability = Literal["unknown", "reachable", "unreachable"]
 
 log: structlog.stdlib.BoundLogger = structlog.get_logger("peers")
 
@@ -75,6 +86,10 @@ class PeerRouter:
         """Carries a message of Raft: this is the `Transport` of a voter."""
         self._asking = Asking(clock, 2 * timing.patience)
         self.gateway = Gateway(me.node, self.mesh.links, self._asking)
+        self.dial_backs = DialBacks(contacts.dial, clock)
+        self.stopping = False
+        self.stopped_peers: set[str] = set()
+        """Peers that announced their shutdown and have not reconnected since."""
         self.unheard = 0
         self.clocks = Clocks()
         self._shown_at = clock.now()
@@ -116,6 +131,16 @@ class PeerRouter:
         if self._gossip is not None and peer not in self.mesh.links:
             self._gossip.redial_failed(peer)
 
+    def announce_shutdown(self) -> None:
+        """Notify current and future peers that this node is shutting down."""
+        self.stopping = True
+        for link in self.mesh.links.values():
+            self._send_stopping(link)
+
+    def _send_stopping(self, link: Link) -> None:
+        if self.stopping and link.supports(p.DIAL_BACK_PROTOCOL):
+            link.say(p.Stopping())
+
     def show_clock(self) -> None:
         """Let all peers compare their clocks with this node's once in a while."""
         if self._clock.now() - self._shown_at >= SHOW_CLOCK_S:
@@ -124,7 +149,7 @@ class PeerRouter:
                 self._show_clock(link)
 
     def _show_clock(self, link: Link) -> None:
-        if link.hello is not None and link.hello.format >= 2:
+        if link.supports(2):
             link.say(p.Shown(self._clock.wall_ms()))
 
     async def run(self) -> None:
@@ -155,6 +180,8 @@ class PeerRouter:
         return eligible or peer in voter.voters or peer == self._named or state.index == 0
 
     def _found(self, peer: str) -> None:
+        self.stopped_peers.discard(peer)
+        self._send_stopping(self.mesh.links[peer])
         self._show_clock(self.mesh.links[peer])
         if self._gossip is not None:
             self._gossip.linked(peer)
@@ -177,6 +204,12 @@ class PeerRouter:
                     self.unheard += 1
             case p.Shown(at_ms=theirs):
                 self.clocks.heard(link.peer, theirs, self._clock.wall_ms())
+            case p.DialBack() if self._nursery is not None:
+                self.dial_backs.serve(self._nursery, link, message)
+            case p.DialBackResult():
+                self.dial_backs.deliver(link.peer, message)
+            case p.Stopping():
+                self.stopped_peers.add(link.peer)
             case p.Propose() | p.Barrier() | p.Renew():
                 if self._leader_api is not None and self._nursery is not None:
                     self._leader_api.answer(self._nursery, link, message)
@@ -202,22 +235,31 @@ class PeerRouter:
 
 @dataclass(frozen=True, slots=True)
 class NodeAddress:
-    """Where this node listens, and what it tells others of that."""
+    """Where this node listens, what it advertises, and how it connects to peers."""
 
     listen: str
     port: int
     reach: Reach
+    auto_detect: bool = False
+    proxy: Proxy | None = None
 
     @staticmethod
-    def of(settings: PeersSettings, port: int) -> "NodeAddress":
-        """What the settings say, on `port`; raises StaticError for a name that is none."""
-        for host in settings.advertise:
-            require_name(host, "peers.advertise")
-        hosts = settings.advertise or own_addresses(settings.listen)
-        addresses = tuple(Place(host, port) for host in hosts) if settings.inbound else ()
-        return NodeAddress(
-            settings.listen, port, Reach(inbound=bool(settings.inbound), addresses=addresses)
-        )
+    def of(settings: PeersSettings, port: int, extra_hosts: Sequence[str] = ()) -> "NodeAddress":
+        """Resolve the settings for a node that listens on `port`. Blocks briefly.
+
+        `extra_hosts` are advertised before the interface addresses, unless `peers.advertise` is
+        set. Raises `StaticError` for an invalid address.
+        """
+        try:
+            addresses = [parse_address(entry, port) for entry in settings.advertise]
+        except ValueError as error:
+            raise StaticError(f"peers.advertise: {error}") from error
+        if not addresses:
+            hosts = dict.fromkeys([*extra_hosts, *own_addresses(settings.listen)])
+            addresses = [Place(host, port) for host in hosts][:MAX_ADDRESSES]
+        reach = Reach(addresses=tuple(addresses)) if settings.inbound else Reach(inbound=False)
+        auto_detect = settings.inbound == "auto"
+        return NodeAddress(settings.listen, port, reach, auto_detect, parse_proxy(settings.proxy))
 
 
 class Peers:
@@ -235,6 +277,8 @@ class Peers:
     ) -> None:
         self.credentials, self.address = credentials, address
         self.me = identity.node_id
+        configured = "reachable" if address.reach.inbound else "unreachable"
+        self.reachability: Reachability = "unknown" if address.auto_detect else configured
         self.book = HintBook()
         self._away: dict[str, float] = {}
         self._asked: set[Address] = set()
@@ -245,7 +289,7 @@ class Peers:
             Hint(at.host, at.port, node, "seeds") for node, places in seeds.items() for at in places
         ]
         self.book.replace("seeds", known, clock.now())
-        self._dial = TlsDial(lambda: self.contexts, self.knows)
+        self._dial = TlsDial(lambda: self.contexts, self.knows, address.proxy)
         self._votes = identity.votes
         self._replica: Voter | Observer | None = None
         self.router = PeerRouter(
@@ -321,33 +365,41 @@ class Peers:
         return self._wanted
 
     def _wish(self) -> dict[str, Sequence[Address]]:
-        """All nodes, or one's anchors where none can dial."""
-        state, now = self._state(), self._clock.now()
+        """Choose the peers to dial: all that accept connections, or only this node's relays."""
+        state, now, reach = self._state(), self._clock.now(), self.reach()
         if state.index == 0:
             wanted = set(self.book.nodes(now))
-        elif self.address.reach.inbound:
-            wanted = {row.id for row in state.members.machines()}
+        elif reach.inbound or self.is_voter():
+            wanted = {
+                row.id
+                for row in state.members.machines()
+                if row.reach.inbound or row.role == "voter" or row.life is None
+            }
         else:
-            wanted = set(anchors_of(state, self.me, self.away()))
-        found = {node: self.book.addresses(node, now) for node in wanted - {self.me}}
+            wanted = set(reach.anchors)
+        found = {node: self.addresses(node) for node in wanted - {self.me}}
         return {node: addresses for node, addresses in found.items() if addresses}
 
-    def reach(self) -> Reach:
-        """How this node is reached now, for its member record."""
-        if self.address.reach.inbound:
-            return self.address.reach
-        anchors = anchors_of(self._state(), self.me, self.away())
-        return msgspec.structs.replace(self.address.reach, anchors=anchors)
+    def is_voter(self) -> bool:
+        """Return whether this node votes or has the voter role."""
+        row = self._state().members.rows.get(self.me)
+        return self._votes or (row is not None and row.role == "voter")
 
-    def anchor_places(self) -> list[tuple[str, Address]]:
-        """To whom and where to send what this node made, when nobody can come for it: one place an
-        anchor."""
-        now = self._clock.now()
-        return [
-            (anchor, address)
-            for anchor in self.reach().anchors
-            for address in self.book.addresses(anchor, now)[:1]
-        ]
+    def reach(self) -> Reach:
+        """Return how peers currently reach this node, for its member record."""
+        configured = self.address.reach
+        if self.reachability != "unreachable":
+            return configured
+        relays = anchors_of(self._state(), self.me, self.away())
+        if not relays:
+            return configured
+        # Voters keep their addresses: without a quorum, they could not publish them again.
+        addresses = configured.addresses if self.is_voter() else ()
+        return Reach(inbound=False, addresses=addresses, anchors=relays)
+
+    def addresses(self, node: str) -> Sequence[Address]:
+        """Return a node's advertised and discovered addresses, most recently working first."""
+        return self.book.addresses(node, self._clock.now())
 
     def away(self) -> frozenset[str]:
         """The nodes that could not be reached for a while."""

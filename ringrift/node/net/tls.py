@@ -24,6 +24,8 @@ from ringrift.node.net.mesh import Address
 from ringrift.node.net.server import SafeTCPServer, quiet_config
 from ringrift.node.runtime.clock import Clock
 from ringrift.wire.join import Place
+from ringrift.wire.proxy import Proxy
+from ringrift.wire.tunnel import open_stream
 
 HANDSHAKE_S = 10.0
 MAX_CONNECTIONS = 512
@@ -48,8 +50,13 @@ class Contexts:
 class TlsDial:
     """Dials peers; renewed certificates take effect with the next stream."""
 
-    def __init__(self, contexts: Callable[[], Contexts], knows: Callable[[Subject], bool]) -> None:
-        self._contexts, self._knows = contexts, knows
+    def __init__(
+        self,
+        contexts: Callable[[], Contexts],
+        knows: Callable[[Subject], bool],
+        proxy: Proxy | None = None,
+    ) -> None:
+        self._contexts, self._knows, self._proxy = contexts, knows, proxy
 
     async def __call__(self, peer: str, address: Address, /) -> trio.abc.Stream:
         stream, subject = await self._open(peer, address)
@@ -68,7 +75,7 @@ class TlsDial:
         """Reach a node of this cluster."""
         place = Place(*address)
         try:
-            plain = await trio.open_tcp_stream(*address)
+            plain = await open_stream(*address, self._proxy)
         except (OSError, ValueError) as error:  # a name that cannot even be looked up is the latter
             raise LinkError(f"{peer} cannot be reached at {place}: {error}") from error
         stream: TlsStream = trio.SSLStream(plain, self._contexts().client)

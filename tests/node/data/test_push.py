@@ -11,7 +11,7 @@ from starlette.requests import Request
 
 from ringrift.node.data import server
 from ringrift.node.data.blobs import BlobStore
-from ringrift.node.data.fetch import Pusher
+from ringrift.node.data.push import Pusher
 from ringrift.node.data.server import BlobIntake
 from ringrift.node.runtime.clock import InThreads, SystemClock
 from tests.node.blob_town import Home, Town, content, keep, sha_of

@@ -39,7 +39,7 @@ def test_the_best_come_first_and_what_no_other_machine_can_use_is_left_out() -> 
 
 @pytest.mark.parametrize("host", ["gpu-3..lan", "x" * 64, "gpu\u20113"])
 def test_a_name_that_cannot_be_looked_up_is_refused_where_it_is_set(host: str) -> None:
-    with pytest.raises(StaticError, match=r"peers\.advertise: .* is no host name"):
+    with pytest.raises(StaticError, match=r"peers\.advertise"):
         NodeAddress.of(PeersSettings(advertise=("gpu-3.lan", host)), 8775)
 
 

@@ -1,0 +1,152 @@
+"""Upload files to peers."""
+
+import math
+import ssl
+import zlib
+from collections.abc import AsyncGenerator, Callable, Sequence
+from collections.abc import Set as AbstractSet
+from contextlib import aclosing
+from dataclasses import dataclass, field
+from functools import partial
+from http import HTTPStatus
+
+import httpx
+import structlog
+import trio
+
+from ringrift.node.data.blobs import BlobStore
+from ringrift.node.data.copies import is_ephemeral
+from ringrift.node.membership.addresses import Address
+from ringrift.node.net.certificates import answering
+from ringrift.node.runtime.clock import Blocking, Clock
+from ringrift.node.runtime.loops import Pulse
+from ringrift.node.state.members import Member
+from ringrift.node.state.state import ClusterState
+from ringrift.wire.join import Place
+from ringrift.wire.proxy import Proxy
+from ringrift.wire.tunnel import AsyncTransport
+from ringrift.wire.views import Figure
+
+BLOCK_BYTES = 256 * 1024
+TIMEOUT = httpx.Timeout(40.0, connect=5.0)
+RETRY_INTERVAL_S = 2.0
+REPORT_INTERVAL_S = 1.0
+FAILURE_TTL_S = 60.0
+"""How long a failure is reported, and its target is tried last."""
+MAX_TARGET_NODES = 8
+
+Target = tuple[str, Address]
+"""A node ID and one of that node's addresses."""
+
+log: structlog.stdlib.BoundLogger = structlog.get_logger("blobs")
+
+
+def upload_targets(
+    state: ClusterState,
+    me: str,
+    available: AbstractSet[str],
+    addresses: Callable[[str], Sequence[Address]],
+) -> list[Target]:
+    """List upload targets, best first. Ephemeral nodes are used only if there is no other kind."""
+
+    def rank(row: Member) -> tuple[bool, bool, int]:
+        return not row.works, row.role != "voter", zlib.crc32(f"{me} {row.id}".encode())
+
+    rows = [row for row in state.members.machines() if row.id in available and row.reach.inbound]
+    rows = [row for row in rows if not is_ephemeral(row)] or rows
+    numbered = [
+        (number, (row.id, address))
+        for row in sorted(rows, key=rank)[:MAX_TARGET_NODES]
+        for number, address in enumerate(addresses(row.id))
+    ]
+    # Try each node's best address before any alternative address.
+    return [target for _, target in sorted(numbered, key=lambda item: item[0])]
+
+
+@dataclass(slots=True)
+class Pusher:
+    """Upload each file to the first of `targets()` that accepts it."""
+
+    store: BlobStore
+    targets: Callable[[], Sequence[Target]]
+    context: Callable[[], ssl.SSLContext]
+    clock: Clock
+    blocking: Blocking
+    proxy: Proxy | None = None
+    last_error: str = ""
+    _pushed: int = 0
+    _refused: int = 0
+    _failed_at: dict[Target, float] = field(default_factory=dict[Target, float])
+    _running: dict[str, trio.Event] = field(default_factory=dict[str, trio.Event])
+
+    def figures(self) -> dict[str, Figure]:
+        """Count accepted files and failed attempts."""
+        return {"pushed": self._pushed, "refused": self._refused}
+
+    async def run(self, pulse: Pulse) -> None:
+        """Report status and expire old failures until cancelled."""
+        while True:
+            cutoff = self.clock.now() - FAILURE_TTL_S
+            self._failed_at = {key: at for key, at in self._failed_at.items() if at > cutoff}
+            if not self._failed_at:
+                self.last_error = ""
+            reason = self.last_error or f"files uploaded to peers: {self._pushed}"
+            pulse.ran(self.figures(), reason, well=not self.last_error)
+            await self.clock.sleep(REPORT_INTERVAL_S)
+
+    async def push(self, sha256: str, required: Callable[[], bool] = lambda: True) -> None:
+        """Upload a file, retrying while `required()` is true."""
+        while not await self.try_push(sha256) and required():
+            await self.clock.sleep(RETRY_INTERVAL_S)
+
+    async def try_push(self, sha256: str) -> bool:
+        """Try each target once, and return whether one of them has the file."""
+        while (running := self._running.get(sha256)) is not None:
+            await running.wait()
+        self._running[sha256] = trio.Event()
+        try:
+            return await self._try_targets(sha256)
+        finally:
+            self._running.pop(sha256).set()
+
+    async def _try_targets(self, sha256: str) -> bool:
+        reason = self.last_error
+        for target in sorted(self.targets(), key=lambda key: self._failed_at.get(key, -math.inf)):
+            node, address = target[0], Place(*target[1])
+            try:
+                failure = await self._upload(sha256, node, address)
+            except (httpx.TransportError, httpx.InvalidURL, UnicodeError, OSError) as error:
+                failure = str(error) or type(error).__name__
+            if not failure:
+                self._pushed += 1
+                self.last_error = ""
+                return True
+            self._refused += 1
+            self._failed_at[target] = self.clock.now()
+            reason = f"upload to {node} at {address} failed: {failure}"
+            log.info("upload failed", sha256=sha256, reason=reason)
+        self.last_error = reason
+        return False
+
+    async def _upload(self, sha256: str, node: str, address: Place) -> str:
+        """Upload a file to one address. Return the error, or an empty string on success."""
+        size = str((await self.blocking(self.store.path(sha256).stat)).st_size)
+        url = httpx.URL(f"https://{address}/blobs/{sha256}")
+        transport = AsyncTransport(self.context(), self.proxy)
+        async with httpx.AsyncClient(transport=transport, timeout=TIMEOUT, trust_env=False) as http:
+            # Send HEAD first, because a server that rejects an unread body resets the connection.
+            response = await http.head(url)
+            subject = answering(response.extensions)
+            if subject is None or subject.node != node:
+                return "a different node responded"
+            if response.status_code == HTTPStatus.NOT_FOUND:
+                async with aclosing(self._read_blocks(sha256)) as blocks:
+                    response = await http.put(url, content=blocks, headers={"content-length": size})
+            elif response.is_success and response.headers.get("content-length") != size:
+                return "its existing copy has a different size"
+        return "" if response.is_success else f"HTTP {response.status_code} {response.text[:300]}"
+
+    async def _read_blocks(self, sha256: str) -> AsyncGenerator[bytes]:
+        with await self.blocking(partial(self.store.path(sha256).open, "rb")) as file:
+            while block := await self.blocking(partial(file.read, BLOCK_BYTES)):
+                yield block

@@ -1,0 +1,51 @@
+"""Record uploaded files as replicas without waiting for the next replication round."""
+
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, field
+
+from ringrift.node.data.transfer import origin_of
+from ringrift.node.runtime.clock import Clock
+from ringrift.node.runtime.loops import Pulse, Wakeup
+from ringrift.node.state.commands import Command, ReportFiles
+from ringrift.node.state.formats import KNOWN_COPIES
+from ringrift.node.state.state import ClusterState
+
+POLL_INTERVAL_S = 0.25
+REGISTRATION_TIMEOUT_S = 120.0
+MAX_PENDING = 512
+"""The replication loop reports files beyond this limit, and files that are registered late."""
+
+
+@dataclass(slots=True)
+class UploadReceipts:
+    """Report each received file once it is registered, which usually follows the upload."""
+
+    me: str
+    state: Callable[[], ClusterState]
+    propose: Callable[[Command], Awaitable[object]]
+    clock: Clock
+    _deadlines: dict[str, float] = field(default_factory=dict[str, float])
+    _wakeup: Wakeup = field(default_factory=Wakeup)
+
+    def add(self, sha256: str) -> None:
+        """Queue a file that was verified and stored."""
+        if len(self._deadlines) < MAX_PENDING:
+            self._deadlines[sha256] = self.clock.now() + REGISTRATION_TIMEOUT_S
+            self._wakeup.ring()
+
+    async def run(self, pulse: Pulse) -> None:
+        """Report files until cancelled."""
+        recorded = 0
+        while True:
+            pulse.ran({"recorded": recorded}, f"uploads recorded as replicas: {recorded}")
+            await self._wakeup.wait(POLL_INTERVAL_S if self._deadlines else REGISTRATION_TIMEOUT_S)
+            state, now = self.state(), self.clock.now()
+            registered = {sha256 for sha256 in self._deadlines if origin_of(state, sha256).holders}
+            self._deadlines = {
+                sha256: deadline
+                for sha256, deadline in self._deadlines.items()
+                if deadline > now and sha256 not in registered
+            }
+            if registered and state.is_known(KNOWN_COPIES):
+                await self.propose(ReportFiles(node=self.me, has=tuple(sorted(registered))))
+                recorded += len(registered)

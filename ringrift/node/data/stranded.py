@@ -1,0 +1,90 @@
+"""Report the files that exist only on a node that is stopping."""
+
+import shlex
+import sys
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+import msgspec
+import structlog
+
+from ringrift.node.data.blobs import BlobStore
+from ringrift.node.state.files import NeededFile
+from ringrift.wire.text import printable
+
+REPORT_FILE = "stranded.json"
+MAX_PRINTED_FILES = 20
+_KINDS = {"shard": "shard", "network": "model", "optimiser": "optimizer state"}
+
+log: structlog.stdlib.BoundLogger = structlog.get_logger("blobs")
+
+
+@dataclass(frozen=True, slots=True)
+class Stranded:
+    """What a shutdown left behind. False if the cluster no longer depends on this node.
+
+    Attributes:
+        files: Registered files without a durable replica on another node.
+        unregistered: Finished shards that were not submitted to the cluster.
+        unrecorded: Hashes of uploaded files whose new replica is not yet in the cluster state.
+        reason: Why `files` were not uploaded.
+    """
+
+    files: tuple[NeededFile, ...] = ()
+    unregistered: tuple[Path, ...] = ()
+    unrecorded: tuple[str, ...] = ()
+    reason: str = ""
+
+    def __bool__(self) -> bool:
+        return bool(self.files or self.unregistered or self.unrecorded)
+
+
+@dataclass(slots=True)
+class StrandedReporter:
+    """Print stranded files with recovery steps, and save the full list in the data directory."""
+
+    store: BlobStore
+    data: Path
+    _reported: tuple[tuple[str, Path], ...] = ()
+
+    def report(self, stranded: Stranded) -> None:
+        """Report `stranded`, unless the previous report listed the same files. Blocks."""
+        if stranded.unrecorded:
+            log.warning("uploads are not yet recorded as replicas", files=len(stranded.unrecorded))
+        files = (
+            *((_KINDS[file.kind], self.store.path(file.sha256)) for file in stranded.files),
+            *(("unregistered shard", path) for path in stranded.unregistered),
+        )
+        if not files:
+            with suppress(OSError):
+                (self.data / REPORT_FILE).unlink()
+            if self._reported:
+                _print(["All previously stranded files have been uploaded."])
+        elif files != self._reported:
+            self._warn(files, stranded.reason if stranded.files else "results were not submitted")
+        self._reported = files
+
+    def _warn(self, files: tuple[tuple[str, Path], ...], reason: str) -> None:
+        log.warning("files are stranded on this node", files=len(files), reason=reason)
+        report = self.data / REPORT_FILE
+        entries = [{"kind": kind, "sha256": path.stem, "path": str(path)} for kind, path in files]
+        listing = [f"  {kind}: {path}" for kind, path in files]
+        with suppress(OSError):  # If the list cannot be saved, print all of it.
+            report.write_bytes(msgspec.json.encode({"reason": reason, "files": entries}))
+            listing = [*listing[:MAX_PRINTED_FILES], f"The full list is in {report}."]
+        count = "1 file is" if len(files) == 1 else f"{len(files)} files are"
+        _print(
+            [
+                f"Warning: {count} stranded on this node: {reason}.",
+                *listing,
+                "Keep the data directory, or move it to another machine before deleting this disk.",
+                "The files are replicated when the node runs again with access to the cluster:",
+                f"  ringrift node --data {shlex.quote(str(self.data))}",
+            ]
+        )
+
+
+def _print(lines: list[str]) -> None:
+    with suppress(OSError):  # The terminal may be closed.
+        print("\n".join(map(printable, lines)), file=sys.stderr, flush=True)

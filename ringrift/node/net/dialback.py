@@ -1,0 +1,71 @@
+"""Request and serve dial-backs, which test whether a node accepts connections at its addresses."""
+
+import itertools
+from collections.abc import Sequence
+from contextlib import suppress
+
+import trio
+
+from ringrift.node.net.link import Link, LinkError
+from ringrift.node.net.mesh import Dial
+from ringrift.node.runtime.clock import Clock
+from ringrift.wire import peer as p
+from ringrift.wire.join import Place
+
+DIAL_TIMEOUT_S = 4.0
+RESPONSE_TIMEOUT_S = 10.0
+
+
+class DialBacks:
+    """Both sides of the dial-back exchange on peer links."""
+
+    def __init__(self, dial: Dial, clock: Clock) -> None:
+        self._dial, self._clock = dial, clock
+        self._request_ids = itertools.count()
+        self._pending: dict[tuple[str, int], trio.MemorySendChannel[p.DialBackResult]] = {}
+        self._serving: set[str] = set()
+
+    async def request(self, link: Link, addresses: Sequence[Place]) -> p.DialBackResult | None:
+        """Ask a peer to connect to this node. Return None if it does not respond."""
+        request = next(self._request_ids)
+        send, receive = trio.open_memory_channel[p.DialBackResult](1)
+        self._pending[link.peer, request] = send
+        try:
+            link.say(p.DialBack(request, tuple(addresses)))
+            with self._clock.at_most(RESPONSE_TIMEOUT_S):
+                return await receive.receive()
+            return None
+        finally:
+            self._pending.pop((link.peer, request), None)
+
+    def deliver(self, peer: str, result: p.DialBackResult) -> None:
+        """Complete the request that `result` belongs to."""
+        if (channel := self._pending.pop((peer, result.request), None)) is not None:
+            channel.send_nowait(result)
+
+    def serve(self, nursery: trio.Nursery, link: Link, request: p.DialBack) -> None:
+        """Start dialing the requester, unless its previous request is still running."""
+        if link.peer not in self._serving:
+            self._serving.add(link.peer)
+            nursery.start_soon(self._respond, link, request)
+
+    async def _respond(self, link: Link, request: p.DialBack) -> None:
+        reached = False
+
+        async def dial(address: Place, scope: trio.CancelScope) -> None:
+            nonlocal reached
+            # The dialer checks the certificate, so reaching a different node is a failure.
+            with suppress(LinkError):
+                stream = await self._dial(link.peer, (address.host, address.port))
+                reached = True
+                scope.cancel()
+                await trio.aclose_forcefully(stream)
+
+        try:
+            with self._clock.at_most(DIAL_TIMEOUT_S) as scope:
+                async with trio.open_nursery() as nursery:
+                    for address in request.addresses:
+                        nursery.start_soon(dial, address, scope)
+        finally:
+            self._serving.discard(link.peer)
+        link.say(p.DialBackResult(request.request, reached))
