@@ -13,7 +13,7 @@ import msgspec
 from msgspec.structs import asdict
 
 from ringrift.client import ClientError
-from ringrift.doctor import machine, node
+from ringrift.doctor import machine, network, node
 from ringrift.doctor.check import Check, Finding, Site, State
 from ringrift.node.runtime.directory import EARLIER_PROFILE, NodePaths, PathError, kept_profile
 from ringrift.node.runtime.profile import load_settings
@@ -76,6 +76,8 @@ def checks_of(site: Site) -> tuple[Check, ...]:
         Check("data", "directory", partial(node.directory, data)),
         Check("data", "socket path", partial(node.socket_path, data)),
         Check("data", "log", partial(node.log_readable, data)),
+        Check("network", "proxy", partial(network.check_proxy, site.profile)),
+        Check("network", "tailscale", partial(network.check_tailscale, site.profile)),
         Check("node", "profile", partial(node.profile, site.profile)),
         Check("node", "port of the status page", partial(node.port, status_port, data)),
         Check("node", "port of the sentinel", partial(node.port, sentinel_port, data)),

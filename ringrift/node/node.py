@@ -27,6 +27,7 @@ from ringrift.node.data.copies import Wanted
 from ringrift.node.data.day import LOOK_S, Day
 from ringrift.node.data.history import Recorder
 from ringrift.node.data.replication import Replication, Retention
+from ringrift.node.data.stranded import Stranded
 from ringrift.node.health.machine import HostObserver, soft_state
 from ringrift.node.health.observed import Observed
 from ringrift.node.health.settings_check import settings_check
@@ -205,9 +206,20 @@ class Node:
                 nursery.start_soon(each)
             await self.ending.asked.wait()
             log.info("node ends", reason=self.ending.reason)
+            await self._stop_work()
+            nursery.cancel_scope.cancel()
+
+    async def _stop_work(self) -> Stranded:
+        """Stop all jobs. Unless the node restarts, upload sole copies and return what is left."""
+
+        async def stop_jobs() -> None:
             with trio.move_on_after(self.base.settings.worker.stop_grace_s + CLOSE_SLACK_S):
                 await self.worker.close(self.ending.reason)
-            nursery.cancel_scope.cancel()
+
+        if self.ending.code == EXIT_STOPPED:
+            return await self.cluster.evacuate(stop_jobs, self.propose)
+        await stop_jobs()
+        return Stranded()
 
     # What runs, in the order of a reader: durable truth, this node in it, its work, its control.
 
@@ -444,12 +456,13 @@ class Node:
             self.cluster.dead,
             self._full_disks,
             self.cluster.fetch,
-            self.cluster.publish,
+            self.cluster.upload,
             self.propose,
             self.clock,
             self.base.bulk,
             self.base.settings.peers.copy_bytes_per_s,
             self._wakeup(),
+            self.cluster.unconfirmed,
         )
 
     def _backup(self) -> list[Loop]:
