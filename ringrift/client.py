@@ -49,6 +49,7 @@ NODE_SCHEME: Final = "ringrift:"  # of the URI by which a certificate names a no
 _TIMEOUT = httpx.Timeout(5.0, connect=2.0)
 _JOIN_TIMEOUT = httpx.Timeout(15.0, connect=3.0)
 _STREAM_TIMEOUT = httpx.Timeout(5.0, connect=2.0, read=STREAM_SILENCE_S)
+_NOT_SENT = (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout, httpx.ProxyError)
 _RETRYABLE = (408, 429)
 _CERTIFICATE_TIME_ERRORS = (9, 10)  # OpenSSL: not yet valid, expired
 _HEADERS = {"accept-encoding": "identity"}  # so that the bound on a body is a bound on memory
@@ -72,6 +73,10 @@ class CredentialsError(ClientError):
 
 class NotRunningError(ClientError):
     """Nothing answers at the address."""
+
+
+class OutcomeUnknownError(NotRunningError):
+    """An action was sent but no response arrived, so it may or may not have been applied."""
 
 
 class RefusedError(ClientError):
@@ -270,7 +275,18 @@ def _refusal(status: int, body: bytes | bytearray) -> RefusedError:
         return RefusedError(f"The node answered with HTTP status {status} and no reason.", status)
 
 
-def _failure(error: httpx.TransportError, address: Address) -> ClientError:
+def _outcome_unknown(error: httpx.TransportError, address: Address) -> OutcomeUnknownError:
+    timed_out = isinstance(error, httpx.TimeoutException)
+    cause = "did not respond in time" if timed_out else "closed the connection without responding"
+    return OutcomeUnknownError(
+        f"Outcome unknown: the node at {address} {cause}. The action may still have been "
+        "applied; check `ringrift audit` before retrying."
+    )
+
+
+def _failure(error: httpx.TransportError, address: Address, path: str) -> ClientError:
+    if path == "/actions" and not isinstance(error, _NOT_SENT):
+        return _outcome_unknown(error, address)
     if isinstance(error, httpx.ProxyError):
         return NotRunningError(f"Cannot connect to {address} through {error}.")
     if isinstance(error, httpx.ReadTimeout | httpx.WriteTimeout):
@@ -452,7 +468,7 @@ class Client:
                     raise _refusal(response.status_code, self._body(response))
                 yield response
         except httpx.TransportError as error:
-            raise _failure(error, self.address) from error
+            raise _failure(error, self.address, path) from error
 
     def _body(self, response: httpx.Response) -> bytearray:
         body = bytearray()
@@ -530,7 +546,7 @@ class AsyncClient:
                     raise _refusal(response.status_code, await self._body(response))
                 yield response
         except httpx.TransportError as error:
-            raise _failure(error, self.address) from error
+            raise _failure(error, self.address, path) from error
 
     async def _body(self, response: httpx.Response) -> bytearray:
         body = bytearray()

@@ -206,7 +206,9 @@ class Node:
                 nursery.start_soon(each)
             await self.ending.asked.wait()
             log.info("node ends", reason=self.ending.reason)
-            await self._stop_work()
+            stranded = await self._stop_work()
+            if self.ending.code == EXIT_STOPPED and not stranded:
+                await self.membership.leave()
             nursery.cancel_scope.cancel()
 
     async def _stop_work(self) -> Stranded:

@@ -15,6 +15,7 @@ from starlette.routing import Route
 from starlette.types import ASGIApp
 
 from ringrift import __version__
+from ringrift.node.data.copies import is_ephemeral
 from ringrift.node.data.evacuation import Evacuation
 from ringrift.node.data.fetch import Fetcher
 from ringrift.node.data.push import Pusher, Target, upload_targets
@@ -156,7 +157,8 @@ class ClusterServices:
     async def publish(self, sha256: str) -> None:
         """Upload a new file before it is registered, unless peers can safely fetch it later."""
         peers = self._peers
-        may_vanish = self._base.settings.node.ephemeral or peers.router.stopping
+        row = self._state().members.rows.get(peers.me)
+        may_vanish = (row is not None and is_ephemeral(row)) or peers.router.stopping
         if may_vanish or peers.reachability != "reachable":
             await self._pusher.push(sha256, required=lambda: not peers.reach().inbound)
 
