@@ -13,12 +13,14 @@ from typing import Annotated
 
 import msgspec
 
+from ringrift.bounded import MIB, read_bounded
 from ringrift.node.runtime.disk import RealDisk, write_atomically
 from ringrift.node.runtime.profile import is_path
 from ringrift.train.artifacts import create_directory
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.join import Timing
 
+MAX_FILE_BYTES = MIB
 MAX_SOCKET_PATH = 107
 """Bytes of an AF_UNIX path on Linux, without the closing NUL (unix(7))."""
 
@@ -167,7 +169,7 @@ def keep_profile(paths: NodePaths, profile: str) -> None:
 def kept_profile(paths: NodePaths) -> str | None:
     """The profile of the node that ran here last; None where none has run yet."""
     with suppress(OSError):
-        return os.fsdecode(paths.profile.read_bytes()).strip()
+        return os.fsdecode(read_bounded(paths.profile, MAX_FILE_BYTES)).strip()
     try:
         identity = read_identity(paths)
     except PathError:  # somebody lived here; the node itself says what is wrong
@@ -196,7 +198,7 @@ def read_identity(paths: NodePaths) -> Identity | None:
     """Return who lives here, None where nobody does. Raises `PathError` when it is damaged."""
     path = paths.identity
     try:
-        return json_decoder(Identity).decode(path.read_bytes())
+        return json_decoder(Identity).decode(read_bounded(path, MAX_FILE_BYTES))
     except FileNotFoundError:
         return None
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
