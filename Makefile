@@ -5,7 +5,7 @@ VENV := .venv
 BIN := $(VENV)/bin
 ARGS ?=
 
-.PHONY: up test check lint nightly wheel clean
+.PHONY: up test integration check lint nightly wheel clean
 
 # The tests start hundreds of programs, which begin faster with their bytecode.
 test: export PYTHONDONTWRITEBYTECODE =
@@ -13,8 +13,12 @@ test: export PYTHONDONTWRITEBYTECODE =
 up: $(VENV)/.runtime  ## set up the environment, start a node that plays and learns, open its dashboard
 	@$(BIN)/ringrift up $(ARGS)
 
-test: $(VENV)/.dev  ## set up the environment with the test tools, run every test
+test: $(VENV)/.dev  ## set up the environment with the test tools, run every test that needs no root
 	@$(BIN)/python -m pytest -n auto --maxprocesses 8 --dist worksteal $(ARGS)
+
+integration: $(VENV)/.dev  ## run the tests that use network namespaces and real servers (Linux, root)
+	@sh tests/integration/install.sh
+	@$(BIN)/python -m pytest tests/integration $(ARGS)
 
 lint: $(VENV)/.dev  ## format, lint, types and the layer rule
 	$(BIN)/ruff format --check .

@@ -1,0 +1,109 @@
+"""Run three voters and rented workers on simulated hosts, using the commands operators use."""
+
+import hashlib
+import socket
+import sys
+from pathlib import Path
+
+from ringrift.client import Client
+from ringrift.node.lifecycle.backup import load
+from ringrift.node.state.members import Member
+from ringrift.node.state.state import ClusterState
+from tests.integration.hosts import RINGRIFT, Host, Network, wait_for
+
+DROP_NEW_CONNECTIONS = "tcp flags & (syn | ack) == syn drop"
+PROXY_PASSWORD = "correct-horse"
+FAKE_JOB = Path(__file__).parents[1] / "node" / "fake_child.py"
+
+
+def data_directory(host: Host) -> Path:
+    (identity,) = host.home.rglob("identity.json")
+    return identity.parent
+
+
+def has_intact_file(host: Host, sha256: str) -> bool:
+    paths = host.home.glob(f".local/share/ringrift/*/blobs/{sha256[:2]}/{sha256}")
+    return any(hashlib.sha256(path.read_bytes()).hexdigest() == sha256 for path in paths)
+
+
+def use_fake_jobs(host: Host, kinds: str) -> None:
+    host.env["RINGRIFT_WORKER_COMMAND"] = f"{sys.executable},{FAKE_JOB},good,2"
+    host.env["RINGRIFT_WORKER_KINDS"] = kinds
+    host.env["RINGRIFT_WORKER_SLOTS"] = "1"
+
+
+class Cluster:
+    def __init__(self, network: Network) -> None:
+        self.network = network
+        self.voters = [network.add_host(f"voter{number}") for number in range(3)]
+        first = self.voters[0]
+        self.command("init")
+        first.start(RINGRIFT, "node", "--profile", "voter")
+        self._socket = data_directory(first) / "node.sock"
+        wait_for("the first voter starts", lambda: self._is_listening() and self.member(first))
+        for voter in self.voters[1:]:
+            (voter.home / "token").write_text(self.command("token", "create", "--role", "voter"))
+            voter.start(RINGRIFT, "node", "--profile", "voter", "--join-file", "token")
+        wait_for("three voters", lambda: len(self.state().voters) == 3)
+        self.token = self.command("token", "create", "--role", "node", "--reusable")
+
+    def command(self, *arguments: str) -> str:
+        return self.voters[0].run(RINGRIFT, *arguments, "--profile", "voter")
+
+    def configure(self, **pipeline: object) -> None:
+        self.command("config", "set", *(f"pipeline.{k}={v}" for k, v in pipeline.items()))
+
+    def state(self) -> ClusterState:
+        path = self.network.directory / "snapshot"
+        with Client(self._socket) as client:
+            path.write_bytes(b"".join(client.snapshot()))
+        return load(path).state
+
+    def member(self, host: Host) -> Member | None:
+        """Return the host's member record, if it has started and not left."""
+        rows = self.state().members.machines()
+        return next((row for row in rows if row.name == host.name and row.life), None)
+
+    def uses_relays(self, host: Host) -> bool:
+        member = self.member(host)
+        return member is not None and not member.reach.inbound
+
+    def files_missing_from_voters(self) -> list[str]:
+        """List needed files that no voter both stores intact and is recorded to hold."""
+        state = self.state()
+        hosts = {voter.name: voter for voter in self.voters}
+        voters = {node: hosts[state.members.rows[node].name] for node in state.voters}
+        return [
+            sha256
+            for sha256, _, holders in state.needed_files()
+            if not any(has_intact_file(voters[node], sha256) for node in holders if node in voters)
+        ]
+
+    def start_worker(self, host: Host) -> None:
+        (host.home / "token").write_text(self.token)
+        host.start(RINGRIFT, "node", "--profile", "h100", "--join-file", "token")
+
+    def add_rented_host(self, name: str, proxy_scheme: str | None = None) -> Host:
+        """Add a host that drops inbound connections. With a proxy, it can reach nothing else."""
+        host = self.network.add_host(name)
+        if proxy_scheme is None:
+            host.firewall(DROP_NEW_CONNECTIONS)
+            return host
+        proxy = self.network.add_host(f"{name}-proxy")
+        if proxy_scheme == "http":
+            (proxy.home / "proxy.conf").write_text(
+                f"Port 1055\nListen {proxy.address}\nTimeout 600\nMaxClients 100\n"
+                f"BasicAuth renter {PROXY_PASSWORD}\nLogLevel Connect\n"
+            )
+            proxy.start("tinyproxy", "-d", "-c", "proxy.conf")
+        else:
+            proxy.start("microsocks", "-p", "1055", "-u", "renter", "-P", PROXY_PASSWORD)
+        wait_for("the proxy listens", lambda: ":1055" in proxy.run("ss", "-ltn"))
+        host.firewall(DROP_NEW_CONNECTIONS, f"ip daddr {proxy.address} accept; drop")
+        url = f"{proxy_scheme}://renter:{PROXY_PASSWORD}@{proxy.address}:1055"
+        host.env["RINGRIFT_PEERS_PROXY"] = url
+        return host
+
+    def _is_listening(self) -> bool:
+        with socket.socket(socket.AF_UNIX) as probe:
+            return probe.connect_ex(str(self._socket)) == 0

@@ -1,0 +1,207 @@
+"""Sole copies are uploaded when peers do not fetch them or the node stops, or are reported."""
+
+import json
+from pathlib import Path
+
+import pytest
+import trio
+from cluster_support import sha, shard
+from msgspec.structs import replace
+from trio.testing import MockClock
+
+from ringrift.node.data.blobs import BlobStore
+from ringrift.node.data.evacuation import Evacuation
+from ringrift.node.data.push import upload_targets
+from ringrift.node.data.receipts import UploadReceipts
+from ringrift.node.data.replication import Replication
+from ringrift.node.data.stranded import Stranded, StrandedReporter
+from ringrift.node.runtime.loops import LoopRecord, Pulse, Wakeup
+from ringrift.node.state import commands as c
+from ringrift.node.state.members import Reach
+from tests.node.blob_town import keep
+from tests.node.data.test_copies import Fleet, in_line
+from tests.node.virtual_clock import VirtualClock
+
+GRACE_S = 30.0
+
+
+class Worker:
+    """Node "w", which has the only copy of a shard, and a fake pusher that uploads to voter "n"."""
+
+    last_error = ""
+
+    def __init__(self, data: Path) -> None:
+        self.fleet, self.data, self.store = Fleet(["w"]), data, BlobStore(data / "blobs")
+        self.state, self.clock = lambda: self.fleet.ledger.state, VirtualClock()
+        self.running, self.upload_s, self.record = {"n"}, 1.0, LoopRecord()
+        self.receipts = UploadReceipts("n", self.state, self.propose, self.clock)
+        self.shard = self.play(b"games")
+
+    def play(self, data: bytes) -> str:
+        sha256 = keep(self.store, data)
+        facts = replace(shard(len(data)), sha256=sha256)
+        self.fleet.ledger.enter(0, 0, c.OpenSession(owner="w", boot=1))
+        self.fleet.ledger.enter(
+            self.state().index, 1, c.RegisterShard(item=9, claim=1, shard=facts)
+        )
+        return sha256
+
+    def voter_has_everything(self) -> bool:
+        return all("n" in file.holders for file in self.state().needed_files())
+
+    async def propose(self, command: c.Command) -> object:
+        return self.fleet.ledger.apply(command)
+
+    def targets(self) -> list[str]:
+        return list(self.running)
+
+    async def try_push(self, sha256: str) -> bool:
+        await trio.sleep(self.upload_s)
+        self.receipts.add(sha256)
+        return True
+
+    async def stop(
+        self, stop_jobs=trio.lowlevel.checkpoint, *, may_vanish=True, voter_stopped=False
+    ) -> Stranded:
+        return await Evacuation(
+            me="w",
+            state=self.state,
+            pusher=self,
+            propose=self.propose,
+            may_vanish=may_vanish,
+            running=lambda: self.running,
+            voter_stopped=lambda: voter_stopped,
+            has_leader=lambda: True,
+            unregistered=lambda: tuple(self.data.glob("*.shard")),
+            report=StrandedReporter(self.store, self.data).report,
+            clock=self.clock,
+            blocking=in_line,
+        ).run(stop_jobs, GRACE_S)
+
+    async def replicate(self, seconds: float, unconfirmed=dict) -> Replication:
+        replication = Replication(
+            "w",
+            self.state,
+            self.store,
+            frozenset,
+            frozenset,
+            None,
+            self.try_push,
+            self.propose,
+            self.clock,
+            in_line,
+            1e9,
+            Wakeup(),
+            unconfirmed,
+        )
+        with trio.move_on_after(seconds):
+            await replication.run(Pulse(self.record, self.clock, lambda: None))
+        return replication
+
+    def reported(self) -> list[str]:
+        report = self.data / "stranded.json"
+        files = json.loads(report.read_text())["files"] if report.exists() else []
+        return [file["sha256"] for file in files]
+
+
+@pytest.fixture
+async def worker(tmp_path: Path, nursery: trio.Nursery) -> Worker:
+    worker = Worker(tmp_path)
+    nursery.start_soon(worker.receipts.run, Pulse(LoopRecord(), worker.clock, lambda: None))
+    return worker
+
+
+async def test_old_and_last_minute_files_are_uploaded_and_recorded(
+    worker: Worker, autojump_clock: MockClock
+) -> None:
+    async def stop_jobs() -> None:
+        await trio.sleep(3)
+        assert worker.voter_has_everything()
+        worker.play(b"last games")
+
+    assert not await worker.stop(stop_jobs)
+    assert worker.voter_has_everything() and trio.current_time() < 5
+
+
+@pytest.mark.parametrize("holder", ["ephemeral", "firewalled", "stopping"])
+async def test_unsafe_replicas_do_not_prevent_an_upload(
+    worker: Worker, autojump_clock: MockClock, holder: str
+) -> None:
+    worker.fleet.join(
+        holder, ephemeral=holder == "ephemeral", reach=Reach(inbound=holder != "firewalled")
+    )
+    worker.running |= {holder} - {"stopping"}
+    await worker.propose(c.ReportFiles(node=holder, has=(worker.shard,)))
+    targets = upload_targets(worker.state(), "w", worker.running, lambda node: [(node, 1)])
+    assert targets == [("n", ("n", 1))]
+    assert not await worker.stop()
+    assert worker.voter_has_everything()
+
+
+async def test_replicated_files_do_not_delay_shutdown(
+    worker: Worker, autojump_clock: MockClock
+) -> None:
+    await worker.propose(c.ReportFiles(node="n", has=(worker.shard,)))
+    worker.running.clear()
+    assert not await worker.stop()
+    assert trio.current_time() == 0
+
+
+@pytest.mark.parametrize("options", [{"voter_stopped": True}, {"may_vanish": False}])
+async def test_cluster_shutdown_reports_without_waiting(
+    worker: Worker, autojump_clock: MockClock, options: dict, capsys: pytest.CaptureFixture[str]
+) -> None:
+    worker.running.clear()
+    (worker.data / "unsent.shard").touch()
+    assert await worker.stop(**options)
+    assert trio.current_time() == 0
+    assert worker.reported() == [worker.shard, "unsent"]
+    assert worker.shard in capsys.readouterr().err
+
+
+async def test_slow_upload_ends_with_the_grace_period(
+    worker: Worker, autojump_clock: MockClock
+) -> None:
+    worker.upload_s = 1000
+    assert await worker.stop()
+    assert trio.current_time() == GRACE_S and worker.reported() == [worker.shard]
+
+
+async def test_outage_is_reported_early_and_retried(
+    worker: Worker, autojump_clock: MockClock
+) -> None:
+    worker.running.clear()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(worker.stop)
+        await trio.sleep(9)
+        assert worker.reported() == [worker.shard]
+        worker.running.add("n")
+    assert worker.voter_has_everything() and worker.reported() == []
+
+
+async def test_file_that_no_peer_fetches_is_uploaded(
+    worker: Worker, autojump_clock: MockClock
+) -> None:
+    await worker.replicate(15)
+    assert not worker.voter_has_everything()
+    await worker.replicate(30)
+    assert worker.voter_has_everything()
+
+
+async def test_replica_on_a_node_without_contact_is_not_counted(
+    worker: Worker, autojump_clock: MockClock
+) -> None:
+    await worker.propose(c.ReportFiles(node="n", has=(worker.shard,)))
+    await worker.replicate(1, lambda: {"n": 1.0})
+    assert "unknown" in worker.record.reason
+    assert (await worker.replicate(1, lambda: {"n": 60.0})).alone == {"w": 1}
+
+
+def test_departed_holders_do_not_hide_a_new_replica() -> None:
+    fleet = Fleet(list("abcde"))
+    fleet.play("a", 1)
+    for node in "abcde":
+        fleet.ledger.do(c.ReportFiles(node=node, has=(sha(1),)))
+        fleet.ledger.do(c.RevokeMember(member=node, by="n"))
+    fleet.disks["n"].add(sha(1))
+    assert fleet.look("n").has == [sha(1)]

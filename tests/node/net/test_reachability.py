@@ -1,0 +1,153 @@
+"""Advertised addresses, dial-back tests, and circuit breakers after a reconnect."""
+
+import json
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+import trio
+from cluster_support import upgraded
+from trio.testing import MockClock
+
+from ringrift.doctor.network import check_tailscale
+from ringrift.node.membership.addresses import read_status
+from ringrift.node.net.peers import NodeAddress
+from ringrift.node.net.reachability import ReachabilityDetector, choose_probers
+from ringrift.node.runtime.profile import load_settings
+from ringrift.node.runtime.settings import PeersSettings, SettingsError
+from ringrift.wire.actions import CreateToken
+from tests.node.net.test_mesh import Town
+from tests.node.test_cluster_process import cluster, ringrift
+from tests.node.test_node_process import DEADLINE_S, games
+
+
+@pytest.mark.parametrize(
+    ("value", "expected"),
+    [
+        ('"gpu:41234"', ["gpu:41234"]),
+        ('["gpu", "192.0.2.1:9"]', ["gpu:8875", "192.0.2.1:9"]),
+        ('"[2001:db8::1]:9"', ["[2001:db8::1]:9"]),
+        ('["2001:db8::1", "[::1]"]', ["[2001:db8::1]:8875", "[::1]:8875"]),
+    ],
+)
+def test_advertised_addresses(tmp_path: Path, value: str, expected: list[str]) -> None:
+    (tmp_path / "p.toml").write_text(f"[peers]\nadvertise = {value}")
+    address = NodeAddress.of(load_settings(tmp_path / "p.toml", {}).peers, 8875)
+    assert list(map(str, address.reach.addresses)) == expected
+
+
+@pytest.mark.parametrize(
+    "value",
+    [
+        "gpu:",
+        ":9",
+        "gpu:0",
+        "gpu:65536",
+        "gpu:1:2",
+        "https://gpu:9",
+        "0.0.0.0",
+        "::",
+        "1.2.3",
+        "a b",
+        "[::1",
+        "$HOST:9",
+    ],
+)
+def test_invalid_advertised_address_is_rejected(value: str) -> None:
+    with pytest.raises(SettingsError, match="advertise"):
+        load_settings("cpu", {"RINGRIFT_PEERS_ADVERTISE": value})
+
+
+@pytest.mark.parametrize(
+    ("value", "listens", "auto"),
+    [("auto", True, True), ("True", True, False), ("false", False, False), ("0", False, False)],
+)
+def test_inbound_values(value: str, listens: bool, auto: bool) -> None:
+    address = NodeAddress.of(load_settings("cpu", {"RINGRIFT_PEERS_INBOUND": value}).peers, 8775)
+    assert (address.reach.inbound, address.auto_detect) == (listens, auto)
+
+
+def test_reachability_changes_after_two_failures_or_one_success() -> None:
+    detector = ReachabilityDetector()
+    for results, must_listen, expected in [
+        ([], False, "unknown"),
+        ([True, True, False], False, "reachable"),
+        ([True, False], False, "unknown"),
+        ([False], True, "unknown"),
+        ([False], False, "unreachable"),
+        ([], False, "unreachable"),
+        ([True], False, "reachable"),
+    ]:
+        detector.record(results, must_listen=must_listen)
+        assert detector.status == expected
+
+
+def test_only_voters_with_the_new_protocol_dial_back() -> None:
+    state = upgraded("me", "neighbor").state
+    old, new = SimpleNamespace(supports=lambda _: False), SimpleNamespace(supports=lambda _: True)
+    assert choose_probers(state, "me", {"n": old, "neighbor": new}) == []
+    assert choose_probers(state, "me", {"n": new}) == [new]
+
+
+def test_tailscale_userspace_mode(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    status = json.dumps(
+        {"BackendState": "Running", "TUN": False, "Self": {"TailscaleIPs": ["100.64.0.7"]}}
+    )
+    own_ips = read_status(status.encode(), 8775).userspace_ips
+    assert (
+        str(NodeAddress.of(PeersSettings(), 8775, own_ips).reach.addresses[0]) == "100.64.0.7:8775"
+    )
+
+    (tmp_path / "tailscale").write_text(f"#!/bin/sh\necho '{status}'")
+    (tmp_path / "tailscale").chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    monkeypatch.setenv("RINGRIFT_DISCOVERY_TAILSCALE", "true")
+    assert check_tailscale("cpu").state == "warning"
+    monkeypatch.setenv("RINGRIFT_PEERS_PROXY", "socks5://localhost:1055")
+    assert check_tailscale("cpu").state == "ok"
+
+
+@pytest.mark.parametrize("peer_dials", [False, True])
+async def test_circuit_breaker_closes_on_reconnect(
+    nursery: trio.Nursery, autojump_clock: MockClock, peer_dials: bool
+) -> None:
+    town = Town(nursery)
+    town.down.add("b")
+    mesh = town.add("a", "b")
+    await trio.sleep(55)
+    assert mesh._contacts.circuits.failures("link to b") > 1
+    town.down.clear()
+    town.add("b", *(["a"] if peer_dials else []))
+    while not mesh.links:
+        await trio.sleep(0.1)
+    await trio.sleep(1.5)
+    assert mesh.links["b"].dialled is not peer_dials
+    assert mesh._contacts.circuits.failures("link to b") == 0
+
+
+def test_worker_whose_address_reaches_another_node_uploads_its_files(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setenv("RINGRIFT_DISCOVERY_MDNS", "false")
+    monkeypatch.setenv("RINGRIFT_DISCOVERY_TAILSCALE", "false")
+    monkeypatch.setenv("RINGRIFT_WORKER_KINDS", "")
+    with cluster() as nodes:
+        voter, worker = nodes.sites["first"], nodes.sites["second"]
+        ringrift("init", "--data", voter.data, "--root", voter.data.parent / "root.pem")
+        nodes.stack.enter_context(voter.running("ringrift.node"))
+        voter.until(lambda status: bool(status.nodes))
+        token = voter.act(CreateToken(role="node", lifetime_s=600)).token
+        ringrift("join", token, "--name", "worker", "--data", worker.data)
+
+        monkeypatch.setenv("RINGRIFT_WORKER_KINDS", "selfplay")
+        monkeypatch.setenv("RINGRIFT_PEERS_ADVERTISE", f"127.0.0.1:{8775 + voter.offset}")
+        with worker.running("ringrift.node") as process:
+            voter.until(
+                lambda status: (
+                    games(status) > 0 and any(not member.addresses for member in status.members)
+                )
+            )
+            process.terminate()
+            assert process.wait(DEADLINE_S) == 0
+        produced = {path.name for path in worker.data.glob("blobs/??/*")}
+        assert produced and produced <= {path.name for path in voter.data.glob("blobs/??/*")}
