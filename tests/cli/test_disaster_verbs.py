@@ -49,7 +49,8 @@ def test_a_wrong_request_gets_one_sentence(
     code, sentence = told(*arguments, "--data", tmp_path / "d")
     assert (code, len(sentence.splitlines())) == (2, 1), sentence
     assert words in sentence and sentence.endswith(".\n")
-    assert [path.name for path in tmp_path.iterdir()] == ["noise"]
+    markers = {"d", "intent", "lock"} if "restore" in arguments else set()
+    assert {path.name for path in tmp_path.rglob("*")} == {"noise", *markers}
 
 
 @pytest.mark.parametrize("path", [".", "nowhere", "noise"])

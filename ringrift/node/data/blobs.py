@@ -6,9 +6,11 @@
 Everything here blocks; drivers run it off the event loop.
 """
 
+import errno
 import hashlib
 import os
 import re
+import secrets
 import shutil
 import stat
 from collections.abc import Iterable, Iterator
@@ -37,6 +39,13 @@ def is_sha256(text: str) -> bool:
     return _SHA256.fullmatch(text) is not None
 
 
+def read_blocks(path: Path) -> Iterator[bytes]:
+    """Yield a file's content in blocks."""
+    with path.open("rb") as file:
+        while block := file.read(READ_BYTES):
+            yield block
+
+
 class BlobStore:
     """The blobs of one node; what was on its way to it when an earlier boot ended is removed.
 
@@ -46,6 +55,7 @@ class BlobStore:
     def __init__(self, root: Path, *, runs: bool = False) -> None:
         self._root = root
         self._arrivals = count()
+        self._sources: dict[str, Path] = {}
         if not runs:
             with suppress(FileNotFoundError):
                 shutil.rmtree(root / INCOMING)
@@ -77,12 +87,15 @@ class BlobStore:
 
     def files(self) -> list[StoredFile]:
         """All blobs here, with their length and when they came."""
+        for sha256, source in list(self._sources.items()):
+            if not source.exists():
+                self._sources.pop(sha256, None)
         found: list[StoredFile] = []
         for entry in self._entries():
             with suppress(FileNotFoundError):  # it may go while this looks
                 status = entry.stat()
-                file = StoredFile(entry.name, status.st_size, status.st_mtime, status.st_nlink)
-                found.append(file)
+                names = max(status.st_nlink, 2 if entry.name in self._sources else 1)
+                found.append(StoredFile(entry.name, status.st_size, status.st_mtime, names))
         return found
 
     def _entries(self) -> Iterator[os.DirEntry[str]]:
@@ -91,18 +104,22 @@ class BlobStore:
                 yield from (entry for entry in entries if is_sha256(entry.name))
 
     def take(self, source: Path, sha256: str, size: int) -> Path:
-        """Check `source` and have it in the store too, durably; returns its path there.
+        """Verify `source`, store it durably and return its path in the store.
 
-        Both names are one file: the maker's name goes when the log knows of the blob, so that a
-        crash in between leaves something to be found. Taking what is already here is no change.
-        Raises `BlobError` when hash or size are not as said, or the file is missing.
+        The blob is a hard link where possible and a copy otherwise. It replaces a corrupt blob.
+        The caller deletes `source` after registering the blob; until then, retention keeps it.
+        Raises `BlobError` if the file is missing or its hash or size does not match.
         """
         target = self.path(sha256)
         _check(source, sha256, size)
         create_directory(target.parent)
         fsync_path(source)
-        if not target.exists():
-            target.hardlink_to(source)
+        self._sources[sha256] = source
+        if self.lacking([sha256]):
+            try:
+                target.hardlink_to(source)
+            except OSError:
+                self.copy(source, sha256)
         # The name, and the directory it may have needed, are only safe once these are synced.
         fsync_path(target.parent)
         fsync_path(self._root)
@@ -124,9 +141,8 @@ class BlobStore:
         """
         incoming = Incoming(self, sha256, source.stat().st_size)
         try:
-            with source.open("rb") as file:
-                while block := file.read(READ_BYTES):
-                    incoming.write(block)
+            for block in read_blocks(source):
+                incoming.write(block)
             incoming.finish()
         finally:
             incoming.discard()
@@ -136,7 +152,13 @@ class BlobStore:
         target = self.path(sha256)
         create_directory(target.parent)
         fsync_path(source)
-        source.replace(target)
+        try:
+            source.replace(target)
+        except OSError as error:
+            if error.errno != errno.EXDEV:  # union file systems span disks within one store
+                raise
+            _copy_atomically(source, target)
+            source.unlink()
         fsync_path(target.parent)
         fsync_path(self._root)
         return target
@@ -169,6 +191,16 @@ class BlobStore:
         path = self.path(sha256)
         _check(path, sha256, None)
         return path
+
+
+def _copy_atomically(source: Path, target: Path) -> None:
+    part = target.with_name(f".{secrets.token_hex(8)}.part")
+    try:
+        shutil.copyfile(source, part)
+        fsync_path(part)
+        part.replace(target)
+    finally:
+        part.unlink(missing_ok=True)
 
 
 def _check(path: Path, sha256: str, size: int | None) -> None:

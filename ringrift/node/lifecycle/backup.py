@@ -1,29 +1,22 @@
 """Saves and loads snapshots: a state's chunks in one file, each behind its length in 4 bytes."""
 
 import os
-from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
+from collections.abc import Iterable
+from functools import partial
 from pathlib import Path
-from typing import BinaryIO
 
 import msgspec
 
+from ringrift.bounded import GIB, MIB, open_bounded
+from ringrift.node.data.backup.snapshots import Snapshot, decode_snapshot
 from ringrift.node.lifecycle.recovery import RecoveryError
 from ringrift.node.state.formats import FormatError
-from ringrift.node.state.snapshot import MAX_CHUNK_BYTES, Loader, SnapshotError
-from ringrift.node.state.state import ClusterState
+from ringrift.node.state.snapshot import SnapshotError
 from ringrift.train.artifacts import fsync_path
 from ringrift.wire.raft import Voters
 
 TEMPORARY = ".part"
-
-
-@dataclass(frozen=True, slots=True)
-class Saved:
-    """A snapshot that was read whole: of which incarnation, and what it holds."""
-
-    incarnation: str
-    state: ClusterState
+MAX_FILE_BYTES = 4 * GIB
 
 
 class KnownMember(msgspec.Struct, frozen=True):
@@ -45,7 +38,7 @@ class Facts(msgspec.Struct, frozen=True):
     digest: str
 
 
-def facts_of(saved: Saved) -> Facts:
+def facts_of(saved: Snapshot) -> Facts:
     """The facts of a snapshot, members by id."""
     state = saved.state
     return Facts(
@@ -62,25 +55,23 @@ def facts_of(saved: Saved) -> Facts:
     )
 
 
-def load(path: Path) -> Saved:
+def load(path: Path) -> Snapshot:
     """Read a snapshot file, checking all of it.
 
-    Raises RecoveryError, one sentence, when it cannot be used, and OSError.
+    Raises `RecoveryError` if it is unreadable or invalid.
     """
-    loader = Loader(None)
     try:
-        with path.open("rb") as file:
-            for chunk in _chunks(file):
-                loader.feed(chunk)
-        head = loader.finish()[0]
-        return Saved(head.incarnation, ClusterState.restored(loader))
+        with open_bounded(path, MAX_FILE_BYTES, pipes=True) as file:
+            return decode_snapshot(iter(partial(file.read, MIB), b""))
+    except OSError as error:
+        raise RecoveryError(f"{path} cannot be used ({error.strerror})") from error
     except FormatError as error:
         raise RecoveryError(f"{path} cannot be read: {error}") from error
     except SnapshotError as error:
         raise RecoveryError(f"{path} is no whole snapshot: {error}") from error
 
 
-def save(pieces: Iterable[bytes], path: Path) -> Saved:
+def save(pieces: Iterable[bytes], path: Path) -> Snapshot:
     """Write a snapshot that comes in pieces of any length, readable by this user only.
 
     The file appears under its name only once it was read back whole. Raises as `load`, and
@@ -100,20 +91,9 @@ def save(pieces: Iterable[bytes], path: Path) -> Saved:
         saved = load(part)
         if saved.state.index == 0:
             raise RecoveryError("The node knows nothing of the cluster yet; ask again soon.")
-        # Unlike a rename, a link refuses a name that was taken meanwhile.
-        path.hardlink_to(part)
+        path.touch(0o600, exist_ok=False)  # fails if the name was taken meanwhile
+        part.replace(path)
     finally:
         part.unlink(missing_ok=True)
     fsync_path(path.absolute().parent)
     return saved
-
-
-def _chunks(file: BinaryIO) -> Iterator[bytes]:
-    while prefix := file.read(4):
-        length = int.from_bytes(prefix, "big")
-        if len(prefix) < 4 or length > MAX_CHUNK_BYTES:
-            raise SnapshotError("its end is damaged.")
-        chunk = file.read(length)
-        if len(chunk) < length:
-            raise SnapshotError("it is cut short.")
-        yield chunk

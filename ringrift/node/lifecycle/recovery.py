@@ -416,31 +416,16 @@ class Settler:
     is_new: bool = False
 
 
-def settler_of(
-    paths: NodePaths,
-    state: ClusterState,
-    root: certificates.Authority | None,
-    node: str,
-    now: dt.datetime,
-) -> Settler:
-    """Who founds from a snapshot: who lives in the directory, or `node` in an empty one.
+def rejoin_for(basis: Basis, settler: Settler, at: Sequence[Place], new: str) -> Rejoin | None:
+    """Return what other members need to join cluster `new`, or None if there are no others.
 
-    Raises PathError, CertificateError or RecoveryError.
+    Raises `RecoveryError` if the new voter's address is needed but unknown.
     """
-    identity = read_identity(paths)
-    if identity is not None:
-        mine = own.read(paths.tls)
-        if root is not None and (mine is None or mine.root != root.certificate):
-            raise RecoveryError(f"The root key is not that of the node in {paths.data}.")
-        return Settler(paths, identity, mine, root is not None)
-    left = sorted(path.name for path in paths.data.iterdir() if path != paths.lock)
-    if left:
-        raise RecoveryError(
-            f"No node lives in {paths.data}, but {left[0]} is there; name an empty directory."
-        )
-    identity = Identity(node, "0" * 32, 0, timing=state.charter.agreed.timing)
-    credentials = None if root is None else own.credentials_by(root, node, now)
-    return Settler(paths, identity, credentials, root is not None, is_new=True)
+    state, node = basis.state, settler.identity.node_id
+    if settler.credentials is None or len(list(state.members.machines())) <= 1:
+        return None
+    root = certificates.pin_of(settler.credentials.root)
+    return Rejoin(new, basis.old, state.term, state.index, root, {node: _places(state, node, at)})
 
 
 def found_next(
@@ -453,13 +438,7 @@ def found_next(
     with nothing changed.
     """
     me, state, credentials = settler.identity, basis.state, settler.credentials
-    rejoin = None
-    if credentials is not None and len(list(state.members.machines())) > 1:
-        root, voters = (
-            certificates.pin_of(credentials.root),
-            {me.node_id: _places(state, me.node_id, at)},
-        )
-        rejoin = Rejoin(new, basis.old, state.term, state.index, root, voters)
+    rejoin = rejoin_for(basis, settler, at, new)
     key = None if credentials is None else credentials.subject.fingerprint
     founder = Founder(me.node_id, me.node_id.rpartition("-")[0] or me.node_id, key, settler.vouched)
     found_anew(state, founder, basis.old, new, basis.how, now_ms)
@@ -480,7 +459,7 @@ def _places(state: ClusterState, node: str, at: Sequence[Place]) -> tuple[Place,
     places = tuple(at) or known
     if not places:
         raise RecoveryError(
-            f"Nobody has said where the others reach {node}: give --at HOST:PORT, once or more."
+            f"The other members need an address for {node}. Pass it with --at HOST:PORT."
         )
     return places[:8]
 

@@ -1,233 +1,225 @@
-"""Files and the state in a folder or an object store: sent once, read back whole, faults told."""
+"""Backups to a directory: verification, repair, lost destinations and recovery."""
 
-import resource
+import errno
 import shutil
-from collections.abc import Callable, Iterator
-from datetime import UTC, datetime, timedelta
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
-from threading import Thread
 from types import SimpleNamespace
-from typing import TypeVar
 
 import pytest
 import trio
-from cluster_support import CONFIG, INCARNATION, Ledger
-from moto.server import ThreadedMotoServer
-from trio.testing import MockClock
+from cluster_support import joins
 
+from ringrift.node.data.backup.policy import expired_snapshots
+from ringrift.node.data.backup.receipt import RECEIPT_FILE, DestinationLostError
+from ringrift.node.data.backup.repository import Repository
+from ringrift.node.data.backup.service import BackupService
+from ringrift.node.data.backup.snapshots import SnapshotId
+from ringrift.node.data.backup.store import BackupError
 from ringrift.node.data.blobs import BlobError, BlobStore
-from ringrift.node.data.bucket import Backup, Bucket, BucketError, KeptState, outdated
-from ringrift.node.lifecycle.backup import load
+from ringrift.node.data.copies import Wanted, superfluous
 from ringrift.node.runtime.loops import LoopRecord, Pulse
-from ringrift.node.runtime.settings import BackupSettings
 from ringrift.node.state import commands as c
-from tests.node.blob_town import content, keep
-from tests.node.virtual_clock import VirtualClock
-
-T = TypeVar("T")
-
-
-@pytest.fixture(scope="module")
-def keys() -> Iterator[dict[str, str]]:
-    """What the environment says of an object store of our own, with one bucket."""
-    import httpx
-
-    server = ThreadedMotoServer("127.0.0.1", 0, verbose=False)
-    server.start()
-    host, port = server.get_host_and_port()
-    endpoint = f"http://{host}:{port}"
-    httpx.put(f"{endpoint}/ours", trust_env=False).raise_for_status()
-    yield {
-        "AWS_ACCESS_KEY_ID": "somebody",
-        "AWS_SECRET_ACCESS_KEY": "a secret",
-        "AWS_REGION": "us-east-1",
-        "AWS_ENDPOINT_URL": endpoint,
-    }
-    server.stop()
+from ringrift.node.state.formats import NEWEST
+from ringrift.node.worker.workplace import BlobLostError
+from ringrift.wire.backup import BackupRequest
+from tests.node.backup_site import FILE_BYTES, Site, damage, is_intact
 
 
-@pytest.fixture(params=["folder", "s3"])
-def place(request: pytest.FixtureRequest, tmp_path: Path) -> str:
-    (tmp_path / "nas").mkdir()
-    folder, bucket = str(tmp_path / "nas"), f"s3://ours/{tmp_path.name}/ringrift"
-    return folder if request.param == "folder" else bucket
+@pytest.fixture
+def site(tmp_path: Path) -> Site:
+    return Site(tmp_path)
 
 
-def test_a_file_is_sent_once_and_comes_back_whole(
-    place: str, keys: dict[str, str], tmp_path: Path
-) -> None:
-    bucket = Bucket(BackupSettings(to=place), keys)
-    here, new = BlobStore(tmp_path / "here"), BlobStore(tmp_path / "new")
-    blobs = [keep(here, content(number, 200_000)) for number in range(3)]
-    assert bucket.files() == {} and bucket.states() == []
-    for sha256 in (*blobs, *blobs):
-        bucket.keep_file(sha256, here.path(sha256))
-    assert bucket.files() == dict.fromkeys(blobs, 200_000)
-    for sha256 in blobs:
-        bucket.fetch(sha256, new)
-        assert new.verify(sha256)
-    wrong = keep(here, b"other bytes", "ab" * 32)
-    bucket.keep_file(wrong, here.path(wrong))
-    with pytest.raises(BucketError, match="has other bytes than those of abab"):
-        bucket.fetch(wrong, new)
-    assert new.names() == set(blobs)
-    with pytest.raises(BucketError, match="cannot be used"):
-        bucket.fetch("cd" * 32, new)
+def unmount(site: Site) -> Path:
+    disk = site.nas.rename(site.nas.with_name("unplugged"))
+    site.nas.mkdir()
+    return disk
 
 
-def test_a_disk_that_fills_up_in_between_loses_nothing(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    (tmp_path / "nas").mkdir()
-    bucket = Bucket(BackupSettings(to=str(tmp_path / "nas")), {})
-    here, new = BlobStore(tmp_path / "here"), BlobStore(tmp_path / "new")
-    sha256, other = (keep(here, content(number, 200_000)) for number in range(2))
-    bucket.keep_file(sha256, here.path(sha256))
-    with monkeypatch.context() as patched:
-        patched.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=200_000))
-        with pytest.raises(BucketError, match="has less than 1 GB left"):
-            bucket.keep_file(other, here.path(other))
-    assert bucket.files() == {sha256: 200_000}
-    earlier = resource.getrlimit(resource.RLIMIT_FSIZE)
-    resource.setrlimit(resource.RLIMIT_FSIZE, (100_000, earlier[1]))
-    try:
-        with pytest.raises(OSError, match="File too large"):
-            bucket.fetch(sha256, new)
-    finally:
-        resource.setrlimit(resource.RLIMIT_FSIZE, earlier)
-    assert new.names() == set()
-    bucket.fetch(sha256, new)
-    assert new.names() == {sha256}
+@pytest.mark.parametrize("how", ["rot", "truncate", "delete"])
+@pytest.mark.parametrize("local", [True, False])
+def test_either_copy_repairs_the_other(site: Site, how: str, local: bool) -> None:
+    champion = site.promote()
+    assert [site.back_up().uploaded for _ in range(2)] == [3, 0]
+    damage(site.blobs.path(champion) if local else site.stored(champion), how)
+    site.restart()
+    assert site.back_up().damaged == (0 if local else 1)
+    site.recover()
+    assert is_intact(site.stored(champion)) and is_intact(site.blobs.path(champion))
 
 
-@pytest.mark.parametrize(
-    ("to", "changes", "why"),
-    [
-        ("s3://ours/x", {"AWS_ACCESS_KEY_ID": ""}, "needs AWS_ACCESS_KEY_ID and AWS_SECRET"),
-        ("s3://nobodys/x", {}, "s3://nobodys/x cannot be used"),
-        ("/nowhere/at/all", {}, "/nowhere/at/all is no folder; give the whole path of one"),
-        ("backups", {}, "is no folder"),
-        ("gs://ours/x", {}, "is neither a folder nor s3://BUCKET/PREFIX"),
-    ],
-)
-def test_what_cannot_be_used_is_one_sentence(
-    to: str, changes: dict[str, str], why: str, keys: dict[str, str]
-) -> None:
-    with pytest.raises(BucketError, match=why) as caught:
-        Bucket(BackupSettings(to=to), keys | changes).files()
-    assert "\n" not in str(caught.value)
+def test_upload_rejects_a_file_that_changed_after_verification(site: Site) -> None:
+    sha256 = site.play()
+    site.back_up()
+    damage(site.blobs.path(sha256), "rot")
+    with pytest.raises(BlobError):
+        site.open().upload(sha256, site.blobs.path(sha256))
+    assert all(map(is_intact, site.stored(sha256).parent.iterdir()))
 
 
-@pytest.mark.parametrize("answer", [403, 503, None])
-def test_a_store_that_refuses_or_hangs_up_is_one_sentence_and_loses_nothing(
-    answer: int | None, keys: dict[str, str], tmp_path: Path
-) -> None:
-    class Store(BaseHTTPRequestHandler):
-        def do_PUT(self) -> None:
-            if answer is None:  # the line is cut in the middle of the file
-                self.rfile.read(10)
-                self.connection.close()
-            else:
-                self.rfile.read(int(self.headers["Content-Length"]))
-                self.send_response(answer)
-                self.send_header("Content-Length", "0")
-                self.end_headers()
-
-        def log_message(self, *_words: object) -> None:
-            """Say nothing."""
-
-    here = BlobStore(tmp_path)
-    sha256 = keep(here, content(1, 200_000))
-    with ThreadingHTTPServer(("127.0.0.1", 0), Store) as server:
-        Thread(target=server.serve_forever, daemon=True).start()
-        there = f"http://127.0.0.1:{server.server_port}"
-        bucket = Bucket(BackupSettings(to="s3://ours/x"), keys | {"AWS_ENDPOINT_URL": there})
-        with pytest.raises(BucketError, match="s3://ours/x cannot be used: ") as caught:
-            bucket.keep_file(sha256, here.path(sha256))
-        server.shutdown()
-    assert "\n" not in str(caught.value)
-    assert here.verify(sha256)
-    Bucket(BackupSettings(to="s3://ours/x"), keys).keep_file(sha256, here.path(sha256))
+def test_verification_is_bounded_and_continues_after_restarts(tmp_path: Path) -> None:
+    site = Site(tmp_path, verify_bytes=2 * FILE_BYTES)
+    files = [site.play() for _ in range(6)]
+    site.back_up()
+    for sha256 in files:
+        damage(site.stored(sha256), "rot")
+    for _ in range(3):
+        site.restart()
+        assert site.back_up().verified == 2
+    assert all(is_intact(site.stored(sha256)) for sha256 in files)
 
 
-async def in_line(function: Callable[[], T]) -> T:
-    return function()
+def test_unrepairable_file_stays_reported(tmp_path: Path) -> None:
+    site = Site(tmp_path, verify_bytes=1)
+    lost, *_ = [site.play() for _ in range(4)]
+    site.back_up()
+    damage(site.stored(lost), "rot")
+    damage(site.blobs.path(lost), "rot")
+    site.back_up(verify=True)
+    site.restart()
+    assert [site.back_up().stored for _ in range(3)] == [3, 3, 3]
 
 
-async def test_a_node_backs_up_what_is_new_and_a_snapshot_that_opens(
-    keys: dict[str, str], tmp_path: Path, autojump_clock: MockClock
-) -> None:
-    ledger, store = Ledger.founded(agreed=3), BlobStore(tmp_path / "blobs")
+def test_corrupt_snapshots_are_rewritten_or_removed(site: Site) -> None:
+    for _ in range(2):
+        site.play()
+        site.back_up()
+    for path in site.nas.glob("snapshots/*"):
+        damage(path, "rot")
+    assert site.back_up().damaged == 2
+    assert list(site.open().snapshots()) == [site.latest]
+    assert site.open().read_snapshot(site.latest).state.digest() == site.state.digest()
 
-    def play(number: int) -> str:
-        sha256 = keep(store, content(number, 1_000))
-        facts = c.ShardFacts(
-            sha256=sha256, bytes=1_000, config=CONFIG, run_id=sha256[:32], first_game=0, games=1,
-            decisions=9, full_rows=9, steps=9, source="untrained",
-        )  # fmt: skip
-        ledger.do(c.RegisterShard(item=9, claim=1, shard=facts))
-        return sha256
 
-    (tmp_path / "nas").mkdir()
-    works, bucket = True, Bucket(BackupSettings(to=str(tmp_path / "nas")), keys)
-    elsewhere = BlobStore(tmp_path / "elsewhere")
+def test_incomplete_snapshots_never_displace_the_last_complete_one(site: Site) -> None:
+    site.back_up()
+    complete = site.latest
+    for _ in range(8):
+        damage(site.blobs.path(site.play()), "rot")
+        assert site.back_up().stored == 0
+    kept = site.open().snapshots()
+    assert complete in kept and len(kept) == 7 and not site.open().files()
 
-    async def fetch(sha256: str) -> None:
-        if not elsewhere.has(sha256):
-            raise BlobError(f"nobody has {sha256[:8]}")
-        keep(store, elsewhere.path(sha256).read_bytes())
 
-    def opened() -> Bucket:
-        if not works:
-            raise BucketError("the bucket answers 503")
-        return bucket
+def test_file_retired_during_a_slow_run_does_not_spoil_it(site: Site, monkeypatch) -> None:
+    _, retired, upload = site.play(), site.play(), Repository.upload
 
-    here = Backup(
-        opened, lambda: ledger.state, lambda: ledger.state.snapshot(INCARNATION), fetch,
-        INCARNATION, store, 600.0, VirtualClock(), in_line,
-    )  # fmt: skip
-    record, first = LoopRecord(), play(1)
+    def slow_upload(*arguments) -> None:
+        site.ledger.do(c.ForgetShards(shards=(retired,)))
+        site.blobs.remove([retired])
+        upload(*arguments)
+
+    monkeypatch.setattr(Repository, "upload", slow_upload)
+    site.back_up()
+    assert site.open().manifest(site.latest).complete
+
+
+@pytest.mark.parametrize("case", ["empty", "swapped", "corrupt receipt"])
+def test_lost_destination_must_be_accepted(site: Site, tmp_path: Path, case: str) -> None:
+    sha256 = site.play()
+    site.back_up()
+    unmount(site)
+    if case == "swapped":
+        other = Site(tmp_path / "other", to=str(site.nas))
+        other.writer.cluster = "cd" * 16
+        other.back_up()
+    elif case == "corrupt receipt":
+        damage(site.paths.data / RECEIPT_FILE, "truncate")
+    before = set(site.nas.rglob("*"))
+    site.restart()
+    with pytest.raises(DestinationLostError):
+        site.back_up()
+    assert set(site.nas.rglob("*")) == before
+    site.back_up(accept_destination=True)
+    assert is_intact(site.stored(sha256)) and site.back_up().damaged == 0
+
+
+def test_unmount_during_a_run_writes_nothing(site: Site) -> None:
+    sha256, repository = site.play(), site.open()
+    unmount(site)
+    with pytest.raises(BackupError):
+        repository.upload(sha256, site.blobs.path(sha256))
+    assert not any(site.nas.iterdir())
+
+
+def test_full_destination_is_an_error(site: Site, monkeypatch) -> None:
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=1_000))
+    with pytest.raises(BackupError):
+        site.back_up()
+
+
+def test_file_is_declared_lost_only_if_the_backup_is_reachable(site: Site) -> None:
+    sha256 = site.play()
+    site.back_up()
+    site.blobs.remove([sha256])
+    disk = unmount(site)
+    with pytest.raises(BlobError) as caught:
+        trio.run(site.fallback.fetch, sha256)
+    assert not isinstance(caught.value, BlobLostError)
+    assert not site.recover().well and site.fallback.pending
+    disk.replace(site.nas)
+    damage(site.stored(sha256), "rot")
+    with pytest.raises(BlobLostError):
+        trio.run(site.fallback.fetch, sha256)
+    assert site.recover().well and not site.fallback.pending
+
+
+def test_node_recovers_a_file_that_another_node_lost(site: Site) -> None:
+    champion = site.promote()
+    site.back_up()
+    site.blobs.remove([champion])
+    site.ledger.do(joins("m", supports=NEWEST))
+    site.ledger.do(c.ReportFiles(node="m", has=(champion,), lacks=()))
+    site.ledger.do(c.ReportFiles(node="n", has=(), lacks=(champion,)))
+    site.recover()
+    assert not site.blobs.has(champion)
+    site.unreachable = {"m"}
+    site.recover()
+    assert champion in site.state.networks_at_hand(frozenset({"m"}))
+    assert is_intact(site.blobs.path(champion))
+
+
+async def test_service_reports_a_lost_destination_and_resumes(site: Site, autojump_clock) -> None:
+    service, record = BackupService(site.writer, 1, str, int), LoopRecord()
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(here.run, Pulse(record, VirtualClock(), lambda: None))
+        nursery.start_soon(service.run, Pulse(record, site.clock, lambda: None))
         await trio.sleep(1)
-        assert set(bucket.files()) == {first} and record.well
-        assert "and 1 of 1 files are there" in record.reason
-        second, works = play(2), False
-        await trio.sleep(600)
-        assert (record.well, record.reason) == (False, "the bucket answers 503")
-        works = True
-        await trio.sleep(600)
-        assert set(bucket.files()) == {first, second} and record.well
-        # One that was cut off there is sent again; one that only another node has comes here first.
-        path = tmp_path / "nas" / "files" / first[:2] / first
-        path.write_bytes(b"")
-        third = play(3)
-        store.path(third).replace(tmp_path / "third")
-        await trio.sleep(600)
-        assert (
-            not record.well and f"2 of 3 files are there: nobody has {third[:8]}" in record.reason
-        )
-        assert path.stat().st_size == 1_000
-        keep(elsewhere, (tmp_path / "third").read_bytes())
-        await trio.sleep(600)
-        assert record.well and third in bucket.files()
+        assert record.well and record.figures["index"] == site.state.index
+        disk, sha256 = unmount(site), site.play()
+        number = service.request(BackupRequest()).requested
+        await trio.sleep(1)
+        assert (service.view().state, service.view().served) == ("destination_lost", number)
+        assert record.advice.kind == "backup_destination_lost"
+        disk.replace(site.nas)
+        await trio.sleep(30)
+        assert record.well and is_intact(site.stored(sha256))
         nursery.cancel_scope.cancel()
-    (kept, *_) = bucket.states()
-    assert kept.cluster == INCARNATION
-    file = tmp_path / "state.snap"
-    file.write_bytes(b"".join(bucket.read(kept.name)))
-    saved = load(file)
-    assert (saved.incarnation, saved.state.index) == (INCARNATION, kept.entry)
 
 
-def test_old_snapshots_are_thinned_out_to_one_a_day() -> None:
-    begin = datetime(2026, 1, 1, tzinfo=UTC)
-    states = [
-        KeptState(number, "c", str(number), begin + timedelta(hours=number))
-        for number in range(24 * 40)
-    ]
-    left = [state for state in states if state not in outdated(states)]
-    assert left[-6:] == states[-6:] and len(left) == 5 + 30
-    assert [state.at.hour for state in left[:-6]] == [23] * 29
-    assert outdated(left) == []
+def test_retention_keeps_six_snapshots_and_one_per_day() -> None:
+    times = {SnapshotId("c", hour): 3600.0 * hour for hour in range(24 * 40)}
+    kept = sorted(times.keys() - set(expired_snapshots(times)))
+    assert [key.entry % 24 for key in kept] == [23] * 29 + list(range(18, 24))
+
+
+@pytest.mark.parametrize("code", [errno.EXDEV, errno.EPERM])
+def test_blob_store_works_without_hard_links(site: Site, tmp_path: Path, monkeypatch, code) -> None:
+    source, store = site.blobs.path(site.add_file()), BlobStore(tmp_path / "other")
+    rename = Path.replace
+
+    def no_link(*_) -> None:
+        raise OSError(code, "no hard links")
+
+    def rename_within_directory(old: Path, new: Path) -> Path:
+        if old.parent != new.parent:
+            raise OSError(errno.EXDEV, "cross-device rename")
+        return rename(old, new)
+
+    monkeypatch.setattr(Path, "hardlink_to", no_link)
+    monkeypatch.setattr(Path, "replace", rename_within_directory)
+    damage(store.take(source, source.name, FILE_BYTES), "rot")
+    assert is_intact(store.take(source, source.name, FILE_BYTES))
+    nothing = Wanted(set(), set(), 0)
+    assert superfluous(store.files(), nothing, 1e12) == []
+    source.unlink()
+    assert superfluous(store.files(), nothing, 1e12) == [source.name]

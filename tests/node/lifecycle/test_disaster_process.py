@@ -281,10 +281,10 @@ def test_all_machines_are_gone_and_the_backup_has_it_all() -> None:
         shutil.rmtree(old.data)
 
         again = ("restore", nas, "--root", root, "--name", "new", *new.place)
-        assert "that is not how" in refused(*again, "--confirm", "00000000")
+        assert "no snapshot of cluster" in refused(*again, "--confirm", "00000000")
         said = done(*again, "--confirm", before.cluster[:8])
-        assert re.search(r"(\d+) of \1 files that work needs are here", said), said
-        assert "files that work needs are here" in done(*again)  # as after an interruption
+        assert re.search(r"(\d+) of \1 files are present", said), said
+        assert "files are present" in done(*again)  # as after an interruption
         new.start()
         after = new.until(lambda s: s.leader_id == s.node_id)
         assert (games(after), after.configs[0].champion) == (

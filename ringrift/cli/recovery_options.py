@@ -1,0 +1,103 @@
+"""Options, confirmation and error handling shared by the recovery and restore commands."""
+
+import sys
+from collections.abc import Generator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+from cyclopts import Parameter
+
+from ringrift.bounded import MIB, read_bounded
+from ringrift.cli.target import confirmed, fail, given
+from ringrift.wire.decoding import convert
+from ringrift.wire.join import Place, WordError
+
+if TYPE_CHECKING:
+    from ringrift.node.net.certificates import Authority
+
+SHORT_ID = 8
+
+File = Annotated[Path, Parameter(help="Snapshot file.")]
+Confirm = Annotated[
+    str | None,
+    Parameter(help="First 8 characters of the previous cluster ID. Prompts if omitted."),
+]
+At = Annotated[
+    tuple[str, ...],
+    Parameter(
+        help="HOST:PORT at which other members reach this node, if it changed. Repeatable.",
+        negative="",
+    ),
+]
+Root = Annotated[Path, Parameter(help="Root key file written by `ringrift init`.")]
+
+
+@contextmanager
+def recovery_errors() -> Generator[None]:
+    """Exit with code 2 for a refused request, or 1 for a disk failure."""
+    from ringrift.node.data.blobs import BlobError
+    from ringrift.node.lifecycle.recovery import RecoveryError
+    from ringrift.node.net.certificates import CertificateError
+    from ringrift.node.raft.log import LogCorruptError
+    from ringrift.node.runtime.directory import PathError
+
+    try:
+        yield
+    except (LogCorruptError, CertificateError, RecoveryError, PathError, WordError) as error:
+        fail(str(error), 2)
+    except (
+        FileExistsError,
+        FileNotFoundError,
+        PermissionError,
+        IsADirectoryError,
+        NotADirectoryError,
+    ) as error:
+        fail(f"{error.filename} cannot be used ({error.strerror})", 2)
+    except (OSError, BlobError) as error:
+        fail(f"Disk error: {error}. Fix the cause and run the same command again.", 1)
+
+
+def load_root(path: Path) -> "Authority":
+    """Read a root key file. Raises `CertificateError` if its content is invalid."""
+    from ringrift.node.lifecycle.recovery import read_root
+
+    try:
+        return read_root(read_bounded(expand_home(path), MIB, pipes=True))
+    except OSError as error:
+        fail(f"{path} cannot be used ({error.strerror})", 2)
+
+
+def expand_home(path: Path) -> Path:
+    """Expand a `~` that the shell left alone, as in `--root=~/root.pem`."""
+    try:
+        return path.expanduser()
+    except RuntimeError:
+        fail(f"Unknown home directory in {path}", 2)
+
+
+def confirm_cluster(answer: str | None, cluster: str) -> None:
+    """Exit unless the operator passes or types the cluster ID."""
+    sys.stdout.flush()
+    question = f"Type the first {SHORT_ID} characters of {cluster} to continue: "
+    refusal = f"confirm with `--confirm {cluster[:SHORT_ID]}`"
+    confirmed(answer, [cluster[:SHORT_ID], cluster], question, refusal)
+
+
+def parse_addresses(values: tuple[str, ...]) -> tuple[Place, ...]:
+    """Parse the values of `--at`, or exit with code 2."""
+    addresses = list[Place]()
+    for text in values:
+        host, _, port = text.rpartition(":")
+        try:
+            addresses.append(convert([host.strip("[]"), int(port)], Place))
+        except ValueError:
+            fail(f"--at {text!r}: give HOST:PORT", 2)
+    return tuple(addresses)
+
+
+def print_next_steps(cluster: str, profile: str, data: Path, rejoin: str | None) -> None:
+    """Print how to start the new cluster and move the other members to it."""
+    print(f"Created cluster {cluster}. Next: ringrift node{given(profile, data)}")
+    if rejoin is not None:
+        print(f"On every other member, stop the node and run:\nringrift operator rejoin {rejoin}")

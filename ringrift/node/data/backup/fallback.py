@@ -1,0 +1,139 @@
+"""Recover files from the backup when no reachable node has them."""
+
+from collections.abc import Awaitable, Callable
+from collections.abc import Set as AbstractSet
+from dataclasses import dataclass, field
+from functools import partial
+from pathlib import Path
+
+import structlog
+import trio
+
+from ringrift.node.data.backup.receipt import check_destination, read_receipt
+from ringrift.node.data.backup.repository import Repository
+from ringrift.node.data.backup.store import BackupError, ObjectLostError
+from ringrift.node.data.blobs import BlobError, BlobStore
+from ringrift.node.runtime.clock import Blocking, Clock
+from ringrift.node.runtime.loops import Pulse
+from ringrift.node.state.commands import Command, ReportFiles
+from ringrift.node.state.files import NeededFile
+from ringrift.node.state.formats import KNOWN_COPIES
+from ringrift.node.state.state import ClusterState
+from ringrift.wire.views import Advice, FixStep
+
+LOOP_NAME = "backup-recovery"
+"""Unhealthy while a recovery is pending. The leader sees this through gossip and waits."""
+POLL_INTERVAL_S = 5.0
+RETRY_ABSENT_S = 300.0
+REPORT_TIMEOUT_S = 10.0
+SCAN_BATCH = 250
+RECOVERY_BLOCKED = Advice(
+    kind="backup_recovery_blocked",
+    what="cannot recover lost files from the backup",
+    so="jobs that need these files cannot run",
+    severity="problem",
+    fix=(FixStep(text="Check the backup destination", command=("backup", "now")),),
+)
+
+log: structlog.stdlib.BoundLogger = structlog.get_logger("backup")
+
+
+@dataclass(slots=True, kw_only=True)
+class BackupFallback:
+    """Uses the backup as the last source of a file, for this node and for the whole cluster."""
+
+    open: Callable[[], Repository]
+    data: Path
+    cluster: str
+    node: str
+    state: Callable[[], ClusterState]
+    blobs: BlobStore
+    fetch_from_peers: Callable[[str], Awaitable[object]]
+    unreachable: Callable[[], AbstractSet[str]]
+    disk_is_full: Callable[[], bool]
+    propose: Callable[[Command], Awaitable[object]]
+    clock: Clock
+    blocking: Blocking
+    recovered: int = 0
+    pending: bool = False
+    _retry_at: dict[str, float] = field(default_factory=dict[str, float])
+
+    async def fetch(self, sha256: str) -> None:
+        """Fetch a file from a peer, or else from the backup. Raises `BlobError`.
+
+        The peers' error, which may declare the file lost, propagates only if the backup is
+        reachable and has no intact copy either.
+        """
+        try:
+            await self.fetch_from_peers(sha256)
+        except BlobError:
+            if not await self._recover(sha256):
+                raise
+
+    async def run(self, pulse: Pulse) -> None:
+        """Recover lost files until cancelled."""
+        pulse.ready()
+        while True:
+            await self.recover_lost_files(pulse)
+            await self.clock.sleep(POLL_INTERVAL_S)
+
+    async def recover_lost_files(self, pulse: Pulse) -> None:
+        """Download the needed files that no reachable node holds, and report the new replicas."""
+        lost, now, error = await self._lost_files(), self.clock.now(), ""
+        self._retry_at = {sha256: at for sha256, at in self._retry_at.items() if at > now}
+        due = [file for file in lost if file.sha256 not in self._retry_at]
+        self.pending = bool(due)
+        for done, file in enumerate(due):
+            pulse.ran(reason=error or f"Recovering {len(due) - done} file(s)", well=False)
+            try:
+                if file.kind == "shard" and self.disk_is_full():
+                    raise BlobError("Cannot recover games from the backup: the disk is nearly full")
+                if not await self._recover(file.sha256):
+                    self._retry_at[file.sha256] = self.clock.now() + RETRY_ABSENT_S
+                elif self.node not in file.holders and self.state().is_known(KNOWN_COPIES):
+                    with self.clock.at_most(REPORT_TIMEOUT_S):  # replication reports it otherwise
+                        await self.propose(
+                            ReportFiles(node=self.node, has=(file.sha256,), lacks=())
+                        )
+            except BlobError as failure:
+                error = str(failure)
+                await trio.lowlevel.checkpoint()
+        self.pending = bool(error)
+        absent = sum(file.sha256 in self._retry_at for file in lost)
+        summary = f"{absent} lost file(s) are not in the backup" if absent else "No files are lost"
+        advice = RECOVERY_BLOCKED if error else None
+        pulse.ran({"recovered": self.recovered}, error or summary, well=not error, advice=advice)
+
+    async def _lost_files(self) -> list[NeededFile]:
+        state, excluded = self.state(), {self.node, *self.unreachable()}
+        candidates: list[NeededFile] = []
+        for number, file in enumerate(state.needed_files()):
+            if not state.can_be_had(file.holders, excluded):
+                candidates.append(file)
+            if number % SCAN_BATCH == 0:
+                await trio.lowlevel.checkpoint()
+        if not candidates:
+            return []
+        local = await self.blocking(self.blobs.names)
+        return [file for file in candidates if file.sha256 not in local]
+
+    async def _recover(self, sha256: str) -> bool:
+        try:
+            found = await self.blocking(partial(self._download, sha256))
+        except (BackupError, OSError) as error:
+            raise BlobError(f"Cannot recover {sha256[:12]} from the backup: {error}") from error
+        if found:
+            self.recovered += 1
+            log.warning("recovered a file from the backup", sha256=sha256)
+        return found
+
+    def _download(self, sha256: str) -> bool:
+        repository = self.open()
+        try:
+            repository.download(sha256, self.blobs)
+        except ObjectLostError:
+            # An empty mount point does not prove that the file is lost.
+            receipt = read_receipt(self.data, repository.location, self.cluster)
+            check_destination(self.data, receipt, repository.snapshots(), repository.files)
+            return False
+        return True

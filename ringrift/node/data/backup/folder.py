@@ -1,0 +1,117 @@
+"""Store backup objects in a directory. Reading never writes, so read-only media work."""
+
+import errno
+import os
+import secrets
+import shutil
+import stat
+from collections.abc import Generator, Iterable, Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+from ringrift.node.data.backup.store import (
+    BackupError,
+    BackupUsageError,
+    ObjectCorruptError,
+    ObjectInfo,
+    ObjectMissingError,
+)
+from ringrift.node.data.blobs import read_blocks
+from ringrift.train.artifacts import fsync_descriptor, fsync_path
+
+MIN_FREE_BYTES = 1_000_000_000
+ABANDONED_UPLOAD_S = 86_400
+
+
+class FolderStore:
+    """A `Store` in an existing directory, which is never created: it may be a mount point."""
+
+    def __init__(self, root: Path) -> None:
+        self.location = str(root)
+        self._root = root
+        with self._errors():
+            if not root.is_dir():
+                raise BackupUsageError(
+                    f"Backup directory {root} does not exist or is not a directory. "
+                    "Check the path and that its disk is mounted."
+                )
+            self._opened = root.stat()
+
+    def list(self, prefix: str) -> Iterator[ObjectInfo]:
+        with self._errors(), suppress(FileNotFoundError), os.scandir(self._root / prefix) as found:
+            for entry in found:
+                name = f"{prefix}/{entry.name}"
+                if entry.is_dir():
+                    yield from self.list(name)
+                elif entry.is_file():
+                    with suppress(FileNotFoundError):  # pruned by another node
+                        status = entry.stat()
+                        yield ObjectInfo(name, status.st_size, status.st_mtime)
+
+    def read(self, name: str) -> Iterator[bytes]:
+        path = self._root / name
+        with self._errors():
+            try:
+                if not stat.S_ISREG(path.stat().st_mode):
+                    raise ObjectCorruptError(f"{path} is not a regular file")
+                yield from read_blocks(path)
+            except FileNotFoundError as error:
+                self._check_mounted()
+                raise ObjectMissingError(f"{path} is missing") from error
+
+    def write(self, name: str, blocks: Iterable[bytes], size: int) -> None:
+        target = self._root / name
+        with self._errors():
+            self._check_mounted()
+            if shutil.disk_usage(self._root).free - size < MIN_FREE_BYTES:
+                raise BackupError(f"{self._root} has less than {MIN_FREE_BYTES / 1e9:.0f} GB free")
+            self._create_directory(target.parent)
+            part = target.with_name(f".{secrets.token_hex(8)}.part")
+            try:
+                with part.open("wb") as file:
+                    file.writelines(blocks)
+                    file.flush()
+                    fsync_descriptor(file.fileno())
+                part.replace(target)
+            finally:
+                part.unlink(missing_ok=True)
+            _sync_directory(target.parent)
+            _remove_abandoned_uploads(target.parent, now=target.stat().st_mtime)
+
+    def delete(self, name: str) -> None:
+        with self._errors():
+            (self._root / name).unlink(missing_ok=True)
+
+    def _create_directory(self, directory: Path) -> None:
+        if directory != self._root and not directory.is_dir():
+            self._create_directory(directory.parent)
+            directory.mkdir(exist_ok=True)
+            _sync_directory(directory.parent)
+
+    def _check_mounted(self) -> None:
+        if not os.path.samestat(self._opened, self._root.stat()):
+            raise BackupError(f"{self._root} was unmounted or replaced while in use")
+
+    @contextmanager
+    def _errors(self) -> Generator[None]:
+        try:
+            yield
+        except OSError as error:
+            path = error.filename or self._root
+            raise BackupError(f"Cannot access {path}: {error.strerror or error}") from error
+
+
+def _remove_abandoned_uploads(directory: Path, now: float) -> None:
+    for part in directory.glob(".*.part"):
+        with suppress(OSError):
+            if now - part.stat().st_mtime > ABANDONED_UPLOAD_S:
+                part.unlink()
+
+
+def _sync_directory(directory: Path) -> None:
+    try:
+        fsync_path(directory)
+    except OSError as error:
+        # Some network and FUSE file systems cannot sync directories.
+        if error.errno not in (errno.EINVAL, errno.ENOTSUP):
+            raise

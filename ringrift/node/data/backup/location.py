@@ -1,0 +1,103 @@
+"""Parse a backup location and open its repository."""
+
+import os
+import re
+from collections.abc import Mapping
+from pathlib import Path
+from urllib.parse import unquote
+
+from ringrift.node.data.backup.folder import FolderStore
+from ringrift.node.data.backup.repository import Repository
+from ringrift.node.data.backup.store import BackupUsageError
+from ringrift.node.runtime.settings import BackupSettings
+from ringrift.wire.proxy import Proxy
+
+S3 = "s3://"
+_BUCKET = re.compile(r"[\w.-]+(/.*)?", re.ASCII)
+_INSIDE_BACKUP = re.compile(
+    r"(?P<root>.*[^/])/(snapshots(/(?P<snapshot>[^/]+\.snap))?|manifests|files(/[0-9a-f]{2})?)"
+)
+
+
+def normalize(location: str) -> str:
+    """Return an `s3://` URL or a path, with `~` expanded and without a trailing slash."""
+    scheme, separator, rest = location.partition("://")
+    if separator and scheme.lower() == "s3" and _BUCKET.fullmatch(rest):
+        return S3 + "/".join(part for part in rest.split("/") if part)
+    if separator and scheme.lower() == "file" and rest.startswith(("/", "localhost/")):
+        return str(Path(unquote(rest.removeprefix("localhost"))))
+    if separator or not location:
+        raise BackupUsageError(
+            f"Invalid backup location {location!r}: expected a directory or s3://BUCKET/PREFIX"
+        )
+    try:
+        return str(Path(location).expanduser())
+    except RuntimeError as error:
+        raise BackupUsageError(f"Unknown home directory in {location!r}") from error
+
+
+def open_destination(
+    settings: BackupSettings, environment: Mapping[str, str], proxy: Proxy | None = None
+) -> Repository:
+    """Open exactly the configured location. It must not depend on the working directory."""
+    location = normalize(settings.to)
+    if location.startswith(S3):
+        # Imported on demand, because most nodes never use S3.
+        from ringrift.node.data.backup.s3 import BucketStore
+
+        return Repository(
+            BucketStore(location, environment, proxy, machine_role=settings.machine_role)
+        )
+    if not Path(location).is_absolute():
+        raise BackupUsageError(f"Invalid backup.to {settings.to!r}: expected an absolute path")
+    return Repository(FolderStore(Path(location)))
+
+
+def find_backup(
+    location: str,
+    environment: Mapping[str, str],
+    *,
+    machine_role: bool = False,
+    proxy: Proxy | None = None,
+) -> tuple[Repository, str | None]:
+    """Open the existing backup that contains a location given on the command line.
+
+    Returns:
+        The repository, and the snapshot's file name if `location` points to a snapshot.
+
+    Raises:
+        BackupUsageError: There is no backup at the location.
+        BackupError: The location cannot be read.
+    """
+
+    def open_at(root: str) -> Repository:
+        return open_destination(
+            BackupSettings(to=root, machine_role=machine_role), environment, proxy
+        )
+
+    location = normalize(location)
+    if not location.startswith(S3):
+        location = os.path.realpath(location)
+    inside = _INSIDE_BACKUP.fullmatch(location)
+    if inside and inside["snapshot"]:
+        return open_at(inside["root"]), inside["snapshot"]
+    if not location.startswith(S3) and Path(location).is_file():
+        raise BackupUsageError(
+            f"{location} is a file, not a backup directory. Extract an archive first, or use "
+            "`ringrift operator snapshot restore` for a saved snapshot."
+        )
+    # The backup directory itself may be named "snapshots" or "files", so try it first.
+    for root in [location, inside["root"]] if inside else [location]:
+        repository = open_at(root)
+        if repository.snapshots():
+            return repository, None
+    raise BackupUsageError(f"No snapshots found in {location}. {_hint(location)}")
+
+
+def _hint(location: str) -> str:
+    if location.startswith(S3):
+        return "Use the same bucket and prefix as in backup.to."
+    nested = {str(path.parents[1]) for path in Path(location).glob("*/snapshots/*.snap")}
+    if nested:
+        return f"Did you mean {' or '.join(sorted(nested))}?"
+    return "Check the path and that its disk is mounted."

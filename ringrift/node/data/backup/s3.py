@@ -1,0 +1,145 @@
+"""Store backup objects in an S3-compatible bucket."""
+
+from collections.abc import Generator, Iterable, Iterator, Mapping
+from contextlib import contextmanager, suppress
+from datetime import timedelta
+from itertools import chain
+from typing import TYPE_CHECKING, Any, cast
+from urllib.parse import urlsplit
+
+import obstore
+from obstore.exceptions import BaseError
+from obstore.store import S3Store
+
+from ringrift.node.data.backup.store import (
+    BackupError,
+    BackupUsageError,
+    ObjectInfo,
+    ObjectMissingError,
+)
+from ringrift.wire.proxy import Proxy
+from ringrift.wire.text import printable
+
+if TYPE_CHECKING:
+    from obstore import GetOptions, ObjectMeta
+    from obstore.store import ClientConfig, S3Config
+
+REQUIRED_VARIABLES = ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")
+_VARIABLES = {
+    "AWS_ACCESS_KEY_ID": "access_key_id",
+    "AWS_SECRET_ACCESS_KEY": "secret_access_key",
+    "AWS_SESSION_TOKEN": "session_token",
+    "AWS_REGION": "region",
+    "AWS_ENDPOINT_URL": "endpoint",
+}
+MAX_RETRIES = 5
+RETRY_TIMEOUT = timedelta(minutes=3)
+READ_TIMEOUT = timedelta(seconds=60)
+"""A download may take any time, but fails after receiving nothing for this long."""
+PART_TIMEOUT = timedelta(minutes=15)
+"""An upload receives nothing until a whole part is sent, so it needs a longer timeout."""
+PART_BYTES = 5 << 20
+CONCURRENT_PARTS = 2
+BLOCK_BYTES = 64 << 10
+
+
+class BucketStore:
+    """A `Store` at `s3://BUCKET/PREFIX`, with credentials from `environment`."""
+
+    def __init__(
+        self, url: str, environment: Mapping[str, str], proxy: Proxy | None, *, machine_role: bool
+    ) -> None:
+        self.location = url
+        # Without credentials, the library would query the instance metadata service.
+        if not machine_role and not all(map(environment.get, REQUIRED_VARIABLES)):
+            raise BackupUsageError(
+                f"No credentials for {url}: set {' and '.join(REQUIRED_VARIABLES)}"
+            )
+        config = {key: environment[v] for v, key in _VARIABLES.items() if environment.get(v)}
+        _check_config(config)
+        options: ClientConfig = {
+            "allow_http": config.get("endpoint", "").startswith("http://"),
+            "timeout": timedelta(days=1),
+        }
+        if proxy is not None:
+            options["proxy_url"] = proxy.secret_url()
+
+        def connect(read_timeout: timedelta) -> S3Store:
+            return S3Store.from_url(
+                url,
+                # Some S3-compatible stores do not implement bulk deletes.
+                config=cast("S3Config", {**config, "disable_bulk_delete": True}),
+                client_options={**options, "read_timeout": read_timeout},
+                retry_config={"max_retries": MAX_RETRIES, "retry_timeout": RETRY_TIMEOUT},
+            )
+
+        with self._errors():
+            self._client, self._uploader = connect(READ_TIMEOUT), connect(PART_TIMEOUT)
+
+    def list(self, prefix: str) -> Iterator[ObjectInfo]:
+        with self._errors():
+            pages = cast(Any, obstore).list(self._client, prefix, chunk_size=1_000)
+            for meta in cast("Iterator[ObjectMeta]", chain.from_iterable(pages)):
+                yield ObjectInfo(meta["path"], meta["size"], meta["last_modified"].timestamp())
+
+    def read(self, name: str) -> Iterator[bytes]:
+        """Resume a broken download for as long as each attempt makes progress."""
+        received = 0
+        while True:
+            offset = received
+            try:
+                for block in self._read_from(name, offset):
+                    received += len(block)
+                    yield block
+                return
+            except BackupError:
+                if received == offset:
+                    raise
+
+    def write(self, name: str, blocks: Iterable[bytes], size: int) -> None:
+        content = b"".join(blocks) if size <= PART_BYTES else blocks
+        with self._errors():
+            obstore.put(
+                self._uploader,
+                name,
+                content,
+                chunk_size=PART_BYTES,
+                max_concurrency=CONCURRENT_PARTS,
+            )
+
+    def delete(self, name: str) -> None:
+        with self._errors(), suppress(FileNotFoundError):
+            obstore.delete(self._client, name)
+
+    def _read_from(self, name: str, offset: int) -> Iterator[bytes]:
+        options: GetOptions = {"range": {"offset": offset}} if offset else {}
+        with self._errors():
+            try:
+                response = obstore.get(self._client, name, options=options)
+            except FileNotFoundError as error:
+                raise ObjectMissingError(f"{self.location}/{name} is missing") from error
+            for block in response.stream(BLOCK_BYTES):
+                yield bytes(block)
+
+    @contextmanager
+    def _errors(self) -> Generator[None]:
+        try:
+            yield
+        except (BaseError, OSError, ValueError, RuntimeError) as error:
+            reason = printable(str(error).partition("\n")[0])[:400] or type(error).__name__
+            raise BackupError(f"Cannot access {self.location}: {reason}") from error
+
+
+def _check_config(config: Mapping[str, str]) -> None:
+    """Reject values that are invalid in an HTTP request; the library panics on them."""
+    for variable, key in _VARIABLES.items():
+        value = config.get(key, "")
+        if not (value.isascii() and value.isprintable()) or value != value.strip():
+            raise BackupUsageError(f"Invalid {variable}: remove whitespace and special characters")
+    if "endpoint" not in config:
+        return
+    with suppress(ValueError):
+        url = urlsplit(config["endpoint"])
+        if url.scheme in ("http", "https") and url.hostname and url.port != 0:
+            return
+    raise BackupUsageError("Invalid AWS_ENDPOINT_URL: expected https://HOST[:PORT]")

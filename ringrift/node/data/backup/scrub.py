@@ -1,0 +1,80 @@
+"""Re-verify a bounded part of a backup, and the local copies of the same files."""
+
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field
+
+from ringrift.node.data.backup.policy import verification_batch
+from ringrift.node.data.backup.repository import Repository
+from ringrift.node.data.backup.snapshots import SnapshotId
+from ringrift.node.data.backup.store import BackupError, ObjectCorruptError, ObjectInfo
+from ringrift.node.data.blobs import BlobError, BlobStore
+
+
+@dataclass(slots=True)
+class Findings:
+    """The result of one verification batch. The files in `removed_locally` were corrupt."""
+
+    cursor: str
+    verified: int = 0
+    files: set[str] = field(default_factory=set[str])
+    snapshots: set[SnapshotId] = field(default_factory=set[SnapshotId])
+    removed_locally: list[str] = field(default_factory=list[str])
+    warnings: list[str] = field(default_factory=list[str])
+
+
+class Scrubber:
+    """Verifies objects in rotation, and immediately when their metadata looks wrong.
+
+    Sizes and modification times only decide what to read; the hash decides what is intact.
+    """
+
+    def __init__(self, blobs: BlobStore, budget_bytes: int) -> None:
+        self._blobs, self._budget_bytes = blobs, budget_bytes
+        self._previous: dict[str, ObjectInfo] = {}
+
+    def run(
+        self,
+        repository: Repository,
+        files: Mapping[str, ObjectInfo],
+        snapshots: Mapping[SnapshotId, ObjectInfo],
+        cursor: str,
+        suspects: set[str],
+    ) -> Findings:
+        """Verify the batch after `cursor` and the object names in `suspects`. Blocks."""
+        objects = {info.name: info for info in (*files.values(), *snapshots.values())}
+        sizes = {name: info.size for name, info in objects.items()}
+        batch = verification_batch(sizes, cursor, self._budget_bytes)
+        changed = {name for name, info in objects.items() if self._previous.get(name, info) != info}
+        due = {*batch, *changed, *suspects}
+        findings = Findings(batch[-1] if batch else cursor)
+        for sha256, info in files.items():
+            if info.name in due or self._blobs.size_of(sha256) not in (None, info.size):
+                self._verify_file(repository, sha256, findings)
+        for key, info in snapshots.items():
+            if info.name in due:
+                self._verify_snapshot(repository, key, findings)
+        self._previous = objects
+        return findings
+
+    def _verify_file(self, repository: Repository, sha256: str, findings: Findings) -> None:
+        findings.verified += 1
+        try:
+            repository.verify_file(sha256)
+        except BackupError:
+            # An unreadable file is replaced like a corrupt one, unless the whole store is down.
+            repository.snapshots()
+            findings.files.add(sha256)
+        with suppress(BlobError):  # an unreadable local file is reported when it is needed
+            if self._blobs.has(sha256):
+                findings.removed_locally += self._blobs.lacking([sha256])
+
+    def _verify_snapshot(self, repository: Repository, key: SnapshotId, findings: Findings) -> None:
+        findings.verified += 1
+        try:
+            repository.verify_snapshot(key)
+        except ObjectCorruptError:
+            findings.snapshots.add(key)
+        except BackupError as error:
+            if key in repository.snapshots():  # otherwise another node pruned it
+                findings.warnings.append(str(error))

@@ -1,0 +1,226 @@
+"""Schedule backups, report their status and serve the `/backup` route."""
+
+from collections.abc import Callable
+from contextlib import suppress
+
+import structlog
+import trio
+from msgspec.structs import replace
+from starlette.requests import Request
+from starlette.responses import Response
+from starlette.routing import Route
+
+from ringrift.node.data.backup.location import normalize
+from ringrift.node.data.backup.policy import DAY_S
+from ringrift.node.data.backup.receipt import DestinationLostError, Receipt, read_receipt
+from ringrift.node.data.backup.store import BackupError
+from ringrift.node.data.backup.writer import BackupWriter, Progress
+from ringrift.node.net.access import RequestError, decoded, json_response
+from ringrift.node.runtime.loops import Pulse, Wakeup
+from ringrift.wire.backup import BackupRequest, BackupState, BackupView
+from ringrift.wire.decoding import json_decoder
+from ringrift.wire.views import Advice, Figure, FixStep
+
+FIRST_RETRY_S = 5.0
+STARTUP_POLL_S = 0.2
+DISABLED = BackupView(
+    state="disabled",
+    message="Backups are not configured on this node. Set backup.to in its profile and restart it.",
+)
+DESTINATION_LOST = Advice(
+    kind="backup_destination_lost",
+    what="backup destination lost its contents",
+    so="backups are suspended, and the cluster cannot be restored from this destination",
+    severity="problem",
+    fix=(
+        FixStep(text="Mount the original disk; backups then resume automatically."),
+        FixStep(
+            text="If it is gone, start a new backup",
+            command=("backup", "now", "--accept-destination"),
+        ),
+    ),
+)
+BACKUP_FAILED = Advice(
+    kind="backup_failed",
+    what="backup is failing",
+    so="recent games and models may not be restorable",
+    severity="warning",
+    fix=(FixStep(text="Fix the cause, then retry", command=("backup", "now")),),
+)
+
+log: structlog.stdlib.BoundLogger = structlog.get_logger("backup")
+
+
+class BackupService:
+    """Runs `writer` periodically and on request.
+
+    Args:
+        writer: Performs each run.
+        boot: The node's boot number.
+        divergence: Returns why the local state cannot be trusted, or an empty string.
+        recovered: Returns the number of files recovered from the backup.
+    """
+
+    def __init__(
+        self,
+        writer: BackupWriter,
+        boot: int,
+        divergence: Callable[[], str],
+        recovered: Callable[[], int],
+    ) -> None:
+        self._writer, self._divergence, self._recovered = writer, divergence, recovered
+        self._clock, self._interval_s = writer.clock, writer.settings.interval_s
+        self._view = BackupView(
+            state="starting",
+            message="No backup has finished since the node started",
+            location=writer.settings.to,
+            boot=boot,
+        )
+        self._wakeup = Wakeup()
+        self._request: BackupRequest | None = None
+        self._progress: Progress | None = None
+        self._figures: dict[str, Figure] = {}
+        self._damaged_at: float | None = None
+
+    def view(self) -> BackupView:
+        """Return the status, including the progress of a running backup."""
+        progress = self._progress
+        view = replace(self._view, running=progress is not None, recovered=self._recovered())
+        if progress is not None and progress.needed:
+            return replace(view, files_needed=progress.needed, files_stored=progress.stored)
+        return view
+
+    def request(self, request: BackupRequest) -> BackupView:
+        """Start a backup as soon as the current run ends. Waiting requests are merged."""
+        waiting = self._request or request
+        self._request = BackupRequest(
+            verify=request.verify or waiting.verify,
+            accept_destination=request.accept_destination or waiting.accept_destination,
+        )
+        self._view = replace(self._view, requested=self._view.requested + 1)
+        self._wakeup.ring()
+        return self.view()
+
+    async def run(self, pulse: Pulse) -> None:
+        """Back up until cancelled, retrying failures with backoff."""
+        pulse.ready(self._view.message)
+        writer, retry_s = self._writer, FIRST_RETRY_S
+        with suppress(BackupError, OSError):  # the first run reports these
+            location = normalize(writer.settings.to)
+            self._record_success(
+                await writer.blocking(lambda: read_receipt(writer.data, location, writer.cluster))
+            )
+        while not writer.state().members.rows and self._request is None:
+            await self._clock.sleep(STARTUP_POLL_S)
+        while True:
+            previous = self._view.state
+            async with trio.open_nursery() as nursery:
+                progress = Progress()
+                nursery.start_soon(self._report_progress, pulse, progress)
+                await self._run_once(progress)
+                nursery.cancel_scope.cancel()
+            view = self._view
+            reason = "; ".join([view.message, *view.warnings])
+            advice = BACKUP_FAILED if view.state == previous != "ok" else None
+            if view.state == "destination_lost":
+                advice = DESTINATION_LOST
+            pulse.ran(self._figures, reason, well=view.state == "ok", advice=advice)
+            retry_s = FIRST_RETRY_S if view.state == "ok" else min(2 * retry_s, self._interval_s)
+            await self._wakeup.wait(self._interval_s if view.state == "ok" else retry_s)
+
+    async def _report_progress(self, pulse: Pulse, progress: Progress) -> None:
+        """Keep a slow run from being reported as stalled while it makes progress."""
+        reported = 0
+        while True:
+            await self._clock.sleep(self._interval_s)
+            if progress.uploaded > reported:
+                reported = progress.uploaded
+                reason = f"Uploading: {progress.stored} of {progress.needed} files are stored"
+                pulse.ran(reason=reason, well=not progress.error)
+
+    async def _run_once(self, progress: Progress) -> None:
+        request, self._request, number = self._request, None, self._view.requested
+        self._progress = progress
+        state: BackupState = "failed"
+        message = "The backup was interrupted"
+        try:
+            state, message = await self._back_up(request, progress)
+        except DestinationLostError as error:
+            state, message = "destination_lost", str(error)
+        except (BackupError, OSError) as error:
+            message = str(error)
+        finally:
+            self._progress = None
+            self._record_run(state, message, progress, number)
+
+    async def _back_up(
+        self, request: BackupRequest | None, progress: Progress
+    ) -> tuple[BackupState, str]:
+        if not self._writer.state().members.rows:
+            return "failed", "This node has not received the cluster state yet"
+        if reason := self._divergence():
+            return "failed", f"This node's state cannot be trusted: {reason}"
+        receipt = await self._writer.run(request, progress)
+        assert receipt.snapshot is not None
+        self._record_success(receipt)
+        self._figures |= {"files": progress.stored, "index": receipt.snapshot.entry}
+        stored = (
+            f"Snapshot {receipt.snapshot} and {progress.stored} of {progress.needed} files "
+            "are backed up"
+        )
+        if progress.stored < progress.needed:
+            return "incomplete", f"{stored}: {progress.error}"
+        return "ok", stored
+
+    def _record_success(self, receipt: Receipt) -> None:
+        snapshot = None if receipt.complete is None else str(receipt.complete)
+        self._view = replace(self._view, snapshot=snapshot, last_success_at=receipt.complete_at)
+
+    def _record_run(
+        self, state: BackupState, message: str, progress: Progress, served: int
+    ) -> None:
+        before, finished = self._view, state in ("ok", "incomplete")
+        if state not in ("ok", before.state):
+            log.warning("backup failed", state=state, reason=message)
+        damaged, warnings = before.damaged, list(progress.warnings)
+        if finished and progress.damaged:
+            log.warning("backup objects were missing or corrupt", count=progress.damaged)
+            damaged, self._damaged_at = damaged + progress.damaged, self._clock.now()
+        if self._damaged_at is not None and self._clock.now() - self._damaged_at < DAY_S:
+            warnings.append(
+                f"The destination lost or corrupted {damaged} object(s); check its disk"
+            )
+        view = self._view = replace(
+            before,
+            state=state,
+            message=message,
+            files_needed=progress.needed if finished else None,
+            files_stored=progress.stored if finished else None,
+            uploaded=before.uploaded + progress.uploaded,
+            verified=before.verified + progress.verified,
+            damaged=damaged,
+            warnings=tuple(warnings),
+            served=served,
+        )
+        self._figures |= {"sent": view.uploaded, "verified": view.verified, "damaged": damaged}
+
+
+def status_route(service: BackupService | None) -> Route:
+    """Return the route `GET /backup`."""
+
+    async def status(request: Request) -> Response:
+        return json_response(DISABLED if service is None else service.view())
+
+    return Route("/backup", status, methods=["GET"])
+
+
+def request_route(service: BackupService | None) -> Route:
+    """Return the route `POST /backup`, which must be served to operators only."""
+
+    async def start(request: Request) -> Response:
+        wanted = decoded(json_decoder(BackupRequest), await request.body(), "backup request")
+        if service is None:
+            raise RequestError(409, DISABLED.message)
+        return json_response(service.request(wanted))
+
+    return Route("/backup", start, methods=["POST"])

@@ -1,0 +1,54 @@
+"""The storage interface of a backup destination, and its errors."""
+
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple, Protocol
+
+
+class BackupError(Exception):
+    """A backup operation failed."""
+
+
+class BackupUsageError(BackupError):
+    """The location, credentials or snapshot selection are invalid."""
+
+
+class ObjectLostError(BackupError):
+    """The destination is reachable but has no intact copy of an object."""
+
+
+class ObjectMissingError(ObjectLostError):
+    """The object does not exist."""
+
+
+class ObjectCorruptError(ObjectLostError):
+    """The object does not match its checksum."""
+
+
+class ObjectInfo(NamedTuple):
+    """A stored object; `modified` is Unix time."""
+
+    name: str
+    size: int
+    modified: float
+
+
+class Store(Protocol):
+    """Named objects. Every method blocks and raises `BackupError` on failure."""
+
+    location: str
+
+    def list(self, prefix: str) -> Iterator[ObjectInfo]:
+        """Yield the objects below a prefix, recursively."""
+        ...
+
+    def read(self, name: str) -> Iterator[bytes]:
+        """Yield an object's content in blocks."""
+        ...
+
+    def write(self, name: str, blocks: Iterable[bytes], size: int) -> None:
+        """Replace an object atomically. If `blocks` raises, the previous content is kept."""
+        ...
+
+    def delete(self, name: str) -> None:
+        """Delete an object if it exists."""
+        ...

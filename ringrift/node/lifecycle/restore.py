@@ -1,0 +1,266 @@
+"""Restore a snapshot and its files into a data directory (docs/backup.md).
+
+    plan_restore    check that the directory, credentials and snapshot belong together
+    restore_files   download and verify the files
+    commit          write the Raft log and, last, the identity
+
+No node can start from a partial restore, and repeating the steps resumes it. The caller holds the
+data directory's lock.
+"""
+
+import datetime as dt
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from ringrift.node.data.backup.repository import Repository
+from ringrift.node.data.backup.snapshots import Snapshot, SnapshotId, count_games
+from ringrift.node.data.backup.store import BackupError, ObjectLostError
+from ringrift.node.data.blobs import BlobStore
+from ringrift.node.lifecycle.recovery import (
+    Basis,
+    RecoveryError,
+    Settler,
+    found_next,
+    rejoin_for,
+    survey,
+)
+from ringrift.node.lifecycle.restore_target import (
+    Journal,
+    TargetInUseError,
+    check_vacant,
+    read_journal,
+    set_aside,
+    write_journal,
+)
+from ringrift.node.net import certificates
+from ringrift.node.net import credentials as own
+from ringrift.node.raft.log import LogCorruptError
+from ringrift.node.runtime.directory import Identity, NodePaths, read_identity
+from ringrift.node.state.formats import KNOWN_COPIES
+from ringrift.node.state.state import ClusterState
+from ringrift.wire.join import Place, write_rejoin
+
+
+@dataclass(frozen=True, slots=True)
+class RestoreOptions:
+    """The operator's choices.
+
+    Attributes:
+        node: The ID for a new node.
+        root: The cluster's root key.
+        addresses: Where other members reach the restored node.
+        replace: Move an existing node aside and create a new node.
+        inputs: Paths that the restore reads, which may be inside the data directory.
+    """
+
+    node: str
+    root: certificates.Authority | None = None
+    addresses: Sequence[Place] = ()
+    replace: bool = False
+    inputs: Sequence[Path] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Plan:
+    """A validated restore. Committing it consumes the state in `basis`."""
+
+    basis: Basis
+    settler: Settler
+    options: RestoreOptions
+    cluster: str
+    rejoin: str | None
+
+    @property
+    def root_is_unverified(self) -> bool:
+        """Whether a root key is used although the snapshot does not identify its root."""
+        is_used = self.settler.is_new and self.options.root is not None
+        return is_used and not _root_pins(self.basis.state)
+
+
+def plan_restore(
+    paths: NodePaths, snapshot: Snapshot, options: RestoreOptions, cluster: str, now: dt.datetime
+) -> Plan:
+    """Validate a restore that creates the cluster ID `cluster`, without changing anything.
+
+    Raises `RecoveryError`, `PathError` or `CertificateError`.
+    """
+    state = snapshot.state
+    if state.index == 0:
+        raise RecoveryError("The snapshot is empty: its node had not received the cluster state.")
+    check_root(snapshot, options.root)
+    identity = None if options.replace else read_identity(paths)
+    if identity is None:
+        settler = _new_node(paths, snapshot, options, now)
+    else:
+        settler = _existing_node(paths, identity, snapshot, options.root)
+    basis = Basis("operator snapshot restore", snapshot.incarnation, state, state.term)
+    rejoin = rejoin_for(basis, settler, options.addresses, cluster)
+    return Plan(basis, settler, options, cluster, None if rejoin is None else write_rejoin(rejoin))
+
+
+def check_root(snapshot: Snapshot, root: certificates.Authority | None) -> None:
+    """Raise `RecoveryError` if the snapshot shows that `root` is not its cluster's root key."""
+    if root is None:
+        return
+    cluster, pins = snapshot.incarnation[:8], _root_pins(snapshot.state)
+    if snapshot.state.members.is_open:
+        raise RecoveryError(
+            f"This snapshot of cluster {cluster} is from a standalone node, which has no root "
+            "key. Check that it is the right snapshot, and omit --root."
+        )
+    if pins and certificates.pin_of(root.certificate) not in pins:
+        raise RecoveryError(
+            "The root key belongs to another cluster. Pass the file that `ringrift init` wrote "
+            f"for cluster {cluster} as --root."
+        )
+
+
+def committed_restore(paths: NodePaths) -> Journal | None:
+    """Return the restore that created the directory's current cluster, if any."""
+    journal = read_journal(paths)
+    identity = None if journal is None else read_identity(paths)
+    return journal if journal and identity and journal.cluster == identity.incarnation else None
+
+
+def state_containing(paths: NodePaths, snapshot: Snapshot, *, exact: bool) -> ClusterState:
+    """Return an existing node's state if it already contains the snapshot.
+
+    Args:
+        paths: A data directory with an identity.
+        snapshot: The snapshot to restore.
+        exact: Whether the operator chose this snapshot, so that a later state is not acceptable.
+
+    Raises:
+        TargetInUseError: Fetching files alone would not restore the snapshot.
+    """
+    try:
+        found = survey(paths)
+    except (RecoveryError, LogCorruptError) as error:
+        raise TargetInUseError(f"{paths.data} holds a node without a usable Raft log.") from error
+    state, wanted, journal = found.state, snapshot.state, committed_restore(paths)
+    key = SnapshotId(snapshot.incarnation, wanted.index)
+    if found.identity.incarnation == key.cluster:
+        contains = state.index == key.entry if exact else state.index >= key.entry
+    elif journal is not None:
+        contains = journal.source == key and not (exact and found.identity.boot > journal.boot)
+    else:  # restored by a release that wrote no journal, or recovered
+        contains = (
+            not exact
+            and state.index > key.entry
+            and wanted.members.rows.keys() <= state.members.rows.keys()
+            and wanted.shards.rows.keys() <= state.shards.rows.keys()
+            and wanted.models.rows.keys() <= state.models.rows.keys()
+        )
+    if not contains:
+        raise TargetInUseError(
+            f"{paths.data} already holds node {found.identity.node_id} of cluster "
+            f"{found.identity.incarnation[:8]} with {count_games(state):,} games, which does not "
+            f"match snapshot {key} with {count_games(wanted):,} games."
+        )
+    return state
+
+
+def restore_files(
+    paths: NodePaths,
+    state: ClusterState,
+    repository: Repository | None,
+    on_progress: Callable[[int, int], None] = lambda done, total: None,
+) -> dict[str, str]:
+    """Verify the files that `state` needs, downloading those that are missing or corrupt.
+
+    Returns:
+        The reason for each file that could not be restored, by hash.
+
+    Raises:
+        BackupError: The backup became unreachable.
+    """
+    blobs, failures = BlobStore(paths.blobs), dict[str, str]()
+    needed = [file.sha256 for file in state.needed_files()]
+    for done, sha256 in enumerate(needed, start=1):
+        on_progress(done, len(needed))
+        if not blobs.lacking([sha256]):
+            continue
+        if repository is None:
+            failures[sha256] = f"{blobs.path(sha256)} is missing"
+            continue
+        try:
+            repository.download(sha256, blobs)
+        except BackupError as error:
+            if not isinstance(error, ObjectLostError) and not repository.snapshots():
+                raise
+            failures[sha256] = str(error)
+    return failures
+
+
+def commit(plan: Plan, now_ms: int) -> tuple[Journal, Path | None]:
+    """Create the new cluster. Returns its journal and where previous files were moved, if any."""
+    paths, state, me = plan.settler.paths, plan.basis.state, plan.settler.identity
+    needed = {file.sha256 for file in state.needed_files()}
+    moved = None
+    if plan.settler.is_new:
+        moved = set_aside(paths, needed if plan.options.replace else None)
+    _reset_holders(state, me.node_id, needed & BlobStore(paths.blobs).names())
+    row = state.members.rows.get(me.node_id)
+    boot = max(me.boot, 0 if row is None else row.boot)
+    journal = Journal(SnapshotId(plan.basis.old, state.index), plan.cluster, boot, plan.rejoin)
+    write_journal(paths, journal)
+    found_next(plan.basis, plan.settler, plan.options.addresses, plan.cluster, now_ms)
+    return journal, moved
+
+
+def _new_node(
+    paths: NodePaths, snapshot: Snapshot, options: RestoreOptions, now: dt.datetime
+) -> Settler:
+    state, root = snapshot.state, options.root
+    if not (options.replace and (paths.identity.exists() or paths.log.exists())):
+        check_vacant(paths, options.inputs)
+    if root is None and not state.members.is_open:
+        raise RecoveryError(
+            f"Restoring cluster {snapshot.incarnation[:8]} on a new node requires its root key. "
+            "Pass the file that `ringrift init` wrote as --root."
+        )
+    identity = Identity(options.node, "0" * 32, 0, timing=state.charter.agreed.timing)
+    credentials = None if root is None else own.credentials_by(root, options.node, now)
+    return Settler(paths, identity, credentials, vouched=root is not None, is_new=True)
+
+
+def _existing_node(
+    paths: NodePaths, identity: Identity, snapshot: Snapshot, root: certificates.Authority | None
+) -> Settler:
+    credentials, journal = own.read(paths.tls), committed_restore(paths)
+    belongs = (
+        identity.incarnation == snapshot.incarnation
+        or identity.node_id in snapshot.state.members.rows
+        or (journal is not None and journal.source.cluster == snapshot.incarnation)
+        or (credentials and certificates.pin_of(credentials.root) in _root_pins(snapshot.state))
+    )
+    if not belongs:
+        raise TargetInUseError(
+            f"{paths.data} holds node {identity.node_id} of cluster {identity.incarnation[:8]}, "
+            f"which is not a member of the snapshot's cluster {snapshot.incarnation[:8]}."
+        )
+    if root is not None and (credentials is None or credentials.root != root.certificate):
+        raise RecoveryError(f"The root key does not match the credentials in {paths.data}.")
+    return Settler(paths, identity, credentials, vouched=root is not None)
+
+
+def _root_pins(state: ClusterState) -> set[str]:
+    return {row.life.root for row in state.members.rows.values() if row.life and row.life.root}
+
+
+def _reset_holders(state: ClusterState, node: str, present: set[str]) -> None:
+    """Record `node` as the only holder of its files. Members report theirs when they rejoin."""
+    if state.charter.agreed.format < KNOWN_COPIES:
+        return
+    shards, models = state.shards.rows, state.models.rows
+    for sha256 in present & shards.keys():
+        shards[sha256] = replace(shards[sha256], copies=(node,))
+    for sha256, model in list(models.items()):
+        models[sha256] = replace(
+            model,
+            copies=(node,) if sha256 in present else model.holders,
+            state_copies=(node,) if model.made.state in present else model.state_holders,
+        )

@@ -1,0 +1,131 @@
+"""Check and prepare the data directory that a restore writes to. Nothing here deletes data."""
+
+import os
+import re
+from collections.abc import Sequence
+from itertools import count, takewhile
+from pathlib import Path
+
+import msgspec
+
+from ringrift.bounded import MIB, read_bounded
+from ringrift.node.data.backup.receipt import RECEIPT_FILE
+from ringrift.node.data.backup.snapshots import SnapshotId
+from ringrift.node.lifecycle.recovery import RecoveryError
+from ringrift.node.runtime.directory import NodePaths
+from ringrift.node.runtime.disk import RealDisk, write_atomically
+from ringrift.train.artifacts import create_directory, fsync_path
+from ringrift.wire.decoding import json_decoder
+
+JOURNAL_FILE = "restore.json"
+REPLACED_PREFIX = "replaced-"
+_STAGED_LOG = re.compile(r"log\.(draft|[0-9a-f]{32})")
+_HARMLESS = re.compile(
+    rf"\..*|lost\+found|{REPLACED_PREFIX}\d+|(node|sentinel)\..*|.*\.(tmp|pem|toml|snap|log|out)"
+)
+
+
+class TargetInUseError(RecoveryError):
+    """The data directory holds a node that the restore would have to replace."""
+
+
+class Journal(msgspec.Struct, frozen=True):
+    """Written just before a restore commits, so that running it again has the same result.
+
+    The restore of `source` committed if the directory's identity has the ID `cluster`.
+    """
+
+    source: SnapshotId
+    cluster: str
+    boot: int
+    rejoin: str | None
+
+
+def read_journal(paths: NodePaths) -> Journal | None:
+    """Return the journal of the last restore, if there is a readable one."""
+    try:
+        return json_decoder(Journal).decode(read_bounded(paths.data / JOURNAL_FILE, MIB))
+    except (FileNotFoundError, msgspec.DecodeError, UnicodeDecodeError):
+        return None
+
+
+def write_journal(paths: NodePaths, journal: Journal) -> None:
+    """Replace the journal atomically."""
+    write_atomically(RealDisk(paths.data), JOURNAL_FILE, [msgspec.json.encode(journal)])
+
+
+def check_vacant(paths: NodePaths, inputs: Sequence[Path]) -> None:
+    """Raise `RecoveryError` unless a directory without an identity is safe to restore into.
+
+    It may hold the remains of a failed start, join or restore, and the restore's own `inputs`.
+    """
+    if os.path.lexists(paths.log) and (not paths.log.is_dir() or any(paths.log.iterdir())):
+        raise TargetInUseError(f"{paths.data} contains a Raft log, but no identity.json.")
+    known = {*vars(paths).values(), *_node_files(paths), paths.data / JOURNAL_FILE}
+    for entry in sorted(set(paths.data.iterdir()) - known):
+        is_input = any(path.resolve().is_relative_to(entry.resolve()) for path in inputs)
+        if not (is_input or _HARMLESS.fullmatch(entry.name)):
+            raise RecoveryError(
+                f"{paths.data} contains unrelated files, such as {entry.name!r}. "
+                "Choose an empty directory with --data."
+            )
+
+
+def set_aside(paths: NodePaths, keep_blobs: set[str] | None) -> Path | None:
+    """Move a previous node's files to a new subdirectory and return it, if there are any.
+
+    Args:
+        paths: The data directory.
+        keep_blobs: Blobs that the restored node needs. The others move to a subdirectory of
+            `blobs/`, which may be on another disk, out of reach of retention. None keeps all.
+    """
+    files = [path for path in _node_files(paths) if os.path.lexists(path)]
+    if not files:
+        return None
+    folder = _aside_folder(paths, files)
+    create_directory(folder, 0o700)
+    *first, last = files
+    for path in first:
+        path.rename(folder / path.name)
+        fsync_path(paths.data)
+    if keep_blobs is not None:
+        _move_blobs(paths, folder, keep_blobs)
+    last.rename(folder / last.name)  # while it remains, the next run repeats the steps above
+    fsync_path(folder)
+    fsync_path(paths.data)
+    return folder
+
+
+def _aside_folder(paths: NodePaths, files: Sequence[Path]) -> Path:
+    """Return the directory of an interrupted move, or else an unused name."""
+    folders = (paths.data / f"{REPLACED_PREFIX}{number}" for number in count(1))
+    used = list(takewhile(Path.exists, folders))
+    if used and paths.identity not in files:
+        taken = {entry.name for entry in used[-1].iterdir()}
+        if paths.log.name not in taken and taken.isdisjoint(path.name for path in files):
+            return used[-1]
+    return paths.data / f"{REPLACED_PREFIX}{len(used) + 1}"
+
+
+def _move_blobs(paths: NodePaths, folder: Path, keep: set[str]) -> None:
+    for blob in list(paths.blobs.glob("[0-9a-f][0-9a-f]/*")):
+        if blob.name not in keep:
+            target = paths.blobs / folder.name / blob.parent.name
+            create_directory(target)
+            blob.rename(target / blob.name)
+
+
+def _node_files(paths: NodePaths) -> list[Path]:
+    # The identity moves first, so that no node can start from the remaining files.
+    return [
+        paths.identity,
+        paths.tls,
+        paths.seeds,
+        paths.pending_tls,
+        paths.token_hash,
+        *([paths.work] if any(paths.work.glob("*")) else []),  # keep an empty mount point
+        paths.data / RECEIPT_FILE,
+        *paths.data.glob(f"{paths.history.name}*"),
+        *(path for path in paths.data.iterdir() if _STAGED_LOG.fullmatch(path.name)),
+        paths.log,
+    ]

@@ -1,0 +1,222 @@
+"""Restore selects explicitly, resumes, and exits 0 only when the data is present."""
+
+import datetime as dt
+import errno
+import json
+import os
+import re
+import shlex
+import shutil
+from itertools import count
+from pathlib import Path
+
+import pytest
+from cluster_support import Ledger, life, sha
+from msgspec.structs import replace
+
+from ringrift.node.data.backup.snapshots import count_games
+from ringrift.node.data.blobs import BlobStore
+from ringrift.node.lifecycle import intent
+from ringrift.node.lifecycle.recovery import settle, survey
+from ringrift.node.net import certificates
+from ringrift.node.runtime.directory import NodePaths
+from ringrift.node.state.formats import NEWEST
+from tests.node.backup_site import Site, cli, damage
+
+NEW = NodePaths(Path("new"))
+TARGET = ("--data", "new", "--confirm", "abababab")
+SNAPSHOT_RESTORE = ("operator", "snapshot", "restore")
+
+
+@pytest.fixture(autouse=True)
+def site(tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch) -> Site:
+    """A backup in ./nas with snapshots of 32 and 64 games."""
+    root = tmp_path_factory.mktemp("r s")
+    monkeypatch.chdir(root)
+    monkeypatch.setenv("HOME", str(root))
+    site = Site(root)
+    for step in (site.promote, site.play):
+        step()
+        site.clock.seconds += 600
+        site.back_up()
+    return site
+
+
+def run(code: int, *arguments: object) -> str:
+    actual, output = cli(*arguments)
+    assert actual == code, output
+    return output
+
+
+def restored_games() -> int:
+    settle(NEW)
+    state = survey(NEW).state
+    assert not BlobStore(NEW.blobs).lacking(file.sha256 for file in state.needed_files())
+    assert {file.holders for file in state.needed_files()} == {state.voters}
+    return count_games(state)
+
+
+def assert_unfinished() -> None:
+    assert intent.pending(NEW) == "restore" and not NEW.identity.exists()
+
+
+def other_cluster(**settings: str) -> Site:
+    other = Site(Path("other").absolute(), **settings)
+    other.cluster, other.files = "cd" * 16, 100
+    other.restart()
+    other.play()
+    other.back_up()
+    return other
+
+
+def root_key(name: str) -> str:
+    root = certificates.found_root(dt.datetime.now(dt.UTC))
+    Path(name).write_bytes(certificates.pem_of(root.certificate) + certificates.key_pem(root.key))
+    return certificates.pin_of(root.certificate)
+
+
+def add_credentials(site: Site) -> None:
+    """Back up as a two-member cluster whose root key is in root.pem."""
+    rows, boot = site.state.members.rows, replace(life(supports=NEWEST), root=root_key("root.pem"))
+    rows["n"] = replace(rows["n"], key=sha(1), life=boot)
+    site.state.members.admit("m", "m", "node", sha(2))
+    site.back_up()
+
+
+@pytest.mark.parametrize(
+    "place", ["./nas/", "~/nas", "{url}", "link", "nas/snapshots", "nas/files/", "nas/{name}"]
+)
+def test_location_forms(site: Site, place: str) -> None:
+    Path("link").symlink_to("nas")
+    Path("disk/lost+found").mkdir(parents=True)
+    NEW.data.symlink_to("disk")
+    before = {path: path.stat().st_mtime_ns for path in [site.nas, *site.nas.rglob("*")]}
+    run(0, "restore", place.format(url=site.nas.as_uri(), name=site.latest.name), *TARGET)
+    assert restored_games() == 64 and intent.pending(NEW) is None
+    assert before == {path: path.stat().st_mtime_ns for path in before}
+
+
+@pytest.mark.parametrize(
+    "arguments",
+    [
+        [""],
+        ["."],
+        ["nowhere"],
+        ["ftp://x"],
+        ["nas", "--snapshot", "999"],
+        ["nas", "--snapshot", ""],
+        ["nas", "--cluster", "ff"],
+        ["nas", "--root", "nas"],
+    ],
+)
+def test_invalid_input_blocks_cluster_creation(arguments: list[str]) -> None:
+    run(2, "restore", *arguments, *TARGET)
+    assert_unfinished()
+
+
+@pytest.mark.parametrize("manifests", ["intact", "delete", "rot"])
+def test_any_listed_snapshot_can_be_restored(site: Site, manifests: str) -> None:
+    if manifests != "intact":  # earlier releases wrote none
+        for path in site.nas.glob("manifests/*"):
+            damage(path, manifests)
+    rows = json.loads(run(0, "backup", "list", "--data", "data", "--json"))["snapshots"]
+    assert [row["games"] for row in rows] == [32, 64]
+    run(0, "restore", "nas", "--snapshot", rows[0]["id"], *TARGET)
+    run(2, "restore", "nas", *TARGET)
+    assert restored_games() == 32
+
+
+def test_cluster_is_never_guessed(site: Site) -> None:
+    other = other_cluster(to=str(site.nas))
+    output = run(2, "restore", "nas", "--data", "new")
+    assert str(site.latest) in output and str(other.latest) in output and "--cluster" in output
+    run(2, "restore", "nas", "--cluster", "cd", *TARGET)
+    run(0, "restore", "nas", *TARGET)
+    assert restored_games() == 64
+
+
+def test_later_snapshot_with_a_lower_index_is_ambiguous(site: Site) -> None:
+    site.ledger = Ledger.founded(NEWEST)
+    site.clock.seconds += 600
+    site.back_up()
+    assert "--snapshot" in run(2, "restore", "nas", *TARGET)
+
+
+@pytest.mark.parametrize(("victim", "code"), [("snapshot", 2), ("file", 1)])
+def test_older_snapshot_is_offered(site: Site, victim: str, code: int) -> None:
+    sha256 = site.play()
+    site.back_up()
+    run(0, "backup", "verify", "nas")
+    path = site.stored(sha256) if victim == "file" else site.nas / site.latest.name
+    damage(path, "rot")
+    assert path.name in run(1, "backup", "verify", "nas", "--json")
+    output = run(code, "restore", "nas", *TARGET)
+    assert path.name in output
+    assert_unfinished()
+    run(0, *shlex.split(re.findall("`ringrift (restore .*)`", output)[0]))
+    assert restored_games() == 64
+
+
+def test_snapshot_without_files_needs_allow_missing(site: Site) -> None:
+    shutil.copy(site.nas / site.latest.name, "saved")
+    run(1, *SNAPSHOT_RESTORE, "saved", *TARGET)
+    assert_unfinished()
+    run(0, *SNAPSHOT_RESTORE, "saved", "--allow-missing", *TARGET)
+    run(1, *SNAPSHOT_RESTORE, "saved", *TARGET)
+    run(0, "restore", "nas", *TARGET)
+
+
+def test_second_run_repairs_local_files(site: Site) -> None:
+    run(0, *SNAPSHOT_RESTORE, site.nas / site.latest.name, *TARGET)
+    damage(next(NEW.blobs.glob("??/*")), "rot")
+    run(0, "restore", "nas", *TARGET)
+    assert restored_games() == 64
+
+
+def test_foreign_node_needs_replace_and_keeps_its_data(site: Site) -> None:
+    other = other_cluster()
+    run(0, "restore", other.nas, "--data", "new", "--confirm", "cdcdcdcd")
+    assert "--replace" in run(2, "restore", "nas", *TARGET)
+    assert "--replace" in run(2, *SNAPSHOT_RESTORE, site.nas / site.latest.name, *TARGET)
+    assert intent.pending(NEW) is None
+    run(0, "restore", "nas", "--replace", *TARGET)
+    assert restored_games() == 64
+    assert count_games(survey(NodePaths(NEW.data / "replaced-1")).state) == 32
+    assert BlobStore(NEW.blobs / "replaced-1").names() == other.blobs.names()
+
+
+@pytest.mark.parametrize("extra", [(), ("--replace",)])
+def test_unrelated_directory_is_refused(extra: tuple[str, ...]) -> None:
+    Path("new/photos").mkdir(parents=True)
+    run(2, "restore", "nas", *TARGET, *extra)
+
+
+def test_root_key_must_match(site: Site) -> None:
+    root_key("wrong.pem")
+    command = ("restore", "nas", "--at", "127.0.0.1:1", *TARGET)
+    run(2, *command, "--root", "wrong.pem")
+    add_credentials(site)
+    run(2, *command)
+    run(2, *command, "--root", "wrong.pem")
+    assert_unfinished()
+    run(0, *command, "--root=~/root.pem")
+
+
+def test_restore_resumes_after_every_failed_sync(site: Site, monkeypatch) -> None:
+    add_credentials(site)
+    command = ("restore", "nas", "--root", "root.pem", "--at", "127.0.0.1:1", *TARGET)
+    for failing in count():
+
+        def fsync(_: int, calls=iter(range(failing, -999, -1))) -> None:  # noqa: B008
+            if next(calls) == 0:
+                raise OSError(errno.EIO, "injected")
+
+        monkeypatch.setattr(os, "fsync", fsync)
+        if cli(*command)[0] == 0:
+            break
+        if NEW.identity.exists():
+            assert restored_games() == 64
+        assert "operator rejoin" in run(0, *command)
+        assert restored_games() == 64 and intent.pending(NEW) is None
+        shutil.rmtree(NEW.data)
+    assert failing > 20

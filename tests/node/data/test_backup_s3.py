@@ -1,0 +1,126 @@
+"""Backups to S3, against moto on loopback with injected faults."""
+
+from collections.abc import Iterator
+from pathlib import Path
+from threading import Thread
+
+import httpx
+import pytest
+from moto.server import create_backend_app
+from werkzeug.serving import make_server
+
+from ringrift.node.data.backup import s3
+from ringrift.node.data.backup.location import open_destination
+from ringrift.node.data.backup.repository import file_name
+from ringrift.node.data.backup.store import BackupError, BackupUsageError
+from ringrift.node.data.blobs import BlobError, BlobStore
+from ringrift.wire.proxy import parse_proxy
+from tests.node.backup_site import Site, cli, damage, is_intact
+
+
+class FaultyS3:
+    """A WSGI app that can refuse HTTP methods and cut off downloads after some bytes."""
+
+    def __init__(self) -> None:
+        self.app = create_backend_app("s3")
+        self.refused: dict[str, str] = {}
+        self.cut_after: int | None = None
+        self.proxied = False
+        self.url = ""
+
+    def __call__(self, request, respond) -> Iterator[bytes]:
+        self.proxied = request["RAW_URI"].startswith("http://")
+        if status := self.refused.get(request["REQUEST_METHOD"]):
+            respond(status, [("Content-Length", "0")])
+            return
+        body = b"".join(self.app(request, respond))
+        yield body[: self.cut_after]
+
+
+@pytest.fixture
+def bucket() -> Iterator[FaultyS3]:
+    app = FaultyS3()
+    server = make_server("127.0.0.1", 0, app, threaded=True)
+    Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+    app.url = f"http://127.0.0.1:{server.port}"
+    httpx.put(f"{app.url}/ours", trust_env=False, timeout=60).raise_for_status()
+    yield app
+    server.shutdown()
+    server.server_close()
+
+
+@pytest.fixture
+def site(bucket: FaultyS3, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Site:
+    environment = {
+        "AWS_ACCESS_KEY_ID": "dummy",
+        "AWS_SECRET_ACCESS_KEY": "dummy",
+        "AWS_REGION": "us-east-1",
+        "AWS_ENDPOINT_URL": bucket.url,
+    }
+    for name, value in environment.items():
+        monkeypatch.setenv(name, value)
+    monkeypatch.setattr(s3, "MAX_RETRIES", 0)
+    return Site(tmp_path, environment, verify_bytes=1, to=f"s3://ours/{tmp_path.name}/my backup")
+
+
+def test_repair_and_restore(site: Site, tmp_path: Path) -> None:
+    sha256 = site.play()
+    site.back_up()
+    site.open().store.write(file_name(sha256), [b"x" * 1_000], 1_000)
+    assert cli("backup", "verify", site.settings.to)[0] == 1
+    assert site.back_up().damaged == 1
+    for suffix in ("/", "/snapshots/", f"/{site.latest.name}"):
+        target = ("--data", tmp_path / "new", "--confirm", site.cluster[:8])
+        code, output = cli("restore", site.settings.to + suffix, *target)
+        assert code == 0, output
+    assert is_intact(BlobStore(tmp_path / "new/blobs").path(sha256))
+
+
+def test_refused_deletes_are_only_a_warning(site: Site, bucket: FaultyS3) -> None:
+    bucket.refused = {"DELETE": "403 Forbidden", "POST": "501 No bulk deletes"}
+    for _ in range(8):
+        site.play()
+        progress = site.back_up()
+    assert progress.stored == 8 and progress.warnings
+    del bucket.refused["DELETE"]
+    assert not site.back_up().warnings and len(site.open().snapshots()) == 6
+
+
+def test_corrupt_multipart_upload_keeps_the_stored_copy(site: Site) -> None:
+    sha256, repository = site.add_file(s3.PART_BYTES + 1), site.open()
+    repository.upload(sha256, site.blobs.path(sha256))
+    damage(site.blobs.path(sha256), "rot")
+    with pytest.raises((BlobError, BackupError)):
+        repository.upload(sha256, site.blobs.path(sha256))
+    repository.verify_file(sha256)
+
+
+def test_broken_download_resumes(site: Site, bucket: FaultyS3) -> None:
+    sha256 = site.play(500_000)
+    site.back_up()
+    bucket.cut_after = 200_000
+    site.open().verify_file(sha256)
+
+
+@pytest.mark.parametrize("status", ["403 Forbidden", "503 Unavailable"])
+def test_refused_upload_fails_the_backup(site: Site, bucket: FaultyS3, status: str) -> None:
+    site.play()
+    bucket.refused = {"PUT": status}
+    with pytest.raises(BackupError):
+        site.back_up()
+
+
+def test_requests_use_the_proxy(site: Site, bucket: FaultyS3) -> None:
+    bucket.refused = {"GET": "403 Forbidden"}
+    with pytest.raises(BackupError):
+        open_destination(site.settings, site.environment, parse_proxy(bucket.url)).files()
+    assert bucket.proxied
+
+
+@pytest.mark.parametrize(
+    "change",
+    [{"AWS_ACCESS_KEY_ID": ""}, {"AWS_ACCESS_KEY_ID": "key\n"}, {"AWS_ENDPOINT_URL": "127.0.0.1"}],
+)
+def test_invalid_environment_is_rejected_on_open(site: Site, change: dict[str, str]) -> None:
+    with pytest.raises(BackupUsageError):
+        open_destination(site.settings, site.environment | change)
