@@ -18,6 +18,7 @@ import httpx
 import msgspec
 
 from ringrift.wire.actions import ActionReply, ActionRequest
+from ringrift.wire.backup import BackupRequest, BackupView
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.fixes import RemoteAccess, resolve_fixes
 from ringrift.wire.join import JoinReply, JoinRequest, Place, RenewReply, RenewRequest, Token
@@ -431,6 +432,14 @@ class Client:
     def act(self, request: ActionRequest) -> ActionReply:
         """Ask for a change of desired state; needs the Unix socket, or an operator."""
         return self._call("POST", "/actions", ActionReply, content=msgspec.json.encode(request))
+
+    def backup(self) -> BackupView:
+        """Return the node's backup status."""
+        return self._call("GET", "/backup", BackupView)
+
+    def start_backup(self, request: BackupRequest) -> BackupView:
+        """Start a backup. It is done when `backup().served` reaches the returned `requested`."""
+        return self._call("POST", "/backup", BackupView, content=msgspec.json.encode(request))
 
     def snapshot(self) -> Iterator[bytes]:
         """The whole state as a snapshot file, piece by piece; needs the Unix socket.

@@ -115,13 +115,14 @@ VERBS: Final = (
             "model again."
         ),
     ),
+    ("backup", "ringrift.cli.backup:app", "Manage backups: now, status, list, verify."),
     (
         "restore",
-        "ringrift.cli.disaster:restore_all",
+        "ringrift.cli.restore:restore_backup",
         (
-            "Found the cluster anew from a backup: its state, then games and networks.\n\n"
-            "If it is interrupted, run it again. The root key is needed as for `ringrift operator "
-            "snapshot restore`."
+            "Restore cluster state, games and models from a backup.\n\n"
+            "Creates a new cluster with this node as its only voter. Requires --root, unless the "
+            "backup is from a standalone node. If interrupted, run it again to resume."
         ),
     ),
     (

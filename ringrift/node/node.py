@@ -20,9 +20,9 @@ from msgspec.structs import replace
 from starlette.routing import Route
 
 from ringrift import __version__
+from ringrift.node.backups import Backups
 from ringrift.node.data import replication
 from ringrift.node.data.blobs import BlobError
-from ringrift.node.data.bucket import Backup, Bucket
 from ringrift.node.data.copies import Wanted
 from ringrift.node.data.day import LOOK_S, Day
 from ringrift.node.data.history import Recorder
@@ -143,6 +143,7 @@ class Node:
         )
         proposer = Proposer(self.cluster.gateway, clock, identity.node_id, identity.boot)
         self.propose = proposer.propose
+        self.backups = Backups(base, self.cluster, self.propose, self._full_disks)
 
         # This node: what it observes, whether it is wanted, what it computes.
         self.local: EventBus[AnyEvent] = EventBus(settings.http.event_buffer)
@@ -232,11 +233,13 @@ class Node:
             routes.settings_route(lambda: settings_view(self.replica.state, self.base.settings)),
             routes.audit_route(self._state),
             routes.day_route(self.day.view),
+            self.backups.status_route,
             *probe_routes(self.pictures),
         ]
         inside = [
             *looking,
             routes.acting_route(self.operators.act),
+            self.backups.request_route,
             tokens_route(self._state, self.clock),
         ]
         restart = partial(self.ending.ask, EXIT_RESTART)
@@ -263,7 +266,7 @@ class Node:
             Loop("leases", leases, ttl_s / 3),
             Loop("copies", self.replication.run, replication.LONGEST_PAUSE_S),
             Loop("retention", self._retention().run, node.eviction_interval_s),
-            *self._backup(),
+            *self.backups.loops,
             *self._controllers(),
             settings_check(
                 lambda: shared.effective_settings(self._state(), self.base.settings),
@@ -326,6 +329,10 @@ class Node:
             timeout_s = pipeline().ephemeral_timeout_s
             return member_expiry.decide(self.replica.term, state(), dead(), timeout_s, clock.now())
 
+        def replace_lost_champions() -> Sequence[Command]:
+            commands = leases.lost_champions(self.replica.term, state(), dead(), clock.now())
+            return [] if self.backups.recovery_is_pending() else commands
+
         def resting() -> frozenset[str]:
             """Who says that it may not train now, for want of disk or memory, or after failures."""
             said = {node: kept.state for node, kept in self.cluster.soft_states().items()}
@@ -351,11 +358,7 @@ class Node:
             ("evaluation", often, lambda: evaluate(state(), pipeline())),
             ("promotion", often, lambda: decide(state(), agreed(state(), settings.promotion))),
             ("generator", often, lambda: choose_generators(state(), dead())),
-            (
-                "lost-champions",
-                rarely,
-                ended(lambda term, known, now: leases.lost_champions(term, known, dead(), now)),
-            ),
+            ("lost-champions", rarely, replace_lost_champions),
             ("claim-expiry", often, ended(leases.ended_claims)),
             ("reaper", rarely, ended(leases.overdue_claims)),
             (
@@ -447,7 +450,7 @@ class Node:
             self.base.blocking,
             self.base.circuits,
             self._wakeup(),
-            fetch=self.cluster.fetch,
+            fetch=self.backups.fetch,
         )
 
     def _replication(self) -> Replication:
@@ -457,7 +460,7 @@ class Node:
             self.base.blobs,
             self.cluster.dead,
             self._full_disks,
-            self.cluster.fetch,
+            self.backups.fetch,
             self.cluster.upload,
             self.propose,
             self.clock,
@@ -466,24 +469,6 @@ class Node:
             self._wakeup(),
             self.cluster.unconfirmed,
         )
-
-    def _backup(self) -> list[Loop]:
-        """The loop that keeps copies elsewhere, where the profile wants that."""
-        base, wanted = self.base, self.base.settings.backup
-        if not wanted.to or base.options.hidden:
-            return []
-        backup = Backup(
-            partial(Bucket, wanted, os.environ),
-            self._state,
-            self.replica.snapshot,
-            self.cluster.fetch,
-            base.identity.incarnation,
-            base.blobs,
-            wanted.interval_s,
-            self.clock,
-            base.bulk,
-        )
-        return [Loop("backup", backup.run, wanted.interval_s)]
 
     def _retention(self) -> Retention:
         interval_s = self.base.settings.node.eviction_interval_s
@@ -593,7 +578,7 @@ class Node:
         """Verify or fetch a file. Return its size, or None if no intact copy is available."""
         try:
             if await self.base.bulk(partial(self.base.blobs.lacking, [sha256])):
-                await self.cluster.fetch(sha256)
+                await self.backups.fetch(sha256)
         except BlobError:
             return None
         return await self.base.blocking(partial(self.base.blobs.size_of, sha256))

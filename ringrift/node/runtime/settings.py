@@ -425,6 +425,9 @@ class BackupSettings(Section, frozen=True):
     interval_s: Annotated[
         Seconds, Meta(description="how often what is new is sent there, and the state")
     ] = 600.0
+    verify_bytes: Annotated[
+        int, Meta(ge=1, description="bytes of stored objects that each backup run re-verifies")
+    ] = 32 << 20
     machine_role: Annotated[
         bool, Meta(description="whether the machine's own role at its provider is used, not keys")
     ] = False
