@@ -20,7 +20,7 @@ STEPS = 1_500
 @pytest.fixture(scope="module")
 def ledger() -> Ledger:
     ledger = Ledger.founded(agreed=NEWEST)
-    wander(ledger, random.Random(22), STEPS)
+    wander(ledger, random.Random(41), STEPS)
     return ledger
 
 
