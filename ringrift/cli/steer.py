@@ -18,6 +18,7 @@ from ringrift.cli.target import (
     number,
     print_json,
     seconds_in,
+    warn,
 )
 from ringrift.wire import actions
 from ringrift.wire.impact import action_warnings
@@ -125,12 +126,25 @@ def promote(
     target: Target = HERE,
 ) -> None:
     """Make a network champion of its configuration, without a test."""
-    act(target, actions.SetChampion(config=known_config(config), model=hash_prefix(network)))
+    _change_champion(
+        target, actions.SetChampion(config=known_config(config), model=hash_prefix(network))
+    )
 
 
 def rollback(config: ConfigText, /, *, target: Target = HERE) -> None:
     """Go back to the champion before this one."""
-    act(target, actions.SetChampion(config=known_config(config)))
+    _change_champion(target, actions.SetChampion(config=known_config(config)))
+
+
+def _change_champion(target: Target, request: actions.SetChampion) -> None:
+    with client_of(target) as client:
+        outdated = client.status().active_format is None
+        _decide(client, request)
+    if outdated:
+        warn(
+            "This node runs an earlier release, so only the champion changed. Resetting the "
+            "self-play model and training parent requires every node to be upgraded."
+        )
 
 
 WRONG = (400, 404)
@@ -149,7 +163,7 @@ def _submit_with_warnings(
     """Print an action's warnings and submit it. On a terminal, confirm a loss of quorum first."""
     warnings = action_warnings(client.status(), request)
     for warning in warnings:
-        print(f"Warning: {warning.message}", file=sys.stderr)
+        warn(warning.message)
     if any(warning.code == "quorum" for warning in warnings) and not yes and sys.stdin.isatty():
         # The prompt goes to stderr so that it is visible when stdout is redirected.
         print("Continue? [y/N] ", end="", file=sys.stderr, flush=True)
