@@ -289,7 +289,9 @@ class ClusterServices:
         """What is answered at the peers' port: newcomers, members, operators."""
         base, peers, clock = self._base, self._peers, self._base.clock
         signing = Signing(base.identity.node_id, lambda: peers.credentials, self._utc, peers.clocks)
-        joining = JoinHandler(signing, base.identity.incarnation, self._state, propose)
+        joining = JoinHandler(
+            signing, base.identity.incarnation, self._state, propose, self.gateway.barrier
+        )
         every = [
             join_route(joining, clock.now),
             renew_route(signing, self._state),
