@@ -167,7 +167,7 @@ class ClusterServices:
     ) -> Stranded:
         """Run `stop_jobs` and upload sole copies, then report and return what is stranded."""
         base, peers = self._base, self._peers
-        peers.router.announce_shutdown()
+        await peers.router.announce_shutdown()
         evacuation = Evacuation(
             me=peers.me,
             state=self._state,

@@ -53,6 +53,8 @@ from ringrift.wire.proxy import Proxy, parse_proxy
 PROTOCOL = p.DIAL_BACK_PROTOCOL
 """The newest peer protocol version. Version 2 added clock comparison."""
 SHOW_CLOCK_S = 60.0
+FLUSH_S = 0.05
+"""Time for queued messages to be sent before an idle node exits."""
 LOOK_S = 1.0
 AWAY_S = 30.0
 """For how long a node must not have been reached to count as away."""
@@ -131,11 +133,12 @@ class PeerRouter:
         if self._gossip is not None and peer not in self.mesh.links:
             self._gossip.redial_failed(peer)
 
-    def announce_shutdown(self) -> None:
+    async def announce_shutdown(self) -> None:
         """Notify current and future peers that this node is shutting down."""
         self.stopping = True
         for link in self.mesh.links.values():
             self._send_stopping(link)
+        await self._clock.sleep(FLUSH_S)
 
     def _send_stopping(self, link: Link) -> None:
         if self.stopping and link.supports(p.DIAL_BACK_PROTOCOL):
