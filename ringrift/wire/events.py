@@ -62,14 +62,13 @@ class MemberRevoked(Event, frozen=True, tag="MEMBER_REVOKED"):
 
 
 class MemberLeft(Event, frozen=True, tag="MEMBER_LEFT"):
-    """An ephemeral member shut down, or `expired` after being unreachable."""
-
     says: ClassVar = "{member} left the cluster"
     member: str
-    expired: bool
 
-    def summary(self) -> str:
-        return super().summary() + (" (expired while unreachable)" if self.expired else "")
+
+class MemberExpired(Event, frozen=True, tag="MEMBER_EXPIRED"):
+    says: ClassVar = "ephemeral member {member} expired while unreachable"
+    member: str
 
 
 class MemberRoleChanged(Event, frozen=True, tag="MEMBER_ROLE_CHANGED"):
@@ -324,6 +323,7 @@ AnyEvent = (
     | MemberAdmitted
     | MemberRevoked
     | MemberLeft
+    | MemberExpired
     | MemberRoleChanged
     | TimingChanged
     | TransferRequested

@@ -58,8 +58,9 @@ def test_every_command_can_be_decided_and_what_comes_of_it_is_told() -> None:
         rare.do(command(config=CONFIG, selection="run 3", shards=(sha(3),), by="n"))
     rare.do(c.ScheduleRetirement(config=CONFIG, through=1))
     ephemeral = msgspec.structs.replace(life(supports=NEWEST), ephemeral=True)
-    rare.do(c.JoinMember(node="spot", name="spot", life=ephemeral))
-    rare.do(c.LeaveCluster(node="spot", boot=1, by="spot"))
+    for by in ("spot", "member-expiry"):
+        rare.do(c.JoinMember(node="spot", name="spot", life=ephemeral))
+        rare.do(c.LeaveCluster(node="spot", boot=1, by=by))
 
     told, decided = set[type](), set[type]()
     for ledger in (busy, rare):
@@ -75,7 +76,8 @@ def test_every_command_can_be_decided_and_what_comes_of_it_is_told() -> None:
 
 @pytest.mark.parametrize("event", typing.get_args(e.AnyEvent))
 def test_every_event_tells_itself_in_one_sentence(event: type[e.Event]) -> None:
-    values = {"str": "x" * 64, "int": 3, "bool": True, "float": 1.5, "tuple": ("x" * 64, "y")}
+    # Released clients accept only these field types.
+    values = {"str": "x" * 64, "int": 3, "float": 1.5}
     fields = {f.name: values[f.type.__name__] for f in msgspec.structs.fields(event)}
     made = event(**fields)
     assert isinstance(made, e.AnyEvent)

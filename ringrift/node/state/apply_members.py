@@ -15,6 +15,7 @@ from ringrift.node.state.tables import LogPosition, Tables
 from ringrift.node.state.tokens import Token, Used
 from ringrift.wire.events import (
     AnyEvent,
+    MemberExpired,
     MemberLeft,
     VotersChanged,
 )
@@ -136,7 +137,7 @@ def leave_cluster(tables: Tables, command: c.LeaveCluster, place: LogPosition) -
         return Effect(Refused(f"{node} has restarted since boot {command.boot}."))
     tables.members.leave(node, place.index)
     text = f"{node} left the cluster"
-    event = MemberLeft(member=node, expired=command.by != node)
+    event = MemberLeft(member=node) if command.by == node else MemberExpired(member=node)
     return Effect(Done(text), (event, *_release_all_work(tables, node, text, place)))
 
 
