@@ -36,7 +36,7 @@ from ringrift.node.lifecycle.bootstrap import Bootstrap
 from ringrift.node.lifecycle.duplicates import DuplicateCheck, has_joined
 from ringrift.node.lifecycle.keeper import EXIT_REFUSED, EXIT_RESTART, EXIT_STOPPED, exit_text
 from ringrift.node.lifecycle.member import Membership, devices_of, node_name, slots_of_machine
-from ringrift.node.lifecycle.role_change import RoleChange, keep_agreed
+from ringrift.node.lifecycle.role_change import RoleChange, keep_agreed, step_down
 from ringrift.node.net import routes
 from ringrift.node.net.actions import Operators
 from ringrift.node.net.certificates import pin_of
@@ -210,6 +210,8 @@ class Node:
             stranded = await self._stop_work()
             if self.ending.code == EXIT_STOPPED and not stranded:
                 await self.membership.leave()
+            if self.ending.code == EXIT_RESTART:
+                await step_down(self.replica, identity.node_id, self.cluster.linked())
             nursery.cancel_scope.cancel()
 
     async def _stop_work(self) -> Stranded:
@@ -618,6 +620,7 @@ class Node:
             pid=os.getpid(),
             build=self.base.boot.version,
             ephemeral=settings.node.ephemeral,
+            instance_id=settings.node.instance_id or None,
             data=str(self.base.paths.data),
             port_offset=self.base.options.port_offset,
         )

@@ -364,7 +364,14 @@ class Dashboard(App[None]):
         typed = subject.name if action.typed else ""
         asked = Confirm(question, action.title, danger=action.danger, typed=typed)
         self.clear_notifications()  # they would lie over the question
-        return await self.push_screen_wait(asked)
+        if not await self.push_screen_wait(asked):
+            return False
+        if action.target == "champion":  # A rollback rejects whichever model is champion now.
+            await self.look()
+            if targets.named(self.seen, action, subject.key) != subject:
+                self._refuse("The champion has changed, so nothing was rolled back.")
+                return False
+        return True
 
     async def _change(self, action: Action, subject: Subject) -> None:
         """Ask for a value until the node takes it, or the operator leaves it."""

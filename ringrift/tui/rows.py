@@ -51,8 +51,8 @@ _EVENTS_BY_SIGN = {
     Cell("≡", "accent"): "EVALUATION_COMPLETED",
     Cell("◇", "strong"): "LEADER_ELECTED VOTERS_CHANGED TRANSFER_REQUESTED NODE_STARTED "
     "NODE_MODE_CHANGED NODE_RESTART_REQUESTED MEMBER_ADMITTED MEMBER_ROLE_CHANGED MEMBER_REVOKED "
-    "CONFIG_MODE_CHANGED WORK_CANCELLED GAMES_IMPORTED",
-    Cell("✗", "warn"): "PROMOTION_REJECTED",
+    "CONFIG_MODE_CHANGED WORK_CANCELLED GAMES_IMPORTED GAMES_DROPPED GAMES_UNDROPPED MEMBER_LEFT",
+    Cell("✗", "warn"): "PROMOTION_REJECTED CHAMPION_ROLLED_BACK",
     Cell("△", "warn"): "WORK_RETURNED CIRCUIT_OPENED",
     Cell("▲", "bad"): "WORK_FAILED LOOP_FAILED EVENT_LOOP_BLOCKED PROBLEM_BEGAN",
 }
@@ -135,13 +135,19 @@ def work(
             Column("SPEED", right=True, drop=1): lambda v: text.rate(
                 v.progress.rate if v.progress else None
             ),
-            Column("NODE", drop=5): lambda v: names.get(v.node or "", v.node or text.UNKNOWN),
+            Column("NODE", drop=5): lambda v: _node(v, names),
             Column("WHAT", flex=True, least=28, drop=4): lambda v: Cell(
                 v.error or v.summary, "bad" if v.error else _tone(v)
             ),
         },
         "no work in progress",
     )
+
+
+def _node(item: WorkView, names: Mapping[str, str]) -> str:
+    if item.state == "pending" and item.target is not None:
+        return f"for {names.get(item.target, item.target)}"
+    return names.get(item.node or "", item.node or text.UNKNOWN)
 
 
 def _tone(item: WorkView) -> Tone:

@@ -147,7 +147,7 @@ def changes(before: StatusView, after: StatusView) -> list[Cell]:
     called = names(after)
     leader = after.leader_id
     if leader != before.leader_id:
-        words = "nobody leads" if leader is None else f"{called.get(leader, leader)} leads"
+        words = "no leader" if leader is None else f"{called.get(leader, leader)} leads"
         notices.append(Cell(f"{words}, term {after.term}", "warn" if leader is None else "good"))
     if set(after.voters) != set(before.voters):
         voting = ", ".join(sorted(called.get(voter, voter) for voter in after.voters))

@@ -144,9 +144,7 @@ def _about(seen: Seen, action: Action, key: str, value: str = "") -> Subject | s
         case "measured":
             return _measuring(seen, key)
         case "champion":
-            now, before = _champions(seen, key)
-            heir = "It" if before is None else _called(seen, before).capitalize()
-            return Subject(key, key, before or "", _succession(seen, key, now, heir))
+            return _rolled_back(seen, key)
         case "setting":
             return Subject(key, key, value)
         case "problem":
@@ -155,11 +153,13 @@ def _about(seen: Seen, action: Action, key: str, value: str = "") -> Subject | s
             setting = next((each for each in _settings(seen) if each.name == key), None)
             if setting is None:
                 return GONE
-            if setting.before is None:
+            if setting.before is None or setting.undo_value is None:
                 return settings.NO_BEFORE.format(key)
             now, then = settings.plain(setting.value), settings.plain(setting.before)
-            note = f"The whole cluster goes by {then} again instead of {now}."
-            return Subject(key, key, setting.before, note)
+            note = f"The cluster will use {then} again instead of {now}."
+            if setting.was_unset:
+                note += " That is the profile's value."
+            return Subject(key, key, setting.undo_value, note)
         case "loop":
             told = () if seen.status is None else seen.status.feedback or ()
             on = any(view.on for view in told if view.name == key)
@@ -235,18 +235,26 @@ def _promoted(seen: Seen, model: ModelView) -> Subject | str:
     now, _ = _champions(seen, config)
     if now == model.sha256:
         return f"{name} is champion of {config} already"
-    return Subject(config, name, model.sha256, _succession(seen, config, now, "It"))
-
-
-def _succession(seen: Seen, config: str, now: str | None, heir: str) -> str:
-    """Whose place the heir takes in a configuration, and what else follows from that."""
-    place = f"{config} has no champion now"
+    note = f"{config} has no champion now."
     if now is not None:
-        place = f"{heir} takes the place of {_called(seen, now)} in {config}"
-    return (
-        f"{place}. New networks have to beat it, and selfplay goes on with the newest that is not "
-        "shown to be worse."
-    )
+        note = f"It replaces {_called(seen, now)} in {config}."
+    return Subject(config, name, model.sha256, f"{note} Self-play and training continue from it.")
+
+
+def _rolled_back(seen: Seen, config: str) -> Subject | str:
+    """Describe the effect of rolling back the latest promotion of a game configuration."""
+    current, previous = _champions(seen, config)
+    if current is None:
+        return f"{config} has no champion to roll back"
+    note = f"This rejects {_called(seen, current)} and every model trained from it. "
+    if previous is None:
+        note += "There is no earlier champion to restore."
+    else:
+        note += (
+            f"{_called(seen, previous).capitalize()} becomes champion again, and self-play and "
+            "training continue from it."
+        )
+    return Subject(config, config, note=note)
 
 
 def _called(seen: Seen, network: str) -> str:

@@ -256,7 +256,7 @@ class ChampionLost(Event, frozen=True, tag="CHAMPION_LOST"):
 
 
 class PromotionRejected(Event, frozen=True, tag="PROMOTION_REJECTED"):
-    says: ClassVar = "{config} {model:.8} rejected: {reason}"
+    says: ClassVar = "{config} {model:.8} did not become champion: {reason}"
     config: str
     model: str
     reason: str

@@ -21,7 +21,7 @@ Subject = Literal["cluster", "node", "config", "work"]
 CircuitState = Literal["closed", "open", "half open"]
 ModelStatus = Literal["candidate", "generator", "champion", "rejected", "retired"]
 Readiness = Literal[
-    "ready", "starting", "no_leader", "catching_up", "stopping", "duplicate", "diverged"
+    "ready", "starting", "no_leader", "catching_up", "stopping", "duplicate", "diverged", "stalled"
 ]
 FeedbackName = Literal["velocity", "promotion", "regression", "quality", "growth"]
 
@@ -108,7 +108,7 @@ class ProgressView(View, frozen=True):
 
 
 class WorkView(View, frozen=True):
-    """One work item."""
+    """One work item. `target` is the node that it is reserved for, if any."""
 
     id: int
     kind: str
@@ -123,6 +123,7 @@ class WorkView(View, frozen=True):
     error: str | None
     age_s: float | None
     progress: ProgressView | None = None
+    target: str | None = None
 
 
 class RatingView(View, frozen=True):

@@ -108,5 +108,6 @@ def test_silence_is_told_once_and_so_is_its_end() -> None:
 
 
 def test_an_idle_node_has_a_line_too() -> None:
-    idle = change(dashboard.STATUS, configs=(), work=(), stages=(), healthy=None)
+    idle = change(dashboard.STATUS, configs=(), work=(), stages=(), healthy=True, problems=())
     assert pulse(idle) == "waiting for the first work"
+    assert pulse(change(idle, healthy=None, reason="starting")) == "starting"

@@ -169,8 +169,8 @@ CASES: list[tuple[Callable[[], Finding], str, str]] = [
     (partial(health, HERE, gives(HEALTHY)), "ok", "anvil, process 41207"),
     (partial(health, HERE, gives(dashboard.STATUS)), "failed", "loop history"),
     (partial(health, HERE, gives(changed(voter_quorum_ok=False))), "failed", "no quorum"),
-    (partial(health, HERE, gives(changed(healthy=None))), "warning", "copied from another machine"),
-    (partial(health, HERE, gives(changed(healthy=None, uptime_s=9.0))), "ok", "anvil"),
+    (partial(health, HERE, gives(changed(healthy=None))), "warning", "ringrift health --data"),
+    (partial(health, HERE, gives(changed(healthy=None, uptime_s=9.0))), "warning", "anvil"),
     (
         partial(
             health,
@@ -194,7 +194,7 @@ CASES: list[tuple[Callable[[], Finding], str, str]] = [
         "warning",
         "20 s ago (killed)",
     ),
-    (partial(sentinel, 1, HERE, gives(kept(resilience_score=None))), "ok", "resilience –"),
+    (partial(sentinel, 1, HERE, gives(kept(resilience_score=None))), "warning", "resilience –"),
     (partial(sentinel, 1, HERE, gives(NotRunningError("none"))), "not applicable", "no sentinel"),
     (partial(sentinel, 1, HERE, gives(RefusedError("who?"))), "failed", "another program"),
     (partial(network, HERE, list), "not applicable", "no NVIDIA card"),

@@ -5,6 +5,7 @@ import pytest
 from dashboard import change, sha
 from fake_source import FakeSource
 from test_tui_app import SIZE, said, settle
+from textual.events import Key
 from textual.widgets import Input, Label
 
 from ringrift.tui.dialogs import Confirm
@@ -24,9 +25,9 @@ def match(generation: int, opponent: int) -> AddEvaluation:
     ("screen", "keys", "words", "request_"),
     [
         ("models", ["P"], "generation 6", chosen(6)),
-        ("models", ["down", "down", "P"], "takes the place of generation 5", chosen(4)),
-        ("models", ["B"], "Generation 3", chosen(3)),
-        ("overview", ["B"], "Generation 3", chosen(3)),
+        ("models", ["down", "down", "P"], "replaces generation 5", chosen(4)),
+        ("models", ["B"], "Generation 3", SetChampion(config="hex8_2p")),
+        ("overview", ["B"], "Generation 3", SetChampion(config="hex8_2p")),
         ("models", ["down", "V"], "It meets generation 4", match(5, 4)),
         ("models", ["T"], "Train hex8_2p now", AddTraining(config="hex8_2p")),
         ("learning", ["down", "T"], "Train square8_3p", AddTraining(config="square8_3p")),
@@ -55,15 +56,15 @@ async def test_a_champion_is_chosen_by_a_key_and_a_yes(
     [
         (f"promote hex8_2p {sha(4)[:6].upper()}", chosen(4)),
         (f"promote {sha(4)[:6]}", chosen(4)),
-        ("rollback hex8_2p", chosen(3)),
-        ("roll back HEX8_2P", chosen(3)),
+        ("rollback hex8_2p", SetChampion(config="hex8_2p")),
+        ("roll back HEX8_2P", SetChampion(config="hex8_2p")),
         (f"promote {sha(5)[:8]}", "is champion of hex8_2p already"),
         (f"promote square8_3p {sha(4)[:6]}", "there is no network"),
         (f"measure hex8_2p {sha(4)[:6]}", match(4, 5)),
         (f"measure {sha(6)[:8]}", "generation 6 (b54cda26) is being measured already"),
         ("train square8_3p", AddTraining(config="square8_3p")),
         ("promote zzzz", "there is no network 'zzzz'"),
-        ("rollback square8_3p", SetChampion(config="square8_3p")),  # the node knows, or refuses
+        ("rollback square8_3p", "has no champion"),
         ("rollback hex9", "there is no config 'hex9'"),
     ],
 )
@@ -96,3 +97,31 @@ async def test_without_networks_there_is_nothing_to_promote(
         await pilot.press("P")
         await pilot.pause()
         assert said(app) == ["select a network first; key 2 lists them"]
+
+
+@pytest.mark.asyncio
+async def test_rollback_is_refused_if_the_champion_changed_during_confirmation(
+    make_dashboard, source: FakeSource
+) -> None:
+    app = make_dashboard()
+    async with app.run_test(size=SIZE) as pilot:
+        await settle(app, pilot)
+        await pilot.press("B")
+        await pilot.pause()
+        configs = tuple(change(config, champion=sha(6)) for config in dashboard.STATUS.configs)
+        source.now = change(dashboard.STATUS, configs=configs)
+        await pilot.press("y")
+        await pilot.pause()
+        assert source.asked == []
+
+
+@pytest.mark.asyncio
+async def test_command_prompt_keeps_type_ahead(make_dashboard) -> None:
+    app = make_dashboard()
+    async with app.run_test(size=SIZE) as pilot:
+        await settle(app, pilot)
+        for key in (Key("colon", ":"), *(Key(letter, letter) for letter in "rollback")):
+            app.post_message(key)
+        await pilot.pause()
+        await pilot.pause()
+        assert app.screen.query_one(Input).value == "rollback"

@@ -19,8 +19,11 @@ from ringrift.wire.actions import ActionReply, ResetCircuits, RetryWork
     [
         ({}, ["▲ 1 problem", "△ 1 warning", "health 78"]),
         ({"problems": ()}, ["△ warning", "health 78"]),
-        ({"problems": (), "health": dashboard.RESILIENCE}, ["● all is well", "health 99"]),
-        ({"problems": (), "health": None}, ["● all is well", "health –"]),
+        (
+            {"problems": (), "health": dashboard.RESILIENCE, "healthy": True},
+            ["● all is well", "health 99"],
+        ),
+        ({"problems": (), "health": None}, ["○ unknown", "health –"]),
         ({"problems": None}, ["▲ unhealthy"]),  # a node of an earlier version
     ],
 )
@@ -34,7 +37,7 @@ def test_the_verdict_is_of_the_cluster_where_it_is_known(
 def test_what_a_node_does_not_tell_is_said() -> None:
     for listing in (health.problems(None), health.parts("CLUSTER", None), health.circuits(None)):
         assert listing.rows == () and listing.empty == health.NOT_TOLD
-    assert "all 1 are closed" in health.circuits(dashboard.CIRCUITS[1:]).empty
+    assert "0 of 1 open" in health.circuits(dashboard.CIRCUITS[1:]).empty
 
 
 @pytest.mark.asyncio
@@ -84,9 +87,7 @@ async def test_what_mends_a_problem_is_written_out_below_the_list(make_dashboard
     async with app.run_test(size=(80, 24)) as pilot:
         await settle(app, pilot)
         cure = app.query_one("#cure", Static)
-        assert str(cure.render()).startswith(
-            "It was tried 3 times. To mend it: ringrift work retry"
-        )
+        assert str(cure.render()).startswith("It was tried 3 times. Fix: ringrift work retry")
         await pilot.press("down")
         assert "on anvil: ringrift doctor" in str(cure.render())
 

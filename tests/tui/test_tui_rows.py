@@ -76,10 +76,11 @@ def test_faults_only_shows_faults_only() -> None:
 
 @pytest.mark.parametrize("width", [40, 80, 200])
 def test_frames_keep_their_width(width: int) -> None:
+    # Problems are never clipped, because their commands must survive pasting.
     pages = [
-        frame.overview(dashboard.CLUSTER, width),
+        frame.overview(dashboard.change(dashboard.CLUSTER, problems=()), width),
         frame.members(dashboard.CLUSTER, width),
-        frame.overview(dashboard.STATUS, width),
+        frame.overview(dashboard.change(dashboard.STATUS, problems=()), width),
         frame.models(dashboard.MODELS, width),
         frame.events(dashboard.EVENTS, width),
         frame.learning(twelve.STATUS, width),

@@ -177,7 +177,7 @@ class Problems:
         called = member_names(state)
         for row in state.members.machines():
             went = self._went[row.id]
-            if len(went) >= OFTEN and row.life is not None and row.life.ephemeral is not True:
+            if len(went) >= OFTEN and row.life is not None and not row.expires:
                 yield ProblemView(
                     kind="node_flaps",
                     severity="warning",

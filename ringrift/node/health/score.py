@@ -101,7 +101,7 @@ def _gossip(state: ClusterState, observed: Observed) -> PartView:
         if row.id != observed.me
         and row.life is not None
         and row.id not in observed.restarting
-        and (observed.lives(row.id) or row.life.ephemeral is not True)
+        and (observed.lives(row.id) or not row.expires)
     ]
     answer = sum(observed.lives(node) is True for node in others)
     if not state.members.rows:
@@ -120,8 +120,7 @@ def _circuits(state: ClusterState, observed: Observed) -> PartView:
             counts.append(kept.state.circuits)
     # Each node has an open breaker for every peer that is down, even if that is expected.
     expected = sum(
-        row.id in observed.restarting
-        or (row.life is not None and row.life.ephemeral is True and not observed.lives(row.id))
+        row.id in observed.restarting or (row.expires and not observed.lives(row.id))
         for row in state.members.machines()
     )
     failing, total = sum(count for count, _ in counts), sum(count for _, count in counts)

@@ -105,9 +105,7 @@ def missed(state: ClusterState, observed: Observed) -> list[Member]:
     return [
         row
         for row in state.members.machines()
-        if observed.lives(row.id) is False
-        and row.life is not None
-        and row.life.ephemeral is not True
+        if observed.lives(row.id) is False and row.life is not None and not row.expires
     ]
 
 

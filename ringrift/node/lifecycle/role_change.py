@@ -7,6 +7,8 @@ goes by that, it asks what is decided by now.
 
 import random
 from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Set as AbstractSet
+from contextlib import suppress
 from dataclasses import dataclass
 
 import msgspec
@@ -29,7 +31,9 @@ CHECK_S = 1.0
 SILENCE_S = 10.0
 """After which a node that asked what is decided by now, and hears nothing, will hear no more."""
 STAGGER_S = 10.0
-"""Within which nodes restart when the timing changed."""
+"""Non-voters restart within this time after a timing change."""
+VOTER_TURN_S = 20.0
+"""How long a voter waits for each earlier voter to restart after a timing change."""
 COMPARE_S = 2.0
 
 
@@ -87,11 +91,27 @@ class RoleChange:
                 settled = await self._catch_up() or (lacks_vote and silent)
                 if settled and as_agreed(me, self.replica.state) == agreed:
                     if agreed.timing != me.timing:
-                        stagger = random.Random(me.node_id).uniform(0, STAGGER_S)
-                        await self.clock.sleep(stagger)
+                        await self._await_turn(pulse)
                     await self.restart(agreed)
             before = index
             await self.wakeup.wait(CHECK_S)
+
+    async def _await_turn(self, pulse: Pulse) -> None:
+        """Delay a restart for a new timing. Voters restart in ID order, which keeps the quorum."""
+        me, state = self.identity.node_id, self.replica.state
+        earlier = {
+            row.id: row.boot
+            for row in state.members.machines()
+            if me in state.voters and row.id in state.voters and row.id < me
+        }
+        # Even the first voter waits briefly, so that the others learn of the change.
+        delay_s = CHECK_S if me in state.voters else random.Random(me).uniform(0, STAGGER_S)
+        with self.clock.at_most(delay_s + VOTER_TURN_S * len(earlier)):
+            while not earlier or any(
+                earlier.get(row.id) == row.boot for row in self.replica.state.members.machines()
+            ):
+                pulse.ran(reason="waiting to restart with the new timing")
+                await self.clock.sleep(CHECK_S)
 
     async def _catch_up(self) -> bool:
         """Wait until the state holds all that is decided by now, or all that this node will be
@@ -113,6 +133,14 @@ class RoleChange:
             return f"without its vote: {self.damage} Better, {remedy(self.identity.node_id)}"
         votes = "with a vote" if self.identity.votes else "without a vote"
         return f"{votes}, {self.identity.timing} timing"
+
+
+async def step_down(replica: Voter | Observer, me: str, linked: AbstractSet[str]) -> None:
+    """Transfer leadership before a planned restart, so that no election timeout has to expire."""
+    successor = next((voter for voter in replica.voters if voter in linked), None)
+    if isinstance(replica, Voter) and replica.leader_id == me and successor is not None:
+        with suppress(ChangeRefusedError, NotLeaderError):
+            await replica.hand_over(successor)
 
 
 def remedy(node: str) -> str:

@@ -59,6 +59,7 @@ from ringrift.wire.views import (
     DayView,
     EventsView,
     EventView,
+    HealthView,
     ModelsView,
     ProblemView,
     SettingsView,
@@ -354,11 +355,26 @@ class _Looking:
     def __init__(self, shown: Pictures, events: EventBus[EventView], recent: Recent) -> None:
         self._shown, self._events, self._recent = shown, events, recent
 
+    def _status(self) -> StatusView | None:
+        """Return the cached status, with its health marked as unknown if it is stale."""
+        status = self._shown.status
+        if status is None or not self._shown.is_stale:
+            return status
+        unknown = HealthView(score=None, level=None, parts=())
+        return msgspec.structs.replace(
+            status,
+            healthy=None,
+            reason="the status is no longer being updated",
+            readiness="stalled",
+            health=unknown,
+            resilience=unknown,
+        )
+
     async def status(self, request: Request) -> Response:
-        return json_response(_ready(self._shown.status))
+        return json_response(_ready(self._status()))
 
     async def health(self, request: Request) -> Response:
-        status = _ready(self._shown.status)
+        status = _ready(self._status())
         body = {"healthy": status.healthy, "reason": status.reason}
         return json_response(body)
 
@@ -399,7 +415,7 @@ class _Looking:
         )
 
     async def metrics(self, request: Request) -> Response:
-        samples = generate_latest(StatusCollector(self._shown.status))
+        samples = generate_latest(StatusCollector(self._status()))
         return Response(samples, media_type="text/plain; version=0.0.4; charset=utf-8")
 
 

@@ -12,9 +12,10 @@ from collections import Counter
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass
 from functools import lru_cache, partial
+from typing import TypeVar
 
 import msgspec
-from msgspec import UNSET
+from msgspec import UNSET, UnsetType
 
 from ringrift.engine.config import CONFIGS
 from ringrift.node.health.loop_failures import excused_loops
@@ -65,6 +66,7 @@ from ringrift.wire.views import (
     WorkView,
 )
 
+T = TypeVar("T")
 ANCHOR = HEURISTIC
 ANCHOR_ELO = 1200.0
 UNRATED = RatingView(elo=None, standard_error=None, games=0)
@@ -388,6 +390,9 @@ def status_view(
         supported_format=formats.NEWEST,
         active_format=state.charter.agreed.format if state.index else None,
     )
+    own = state.members.rows.get(who.node_id)
+    if own is not None and own.ephemeral:  # Set by its join token, whatever its profile says.
+        status = msgspec.structs.replace(status, ephemeral=True)
     return resolve_fixes(status)
 
 
@@ -443,6 +448,7 @@ def work_view(item: Item, observed: Observed) -> WorkView:
         claim=claim.index if claim is not None else None,
         summary=work_summary(item),
         error=item.error,
+        target=item.target,
         age_s=observed.age_s(item.ended_at_ms or claimed_ms or item.queued_at_ms),
         progress=observed.progress.get(key) if key is not None else None,
     )
@@ -542,8 +548,16 @@ def _member(
         addresses=tuple(map(str, row.reach.addresses)),
         warnings=_warnings(row, observed, only_signer=only_signer),
         supported_format=None if life is None else life.supports,
-        ephemeral=None if life is None or life.ephemeral is UNSET else life.ephemeral,
+        ephemeral=row.ephemeral or (None if life is None else _known(life.ephemeral)),
+        instance_id=None if life is None else _known(life.instance),
+        left=row.left is not None,
+        data=None if life is None else _known(life.data),
+        port_offset=None if life is None else _known(life.port_offset),
     )
+
+
+def _known(value: T | UnsetType) -> T | None:
+    return None if value is UNSET else value
 
 
 def _warnings(row: Member, observed: Observed, *, only_signer: bool) -> tuple[str, ...]:

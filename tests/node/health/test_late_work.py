@@ -59,7 +59,7 @@ def test_what_explains_that_no_fit_is_queued_is_told_alone() -> None:
     ledger.do(c.ReportFiles(node="n", lacks=(sha(1), sha(2))))
     assert told(ledger, 9_000, observed(("x",))).keys() == {"x is unreachable"}
     ledger.do(c.ReportFiles(node="a", has=(sha(2), sha(109))))
-    assert told(ledger, 9_000, observed(("x",))).keys() == {"x is away", FITS}
+    assert told(ledger, 9_000, observed(("x",))).keys() == {"x is unreachable", FITS}
     sick = observed(soft={"n": SoftState(sick_loops=("training-trigger",))})
     assert told(ledger, 9_000, sick).keys() == {"a part of n fails"}
     ledger.do(c.SetConfigMode(config=CONFIG, mode="paused", by="n"))

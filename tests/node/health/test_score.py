@@ -113,7 +113,7 @@ def test_the_resilience_of_a_node_says_what_it_lacks() -> None:
     found = node_resilience(cluster().state, observed(soft=here, loops=(loop,), leader=None))
     assert found.level == "CRITICAL"
     assert [part.reason for part in found.parts][:2] == [
-        "its memory tier is WARNING", "nobody leads",
+        "its memory tier is WARNING", "no leader",
     ]  # fmt: skip
 
 

@@ -234,7 +234,9 @@ def test_no_cluster_is_called_well_that_is_not_and_the_cause_is_named() -> None:
                     seen_stuck += 1
                     expected = {
                         "away": bool(away),
-                        "drain": any(machine.lives and machine.drains for machine in town.machines),
+                        "drain": any(
+                            m.lives and m.drains and kind in m.does for m in town.machines
+                        ),
                         "no room": any(machine.full for machine in able_but),
                     }
                 elif kind in town.fails:

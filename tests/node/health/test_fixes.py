@@ -1,0 +1,82 @@
+"""Every suggested command is accepted by the CLI and addresses the right node."""
+
+import ast
+import shlex
+from collections.abc import Iterator
+from pathlib import Path
+
+import dashboard
+import pytest
+from msgspec.structs import replace
+
+import ringrift
+from ringrift.cli.main import parser
+from ringrift.node.state.members import Reach
+from ringrift.tui import frame
+from ringrift.wire.fixes import RemoteAccess, resolve_fixes
+from ringrift.wire.join import Place
+from ringrift.wire.views import Advice, FixStep, ProblemView
+from tests.node.health.monitor import HEALTHY, Monitor, data_of
+
+REMOTE = RemoteAccess("https://x.example:8775", "/home/me/my credentials")
+
+
+def steps_in(source: str) -> Iterator[FixStep]:
+    """Yield each command that a module suggests, with "7" for every computed argument."""
+    nodes = list(ast.walk(ast.parse(source)))
+    variables = {ast.unparse(it.targets[0]): it.value for it in nodes if isinstance(it, ast.Assign)}
+    calls = [node for node in nodes if isinstance(node, ast.Call)]
+    is_advice = any(ast.unparse(call.func) == "Advice" for call in calls)
+    for call in calls:
+        keywords = {keyword.arg: keyword.value for keyword in call.keywords}
+        if ast.unparse(call.func) == "_run":
+            words = call.args
+        elif ast.unparse(call.func) == "FixStep" and "command" in keywords:
+            words = variables.get(ast.unparse(keywords["command"]), keywords["command"]).elts
+        else:
+            continue
+        command = tuple(word.value if isinstance(word, ast.Constant) else "7" for word in words)
+        yield FixStep(
+            text="", command=command, node="a" if is_advice or "node" in keywords else None
+        )
+
+
+@pytest.mark.parametrize("remote", [None, REMOTE])
+def test_every_suggested_command_parses(remote: RemoteAccess | None) -> None:
+    sources = (path.read_text("utf-8") for path in Path(ringrift.__file__).parent.rglob("*.py"))
+    steps = {step for source in sources if "FixStep(" in source for step in steps_in(source)}
+    assert len(steps) > 15
+    problem = ProblemView(kind="any", severity="warning", what="", because="", fix=tuple(steps))
+    status, app = replace(Monitor().run(), problems=(problem,)), parser()
+    for step in resolve_fixes(status, remote).problems[0].fix:
+        arguments = shlex.split(step.shell)[1:]
+        app.parse_args(arguments, exit_on_error=False)
+        expected = remote.data if remote and not step.node else data_of(step.node or "n")
+        assert arguments[arguments.index("--data") + 1] == expected
+
+
+def test_lost_voter_is_demoted_before_it_is_revoked_through_a_voter() -> None:
+    monitor = Monitor("x")
+    monitor.describe("n", reach=Reach(addresses=(Place("n.example", 8775),)))
+    status = monitor.run(dead="a")
+    steps = status.problems[0].fix
+    assert [(step.host, shlex.split(step.shell)[1:]) for step in steps] == [
+        ("a", ["node", "--data", data_of("a"), "--port-offset", "100"]),
+        ("n", ["operator", "role", "a", "node", "--data", data_of("n")]),
+        ("n", ["operator", "revoke", "a", "--data", data_of("n")]),
+    ]
+    assert all(step.shell in frame.overview(status, 40) for step in steps)
+    revoke = resolve_fixes(status, REMOTE).problems[0].fix[-1]
+    assert not revoke.host and "--url https://n.example:8775" in revoke.shell
+
+
+@pytest.mark.parametrize("leader", ["n", None])
+def test_loop_supplies_its_own_cause_and_fix(leader: str | None) -> None:
+    fix = (FixStep(text="", command=("backup", "now")),)
+    loop = dashboard.loop("backup", healthy=False, reason="not mounted")
+    loop = replace(loop, advice=Advice(kind="backup_failed", what="no backup", fix=fix))
+    soft = {"n": replace(HEALTHY, sick_loops=("backup",))}
+    status = Monitor().run(20, loops=(loop,), soft=soft, leader_id=leader)
+    (problem,) = (each for each in status.problems if each.kind != "no_leader")
+    assert (problem.kind, problem.because) == ("backup_failed", "not mounted")
+    assert shlex.split(problem.cure) == ["ringrift", "backup", "now", "--data", data_of("n")]

@@ -1,0 +1,204 @@
+"""Outages are reported quickly and with their cause, and planned restarts are not outages."""
+
+from contextlib import nullcontext
+from types import SimpleNamespace
+
+import dashboard
+import pytest
+from msgspec.structs import replace
+
+from ringrift.cli import health as command
+from ringrift.node.health.machine import cpu_percent
+from ringrift.node.health.reachability import MAX_RESTART_DOWNTIME_S
+from ringrift.node.net.routes import mark_truncation
+from ringrift.node.state import commands as c
+from ringrift.node.state.charter import SharedSettings
+from ringrift.node.state.members import Reach
+from ringrift.node.state.results import told
+from ringrift.node.state.state import ClusterState
+from ringrift.tui import learning
+from ringrift.tui.health import verdict
+from ringrift.wire import actions
+from ringrift.wire.impact import action_warnings
+from ringrift.wire.views import StatusView
+from tests.node.health.monitor import HEALTHY, NODES, Monitor
+
+
+def exit_code(status: StatusView) -> object:
+    client = SimpleNamespace(status=lambda: status)
+    with pytest.MonkeyPatch.context() as patch, pytest.raises(SystemExit) as ended:
+        patch.setattr(command, "client_of", lambda target: nullcontext(client))
+        command.health()
+    return ended.value.code
+
+
+@pytest.mark.parametrize(("me", "silent"), [("n", "ab"), ("a", "nb"), ("x", "ab"), ("x", "nab")])
+def test_quorum_loss_is_reported_before_raft_or_gossip_notices(me: str, silent: str) -> None:
+    monitor = Monitor(me)
+    assert exit_code(monitor.run(5)) == 0
+    status = monitor.run(4.5, silent=silent)
+    assert monitor.kinds == {"quorum_lost"}
+    assert {node.id for node in status.nodes if node.alive is False} == set(silent)
+    assert (status.voter_quorum_ok, status.healthy, exit_code(status)) == (False, False, 1)
+    assert monitor.run().problems == ()
+
+
+@pytest.mark.parametrize("voters", [("a", "b", "n"), ()])
+def test_quorum_loss_is_reported_without_committed_state(voters: tuple[str, ...]) -> None:
+    monitor = Monitor()
+    monitor.ledger.state = ClusterState()
+    status = monitor.run(
+        4.5, silent="abx", voters=voters, leader_id=None, linked=frozenset(), joined=False
+    )
+    assert monitor.kinds == {"quorum_lost"} and "HEALTHY" not in monitor.levels
+    assert status.active_format is None
+    assert not any(step.shell == "ringrift node" for step in status.problems[0].fix)
+
+
+@pytest.mark.parametrize(
+    ("fields", "readiness"),
+    [
+        ({"leader_id": None}, "no_leader"),
+        ({"joined": False}, "starting"),
+        ({"commit_index": 5_000}, "catching_up"),
+        ({"diverged": True}, "diverged"),
+    ],
+)
+def test_unready_node_is_never_healthy(fields: dict[str, object], readiness: str) -> None:
+    status = Monitor().run(**fields)
+    assert (status.readiness, status.problems, exit_code(status)) == (readiness, (), 1)
+    assert not status.healthy and verdict(status)[0].tone != "good"
+    assert "HEALTHY" not in (status.health.level, status.resilience.level)
+
+
+def test_suspended_node_does_not_blame_the_voters() -> None:
+    monitor = Monitor()
+    monitor.run(5)
+    monitor.now += 10
+    assert monitor.run(silent="ab").problems == ()
+
+
+def test_node_behind_nat_expects_heartbeats_only_from_its_relays() -> None:
+    monitor = Monitor("x")
+    monitor.describe("x", reach=Reach(inbound=False, anchors=("n",)))
+    monitor.run(10, silent="ab", leader_id=None)
+    assert monitor.kinds == {"no_leader"}
+
+
+def test_planned_restarts_raise_no_alarm_and_are_not_flapping() -> None:
+    monitor = Monitor()
+    for role in (None, None, "node", "voter"):
+        monitor.run()
+        monitor.ledger.do(
+            c.ChangeRole(member="a", role=role, by="n") if role else c.RestartNode(node="a", by="n")
+        )
+        monitor.run()
+        assert [node.id for node in monitor.run(15, dead="a").nodes if node.restarting] == ["a"]
+        monitor.reboot("a")
+    monitor.run()
+    assert (monitor.kinds, monitor.levels) == (set(), {"HEALTHY"})
+    assert [problem.kind for problem in monitor.run(dead="a").problems] == ["node_away"]
+
+
+def test_timing_change_is_a_planned_restart() -> None:
+    monitor, at_ms = Monitor(), 2**42
+    past = SimpleNamespace(last_at_ms=lambda *_: at_ms, games_per_s=lambda _: None)
+    for dead in ("", "a", "bx"):
+        monitor.run(8, dead=dead, past=past, now_ms=at_ms)
+    assert monitor.kinds == set()
+
+
+def test_restart_does_not_hide_failures() -> None:
+    monitor = Monitor()
+    monitor.run(dead="x")
+    for node in "ax":
+        monitor.ledger.do(c.RestartNode(node=node, by="n"))
+    assert [problem.about for problem in monitor.run(dead="x").problems] == ["x"]
+    assert [problem.kind for problem in monitor.run(dead="ab").problems] == ["quorum_lost"]
+    (problem,) = monitor.run(MAX_RESTART_DOWNTIME_S + 2, dead="a").problems
+    assert (problem.kind, problem.about) == ("node_away", "a")
+
+
+def test_healthy_nodes_are_not_blamed_for_missing_ones() -> None:
+    names = ("gossip", "copies")
+    loops = tuple(replace(dashboard.loop(name), healthy=False) for name in names)
+    soft = dict.fromkeys("na", replace(HEALTHY, sick_loops=names))
+    status = Monitor().run(20, dead="bx", soft=soft, loops=loops)
+    assert {problem.about for problem in status.problems} == {"b", "x"}
+    assert (status.healthy, status.readiness) == (True, "ready")
+    assert {node.id for node in status.nodes if node.cpu_percent is None} == {"b", "x"}
+
+
+def test_ephemeral_member_raises_no_alarm_before_or_after_leaving() -> None:
+    monitor = Monitor()
+    members = monitor.ledger.state.members
+    members.rows["x"] = replace(members.rows["x"], ephemeral=True)
+    monitor.describe("x", instance="i-123")
+    monitor.run(dead="x")
+    members.leave("x", 99)
+    status = monitor.run(dead="x")
+    assert (monitor.kinds, monitor.levels) == (set(), {"HEALTHY"})
+    (left,) = (member for member in status.members if member.left)
+    assert (left.id, left.ephemeral, left.instance_id) == ("x", True, "i-123")
+    assert "x" not in {node.id for node in status.nodes}
+
+
+def test_single_signer_is_only_a_warning() -> None:
+    monitor = Monitor()
+    for node in NODES:
+        monitor.describe(node, signs=node == "n")
+    assert exit_code(monitor.run()) == 0 and monitor.kinds == {"single_signer"}
+    monitor.describe("a", signs=True)
+    assert monitor.run(5).problems == ()
+
+
+@pytest.mark.parametrize(
+    "action",
+    [
+        actions.RestartNode(node="a"),
+        actions.ChangeRole(member="a", role="node"),
+        actions.RevokeMember(member="a"),
+        actions.SetTiming(timing="wan"),
+    ],
+)
+def test_action_warns_only_if_it_costs_the_quorum(action: actions.ActionRequest) -> None:
+    monitor = Monitor()
+    assert action_warnings(monitor.run(), action) == ()
+    degraded = monitor.run(4, silent="b")
+    assert [warning.code for warning in action_warnings(degraded, action)] == ["quorum"]
+    assert action_warnings(degraded, actions.ChangeRole(member="b", role="node")) == ()
+
+
+def test_restarting_a_standalone_node_needs_no_warning() -> None:
+    status = dashboard.STATUS
+    assert action_warnings(status, actions.RestartNode(node=status.node_id)) == ()
+
+
+def test_nodes_without_kinds_are_not_workers() -> None:
+    monitor, drain = Monitor(), actions.SetNodeMode(node="x", mode="draining")
+    assert action_warnings(monitor.run(), drain) == ()
+    idle = replace(monitor.ledger.state.members.rows["n"].life.abilities, kinds=())
+    for voter in "nab":
+        monitor.describe(voter, abilities=idle)
+    status = monitor.run()
+    assert [node.id for node in status.nodes if node.slots] == ["x"]
+    assert [warning.code for warning in action_warnings(status, drain)] == ["last_worker"]
+
+
+@pytest.mark.parametrize(("uptime_s", "stalled"), [(5.0, False), (1e9, True)])
+def test_downtime_does_not_mark_stages_as_stalled(uptime_s: float, stalled: bool) -> None:
+    (config,) = Monitor().run().configs
+    stages = tuple(replace(stage, age_s=1e9, uptime_s=uptime_s) for stage in config.stages)
+    (row,) = learning.ages([replace(config, stages=stages)]).rows
+    assert any(cell.tone == "bad" for cell in row.cells) == stalled
+
+
+def test_cpu_usage_is_unknown_until_time_has_passed() -> None:
+    before = {"user": 1.0, "guest": 0.0, "idle": 1.0}
+    assert cpu_percent(before, before) is None
+    assert cpu_percent(before, {"user": 4.0, "guest": 2.0, "idle": 2.0}) == 75.0
+
+
+def test_truncated_audit_line_ends_at_a_whole_setting() -> None:
+    values = [(f"pipeline.setting_{number}", "128") for number in range(20)]
+    assert "128, …" in mark_truncation(told(SharedSettings().give(values, "n", 1).result))

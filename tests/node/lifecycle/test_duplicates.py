@@ -1,0 +1,63 @@
+"""A node that runs from a copied data directory says so."""
+
+import shutil
+from pathlib import Path
+
+import dashboard
+import pytest
+import trio
+from cluster_support import Ledger
+from msgspec.structs import replace
+
+from ringrift.node.lifecycle.duplicates import COPIED, DUPLICATE, DuplicateCheck
+from ringrift.node.runtime.directory import NodePaths, next_boot, write_identity
+from ringrift.node.runtime.loops import LoopRecord, Pulse
+from ringrift.wire.views import Advice
+from tests.node.health.monitor import Monitor
+from tests.node.net.test_pictures import in_line
+from tests.node.virtual_clock import VirtualClock
+
+
+async def diagnose(
+    data: Path, *, witness: str | None = None, heard: bool = False, superseded: bool = False
+) -> Advice | None:
+    state, clock, record = Ledger.founded().state, VirtualClock(), LoopRecord()
+    boot = state.members.rows["n"].life
+    if superseded:
+        boot = replace(boot, nonce="f" * 32)
+
+    async def find_witness(within_s: float) -> str | None:
+        return witness
+
+    contacts = {"a": 0.0} if heard else {}
+    check = DuplicateCheck(
+        "n", boot, data, lambda: state, lambda: contacts, find_witness, clock, in_line
+    )
+    with trio.move_on_after(3):
+        await check.run(Pulse(record, clock, lambda: None))
+    return record.advice
+
+
+@pytest.mark.usefixtures("autojump_clock")
+async def test_copy_is_reported_but_rename_is_not(tmp_path: Path) -> None:
+    paths = NodePaths(tmp_path / "original")
+    paths.data.mkdir()
+    write_identity(paths, replace(next_boot(paths, "n", lambda count: "0" * count), node_id="n"))
+    assert await diagnose(paths.data) is None
+    copy = shutil.copytree(paths.data, tmp_path / "copy")
+    assert await diagnose(copy) is COPIED
+    assert await diagnose(copy) is None  # The suggested restart clears the warning.
+    assert await diagnose(paths.data.rename(tmp_path / "renamed")) is None
+
+
+@pytest.mark.usefixtures("autojump_clock")
+async def test_cloned_disk_is_detected_through_the_cluster(tmp_path: Path) -> None:
+    assert await diagnose(tmp_path, witness="a") is DUPLICATE
+    assert await diagnose(tmp_path, witness="a", heard=True) is None
+    assert await diagnose(tmp_path, superseded=True) is DUPLICATE
+
+
+def test_copy_does_not_blame_the_voters_that_refuse_it() -> None:
+    monitor, loop = Monitor(), replace(dashboard.loop("identity", healthy=False), advice=DUPLICATE)
+    status = monitor.run(10, silent="abx", leader_id=None, loops=(loop,))
+    assert (monitor.kinds, status.readiness) == ({"duplicate_node"}, "duplicate")
