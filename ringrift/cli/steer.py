@@ -343,7 +343,7 @@ def _item_ids(given: tuple[str, ...]) -> list[int]:
 def _line(item: WorkView) -> str:
     said = item.progress
     progress = f"{said.done}/{said.total} {said.unit}" if said is not None else item.error or ""
-    where = item.node or ""
+    where = item.node or (f"for {item.target}" if item.target else "")
     return (
         f"#{item.id:<6} {item.state:<10} {item.kind:<10} {item.config:<13} {where:<20} "
         f"{item.summary}  {progress}"

@@ -50,7 +50,7 @@ def test_who_leads_and_who_votes_is_told_when_it_changes() -> None:
     moved = change(before, leader_id="n-22c4", term=4)
     assert [n.text for n in changes(before, moved)] == ["bellows leads, term 4"]
     lost = change(before, leader_id=None)
-    assert [(n.text, n.tone) for n in changes(before, lost)] == [("nobody leads, term 3", "warn")]
+    assert [(n.text, n.tone) for n in changes(before, lost)] == [("no leader, term 3", "warn")]
     more = change(before, voters=(*before.voters, "n-b7d2"))
     assert [n.text for n in changes(before, more)] == [
         "4 vote now: anvil-6f3a, anvil-b7d2, bellows, forge"

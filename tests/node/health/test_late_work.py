@@ -61,7 +61,7 @@ def test_what_explains_that_no_fit_is_queued_is_told_alone() -> None:
     ledger.do(c.ReportFiles(node="a", has=(sha(2), sha(109))))
     assert told(ledger, 9_000, observed(("x",))).keys() == {"x is unreachable", FITS}
     sick = observed(soft={"n": SoftState(sick_loops=("training-trigger",))})
-    assert told(ledger, 9_000, sick).keys() == {"a part of n fails"}
+    assert told(ledger, 9_000, sick).keys() == {"a background loop is failing on n"}
     ledger.do(c.SetConfigMode(config=CONFIG, mode="paused", by="n"))
     assert told(ledger, 9_000) == {}
 

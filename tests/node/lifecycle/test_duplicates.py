@@ -4,10 +4,10 @@ import shutil
 from pathlib import Path
 
 import dashboard
-import pytest
 import trio
 from cluster_support import Ledger
 from msgspec.structs import replace
+from trio.testing import MockClock
 
 from ringrift.node.lifecycle.duplicates import COPIED, DUPLICATE, DuplicateCheck
 from ringrift.node.runtime.directory import NodePaths, next_boot, write_identity
@@ -38,8 +38,9 @@ async def diagnose(
     return record.advice
 
 
-@pytest.mark.usefixtures("autojump_clock")
-async def test_copy_is_reported_but_rename_is_not(tmp_path: Path) -> None:
+async def test_copy_is_reported_but_rename_is_not(
+    tmp_path: Path, autojump_clock: MockClock
+) -> None:
     paths = NodePaths(tmp_path / "original")
     paths.data.mkdir()
     write_identity(paths, replace(next_boot(paths, "n", lambda count: "0" * count), node_id="n"))
@@ -50,8 +51,9 @@ async def test_copy_is_reported_but_rename_is_not(tmp_path: Path) -> None:
     assert await diagnose(paths.data.rename(tmp_path / "renamed")) is None
 
 
-@pytest.mark.usefixtures("autojump_clock")
-async def test_cloned_disk_is_detected_through_the_cluster(tmp_path: Path) -> None:
+async def test_cloned_disk_is_detected_through_the_cluster(
+    tmp_path: Path, autojump_clock: MockClock
+) -> None:
     assert await diagnose(tmp_path, witness="a") is DUPLICATE
     assert await diagnose(tmp_path, witness="a", heard=True) is None
     assert await diagnose(tmp_path, superseded=True) is DUPLICATE
