@@ -1,10 +1,25 @@
 """Start Python subprocesses that do not depend on the working directory."""
 
+import os
 import sys
+from collections.abc import Generator
+from contextlib import contextmanager
 from pathlib import Path
 
 PYTHON = (sys.executable, "-P")
 """This interpreter. Without `-P`, `-m` and `-c` import modules from the working directory."""
+
+
+@contextmanager
+def safe_spawning() -> Generator[None]:
+    """Apply `-P` to the processes that `multiprocessing` spawns within the context."""
+    previous = os.environ.get("PYTHONSAFEPATH")
+    os.environ["PYTHONSAFEPATH"] = "1"
+    try:
+        yield
+    finally:
+        if not previous:
+            del os.environ["PYTHONSAFEPATH"]
 
 
 def existing_cwd() -> Path:

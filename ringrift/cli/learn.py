@@ -55,7 +55,7 @@ def learn(
     from ringrift.learn.journal import Journal, JournalError
     from ringrift.learn.run import LearnError, Learning
     from ringrift.learn.start import StartError, founded, wished
-    from ringrift.node.runtime.clock import WorkingClock
+    from ringrift.node.runtime.clock import EventLoopClock, WorkingClock
     from ringrift.node.runtime.limits import usable_cores
 
     if minutes is not None and not 0 < minutes < 1e6:
@@ -86,7 +86,7 @@ def learn(
     learning.changed = show
     problem: str | None = None
     try:
-        trio.run(obeying, learning)
+        trio.run(obeying, learning, clock=EventLoopClock())
     except* LearnError as errors:
         problem = " ".join(map(str, errors.exceptions))
     finally:

@@ -40,7 +40,7 @@ def match(
     """Play, print each score with its 95 % bounds over openings, and keep the raw results."""
     from ringrift.engine.config import Config, EngineError
     from ringrift.learn.match import MatchError, Matches, Plan
-    from ringrift.node.runtime.clock import SystemClock
+    from ringrift.node.runtime.clock import AwakeClock
     from ringrift.node.runtime.limits import usable_cores
     from ringrift.train.results import ResultsError
 
@@ -80,7 +80,7 @@ def match(
                 raise MatchError(f"out: the result cannot be kept ({error}).") from error
 
     with tempfile.TemporaryDirectory() as directory:
-        _play(Matches(Path(directory), cores or usable_cores(), SystemClock(), told, ended), plans)
+        _play(Matches(Path(directory), cores or usable_cores(), AwakeClock(), told, ended), plans)
 
 
 def _opponent(name: str, measured: Weights, config: str) -> Weights | str:
@@ -97,10 +97,11 @@ def _play(matches: "Matches", plans: "list[Plan]") -> None:
     import trio
 
     from ringrift.learn.match import MatchError
+    from ringrift.node.runtime.clock import EventLoopClock
 
     problem: str | None = None
     try:
-        trio.run(matches.play, plans)
+        trio.run(matches.play, plans, clock=EventLoopClock())
     except* KeyboardInterrupt:
         problem = "Interrupted; a match that was not over is not kept."
     except* MatchError as errors:

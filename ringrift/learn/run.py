@@ -36,6 +36,7 @@ from ringrift.node.raft.voter import Voter
 from ringrift.node.runtime.clock import Clock
 from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.state.work import EvaluationWork, Item, SelfplayWork, TrainingWork
+from ringrift.train.artifacts import write_file
 from ringrift.wire.job import (
     COMPILING,
     EvaluationDone,
@@ -259,12 +260,13 @@ class Learning:
         self._failure = self._failure or error
 
     def _name(self, node: Node, network: str) -> None:
-        """Have a network lie under a name by which people find it, too."""
+        """Copy a model from the blob store to the `models` directory."""
         models = self.directory / "models"
         models.mkdir(exist_ok=True)
         path = models / f"{network}.safetensors"
         if not path.exists():
-            path.hardlink_to(node.place.blobs.path(network))
+            weights = node.place.blobs.path(network).read_bytes()
+            write_file(path, lambda file: file.write(weights))
 
     def _no_room(self, error: OSError) -> LearnError:
         return LearnError(

@@ -3,6 +3,7 @@
 This is the bare node, without the sentinel that would restart it.
 """
 
+import errno
 import gc
 import os
 import signal
@@ -11,18 +12,23 @@ from collections.abc import Sequence
 from contextlib import ExitStack
 from functools import partial
 
+import structlog
 import trio
 
 from ringrift.node.lifecycle.bootstrap import REFUSALS, bootstrap
-from ringrift.node.lifecycle.keeper import EXIT_REFUSED, EXIT_STOPPED
+from ringrift.node.lifecycle.environment.rescue import rescue_state
+from ringrift.node.lifecycle.keeper import EXIT_FAILED, EXIT_REFUSED, EXIT_STOPPED
 from ringrift.node.lifecycle.options import Options, node_options
 from ringrift.node.node import Ending, Node
-from ringrift.node.raft.replica import ReplicaStoppedError
-from ringrift.node.runtime.clock import SystemClock
+from ringrift.node.runtime.clock import EventLoopClock, SystemClock
 from ringrift.node.runtime.disk import DiskFullError
+from ringrift.node.runtime.preflight import describe_os_error, require_usable
+from ringrift.node.runtime.variables import variable_warnings
+from ringrift.node.state.commands import CommandError
 
-EXIT_FAILED = 1
-"""A failure that may pass: the sentinel tries again."""
+TRANSIENT_ERRORS = (errno.EAGAIN, errno.ENOMEM, errno.ENFILE, errno.ESTALE, errno.ETIMEDOUT)
+
+log: structlog.stdlib.BoundLogger = structlog.get_logger("node")
 
 
 def main(arguments: Sequence[str]) -> int:
@@ -32,13 +38,21 @@ def main(arguments: Sequence[str]) -> int:
     gc.collect()
     gc.freeze()
     try:
-        return trio.run(partial(run, node_options(arguments)))
+        options = node_options(arguments)
+        if not options.end_with_stdin:  # Otherwise the sentinel has already warned.
+            for warning in variable_warnings(os.environ):
+                sys.stderr.write(f"Warning: {warning}\n")
+        require_usable(options.paths)
+        return trio.run(run, options, clock=EventLoopClock())
     except REFUSALS as error:
-        sys.stderr.write(f"ringrift: {error}\n")
-        return EXIT_REFUSED
-    except DiskFullError:
-        sys.stderr.write("ringrift: the disk is full; make room in the data directory's disk\n")
-        return EXIT_FAILED
+        return _report(EXIT_REFUSED, str(error))
+    except CommandError as error:
+        return _report(EXIT_REFUSED, _unreadable_log(error))
+    except OSError as error:
+        if isinstance(error, DiskFullError) or error.errno in (errno.ENOSPC, errno.EDQUOT):
+            return _report(EXIT_FAILED, "the disk is full; make room in the data directory's disk")
+        code = EXIT_FAILED if error.errno in TRANSIENT_ERRORS else EXIT_REFUSED
+        return _report(code, describe_os_error(error))
 
 
 async def run(options: Options) -> int:
@@ -50,13 +64,51 @@ async def run(options: Options) -> int:
             beside.append(partial(_end_with_stdin, node.ending))
         try:
             await node.live(*beside)
-        except* ReplicaStoppedError:
-            # Of a replica that cannot go on every loop says so, while the node ends for that.
-            if node.ending.code != EXIT_REFUSED:
+        except ExceptionGroup as errors:
+            if (explained := await _explain_failure(node, errors)) is None:
                 raise
-        if node.ending.code == EXIT_REFUSED:
-            sys.stderr.write(f"ringrift: {node.ending.reason}\n")
-        return node.ending.code
+            code, reason = explained
+            log.error("the node cannot continue", reason=reason)
+        else:
+            code, reason = node.ending.code, node.ending.reason
+            if code != EXIT_REFUSED:
+                return code
+    return _report(code, reason)
+
+
+async def _explain_failure(node: Node, errors: ExceptionGroup[Exception]) -> tuple[int, str] | None:
+    """Return the exit code and message for a failure with a known cause, or None for a defect."""
+    if node.ending.code == EXIT_REFUSED:  # Other loops fail once the replica has stopped.
+        return EXIT_REFUSED, node.ending.reason
+    fault = await node.environment.storage.check()
+    if fault is None:
+        unreadable = _find_command_error(errors)
+        return None if unreadable is None else (EXIT_REFUSED, _unreadable_log(unreadable))
+    if fault.code != "log_lost":
+        return EXIT_REFUSED, str(fault)
+    return await node.base.blocking(partial(rescue_state, node.base, fault))
+
+
+def _find_command_error(error: BaseException | None) -> CommandError | None:
+    match error:
+        case None | CommandError():
+            return error
+        case BaseExceptionGroup(exceptions=members):
+            return next(filter(None, map(_find_command_error, members)), None)
+        case _:
+            return _find_command_error(error.__cause__)
+
+
+def _unreadable_log(error: CommandError) -> str:
+    return (
+        f"the Raft log has an entry from a newer version ({str(error).rstrip('.')}). "
+        "Upgrade ringrift on this machine."
+    )
+
+
+def _report(code: int, message: str) -> int:
+    sys.stderr.write(f"ringrift: {message}\n")
+    return code
 
 
 async def _end_on_signals(ending: Ending) -> None:

@@ -34,9 +34,11 @@ from ringrift.node.health.settings_check import settings_check
 from ringrift.node.leader import ControllerDriver
 from ringrift.node.lifecycle.bootstrap import Bootstrap
 from ringrift.node.lifecycle.duplicates import DuplicateCheck, has_joined
+from ringrift.node.lifecycle.environment.monitor import EnvironmentMonitor
 from ringrift.node.lifecycle.keeper import EXIT_REFUSED, EXIT_RESTART, EXIT_STOPPED, exit_text
 from ringrift.node.lifecycle.member import Membership, devices_of, node_name, slots_of_machine
-from ringrift.node.lifecycle.role_change import RoleChange, keep_agreed, step_down
+from ringrift.node.lifecycle.role_change import RoleChange, keep_agreed
+from ringrift.node.lifecycle.shutdown import RequestTracker, step_down
 from ringrift.node.net import routes
 from ringrift.node.net.actions import Operators
 from ringrift.node.net.certificates import pin_of
@@ -60,7 +62,7 @@ from ringrift.node.raft import autopilot
 from ringrift.node.raft.proposer import Proposer
 from ringrift.node.raft.replica import FeedBehindError
 from ringrift.node.raft.voter import Voter
-from ringrift.node.runtime.clock import InThreads
+from ringrift.node.runtime.clock import AwakeClock, InThreads, MonotonicClock
 from ringrift.node.runtime.directory import Identity
 from ringrift.node.runtime.loops import (
     Body,
@@ -123,6 +125,7 @@ class Node:
         settings, clock, replica, identity = base.settings, base.clock, base.replica, base.identity
         self.base, self.replica, self.clock = base, replica, clock
         self.ending = Ending()
+        self.awake, self.requests = AwakeClock(), RequestTracker()
         self.started_at = clock.now()
         self.applied_at: float | None = None
         self.wakeups: list[Wakeup] = []
@@ -135,7 +138,7 @@ class Node:
             unwanted_s=settings.pipeline.release_patience_s,
         )
         self.leases, self.allocation = LeaseTable(patience), Allocation()
-        api = LeaderApi(replica, self.leases, clock) if isinstance(replica, Voter) else None
+        api = LeaderApi(replica, self.leases, self.awake) if isinstance(replica, Voter) else None
         self.cluster = (
             SingleNode(base, api)
             if base.peers is None
@@ -156,10 +159,16 @@ class Node:
             settings.node, base.paths.data, clock, base.blocking, self.devices.heed
         )
         self.watchdog = LagWatchdog(
-            clock,
+            MonotonicClock(),
             settings.node.lag_interval_s,
             settings.node.lag_alarm_ms,
             lambda lag_ms: self.local.publish(EventLoopBlocked(lag_ms=lag_ms)),
+        )
+        self.environment = EnvironmentMonitor(
+            base,
+            self.cluster.linked,
+            lambda: not self.worker.claims(),
+            partial(self.ending.ask, EXIT_RESTART),
         )
         self.membership = self._membership()
         self.template = Template(base.paths.work)
@@ -192,7 +201,7 @@ class Node:
         )
         self.supervisor = Supervisor(
             self._loops(),
-            clock=clock,
+            clock=self.awake,
             rng=random.Random(secrets.randbits(64)),
             policy=RestartPolicy.of(settings.node),
             on_failure=lambda loop, why: self.local.publish(LoopFailed(loop=loop, reason=why)),
@@ -210,8 +219,8 @@ class Node:
             stranded = await self._stop_work()
             if self.ending.code == EXIT_STOPPED and not stranded:
                 await self.membership.leave()
-            if self.ending.code == EXIT_RESTART:
-                await step_down(self.replica, identity.node_id, self.cluster.linked())
+            await step_down(self.replica, self.cluster.linked(), self.clock)
+            await self.requests.drain()
             nursery.cancel_scope.cancel()
 
     async def _stop_work(self) -> Stranded:
@@ -240,16 +249,18 @@ class Node:
         ]
         inside = [
             *looking,
-            routes.acting_route(self.operators.act),
+            routes.acting_route(self.environment.guard(self.operators.act)),
             self.backups.request_route,
             tokens_route(self._state, self.clock),
         ]
+        self.requests.track(inside)
         restart = partial(self.ending.ask, EXIT_RESTART)
         ttl_s = self.leases.patience.claim_s
-        leases = renewing(self.worker, self.cluster.gateway.renew, self.clock, ttl_s)
+        leases = renewing(self.worker, self.cluster.gateway.renew, self.awake, ttl_s)
         return [
             Loop("replica", self._run_replica, 1.0, essential=True),
             Loop("feed", self._run_feed),
+            *self.environment.loops(),
             Loop("history", self.recorder.run_feed),
             Loop("local-events", self.recorder.run_local),
             Loop("watchdog", self.watchdog.run, node.lag_interval_s),
@@ -283,6 +294,7 @@ class Node:
         bind_http = partial(bind_loopback, settings.http.port + options.port_offset)
         bind_socket = partial(bind_unix, self.base.paths.socket)
         snapshot = routes.snapshot_route(self.replica.snapshot)
+        self.requests.track([snapshot])
         return [
             Loop("views", self.pictures.run, settings.node.view_interval_s),
             Loop("day", self.day.run, LOOK_S),
@@ -346,7 +358,7 @@ class Node:
         def ended(
             judge: Callable[[int, ClusterState, float], Sequence[Command]],
         ) -> Callable[[], Sequence[Command]]:
-            return lambda: judge(self.replica.term, state(), clock.now())
+            return lambda: judge(self.replica.term, state(), self.awake.now())
 
         controllers: list[tuple[str, float, Callable[[], Sequence[Command]]]] = [
             (shared.NAME, rarely, lambda: shared.adopt(state(), settings)),
@@ -415,7 +427,7 @@ class Node:
             self.cluster.reach,
             self.cluster.signs,
             self._wakeup(),
-            partial(self.ending.ask, EXIT_RESTART, "an operator asked for a restart"),
+            self.environment.request_restart,
             self._reset,
             self.clock,
             lambda: bool(self.devices.left),
@@ -432,6 +444,7 @@ class Node:
             publish=self.cluster.publish,
             ended=self.template.worth.set,
             devices=self.devices,
+            check_environment=self.environment.check_work,
         )
 
     @property
@@ -598,6 +611,8 @@ class Node:
         """What may be done here now; whether without a leader, `OfflineSelfplay` knows."""
         if self.ending.asked.is_set():
             return Admission((), self.ending.reason, draining=True)
+        if (blocker := self.environment.work_blocker) is not None:
+            return Admission((), blocker, draining=True)
         settings, host = self.base.settings, self.host
         return admission(
             settings.worker.kinds,

@@ -42,8 +42,9 @@ from ringrift.node.runtime.directory import (
     locked,
     next_boot,
 )
-from ringrift.node.runtime.disk import RealDisk
+from ringrift.node.runtime.guarded_disk import GuardedDisk
 from ringrift.node.runtime.limits import raise_open_files
+from ringrift.node.runtime.lock import DirectoryLock
 from ringrift.node.runtime.reporting import logging_to
 from ringrift.node.runtime.settings import Settings, SettingsError
 from ringrift.node.state.formats import FormatError
@@ -72,6 +73,8 @@ class Bootstrap:
     blobs: BlobStore
     clock: Clock
     circuits: Circuits
+    lock: DirectoryLock
+    log_disk: GuardedDisk | None
     blocking: Blocking = field(default_factory=partial(InThreads, 4))
     bulk: Blocking = field(default_factory=partial(InThreads, 4))
 
@@ -108,7 +111,7 @@ async def bootstrap(options: Options, stack: ExitStack, clock: Clock) -> Bootstr
     restarted = bool(options.after)
     if not options.hidden:
         creation_guard.check_identity(paths, restarted=restarted)
-    stack.enter_context(locked(paths))
+    lock = stack.enter_context(locked(paths))
     settle(paths)
     finish_conversion(paths, clock.wall_ms())
     stack.enter_context(logging_to(paths.logs, settings.node.log_level, aloud=not options.hidden))
@@ -137,7 +140,8 @@ async def bootstrap(options: Options, stack: ExitStack, clock: Clock) -> Bootstr
     if credentials is not None:
         contexts = await log_thread(credentials.contexts)
         peers = Peers(identity, credentials, contexts, seeds_of(paths), address, clock, circuits)
-    replica, damage = await _replica(paths, identity, peers, clock, log_thread)
+    disk = GuardedDisk(paths.log) if peers is None or identity.votes else None
+    replica, damage = await _replica(disk, identity, peers, clock, log_thread)
     if standalone and not replica.state.members.is_open:
         raise creation_guard.missing_credentials(paths)
     if is_new:
@@ -150,12 +154,27 @@ async def bootstrap(options: Options, stack: ExitStack, clock: Clock) -> Bootstr
     boot = replace(boot, after=options.after or UNSET)
     blobs = BlobStore(paths.blobs)
     return Bootstrap(
-        options, identity, boot, peers, replica, damage, history, blobs, clock, circuits
+        options,
+        identity,
+        boot,
+        peers,
+        replica,
+        damage,
+        history,
+        blobs,
+        clock,
+        circuits,
+        lock,
+        None if damage else disk,
     )
 
 
 async def _replica(
-    paths: NodePaths, identity: Identity, peers: Peers | None, clock: Clock, log_thread: Blocking
+    disk: GuardedDisk | None,
+    identity: Identity,
+    peers: Peers | None,
+    clock: Clock,
+    log_thread: Blocking,
 ) -> tuple[Voter | Observer, str]:
     """The cluster's state here: by this node's own vote, or as voters send it.
 
@@ -163,10 +182,10 @@ async def _replica(
     was decided is not lost with it. Raises LogCorruptError where it is.
     """
     timing, damage = TIMINGS[identity.timing], ""
-    if peers is None or identity.votes:
+    if disk is not None:
         try:
             return await Voter.open(
-                RealDisk(paths.log),
+                disk,
                 clock,
                 log_thread,
                 random.Random(secrets.randbits(64)),

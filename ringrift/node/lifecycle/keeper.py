@@ -11,9 +11,10 @@ from ringrift.node.runtime.loops import GOOD_SPELL_S, RestartPolicy
 from ringrift.node.runtime.reporting import signal_name
 
 EXIT_STOPPED = 0
+EXIT_FAILED = 1
 EXIT_REFUSED = 2
 EXIT_RESTART = 75
-"""Exit codes: stopped as asked; cannot run like this (no restart helps); restart me."""
+"""Exit codes: stopped on request; failed, retry; cannot run until fixed; restart immediately."""
 
 STARTING_S = 120.0
 """How long a node may take to its first answer; recovering a long log takes its time."""

@@ -12,6 +12,7 @@ import signal
 import subprocess
 import sys
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 
 import msgspec
 import structlog
@@ -20,26 +21,32 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
-from ringrift.engine.caches import with_caches
+from ringrift.engine.caches import CacheError, with_caches
 from ringrift.node.health.resilience import FORMULA, WEIGHTS
-from ringrift.node.lifecycle.keeper import EXIT_REFUSED, EXIT_STOPPED, Keeper, Stop
+from ringrift.node.lifecycle.keeper import EXIT_FAILED, EXIT_REFUSED, EXIT_STOPPED, Keeper, Stop
 from ringrift.node.lifecycle.options import Options, options_of, parser
 from ringrift.node.net.access import json_response
 from ringrift.node.net.routes import guarded
 from ringrift.node.net.server import BindError, bind_loopback, serve
-from ringrift.node.runtime.clock import WorkingClock
+from ringrift.node.runtime.clock import AwakeClock, Clock, EventLoopClock
 from ringrift.node.runtime.directory import NodePaths, PathError, make_directory
 from ringrift.node.runtime.limits import raise_open_files
+from ringrift.node.runtime.log_files import OUTPUT_LOG, OutputLog
 from ringrift.node.runtime.loops import RestartPolicy
+from ringrift.node.runtime.preflight import SENTINEL_LOG, describe_os_error, require_usable
+from ringrift.node.runtime.profile import absolute_profile, load_settings
 from ringrift.node.runtime.reporting import logging_to
 from ringrift.node.runtime.settings import SettingsError
-from ringrift.processes import PYTHON
+from ringrift.node.runtime.variables import variable_warnings
+from ringrift.processes import PYTHON, existing_cwd
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.views import NodeView, SentinelView, StatusView
 
 MAX_ANSWER_BYTES = 16 << 20
 ASK_EVERY_S = 2.0
 ASK_TIMEOUT_S = 5.0
+PROFILE_RETRY_S = 30.0
+"""Retry a start this often even with an invalid profile, which newer code may accept."""
 STOP_SLACK_S = 30.0
 """Beyond the children's grace, before a node that was asked to stop is killed."""
 
@@ -81,6 +88,12 @@ log: structlog.stdlib.BoundLogger = structlog.get_logger("sentinel")
 _status_decoder: msgspec.json.Decoder[StatusView] = json_decoder(StatusView)
 
 
+class _Liveness(msgspec.Struct):
+    """The part of `/status` that proves liveness. The node may be newer than its sentinel."""
+
+    pid: int
+
+
 def node_environment(own: Mapping[str, str], paths: NodePaths) -> dict[str, str]:
     """Return the environment of a node: its numpy, which fits ratings, keeps to one thread.
 
@@ -89,7 +102,11 @@ def node_environment(own: Mapping[str, str], paths: NodePaths) -> dict[str, str]
     A user without a home has its caches in the data directory.
     """
     threads = dict.fromkeys(("OPENBLAS_NUM_THREADS", "OMP_NUM_THREADS", "MKL_NUM_THREADS"), "1")
-    return with_caches(own, paths.cache) | threads
+    environment = with_caches(own, paths.cache) | threads
+    if search_path := own.get("PYTHONPATH"):  # Jobs run in other directories.
+        entries = (str(existing_cwd() / entry) for entry in search_path.split(os.pathsep) if entry)
+        environment["PYTHONPATH"] = os.pathsep.join(entries)
+    return environment
 
 
 class Sentinel:
@@ -98,9 +115,18 @@ class Sentinel:
     Its clock stands still while the machine sleeps: a node that slept too was not silent.
     """
 
-    def __init__(self, options: Options, arguments: Sequence[str], clock: WorkingClock) -> None:
+    def __init__(self, options: Options, arguments: Sequence[str], clock: Clock) -> None:
         self._options = options
-        self._arguments = arguments
+        assert options.profile is not None
+        self._profile = absolute_profile(options.profile)
+        self._arguments = list(arguments)
+        # The working directory may be gone by the next start. The last value of an option wins.
+        for option, value in (("--profile", self._profile), ("--data", str(options.paths.data))):
+            if value not in arguments:
+                self._arguments += [option, value]
+        self._environment = node_environment(os.environ, options.paths)
+        self._profile_error: str | None = None
+        self._answers = False
         self._clock = clock
         self._keeper = Keeper(RestartPolicy(), random.Random(secrets.randbits(64)))
         self._process: trio.Process | None = None
@@ -119,30 +145,68 @@ class Sentinel:
                 nursery.start_soon(serve, app, listener, http.keep_alive_s)
                 nursery.start_soon(self._obey_signals)
                 nursery.start_soon(self._ask)
+                nursery.start_soon(self._rotate_output)
                 code = await self._keep()
                 nursery.cancel_scope.cancel()
         return code
 
     async def _keep(self) -> int:
-        while True:
+        while not self._stop.is_set():
+            profile_was_valid = await self._reload_profile()
             code = await self._one_boot()
+            is_restart = self._keeper.restarts > 0
             decision = self._keeper.ended(code, self._clock.now(), stopping=self._stop.is_set())
             log.info("the node ended", how=self._keeper.last_exit, then=str(decision))
-            if isinstance(decision, Stop):
+            if not isinstance(decision, Stop):
+                with trio.move_on_after(decision.pause_s):
+                    await self._stop.wait()
+            elif code != EXIT_REFUSED or not is_restart:
                 return decision.code
-            with trio.move_on_after(decision.pause_s):
-                await self._stop.wait()
-                return EXIT_STOPPED
+            elif await self._reload_profile() and profile_was_valid:
+                return EXIT_REFUSED
+            else:
+                await self._wait_for_profile()
+        return EXIT_STOPPED
+
+    async def _reload_profile(self) -> bool:
+        """Load the settings of the next boot, such as its port. Returns whether they are valid."""
+        try:
+            settings = await trio.to_thread.run_sync(load_settings, self._profile, os.environ)
+        except SettingsError as error:
+            self._profile_error = str(error)
+            return False
+        self._options, self._profile_error = replace(self._options, settings=settings), None
+        return True
+
+    async def _wait_for_profile(self) -> None:
+        log.error("the node will start when its profile is fixed", reason=self._profile_error)
+        with trio.move_on_after(PROFILE_RETRY_S):
+            while not self._stop.is_set() and not await self._reload_profile():
+                with trio.move_on_after(ASK_EVERY_S):
+                    await self._stop.wait()
+
+    async def _rotate_output(self) -> None:
+        output = OutputLog(self._options.paths.data / OUTPUT_LOG)
+        while True:
+            await trio.to_thread.run_sync(output.rotate)
+            await self._clock.sleep(ASK_EVERY_S)
 
     async def _one_boot(self) -> int:
         """Start the node and wait for its end; it never outlives this call."""
         command = [*PYTHON, "-m", "ringrift.node", *self._arguments, "--end-with-stdin"]
         command += ["--after", self._keeper.last_exit] if self._keeper.last_exit else []
-        environment = node_environment(os.environ, self._options.paths)
-        process = await trio.lowlevel.open_process(
-            command, stdin=subprocess.PIPE, process_group=0, env=environment
-        )
         self._keeper.started(self._clock.now())
+        try:
+            process = await trio.lowlevel.open_process(
+                command,
+                stdin=subprocess.PIPE,
+                process_group=0,
+                env=self._environment,
+                cwd=existing_cwd(),
+            )
+        except OSError as error:
+            log.error("cannot start the node; check the Python installation", reason=str(error))
+            return EXIT_FAILED
         self._process = process
         try:
             async with trio.open_nursery() as nursery:
@@ -151,6 +215,7 @@ class Sentinel:
                 nursery.cancel_scope.cancel()
         finally:
             self._process = self._status = None
+            self._answers = False
             with trio.CancelScope(shield=True):
                 if process.returncode is None:
                     process.kill()
@@ -175,24 +240,26 @@ class Sentinel:
 
     async def _ask(self) -> None:
         """Ask the node how it is, over and over; end it when it is hung."""
-        port = self._options.settings.http.port + self._options.port_offset
         while True:
-            process = self._process
-            try:
-                status = _status_decoder.decode(await get(port, "/status", ASK_TIMEOUT_S))
-            except (ProbeError, msgspec.DecodeError, UnicodeDecodeError) as error:
-                self._status = None
-                log.debug("the node does not answer", reason=str(error))
-            else:
-                # Whoever else answers there, it is only our node that counts.
-                ours = process is not None and status.pid == process.pid
-                self._status = status if ours and self._process is process else None
-                if ours:
-                    self._keeper.answered(self._clock.now())
+            await self._probe()
             if self._process is not None and self._keeper.is_hung(self._clock.now()):
                 log.error("the node is hung and is killed", pid=self._process.pid)
                 self._process.kill()
             await self._clock.sleep(ASK_EVERY_S)
+
+    async def _probe(self) -> None:
+        port = self._options.settings.http.port + self._options.port_offset
+        answers, status = False, None
+        try:
+            body = await get(port, "/status", ASK_TIMEOUT_S)
+            pid = json_decoder(_Liveness).decode(body).pid
+            answers = self._process is not None and pid == self._process.pid
+            status = _status_decoder.decode(body) if answers else None
+        except (ProbeError, msgspec.DecodeError, UnicodeDecodeError) as error:
+            log.debug("cannot read the node's status", reason=str(error))
+        self._answers, self._status = answers, status
+        if answers:
+            self._keeper.answered(self._clock.now())
 
     async def _show_status(self, request: Request) -> Response:
         return json_response(self.view())
@@ -200,6 +267,8 @@ class Sentinel:
     async def _show_health(self, request: Request) -> Response:
         view = self.view()
         reason = "the node answers" if view.node_answers else "the node does not answer"
+        if not view.node_answers and self._profile_error is not None:
+            reason = f"the node will start when its profile is fixed: {self._profile_error}"
         return json_response({"healthy": view.node_answers, "reason": reason})
 
     def view(self) -> SentinelView:
@@ -211,7 +280,7 @@ class Sentinel:
         return SentinelView(
             node_pid=None if self._process is None else self._process.pid,
             node_alive=self._process is not None,
-            node_answers=status is not None,
+            node_answers=self._answers,
             restarts=keeper.restarts,
             last_exit=keeper.last_exit,
             last_restart_age_s=None if restarted is None else now - restarted,
@@ -237,14 +306,19 @@ def main(arguments: Sequence[str]) -> int:
     """
     try:
         options = options_of(parser("ringrift node").parse_args(arguments), end_with_stdin=False)
+        for warning in variable_warnings(os.environ):
+            sys.stderr.write(f"Warning: {warning}\n")
+        require_usable(options.paths)
         make_directory(options.paths)
         raise_open_files()
-        with logging_to(options.paths.data / "sentinel.jsonl", options.settings.node.log_level):
+        with logging_to(options.paths.data / SENTINEL_LOG, options.settings.node.log_level):
             log.info("sentinel starts", pid=os.getpid())
-            return trio.run(Sentinel(options, arguments, WorkingClock()).run)
-    except (SettingsError, PathError, BindError) as error:
+            return trio.run(Sentinel(options, arguments, AwakeClock()).run, clock=EventLoopClock())
+    except (SettingsError, PathError, BindError, CacheError) as error:
         sys.stderr.write(f"ringrift: {error}\n")
-        return EXIT_REFUSED
+    except OSError as error:
+        sys.stderr.write(f"ringrift: {describe_os_error(error)}\n")
+    return EXIT_REFUSED
 
 
 if __name__ == "__main__":

@@ -30,6 +30,7 @@ from starlette.types import ASGIApp
 
 from ringrift.node.runtime.limits import open_files
 from ringrift.node.runtime.loops import Body, Pulse
+from ringrift.node.runtime.socket_file import SocketFile
 
 CLOSE_S = 1.0
 BACKLOG = 128
@@ -127,13 +128,18 @@ Bind = Callable[[], socket.socket]
 
 
 def serving(app: ASGIApp, bind: Bind, keep_alive_s: float) -> Body:
-    """The loop that serves `app` where `bind` says."""
+    """Return a loop that serves `app`, and binds a Unix socket again if its file is removed."""
 
     async def body(pulse: Pulse) -> None:
-        with bind() as listener:
-            async with trio.open_nursery() as nursery:
-                (place,) = await nursery.start(serve, app, listener, keep_alive_s)
-                pulse.ready(f"answering on {place}")
+        while True:
+            with bind() as listener:
+                is_unix = listener.family == socket.AF_UNIX
+                file = SocketFile(Path(listener.getsockname())) if is_unix else None
+                async with trio.open_nursery() as nursery:
+                    (place,) = await nursery.start(serve, app, listener, keep_alive_s)
+                    pulse.ready(f"answering on {place}")
+                    if file is not None:
+                        await file.cancel_when_lost(nursery.cancel_scope)
 
     return body
 

@@ -68,6 +68,51 @@ class SystemClock:
         return trio.move_on_after(max(0.0, seconds))
 
 
+class EventLoopClock(trio.abc.Clock):
+    """A clock for `trio.run` that excludes the time during which the process was frozen.
+
+    The monotonic clock stops during system sleep, but not under SIGSTOP or in a paused container or
+    virtual machine. This clock makes the event loop wake regularly and skips any longer gap, so
+    that timeouts do not all expire when the process resumes.
+    """
+
+    MAX_SLEEP_S = 0.5
+    MAX_STEP_S = 1.0
+
+    def __init__(self, monotonic: Callable[[], float] = time.monotonic) -> None:
+        self._monotonic = monotonic
+        self._last_read = self._elapsed = 0.0
+
+    def start_clock(self) -> None:
+        self._last_read = self._monotonic()
+
+    def current_time(self) -> float:
+        now = self._monotonic()
+        self._elapsed += min(now - self._last_read, self.MAX_STEP_S)
+        self._last_read = now
+        return self._elapsed
+
+    def deadline_to_sleep_time(self, deadline: float) -> float:
+        return min(deadline - self.current_time(), self.MAX_SLEEP_S)
+
+
+class AwakeClock(SystemClock):
+    """Event loop time, which excludes system sleep and, under `EventLoopClock`, frozen time.
+
+    Use it to decide that another process is late. Raft and gossip must notice sleep instead.
+    """
+
+    def now(self) -> float:
+        return trio.current_time()
+
+
+class MonotonicClock(SystemClock):
+    """Time that excludes system sleep but includes time during which the event loop is blocked."""
+
+    def now(self) -> float:
+        return time.monotonic()
+
+
 class WorkingClock(SystemClock):
     """For counting work: `now` stands still while the machine sleeps or the process is stopped.
 

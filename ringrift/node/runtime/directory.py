@@ -4,10 +4,9 @@ The lock is the operating system's (flock) and goes with the process, however it
 counter is durable before anything is said in its name, so that two boots are never taken for one.
 """
 
-import fcntl
 import os
 from collections.abc import Callable, Generator
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import Annotated
 
@@ -15,6 +14,7 @@ import msgspec
 
 from ringrift.bounded import MIB, read_bounded
 from ringrift.node.runtime.disk import RealDisk, write_atomically
+from ringrift.node.runtime.lock import DirectoryLock, LockError
 from ringrift.node.runtime.profile import is_path
 from ringrift.train.artifacts import create_directory
 from ringrift.wire.decoding import json_decoder
@@ -102,32 +102,20 @@ class Identity(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 @contextmanager
-def locked(paths: NodePaths) -> Generator[None]:
-    """Hold the data directory while the context lasts, making it first if there is none.
+def locked(paths: NodePaths) -> Generator[DirectoryLock]:
+    """Lock the data directory for the duration of the context, creating it if necessary.
 
-    Raises `PathError` with one sentence when another process holds it, or it cannot be made.
+    Raises `PathError` if another process holds the lock or the directory cannot be used.
     """
-    descriptor = _open_lock(paths)
+    make_directory(paths)
     try:
-        try:
-            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError as error:
-            holder = os.pread(descriptor, 32, 0).decode(errors="replace").strip() or "unknown"
-            raise PathError(
-                f"a node lives in {paths.data} already (pid {holder}); stop it, or choose another "
-                "directory with --data"
-            ) from error
-        except OSError as error:
-            raise PathError(
-                f"the file system of {paths.data} cannot lock files ({error.strerror}), so nothing "
-                "would keep a second node out; mount it with flock, or choose a directory on "
-                "another one with --data"
-            ) from error
-        os.ftruncate(descriptor, 0)
-        os.pwrite(descriptor, f"{os.getpid()}\n".encode(), 0)
-        yield
-    finally:
-        os.close(descriptor)
+        lock = DirectoryLock(paths.lock)
+    except LockError as error:
+        raise PathError(str(error)) from error
+    except OSError as error:
+        raise _unusable(paths, error) from error
+    with closing(lock):
+        yield lock
 
 
 def make_directory(paths: NodePaths) -> None:
@@ -177,14 +165,6 @@ def kept_profile(paths: NodePaths) -> str | None:
     except OSError:
         return None
     return EARLIER_PROFILE if identity is not None and identity.boot > 0 else None
-
-
-def _open_lock(paths: NodePaths) -> int:
-    make_directory(paths)
-    try:
-        return os.open(paths.lock, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
-    except OSError as error:
-        raise _unusable(paths, error) from error
 
 
 def _unusable(paths: NodePaths, error: OSError) -> PathError:

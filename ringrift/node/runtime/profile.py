@@ -46,6 +46,11 @@ def is_path(profile: str) -> bool:
     return profile.lower().endswith(".toml")
 
 
+def absolute_profile(profile: str) -> str:
+    """Return a profile's name, or its path in a form that is valid in any working directory."""
+    return str(Path(profile).expanduser().absolute()) if is_path(profile) else profile
+
+
 def shipped_profiles() -> dict[str, Path]:
     """The profiles that come with ringrift, by name."""
     folders = reversed(profiles_directories())

@@ -11,17 +11,17 @@ import signal
 import sys
 from collections import deque
 from collections.abc import Generator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Generic, TypeVar
 
 import structlog
 import trio
 
+from ringrift.node.runtime.log_files import LogFileHandler
+
 T = TypeVar("T")
 QUEUE_RECORDS = 10_000
-FILE_BYTES = 5_000_000
-FILES_KEPT = 4
 
 
 def signal_name(number: int) -> str:
@@ -139,11 +139,7 @@ def logging_to(path: Path | None, level: str, *, aloud: bool = True) -> Generato
     sinks: list[logging.Handler] = [logging.StreamHandler(sys.stderr)] if aloud else []
     if path is not None:
         path.parent.mkdir(parents=True, exist_ok=True)
-        sinks.append(
-            logging.handlers.RotatingFileHandler(
-                path, maxBytes=FILE_BYTES, backupCount=FILES_KEPT, encoding="utf-8"
-            )
-        )
+        sinks.append(LogFileHandler(path))
     for sink in sinks:
         sink.setFormatter(formatter)
     records: queue.Queue[logging.LogRecord] = queue.Queue(QUEUE_RECORDS)
@@ -164,4 +160,5 @@ def logging_to(path: Path | None, level: str, *, aloud: bool = True) -> Generato
         if handler.dropped:
             sys.stderr.write(f"{handler.dropped} log records were dropped: the queue was full\n")
         for sink in sinks:
-            sink.close()
+            with suppress(OSError):  # A full disk cannot take the buffered records.
+                sink.close()

@@ -29,6 +29,7 @@ from ringrift.node.sim.network import Action, Agenda
 from ringrift.node.sim.process import CoreProcess, DriverProcess
 from ringrift.node.sim.story import CALM_S, LENGTH_S, Outcome, Story, Tier
 from ringrift.node.sim.trace import Detail
+from ringrift.processes import safe_spawning
 
 
 @contextmanager
@@ -140,7 +141,7 @@ def play(tier: Tier, seeds: Sequence[int], size: int, jobs: int) -> Iterator[Pla
         return
     # Spawned, not forked: the caller may have threads, and a seed must depend on nothing of it.
     context = multiprocessing.get_context("spawn")
-    with ProcessPoolExecutor(min(jobs, len(tasks)), context, _begin) as pool:
+    with safe_spawning(), ProcessPoolExecutor(min(jobs, len(tasks)), context, _begin) as pool:
         yield from pool.map(_play, tasks)
 
 

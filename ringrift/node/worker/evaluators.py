@@ -14,6 +14,7 @@ import trio
 
 from ringrift.node.net.server import bind_unix
 from ringrift.node.runtime.loops import Pulse
+from ringrift.node.runtime.socket_file import SocketFile
 from ringrift.node.worker.devices import VISIBLE
 from ringrift.node.worker.helpers import helper, last_words
 from ringrift.processes import PYTHON
@@ -37,17 +38,28 @@ class CardEvaluator:
 
     async def run(self, pulse: Pulse) -> None:
         """Keep it, while it is asked for, until cancelled."""
-        self._directory.mkdir(parents=True, exist_ok=True)
         path = self._directory / socket_name(self._card)
-        with bind_unix(path) as listener:
-            try:
-                while True:
-                    pulse.ran({"pid": None}, "nobody plays on this card")
-                    await trio.lowlevel.wait_readable(listener)
-                    await self._serve(listener.fileno(), pulse)
-            finally:
-                with suppress(FileNotFoundError):
-                    path.unlink()
+        while True:
+            self._directory.mkdir(exist_ok=True)
+            with bind_unix(path) as listener:
+                try:
+                    file = SocketFile(path)
+                    while await self._wait_for_client(listener.fileno(), file, pulse):
+                        await self._serve(listener.fileno(), pulse)
+                finally:
+                    with suppress(FileNotFoundError):
+                        path.unlink()
+
+    async def _wait_for_client(self, listener: int, file: SocketFile, pulse: Pulse) -> bool:
+        """Return True when a client connects, or False if the socket file was removed."""
+        pulse.ran({"pid": None}, "nobody plays on this card")
+        connected = False
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(file.cancel_when_lost, nursery.cancel_scope)
+            await trio.lowlevel.wait_readable(listener)
+            connected = True
+            nursery.cancel_scope.cancel()
+        return connected
 
     async def _serve(self, listener: int, pulse: Pulse) -> None:
         async with helper(

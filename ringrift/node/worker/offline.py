@@ -9,16 +9,18 @@ their weights. A node without a vote keeps no log, and has to be told first.
 """
 
 from collections.abc import Callable
+from functools import partial
 from itertools import cycle, islice
 
 import msgspec
 import structlog
 import trio
 
+from ringrift.node.data.blobs import BlobError
 from ringrift.node.pipeline.selfplay import selfplay
 from ringrift.node.raft.replica import Replica
 from ringrift.node.runtime.circuits import Circuits, Policy
-from ringrift.node.runtime.clock import Blocking, Clock
+from ringrift.node.runtime.clock import AwakeClock, Blocking, Clock
 from ringrift.node.runtime.loops import Pulse
 from ringrift.node.runtime.settings import PipelineSettings, WorkerSettings
 from ringrift.node.state.state import ClusterState
@@ -105,13 +107,14 @@ class OfflineSelfplay:
     async def run(self, pulse: Pulse) -> None:
         """Watch for a leader, and play as long as there is none, until cancelled."""
         pulse.ready("ending what an earlier life left running")
-        led_at = self._clock.now()
+        awake = AwakeClock()
+        led_at = awake.now()
         for place in await self._blocking(self._own_places):
             self._started = max(self._started, place.claim)
             await self._leftovers.end_child(place)
         async with trio.open_nursery() as nursery:
             while True:
-                now = self._clock.now()
+                now = awake.now()
                 if self._replica.leader_id is not None:
                     led_at, self._known = now, (-1, "")
                     if not self._children and not self._hands_over:
@@ -125,8 +128,9 @@ class OfflineSelfplay:
                     reason = able
                     for child in filter(None, self._children.values()):
                         child.stop()
-                elif (state := self._circuits.state("selfplay", now)) == "open":
-                    reason = f"nobody leads, and {self._circuits.why('selfplay', now)}"
+                elif (state := self._circuits.state("selfplay", self._clock.now())) == "open":
+                    failure = self._circuits.why("selfplay", self._clock.now())
+                    reason = f"nobody leads, and {failure}"
                 else:
                     reason = f"nobody leads: playing on ({', '.join(config for config, _ in able)})"
                     if state == "closed" or not self._children:
@@ -178,18 +182,20 @@ class OfflineSelfplay:
         try:
             run_id, threads = self._place.run_id(None), self._slots.threads
             blobs, kept = self._place.blobs, self._place.kept
+            if work.weights is not None:  # Discard corrupt weights; `job_for` then reports them.
+                await self._blocking(partial(blobs.lacking, [work.weights]))
             job = await self._blocking(
                 lambda: job_for(config, work, blobs, run_id, place.out, kept, threads)
             )
             await self._blocking(place.make)
-            child = Child(self._place.command, job, place.directory, limits, self._clock)
+            child = Child(self._place.command, job, place.directory, limits, AwakeClock())
             self._children[number] = child
             with self._place.devices.given(job) as device:
                 end = await child.run(on_start, on_line, device)
             if isinstance(end, Failed):
                 raise JobError(end.reason)
             self._circuits.succeeded("selfplay", self._clock.now())
-        except JobError as error:
+        except (BlobError, JobError) as error:
             self._circuits.failed("selfplay", str(error), self._clock.now(), FAILED)
             log.warning("playing by itself failed", config=config, reason=str(error))
         finally:

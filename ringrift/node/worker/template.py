@@ -11,6 +11,7 @@ from typing import Final
 import trio
 
 from ringrift.node.runtime.loops import Pulse
+from ringrift.node.runtime.socket_file import SocketFile
 from ringrift.node.worker.helpers import helper, last_words
 from ringrift.processes import PYTHON
 from ringrift.train import launch
@@ -36,9 +37,21 @@ class Template:
         """Keep it until cancelled."""
         pulse.ready("jobs start by themselves: none has ended yet")
         await self.worth.wait()
+        while True:
+            await trio.Path(self._directory).mkdir(exist_ok=True)
+            await self._serve(pulse)
+
+    async def _serve(self, pulse: Pulse) -> None:
+        """Run the fork server until its socket file is removed. Running jobs outlive it."""
         command = (*PYTHON, "-m", "ringrift.train.template", SOCKET)
-        async with helper(command, self._directory) as process:
+        reason = None
+        async with helper(command, self._directory) as process, trio.open_nursery() as nursery:
             assert process.stdout is not None
             if await process.stdout.receive_some(64):
                 pulse.ran({"pid": process.pid}, "jobs are copies of it")
-            raise TemplateError(await last_words(process))
+                file = SocketFile(self._directory / SOCKET)
+                nursery.start_soon(file.cancel_when_lost, nursery.cancel_scope)
+            reason = await last_words(process)
+            nursery.cancel_scope.cancel()
+        if reason is not None:
+            raise TemplateError(reason)

@@ -7,6 +7,7 @@ stops its child here, and one without a child is given back. `renewing` tells wh
 
 from collections import Counter
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -21,7 +22,7 @@ from ringrift.node.pipeline.expiry import BATCH, ClaimKey
 from ringrift.node.pipeline.training import slots_taken
 from ringrift.node.raft.replica import NotLeaderError, OutcomeUnknownError, Proposed, Replica
 from ringrift.node.runtime.circuits import Circuits, Policy
-from ringrift.node.runtime.clock import Blocking, Clock
+from ringrift.node.runtime.clock import AwakeClock, Blocking, Clock
 from ringrift.node.runtime.limits import usable_memory
 from ringrift.node.runtime.loops import Body, Pulse, Wakeup
 from ringrift.node.runtime.settings import WorkerSettings
@@ -79,6 +80,9 @@ from ringrift.wire.views import CircuitState, Figure, ProgressView
 EMPTY_CLAIM_PAUSE_S = 5.0
 """Pause after a claim that brought nothing, so that misses do not fill the log."""
 
+RELEASE_PAUSE_S = 2.0
+"""Pause after releasing a job because its environment changed."""
+
 REGISTER_S = 20.0
 """How long a child waits for its shard to be registered, before it goes on regardless."""
 
@@ -126,6 +130,8 @@ class Running:
     owes_shards: bool = False
     stop_reason: str | None = None
     enough: bool = False
+    inputs: tuple[str, ...] = ()
+    """The input files that were present and verified when the job started."""
 
     @property
     def plays(self) -> bool:
@@ -163,7 +169,7 @@ class Worker:
         self._place, self._replica, self._propose = workplace, replica, propose
         self._admit, self.slots, self._settings, self._fetch = admit, slots, settings, fetch
         self._clock, self._blocking, self._wakeup = clock, blocking, wakeup
-        self._circuits = circuits
+        self._circuits, self._awake = circuits, AwakeClock()
         self.leftovers = Leftovers(
             workplace,
             settings,
@@ -228,6 +234,10 @@ class Worker:
 
     async def run(self, pulse: Pulse) -> None:
         """Work until cancelled; then every child is killed (`close` is the gentle way)."""
+        while (blocker := await self._place.check_environment()) is not None:
+            await self._give_back_orphans()
+            pulse.ran(self._figures(), blocker)
+            await self._clock.sleep(RELEASE_PAUSE_S)
         self._counts["recovered"] += await self.leftovers.clear()
         async with trio.open_nursery() as nursery:
             while True:
@@ -258,8 +268,9 @@ class Worker:
             self._counts["returned"] += 1
 
     def _stop_what_is_over(self) -> None:
-        mine, now = self._mine(), self._clock.now()
-        draining = self._closing or ("the node drains" if self._admit().draining else None)
+        mine, now = self._mine(), self._awake.now()
+        admitted = self._admit()
+        draining = self._closing or (admitted.reason if admitted.draining else None)
         for key, running in self._running.items():
             if key not in mine:
                 running.stop("its claim ended")
@@ -288,7 +299,7 @@ class Worker:
             kind: self._circuits.state(kind, now) for kind in claimable
         }
         lately: set[Kind] = {
-            it.item.kind for it in self._running.values() if now - it.since < TRIED_S
+            it.item.kind for it in self._running.values() if self._awake.now() - it.since < TRIED_S
         }
         kinds, single = choice(states, lately)
         if claimable and not kinds:
@@ -348,13 +359,13 @@ class Worker:
         playing = [running for running in here if running.plays]
         for running in playing[: max(0, -self.slots.free - leaving)]:
             running.stop("a fit needs its core", enough=True)
-        return Running(item, slots, self._clock.now())
+        return Running(item, slots, self._awake.now())
 
     async def _work(self, key: tuple[int, int], running: Running) -> None:
         place = place_of(self._place.directory, *key)
         try:
             try:
-                command = await self._run_child(place, running)
+                command = await self._attempt(place, running)
             finally:
                 self._leave_slots(running)
             result = (await self._propose(command)).result
@@ -382,6 +393,38 @@ class Worker:
         elif isinstance(command, FailWork):
             self._circuits.failed(kind, command.reason, self._clock.now(), FAILING)
 
+    async def _attempt(
+        self, place: ClaimDirectory, running: Running
+    ) -> CompleteWork | ReturnWork | FailWork:
+        """Run a job. A failure caused by a change on this machine does not count as an attempt."""
+        reason = await self._place.check_environment()
+        if reason is None:
+            try:
+                command = await self._run_child(place, running)
+            except* OSError:
+                if (reason := await self._external_cause(place, running)) is None:
+                    raise
+            else:
+                if not isinstance(command, FailWork):
+                    return command
+                if (reason := await self._external_cause(place, running)) is None:
+                    return command
+        log.warning("released a job without counting an attempt", item=place.item, reason=reason)
+        self._not_before = self._clock.now() + RELEASE_PAUSE_S
+        return ReturnWork(item=place.item, claim=place.claim, reason=clipped(reason))
+
+    async def _external_cause(self, place: ClaimDirectory, running: Running) -> str | None:
+        """Return the change on this machine that explains a job's failure, if there is one."""
+        if (reason := await self._place.check_environment()) is not None:
+            return reason
+        if running.child is not None and await self._blocking(place.was_deleted):
+            return "the job's work directory was deleted"
+        # This also discards corrupt inputs, so the next claim fetches them again.
+        with suppress(BlobError):
+            if lost := await self._blocking(partial(self._place.blobs.lacking, running.inputs)):
+                return f"input file {lost[0][:12]} was deleted or corrupted while the job ran"
+        return None
+
     async def _run_child(
         self, place: ClaimDirectory, running: Running
     ) -> CompleteWork | ReturnWork | FailWork:
@@ -394,6 +437,8 @@ class Worker:
             if running.supplies is not None and running.stop_reason is not None:
                 reason = clipped(running.stop_reason)
                 return ReturnWork(item=place.item, claim=place.claim, reason=reason)
+            unavailable = () if running.supplies is None else running.supplies.failures
+            running.inputs = tuple(file for file in needed(item) if file not in unavailable)
             job = await self._blocking(
                 lambda: job_for(
                     item.config,
@@ -417,7 +462,7 @@ class Worker:
         )
         while self.slots.free < 0 and running.stop_reason is None:
             await self._clock.sleep(LOOK_S)  # until selfplay has left the slots of this fit
-        child = Child(self._place.command, job, place.directory, limits, self._clock)
+        child = Child(self._place.command, job, place.directory, limits, self._awake)
         running.child, child.on_gone = child, partial(self._leave_slots, running)
         if running.stop_reason is not None:
             child.stop()
@@ -503,7 +548,7 @@ class Worker:
         if isinstance(result, Refused):
             raise JobError(f"the shard {line.sha256[:8]} was refused: {result.reason}")
         # The log knows of it: from here on the store's own name is enough.
-        await self._blocking(path.unlink)
+        await self._blocking(partial(path.unlink, missing_ok=True))
         running.games_kept += line.games
         self._circuits.succeeded("selfplay", self._clock.now())
         self._counts["shards"] += 1

@@ -47,6 +47,10 @@ async def fetched_from_here(sha256: str) -> None:
     """How a node that others can reach publishes a blob: it lies where they fetch it."""
 
 
+async def _no_fault() -> None:
+    """Report a healthy environment, for workers that have no monitor."""
+
+
 class BlobLostError(BlobError):
     """A file that nobody has any more."""
 
@@ -153,7 +157,7 @@ class Workplace:
     `run_id` gives the 32 hex digits that name and seed a run of some work (`run_ids`), None being
     games that nobody asked for. `publish` has a blob where others can fetch it, however long that
     takes. `heard` is told every line of a child, before anything comes of it, and `ended` is called
-    when one has ended.
+    when one has ended. `check_environment` returns why no job can run on this node, or None.
     """
 
     node_id: str
@@ -166,6 +170,7 @@ class Workplace:
     heard: Callable[[Item, JobLine], object] = lambda _item, _line: None
     ended: Callable[[], object] = lambda: None
     devices: Devices = field(default_factory=lambda: Devices(()))
+    check_environment: Callable[[], Awaitable[str | None]] = _no_fault
 
     def evaluators(self) -> list[Loop]:
         """What has the positions of each graphics card judged by one process."""
@@ -198,6 +203,7 @@ class ClaimDirectory:
         """Create the directory, empty."""
         self.remove()
         create_directory(self.out)
+        (self.directory / CHILD_FILE).touch()
 
     def remove(self) -> None:
         """Delete the directory and all in it."""
@@ -206,10 +212,14 @@ class ClaimDirectory:
 
     def note_child(self, pid: int) -> None:
         """Record the child, so that a later life can tell it from a stranger."""
-        with suppress(psutil.NoSuchProcess):
+        with suppress(psutil.NoSuchProcess, FileNotFoundError):
             started = psutil.Process(pid).create_time() - psutil.boot_time()
             record = ChildRecord(pid, started)
             (self.directory / CHILD_FILE).write_bytes(msgspec.json.encode(record))
+
+    def was_deleted(self) -> bool:
+        """Return whether the directory was deleted after `make`, even if the job recreated it."""
+        return not (self.directory / CHILD_FILE).exists()
 
     def signal_child(self, number: signal.Signals) -> bool:
         """Signal the recorded child if it still runs; return whether it does."""
@@ -241,7 +251,7 @@ def places(work: Path) -> Iterator[ClaimDirectory]:
         return
     for directory in sorted(work.iterdir()):
         item, dash, claim = directory.name.partition("-")
-        if dash and item.isdigit() and claim.isdigit():
+        if dash and item.isdigit() and claim.isdigit() and directory.is_dir():
             yield ClaimDirectory(int(item), int(claim), directory)
 
 

@@ -163,7 +163,7 @@ def test_the_last_voter_goes_on_with_every_game_and_the_others_follow() -> None:
         assert elsewhere.status_code == 404
 
         # One is destroyed, one is cut off: it lives, and will be back. The third is stopped.
-        assert "lives in" in refused("operator", "recover", *third.place)
+        assert "is running in" in refused("operator", "recover", *third.place)
         first.kill()
         second.kill()
         # Its files are somewhere else, too: without the weights of the generator nobody could play.
@@ -198,7 +198,7 @@ def test_the_last_voter_goes_on_with_every_game_and_the_others_follow() -> None:
         assert still.node_id not in {outside.leader_id, plain.until(lambda _: True).leader_id}
 
         # Those who rejoin are back, and the voter has its vote again.
-        assert "lives in" in refused("operator", "rejoin", word[1], *plain.place)
+        assert "is running in" in refused("operator", "rejoin", word[1], *plain.place)
         for each in (second, plain):
             each.kill()
             each.operator("rejoin", word[1], "--confirm", old[:8])

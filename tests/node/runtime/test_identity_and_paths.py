@@ -35,7 +35,7 @@ def test_a_directory_has_one_life_at_a_time(tmp_path: Path) -> None:
         pass
     # Who is named is who lives there, also when a longer number stood there before.
     paths.lock.write_text("4194304000\n")
-    named = rf"a node lives in .* \(pid {os.getpid()}\)"
+    named = rf"a node is running in .* \(pid {os.getpid()}\)"
     with locked(paths), pytest.raises(PathError, match=named), locked(paths):
         pass
     with locked(paths):

@@ -1,0 +1,136 @@
+"""Combine the environment monitors to decide whether the node may run jobs or restart."""
+
+import os
+from collections.abc import Callable
+from collections.abc import Set as AbstractSet
+
+from ringrift.node.lifecycle.bootstrap import Bootstrap
+from ringrift.node.lifecycle.environment import installation, profile, storage
+from ringrift.node.lifecycle.environment.turns import reason_to_wait
+from ringrift.node.net.access import RequestError
+from ringrift.node.net.routes import Act
+from ringrift.node.runtime.clock import InThreads
+from ringrift.node.runtime.faults import EnvironmentFault
+from ringrift.node.runtime.loops import Loop, Pulse, Wakeup
+from ringrift.node.runtime.profile import absolute_profile
+from ringrift.wire.actions import ActionReply, ActionRequest, RestartNode
+
+POLL_INTERVAL_S = 1.0
+
+
+class EnvironmentMonitor:
+    """Pause jobs while the environment is broken, and restart only if the node can start again.
+
+    Args:
+        base: The node's resources. An embedded node, which has no profile, is not monitored.
+        linked: Returns the connected peers.
+        is_idle: Returns whether no job is running.
+        restart: Exits the process for a restart, given the reason.
+    """
+
+    def __init__(
+        self,
+        base: Bootstrap,
+        linked: Callable[[], AbstractSet[str]],
+        is_idle: Callable[[], bool],
+        restart: Callable[[str], None],
+    ) -> None:
+        self._base, self._linked, self._is_idle, self._restart = base, linked, is_idle, restart
+        self._embedded = base.options.profile is None
+        name = absolute_profile(base.options.profile or "")
+        self.storage = storage.StorageMonitor(base.paths, base.lock, base.log_disk, base.clock)
+        self._profile = profile.ProfileMonitor(name, base.settings, os.environ, base.clock)
+        self._installation = installation.InstallationMonitor(
+            installation.Fingerprint.of_this_process(),
+            lambda: installation.run_self_test(name, base.replica.state.charter.agreed.format),
+            lambda: self._reason_to_wait() or "the node is about to restart",
+            InThreads(1),
+            base.clock,
+        )
+        self._restart_requested = False
+        self._wakeup = Wakeup()
+
+    def loops(self) -> list[Loop]:
+        """Return the background loops to supervise."""
+        restarts = Loop("restart", self._run_restarts, POLL_INTERVAL_S)
+        if self._embedded:
+            return [restarts]
+        return [
+            Loop("data-directory", self.storage.run, storage.POLL_INTERVAL_S, essential=True),
+            Loop("installation", self._installation.run, installation.POLL_INTERVAL_S),
+            Loop("profile", self._profile.run, profile.POLL_INTERVAL_S),
+            restarts,
+        ]
+
+    @property
+    def work_blocker(self) -> str | None:
+        """Why the node must not run jobs, according to the latest checks."""
+        faults = (self.storage.fault, self._installation.fault)
+        return next((fault.summary for fault in faults if fault and fault.blocks_work), None)
+
+    async def check_work(self) -> str | None:
+        """Repeat the checks and return `work_blocker`."""
+        if not self._embedded:
+            await self.storage.check()
+            await self._installation.check()
+        return self.work_blocker
+
+    def request_restart(self) -> None:
+        """Restart as soon as the node can start again."""
+        if not self._restart_requested:
+            self._restart_requested = True
+            self._wakeup.ring()
+
+    def guard(self, act: Act) -> Act:
+        """Wrap an action handler to refuse a restart that this node would not survive."""
+
+        async def guarded(request: ActionRequest, member: str | None) -> ActionReply:
+            is_own = (
+                isinstance(request, RestartNode) and request.node == self._base.identity.node_id
+            )
+            if is_own and (fault := await self._restart_blocker()) is not None:
+                raise RequestError(409, f"Not restarting, because {fault}")
+            return await act(request, member)
+
+        return guarded
+
+    async def _restart_blocker(self) -> EnvironmentFault | None:
+        faults = [await self.storage.check()]
+        if not self._embedded:
+            # New code may accept other settings, so its self-test checks the profile instead.
+            faults.append(await self._installation.check() or await self._profile.check())
+        return next((fault for fault in faults if fault and fault.blocks_restart), None)
+
+    async def _run_restarts(self, pulse: Pulse) -> None:
+        while True:
+            if self._restart_requested:
+                status = await self._try_restart("an operator asked for a restart")
+            elif self._installation.upgrade_ready:
+                status = self._reason_to_wait() or await self._try_restart("new code is installed")
+            else:
+                status = "no restart pending"
+            pulse.ran(reason=status)
+            await self._wakeup.wait(POLL_INTERVAL_S)
+
+    async def _try_restart(self, reason: str) -> str:
+        """Restart unless the node could not start again. Returns the loop's status."""
+        if (fault := await self._restart_blocker()) is not None:
+            return f"restart postponed: {fault.summary}"
+        if self._installation.fault is not None and not self._installation.upgrade_ready:
+            return "restart postponed: testing the new installation"
+        self._restart(reason)
+        return "restarting"
+
+    def _reason_to_wait(self) -> str | None:
+        base = self._base
+        if not base.options.end_with_stdin:
+            return "the node has no sentinel to restart it"
+        if not self._is_idle():
+            return "the node will restart after its jobs have saved their results"
+        return reason_to_wait(
+            base.identity.node_id,
+            base.replica.state.voters,
+            self._linked(),
+            base.replica.leader_id,
+            base.clock.wall_ms(),
+        )

@@ -1,0 +1,56 @@
+"""Detect that the profile of a running node was edited, broken or deleted."""
+
+from collections.abc import Mapping
+from functools import partial
+
+from ringrift.node.runtime.clock import Clock, InThreads
+from ringrift.node.runtime.faults import EnvironmentFault
+from ringrift.node.runtime.loops import Pulse
+from ringrift.node.runtime.profile import load_settings
+from ringrift.node.runtime.settings import SECTIONS, Settings, SettingsError
+
+POLL_INTERVAL_S = 5.0
+
+
+class ProfileMonitor:
+    """Compare the settings in use with the settings that a restart would load."""
+
+    def __init__(
+        self, profile: str, in_use: Settings, env: Mapping[str, str], clock: Clock
+    ) -> None:
+        self._profile, self._in_use, self._env = profile, in_use, env
+        self._clock, self._thread = clock, InThreads(1)
+
+    async def run(self, pulse: Pulse) -> None:
+        """Check the profile until cancelled."""
+        pulse.ready("unchanged")
+        while True:
+            if (fault := await self.check()) is None:
+                pulse.ran(reason="unchanged")
+            else:
+                fault.report(pulse)
+            await self._clock.sleep(POLL_INTERVAL_S)
+
+    async def check(self) -> EnvironmentFault | None:
+        """Load the profile and describe any error or difference."""
+        try:
+            loaded = await self._thread(partial(load_settings, self._profile, self._env))
+        except SettingsError as error:
+            fix = "Correct or restore the file."
+            return EnvironmentFault("profile_invalid", "the profile is invalid", str(error), fix)
+        changed = [
+            f"{section}.{field}"
+            for section, kind in SECTIONS.items()
+            for field in kind.__struct_fields__
+            if getattr(getattr(loaded, section), field)
+            != getattr(getattr(self._in_use, section), field)
+        ]
+        if not changed:
+            return None
+        return EnvironmentFault(
+            "profile_changed",
+            "the profile has changed",
+            f"{self._profile} has new values for {', '.join(changed)}",
+            "Restart the node to load the profile",
+            ("restart",),
+        )

@@ -1,0 +1,106 @@
+"""Monitor the data directory of a running node."""
+
+from functools import partial
+
+import structlog
+
+from ringrift.node.lifecycle.environment.identity_files import IdentityFiles
+from ringrift.node.runtime.clock import Clock, InThreads
+from ringrift.node.runtime.directory import NodePaths
+from ringrift.node.runtime.faults import EnvironmentFault
+from ringrift.node.runtime.guarded_disk import GuardedDisk, LogLostError
+from ringrift.node.runtime.lock import DirectoryLock, LockError, LockHeldError
+from ringrift.node.runtime.log_files import OUTPUT_LOG, OutputLog
+from ringrift.node.runtime.loops import Pulse
+from ringrift.node.runtime.preflight import find_unusable
+
+POLL_INTERVAL_S = 0.5
+"""Shorter than the startup of a node, so a deleted lock file is back before another node checks."""
+
+log: structlog.stdlib.BoundLogger = structlog.get_logger("environment")
+
+
+class StorageLostError(Exception):
+    """The node has lost its data directory, lock or Raft log and must exit."""
+
+
+class StorageMonitor:
+    """Repair the lock and identity files, and detect an unusable or lost data directory.
+
+    `log_disk` holds the Raft log, and is None on a node that does not vote.
+    """
+
+    def __init__(
+        self, paths: NodePaths, lock: DirectoryLock, log_disk: GuardedDisk | None, clock: Clock
+    ) -> None:
+        self._paths, self._lock, self._log_disk = paths, lock, log_disk
+        self._identity = IdentityFiles(paths)
+        self._output = OutputLog(paths.data / OUTPUT_LOG)
+        self._clock, self._thread = clock, InThreads(1)
+        self.fault: EnvironmentFault | None = None
+
+    async def run(self, pulse: Pulse) -> None:
+        """Check the directory until cancelled. Raises `StorageLostError` on a fatal fault."""
+        while True:
+            fault = await self.check(nested=self.fault is not None)
+            if fault is None:
+                pulse.ran(reason="locked and writable")
+            elif fault.is_fatal:
+                raise StorageLostError(str(fault))
+            else:
+                fault.report(pulse)
+            await self._clock.sleep(POLL_INTERVAL_S)
+
+    async def check(self, *, nested: bool = True) -> EnvironmentFault | None:
+        """Update and return `fault`. A fatal fault is permanent."""
+        await self._thread(partial(self._update, nested=nested))
+        return self.fault
+
+    def _update(self, *, nested: bool) -> None:
+        if self.fault is not None and self.fault.is_fatal:
+            return
+        try:
+            lost = self._lost_directory() or self._lost_log() or self._repair_lock()
+        except (OSError, LockError) as error:
+            self.fault = find_unusable(self._paths, nested=True) or EnvironmentFault(
+                "file_unusable", "the data directory cannot be used", str(error), "Check the disk."
+            )
+            return
+        if lost is None:
+            self._output.reopen()
+        elif self._log_disk is not None:
+            self._log_disk.fence(lost.cause)
+        self.fault = lost or find_unusable(self._paths, nested=nested) or self._identity.check()
+
+    def _lost_directory(self) -> EnvironmentFault | None:
+        if self._lock.directory_is_in_place():
+            return None
+        return EnvironmentFault(
+            "directory_lost",
+            "the data directory is gone",
+            f"{self._paths.data} was deleted, moved, replaced or unmounted while the node ran",
+            "Put it back, or pass its new location as --data, and start the node again. "
+            "If it was deleted, restore a backup or join the cluster again.",
+        )
+
+    def _lost_log(self) -> EnvironmentFault | None:
+        try:
+            if self._log_disk is not None:
+                self._log_disk.verify()
+        except LogLostError as error:
+            fix = "Put the files back or restore a backup, then start the node again."
+            return EnvironmentFault("log_lost", "the Raft log is incomplete", str(error), fix)
+        return None
+
+    def _repair_lock(self) -> EnvironmentFault | None:
+        try:
+            if self._lock.repair():
+                log.warning("restored the lock file", path=str(self._paths.lock))
+        except LockHeldError:
+            return EnvironmentFault(
+                "lock_lost",
+                "another process took over the data directory",
+                f"{self._paths.lock} was replaced, and another process has locked the new file",
+                "Stop that process before you start this node again.",
+            )
+        return None
