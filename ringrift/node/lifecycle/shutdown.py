@@ -14,7 +14,7 @@ from ringrift.node.raft.voter import Voter
 from ringrift.node.runtime.clock import Clock
 
 REQUEST_TIMEOUT_S = 5.0
-TRANSFER_TIMEOUT_S = 5.0
+TRANSFER_TIMEOUT_S = 3.0
 POLL_INTERVAL_S = 0.02
 FLUSH_POLLS = 10
 """Polls to wait for queued peer messages. A single sleep could elapse without sending any."""

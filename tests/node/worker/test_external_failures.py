@@ -1,0 +1,46 @@
+"""A job that fails because its files were removed or corrupted does not use up an attempt."""
+
+import shutil
+from pathlib import Path
+
+import msgspec
+import psutil
+import pytest
+from cluster_support import shard, training
+from msgspec.structs import replace
+
+from ringrift.node.data.blobs import BlobStore
+from ringrift.node.state.commands import RegisterShard
+from ringrift.node.worker.workplace import CHILD_FILE, ChildRecord
+from tests.node.blob_town import content, keep
+from tests.node.worker.test_worker import site
+
+
+@pytest.mark.parametrize(
+    ("change", "attempts"), [("none", 1), ("work", 0), ("deleted", 0), ("corrupted", 0)]
+)
+async def test_only_own_failures_count(tmp_path: Path, change: str, attempts: int) -> None:
+    async with site(tmp_path) as node:
+        blobs = BlobStore(tmp_path / "blobs")
+        games = keep(blobs, content(1, 1_000))
+        await node.propose(RegisterShard(item=1, claim=1, shard=replace(shard(1), sha256=games)))
+        item = await node.add(training((games,)))
+        worker = node.worker("good", 60.0)
+        async with node.working(worker):
+            await node.until(lambda: worker.progress() != {})
+            crash_job_after(change, tmp_path / "work", blobs.path(games))
+            await node.until(lambda: node.item(item).state == "pending")
+            assert node.item(item).attempts == attempts
+        assert blobs.has(games) == (change in ("none", "work"))
+
+
+def crash_job_after(change: str, work: Path, blob: Path) -> None:
+    (record,) = work.glob(f"*/{CHILD_FILE}")
+    job = psutil.Process(msgspec.json.decode(record.read_bytes(), type=ChildRecord).pid)
+    if change == "work":
+        shutil.rmtree(work)
+    elif change == "deleted":
+        blob.unlink()
+    elif change == "corrupted":
+        blob.write_bytes(b"corrupted")
+    job.kill()
