@@ -74,6 +74,7 @@ class Pusher:
     blocking: Blocking
     proxy: Proxy | None = None
     last_error: str = ""
+    _all_failed: bool = False
     _pushed: int = 0
     _refused: int = 0
     _failed_at: dict[Target, float] = field(default_factory=dict[Target, float])
@@ -89,9 +90,9 @@ class Pusher:
             cutoff = self.clock.now() - FAILURE_TTL_S
             self._failed_at = {key: at for key, at in self._failed_at.items() if at > cutoff}
             if not self._failed_at:
-                self.last_error = ""
+                self.last_error, self._all_failed = "", False
             reason = self.last_error or f"files uploaded to peers: {self._pushed}"
-            pulse.ran(self.figures(), reason, well=not self.last_error)
+            pulse.ran(self.figures(), reason, well=not self._all_failed)
             await self.clock.sleep(REPORT_INTERVAL_S)
 
     async def push(self, sha256: str, required: Callable[[], bool] = lambda: True) -> None:
@@ -110,7 +111,6 @@ class Pusher:
             self._running.pop(sha256).set()
 
     async def _try_targets(self, sha256: str) -> bool:
-        reason = self.last_error
         for target in sorted(self.targets(), key=lambda key: self._failed_at.get(key, -math.inf)):
             node, address = target[0], Place(*target[1])
             try:
@@ -119,13 +119,13 @@ class Pusher:
                 failure = str(error) or type(error).__name__
             if not failure:
                 self._pushed += 1
-                self.last_error = ""
+                self.last_error, self._all_failed = "", False
                 return True
             self._refused += 1
             self._failed_at[target] = self.clock.now()
-            reason = f"upload to {node} at {address} failed: {failure}"
-            log.info("upload failed", sha256=sha256, reason=reason)
-        self.last_error = reason
+            self.last_error = f"upload to {node} at {address} failed: {failure}"
+            log.info("upload failed", sha256=sha256, reason=self.last_error)
+        self._all_failed = bool(self.last_error)
         return False
 
     async def _upload(self, sha256: str, node: str, address: Place) -> str:
