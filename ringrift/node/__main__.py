@@ -23,6 +23,7 @@ from ringrift.node.node import Ending, Node
 from ringrift.node.runtime.clock import EventLoopClock, SystemClock
 from ringrift.node.runtime.disk import DiskFullError
 from ringrift.node.runtime.preflight import describe_os_error, require_usable
+from ringrift.node.runtime.reporting import print_error
 from ringrift.node.runtime.variables import variable_warnings
 from ringrift.node.state.commands import CommandError
 
@@ -107,7 +108,7 @@ def _unreadable_log(error: CommandError) -> str:
 
 
 def _report(code: int, message: str) -> int:
-    sys.stderr.write(f"ringrift: {message}\n")
+    print_error(message)
     return code
 
 

@@ -62,6 +62,11 @@ class Keeper:
         """Note that the node answered."""
         self._answered_at = now
 
+    @property
+    def has_answered(self) -> bool:
+        """Whether the node has responded since its latest start."""
+        return self._answered_at is not None
+
     def is_hung(self, now: float) -> bool:
         """Whether the running node has been silent for too long."""
         since, patience_s = self._answered_at, SILENT_S

@@ -7,8 +7,6 @@ goes by that, it asks what is decided by now.
 
 import random
 from collections.abc import Awaitable, Callable, Mapping
-from collections.abc import Set as AbstractSet
-from contextlib import suppress
 from dataclasses import dataclass
 
 import msgspec
@@ -133,14 +131,6 @@ class RoleChange:
             return f"without its vote: {self.damage} Better, {remedy(self.identity.node_id)}"
         votes = "with a vote" if self.identity.votes else "without a vote"
         return f"{votes}, {self.identity.timing} timing"
-
-
-async def step_down(replica: Voter | Observer, me: str, linked: AbstractSet[str]) -> None:
-    """Transfer leadership before a planned restart, so that no election timeout has to expire."""
-    successor = next((voter for voter in replica.voters if voter in linked), None)
-    if isinstance(replica, Voter) and replica.leader_id == me and successor is not None:
-        with suppress(ChangeRefusedError, NotLeaderError):
-            await replica.hand_over(successor)
 
 
 def remedy(node: str) -> str:

@@ -23,6 +23,7 @@ from starlette.routing import Route
 
 from ringrift.engine.caches import CacheError, with_caches
 from ringrift.node.health.resilience import FORMULA, WEIGHTS
+from ringrift.node.lifecycle.environment.installation import run_self_test
 from ringrift.node.lifecycle.keeper import EXIT_FAILED, EXIT_REFUSED, EXIT_STOPPED, Keeper, Stop
 from ringrift.node.lifecycle.options import Options, options_of, parser
 from ringrift.node.net.access import json_response
@@ -35,7 +36,7 @@ from ringrift.node.runtime.log_files import OUTPUT_LOG, OutputLog
 from ringrift.node.runtime.loops import RestartPolicy
 from ringrift.node.runtime.preflight import SENTINEL_LOG, describe_os_error, require_usable
 from ringrift.node.runtime.profile import absolute_profile, load_settings
-from ringrift.node.runtime.reporting import logging_to
+from ringrift.node.runtime.reporting import logging_to, print_error
 from ringrift.node.runtime.settings import SettingsError
 from ringrift.node.runtime.variables import variable_warnings
 from ringrift.processes import PYTHON, existing_cwd
@@ -158,6 +159,8 @@ class Sentinel:
             decision = self._keeper.ended(code, self._clock.now(), stopping=self._stop.is_set())
             log.info("the node ended", how=self._keeper.last_exit, then=str(decision))
             if not isinstance(decision, Stop):
+                if code == EXIT_FAILED and not is_restart and await self._installation_is_broken():
+                    return EXIT_REFUSED
                 with trio.move_on_after(decision.pause_s):
                     await self._stop.wait()
             elif code != EXIT_REFUSED or not is_restart:
@@ -167,6 +170,13 @@ class Sentinel:
             else:
                 await self._wait_for_profile()
         return EXIT_STOPPED
+
+    async def _installation_is_broken(self) -> bool:
+        """Check whether the installed code explains why the first start failed, and report it."""
+        if self._keeper.has_answered or (error := await run_self_test(self._profile, 1)) is None:
+            return False
+        print_error(f"the installed code cannot run ({error}). Reinstall ringrift.")
+        return True
 
     async def _reload_profile(self) -> bool:
         """Load the settings of the next boot, such as its port. Returns whether they are valid."""
@@ -315,9 +325,9 @@ def main(arguments: Sequence[str]) -> int:
             log.info("sentinel starts", pid=os.getpid())
             return trio.run(Sentinel(options, arguments, AwakeClock()).run, clock=EventLoopClock())
     except (SettingsError, PathError, BindError, CacheError) as error:
-        sys.stderr.write(f"ringrift: {error}\n")
+        print_error(str(error))
     except OSError as error:
-        sys.stderr.write(f"ringrift: {describe_os_error(error)}\n")
+        print_error(describe_os_error(error))
     return EXIT_REFUSED
 
 

@@ -15,7 +15,8 @@ import msgspec
 from ringrift.bounded import MIB, read_bounded
 from ringrift.node.runtime.disk import RealDisk, write_atomically
 from ringrift.node.runtime.lock import DirectoryLock, LockError
-from ringrift.node.runtime.profile import is_path
+from ringrift.node.runtime.profile import absolute_profile, is_path
+from ringrift.processes import absolute_path
 from ringrift.train.artifacts import create_directory
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.join import Timing
@@ -75,7 +76,7 @@ def named_directory(profile: str, given: Path | None) -> Path:
     stem = Path(profile).stem if is_path(profile) else profile
     try:
         data = given or Path.home() / ".local" / "share" / "ringrift" / stem
-        return data.expanduser().absolute()
+        return absolute_path(data)
     except FileNotFoundError as error:
         raise PathError(
             "The working directory was deleted. Change to another one, or give an absolute --data."
@@ -150,7 +151,7 @@ EARLIER_PROFILE = "laptop"
 
 def keep_profile(paths: NodePaths, profile: str) -> None:
     """Remember, durably, with which profile a node was started here."""
-    named = Path(profile).expanduser().absolute() if is_path(profile) else profile
+    named = absolute_profile(profile)
     write_atomically(RealDisk(paths.data), paths.profile.name, [os.fsencode(named)])
 
 

@@ -28,6 +28,7 @@ from ringrift.node.runtime.settings import (
     check_together,
 )
 from ringrift.node.runtime.variables import setting_variables
+from ringrift.processes import absolute_path
 from ringrift.wire.decoding import convert
 from ringrift.wire.job import ConfigName
 
@@ -48,7 +49,7 @@ def is_path(profile: str) -> bool:
 
 def absolute_profile(profile: str) -> str:
     """Return a profile's name, or its path in a form that is valid in any working directory."""
-    return str(Path(profile).expanduser().absolute()) if is_path(profile) else profile
+    return str(absolute_path(Path(profile))) if is_path(profile) else profile
 
 
 def shipped_profiles() -> dict[str, Path]:

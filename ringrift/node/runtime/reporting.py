@@ -19,6 +19,7 @@ import structlog
 import trio
 
 from ringrift.node.runtime.log_files import LogFileHandler
+from ringrift.wire.text import printable_lines
 
 T = TypeVar("T")
 QUEUE_RECORDS = 10_000
@@ -30,6 +31,11 @@ def signal_name(number: int) -> str:
         return signal.Signals(number).name
     except ValueError:
         return f"signal {number}"
+
+
+def print_error(message: str) -> None:
+    """Print why a node or its sentinel cannot run. `ringrift up` looks for the prefix."""
+    sys.stderr.write(f"ringrift: {printable_lines(message)}\n")
 
 
 class Subscription(Generic[T]):

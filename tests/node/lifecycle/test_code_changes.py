@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 import trio
+from trio.testing import MockClock
 
 from ringrift.node.lifecycle import self_test
 from ringrift.node.lifecycle.environment.installation import Fingerprint, InstallationMonitor
@@ -32,8 +33,9 @@ def test_fingerprint_follows_content_and_library_versions(tmp_path: Path) -> Non
     assert fingerprint() != original
 
 
-@pytest.mark.usefixtures("autojump_clock")
-async def test_upgrade_waits_for_a_stable_working_installation(nursery: trio.Nursery) -> None:
+async def test_upgrade_waits_for_a_stable_working_installation(
+    nursery: trio.Nursery, autojump_clock: MockClock
+) -> None:
     installed, error, tested = "old", "missing dependency", []
 
     async def run_test() -> str | None:

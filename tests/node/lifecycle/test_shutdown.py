@@ -6,17 +6,16 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 from starlette.types import Message
+from trio.testing import MockClock
 
 from ringrift.node.lifecycle.shutdown import REQUEST_TIMEOUT_S, RequestTracker, step_down
 from tests.node.raft.test_voters import ADD, cluster, session_of
 from tests.node.virtual_clock import VirtualClock
 
-pytestmark = pytest.mark.usefixtures("autojump_clock")
-
 
 @pytest.mark.parametrize(("duration_s", "messages"), [(2, 2), (3600, 0)])
 async def test_drain_waits_a_limited_time_for_responses(
-    nursery: trio.Nursery, duration_s: float, messages: int
+    nursery: trio.Nursery, autojump_clock: MockClock, duration_s: float, messages: int
 ) -> None:
     sent: list[Message] = []
 
@@ -37,7 +36,9 @@ async def test_drain_waits_a_limited_time_for_responses(
     assert len(sent) == messages
 
 
-async def test_last_follower_has_applied_everything_when_the_leader_exits() -> None:
+async def test_last_follower_has_applied_everything_when_the_leader_exits(
+    autojump_clock: MockClock,
+) -> None:
     async with cluster() as machines:
         leader = await machines.leader()
         stopped, follower = sorted(machines.voters.keys() - {leader.node_id})
