@@ -75,7 +75,7 @@ def read_bounded(path: Path, max_bytes: int, *, pipes: bool = False) -> bytes:
 
 def too_large(max_bytes: int, path: Path | None = None) -> UnsuitableFileError:
     """Return the error for a file that exceeds `max_bytes`."""
-    return UnsuitableFileError(f"file is too large (the limit is {format_size(max_bytes)})", path)
+    return UnsuitableFileError(f"file is too large; the limit is {format_size(max_bytes)}", path)
 
 
 def format_size(size: int) -> str:

@@ -2,6 +2,7 @@
 
 import os
 import sys
+import time
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -27,6 +28,8 @@ if TYPE_CHECKING:
     from ringrift.train.brought import Found, Games, Network
 
 MAX_SOURCE_CHARS = 200
+PROGRESS_INTERVAL_S = 30.0
+"""Time between progress lines for a directory when standard error is not a terminal."""
 
 
 def import_files(
@@ -118,9 +121,14 @@ class _Batch:
         from ringrift.train.brought import BroughtError, UnfinishedWorkError, look_into
 
         seen: dict[str, Path] = {}
+        next_report = time.monotonic() + PROGRESS_INTERVAL_S
         for number, path in enumerate(self._origins, start=1):
+            progress = f"Checking file {number} of {len(self._origins)}"
             if sys.stderr.isatty():
-                print(f"Checking file {number} of {len(self._origins)}", end="\r", file=sys.stderr)
+                print(progress, end="\r", file=sys.stderr)
+            elif not self._origins[path].explicit and time.monotonic() >= next_report:
+                print(progress, file=sys.stderr)
+                next_report = time.monotonic() + PROGRESS_INTERVAL_S
             try:
                 found = look_into(path)
             except UnfinishedWorkError as error:

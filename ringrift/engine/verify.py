@@ -234,6 +234,8 @@ def verify_file(path: Path, progress: Progress) -> Report:
         raise _bad_file(path, f"lacks {error} on line {at}") from error
     except EngineError as error:
         raise EngineError(f"file {path}, line {at}: {error}") from error
+    except ValueError as error:  # such as an integer with thousands of digits
+        raise _bad_file(path, f"has an invalid value on line {at}") from error
     if at == 0:
         raise _bad_file(path, "is empty")
     return report

@@ -132,7 +132,7 @@ def test_a_model_of_another_board_is_refused(
     )
     model = save_weights(tmp_path, network, info).path
     assert "square8_2p" in refused(capsys, out=tmp_path / "out", games=1, model=model, **SMALL)
-    assert list((tmp_path / "out").iterdir()) == []
+    assert not (tmp_path / "out").exists()
 
 
 def test_a_full_disk_is_one_sentence(
