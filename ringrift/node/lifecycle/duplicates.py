@@ -29,6 +29,7 @@ from ringrift.node.runtime.disk import RealDisk, write_atomically
 from ringrift.node.runtime.loops import Pulse
 from ringrift.node.state.members import Boot
 from ringrift.node.state.state import ClusterState
+from ringrift.wire.decoding import json_decoder
 from ringrift.wire.views import Advice, FixStep
 
 CHECK_INTERVAL_S = 1.0
@@ -98,7 +99,7 @@ async def find_witness(
         # Older peers have no such route.
         with clock.at_most(REQUEST_TIMEOUT_S), suppress(RenewalError, msgspec.DecodeError):
             body = await ask(peer, addresses[0], "GET", "/contact", b"")
-            heard_s = msgspec.json.decode(body, type=Contact).heard_s
+            heard_s = json_decoder(Contact).decode(body).heard_s
             if heard_s is not None and heard_s < within_s:
                 return peer
     return None
@@ -164,7 +165,7 @@ class DuplicateCheck:
         path = self.data.resolve()
         here = Location(self.node, socket.gethostname(), str(path), path.stat().st_ino)
         try:
-            return here, msgspec.json.decode((path / LOCATION_FILE).read_bytes(), type=Location)
+            return here, json_decoder(Location).decode((path / LOCATION_FILE).read_bytes())
         except (OSError, ValueError, msgspec.DecodeError):
             return here, None
 
