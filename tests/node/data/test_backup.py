@@ -9,6 +9,8 @@ import pytest
 import trio
 from cluster_support import joins
 
+from ringrift.node.backups import Backups
+from ringrift.node.data.backup.fallback import LOOP_NAME
 from ringrift.node.data.backup.policy import expired_snapshots
 from ringrift.node.data.backup.receipt import RECEIPT_FILE, DestinationLostError
 from ringrift.node.data.backup.repository import Repository
@@ -18,10 +20,12 @@ from ringrift.node.data.backup.store import BackupError
 from ringrift.node.data.blobs import BlobError, BlobStore
 from ringrift.node.data.copies import Wanted, superfluous
 from ringrift.node.runtime.loops import LoopRecord, Pulse
+from ringrift.node.runtime.settings import Settings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import NEWEST
 from ringrift.node.worker.workplace import BlobLostError
 from ringrift.wire.backup import BackupRequest
+from ringrift.wire.peer import SoftState
 from tests.node.backup_site import FILE_BYTES, Site, damage, is_intact
 
 
@@ -177,6 +181,15 @@ def test_node_recovers_a_file_that_another_node_lost(site: Site) -> None:
     site.recover()
     assert champion in site.state.networks_at_hand(frozenset({"m"}))
     assert is_intact(site.blobs.path(champion))
+
+
+def test_leader_without_a_backup_waits_for_a_live_nodes_recovery(site: Site) -> None:
+    dead, gossip = set(), {"m": SimpleNamespace(state=SoftState(sick_loops=(LOOP_NAME,)))}
+    cluster = SimpleNamespace(fetch=None, dead=lambda: dead, soft_states=lambda: gossip)
+    leader = Backups(SimpleNamespace(settings=Settings("test")), cluster, site.propose, set)
+    assert leader.recovery_is_pending()
+    dead.add("m")
+    assert not leader.recovery_is_pending()
 
 
 async def test_service_reports_a_lost_destination_and_resumes(site: Site, autojump_clock) -> None:
