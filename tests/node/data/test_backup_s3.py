@@ -115,6 +115,9 @@ def test_requests_use_the_proxy(site: Site, bucket: FaultyS3) -> None:
     with pytest.raises(BackupError):
         open_destination(site.settings, site.environment, parse_proxy(bucket.url)).files()
     assert bucket.proxied
+    socks = parse_proxy(bucket.url.replace("http", "socks5"))
+    with pytest.raises(BackupUsageError):
+        open_destination(site.settings, site.environment, socks)
 
 
 @pytest.mark.parametrize(

@@ -62,6 +62,10 @@ class BucketStore:
             "timeout": timedelta(days=1),
         }
         if proxy is not None:
+            if proxy.scheme != "http":
+                raise BackupUsageError(
+                    "S3 backups cannot use a SOCKS proxy: set peers.proxy to an http:// proxy"
+                )
             options["proxy_url"] = proxy.secret_url()
 
         def connect(read_timeout: timedelta) -> S3Store:
