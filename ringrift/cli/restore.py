@@ -185,7 +185,7 @@ class _Restore:
         if self._resume(key):
             return
         if self._flags.replace or not self._paths.identity.exists():
-            self._create(snapshot, from_members=False)
+            self._create(snapshot)
             return
         state = state_containing(self._paths, snapshot, exact=selector is not None)
         print("The node already has this state or a later one, so only files are restored.")
@@ -195,7 +195,7 @@ class _Restore:
         """Replace the node's state with a snapshot."""
         check_root(snapshot, self._options.root)
         if not self._resume(SnapshotId(snapshot.incarnation, snapshot.state.index)):
-            self._create(snapshot, from_members=self._catalog is None)
+            self._create(snapshot)
 
     def read(self, key: SnapshotId) -> Snapshot:
         """Read a snapshot from the backup, or exit and offer an older snapshot."""
@@ -237,12 +237,11 @@ class _Restore:
         if self._flags.replace and not intent.pending(self._paths):
             return False
         print("This snapshot is already restored here; verifying its files.")
-        from_members = self._catalog is None and journal.rejoin is not None
-        self._fetch(survey(self._paths).state, None, from_members=from_members)
+        self._fetch(survey(self._paths).state, None)
         self._finish(journal)
         return True
 
-    def _create(self, snapshot: Snapshot, *, from_members: bool) -> None:
+    def _create(self, snapshot: Snapshot) -> None:
         paths, state = self._paths, snapshot.state
         now = dt.datetime.now(dt.UTC)
         plan = plan_restore(paths, snapshot, self._options, secrets.token_hex(16), now)
@@ -261,27 +260,25 @@ class _Restore:
         confirm_cluster(self._flags.confirm, previous)
         intent.record(paths, "restore")
         key = SnapshotId(snapshot.incarnation, state.index)
-        self._fetch(state, key, from_members=from_members and plan.rejoin is not None)
+        self._fetch(state, key)
         journal, moved = commit(plan, int(time.time() * 1000))
         if moved is not None:
             print(printable(f"Moved the previous node's files to {moved}."))
         self._finish(journal)
 
-    def _fetch(
-        self, state: ClusterState, key: SnapshotId | None, *, from_members: bool = False
-    ) -> None:
-        """Restore the files or exit. With `from_members`, rejoining members may supply them."""
+    def _fetch(self, state: ClusterState, key: SnapshotId | None) -> None:
+        """Restore the files or exit. A snapshot outside a backup promises only the state."""
         repository = None if self._catalog is None else self._catalog.repository
         failures = restore_files(self._paths, state, repository, show_progress)
         needed = list(state.needed_files())
         print(f"{len(needed) - len(failures)} of {len(needed)} files are present and verified.")
         if not failures:
             return
-        unheld = [file for file in needed if file.sha256 in failures and not file.holders]
-        if from_members and not unheld:
+        if repository is None:
             warn(
-                f"{len(failures)} game and model files are only on other members, and are "
-                "unavailable until those members rejoin. If they are gone, use `ringrift restore`."
+                f"only the state is restored; {len(failures)} game and model files are missing. "
+                f"Before starting the node, copy another node's blobs/ to {self._paths.blobs}, "
+                "unless members that hold the files will rejoin."
             )
             return
         print_errors(list(failures.values()))

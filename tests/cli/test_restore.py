@@ -19,7 +19,7 @@ from ringrift.node.data.blobs import BlobStore
 from ringrift.node.lifecycle import intent
 from ringrift.node.lifecycle.recovery import settle, survey
 from ringrift.node.net import certificates
-from ringrift.node.runtime.directory import NodePaths
+from ringrift.node.runtime.directory import Identity, NodePaths, write_identity
 from ringrift.node.state.formats import NEWEST
 from tests.node.backup_site import Site, cli, damage
 
@@ -157,13 +157,37 @@ def test_older_snapshot_is_offered(site: Site, victim: str, code: int) -> None:
     assert restored_games() == 64
 
 
-def test_snapshot_without_files_needs_allow_missing(site: Site) -> None:
+def test_snapshot_without_files_warns(site: Site) -> None:
     shutil.copy(site.nas / site.latest.name, "saved")
-    run(1, *SNAPSHOT_RESTORE, "saved", *TARGET)
-    assert_unfinished()
-    run(0, *SNAPSHOT_RESTORE, "saved", "--allow-missing", *TARGET)
-    run(1, *SNAPSHOT_RESTORE, "saved", *TARGET)
+    assert "Warning" in run(0, *SNAPSHOT_RESTORE, "saved", *TARGET)
     run(0, "restore", "nas", *TARGET)
+    assert BlobStore(NEW.blobs).names() == site.blobs.names()
+
+
+def test_missing_files_must_be_accepted(site: Site) -> None:
+    shutil.rmtree(site.nas / "files")
+    run(1, "restore", "nas", *TARGET)
+    assert_unfinished()
+    run(0, "restore", "nas", "--allow-missing", *TARGET)
+    run(1, "restore", "nas", *TARGET)
+
+
+def test_standalone_predecessor_is_revoked_and_its_work_requeued(site: Site) -> None:
+    item = site.ledger.add()
+    site.ledger.claim()
+    site.back_up()
+    run(0, "restore", "nas", *TARGET)
+    state = survey(NEW).state
+    assert tuple(row.id for row in state.members.machines()) == state.voters
+    assert state.work.rows[item].state == "pending"
+
+
+def test_snapshot_restores_a_node_that_lost_its_log(site: Site) -> None:
+    write_identity(site.paths, Identity("n", site.cluster, 1))
+    shutil.copy(site.nas / site.latest.name, "saved")
+    site.paths.data.rename(NEW.data)
+    run(0, *SNAPSHOT_RESTORE, "saved", *TARGET)
+    assert restored_games() == 64 and survey(NEW).identity.node_id == "n"
 
 
 def test_second_run_repairs_local_files(site: Site) -> None:

@@ -38,11 +38,13 @@ from ringrift.node.raft.ready import HardState, Origin, Ready
 from ringrift.node.raft.storage import Storage, forget, found_empty, read_vote
 from ringrift.node.runtime.directory import Identity, NodePaths, read_identity, write_identity
 from ringrift.node.runtime.disk import Disk, DiskFullError, RealDisk, write_atomically
+from ringrift.node.state.apply_members import revoke_member
 from ringrift.node.state.charter import AuditLine
-from ringrift.node.state.commands import ChangeVoters, CommandError, encode_command
+from ringrift.node.state.commands import ChangeVoters, CommandError, RevokeMember, encode_command
 from ringrift.node.state.members import MACHINES, Member
 from ringrift.node.state.results import Refused
 from ringrift.node.state.state import ClusterState
+from ringrift.node.state.tables import LogPosition, Tables
 from ringrift.train.artifacts import fsync_path
 from ringrift.wire.join import Place, Rejoin
 from ringrift.wire.raft import NO_SESSION, Entry
@@ -442,6 +444,8 @@ def found_next(
     key = None if credentials is None else credentials.subject.fingerprint
     founder = Founder(me.node_id, me.node_id.rpartition("-")[0] or me.node_id, key, settler.vouched)
     found_anew(state, founder, basis.old, new, basis.how, now_ms)
+    if state.members.is_open:
+        _revoke_predecessors(state, me.node_id, now_ms)
     # A directory put back from a copy may have counted fewer boots than the cluster has seen.
     boot = max(me.boot, state.members.rows[me.node_id].boot)
     identity = replace(me, incarnation=new, boot=boot, votes=True)
@@ -451,6 +455,15 @@ def found_next(
     lay_beside(settler.paths, identity, state, founding_entry(state, founder, term, now_ms))
     become(settler.paths, identity)
     return rejoin
+
+
+def _revoke_predecessors(state: ClusterState, node: str, now_ms: int) -> None:
+    """Revoke the standalone nodes that `node` replaces. Without credentials, they cannot rejoin."""
+    tables = Tables(*(getattr(state, name) for name in Tables._fields))
+    position = LogPosition(state.index, now_ms, None, state.voters, node)
+    for row in list(state.members.machines()):
+        if row.id != node:
+            revoke_member(tables, RevokeMember(member=row.id, by=node), position)
 
 
 def _places(state: ClusterState, node: str, at: Sequence[Place]) -> tuple[Place, ...]:

@@ -21,7 +21,8 @@ JOURNAL_FILE = "restore.json"
 REPLACED_PREFIX = "replaced-"
 _STAGED_LOG = re.compile(r"log\.(draft|[0-9a-f]{32})")
 _HARMLESS = re.compile(
-    rf"\..*|lost\+found|{REPLACED_PREFIX}\d+|(node|sentinel)\..*|.*\.(tmp|pem|toml|snap|log|out)"
+    rf"\..*|lost\+found|{REPLACED_PREFIX}\d+|(node|sentinel|up|stranded)\..*"
+    r"|incomplete-log-\d+|.*\.(tmp|pem|toml|snap|log|out)"
 )
 
 
