@@ -74,7 +74,7 @@ def test_twelve(make_dashboard, source, snap_compare: Compare, size) -> None:
 @pytest.mark.parametrize("size", SIZES, ids=lambda size: f"{size[0]}x{size[1]}")
 def test_calm(make_dashboard, source, snap_compare: Compare, size) -> None:
     well = change(dashboard.HEALTH, score=1.0, level="HEALTHY")
-    source.now = change(dashboard.CLUSTER, problems=(), health=well)
+    source.now = change(dashboard.CLUSTER, problems=(), health=well, healthy=True)
     assert snap_compare(make_dashboard(), terminal_size=size, run_before=_settle)
 
 

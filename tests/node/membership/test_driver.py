@@ -152,3 +152,16 @@ async def test_messages_without_room_are_counted_and_not_mourned(
         await trio.sleep(20)
         for name in here.rows:
             assert here.statuses(name) == {"alive"}
+
+
+async def test_only_missing_voters_make_a_partition(autojump_clock: MockClock) -> None:
+    async with street() as here:
+        await trio.sleep(5)
+        here.kill("far")
+        here.kill("v3")
+        await trio.sleep(60)
+        heard_s = here.drivers["v1"].heard_s()
+        assert here.records["v1"].well and heard_s["v2"] < 1.1 < heard_s["v3"]
+        here.kill("v2")
+        await trio.sleep(120)
+        assert not here.records["v1"].well
