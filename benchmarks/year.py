@@ -348,7 +348,6 @@ def start_s(state: ClusterState) -> float:
         profile.write_text("[worker]\nkinds = ['evaluation']\n[node]\ndisk_floor_bytes = 0\n")
         subprocess.run(
             [*ringrift, "operator", "snapshot", "restore", folder / "state", "--name", "after",
-             "--allow-missing",
              "--confirm", INCARNATION[:8], "--profile", profile, "--data", folder / "d"],
             check=True, stdout=subprocess.DEVNULL,
         )  # fmt: skip
