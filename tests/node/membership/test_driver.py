@@ -105,7 +105,7 @@ async def test_nodes_see_each_other_and_how_each_is(autojump_clock: MockClock) -
             assert here.statuses(name) == {"alive"}
         for name, driver in here.drivers.items():
             told = here.records[name]
-            assert (told.well, told.reason, told.figures["ill_health"]) == (True, "stable", 0)
+            assert (told.well, told.figures["alive"], told.figures["ill_health"]) == (True, 3, 0)
             seen = driver.soft_states()
             assert seen.keys() == here.rows.keys()
             for one in seen.values():
