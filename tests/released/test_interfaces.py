@@ -90,7 +90,7 @@ def test_running_node_serves_released_routes_and_metrics():
         site = Site(Path(directory))
         shutil.copytree(HERE / "laptop", site.data)
         with site.client, site.running("ringrift.node.lifecycle.sentinel"):
-            site.until(lambda status: bool(status.leader_id and status.configs and status.health))
+            site.until(lambda status: status.readiness == "ready" and bool(status.configs))
             for route in (*VIEWS, "node /health", "sentinel /health"):
                 top_level = {path for path in released(f"http {route} ") if "." not in path}
                 assert top_level <= get(route).json().keys(), route
