@@ -131,7 +131,8 @@ class ClusterServices:
         peers.router.connect_gossip(self._gossip)
         self.standings, self.soft_states = self._gossip.standings, self._gossip.soft_states
         self.heard_s = self._gossip.heard_s
-        self.witness = partial(find_witness, peers.wanted, partial(ask_node, peers), clock)
+        self._ask_node = partial(ask_node, peers, proxy=peers.address.proxy)
+        self.witness = partial(find_witness, peers.wanted, self._ask_node, clock)
         self._divergence = StateDivergence(identity.node_id, replica, self.soft_states, clock)
         self._fetcher = Fetcher(
             base.blobs,
@@ -257,7 +258,7 @@ class ClusterServices:
             peers,
             base.paths.tls,
             self._state,
-            partial(ask_node, peers, proxy=peers.address.proxy),
+            self._ask_node,
             self._utc,
             base.clock,
             base.blocking,
