@@ -23,7 +23,7 @@ from ringrift.node.runtime.directory import Identity, NodePaths, write_identity
 from ringrift.node.runtime.disk import RealDisk
 from ringrift.node.runtime.loops import Pulse, Wakeup
 from ringrift.node.state.state import ClusterState
-from ringrift.wire.views import Figure
+from ringrift.wire.views import Advice, Figure, FixStep
 
 CHECK_S = 1.0
 SILENCE_S = 10.0
@@ -76,11 +76,12 @@ class RoleChange:
     async def run(self, pulse: Pulse) -> None:
         """Compare until cancelled."""
         me, before, since = self.identity, -1, self.clock.now()
+        advice = _damaged_log_advice(me.node_id)
         while True:
             state = self.replica.state
             agreed, index = as_agreed(me, state), state.index
             since = since if index == before else self.clock.now()
-            pulse.ran({"timing": me.timing}, self._report(), well=not self.damage)
+            pulse.ran({"timing": me.timing}, self._report(), well=not self.damage, advice=advice)
             if agreed != me:
                 # Where this node's own vote is what is missing, nobody may lead to be asked: it
                 # goes by what it has been sent, once nothing more comes.
@@ -131,6 +132,19 @@ class RoleChange:
             return f"without its vote: {self.damage} Better, {remedy(self.identity.node_id)}"
         votes = "with a vote" if self.identity.votes else "without a vote"
         return f"{votes}, {self.identity.timing} timing"
+
+
+def _damaged_log_advice(node: str) -> Advice:
+    set_role = ("operator", "role", node)
+    return Advice(
+        kind="log_lost",
+        what="the Raft log is damaged or incomplete",
+        so="the node does not vote",
+        fix=(
+            FixStep(text="Make it a non-voter", command=(*set_role, "node"), voter=True),
+            FixStep(text="After it restarts, promote it", command=(*set_role, "voter"), voter=True),
+        ),
+    )
 
 
 def remedy(node: str) -> str:

@@ -82,7 +82,7 @@ def _diagnose(path: Path, kind: Kind, access: int) -> tuple[str, str] | None:
         status = path.stat()
         if not _has_kind(status.st_mode, kind):
             aside = shlex.quote(f"{path}.moved")
-            return f"{path} is not a {kind}", f"Move it out of the way: mv {quoted} {aside}"
+            return f"{path} is not a {kind}", f"Move it out of the way with `mv {quoted} {aside}`."
         if os.access(path, access):
             return None
         if access & os.W_OK and os.statvfs(path).f_flag & os.ST_RDONLY:
@@ -96,8 +96,8 @@ def _diagnose(path: Path, kind: Kind, access: int) -> tuple[str, str] | None:
         return f"{path}: {error.strerror}", "Check the disk and the parent directories."
     cause = f"{path} is not {'writable' if os.access(path, access & ~os.W_OK) else 'readable'}"
     if status.st_uid != os.getuid():
-        return cause, f"Change its owner: sudo chown -RH {os.getuid()} {quoted}"
-    return cause, f"Restore its permissions: chmod -R u+rwX {quoted}"
+        return cause, f"Change its owner with `sudo chown -RH {os.getuid()} {quoted}`."
+    return cause, f"Restore its permissions with `chmod -R u+rwX {quoted}`."
 
 
 def _has_kind(mode: int, kind: Kind) -> bool:

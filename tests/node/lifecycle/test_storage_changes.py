@@ -153,7 +153,7 @@ def test_wrong_file_type_is_refused_with_a_working_fix(tmp_path: Path, setup: st
     shell(setup, paths.data)
     fault = find_unusable(paths, nested=True)
     assert fault is not None
-    shell(fault.fix.partition(": ")[2], tmp_path)
+    shell(fault.fix.split("`")[1], tmp_path)
     require_usable(paths)
 
 
