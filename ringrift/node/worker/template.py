@@ -44,7 +44,7 @@ class Template:
     async def _serve(self, pulse: Pulse) -> None:
         """Run the fork server until its socket file is removed. Running jobs outlive it."""
         command = (*PYTHON, "-m", "ringrift.train.template", SOCKET)
-        reason = None
+        reason = ""
         async with helper(command, self._directory) as process, trio.open_nursery() as nursery:
             assert process.stdout is not None
             if await process.stdout.receive_some(64):
@@ -53,5 +53,5 @@ class Template:
                 nursery.start_soon(file.cancel_when_lost, nursery.cancel_scope)
             reason = await last_words(process)
             nursery.cancel_scope.cancel()
-        if reason is not None:
+        if reason:
             raise TemplateError(reason)
