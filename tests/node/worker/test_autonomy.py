@@ -1,5 +1,6 @@
 """A node that nobody leads plays on, within bounds, and hands all of it in when somebody does."""
 
+import hashlib
 import sys
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
@@ -186,7 +187,7 @@ async def test_a_leader_that_goes_before_all_is_handed_over_stops_nothing(tmp_pa
 
 async def test_it_plays_by_weights_that_are_here_and_says_when_they_are_not(tmp_path: Path) -> None:
     here = Site(tmp_path)
-    model = here.ledger.publish(5)
+    model = here.ledger.publish(int(hashlib.sha256(b"weights").hexdigest(), 16))
     here.ledger.do(c.SetGenerator(config=CONFIG, model=model, reason="new"))
     async with here.playing():
         await here.says("the weights of no generator are here")
