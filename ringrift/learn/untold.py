@@ -92,7 +92,7 @@ def _fits(state: ClusterState, progress: Progress, at_s: float) -> list[tuple[in
     # Where games come fast, the next one is queued before this one is seen to have failed.
     begun = next((item for item in fits if _rows_seen(item) >= (progress.fitting or 0)), None)
     if begun is not None and not begun.live:
-        reason = begun.error or f"training #{begun.id} was {begun.state}"
+        reason = str(begun.error or f"training #{begun.id} was {begun.state}")
         told.append((begun.id, Unfit(f"training failed: {reason}", at_s)))
     return told
 
@@ -140,7 +140,7 @@ def _decisions(state: ClusterState, progress: Progress, at_s: float) -> list[Eve
         if item.state == "failed" and isinstance(work, EvaluationWork):
             candidate = open_ones.get(work.candidate)
             if candidate is not None and candidate.unplayed is None:
-                told.append(Unplayed(work.candidate, work.opponent, item.error or "", at_s))
+                told.append(Unplayed(work.candidate, work.opponent, str(item.error or ""), at_s))
     for model in state.models.of(progress.settings.config):
         verdict = model.verdict
         if verdict is not None and (model.sha256 in open_ones or _is_new(model, progress)):
@@ -152,7 +152,7 @@ def _decisions(state: ClusterState, progress: Progress, at_s: float) -> list[Eve
                     against=verdict.against,
                     checks=checks,
                     at_s=at_s,
-                    reason=verdict.reason,
+                    reason=str(verdict.reason),
                 )
             )
     return told

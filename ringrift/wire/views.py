@@ -591,6 +591,8 @@ class ErrorView(View, frozen=True):
     """The body of every 4xx and 5xx: one sentence that names the field and the fix."""
 
     error: str
+    code: str | None = None
+    """A stable result code if the state machine refused the request, such as `token_used`."""
 
 
 class SentinelView(View, frozen=True):

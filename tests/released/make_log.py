@@ -200,6 +200,19 @@ def safe_operations() -> list[Entry]:
     return log.entries
 
 
+def result_codes() -> list[Entry]:
+    """Format 11: result codes and setting history, after rows that format 10 stored as text."""
+    log = Transcript(10)
+    log.set_voters("n")
+    log.do(c.ShareSettings(values=(("pipeline.batch_size", "32"),), by="n"))
+    log.join("n", supports=11)
+    log.do(c.RaiseFormat(format=11, by="n"))
+    log.do(c.ShareSettings(values=(("pipeline.batch_size", "16"),), by="n"))
+    log.do(c.ExpireClaim(item=log.add(attempts=1), claim=log.claim().claim))
+    rollback(log)
+    return log.entries
+
+
 def write_entries(directory: Path, entries: list[Entry]) -> None:
     disk = RealDisk(directory)
     found_empty(disk, INCARNATION, "n")
@@ -242,6 +255,6 @@ if __name__ == "__main__":
     later = {
         "format-2": pieces, "format-3": files, "format-4": imports, "format-5": devices,
         "format-6": measures, "format-7": architectures, "format-8": ends, "format-9": outlooks,
-        "format-10": safe_operations,
+        "format-10": safe_operations, "format-11": result_codes,
     }  # fmt: skip
     write_entries(made, later[made.name]()) if made.name in later else main(made)

@@ -434,6 +434,15 @@ def dropped_games(log: Transcript) -> None:
         log.do(c.ScheduleRetirement(config=config, through=through))
 
 
+@since(1)
+def repeated_format_and_revoked_id(log: Transcript) -> None:
+    log.do(c.RaiseFormat(format=log.format, by="n"))
+    log.join("m")
+    log.do(c.RevokeMember(member="m", by="n"))
+    log.do(c.CreateToken(token=sha(1), role="node", lifetime_s=9, member="m", by="n"))
+    log.do(c.AdmitMember(token=sha(1), member="m", name="m", key=sha(2), by="n"))
+
+
 def record() -> None:
     """Record new scenarios and new formats. Refuse to change anything already recorded."""
     for scenario, first_format in FIRST_FORMAT.items():

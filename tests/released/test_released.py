@@ -23,6 +23,7 @@ from ringrift.node.data.blobs import BlobStore
 from ringrift.node.data.history import History
 from ringrift.node.lifecycle.backup import load
 from ringrift.node.lifecycle.recovery import survey
+from ringrift.node.net.settings import settings_view
 from ringrift.node.raft.autopilot import next_format
 from ringrift.node.raft.log import Log
 from ringrift.node.raft.proposer import Proposer
@@ -31,8 +32,10 @@ from ringrift.node.raft.storage import Recovered, Storage
 from ringrift.node.runtime.clock import SystemClock
 from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.runtime.disk import RealDisk
+from ringrift.node.runtime.settings import Settings
 from ringrift.node.state import formats
 from ringrift.node.state.commands import JoinMember, decode_command, encode_command
+from ringrift.node.state.messages import Message
 from ringrift.node.state.models import Imported
 from ringrift.node.state.results import Done
 from ringrift.node.state.snapshot import Loader
@@ -195,6 +198,18 @@ def test_format_10_log_replays_to_the_same_state(tmp_path: Path) -> None:
     assert [row.id for row in state.members.rows.values() if row.left] == ["o"]
     assert [token.uses for token in state.tokens.rows.values()] == [2]
     assert state.digest() == "8609d12c2294b35d81d8b21e2a3d45d3b667a056ef8b8bb5460657b4a29ec1b4"
+
+
+def test_format_11_log_keeps_earlier_text_and_setting_history(tmp_path: Path) -> None:
+    found = opened("format-11", tmp_path)
+    state = found.state
+    for entry in found.entries:
+        state.apply(entry)
+    state.check()
+    assert {type(line.result) for line in state.audit.rows.values()} == {str, Message}
+    views = {view.name: view for view in settings_view(state, Settings(profile="")).settings}
+    assert [change.value for change in views["pipeline.batch_size"].history] == ["16", "32"]
+    assert state.digest() == "482897de059748520c5dcd29e28c4913179c6e2e0441be3571d4051eae2555ad"
 
 
 def test_a_voters_directory_opens_with_snapshot_and_tail(tmp_path: Path) -> None:

@@ -2,6 +2,7 @@
 
 import ast
 import re
+import string
 import sys
 import typing
 from collections.abc import Iterator
@@ -12,7 +13,7 @@ import pytest
 from scenarios import FIRST_FORMAT, transcript_path
 from transcript import RestoringTranscript, Transcript, render, run
 
-from ringrift.node.state import commands, formats
+from ringrift.node.state import commands, formats, legacy_messages, messages
 from ringrift.node.state.table import row_bytes
 
 STATE_PACKAGE = Path(formats.__file__).parent
@@ -20,6 +21,8 @@ STATE_PACKAGE = Path(formats.__file__).parent
 # Modules, classes, functions and constants whose strings never reach a row.
 UNSTORED_SCOPES = {
     "snapshot.py",
+    "messages.py",
+    "legacy_messages.py",  # Pinned by the transcripts, because every code is reached.
     "SINCE",
     "FormatError",
     "_needed_for",
@@ -34,15 +37,10 @@ UNSTORED_STRINGS = {
     "big",
     "deterministic",
     # Used only in events.
-    "{} started anew",
+    "{} restarted",
+    "another voter",
     "{} was revoked",
     "it is the champion",
-    # Results of commands that are never audited.
-    "session {} is open",
-    "{} items are claimed",
-    "shard {} is kept",
-    # Unreachable: an unknown item is refused earlier.
-    "Work item {} is not known.",
 }
 
 each_scenario = pytest.mark.parametrize("scenario", FIRST_FORMAT)
@@ -83,6 +81,28 @@ def test_every_string_in_the_state_package_is_pinned():
     advice = "Add a scenario that stores each string, or list it as unstored:"
     assert not unpinned, "\n".join([advice, *unpinned])
     assert exempt == UNSTORED_STRINGS
+
+
+def test_rewording_a_message_changes_no_digest(monkeypatch):
+    before = [run(scenario, formats.NEWEST) for scenario in FIRST_FORMAT]
+    monkeypatch.setattr(messages, "TEMPLATES", dict.fromkeys(messages.TEMPLATES, "reworded"))
+    assert [run(scenario, formats.NEWEST) for scenario in FIRST_FORMAT] == before
+
+
+def test_every_code_has_a_template_that_uses_only_its_arguments(monkeypatch):
+    created, create = {}, messages.Message.of
+
+    def record(code, /, **arguments):
+        created[code] = set(arguments)
+        return create(code, **arguments)
+
+    monkeypatch.setattr(messages.Message, "of", record)
+    for scenario in FIRST_FORMAT:
+        run(scenario, formats.NEWEST)
+    assert created.keys() == messages.TEMPLATES.keys() >= legacy_messages.TEMPLATES.keys()
+    for code, template in messages.TEMPLATES.items():
+        fields = {name for _, name, _, _ in string.Formatter().parse(template) if name}
+        assert fields <= created[code], code
 
 
 def trace_scenarios() -> tuple[str, set[tuple[str, int]]]:

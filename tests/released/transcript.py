@@ -18,6 +18,11 @@ from ringrift.node.state.state import ClusterState
 from ringrift.wire.raft import Entry
 
 
+def stored(text) -> str:
+    """Return text as it is stored, so that rewording a message template changes no transcript."""
+    return text if isinstance(text, str) else msgspec.json.encode(text).decode()
+
+
 class Transcript(Ledger):
     """A ledger that records each command's result, audit line, work errors and state digest.
 
@@ -72,10 +77,10 @@ class Transcript(Ledger):
         tag, result = command.__struct_config__.tag, msgspec.json.encode(applied.result).decode()
         self.lines.append(f"{index:3} {self.state.digest()[:12]} {tag} {result}")
         if audit := self.state.audit.rows.get(index):
-            self.lines.append(f"      audit: {audit.action} -> {audit.result}")
+            self.lines.append(f"      audit: {audit.action} -> {stored(audit.result)}")
         for number, item in sorted(self.state.work.rows.items()):
             if item.error not in (None, self._errors.get(number)):
-                self.lines.append(f"      error of #{number}: {item.error}")
+                self.lines.append(f"      error of #{number}: {stored(item.error)}")
             self._errors[number] = item.error
         return applied
 

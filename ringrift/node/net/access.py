@@ -51,13 +51,13 @@ BODY_S = 10.0
 class RequestError(Exception):
     """A request that is refused with this status and this one sentence."""
 
-    def __init__(self, status: int, sentence: str) -> None:
+    def __init__(self, status: int, sentence: str, code: str | None = None) -> None:
         super().__init__(sentence)
-        self.status = status
+        self.status, self.code = status, code
 
 
-def error_response(status: int, sentence: str) -> Response:
-    return json_response(ErrorView(error=sentence), status)
+def error_response(status: int, sentence: str, code: str | None = None) -> Response:
+    return json_response(ErrorView(error=sentence, code=code), status)
 
 
 def json_response(body: object, status: int = 200) -> Response:

@@ -28,7 +28,7 @@ from ringrift.node.runtime.clock import Clock
 from ringrift.node.runtime.settings import Settings
 from ringrift.node.state import commands, formats
 from ringrift.node.state.commands import AddWork, Command, CommandError
-from ringrift.node.state.results import Done, Queued, Refused, told
+from ringrift.node.state.results import Done, Queued, Refused, message_of
 from ringrift.node.state.shards import ShardFacts
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import EvaluationWork, kind_of
@@ -295,9 +295,9 @@ def _reply(command: Command, proposed: Proposed) -> ActionReply:
             what = f"{kind_of(command.payload)} of {command.config} is queued as #{item}"
             return ActionReply(proposed.index, what)
         case Done() | Queued() as result:
-            return ActionReply(proposed.index, told(result))
-        case Refused(reason=reason):
-            raise RequestError(409, reason)
+            return ActionReply(proposed.index, str(message_of(result)))
+        case Refused(reason=reason, code=code):
+            raise RequestError(409, reason, code)
         case result:
             raise TypeError(f"an action was answered with {type(result).__name__}")
 

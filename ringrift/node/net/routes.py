@@ -303,7 +303,9 @@ def audit_route(state: Callable[[], ClusterState]) -> Route:
                 at=line.at_ms / 1000,
                 by=line.actor,
                 action=line.action,
-                result=mark_truncation(line.result),
+                result=mark_truncation(line.result)
+                if isinstance(line.result, str)
+                else str(line.result),
                 refused=line.refused,
             )
             for index, line in state().audit.newest(limit)
@@ -440,7 +442,7 @@ def _ready(picture: T | None) -> T:
 
 async def _refuse(request: Request, error: Exception) -> Response:
     assert isinstance(error, RequestError)
-    return error_response(error.status, str(error))
+    return error_response(error.status, str(error), error.code)
 
 
 async def _refuse_http(request: Request, error: Exception) -> Response:

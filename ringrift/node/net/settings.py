@@ -1,7 +1,7 @@
 """Shows by which settings the cluster goes, what each means, and who changed it.
 
-The last change of a setting is in its row of the state. Those before it are read from the audit,
-which keeps only the beginning of a long line: what is lost there is shown as not known.
+From format 11 each setting stores its own history. Earlier changes are reconstructed from the audit
+log, which truncates long lines, so some of their values are unknown.
 """
 
 import ast
@@ -69,7 +69,7 @@ def _given(state: ClusterState) -> list[_Given]:
     lines = [
         (index, line)
         for index, line in state.audit.after(0)
-        if line.action.startswith(_BEGIN) and not line.refused
+        if isinstance(line.result, str) and line.action.startswith(_BEGIN) and not line.refused
     ]
     return [_read(index, line) for index, line in lines[-MOST_LINES:]]
 
@@ -88,6 +88,24 @@ def _history(
     name: str, row: SharedSetting, given: Sequence[_Given]
 ) -> tuple[SettingChangeView, ...]:
     """The changes of a setting, newest first."""
+    if not row.history:
+        return _legacy_history(name, row, given)
+    recorded = [
+        SettingChangeView(index=it.index, at=it.at_ms / 1000, by=it.by, value=it.value)
+        for it in row.history
+    ]
+    earlier = [
+        SettingChangeView(index=line.index, at=line.at, by=line.by, value=line.values[name])
+        for line in given
+        if line.index < recorded[0].index and name in line.values
+    ]
+    return tuple(reversed([*earlier, *recorded]))
+
+
+def _legacy_history(
+    name: str, row: SharedSetting, given: Sequence[_Given]
+) -> tuple[SettingChangeView, ...]:
+    """Return the changes of a setting that was last changed before format 11, newest first."""
     at = next((line.at for line in given if line.index == row.index), None)
     last = SettingChangeView(index=row.index, at=at, by=row.by, value=row.value)
     if row.before is None:  # This is its first value.

@@ -169,7 +169,11 @@ def _model(
         age_s=max(0.0, (now_ms - model.at_ms) / 1000),
         rating=ratings.get(model.sha256, UNRATED),
         matches=tuple(_match(name, outcome) for name, outcome in sorted(model.matches.items())),
-        verdict=_shown(model.verdict, VerdictView | None),
+        verdict=_shown(
+            model.verdict
+            and msgspec.structs.replace(model.verdict, reason=str(model.verdict.reason)),
+            VerdictView | None,
+        ),
         training=None if model.training is None else _training(model.training),
         origin=_origin(model),
         promoted_s=tuple(max(0.0, (now_ms - at_ms) / 1000) for at_ms in promoted),
@@ -447,7 +451,7 @@ def work_view(item: Item, observed: Observed) -> WorkView:
         node=claim.node if claim is not None else None,
         claim=claim.index if claim is not None else None,
         summary=work_summary(item),
-        error=item.error,
+        error=None if item.error is None else str(item.error),
         target=item.target,
         age_s=observed.age_s(item.ended_at_ms or claimed_ms or item.queued_at_ms),
         progress=observed.progress.get(key) if key is not None else None,

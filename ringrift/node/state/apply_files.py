@@ -27,10 +27,10 @@ def register_shard(tables: Tables, command: c.RegisterShard, place: LogPosition)
     item = tables.work.rows.get(command.item)
     if item is not None and (item.config != facts.config or item.kind != "selfplay"):
         return Effect(
-            Refused(f"Work item {item.id} is {item.kind} of {item.config}, not its shard's maker.")
+            Refused.of("shard_item_mismatch", item=item.id, kind=item.kind, config=item.config)
         )
     if facts.config not in tables.configs.rows:
-        return Effect(Refused(f"Config {facts.config} is not in the cluster."))
+        return Effect(Refused.of("unknown_config", config=facts.config))
     late = tables.work.refusal(command.item, command.claim) is not None
     kept = tables.shards.register(
         Shard(
@@ -53,16 +53,10 @@ def import_games(tables: Tables, command: c.ImportGames, place: LogPosition) -> 
     facts, config = command.shard, command.shard.config
     if facts.sha256 in tables.shards.rows:
         if tables.shards.rows[facts.sha256].dropped:
-            undo = f"ringrift games undrop --run {facts.run_id}"
-            return Effect(Refused(f"These games were dropped. To use them again, run `{undo}`."))
-        return Effect(Refused(f"These games of {config} are here already."))
+            return Effect(Refused.of("games_were_dropped", run=facts.run_id))
+        return Effect(Refused.of("games_already_imported", config=config))
     if command.written_ms < tables.shards.remembered_since_ms(config):
-        return Effect(
-            Refused(
-                f"These games of {config} are so old that they may have counted here already; if "
-                "they are of another cluster, `touch` the file and import it again."
-            )
-        )
+        return Effect(Refused.of("games_too_old", config=config))
     kept = register_shard(tables, c.RegisterShard(item=0, claim=0, shard=facts), place)
     if isinstance(kept.result, Refused):
         return kept
@@ -75,18 +69,18 @@ def import_games(tables: Tables, command: c.ImportGames, place: LogPosition) -> 
     event = GamesImported(
         config=config, shard=facts.sha256, games=facts.games, total=total, source=command.source
     )
-    return Effect(Done(f"{facts.games} games of {config} are imported"), (event,))
+    return Effect(Done.of("games_imported", games=facts.games, config=config), (event,))
 
 
 def import_network(tables: Tables, command: c.ImportNetwork, place: LogPosition) -> Effect:
     config, models = command.config, tables.models
     row, known = tables.configs.rows.get(config), models.rows.get(command.model)
     if row is None:
-        return Effect(Refused(f"Config {config} is not in the cluster."))
+        return Effect(Refused.of("unknown_config", config=config))
     if known is not None:
-        return Effect(Refused(f"It is here already, as generation {known.generation}."))
+        return Effect(Refused.of("model_already_imported", generation=known.generation))
     if len(models.rows) >= MAX_MODELS:
-        return Effect(Refused(f"The registry holds {MAX_MODELS} models, the most."))
+        return Effect(Refused.of("too_many_models", limit=MAX_MODELS))
     row = tables.configs.rows[config] = replace(row, generation=row.generation + 1)
     events = models.publish(
         Model(
@@ -106,7 +100,7 @@ def import_network(tables: Tables, command: c.ImportNetwork, place: LogPosition)
             imported=Imported(command.source, command.by, command.bytes, command.state),
         )
     )
-    return Effect(Done(f"{config} has generation {row.generation}, a candidate"), events)
+    return Effect(Done.of("model_imported", config=config, generation=row.generation), events)
 
 
 def forget_shards(tables: Tables, command: c.ForgetShards, place: LogPosition) -> Effect:
@@ -118,7 +112,7 @@ def forget_shards(tables: Tables, command: c.ForgetShards, place: LogPosition) -
             tables.shards.purge(shard)
         elif shard is not None and not command.only_dropped:
             events.append(_forget(tables, sha256))
-    return Effect(Done(f"{before - len(tables.shards.rows)} shards left the index"), tuple(events))
+    return Effect(Done.of("shards_removed", count=before - len(tables.shards.rows)), tuple(events))
 
 
 def _forget(tables: Tables, sha256: str) -> GamesLost:
@@ -143,7 +137,7 @@ def drop_games(tables: Tables, command: c.DropGames, place: LogPosition) -> Effe
     config = command.config
     shards = _select(tables, config, command.shards, dropped=False)
     if not shards:
-        return Effect(Done(f"no {config} games to drop"))
+        return Effect(Done.of("nothing_to_drop", config=config))
     untrained = _untrained_shards(tables, config)
     trained = [shard.facts for sha256, shard in shards.items() if sha256 not in untrained]
     for shard in shards.values():
@@ -161,21 +155,21 @@ def drop_games(tables: Tables, command: c.DropGames, place: LogPosition) -> Effe
     cancelled = tables.work.cancel_all(tables.work.live(config, "training"), place.at_ms)
     games = sum(shard.facts.games for shard in shards.values())
     event = GamesDropped(config=config, games=games, selection=command.selection)
-    return Effect(Done(f"dropped {games} {config} games"), (event, *cancelled))
+    return Effect(Done.of("games_dropped", games=games, config=config), (event, *cancelled))
 
 
 def undrop_games(tables: Tables, command: c.UndropGames, place: LogPosition) -> Effect:
     config = command.config
     shards = _select(tables, config, command.shards, dropped=True)
     if not shards:
-        return Effect(Done(f"no dropped {config} games to restore"))
+        return Effect(Done.of("nothing_to_undrop", config=config))
     for shard in shards.values():
         tables.shards.undrop(shard)
     # Like any other shard, a restored shard gets a full grace period before it is retired.
     tables.configs.rows[config] = replace(tables.configs.rows[config], retirement=UNSET)
     games = sum(shard.facts.games for shard in shards.values())
     event = GamesUndropped(config=config, games=games, selection=command.selection)
-    return Effect(Done(f"restored {games} dropped {config} games"), (event,))
+    return Effect(Done.of("games_undropped", games=games, config=config), (event,))
 
 
 def _select(
@@ -207,38 +201,38 @@ def schedule_retirement(
     config = command.config
     row = tables.configs.rows.get(config)
     if row is None:
-        return Effect(Refused(f"Config {config} is not in the cluster."))
+        return Effect(Refused.of("unknown_config", config=config))
     retirement = Retirement(command.through, place.at_ms) if command.through else UNSET
     tables.configs.rows[config] = replace(row, retirement=retirement)
-    return Effect(Done(f"updated the retirement schedule of {config}"))
+    return Effect(Done.of("retirement_scheduled", config=config))
 
 
 def retire_shards(tables: Tables, command: c.RetireShards, place: LogPosition) -> Effect:
     config = command.config
     gone = tables.shards.retire(place.index, config, command.shards, place.at_ms)
     if not gone.shards:
-        return Effect(Done("no such shard is in the index"))
+        return Effect(Done.of("nothing_to_retire"))
     event = GamesRetired(config=config, shards=gone.shards, games=gone.games)
-    return Effect(Done(f"{gone.shards} shards of {config} are retired"), (event,))
+    return Effect(Done.of("shards_retired", count=gone.shards, config=config), (event,))
 
 
 def retire_models(tables: Tables, command: c.RetireModels, place: LogPosition) -> Effect:
     playing, _ = models_in_use(tables)
     old = set(command.models).difference(model.sha256 for model in playing)
     gone = sum(tables.models.leave(sha256) for sha256 in sorted(old))
-    return Effect(Done(f"{gone} networks left the registry"))
+    return Effect(Done.of("models_retired", count=gone))
 
 
 def report_files(tables: Tables, command: c.ReportFiles, place: LogPosition) -> Effect:
     node = command.node
     member = tables.members.rows.get(node)
     if member is None or not member.machine:
-        return Effect(Refused(f"{node} is no node of the cluster."))
+        return Effect(Refused.of("not_a_node", node=node))
     for sha256 in command.has:
         _note(tables, sha256, node, has=True)
     for sha256 in command.lacks:
         _note(tables, sha256, node, has=False)
-    return Effect(Done(f"the files of {node} are noted"))
+    return Effect(Done.of("files_reported", node=node))
 
 
 def _note(tables: Tables, sha256: str, node: str, *, has: bool) -> None:

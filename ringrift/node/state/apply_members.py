@@ -22,20 +22,20 @@ from ringrift.wire.events import (
 
 
 def blank(tables: Tables, command: c.NoOp, place: LogPosition) -> Effect:
-    return Effect(Done("nothing"))
+    return Effect(Done.of("no_op"))
 
 
 def change_voters(tables: Tables, command: c.ChangeVoters, place: LogPosition) -> Effect:
     if place.voters is None:
-        return Effect(Refused("The entry names no voters; only a leader adds them."))
-    done = Done(f"the voters are now {', '.join(place.voters)}")
+        return Effect(Refused.of("voters_missing"))
+    done = Done.of("voters_changed", voters=", ".join(place.voters))
     return Effect(done, (VotersChanged(voters=", ".join(place.voters)),))
 
 
 def open_session(tables: Tables, command: c.OpenSession, place: LogPosition) -> Effect:
     row = tables.members.rows.get(command.owner)
     if row is not None and row.revoked is not None:
-        return Effect(Refused(f"{command.owner} is revoked."))
+        return Effect(Refused.of("caller_revoked", member=command.owner))
     return tables.sessions.open(place.index, command.owner, command.boot)
 
 
@@ -47,11 +47,11 @@ def join_member(tables: Tables, command: c.JoinMember, place: LogPosition) -> Ef
     node, life = command.node, command.life
     wanted = tables.charter.agreed.format
     if life.supports < wanted:
-        return Effect(Refused(f"The state has format {wanted}; {node} must be updated first."))
+        return Effect(Refused.of("format_unsupported", format=wanted, node=node))
     effect = tables.members.join(node, command.name, command.key, life, place.at_ms)
     if isinstance(effect.result, Refused):
         return effect
-    returned = _give_back(tables, node, life.boot, f"{node} started anew", place)
+    returned = _give_back(tables, node, life.boot, f"{node} restarted", place)
     return Effect(effect.result, effect.events + returned)
 
 
@@ -70,7 +70,7 @@ def _give_back(
 
 def create_token(tables: Tables, command: c.CreateToken, place: LogPosition) -> Effect:
     if (command.reusable or command.ephemeral) and command.role != "node":
-        return Effect(Refused("Only tokens for the role node can be reusable or ephemeral."))
+        return Effect(Refused.of("token_role_invalid"))
     row = Token(
         role=command.role,
         member=command.member,
@@ -90,18 +90,18 @@ def admit_member(tables: Tables, command: c.AdmitMember, place: LogPosition) -> 
     member, key = command.member, command.key
     token = tables.tokens.rows.get(command.token)
     if token is None:
-        return Effect(Refused("The token is not known, or no longer good."))
+        return Effect(Refused.of("token_invalid"))
     row = tables.members.rows.get(member)
     known = row is not None and row.key == key and row.revoked is None
     if known and (token.reusable or token.used == Used(member, key)):
-        return Effect(Done(f"{member} is admitted as {token.role}"))
+        return Effect(Done.of("member_admitted", member=member, role=token.role))
     if token.used is not None:
-        return Effect(Refused("The token was used already."))
+        return Effect(Refused.of("token_used"))
     if token.member not in (None, member):
-        return Effect(Refused(f"The token is not for {member}."))
+        return Effect(Refused.of("token_member_mismatch", member=member))
     if row is not None and token.member is None:
         # Else whoever has a token could take the place of a member that has no key yet.
-        return Effect(Refused(f"{member} is a member already; choose another id."))
+        return Effect(Refused.of("member_exists", member=member))
     effect = tables.members.admit(
         member, command.name, token.role, key, ephemeral=token.ephemeral is True
     )
@@ -114,11 +114,11 @@ def revoke_member(tables: Tables, command: c.RevokeMember, place: LogPosition) -
     member = command.member
     row = tables.members.rows.get(member)
     if row is None:
-        return Effect(Refused(f"{member} is not a member."))
+        return Effect(Refused.of("unknown_member", member=member))
     if row.revoked is not None:
-        return Effect(Done(f"{member} is revoked already"))
+        return Effect(Done.of("member_already_revoked", member=member))
     if member in place.deciding:
-        return Effect(Refused(f"{member} is one of the voters; make it a node first."))
+        return Effect(Refused.of("voter_not_revocable", member=member))
     refused = _last_of_its_role(tables, row)
     if refused is not None:
         return Effect(refused)
@@ -132,13 +132,13 @@ def leave_cluster(tables: Tables, command: c.LeaveCluster, place: LogPosition) -
     node = command.node
     row = tables.members.rows.get(node)
     if row is None or not row.expires or node in place.deciding:
-        return Effect(Refused(f"{node} is not an ephemeral non-voter of this cluster."))
+        return Effect(Refused.of("not_ephemeral", node=node))
     if row.boot != command.boot:
-        return Effect(Refused(f"{node} has restarted since boot {command.boot}."))
+        return Effect(Refused.of("node_restarted_since", node=node, boot=command.boot))
     tables.members.leave(node, place.index)
-    text = f"{node} left the cluster"
+    done = Done.of("node_left", node=node)
     event = MemberLeft(member=node) if command.by == node else MemberExpired(member=node)
-    return Effect(Done(text), (event, *_release_all_work(tables, node, text, place)))
+    return Effect(done, (event, *_release_all_work(tables, node, done.text, place)))
 
 
 def _release_all_work(
@@ -154,13 +154,15 @@ def change_role(tables: Tables, command: c.ChangeRole, place: LogPosition) -> Ef
     member, role = command.member, command.role
     row = tables.members.rows.get(member)
     if row is None or row.revoked is not None:
-        return Effect(Refused(f"{member} is not a member (any more)."))
+        return Effect(Refused.of("member_inactive", member=member))
     if row.left is not None:
         return Effect(has_left(member))
     if row.role == role:
-        return Effect(Done(f"{member} is {role} already"))
+        return Effect(Done.of("role_unchanged", member=member, role=role))
     if (row.role in MACHINES) != (role in MACHINES):
-        return Effect(Refused(f"{member} is a {row.role} and cannot become a {role}."))
+        return Effect(
+            Refused.of("role_change_invalid", member=member, role=row.role, new_role=role)
+        )
     refused = _last_of_its_role(tables, row)
     return Effect(refused) if refused is not None else tables.members.change_role(member, role)
 
@@ -169,7 +171,7 @@ def _last_of_its_role(tables: Tables, row: Member) -> Refused | None:
     """Why a member must keep its role, None when the cluster can do without."""
     last: tuple[Role, ...] = ("voter", "operator")
     if row.role in last and tables.members.active(row.role) == 1:
-        return Refused(f"{row.id} is the last {row.role}; admit another first.")
+        return Refused.of("last_of_role", member=row.id, role=row.role)
     return None
 
 
@@ -178,16 +180,16 @@ def set_timing(tables: Tables, command: c.SetTiming, place: LogPosition) -> Effe
 
 
 def share_settings(tables: Tables, command: c.ShareSettings, place: LogPosition) -> Effect:
-    return tables.settings.give(command.values, command.by, place.index)
+    return tables.settings.give(command.values, command.by, place.index, place.at_ms)
 
 
 def transfer_leadership(
     tables: Tables, command: c.TransferLeadership, place: LogPosition
 ) -> Effect:
     if len(place.deciding) < 2:
-        return Effect(Refused("There is no other voter to lead."))
+        return Effect(Refused.of("no_other_voter"))
     if command.to is not None and command.to not in place.deciding:
-        return Effect(Refused(f"{command.to} is no voter; they are {', '.join(place.deciding)}."))
+        return Effect(Refused.of("not_a_voter", node=command.to, voters=", ".join(place.deciding)))
     return tables.charter.transfer(command.term, command.to)
 
 
@@ -197,7 +199,7 @@ def raise_format(tables: Tables, command: c.RaiseFormat, place: LogPosition) -> 
     behind = tables.members.behind(command.format, place.deciding)
     late = [node for node in behind if node not in left]
     if late:
-        return Effect(Refused(f"{', '.join(late[:5])} must be updated or revoked first."))
+        return Effect(Refused.of("nodes_outdated", nodes=", ".join(late[:5])))
     if command.format > formats.NEWEST:
         raise formats.FormatError(command.format)
     return tables.charter.raise_format(command.format)

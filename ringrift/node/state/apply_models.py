@@ -6,6 +6,7 @@ from msgspec.structs import replace
 from ringrift.node.state import commands as c
 from ringrift.node.state.files import FORMER_CHAMPIONS
 from ringrift.node.state.formats import SAFE_OPERATIONS
+from ringrift.node.state.messages import Message
 from ringrift.node.state.models import Model, Verdict
 from ringrift.node.state.results import Done, Effect, Refused
 from ringrift.node.state.tables import LogPosition, Tables, no_model, unusable_model
@@ -28,30 +29,33 @@ def set_generator(tables: Tables, command: c.SetGenerator, place: LogPosition) -
         return Effect(refused)
     row = tables.configs.rows[command.config]
     if row.generator == command.model:
-        return Effect(Done(f"{command.config} uses {command.model[:12]} already"))
+        return Effect(
+            Done.of("selfplay_model_unchanged", config=command.config, model=command.model[:12])
+        )
     tables.configs.rows[command.config] = replace(row, generator=command.model)
     event = GeneratorChanged(config=command.config, model=command.model, reason=command.reason)
-    return Effect(Done(f"{command.config} now plays with {command.model[:12]}"), (event,))
+    return Effect(
+        Done.of("selfplay_model_changed", config=command.config, model=command.model[:12]), (event,)
+    )
 
 
 def promote(tables: Tables, command: c.Promote, place: LogPosition) -> Effect:
     refused = _undecidable(tables, command.config, command.model)
     row = tables.configs.rows.get(command.config)
     if refused is not None or row is None:
-        return Effect(refused or Refused(f"Config {command.config} is not in the cluster."))
+        return Effect(refused or Refused.of("unknown_config", config=command.config))
     verdict = command.verdict
     if verdict.decision != "promoted" or verdict.against != row.champion:
-        return Effect(
-            Refused(f"The verdict on {command.model[:12]} is not against the champion of now.")
-        )
+        return Effect(Refused.of("verdict_outdated", model=command.model[:12]))
     model = tables.models.decide(command.model, verdict)
     _replace_champion(tables, command.config, command.model)
     # Newer models do not descend from an imported champion, so they would hide it from training.
     restarts = model.imported is not UNSET and tables.charter.agreed.format >= SAFE_OPERATIONS
     restarted = _restart_lineage(tables, model, place) if restarts else ()
-    event = ModelPromoted(config=command.config, model=command.model, reason=verdict.reason)
+    event = ModelPromoted(config=command.config, model=command.model, reason=str(verdict.reason))
     return Effect(
-        Done(f"{command.model[:12]} is champion of {command.config}"), (event, *restarted)
+        Done.of("model_promoted", model=command.model[:12], config=command.config),
+        (event, *restarted),
     )
 
 
@@ -60,31 +64,35 @@ def reject(tables: Tables, command: c.Reject, place: LogPosition) -> Effect:
     if refused is not None:
         return Effect(refused)
     if command.verdict.decision == "promoted":
-        return Effect(Refused(f"The verdict on {command.model[:12]} promotes it."))
+        return Effect(Refused.of("verdict_not_a_rejection", model=command.model[:12]))
     tables.models.decide(command.model, command.verdict)
     event = PromotionRejected(
-        config=command.config, model=command.model, reason=command.verdict.reason
+        config=command.config, model=command.model, reason=str(command.verdict.reason)
     )
-    return Effect(Done(f"{command.model[:12]} is {command.verdict.decision}"), (event,))
+    return Effect(
+        Done.of("verdict_recorded", model=command.model[:12], decision=command.verdict.decision),
+        (event,),
+    )
 
 
 def set_champion(tables: Tables, command: c.SetChampion, place: LogPosition) -> Effect:
     config, model, reason = command.config, command.model, command.reason
     row = tables.configs.rows.get(config)
     if row is None:
-        return Effect(Refused(f"Config {config} is not in the cluster."))
+        return Effect(Refused.of("unknown_config", config=config))
     refused = None if model is None else no_model(tables, config, model)
     if refused is not None:
         return Effect(refused)
     if row.champion == model:
         if model is not None and command.restart_lineage:
             restarted = _restart_lineage(tables, tables.models.rows[model], place)
-            return Effect(Done(f"{config} continues from its champion {model[:12]}"), restarted)
-        return Effect(Done(f"{config} has that champion already"))
+            return Effect(Done.of("lineage_restarted", config=config, model=model[:12]), restarted)
+        return Effect(Done.of("champion_unchanged", config=config))
     _replace_champion(tables, config, model)
     if model is None:
         return Effect(
-            Done(f"{config} has no champion now"), (ChampionLost(config=config, reason=reason),)
+            Done.of("champion_cleared", config=config),
+            (ChampionLost(config=config, reason=reason),),
         )
     champion = tables.models.rows[model]
     if champion.verdict is None or champion.rolled_back:
@@ -92,20 +100,23 @@ def set_champion(tables: Tables, command: c.SetChampion, place: LogPosition) -> 
         tables.models.decide(model, verdict)
     event = ModelPromoted(config=config, model=model, reason=reason)
     restarted = _restart_lineage(tables, champion, place) if command.restart_lineage else ()
-    return Effect(Done(f"{model[:12]} is champion of {config}"), (event, *restarted))
+    return Effect(Done.of("model_promoted", model=model[:12], config=config), (event, *restarted))
 
 
 def roll_back(tables: Tables, command: c.RollBack, place: LogPosition) -> Effect:
     config, champion = command.config, command.champion
     row = tables.configs.rows.get(config)
     if row is None or row.champion != champion:
-        return Effect(Refused(f"{champion[:12]} is no longer the champion of {config}."))
+        return Effect(Refused.of("champion_replaced", model=champion[:12], config=config))
     previous = tables.models.champion_before(row)
     restored = None if previous is None else previous.sha256
-    reason = c.clipped(f"rollback of {champion[:12]}: {command.reason}")
+    stored = tables.charter.store(
+        Message.of("rollback_reason", model=champion[:12], reason=command.reason)
+    )
+    stored, reason = c.clipped(stored) if isinstance(stored, str) else stored, str(stored)
     rejected = _rejected_by_rollback(tables, tables.models.rows[champion], previous)
     for sha256 in sorted(rejected):
-        tables.models.decide(sha256, Verdict("rejected", restored, (), reason, rolled_back=True))
+        tables.models.decide(sha256, Verdict("rejected", restored, (), stored, rolled_back=True))
 
     former = [sha256 for sha256 in row.former_champions or () if sha256 not in rejected]
     while former and former.pop() != restored:
@@ -123,15 +134,15 @@ def roll_back(tables: Tables, command: c.RollBack, place: LogPosition) -> Effect
         ChampionRolledBack(config=config, model=champion, rejected=len(rejected)),
         *tables.work.cancel_all((item for item in live if _uses(item, rejected)), place.at_ms),
     ]
+    details = {"model": champion[:12], "rejected": len(rejected), "config": config}
     if previous is None:
-        outcome = f"{config} has no champion"
+        done = Done.of("first_promotion_rolled_back", **details)
         events.append(ChampionLost(config=config, reason=reason))
     else:
-        outcome = f"{previous.sha256[:12]} is champion of {config}"
+        done = Done.of("rolled_back", restored=previous.sha256[:12], **details)
         events.append(ModelPromoted(config=config, model=previous.sha256, reason=reason))
         events += _restart_lineage(tables, previous, place)
-    text = f"rolled back {champion[:12]} (models rejected: {len(rejected)}); {outcome}"
-    return Effect(Done(text), tuple(events))
+    return Effect(done, tuple(events))
 
 
 def _rejected_by_rollback(tables: Tables, champion: Model, previous: Model | None) -> set[str]:
@@ -189,5 +200,5 @@ def _undecidable(tables: Tables, config: str, sha256: str) -> Refused | None:
     if refused is not None:
         return refused
     if tables.models.rows[sha256].verdict is not None:
-        return Refused(f"{sha256[:12]} is decided already.")
+        return Refused.of("verdict_exists", model=sha256[:12])
     return None

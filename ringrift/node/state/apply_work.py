@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from ringrift.node.state import commands as c
 from ringrift.node.state.members import Member
+from ringrift.node.state.messages import Message
 from ringrift.node.state.models import MAX_MODELS, Model
 from ringrift.node.state.queue import Failure
 from ringrift.node.state.results import Claimed, Done, Effect, Refused
@@ -75,9 +76,9 @@ def claim_work(tables: Tables, command: c.ClaimWork, place: LogPosition) -> Effe
     node = command.node
     member = tables.members.rows.get(node)
     if member is None or not member.machine or member.boot != command.boot:
-        return Effect(Refused(f"Node {node} is not a member in its life {command.boot}."))
+        return Effect(Refused.of("boot_not_current", node=node, boot=command.boot))
     if not member.works:
-        return Effect(Refused(f"Node {node} is {member.mode} and may claim nothing."))
+        return Effect(Refused.of("node_not_active", node=node, mode=member.mode))
     asking = claimant(tables, member, command.kinds)
     claim = Claim(place.index, node, command.boot, place.at_ms)
     granted: list[int] = []
@@ -147,7 +148,7 @@ SHA256_LENGTH = 64
 
 def add_work(tables: Tables, command: c.AddWork, place: LogPosition) -> Effect:
     if command.config not in tables.configs.rows:
-        return Effect(Refused(f"Config {command.config} is not in the cluster."))
+        return Effect(Refused.of("unknown_config", config=command.config))
     refused = _unfounded(tables, command.config, command.payload) or _unreachable(tables, command)
     if refused is not None:
         return Effect(refused)
@@ -185,27 +186,25 @@ def _unreachable(tables: Tables, command: c.AddWork) -> Refused | None:
     for other in command.depends_on:
         row = tables.work.rows.get(other)
         if row is None:
-            return Refused(f"Work item {other}, which it depends on, is not known (any more).")
+            return Refused.of("unknown_dependency", item=other)
         if not row.live and row.state != "completed":
-            return Refused(f"Work item {other}, which it depends on, is {row.state}.")
+            return Refused.of("dependency_unsuccessful", item=other, state=row.state)
     if command.target is not None:
         member = tables.members.rows.get(command.target)
         if member is None or not member.machine:
-            return Refused(f"{command.target}, whom it is meant for, is no node of the cluster.")
+            return Refused.of("unknown_target", node=command.target)
     return None
 
 
 def retry_work(tables: Tables, command: c.RetryWork, place: LogPosition) -> Effect:
     row = tables.work.rows.get(command.item)
     if row is None:
-        return Effect(Refused(f"Work item {command.item} is not known (any more)."))
+        return Effect(Refused.of("unknown_item", item=command.item))
     if row.state not in ("failed", "cancelled"):
-        return Effect(
-            Refused(f"Work item {row.id} is {row.state}; only what ended badly can be tried again.")
-        )
+        return Effect(Refused.of("item_not_retryable", item=row.id, state=row.state))
     for other in tables.work.live(row.config, row.kind):
         if other.retry_of == row.id:
-            return Effect(Refused(f"Work item {row.id} is tried again as #{other.id} already."))
+            return Effect(Refused.of("item_already_retried", item=row.id, retry=other.id))
     refused = _unfounded(tables, row.config, row.payload)
     if refused is not None:
         return Effect(refused)
@@ -234,11 +233,11 @@ def _unfounded(tables: Tables, config: str, payload: Payload) -> Refused | None:
             return None if weights is None else no_model(tables, config, weights)
         case TrainingWork(shards=shards, parent=parent):
             for open_item in tables.work.live(config, "training"):
-                return Refused(f"{config} has training #{open_item.id} open already.")
+                return Refused.of("training_in_progress", config=config, item=open_item.id)
             for shard in shards:
                 row = tables.shards.rows.get(shard)
                 if row is None or row.dropped or row.facts.config != config:
-                    return Refused(f"{config} has no shard {shard[:12]}.")
+                    return Refused.of("unknown_shard", config=config, shard=shard[:12])
             return None if parent is None else unusable_model(tables, config, parent)
         case EvaluationWork(candidate=candidate, opponent=opponent) as work:
             refused = no_model(tables, config, candidate)
@@ -261,11 +260,11 @@ def _played_already(tables: Tables, config: str, work: EvaluationWork) -> Refuse
         free = sum(taken.values()) + (0 if played is None else sum(played.histogram))
         if work.first_opening == free:
             return None
-        return Refused(f"The next piece of that match begins at opening {free}.")
+        return Refused.of("match_offset_invalid", opening=free)
     if played is not None:
-        return Refused(f"{candidate[:12]} has met {opponent[:12]} already.")
+        return Refused.of("match_already_played", candidate=candidate[:12], opponent=opponent[:12])
     for item in taken:
-        return Refused(f"Evaluation #{item} of that pair is open already.")
+        return Refused.of("match_in_progress", item=item)
     return None
 
 
@@ -277,10 +276,10 @@ def complete_work(tables: Tables, command: c.CompleteWork, place: LogPosition) -
         and item.claim is not None
         and item.claim.index == command.claim
     ):
-        return Effect(Done(f"{item.kind} #{item.id} is completed"))
+        return Effect(Done.of("item_completed", kind=item.kind, item=item.id))
     refused = tables.work.refusal(command.item, command.claim)
     if refused is not None or item is None:
-        return Effect(refused or Refused(f"Work item {command.item} is not known."))
+        return Effect(refused or Refused.of("unknown_item", item=command.item))
     return _complete(tables, item, command.outcome, place)
 
 
@@ -293,16 +292,14 @@ def _complete(tables: Tables, item: Item, outcome: Outcome, place: LogPosition) 
         case EvaluationWork() as work, EvaluationOutcome():
             seats = int(item.config.rpartition("_")[2][:1])
             if len(outcome.histogram) != seats + 1 or not sum(outcome.histogram):
-                return Effect(
-                    Refused(f"histogram has no games or not {seats + 1} counts, one for 0 wins on.")
-                )
+                return Effect(Refused.of("histogram_invalid", bins=seats + 1))
             done = tables.work.complete(item, place.at_ms, None)
             recorded = tables.models.record(
                 work.candidate, work.opponent, outcome, piece=work.first_opening is not UNSET
             )
             return Effect(done.result, done.events + recorded)
         case _:
-            return Effect(Refused(f"Work item {item.id} is {item.kind}; the outcome is not."))
+            return Effect(Refused.of("outcome_kind_mismatch", item=item.id, kind=item.kind))
 
 
 def _publish(
@@ -310,7 +307,7 @@ def _publish(
 ) -> Effect:
     assert item.claim is not None, item
     if len(tables.models.rows) >= MAX_MODELS:
-        return Effect(Refused(f"The registry holds {MAX_MODELS} models, the most."))
+        return Effect(Refused.of("too_many_models", limit=MAX_MODELS))
     totals = tables.shards.of(item.config)
     row = replace(
         tables.configs.rows[item.config],
@@ -321,7 +318,7 @@ def _publish(
     events = tables.work.complete(item, place.at_ms, None).events
     if outcome.model in tables.models.rows:
         tables.configs.rows[item.config] = row
-        return Effect(Done(f"{outcome.model[:12]} is a known model; nothing new was made"), events)
+        return Effect(Done.of("model_unchanged", model=outcome.model[:12]), events)
     row = replace(row, generation=row.generation + 1)
     tables.configs.rows[item.config] = row
     published = tables.models.publish(
@@ -339,7 +336,10 @@ def _publish(
             training=outcome,
         )
     )
-    return Effect(Done(f"{item.config} has generation {row.generation}"), events + published)
+    return Effect(
+        Done.of("model_published", config=item.config, generation=row.generation),
+        events + published,
+    )
 
 
 def _end_claim(
@@ -362,7 +362,7 @@ def fail_work(tables: Tables, command: c.FailWork, place: LogPosition) -> Effect
 
 
 def expire_claim(tables: Tables, command: c.ExpireClaim, place: LogPosition) -> Effect:
-    failure = Failure("its lease ran out", counts=True)
+    failure = Failure(Message.of("lease_expired"), counts=True)
     return _end_claim(tables, command.item, command.claim, failure, place)
 
 
@@ -373,7 +373,7 @@ def cancel_work(tables: Tables, command: c.CancelWork, place: LogPosition) -> Ef
 def reap_claim(tables: Tables, command: c.ReapClaim, place: LogPosition) -> Effect:
     row = tables.work.rows.get(command.item)
     timeout_s = 0 if row is None else row.timeout_s
-    failure = Failure(f"it ran for longer than {timeout_s} s", counts=True)
+    failure = Failure(Message.of("item_timed_out", timeout_s=timeout_s), counts=True)
     return _end_claim(tables, command.item, command.claim, failure, place)
 
 

@@ -15,7 +15,8 @@ from itertools import islice
 
 import msgspec
 
-from ringrift.node.state import formats
+from ringrift.node.state import formats, legacy_messages
+from ringrift.node.state.messages import Message, Text
 from ringrift.node.state.results import Done, Effect, Refused, Result, SessionLost, SessionOpened
 from ringrift.node.state.table import Table
 from ringrift.wire.events import FormatRaised, SettingsChanged, TimingChanged, TransferRequested
@@ -50,30 +51,46 @@ class Charter:
     def agreed(self) -> Agreed:
         return self.rows.get(_KEY, Agreed())
 
+    def store(self, text: Text) -> Text:
+        """Return the representation of a message that the active state format stores."""
+        if isinstance(text, Message) and self.agreed.format < formats.RESULT_CODES:
+            return legacy_messages.render(text)
+        return text
+
     def set_timing(self, timing: Timing) -> Effect:
         if self.agreed.timing == timing:
-            return Effect(Done(f"the timing is {timing} already"))
+            return Effect(Done.of("timing_unchanged", timing=timing))
         self.rows[_KEY] = msgspec.structs.replace(self.agreed, timing=timing)
-        return Effect(Done(f"the timing is now {timing}"), (TimingChanged(timing=timing),))
+        return Effect(Done.of("timing_changed", timing=timing), (TimingChanged(timing=timing),))
 
     def transfer(self, term: int, to: str | None) -> Effect:
         """Have the leader of a term hand over; nothing happens when another term has begun."""
         self.rows[_KEY] = msgspec.structs.replace(self.agreed, transfer=Transfer(term, to))
-        heir = to or "another voter"
-        event = TransferRequested(term=term, to=heir)
-        return Effect(Done(f"the leader of term {term} hands over to {heir}"), (event,))
+        event = TransferRequested(term=term, to=to or "another voter")
+        if to is None:
+            return Effect(Done.of("election_requested", term=term), (event,))
+        return Effect(Done.of("transfer_requested", term=term, node=to), (event,))
 
     def raise_format(self, wanted: int) -> Effect:
         """Raise the format; the caller has made sure that all who must support it do."""
         if wanted <= self.agreed.format:
-            return Effect(Refused(f"The state has format {self.agreed.format} already."))
+            return Effect(Refused.of("format_unchanged", format=self.agreed.format))
         self.rows[_KEY] = msgspec.structs.replace(self.agreed, format=wanted)
-        return Effect(Done(f"the state has format {wanted}"), (FormatRaised(format=wanted),))
+        return Effect(Done.of("format_raised", format=wanted), (FormatRaised(format=wanted),))
 
     def check(self) -> None:
         """Assert that the one row is understood."""
         assert set(self.rows) <= {_KEY}, self.rows
         assert 1 <= self.agreed.format <= formats.NEWEST, self.agreed
+
+
+class SettingChange(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """A JSON value that `by` assigned to a setting at log index `index`."""
+
+    index: int
+    at_ms: int
+    by: str
+    value: str
 
 
 class SharedSetting(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -84,8 +101,12 @@ class SharedSetting(msgspec.Struct, frozen=True, array_like=True, gc=False):
     before: str | None
     by: str
     index: int
+    history: tuple[SettingChange, ...] | msgspec.UnsetType = msgspec.UNSET
+    """The latest changes since format 11, oldest first, including the current value."""
 
 
+MAX_SETTING_HISTORY = 50
+MAX_CHANGES_LENGTH = 200
 MAX_SETTINGS = 200
 """Most settings that may be shared."""
 
@@ -93,21 +114,31 @@ MAX_SETTINGS = 200
 class SharedSettings:
     """Shared settings by `section.field`."""
 
-    def __init__(self) -> None:
+    def __init__(self, charter: Charter) -> None:
+        self._charter = charter
         self.rows: Table[str, SharedSetting] = Table("settings")
 
-    def give(self, values: Iterable[tuple[str, str]], by: str, index: int) -> Effect:
+    def give(self, values: Iterable[tuple[str, str]], by: str, index: int, at_ms: int) -> Effect:
         """Have all leaders go by these values from now on."""
         changed = [(name, value) for name, value in values if self.value(name) != value]
         if len({*self.rows, *(name for name, _ in changed)}) > MAX_SETTINGS:
-            return Effect(Refused(f"{MAX_SETTINGS} settings are shared, the most there may be."))
+            return Effect(Refused.of("too_many_settings", limit=MAX_SETTINGS))
         if not changed:
-            return Effect(Done("these are the cluster's settings already"))
+            return Effect(Done.of("settings_unchanged"))
+        coded = self._charter.agreed.format >= formats.RESULT_CODES
         for name, value in changed:
-            self.rows[name] = SharedSetting(value, self.value(name), by, index)
-        said = ", ".join(f"{name} is now {value}" for name, value in changed)[:200]
+            row = SharedSetting(value, self.value(name), by, index)
+            if coded:
+                earlier = self.rows[name].history or () if name in self.rows else ()
+                history = (*earlier, SettingChange(index, at_ms, by, value))
+                row = msgspec.structs.replace(row, history=history[-MAX_SETTING_HISTORY:])
+            self.rows[name] = row
+        separator = "=" if coded else legacy_messages.SETTING_SEPARATOR
+        changes = ", ".join(separator.join(pair) for pair in changed)
+        if len(changes) > MAX_CHANGES_LENGTH:
+            changes = changes[:MAX_CHANGES_LENGTH] + ("…" if coded else "")
         event = SettingsChanged(names=describe_changes(changed), count=len(changed))
-        return Effect(Done(f"{said} for the whole cluster"), (event,))
+        return Effect(Done.of("settings_changed", changes=changes), (event,))
 
     def value(self, name: str) -> str | None:
         """The value of a setting as JSON, None where it is not shared."""
@@ -152,22 +183,22 @@ class Sessions:
 
     def open(self, index: int, owner: str, boot: int) -> Effect:
         if any(row.owner == owner and row.boot > boot for row in self.rows.values()):
-            return Effect(Refused(f"{owner} has a session of a later life than {boot}."))
+            return Effect(Refused.of("session_boot_outdated", node=owner, boot=boot))
         for earlier in [r.id for r in self.rows.values() if r.owner == owner and r.boot < boot]:
             del self.rows[earlier]
         if len(self.rows) >= MAX_SESSIONS:
-            return Effect(Refused(f"{MAX_SESSIONS} sessions are open, the most there may be."))
+            return Effect(Refused.of("too_many_sessions", limit=MAX_SESSIONS))
         self.rows[index] = Session(id=index, owner=owner, boot=boot, last_index=index)
         return Effect(SessionOpened(index))
 
     def expire(self, session: int, last_index: int) -> Effect:
         row = self.rows.get(session)
         if row is None:
-            return Effect(Done(f"session {session} is not open"))
+            return Effect(Done.of("session_not_open", session=session))
         if row.last_index > last_index:
-            return Effect(Refused(f"Session {session} was used after entry {last_index}."))
+            return Effect(Refused.of("session_in_use", session=session, index=last_index))
         del self.rows[session]
-        return Effect(Done(f"session {session} expired"))
+        return Effect(Done.of("session_expired", session=session))
 
     def end_of(self, owner: str) -> None:
         """End every session of an owner."""
@@ -178,10 +209,12 @@ class Sessions:
         """The first run of (session, seq), why it may not run, or None when it is to run now."""
         row = self.rows.get(session)
         if row is None:
-            return SessionLost(f"Session {session} has expired or was never open; open a new one.")
+            return SessionLost(Message.of("session_unknown", session=session))
         kept = next((kept for kept in row.kept if kept.seq == seq), None)
         if kept is None and seq <= row.floor:
-            return SessionLost(f"Number {seq} of session {session} is older than {WINDOW} others.")
+            return SessionLost(
+                Message.of("sequence_too_old", seq=seq, session=session, window=WINDOW)
+            )
         return kept
 
     def keep(self, session: int, seq: int, index: int, result: Result) -> None:
@@ -216,7 +249,7 @@ class AuditLine(msgspec.Struct, frozen=True, array_like=True, gc=False):
     at_ms: int
     actor: str
     action: str
-    result: str
+    result: Text
     refused: bool
 
 
@@ -231,7 +264,8 @@ class Audit:
         """Enter the newest line."""
         if len(self.rows) >= MAX_LINES:
             del self.rows[self._order.popleft()]
-        action, result = line.action[:MAX_TEXT], line.result[:MAX_TEXT]
+        action = line.action[:MAX_TEXT]
+        result = line.result[:MAX_TEXT] if isinstance(line.result, str) else line.result
         self.rows[index] = msgspec.structs.replace(line, action=action, result=result)
         self.entered(index)
 

@@ -95,7 +95,10 @@ OUTLOOKS = 9
 SAFE_OPERATIONS = 10
 """Adds rollback, dropped games, delayed retirement, reusable tokens and departed members."""
 
-NEWEST = 10
+RESULT_CODES = 11
+"""Stores result codes and arguments instead of English text, and each setting's history."""
+
+NEWEST = 11
 """The newest format that this version understands."""
 
 SINCE: dict[str, int] = {
@@ -132,6 +135,7 @@ SINCE: dict[str, int] = {
     "DropGames": SAFE_OPERATIONS,
     "ForgetShards.only_dropped": SAFE_OPERATIONS,
     "LeaveCluster": SAFE_OPERATIONS,
+    "Message": RESULT_CODES,
     "RollBack": SAFE_OPERATIONS,
     "ScheduleRetirement": SAFE_OPERATIONS,
     "SetChampion.restart_lineage": SAFE_OPERATIONS,

@@ -203,11 +203,11 @@ class Members:
             row = Member(id=node, name=name, role=role, key=key)
         if row.life is not None and row.life.boot == life.boot and row.left is None:
             self.rows[node] = replace(row, name=name, life=life)
-            effect = Effect(Done(f"node {node} is up already"))
+            effect = Effect(Done.of("node_updated", node=node))
         else:
             self.rows[node] = replace(row, name=name, life=life, joined_at_ms=at_ms, left=None)
             event = NodeStarted(node=node, boot=life.boot, after=life.after or "")
-            effect = Effect(Done(f"node {node} started"), (event,))
+            effect = Effect(Done.of("node_started", node=node), (event,))
         if not life.reach.inbound:
             self._no_anchor(node)
         return effect
@@ -217,30 +217,28 @@ class Members:
     ) -> Refused | None:
         if row is None:
             if self.rows and not (self.is_open and key is None):
-                return Refused(f"Node {node} was never admitted; it needs a token.")
+                return Refused.of("node_not_admitted", node=node)
             return self._no_room()
         if not row.may_connect:
-            return Refused(f"{node} is {_standing(row)} and no node of the cluster.")
+            return _not_a_node(row)
         if row.key != key:
-            return Refused(f"Node {node} was admitted with another key.")
+            return Refused.of("key_mismatch", node=node)
         if life.boot < row.boot:
-            return Refused(
-                f"Node {node} is in its life {row.boot}; life {life.boot} is over or a copy."
-            )
+            return Refused.of("boot_outdated", node=node, current=row.boot, boot=life.boot)
         if row.life is not None and life.boot == row.boot and life.nonce != row.life.nonce:
-            return Refused(f"Node {node} lives already, in another process: one of them is a copy.")
+            return Refused.of("node_already_running", node=node)
         return None
 
     def _may_not_anchor(self, node: str, reach: Reach) -> Refused | None:
         """Why these cannot be the anchors of a node, None when they can."""
         if reach.inbound and reach.anchors:
-            return Refused(f"Node {node} accepts connections and needs no anchors.")
+            return Refused.of("relays_unneeded", node=node)
         if len(set(reach.anchors)) < len(reach.anchors) or node in reach.anchors:
-            return Refused(f"The anchors of {node} must be different nodes, and others than it.")
+            return Refused.of("relays_invalid", node=node)
         for anchor in reach.anchors:
             row = self.rows.get(anchor)
             if row is None or not (row.machine and row.reach.inbound):
-                return Refused(f"{anchor} cannot be an anchor: it accepts no connections here.")
+                return Refused.of("relay_unreachable", relay=anchor)
         return None
 
     def _too_few_voters(self, node: str, reach: Reach) -> Refused | None:
@@ -249,7 +247,7 @@ class Members:
         wanted = min(2, len(voters), len(reach.anchors))
         if len(voters.intersection(reach.anchors)) >= wanted:
             return None
-        return Refused(f"{wanted} of the anchors of {node} must be voters.")
+        return Refused.of("too_few_voter_relays", count=wanted, node=node)
 
     def admit(
         self, member: str, name: str, role: Role, key: Sha256, *, ephemeral: bool = False
@@ -262,15 +260,19 @@ class Members:
                 return Effect(refused)
             self._make_room()
             row = Member(id=member, name=name, role=role)
-        if row.key is not None or row.revoked is not None:
-            return Effect(Refused(f"{member} is {_standing(row)} already; choose another id."))
+        if row.revoked is not None:
+            return Effect(Refused.of("id_revoked", member=member))
+        if row.key is not None:
+            return Effect(Refused.of("id_in_use", member=member, role=row.role))
         if row.role != role:
-            return Effect(Refused(f"{member} is a {row.role}, but the token is for a {role}."))
+            return Effect(
+                Refused.of("token_role_mismatch", member=member, role=row.role, token_role=role)
+            )
         if any(other.key == key for other in self.rows.values()):
-            return Effect(Refused(f"The key of {member} is another member's already."))
+            return Effect(Refused.of("key_in_use", member=member))
         self.rows[member] = replace(row, name=name, key=key, ephemeral=ephemeral)
         event = MemberAdmitted(member=member, role=role)
-        return Effect(Done(f"{member} is admitted as {role}"), (event,))
+        return Effect(Done.of("member_admitted", member=member, role=role), (event,))
 
     def add(self, row: Member) -> Refused | None:
         """Take in a member without a key; who was revoked first makes room."""
@@ -284,7 +286,7 @@ class Members:
         """Turn a member away; the caller has made sure that it may be."""
         self.rows[member] = replace(self.rows[member], revoked=index)
         self._no_anchor(member)
-        return Effect(Done(f"{member} is revoked"), (MemberRevoked(member=member),))
+        return Effect(Done.of("member_revoked", member=member), (MemberRevoked(member=member),))
 
     def leave(self, node: str, index: int) -> None:
         """Mark a node as departed. The caller has checked that it may leave."""
@@ -295,7 +297,7 @@ class Members:
         """Give a member another role; the caller has made sure that it may have it."""
         self.rows[member] = replace(self.rows[member], role=role)
         event = MemberRoleChanged(member=member, role=role)
-        return Effect(Done(f"{member} is now {role}"), (event,))
+        return Effect(Done.of("role_changed", member=member, role=role), (event,))
 
     def set_mode(self, node: str, mode: Mode, deadline_s: int | None) -> Effect:
         row = self._machine(node)
@@ -303,9 +305,12 @@ class Members:
             return Effect(row)
         deadline_s = deadline_s if mode == "draining" else None
         if (row.mode, row.deadline_s) == (mode, deadline_s):
-            return Effect(Done(f"node {node} is {mode} already"))
+            return Effect(Done.of("node_mode_unchanged", node=node, mode=mode))
         self.rows[node] = replace(row, mode=mode, deadline_s=deadline_s)
-        return Effect(Done(f"node {node} is now {mode}"), (NodeModeChanged(node=node, mode=mode),))
+        return Effect(
+            Done.of("node_mode_changed", node=node, mode=mode),
+            (NodeModeChanged(node=node, mode=mode),),
+        )
 
     def request_restart(self, node: str) -> Effect:
         row = self._machine(node)
@@ -314,7 +319,7 @@ class Members:
         generation = row.restart_generation + 1
         self.rows[node] = replace(row, restart_generation=generation)
         return Effect(
-            Done(f"node {node} will restart (generation {generation})"),
+            Done.of("restart_requested", node=node, generation=generation),
             (NodeRestartRequested(node=node, generation=generation),),
         )
 
@@ -323,12 +328,12 @@ class Members:
         if isinstance(row, Refused):
             return Effect(row)
         generation = row.circuits_generation + 1
-        which = "its circuit breakers" if circuit is UNSET else f"its circuit {circuit!r}"
         self.rows[node] = replace(row, circuits_generation=generation, circuit=circuit)
-        return Effect(
-            Done(f"node {node} will close {which} (generation {generation})"),
-            (NodeCircuitsReset(node=node, generation=generation),),
-        )
+        if circuit is UNSET:
+            done = Done.of("circuits_reset", node=node, generation=generation)
+        else:
+            done = Done.of("circuit_reset", node=node, circuit=circuit, generation=generation)
+        return Effect(done, (NodeCircuitsReset(node=node, generation=generation),))
 
     def check(self, row: Member) -> None:
         """Assert what must hold of a member and those it names."""
@@ -341,17 +346,17 @@ class Members:
     def _machine(self, node: str) -> Member | Refused:
         row = self.rows.get(node)
         if row is None:
-            return Refused(f"Node {node} is not a member.")
+            return Refused.of("unknown_node", node=node)
         if row.left is not None:
             return has_left(node)
         if not row.machine:
-            return Refused(f"{node} is {_standing(row)} and no node of the cluster.")
+            return _not_a_node(row)
         return row
 
     def _no_room(self) -> Refused | None:
         if len(self.rows) < MAX_MEMBERS or self._first_departed() is not None:
             return None
-        return Refused(f"The cluster has {MAX_MEMBERS} members, its most.")
+        return Refused.of("too_many_members", limit=MAX_MEMBERS)
 
     def _make_room(self) -> None:
         if len(self.rows) >= MAX_MEMBERS:
@@ -376,8 +381,10 @@ class Members:
 
 def has_left(node: str) -> Refused:
     """Return the refusal of a command that needs a departed node."""
-    return Refused(f"{node} has left the cluster. Start it to make it a member again.")
+    return Refused.of("node_departed", node=node)
 
 
-def _standing(row: Member) -> str:
-    return "revoked" if row.revoked is not None else f"an admitted {row.role}"
+def _not_a_node(row: Member) -> Refused:
+    if row.revoked is not None:
+        return Refused.of("node_revoked", node=row.id)
+    return Refused.of("member_not_a_node", member=row.id, role=row.role)

@@ -13,6 +13,7 @@ import msgspec
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
+from ringrift.node.state.messages import Message
 from ringrift.node.state.results import Done, Effect
 from ringrift.node.state.table import Table
 from ringrift.node.state.work import Count, EvaluationOutcome, TrainingOutcome
@@ -50,7 +51,7 @@ class Verdict(msgspec.Struct, frozen=True, gc=False, array_like=True):
     decision: Decision
     against: Sha256 | None
     checks: Annotated[tuple[Check, ...], msgspec.Meta(max_length=32)]
-    reason: Annotated[str, msgspec.Meta(max_length=500)]
+    reason: Annotated[str, msgspec.Meta(max_length=500)] | Message
     rolled_back: bool | UnsetType = UNSET
 
 
@@ -315,12 +316,13 @@ class Configs:
     def set_mode(self, config: str, mode: Mode) -> Effect:
         row = self.rows.get(config)
         if row is not None and row.mode == mode:
-            return Effect(Done(f"{config} is {mode} already"))
+            return Effect(Done.of("config_mode_unchanged", config=config, mode=mode))
         self.rows[config] = (
             ConfigRow(name=config, mode=mode)
             if row is None
             else msgspec.structs.replace(row, mode=mode)
         )
         return Effect(
-            Done(f"{config} is now {mode}"), (ConfigModeChanged(config=config, mode=mode),)
+            Done.of("config_mode_changed", config=config, mode=mode),
+            (ConfigModeChanged(config=config, mode=mode),),
         )

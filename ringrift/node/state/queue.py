@@ -11,12 +11,13 @@ cancelled, it fails, too. An ended item never changes again; it leaves by `evict
 
 from bisect import bisect_left, insort
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import NamedTuple, TypeVar
 
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
+from ringrift.node.state.messages import Message, Text
 from ringrift.node.state.results import Done, Effect, Queued, Refused
 from ringrift.node.state.table import Table
 from ringrift.node.state.work import (
@@ -126,7 +127,7 @@ class Failure(NamedTuple):
     `left` is the file from which the next one can go on.
     """
 
-    reason: str
+    reason: Text
     counts: bool
     left: str | UnsetType = UNSET
 
@@ -134,7 +135,8 @@ class Failure(NamedTuple):
 class WorkQueue:
     """Items by id, and in the orders in which they are asked for."""
 
-    def __init__(self) -> None:
+    def __init__(self, store: Callable[[Text], Text]) -> None:
+        self._store = store
         self.rows: Table[int, Item] = Table("work")
         self._live = Listing()
         self._alike: dict[tuple[str, Kind], dict[int, None]] = {}
@@ -184,11 +186,11 @@ class WorkQueue:
 
     def _no_room(self, kind: Kind, most: int) -> Refused | None:
         if self.live_count >= most:
-            return Refused(f"{most} items are queued or claimed, the most.")
+            return Refused.of("queue_full", limit=most)
         if self._live.kinds[kind] >= MAX_PENDING[kind]:
-            return Refused(f"{MAX_PENDING[kind]} {kind} items are pending, the most of that kind.")
+            return Refused.of("too_many_pending", limit=MAX_PENDING[kind], kind=kind)
         if len(self.rows) >= MAX_ITEMS:
-            return Refused(f"The state holds {MAX_ITEMS} items, the most; evict some.")
+            return Refused.of("too_many_items", limit=MAX_ITEMS)
         return None
 
     def grant(self, item: Item, claim: Claim) -> Item:
@@ -204,12 +206,9 @@ class WorkQueue:
         if row is None:
             return _unknown(item)
         if row.state != "claimed" or row.claim is None:
-            return Refused(f"Work item {item} is {row.state}; claim {claim} is not current.")
+            return Refused.of("item_not_claimed", item=item, state=row.state, claim=claim)
         if row.claim.index != claim:
-            return Refused(
-                f"Work item {item} is claimed by entry {row.claim.index}; "
-                f"claim {claim} is not current."
-            )
+            return Refused.of("claim_superseded", item=item, current=row.claim.index, claim=claim)
         return None
 
     def complete(self, item: Item, at_ms: int, outcome: SelfplayOutcome | None) -> Effect:
@@ -223,7 +222,7 @@ class WorkQueue:
         event = WorkCompleted(
             item=item.id, kind=item.kind, config=item.config, node=item.claim.node
         )
-        return Effect(Done(f"{item.kind} #{item.id} is completed"), (event,))
+        return Effect(Done.of("item_completed", kind=item.kind, item=item.id), (event,))
 
     def release(self, item: Item, at_ms: int, failure: Failure) -> Effect:
         """Take a claim away: back to pending, or failed for good when no attempt is left."""
@@ -234,30 +233,33 @@ class WorkQueue:
         else:
             failed_it = (*(n for n in item.excluded if n != item.claim.node), item.claim.node)
             item = replace(
-                item, error=failure.reason, excluded=failed_it[-MAX_EXCLUDED:], left=UNSET
+                item,
+                error=self._store(failure.reason),
+                excluded=failed_it[-MAX_EXCLUDED:],
+                left=UNSET,
             )
             if item.attempts >= item.max_attempts:
-                text = f"{item.kind} #{item.id} failed for good"
-                return Effect(Done(text), self._fail(item, at_ms, failure.reason))
+                done = Done.of("item_failed", kind=item.kind, item=item.id)
+                return Effect(done, self._fail(item, at_ms, failure.reason))
             back = replace(item, state="pending", claim=None)
         self._put(back)
         event = WorkReturned(
-            item=item.id, kind=item.kind, config=item.config, reason=failure.reason
+            item=item.id, kind=item.kind, config=item.config, reason=str(failure.reason)
         )
-        return Effect(Done(f"{item.kind} #{item.id} went back to the queue"), (event,))
+        return Effect(Done.of("item_requeued", kind=item.kind, item=item.id), (event,))
 
     def cancel(self, item: int, at_ms: int) -> Effect:
         row = self.rows.get(item)
         if row is None:
             return Effect(_unknown(item))
         if row.state == "cancelled":
-            return Effect(Done(f"{row.kind} #{item} is cancelled already"))
+            return Effect(Done.of("item_already_cancelled", kind=row.kind, item=item))
         if not row.live:
-            return Effect(Refused(f"Work item {item} is {row.state} and cannot be cancelled."))
+            return Effect(Refused.of("item_not_cancellable", item=item, state=row.state))
         self._put(replace(row, state="cancelled", claim=None, ended_at_ms=at_ms))
         event = WorkCancelled(item=item, kind=row.kind, config=row.config)
-        failed = self._fail_waiting(item, at_ms, "was cancelled")
-        return Effect(Done(f"{row.kind} #{item} is cancelled"), (event, *failed))
+        failed = self._fail_waiting(item, at_ms)
+        return Effect(Done.of("item_cancelled", kind=row.kind, item=item), (event, *failed))
 
     def cancel_all(self, items: Iterable[Item], at_ms: int) -> tuple[AnyEvent, ...]:
         """Cancel several items and return the resulting events."""
@@ -270,15 +272,15 @@ class WorkQueue:
         if row is None:
             return Effect(_unknown(item))
         if row.state != "pending":
-            return Effect(Refused(f"Work item {item} is {row.state}; it is not waiting."))
+            return Effect(Refused.of("item_not_pending", item=item, state=row.state))
         wide = replace(row, target=None, excluded=())
         if without_card and row.needs.gpu:
             wide = replace(wide, needs=replace(row.needs, gpu=False))
         if wide == row:
-            return Effect(Done(f"{row.kind} #{item} is for any node already"))
+            return Effect(Done.of("item_already_unrestricted", kind=row.kind, item=item))
         self._put(wide)
         event = WorkReleased(item=item, kind=row.kind, config=row.config)
-        return Effect(Done(f"{row.kind} #{item} is for any node now"), (event,))
+        return Effect(Done.of("item_unrestricted", kind=row.kind, item=item), (event,))
 
     def evict(self, items: Iterable[int]) -> Effect:
         gone = [item for item in items if item in self.rows and not self.rows[item].live]
@@ -286,27 +288,32 @@ class WorkQueue:
             row = self.rows[item]
             _discard(self._alike, (row.config, row.kind), item)
             del self.rows[item]
-        return Effect(Done(f"{len(gone)} ended items left the state"))
+        return Effect(Done.of("items_evicted", count=len(gone)))
 
-    def _fail(self, item: Item, at_ms: int, reason: str) -> tuple[AnyEvent, ...]:
+    def _fail(self, item: Item, at_ms: int, reason: Text) -> tuple[AnyEvent, ...]:
         """End a live item for good, and with it what waits for it."""
         event = self._end_badly(item, at_ms, reason)
-        return (event, *self._fail_waiting(item.id, at_ms, "failed"))
+        return (event, *self._fail_waiting(item.id, at_ms))
 
-    def _fail_waiting(self, ended: int, at_ms: int, how: str) -> tuple[AnyEvent, ...]:
+    def _fail_waiting(self, ended: int, at_ms: int) -> tuple[AnyEvent, ...]:
         """End what waits for an item that ended badly, and what waits for that, and so on."""
         events: list[AnyEvent] = []
         causes = [ended]
         for cause in causes:
-            reason = f"it waited for #{cause}, which {how if cause == ended else 'failed'}"
+            if self.rows[cause].state == "cancelled":
+                reason = Message.of("dependency_cancelled", item=cause)
+            else:
+                reason = Message.of("dependency_failed", item=cause)
             for waiting in self._live.waiting_for(cause):
                 events.append(self._end_badly(self.rows[waiting], at_ms, reason))
                 causes.append(waiting)
         return tuple(events)
 
-    def _end_badly(self, item: Item, at_ms: int, reason: str) -> WorkFailed:
-        self._put(replace(item, state="failed", claim=None, ended_at_ms=at_ms, error=reason))
-        return WorkFailed(item=item.id, kind=item.kind, config=item.config, reason=reason)
+    def _end_badly(self, item: Item, at_ms: int, reason: Text) -> WorkFailed:
+        self._put(
+            replace(item, state="failed", claim=None, ended_at_ms=at_ms, error=self._store(reason))
+        )
+        return WorkFailed(item=item.id, kind=item.kind, config=item.config, reason=str(reason))
 
     def entered(self, item: Item) -> None:
         """Take note of a row that came in."""
@@ -344,4 +351,4 @@ class WorkQueue:
 
 
 def _unknown(item: int) -> Refused:
-    return Refused(f"Work item {item} is not known (any more).")
+    return Refused.of("unknown_item", item=item)

@@ -4,30 +4,56 @@ A refusal is a result, never an exception: it is part of the replicated history 
 Results are kept in the proposer's session, so they are small and of bounded size.
 """
 
-from typing import NamedTuple
+from typing import NamedTuple, Self
 
 import msgspec
 
+from ringrift.node.state.messages import Argument, Message, Text
 from ringrift.wire.events import AnyEvent
 from ringrift.wire.raft import Entry
 
 
 class Done(msgspec.Struct, frozen=True, tag="done", tag_field="is", gc=False):
-    """The command took effect, as this sentence says (also when it found its effect in place)."""
+    """The command was applied, or its effect was already in place."""
 
-    text: str
+    message: Text = msgspec.field(name="text")
+
+    @classmethod
+    def of(cls, code: str, /, **arguments: Argument) -> Self:
+        return cls(Message.of(code, **arguments))
+
+    @property
+    def text(self) -> str:
+        return str(self.message)
 
 
 class Refused(msgspec.Struct, frozen=True, tag="refused", tag_field="is", gc=False):
-    """The command changed nothing; the reason in one sentence."""
+    """The command was rejected and changed nothing."""
 
-    reason: str
+    message: Text = msgspec.field(name="reason")
+
+    @classmethod
+    def of(cls, code: str, /, **arguments: Argument) -> Self:
+        return cls(Message.of(code, **arguments))
+
+    @property
+    def reason(self) -> str:
+        return str(self.message)
+
+    @property
+    def code(self) -> str | None:
+        """The stable result code, or None before state format 11."""
+        return self.message.code if isinstance(self.message, Message) else None
 
 
 class SessionLost(msgspec.Struct, frozen=True, tag="session_lost", tag_field="is", gc=False):
-    """The command did not run: its session is not open, or its number is no longer remembered."""
+    """The command did not run: its session is closed, or its sequence number is too old."""
 
-    reason: str
+    message: Text = msgspec.field(name="reason")
+
+    @property
+    def reason(self) -> str:
+        return str(self.message)
 
 
 class SessionOpened(msgspec.Struct, frozen=True, tag="session_opened", tag_field="is", gc=False):
@@ -65,21 +91,12 @@ class ShardKept(msgspec.Struct, frozen=True, tag="shard_kept", tag_field="is", g
 Result = Done | Refused | SessionLost | SessionOpened | Queued | Claimed | ShardKept
 
 
-def told(result: Result) -> str:
-    """What came of a command, as a sentence."""
-    match result:
-        case Done(text=text):
-            return text
-        case Refused(reason=reason) | SessionLost(reason=reason):
-            return reason
-        case Queued(item=item):
-            return f"#{item} is queued"
-        case SessionOpened(session=session):
-            return f"session {session} is open"
-        case Claimed(items=items):
-            return f"{len(items)} items are claimed"
-        case ShardKept(sha256=sha256):
-            return f"shard {sha256[:12]} is kept"
+def message_of(result: Result) -> Text:
+    """Return the message for the result of an operator's command."""
+    if isinstance(result, Queued):
+        return Message.of("item_queued", item=result.item)
+    assert isinstance(result, Done | Refused | SessionLost), result
+    return result.message
 
 
 class Effect(NamedTuple):

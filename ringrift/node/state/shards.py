@@ -197,22 +197,25 @@ class Shards:
         if known is not None:
             # Whoever hands it in again may not say how good its games are, or say it only now.
             if known.facts != replace(facts, quality=known.facts.quality):
-                return Effect(Refused(f"Shard {facts.sha256[:12]} is known with other contents."))
+                return Effect(Refused.of("shard_conflict", shard=facts.sha256[:12]))
             return Effect(ShardKept(facts.sha256, known.late))
         if len(self.rows) >= MAX_SHARDS:
-            return Effect(Refused(f"The index holds {MAX_SHARDS} shards, the most."))
+            return Effect(Refused.of("too_many_shards", limit=MAX_SHARDS))
         other = self._overlap(facts)
         if other is not None:
             return Effect(
-                Refused(
-                    f"Games {facts.first_game} to {facts.first_game + facts.games - 1} of run "
-                    f"{facts.run_id[:12]} overlap shard {other[:12]}."
+                Refused.of(
+                    "games_overlap",
+                    first=facts.first_game,
+                    last=facts.first_game + facts.games - 1,
+                    run=facts.run_id[:12],
+                    shard=other[:12],
                 )
             )
         if self.was_retired(facts.run_id, facts.first_game):
             first, last = facts.first_game, facts.first_game + facts.games - 1
             return Effect(
-                Refused(f"Games {first} to {last} of run {facts.run_id[:12]} counted already.")
+                Refused.of("games_already_counted", first=first, last=last, run=facts.run_id[:12])
             )
         self.rows[facts.sha256] = shard
         self.entered(shard)

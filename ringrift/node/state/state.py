@@ -31,6 +31,8 @@ from collections.abc import Callable, Iterable, Iterator
 from collections.abc import Set as AbstractSet
 from typing import Any, Literal
 
+from msgspec.structs import replace
+
 from ringrift.node.state import apply_files, apply_members, apply_models, apply_work, files
 from ringrift.node.state import commands as c
 from ringrift.node.state import tables as checks
@@ -39,7 +41,15 @@ from ringrift.node.state.charter import AuditLine, Kept
 from ringrift.node.state.files import NeededFile
 from ringrift.node.state.formats import KNOWN_COPIES
 from ringrift.node.state.models import Model, Status
-from ringrift.node.state.results import Applied, Effect, Refused, Result, SessionLost, told
+from ringrift.node.state.results import (
+    Applied,
+    Done,
+    Effect,
+    Refused,
+    Result,
+    SessionLost,
+    message_of,
+)
 from ringrift.node.state.snapshot import Loader, Moment, digest_of, dump, picture, rows_of
 from ringrift.node.state.table import Table
 from ringrift.node.state.tables import LogPosition, Tables
@@ -143,7 +153,7 @@ class ClusterState:
         if earlier is None:
             first_index, effect = entry.index, self._run(entry, command)
         else:
-            first_index, effect = earlier.index, Effect(earlier.result)
+            first_index, effect = earlier.index, Effect(self._stored(earlier.result))
         self.index, self.term = entry.index, entry.term
         if entry.voters is not None:
             # Even when the command does not run: consensus obeyed the entry once it was logged.
@@ -170,21 +180,37 @@ class ClusterState:
             if refused is None
             else Effect(refused)
         )
+        effect = Effect(self._stored(effect.result), effect.events)
         actor = c.actor_of(command)
         if actor is not None:
-            self.audit.record(entry.index, _line(entry, actor, command, effect.result))
+            outcome = self.charter.store(message_of(effect.result))
+            line = AuditLine(
+                entry.at_ms,
+                actor,
+                c.described(command),
+                outcome,
+                isinstance(effect.result, Refused),
+            )
+            self.audit.record(entry.index, line)
         if not _needs_no_session(entry, command):
             self.sessions.keep(entry.session, entry.seq, entry.index, effect.result)
         return effect
 
+    def _stored(self, result: Result) -> Result:
+        """Return a result in the representation that the active state format stores."""
+        if isinstance(result, Done | Refused | SessionLost):
+            return replace(result, message=self.charter.store(result.message))
+        return result
+
     def _turned_away(self, command: c.Command) -> Refused | None:
         """Why a command does not run whatever it is about: who asks, or no room is left."""
         row = self.members.rows.get(c.actor_of(command) or "")
-        if row is not None and (row.revoked is not None or row.role == "viewer"):
-            standing = "is revoked" if row.revoked is not None else "may only look"
-            return Refused(f"{row.id} {standing}.")
+        if row is not None and row.revoked is not None:
+            return Refused.of("caller_revoked", member=row.id)
+        if row is not None and row.role == "viewer":
+            return Refused.of("caller_read_only", member=row.id)
         if self.full and isinstance(command, _GROWING):
-            return Refused(f"The state has {self.size_bytes} bytes; {MAX_STATE_BYTES} is the most.")
+            return Refused.of("state_full", size=self.size_bytes, limit=MAX_STATE_BYTES)
         return None
 
     def tables(self) -> dict[str, Table[Any, Any]]:
@@ -309,8 +335,3 @@ def _needs_no_session(entry: Entry, command: c.Command) -> bool:
     if isinstance(command, c.ChangeVoters):
         return entry.session == NO_SESSION
     return isinstance(command, _WITHOUT_SESSION)
-
-
-def _line(entry: Entry, actor: str, command: c.Command, result: Result) -> AuditLine:
-    refused = isinstance(result, Refused)
-    return AuditLine(entry.at_ms, actor, c.described(command), told(result), refused)

@@ -18,6 +18,7 @@ from ringrift.node.state.charter import (
     SharedSettings,
 )
 from ringrift.node.state.members import Members
+from ringrift.node.state.messages import Message
 from ringrift.node.state.models import MAX_MATCHES, MAX_MODELS, ConfigRow, Configs, Model, Models
 from ringrift.node.state.queue import WorkQueue
 from ringrift.node.state.results import Refused
@@ -43,9 +44,10 @@ class Tables(NamedTuple):
 
     @staticmethod
     def empty() -> "Tables":
+        agreed = Charter()
         return Tables(
-            Charter(), Members(), Tokens(), Sessions(), Models(), Shards(), Configs(), WorkQueue(),
-            Audit(), SharedSettings(),
+            agreed, Members(), Tokens(), Sessions(), Models(), Shards(), Configs(),
+            WorkQueue(agreed.store), Audit(), SharedSettings(agreed),
         )  # fmt: skip
 
 
@@ -68,7 +70,7 @@ def no_model(tables: Tables, config: str, sha256: str) -> Refused | None:
     """Why a configuration has no such model, None when it has."""
     model = tables.models.rows.get(sha256)
     if model is None or model.config != config:
-        return Refused(f"{config} has no model {sha256[:12]}.")
+        return Refused.of("unknown_model", config=config, model=sha256[:12])
     return None
 
 
@@ -76,7 +78,7 @@ def unusable_model(tables: Tables, config: str, sha256: str) -> Refused | None:
     """Return why a model cannot be the self-play model or training parent, or None if it can."""
     refused = no_model(tables, config, sha256)
     if refused is None and tables.models.rows[sha256].rolled_back:
-        return Refused(f"Model {sha256[:12]} was rolled back.")
+        return Refused.of("model_rolled_back", model=sha256[:12])
     return refused
 
 
@@ -91,7 +93,8 @@ def row(tables: Tables, entered: object) -> None:
         case Item():
             _item(tables, entered)
         case AuditLine():
-            assert max(len(entered.action), len(entered.result)) <= MAX_TEXT, entered
+            assert len(entered.action) <= MAX_TEXT, entered
+            assert isinstance(entered.result, Message) or len(entered.result) <= MAX_TEXT, entered
         case _:
             pass
 

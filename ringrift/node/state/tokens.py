@@ -54,13 +54,13 @@ class Tokens:
 
     def create(self, token: Sha256, row: Token) -> Effect:
         if token in self.rows:
-            return Effect(Refused(f"Token {token[:12]} exists already; a secret is used once."))
+            return Effect(Refused.of("token_exists", token=token[:12]))
         if len(self.rows) >= MAX_TOKENS:
-            return Effect(Refused(f"{MAX_TOKENS} tokens exist, the most; let some expire."))
+            return Effect(Refused.of("too_many_tokens", limit=MAX_TOKENS))
         self.rows[token] = row
         if row.reusable:
-            return Effect(Done(f"created reusable token {token[:12]}"))
-        return Effect(Done(f"token {token[:12]} lets one {row.role} in"))
+            return Effect(Done.of("reusable_token_created", token=token[:12]))
+        return Effect(Done.of("token_created", token=token[:12], role=row.role))
 
     def use(self, token: Sha256, member: str, key: Sha256) -> None:
         """Record that a token admitted a member."""
@@ -73,6 +73,6 @@ class Tokens:
 
     def expire(self, token: Sha256) -> Effect:
         if token not in self.rows:
-            return Effect(Done(f"token {token[:12]} is not known"))
+            return Effect(Done.of("token_absent", token=token[:12]))
         del self.rows[token]
-        return Effect(Done(f"token {token[:12]} is no longer good"))
+        return Effect(Done.of("token_removed", token=token[:12]))

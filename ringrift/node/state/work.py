@@ -12,6 +12,7 @@ import msgspec
 from msgspec import UNSET, UnsetType
 
 from ringrift.node.state.formats import KNOWN_COPIES
+from ringrift.node.state.messages import Text
 from ringrift.train.rating import histogram_of
 from ringrift.wire.job import (
     ConfigName,
@@ -285,7 +286,7 @@ class Item(msgspec.Struct, frozen=True, kw_only=True, gc=False, array_like=True)
     state: WorkState
     attempts: int
     claim: Claim | None
-    error: str | None
+    error: Text | None
     queued_at_ms: int
     ended_at_ms: int | None
     outcome: SelfplayOutcome | None = None

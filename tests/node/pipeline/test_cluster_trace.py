@@ -13,7 +13,7 @@ from cluster_support import CONFIG, SELFPLAY, SELFPLAY_DONE, Ledger, joins, sha
 from ringrift.node.pipeline import expiry
 from ringrift.node.pipeline.expiry import LeaseTable, Patience
 from ringrift.node.state import commands as c
-from ringrift.node.state.results import Claimed, Queued, told
+from ringrift.node.state.results import Claimed, Queued, message_of
 
 GOLDEN = Path(__file__).with_name("golden") / "cluster.txt"
 STEP_S = 10.0
@@ -50,10 +50,11 @@ class Town:
 
     def does(self, who: str, command: c.Command) -> None:
         applied = self.ledger.apply(command)
-        said = told(applied.result)
         if isinstance(applied.result, Claimed):
             passed = ", ".join(f"{why} {n}" for why, n in applied.result.rejections.items())
             said = f"items {applied.result.items}, passed over: {passed or 'none'}"
+        else:
+            said = self.ledger.state.charter.store(message_of(applied.result))
         self.lines.append(f"{self.now:4.0f} s  {who}: {c.described(command)} => {said}")
 
     def claims(self, node: str) -> tuple[int, int] | None:
