@@ -1,127 +1,115 @@
-"""Old names of what programs import: engine, train, wire and client.
+"""Keep released Python names working after they are moved or renamed.
 
-A module that went elsewhere is still found under the name of its release. It is made when somebody
-imports it, and looks its names up where they live now; nothing in ringrift itself does.
+An import hook applies the tables in `old_names.py`. It creates old modules on demand, also for
+`python -m` and `import *`, and adds aliases to current modules and their classes. ringrift itself
+uses only current names, and type checkers do not see the aliases.
+
+A method alias supports callers, but not subclasses that override the old name. Do not rename
+methods that users implement.
 """
 
 import importlib
 import sys
 from collections.abc import Sequence
 from importlib.abc import Loader
-from importlib.machinery import ModuleSpec
-from types import ModuleType
-from typing import Final
+from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
+from types import CodeType, ModuleType
 
-# Below `ringrift`; a package whose names were spread names all the places.
-MODULES: Final = {
-    "engine.errors": "engine.config",
-    "engine.kernels.bitmaps": "engine.kernels.board",
-    "engine.kernels.hashing": "engine.kernels.symmetry",
-    "engine.kernels.lines": "engine.kernels.territory",
-    "engine.kernels.outcome": "engine.kernels.phases",
-    "engine.kernels.placement": "engine.kernels.movement",
-    "engine.kernels.planes": "engine.kernels.encoding",
-    "engine.kernels.play": "engine.kernels.phases",
-    "engine.kernels.recovery": "engine.kernels.movement",
-    "engine.kernels.stacks": "engine.kernels.board",
-    "engine.kernels.turn": "engine.kernels.phases",
-    "engine.players": "engine.heuristic engine.baselines",
-    "engine.players.baseline": "engine.baselines",
-    "engine.players.evaluation": "engine.heuristic",
-    "engine.players.reply": "engine.heuristic",
-    "engine.players.stepwise": "engine.heuristic",
-    "engine.players.turn": "engine.heuristic",
-    "engine.players.uniform": "engine.baselines",
-    "engine.rules": "engine.state",
-    "engine.scratch": "engine.state",
-    "engine.symmetry": "engine.kernels.symmetry",
-    "engine.text": "engine.notation",
-    "engine.text.cells": "engine.notation",
-    "engine.text.moves": "engine.notation",
-    "engine.text.states": "engine.notation",
-    "remote": "client",
-    "train.arena": "train.evaluation",
-    "train.blocks": "train.rating",
-    "train.carry": "train.generation",
-    "train.checkpoint": "train.weights",
-    "train.combine": "train.dataset",
-    "train.devices": "train.evaluator",
-    "train.dispatch": "train.job",
-    "train.draw": "train.sampling",
-    "train.encode": "engine.kernels.encoding",
-    "train.encode.images": "engine.kernels.encoding",
-    "train.encode.positions": "engine.kernels.encoding",
-    "train.export": "train.dataset",
-    "train.feedback.exploration": "train.feedback.curriculum",
-    "train.feedback.intensity": "train.feedback.curriculum",
-    "train.feedback.rollback": "train.feedback.regression",
-    "train.feedback.signals": "train.feedback",
-    "train.identity": "train.results",
-    "train.losses": "train.learner",
-    "train.monitor": "train.learner",
-    "train.network.attention": "train.network.layers",
-    "train.network.board": "train.network.layers",
-    "train.network.heads": "train.network.layers",
-    "train.network.packing": "train.network.folding",
-    "train.network.presets": "train.network.architecture",
-    "train.network.trunk": "train.network.layers",
-    "train.openings": "train.evaluation",
-    "train.pace": "train.world",
-    "train.play": "train.replay",
-    "train.rows": "train.records",
-    "train.sealed": "train.artifacts",
-    "train.search.forest": "train.search.tree",
-    "train.search.images": "train.search.kernels",
-    "train.search.proof": "train.search.tree",
-    "train.search.schedule": "train.search.policy",
-    "train.search.seats": "train.search.tree",
-    "train.search.utility": "train.search.tree",
-    "train.seeds": "train.world",
-    "train.sequential": "train.promotion",
-    "train.targets": "train.dataset",
-    "train.velocity": "train.rating",
-    "train.weighting": "train.sampling",
-    "wire.gossip": "wire.peer",
-    "wire.log": "wire.raft",
-    "wire.rejoin": "wire.join",
-    "wire.word": "wire.join",
-}
+from ringrift.old_names import MODULES, NAMES, SHADOWED_NAMES
 
-# What has another name there now.
-NAMES: Final = {
-    "engine.players.stepwise:evaluate": "advantage_of",
-}
+PREFIX = "ringrift."
 
 
-class _MovedModules(Loader):
-    """Finds modules that no longer exist; Python asks it after every other finder."""
+class _OldModuleLoader(Loader):
+    """Creates a module that forwards to the modules that replaced it."""
+
+    def exec_module(self, module: ModuleType) -> None:
+        old = module.__name__.removeprefix(PREFIX)
+        current = [importlib.import_module(PREFIX + name) for name in MODULES[old].split()]
+        shadowed = SHADOWED_NAMES.get(old, {})
+
+        def forward(name: str) -> object:
+            for candidate in current:
+                if hasattr(candidate, current_name := shadowed.get(name, name)):
+                    return getattr(candidate, current_name)
+            raise AttributeError(f"module {module.__name__!r} has no attribute {name!r}")
+
+        names = {*shadowed, *(name for candidate in current for name in dir(candidate))}
+        public = sorted(name for name in names if not name.startswith("_"))
+        vars(module).update(
+            __getattr__=forward, __all__=public, __dir__=public.copy, __doc__=current[0].__doc__
+        )
+
+    def get_code(self, name: str) -> CodeType:
+        """Return the code that `python -m` runs for an old module."""
+        current = PREFIX + MODULES[name.removeprefix(PREFIX)].split()[0]
+        source = f"import runpy; runpy.run_module({current!r}, None, '__main__', alter_sys=True)"
+        return compile(source, f"<{name}>", "exec")
+
+
+class _AliasingLoader(SourceFileLoader):
+    """Loads a current module, then adds its old names."""
+
+    def exec_module(self, module: ModuleType) -> None:
+        super().exec_module(module)
+        relocated: dict[str, str] = {}
+        for old, new in NAMES[self.name.removeprefix(PREFIX)].items():
+            class_name, _, attribute = old.rpartition(".")
+            if ":" in new:
+                relocated[old] = new
+            elif class_name:
+                setattr(getattr(module, class_name), attribute, _MethodAlias(new))
+            else:
+                setattr(module, old, getattr(module, new))
+        if relocated:
+            _forward_lazily(module, relocated)
+
+
+class _MethodAlias:
+    """Forwards to another method or property, including its overrides in subclasses."""
+
+    def __init__(self, name: str) -> None:
+        self._name = name
+
+    def __get__(self, instance: object, owner: type | None = None) -> object:
+        return getattr(owner if instance is None else instance, self._name)
+
+
+def _forward_lazily(module: ModuleType, relocated: dict[str, str]) -> None:
+    """Resolve relocated names on first use, because importing them now could create a cycle."""
+
+    def forward(name: str) -> object:
+        if name == "__all__":
+            return [each for each in dir(module) if not each.startswith("_")]
+        if name not in relocated:
+            raise AttributeError(f"module {module.__name__!r} has no attribute {name!r}")
+        location, _, current_name = relocated[name].partition(":")
+        return getattr(importlib.import_module(PREFIX + location), current_name)
+
+    vars(module).update(__getattr__=forward, __dir__=lambda: [*vars(module), *relocated])
+
+
+class _Finder:
+    """Selects the loaders above, and leaves all other modules to Python."""
 
     def find_spec(
         self, name: str, path: Sequence[str] | None = None, target: ModuleType | None = None
     ) -> ModuleSpec | None:
-        """The way to make an old module; None for a name that ringrift never had."""
-        old = name.removeprefix("ringrift.")
-        if old == name or old not in MODULES:
+        if not name.startswith(PREFIX):
             return None
-        return ModuleSpec(name, self, is_package=any(it.startswith(f"{old}.") for it in MODULES))
-
-    def create_module(self, spec: ModuleSpec) -> None:
-        """Leaves it to Python to make an empty module."""
-
-    def exec_module(self, module: ModuleType) -> None:
-        """Have an old module answer for the names that it had."""
-        old = module.__name__.removeprefix("ringrift.")
-        places = [importlib.import_module(f"ringrift.{new}") for new in MODULES[old].split()]
-
-        def found(name: str) -> object:
-            for place in places:
-                if hasattr(place, now := NAMES.get(f"{old}:{name}", name)):
-                    return getattr(place, now)
-            raise AttributeError(f"module {module.__name__!r} has no attribute {name!r}")
-
-        vars(module).update(__getattr__=found, __doc__=places[0].__doc__)
+        relative = name.removeprefix(PREFIX)
+        if relative in MODULES:
+            is_package = any(old.startswith(f"{relative}.") for old in MODULES)
+            return ModuleSpec(name, _OldModuleLoader(), is_package=is_package)
+        spec = PathFinder.find_spec(name, path, target) if relative in NAMES else None
+        if spec is not None and spec.origin is not None:
+            spec.loader = _AliasingLoader(name, spec.origin)
+        return spec
 
 
 def find_moved_modules() -> None:
-    """Let old names be found from here on."""
-    sys.meta_path.append(_MovedModules())
+    """Install the import hook.
+
+    It runs first, so that a leftover `__pycache__` directory cannot shadow a moved package.
+    """
+    sys.meta_path.insert(0, _Finder())
