@@ -188,10 +188,10 @@ class Learning:
     # The journal, and the end.
 
     async def _keep_journal(self, node: Node) -> None:
-        while not node.ending.asked.is_set():
+        while not node.exit.requested.is_set():
             await self._say(node)
             if (reason := self._over(node)) is not None:
-                node.ending.ask(EXIT_STOPPED, reason)
+                node.exit.request(EXIT_STOPPED, reason)
             await self.clock.sleep(LOOK_S)
         while True:  # until all is handed in
             self._count()

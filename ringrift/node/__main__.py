@@ -17,9 +17,10 @@ import trio
 
 from ringrift.node.lifecycle.bootstrap import REFUSALS, bootstrap
 from ringrift.node.lifecycle.environment.rescue import rescue_state
+from ringrift.node.lifecycle.exit_request import ExitRequest
 from ringrift.node.lifecycle.keeper import EXIT_FAILED, EXIT_REFUSED, EXIT_STOPPED
 from ringrift.node.lifecycle.options import Options, node_options
-from ringrift.node.node import Ending, Node
+from ringrift.node.node import Node
 from ringrift.node.runtime.clock import EventLoopClock, SystemClock
 from ringrift.node.runtime.disk import DiskFullError
 from ringrift.node.runtime.preflight import describe_os_error, require_usable
@@ -60,9 +61,9 @@ async def run(options: Options) -> int:
     """Run a node until it is asked to stop; returns the exit code. Raises as `bootstrap` does."""
     with ExitStack() as stack:
         node = Node(await bootstrap(options, stack, SystemClock()))
-        beside = [partial(_end_on_signals, node.ending)]
+        beside = [partial(_end_on_signals, node.exit)]
         if options.end_with_stdin:
-            beside.append(partial(_end_with_stdin, node.ending))
+            beside.append(partial(_end_with_stdin, node.exit))
         try:
             await node.live(*beside)
         except ExceptionGroup as errors:
@@ -71,7 +72,7 @@ async def run(options: Options) -> int:
             code, reason = explained
             log.error("the node cannot continue", reason=reason)
         else:
-            code, reason = node.ending.code, node.ending.reason
+            code, reason = node.exit.code, node.exit.reason
             if code != EXIT_REFUSED:
                 return code
     return _report(code, reason)
@@ -79,8 +80,8 @@ async def run(options: Options) -> int:
 
 async def _explain_failure(node: Node, errors: ExceptionGroup[Exception]) -> tuple[int, str] | None:
     """Return the exit code and message for a failure with a known cause, or None for a defect."""
-    if node.ending.code == EXIT_REFUSED:  # Other loops fail once the replica has stopped.
-        return EXIT_REFUSED, node.ending.reason
+    if node.exit.code == EXIT_REFUSED:  # Other loops fail once the replica has stopped.
+        return EXIT_REFUSED, node.exit.reason
     fault = await node.environment.storage.check()
     if fault is None:
         unreadable = _find_command_error(errors)
@@ -112,19 +113,21 @@ def _report(code: int, message: str) -> int:
     return code
 
 
-async def _end_on_signals(ending: Ending) -> None:
+async def _end_on_signals(ending: ExitRequest) -> None:
     with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
         async for number in signals:
-            ending.ask(EXIT_STOPPED, f"the node was asked to stop ({signal.Signals(number).name})")
+            ending.request(
+                EXIT_STOPPED, f"the node was asked to stop ({signal.Signals(number).name})"
+            )
 
 
-async def _end_with_stdin(ending: Ending) -> None:
+async def _end_with_stdin(ending: ExitRequest) -> None:
     """End when the sentinel does: it holds the other end of our stdin."""
     stdin = trio.lowlevel.FdStream(os.dup(0))
     async with stdin:
         while await stdin.receive_some(1024):
             pass
-    ending.ask(EXIT_STOPPED, "its sentinel is gone")
+    ending.request(EXIT_STOPPED, "its sentinel is gone")
 
 
 if __name__ == "__main__":

@@ -119,11 +119,11 @@ class ClusterServices:
         self.gateway, self.key = peers.router.gateway, peers.key
         self.linked, self.reach = peers.linked, peers.reach
         self._gossip = Gossiping(
-            identity.node_id,
-            identity.boot,
-            gossip_timing(TIMINGS[identity.timing]),
-            clock,
-            _rng(),
+            me=identity.node_id,
+            boot=identity.boot,
+            timing=gossip_timing(TIMINGS[identity.timing]),
+            clock=clock,
+            rng=_rng(),
             send=peers.router.gossip_to,
             members=lambda: replica.state.members.rows.values(),
             soft_state=soft_state,
@@ -135,23 +135,23 @@ class ClusterServices:
         self.witness = partial(find_witness, peers.wanted, self._ask_node, clock)
         self._divergence = StateDivergence(identity.node_id, replica, self.soft_states, clock)
         self._fetcher = Fetcher(
-            base.blobs,
-            Sources(identity.node_id, peers.addresses),
-            self._state,
-            lambda: peers.contexts.https,
-            peers.knows,
-            clock,
-            bulk,
-            _rng(),
-            peers.address.proxy,
+            store=base.blobs,
+            sources=Sources(identity.node_id, peers.addresses),
+            state=self._state,
+            context=lambda: peers.contexts.https,
+            knows=peers.knows,
+            clock=clock,
+            blocking=bulk,
+            rng=_rng(),
+            proxy=peers.address.proxy,
         )
         self._pusher = Pusher(
-            base.blobs,
-            self._upload_targets,
-            lambda: peers.contexts.https,
-            clock,
-            bulk,
-            peers.address.proxy,
+            store=base.blobs,
+            targets=self._upload_targets,
+            context=lambda: peers.contexts.https,
+            clock=clock,
+            blocking=bulk,
+            proxy=peers.address.proxy,
         )
         self.fetch, self.upload = self._fetcher.fetch, self._pusher.try_push
 
@@ -247,21 +247,21 @@ class ClusterServices:
         port = self._port(propose, inside, receipts)
         discovery = self._discovery()
         reachability = ReachabilityMonitor(
-            peers,
-            base.settings.peers,
-            self._state,
-            lambda: discovery.userspace_ips,
-            base.clock,
-            base.blocking,
+            peers=peers,
+            settings=base.settings.peers,
+            state=self._state,
+            extra_hosts=lambda: discovery.userspace_ips,
+            clock=base.clock,
+            blocking=base.blocking,
         )
         renewal = Renewal(
-            peers,
-            base.paths.tls,
-            self._state,
-            self._ask_node,
-            self._utc,
-            base.clock,
-            base.blocking,
+            holder=peers,
+            directory=base.paths.tls,
+            state=self._state,
+            ask=self._ask_node,
+            now=self._utc,
+            clock=base.clock,
+            blocking=base.blocking,
         )
         loops = [
             Loop("peers", peers.run_links, 1.0),
@@ -284,14 +284,26 @@ class ClusterServices:
         base, peers, at = self._base, self._peers, self._peers.address
         me = Announcement(base.identity.node_id, base.identity.incarnation, __version__, at.port)
         wanted = base.settings.discovery
-        return Discovery(me, at.listen, wanted, peers.book, peers.look, base.clock, base.bulk)
+        return Discovery(
+            me=me,
+            listen=at.listen,
+            settings=wanted,
+            book=peers.book,
+            found=peers.look,
+            clock=base.clock,
+            blocking=base.bulk,
+        )
 
     def _port(self, propose: Propose, inside: Sequence[Route], receipts: UploadReceipts) -> ASGIApp:
         """What is answered at the peers' port: newcomers, members, operators."""
         base, peers, clock = self._base, self._peers, self._base.clock
         signing = Signing(base.identity.node_id, lambda: peers.credentials, self._utc, peers.clocks)
         joining = JoinHandler(
-            signing, base.identity.incarnation, self._state, propose, self.gateway.barrier
+            signing=signing,
+            incarnation=base.identity.incarnation,
+            state=self._state,
+            propose=propose,
+            barrier=self.gateway.barrier,
         )
         every = [
             join_route(joining, clock.now),
@@ -302,7 +314,11 @@ class ClusterServices:
         ]
         app = routes.guarded(every, base.settings.http.max_body_bytes, local=False)
         intake = BlobIntake(
-            base.blobs, base.bulk, clock, base.settings.node.disk_floor_bytes, receipts.add
+            store=base.blobs,
+            blocking=base.bulk,
+            clock=clock,
+            floor_bytes=base.settings.node.disk_floor_bytes,
+            on_stored=receipts.add,
         )
         return Admittance(with_intake(app, intake), self._state, clock)
 

@@ -3,8 +3,9 @@
 from cluster_support import Ledger
 
 from ringrift.node.health.observed import Observed
-from ringrift.node.net.views import ProcessInfo, models_view, networks_of, status_view
+from ringrift.node.net.views import ProcessInfo, status_view
 from ringrift.node.pipeline.allocation import UNKNOWN, Allocation, Shares
+from ringrift.node.pipeline.ratings import models_view, networks_of
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.formats import NEWEST
 from ringrift.tui import learning

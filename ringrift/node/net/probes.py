@@ -9,7 +9,7 @@ from starlette.routing import Route, Router
 from starlette.types import ASGIApp
 
 from ringrift.node.net.access import Guard, json_response
-from ringrift.node.net.routes import Pictures
+from ringrift.node.net.cache import Pictures
 
 
 def probe_routes(views: Pictures) -> list[Route]:

@@ -5,17 +5,12 @@ one assignment; they compute nothing themselves. Acting is routed where people a
 Unix socket and at the peers' port.
 """
 
-from collections import Counter
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
-from functools import partial
-from typing import TypeVar, get_args
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
+from typing import TypeVar
 
 import msgspec
 import trio
 from prometheus_client import generate_latest
-from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
-from prometheus_client.registry import Collector
 from starlette.applications import Starlette
 from starlette.exceptions import HTTPException
 from starlette.requests import Request
@@ -24,10 +19,6 @@ from starlette.routing import BaseRoute, Route
 from starlette.types import ASGIApp
 
 from ringrift.engine.config import CONFIGS
-from ringrift.node.health.news import News
-from ringrift.node.health.observed import Observed
-from ringrift.node.health.problems import Problems
-from ringrift.node.health.reachability import Reachability
 from ringrift.node.net.access import (
     Guard,
     RequestError,
@@ -36,23 +27,14 @@ from ringrift.node.net.access import (
     json_response,
     one_integer,
 )
+from ringrift.node.net.cache import Pictures
 from ringrift.node.net.certificates import Subject
-from ringrift.node.net.views import (
-    Networks,
-    ProcessInfo,
-    models_view,
-    networks_of,
-    status_view,
-)
-from ringrift.node.raft.replica import Replica
-from ringrift.node.runtime.clock import Blocking, Clock
-from ringrift.node.runtime.loops import Pulse
+from ringrift.node.net.metrics import StatusCollector
 from ringrift.node.runtime.reporting import EventBus
 from ringrift.node.state.charter import MAX_TEXT
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.actions import ActionReply, ActionRequest
 from ringrift.wire.decoding import json_decoder
-from ringrift.wire.events import AnyEvent
 from ringrift.wire.views import (
     AuditLineView,
     AuditView,
@@ -61,18 +43,10 @@ from ringrift.wire.views import (
     EventView,
     HealthView,
     ModelsView,
-    ProblemView,
     SettingsView,
-    Severity,
     StatusView,
 )
 
-MODELS_PAUSE_S = 60.0
-"""Longest time between two pictures of the same networks: only their ages differ."""
-LOOK_S = 0.1
-"""How often it is looked whether another node leads, which is told at once."""
-MAX_AGE_S = 30.0
-"""The status is stale once its update is this late."""
 KEEP_ALIVE_S = 15.0
 """Pause after which a silent event stream says that it is still open."""
 MAX_EVENTS = 1_000
@@ -95,168 +69,6 @@ async def framed(chunks: Iterator[bytes]) -> AsyncIterator[bytes]:
     for chunk in chunks:
         yield len(chunk).to_bytes(4, "big") + chunk
         await trio.lowlevel.checkpoint()
-
-
-@dataclass(slots=True)
-class Pictures:
-    """`status` and `models` as last built from what `observe()` returns, None before the first.
-
-    The page of the node is built on the event loop, the networks with their ratings beside it;
-    `models_tag` is another one for each picture of these. `promoted` says when networks became
-    champion; `tell` hears what changed in between.
-    """
-
-    replica: Replica
-    who: ProcessInfo
-    observe: Callable[[], Observed]
-    clock: Clock
-    blocking: Blocking
-    interval_s: float
-    promoted: Callable[[], Mapping[str, tuple[int, ...]]]
-    tell: Callable[[AnyEvent], object]
-    status: StatusView | None = None
-    models: ModelsView | None = None
-    models_tag: str = ""
-    problems: Problems = field(default_factory=Problems)
-    news: News = field(default_factory=News)
-    _shown: int = 0
-    _built_at: float | None = None
-
-    @property
-    def is_stale(self) -> bool:
-        """Whether `status` has stopped being updated."""
-        built_at = self._built_at
-        return built_at is not None and self.clock.now() - built_at > self.interval_s + MAX_AGE_S
-
-    async def run(self, pulse: Pulse) -> None:
-        pulse.ready()
-        reachability = Reachability(self.interval_s)
-        async with trio.open_nursery() as nursery:
-            await nursery.start(self._keep_models)
-            while True:
-                started = self.clock.now()
-                assert self.models is not None
-                state = self.replica.state
-                observed = reachability.update(state, self.observe(), started)
-                problems = self.problems.now(state, observed, started)
-                await trio.lowlevel.checkpoint()  # each of the two may take 20 ms
-                self.status = status_view(state, self.models, self.who, observed, problems)
-                self._built_at = started
-                for event in self.news.since(self.status, self.problems.lasting):
-                    self.tell(event)
-                pulse.ran({"build_ms": round(1000 * (self.clock.now() - started), 2)})
-                await self._pause(observed.leader_id)
-
-    async def _pause(self, led: str | None) -> None:
-        """Wait until the next picture is due: at once if another node leads by then, or none."""
-        due_at = self.clock.now() + self.interval_s
-        while self.replica.leader_id == led and (left := due_at - self.clock.now()) > 0:
-            await self.clock.sleep(min(left, LOOK_S))
-
-    async def _keep_models(self, task_status: trio.TaskStatus[None]) -> None:
-        """Build the picture of the networks when they change, and when their ages are old.
-
-        The first has no ratings, which may take seconds: a node is to answer at once.
-        """
-        networks = networks_of(self.replica.state, self.promoted())
-        view = partial(models_view, networks, self.clock.wall_ms(), rated=False)
-        self._show(await self.blocking(view))
-        task_status.started()
-        shown: Networks | None = None
-        built_at = 0.0
-        while True:
-            now = self.clock.now()
-            networks = networks_of(self.replica.state, self.promoted())
-            if networks != shown or now - built_at >= MODELS_PAUSE_S:
-                view = partial(models_view, networks, self.clock.wall_ms())
-                self._show(await self.blocking(view))
-                shown, built_at = networks, now
-            await self.clock.sleep(self.interval_s)
-
-    def _show(self, models: ModelsView) -> None:
-        self.models = models
-        self._shown += 1
-        # In a container the next process has the same id.
-        self.models_tag = f'"{self.who.pid}-{models.at}-{self._shown}"'
-
-
-class StatusCollector(Collector):
-    """Turns the newest `StatusView` into samples; an unknown figure is left out."""
-
-    def __init__(self, newest: StatusView | None) -> None:
-        self._newest = newest
-
-    def collect(self) -> Iterator[Metric]:
-        status = self._newest
-        if status is None:
-            return
-        yield from _node_samples(status)
-        yield from _config_samples(status)
-        yield _labelled("ringrift_work_items", "Work items by state", "state", status.work_counts)
-        yield _problem_samples(status.problems or ())
-        states = Counter(circuit.state for circuit in status.circuits or ())
-        yield _labelled("ringrift_circuits", "Circuits by state", "state", states)
-        healthy = {x.name: float(x.healthy) for x in status.loops if x.healthy is not None}
-        yield _labelled("ringrift_loop_healthy", "1 if the loop is healthy", "loop", healthy)
-        failures = {loop.name: loop.failures for loop in status.loops}
-        yield _labelled("ringrift_loop_failures", "Failures", "loop", failures, counts=True)
-
-
-def _node_samples(status: StatusView) -> Iterator[Metric]:
-    here = next((node for node in status.nodes if node.id == status.node_id), None)
-    samples: tuple[tuple[str, str, float | None], ...] = (
-        ("ringrift_voter_quorum_ok", "1 while a quorum holds", float(status.voter_quorum_ok)),
-        ("ringrift_ready", "1 while the node is ready", float(status.readiness == "ready")),
-        ("ringrift_term", "Leadership epoch", status.term),
-        ("ringrift_applied_index", "Newest log entry applied", status.applied_index),
-        ("ringrift_uptime_seconds", "Age of the process", status.uptime_s),
-        ("ringrift_slots", "Compute slots", here.slots if here else None),
-        ("ringrift_slots_busy", "Compute slots at work", here.slots_busy if here else None),
-        ("ringrift_memory_percent", "Memory in use", here.memory_percent if here else None),
-        ("ringrift_disk_free_bytes", "Disk space left", here.disk_free_bytes if here else None),
-        ("ringrift_event_loop_lag_ms", "Lag, p99", here.loop_lag_ms if here else None),
-    )
-    score = None if status.health is None else status.health.score
-    for name, text, value in (*samples, ("ringrift_health_score", "0 to 1", score)):
-        if value is not None:
-            yield GaugeMetricFamily(name, text, value=value)
-    busy = {str(place): load for place, load in enumerate(here.gpus_busy_percent if here else ())}
-    yield _labelled("ringrift_gpu_busy_percent", "Load of cards here", "gpu", busy)
-    cards = enumerate(here.cards if here else ())
-    used = {str(n): it.memory_used_bytes for n, it in cards if it.memory_used_bytes is not None}
-    yield _labelled("ringrift_gpu_memory_used_bytes", "Memory of cards in use", "gpu", used)
-
-
-def _config_samples(status: StatusView) -> Iterator[Metric]:
-    games = {config.name: config.games for config in status.configs}
-    yield _labelled("ringrift_games", "Games kept", "config", games, counts=True)
-    generations = {config.name: config.generation for config in status.configs}
-    yield _labelled("ringrift_generation", "Networks published", "config", generations)
-    elos = {
-        config.name: config.champion_rating.elo
-        for config in status.configs
-        if config.champion_rating is not None and config.champion_rating.elo is not None
-    }
-    yield _labelled("ringrift_champion_elo", "Rating of the champion", "config", elos)
-
-
-def _problem_samples(problems: Sequence[ProblemView]) -> Metric:
-    """Problems by severity and kind; a severity that there is none of is 0, of no kind."""
-    family = GaugeMetricFamily("ringrift_problems", "What is wrong", labels=("severity", "kind"))
-    for severity in get_args(Severity):
-        kinds = Counter(problem.kind for problem in problems if problem.severity == severity)
-        for kind, count in (kinds or {"": 0}).items():
-            family.add_metric((severity, kind), count)
-    return family
-
-
-def _labelled(
-    name: str, text: str, label: str, values: Mapping[str, float], *, counts: bool = False
-) -> Metric:
-    family = (CounterMetricFamily if counts else GaugeMetricFamily)(name, text, labels=[label])
-    for key, value in values.items():
-        family.add_metric([key], value)
-    return family
 
 
 _action_decoder: msgspec.json.Decoder[ActionRequest] = json_decoder(ActionRequest)

@@ -1,23 +1,13 @@
-"""Draws what a node shows: `StatusView` of itself and `ModelsView` of every network. Pure.
-
-Called off a request, on one consistent picture, and published by swapping one reference.
-
-Ratings are computed here from the recorded matches, never stored; each config has its own scale,
-anchored at the heuristic player. Fitting them takes half a second for a thousand networks, so it is
-done off the event loop, on `Networks` that were taken from the state on it, and only once for the
-same matches.
-"""
+"""Build the `StatusView` of a node from the state and its local observations. Pure."""
 
 from collections import Counter
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass
-from functools import lru_cache, partial
 from typing import TypeVar
 
 import msgspec
 from msgspec import UNSET, UnsetType
 
-from ringrift.engine.config import CONFIGS
 from ringrift.node.health.loop_failures import excused_loops
 from ringrift.node.health.observed import Observed
 from ringrift.node.health.quorum import has_quorum
@@ -28,19 +18,15 @@ from ringrift.node.health.stages import FETCH_UNIT, exports, last_done_ms, stage
 from ringrift.node.pipeline.training import new_rows
 from ringrift.node.state import formats
 from ringrift.node.state.members import MACHINES, Member
-from ringrift.node.state.models import ConfigRow, Model, Status
+from ringrift.node.state.models import ConfigRow
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import (
-    EvaluationOutcome,
     EvaluationWork,
     Item,
     Kind,
     SelfplayWork,
-    TrainingOutcome,
     TrainingWork,
 )
-from ringrift.train.promotion import HEURISTIC
-from ringrift.train.rating import Match, Score, bounds, fit_ratings, too_uniform
 from ringrift.wire.fixes import resolve_fixes
 from ringrift.wire.peer import SoftState
 from ringrift.wire.views import (
@@ -48,10 +34,8 @@ from ringrift.wire.views import (
     ConfigView,
     Figure,
     LoopView,
-    MatchView,
     MemberView,
     ModelsView,
-    ModelView,
     NodeMode,
     NodeView,
     ProblemView,
@@ -61,152 +45,10 @@ from ringrift.wire.views import (
     StageState,
     StageView,
     StatusView,
-    TrainingView,
-    VerdictView,
     WorkView,
 )
 
 T = TypeVar("T")
-ANCHOR = HEURISTIC
-ANCHOR_ELO = 1200.0
-UNRATED = RatingView(elo=None, standard_error=None, games=0)
-MATCHES_KEPT = 20_000
-"""A match does not change, and thousands of networks have a few each: what each says is kept."""
-
-_shown = partial(msgspec.convert, from_attributes=True)
-"""Takes the fields of a view from what has them under the same names."""
-
-
-@dataclass(frozen=True, slots=True)
-class Networks:
-    """What a picture of the networks shows, as it was at one moment and will stay.
-
-    `models` are oldest first by config, `status` says by sha256 which status each has, `promoted`
-    when it became champion, where that is known. `teachers` are the baselines whose games a config
-    began with.
-    """
-
-    models: dict[str, tuple[Model, ...]]
-    status: dict[str, Status]
-    promoted: Mapping[str, tuple[int, ...]]
-    teachers: dict[str, str]
-
-
-def networks_of(state: ClusterState, promoted: Mapping[str, tuple[int, ...]]) -> Networks:
-    """Take what `models_view` needs from the state, which will have changed when it is used."""
-    models = {config: tuple(state.models.of(config)) for config in state.configs.rows}
-    status: dict[str, Status] = {
-        model.sha256: state.model_status(model) for known in models.values() for model in known
-    }
-    rows = state.configs.rows.values()
-    teachers = {row.name: str(row.teacher) for row in rows if row.teacher is not UNSET}
-    return Networks(models, status, promoted, teachers)
-
-
-def models_view(networks: Networks, now_ms: int, *, rated: bool = True) -> ModelsView:
-    """Return every network, oldest first within its config, and the baselines they met."""
-    views: list[ModelView] = []
-    baselines: dict[str, dict[str, RatingView]] = {}
-    for config, models in networks.models.items():
-        ratings = _ratings(_matches(models)) if rated else {}
-        known = {model.sha256 for model in models}
-        if config in networks.teachers:
-            marked = partial(msgspec.structs.replace, warm_start=networks.teachers[config])
-            warm = {model.sha256 for model in models if model.imported is UNSET}
-            ratings = {name: marked(r) if name in warm else r for name, r in ratings.items()}
-        # Networks that left the registry are still among the opponents of others.
-        baselines[config] = {
-            name: r for name, r in ratings.items() if name not in known and len(name) < 64
-        }
-        views += [_model(networks, model, ratings, now_ms) for model in models]
-    return ModelsView(
-        at=now_ms / 1000,
-        anchor=ANCHOR,
-        anchor_elo=ANCHOR_ELO,
-        models=tuple(views),
-        baselines=baselines,
-    )
-
-
-def _matches(models: tuple[Model, ...]) -> tuple[Match, ...]:
-    return tuple(
-        match
-        for model in models
-        for opponent, outcome in model.matches.items()
-        if (match := _evidence(model.sha256, opponent, outcome)) is not None
-    )
-
-
-@lru_cache(maxsize=MATCHES_KEPT)
-def _evidence(player: str, opponent: str, outcome: EvaluationOutcome) -> Match | None:
-    """What a match tells of strength: nothing when a player met itself, or its games were alike."""
-    if opponent == player or too_uniform(_score(outcome)) is not None:
-        return None
-    return Match.of_histogram(player, opponent, outcome.histogram)
-
-
-def _score(outcome: EvaluationOutcome) -> Score:
-    return Score(outcome.histogram, outcome.distinct_openings, outcome.distinct_games)
-
-
-@lru_cache(maxsize=len(CONFIGS))
-def _ratings(matches: tuple[Match, ...]) -> dict[str, RatingView]:
-    fitted = fit_ratings(matches, ANCHOR, ANCHOR_ELO)
-    return {name: _shown(rating, RatingView) for name, rating in fitted.items()}
-
-
-def _model(
-    networks: Networks, model: Model, ratings: dict[str, RatingView], now_ms: int
-) -> ModelView:
-    promoted = networks.promoted.get(model.sha256, ())
-    return ModelView(
-        sha256=model.sha256,
-        config=model.config,
-        generation=model.generation,
-        parent=model.parent,
-        status=networks.status[model.sha256],
-        games_seen=model.games_seen,
-        age_s=max(0.0, (now_ms - model.at_ms) / 1000),
-        rating=ratings.get(model.sha256, UNRATED),
-        matches=tuple(_match(name, outcome) for name, outcome in sorted(model.matches.items())),
-        verdict=_shown(
-            model.verdict
-            and msgspec.structs.replace(model.verdict, reason=str(model.verdict.reason)),
-            VerdictView | None,
-        ),
-        training=None if model.training is None else _training(model.training),
-        origin=_origin(model),
-        promoted_s=tuple(max(0.0, (now_ms - at_ms) / 1000) for at_ms in promoted),
-    )
-
-
-def _training(made: TrainingOutcome) -> TrainingView:
-    told = {name: getattr(made, name) for name in TrainingView.__struct_fields__}
-    return _shown({name: value for name, value in told.items() if value is not UNSET}, TrainingView)
-
-
-def _origin(model: Model) -> str | None:
-    came = model.imported
-    return None if came is UNSET else f"imported from {came.source} by {came.by}"
-
-
-@lru_cache(maxsize=MATCHES_KEPT)
-def _match(opponent: str, outcome: EvaluationOutcome) -> MatchView:
-    histogram = outcome.histogram
-    score, low, high = bounds(histogram)
-    openings = sum(histogram)
-    return MatchView(
-        opponent=opponent,
-        games=openings * (len(histogram) - 1),
-        wins=sum(wins * blocks for wins, blocks in enumerate(histogram)),
-        openings=openings,
-        score=score,
-        low=low,
-        high=high,
-        early=outcome.early,
-    )
-
-
 MAX_WORK_SHOWN = 100
 STATES = ("pending", "claimed", "completed", "failed", "cancelled")
 

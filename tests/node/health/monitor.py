@@ -9,7 +9,8 @@ from cluster_support import life
 
 from ringrift.node.health.problems import Problems
 from ringrift.node.health.reachability import Reachability
-from ringrift.node.net.views import ProcessInfo, models_view, networks_of, status_view
+from ringrift.node.net.views import ProcessInfo, status_view
+from ringrift.node.pipeline.ratings import models_view, networks_of
 from ringrift.node.state import commands as c
 from ringrift.wire.peer import SoftState
 from ringrift.wire.views import StatusView

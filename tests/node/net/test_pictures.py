@@ -10,9 +10,10 @@ from alone import alone
 from trio.testing import MockClock
 
 from ringrift.node.health.observed import Observed
-from ringrift.node.net.routes import LOOK_S, MODELS_PAUSE_S, Pictures
+from ringrift.node.net.cache import LOOK_S, Pictures
 from ringrift.node.net.views import ProcessInfo
 from ringrift.node.raft.proposer import Proposer
+from ringrift.node.rating_tracker import MAX_REFRESH_INTERVAL_S, RatingTracker
 from ringrift.node.runtime.loops import LoopRecord, Pulse
 from ringrift.node.sim.disk import MemoryDisk
 from ringrift.node.state.commands import SetConfigMode
@@ -53,12 +54,21 @@ async def test_pictures_follow_the_state_and_the_digest_names_its_entry(
         built.append(clock.now())
         return function()
 
-    pictures = Pictures(replica, WHO, observe, clock, counted, 0.5, dict, told.append)
+    pictures = Pictures(
+        replica,
+        WHO,
+        observe,
+        clock,
+        0.5,
+        RatingTracker(replica, dict, clock, counted, 0.5),
+        told.append,
+    )
     assert pictures.status is None
     async with trio.open_nursery() as nursery:
         await nursery.start(replica.run)
+        nursery.start_soon(pictures.ratings.run, Pulse(LoopRecord(), clock, lambda: None))
         nursery.start_soon(pictures.run, Pulse(LoopRecord(), clock, lambda: None))
-        await trio.sleep(0.1)
+        await trio.sleep(0.2)
         first = pictures.status
         assert first is not None
         assert first.state_digest == f"2:{replica.state.digest()}"
@@ -77,7 +87,7 @@ async def test_pictures_follow_the_state_and_the_digest_names_its_entry(
         # The networks are drawn off the loop, first without ratings, and not again while they stay
         # the same.
         assert len(built) == 3
-        await trio.sleep(MODELS_PAUSE_S)
+        await trio.sleep(MAX_REFRESH_INTERVAL_S)
         assert len(built) == 4
         nursery.cancel_scope.cancel()
 
@@ -92,8 +102,17 @@ async def test_another_leader_is_shown_at_once(autojump_clock: MockClock) -> Non
             progress={}, past=Past(),
         )  # fmt: skip
 
-    pictures = Pictures(replica, WHO, observe, clock, in_line, 60.0, dict, lambda _: None)
+    pictures = Pictures(
+        replica,
+        WHO,
+        observe,
+        clock,
+        60.0,
+        RatingTracker(replica, dict, clock, in_line, 60.0),
+        lambda _: None,
+    )
     async with trio.open_nursery() as nursery:
+        nursery.start_soon(pictures.ratings.run, Pulse(LoopRecord(), clock, lambda: None))
         nursery.start_soon(pictures.run, Pulse(LoopRecord(), clock, lambda: None))
         await trio.sleep(7)
         for leader in (None, "b"):

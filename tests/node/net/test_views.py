@@ -12,16 +12,9 @@ from ringrift.cli.up import trained
 from ringrift.node.health.observed import Observed
 from ringrift.node.health.stages import EXPORT_UNIT
 from ringrift.node.membership.beliefs import Kept
-from ringrift.node.net.routes import StatusCollector
-from ringrift.node.net.views import (
-    Networks,
-    ProcessInfo,
-    models_view,
-    networks_of,
-    node_health,
-    stage_views,
-    status_view,
-)
+from ringrift.node.net.metrics import StatusCollector
+from ringrift.node.net.views import ProcessInfo, node_health, stage_views, status_view
+from ringrift.node.pipeline.ratings import Networks, models_view, networks_of
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import IMPORTS
 from ringrift.tui.screens import summary

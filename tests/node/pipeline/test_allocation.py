@@ -9,8 +9,8 @@ from cluster_support import SELFPLAY_DONE, Ledger, shard
 from msgspec.structs import replace
 
 from ringrift.engine.config import Config
-from ringrift.node.net.views import models_view, networks_of
 from ringrift.node.pipeline.allocation import HOUR_MS, Allocation, Shares
+from ringrift.node.pipeline.ratings import models_view, networks_of
 from ringrift.node.pipeline.selfplay import Populator, selfplay
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c

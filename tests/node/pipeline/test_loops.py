@@ -8,10 +8,10 @@ from cluster_support import CONFIG, SELFPLAY_DONE, Ledger, crowned, life, sha, s
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
-from ringrift.node.net.views import models_view, networks_of
 from ringrift.node.pipeline import training
 from ringrift.node.pipeline.allocation import LOOK_MS, Allocation, Shares
 from ringrift.node.pipeline.feedback import DAY_MS
+from ringrift.node.pipeline.ratings import models_view, networks_of
 from ringrift.node.pipeline.selfplay import Populator
 from ringrift.node.pipeline.shared import agreed
 from ringrift.node.runtime.settings import PipelineSettings

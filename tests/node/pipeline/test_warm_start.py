@@ -5,8 +5,8 @@ from cluster_support import CONFIG, Ledger, match, sha, shard, training
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from ringrift.node.net.views import models_view, networks_of
 from ringrift.node.pipeline.allocation import Allocation
+from ringrift.node.pipeline.ratings import models_view, networks_of
 from ringrift.node.pipeline.selfplay import Populator
 from ringrift.node.pipeline.training import lacks_rows, waits_for
 from ringrift.node.runtime.settings import PipelineSettings

@@ -30,10 +30,10 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from ringrift.node.net.views import models_view, networks_of
 from ringrift.node.pipeline import evaluation, training
 from ringrift.node.pipeline.allocation import Allocation, Shares
 from ringrift.node.pipeline.expiry import evict
+from ringrift.node.pipeline.ratings import models_view, networks_of
 from ringrift.node.pipeline.selfplay import Populator
 from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings
 from ringrift.node.state import commands as c

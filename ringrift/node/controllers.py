@@ -1,0 +1,137 @@
+"""The table of controllers that the leader runs.
+
+A controller is a function from a `ControlContext` to the commands that should be proposed. It does
+no I/O. To add one, write it in `pipeline/` and add a row to `build_controllers`.
+"""
+
+import itertools
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+
+from ringrift.node.pipeline import departures, expiry, shared
+from ringrift.node.pipeline.allocation import Shares
+from ringrift.node.pipeline.evaluation import choose_generators, decide, evaluate
+from ringrift.node.pipeline.expiry import LeaseTable, Patience, evict
+from ringrift.node.pipeline.retirement import retire
+from ringrift.node.pipeline.selfplay import Populator, slots_of
+from ringrift.node.pipeline.shared import agreed
+from ringrift.node.pipeline.training import trigger
+from ringrift.node.raft import autopilot
+from ringrift.node.runtime.settings import PipelineSettings, Settings
+from ringrift.node.state.commands import Command
+from ringrift.node.state.state import ClusterState
+
+SESSION_TTL_S = 600.0
+REAP_GRACE_S = 60.0
+"""Time after a work item's timeout in which its worker can still stop it."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ControlContext:
+    """The inputs of one controller run. Inputs that few controllers need are computed on demand.
+
+    Attributes:
+        profile: The leader's own settings, without the cluster settings applied.
+        now: Monotonic seconds, excluding time that the machine was suspended.
+        now_ms: Unix time in milliseconds.
+        unreachable: Returns the nodes that gossip considers dead.
+        unable_to_train: Returns the nodes that lack disk or memory, or are backing off.
+        shares: Returns each configuration's share of self-play, derived from the ratings.
+        is_recovering_files: Returns whether a node may yet recover lost files from a backup.
+    """
+
+    state: ClusterState
+    profile: Settings
+    term: int
+    now: float
+    now_ms: int
+    unreachable: Callable[[], frozenset[str]]
+    unable_to_train: Callable[[], frozenset[str]]
+    shares: Callable[[], Shares]
+    is_recovering_files: Callable[[], bool]
+
+    @property
+    def pipeline(self) -> PipelineSettings:
+        """The effective pipeline settings."""
+        return agreed(self.state, self.profile.pipeline)
+
+
+@dataclass(frozen=True, slots=True)
+class Controller:
+    """A controller that runs every `interval_s`, and after each state change if `reactive`."""
+
+    name: str
+    interval_s: float
+    decide: Callable[[ControlContext], Sequence[Command]]
+    reactive: bool = True
+
+
+def create_lease_table(settings: Settings) -> LeaseTable:
+    """Create the leader's in-memory timers for claims and sessions."""
+    return LeaseTable(
+        Patience(
+            claim_s=settings.pipeline.claim_ttl_s,
+            session_s=SESSION_TTL_S,
+            overrun_s=REAP_GRACE_S,
+            unwanted_s=settings.pipeline.release_patience_s,
+        )
+    )
+
+
+def build_controllers(settings: Settings, leases: LeaseTable) -> list[Controller]:
+    """Return every controller, in start order."""
+    fast, slow = settings.node.control_interval_s, settings.node.eviction_interval_s
+    populator, member_expiry, turns = Populator(), departures.MemberExpiry(), itertools.count()
+
+    def queue_selfplay(ctx: ControlContext) -> Sequence[Command]:
+        slots = slots_of(ctx.state, ctx.unreachable())
+        return populator.decide(ctx.state, ctx.pipeline, slots, ctx.shares())
+
+    def queue_training(ctx: ControlContext) -> Sequence[Command]:
+        return trigger(ctx.state, ctx.pipeline, ctx.unreachable(), ctx.unable_to_train())
+
+    def retire_data(ctx: ControlContext) -> Sequence[Command]:
+        return retire(ctx.state, ctx.pipeline, next(turns), ctx.now_ms)
+
+    def record_verdicts(ctx: ControlContext) -> Sequence[Command]:
+        return decide(ctx.state, agreed(ctx.state, ctx.profile.promotion))
+
+    def replace_champions(ctx: ControlContext) -> Sequence[Command]:
+        commands = leases.lost_champions(ctx.term, ctx.state, ctx.unreachable(), ctx.now)
+        return [] if ctx.is_recovering_files() else commands
+
+    def release_work(ctx: ControlContext) -> Sequence[Command]:
+        unavailable = ctx.unreachable() | ctx.unable_to_train()
+        return leases.unwanted_work(ctx.term, ctx.state, ctx.now, unavailable)
+
+    def expire_members(ctx: ControlContext) -> Sequence[Command]:
+        timeout_s = ctx.pipeline.ephemeral_timeout_s
+        return member_expiry.decide(ctx.term, ctx.state, ctx.unreachable(), timeout_s, ctx.now)
+
+    def archive_work(ctx: ControlContext) -> Sequence[Command]:
+        return evict(ctx.state, ctx.pipeline.terminal_retention_s, ctx.now_ms)
+
+    return [
+        Controller(shared.NAME, slow, lambda ctx: shared.adopt(ctx.state, ctx.profile)),
+        Controller("populator", fast, queue_selfplay),
+        Controller("training-trigger", fast, queue_training),
+        Controller("retirement", fast, retire_data, reactive=False),
+        Controller("evaluation", fast, lambda ctx: evaluate(ctx.state, ctx.pipeline)),
+        Controller("promotion", fast, record_verdicts),
+        Controller("generator", fast, lambda ctx: choose_generators(ctx.state, ctx.unreachable())),
+        Controller("lost-champions", slow, replace_champions),
+        Controller(
+            "claim-expiry", fast, lambda ctx: leases.ended_claims(ctx.term, ctx.state, ctx.now)
+        ),
+        Controller("reaper", slow, lambda ctx: leases.overdue_claims(ctx.term, ctx.state, ctx.now)),
+        Controller("releaser", slow, release_work),
+        Controller(
+            "session-expiry", slow, lambda ctx: leases.ended_sessions(ctx.term, ctx.state, ctx.now)
+        ),
+        Controller(expiry.NAME, slow, lambda ctx: expiry.expired(ctx.state, ctx.now_ms)),
+        Controller(departures.NAME, fast, expire_members),
+        Controller(
+            autopilot.NAME, slow, lambda ctx: autopilot.next_format(ctx.state, ctx.unreachable())
+        ),
+        Controller("eviction", slow, archive_work),
+    ]

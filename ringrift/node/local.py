@@ -1,0 +1,242 @@
+"""Derive a node's local status and decisions from its components."""
+
+import os
+import sys
+from functools import partial
+from typing import Protocol
+
+from msgspec.structs import replace
+
+from ringrift import __version__
+from ringrift.node.backups import Backups
+from ringrift.node.controllers import ControlContext
+from ringrift.node.data.blobs import BlobError
+from ringrift.node.data.copies import Wanted
+from ringrift.node.data.history import Recorder
+from ringrift.node.data.replication import Replication
+from ringrift.node.health.machine import HostObserver, soft_state
+from ringrift.node.health.observed import Observed
+from ringrift.node.lifecycle.bootstrap import Bootstrap
+from ringrift.node.lifecycle.duplicates import has_joined
+from ringrift.node.lifecycle.environment.monitor import EnvironmentMonitor
+from ringrift.node.lifecycle.exit_request import ExitRequest
+from ringrift.node.lifecycle.keeper import EXIT_RESTART, exit_text
+from ringrift.node.lifecycle.member import Membership, node_name
+from ringrift.node.net.views import ProcessInfo
+from ringrift.node.pipeline.allocation import Allocation, Shares
+from ringrift.node.raft.observer import Observer
+from ringrift.node.raft.voter import Voter
+from ringrift.node.rating_tracker import RatingTracker
+from ringrift.node.replica_runner import ReplicaRunner
+from ringrift.node.runtime.clock import AwakeClock, Clock
+from ringrift.node.runtime.loops import (
+    LagWatchdog,
+    Supervisor,
+)
+from ringrift.node.services import ClusterServices, SingleNode
+from ringrift.node.state.formats import KNOWN_COPIES, TOLD_CIRCUITS, TOLD_HINDRANCES
+from ringrift.node.worker.admission import Admission, admission, hindered
+from ringrift.node.worker.devices import Devices
+from ringrift.node.worker.jobs import needed
+from ringrift.node.worker.worker import Worker
+from ringrift.wire.peer import SoftState
+
+
+class Components(Protocol):
+    """The parts of a `Node` that `LocalNode` reads."""
+
+    base: Bootstrap
+    replica: Voter | Observer
+    clock: Clock
+    awake_clock: AwakeClock
+    exit: ExitRequest
+    runner: ReplicaRunner
+    cluster: SingleNode | ClusterServices
+    backups: Backups
+    recorder: Recorder
+    ratings: RatingTracker
+    devices: Devices
+    host: HostObserver
+    watchdog: LagWatchdog
+    environment: EnvironmentMonitor
+    membership: Membership
+    worker: Worker
+    replication: Replication
+    supervisor: Supervisor
+
+
+class LocalNode:
+    """Answers the queries that span several components.
+
+    Components receive these methods as callbacks, and may call them once the node is running.
+    """
+
+    def __init__(self, node: Components) -> None:
+        self._node = node
+        self._started_at = node.clock.now()
+        self._allocation = Allocation()
+
+    def build_control_context(self) -> ControlContext:
+        """Return the inputs for one controller run."""
+        node = self._node
+        return ControlContext(
+            state=node.replica.state,
+            profile=node.base.settings,
+            term=node.replica.term,
+            now=node.awake_clock.now(),
+            now_ms=node.clock.wall_ms(),
+            unreachable=node.cluster.dead,
+            unable_to_train=self._find_blocked_trainers,
+            shares=self.compute_shares,
+            is_recovering_files=node.backups.recovery_is_pending,
+        )
+
+    def _find_blocked_trainers(self) -> frozenset[str]:
+        reports = {node: entry.state for node, entry in self._node.cluster.soft_states().items()}
+        reports[self._node.base.identity.node_id] = self.build_soft_state()
+        return frozenset(
+            node for node, report in reports.items() if "training" in dict(report.hindered or ())
+        )
+
+    def compute_shares(self) -> Shares:
+        """The share of selfplay of each configuration."""
+        profile, models = self._node.base.settings.pipeline, self._node.ratings.models
+        return self._allocation.now(
+            self._node.replica.state, profile, models, self._node.clock.wall_ms()
+        )
+
+    def is_leader(self) -> bool:
+        return self._node.replica.leader_id == self._node.base.identity.node_id
+
+    def select_retained_files(self) -> Wanted | None:
+        """What is to stay here: nothing goes by a state that may be wrong or is not here yet."""
+        state, me, node = (
+            self._node.replica.state,
+            self._node.base.identity.node_id,
+            self._node.base.settings.node,
+        )
+        if (
+            me not in state.members.rows
+            or self._node.cluster.divergence
+            or not self._node.replication.needed
+        ):
+            return None
+        # Also what is worked on here of what was retired meanwhile.
+        here = [file for item in state.work.of(me) for file in needed(item)]
+        spare = 0 if me in self.find_full_disks() else node.spare_file_bytes
+        if state.charter.agreed.format < KNOWN_COPIES:
+            spare = sys.maxsize  # any network may play again
+        return self._node.replication.wanted(here, spare)
+
+    async def obtain_file(self, sha256: str) -> int | None:
+        """Verify or fetch a file. Return its size, or None if no intact copy is available."""
+        try:
+            if await self._node.base.bulk(partial(self._node.base.blobs.lacking, [sha256])):
+                await self._node.backups.fetch(sha256)
+        except BlobError:
+            return None
+        return await self._node.base.blocking(partial(self._node.base.blobs.size_of, sha256))
+
+    def find_full_disks(self) -> set[str]:
+        """The nodes whose disks are nearly as full as they may be: these are for new work only."""
+        least = 2 * self._node.base.settings.node.disk_floor_bytes
+        free = {
+            node: kept.state.disk_free_bytes
+            for node, kept in self._node.cluster.soft_states().items()
+        }
+        free[self._node.base.identity.node_id] = self._node.host.host.disk_free_bytes
+        return {node for node, bytes_ in free.items() if bytes_ is not None and bytes_ < least}
+
+    def check_admission(self, *, by_leader: bool = True) -> Admission:
+        """What may be done here now; whether without a leader, `OfflineSelfplay` knows."""
+        if self._node.exit.requested.is_set():
+            return Admission((), self._node.exit.reason, draining=True)
+        if (blocker := self._node.environment.work_blocker) is not None:
+            return Admission((), blocker, draining=True)
+        settings, host = self._node.base.settings, self._node.host
+        return admission(
+            settings.worker.kinds,
+            quarantine=self._node.cluster.divergence,
+            active=not by_leader or self._node.membership.is_active,
+            hands_in=self._node.membership.hands_in,
+            tier=host.tier,
+            disk_free_bytes=host.host.disk_free_bytes,
+            disk_floor_bytes=settings.node.disk_floor_bytes,
+        )
+
+    def describe_process(self) -> ProcessInfo:
+        identity, settings = self._node.base.identity, self._node.base.settings
+        return ProcessInfo(
+            cluster=identity.incarnation,
+            node_id=identity.node_id,
+            name=node_name(settings, identity.node_id),
+            version=__version__,
+            profile=settings.profile,
+            pid=os.getpid(),
+            build=self._node.base.boot.version,
+            ephemeral=settings.node.ephemeral,
+            instance_id=settings.node.instance_id or None,
+            data=str(self._node.base.paths.data),
+            port_offset=self._node.base.options.port_offset,
+        )
+
+    def reset_circuits(self, circuit: str | None) -> None:
+        """Try again what failed here: one thing, or all, and the loops that rest, too."""
+        self._node.base.circuits.reset(circuit)
+        if circuit is None:
+            self._node.supervisor.retry()
+
+    def build_soft_state(self) -> SoftState:
+        """How this node is now, for everybody to know."""
+        slots, loops = self._node.worker.slots, self._node.supervisor.views()
+        marks, lag_ms = self._node.replica.state.marks, self._node.watchdog.lag_ms
+        why = hindered(self._node.base.settings.worker.kinds, self.check_admission())
+        known = self._node.replica.state.is_known
+        soft = soft_state(
+            self._node.host.host, loops, lag_ms, slots.total, slots.busy, marks,
+            why if known(TOLD_HINDRANCES) else None,
+        )  # fmt: skip
+        if not known(TOLD_CIRCUITS):
+            return soft
+        return replace(soft, circuits=self._node.base.circuits.counts(self._node.clock.now()))
+
+    def observe(self) -> Observed:
+        now, replica, cluster, worker = (
+            self._node.clock.now(),
+            self._node.replica,
+            self._node.cluster,
+            self._node.worker,
+        )
+        return Observed(
+            me=self._node.base.identity.node_id,
+            linked=cluster.linked(),
+            standings=cluster.standings(),
+            soft=cluster.soft_states(),
+            now_ms=self._node.clock.wall_ms(),
+            uptime_s=now - self._started_at,
+            leader_id=replica.leader_id,
+            term=replica.term,
+            commit_index=replica.commit_index,
+            applied_index=replica.applied_index,
+            applied_age_s=None
+            if self._node.runner.applied_at is None
+            else now - self._node.runner.applied_at,
+            loops=self._node.supervisor.views(),
+            circuits=self._node.base.circuits.views(now),
+            here=self.build_soft_state(),
+            cards=self._node.devices.views(),
+            progress=worker.progress(),
+            past=self._node.recorder,
+            alone=self._node.replication.alone,
+            drained=self._node.replication.drained,
+            hindered=hindered(self._node.base.settings.worker.kinds, self.check_admission()),
+            shares=self.compute_shares(),
+            voters=replica.voters,
+            heard_s=cluster.heard_s(),
+            joined=has_joined(
+                replica.state, self._node.base.identity.node_id, self._node.base.boot
+            ),
+            planned_boot=self._node.base.options.after == exit_text(EXIT_RESTART),
+            stopping=self._node.exit.requested.is_set(),
+            diverged=bool(cluster.divergence),
+        )

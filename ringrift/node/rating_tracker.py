@@ -1,0 +1,55 @@
+"""Keep model ratings current for the scheduler and the HTTP API."""
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from functools import partial
+
+from ringrift.node.pipeline.ratings import Networks, models_view, networks_of
+from ringrift.node.raft.replica import Replica
+from ringrift.node.runtime.clock import Blocking, Clock
+from ringrift.node.runtime.loops import Pulse
+from ringrift.wire.views import ModelsView
+
+MAX_REFRESH_INTERVAL_S = 60.0
+"""How often the view is rebuilt when only the models' ages have changed."""
+
+
+@dataclass(slots=True)
+class RatingTracker:
+    """Recomputes ratings in a thread whenever the model registry changes.
+
+    Attributes:
+        promotion_times: Returns the Unix milliseconds at which each model became champion.
+        models: The latest view of all models, or None until the first view is built.
+        revision: The number of views built so far.
+    """
+
+    replica: Replica
+    promotion_times: Callable[[], Mapping[str, tuple[int, ...]]]
+    clock: Clock
+    blocking: Blocking
+    interval_s: float
+    models: ModelsView | None = None
+    revision: int = 0
+
+    async def run(self, pulse: Pulse) -> None:
+        """Refresh `models` until cancelled."""
+        # Fitting can take seconds, and a starting node should respond immediately.
+        await self._build(self._copy_registry(), rated=False)
+        pulse.ready()
+        previous, built_at = None, 0.0
+        while True:
+            registry, now = self._copy_registry(), self.clock.now()
+            if registry != previous or now - built_at >= MAX_REFRESH_INTERVAL_S:
+                await self._build(registry, rated=True)
+                previous, built_at = registry, now
+                pulse.ran({"models": len(registry.status)})
+            await self.clock.sleep(self.interval_s)
+
+    def _copy_registry(self) -> Networks:
+        return networks_of(self.replica.state, self.promotion_times())
+
+    async def _build(self, registry: Networks, *, rated: bool) -> None:
+        build = partial(models_view, registry, self.clock.wall_ms(), rated=rated)
+        self.models = await self.blocking(build)
+        self.revision += 1

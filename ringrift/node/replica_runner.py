@@ -1,0 +1,70 @@
+"""Run the Raft replica, and wake the loops that wait for state changes."""
+
+import trio
+
+from ringrift.node.lifecycle.exit_request import ExitRequest
+from ringrift.node.lifecycle.keeper import EXIT_REFUSED
+from ringrift.node.raft.observer import Observer
+from ringrift.node.raft.replica import FeedBehindError
+from ringrift.node.raft.voter import Voter
+from ringrift.node.runtime.clock import Clock
+from ringrift.node.runtime.loops import Loop, Pulse, Wakeup
+from ringrift.node.state.formats import FormatError
+from ringrift.wire.views import Figure
+
+REPORT_INTERVAL_S = 1.0
+
+
+class ReplicaRunner:
+    """Owns the `replica` and `feed` loops. `applied_at` is the time of the last state change."""
+
+    def __init__(self, replica: Voter | Observer, clock: Clock, exit_request: ExitRequest) -> None:
+        self._replica, self._clock, self._exit = replica, clock, exit_request
+        self._subscribers: list[Wakeup] = []
+        self.applied_at: float | None = None
+        self.loops = [
+            Loop("replica", self._run_replica, REPORT_INTERVAL_S, essential=True),
+            Loop("feed", self._follow_log),
+        ]
+
+    def subscribe(self) -> Wakeup:
+        """Return a signal that is set after every state change."""
+        self._subscribers.append(Wakeup())
+        return self._subscribers[-1]
+
+    async def _run_replica(self, pulse: Pulse) -> None:
+        try:
+            async with trio.open_nursery() as nursery:
+                await nursery.start(self._replica.run)
+                while True:
+                    self._report(pulse)
+                    await self._clock.sleep(REPORT_INTERVAL_S)
+        except* FormatError as errors:
+            self._exit.request(EXIT_REFUSED, str(errors.exceptions[0]))
+
+    def _report(self, pulse: Pulse) -> None:
+        replica = self._replica
+        metrics: dict[str, Figure] = {"index": replica.applied_index, "term": replica.term}
+        if not isinstance(replica, Voter):
+            pulse.ran({**metrics, "behind": replica.lag}, "following the voters")
+            return
+        metrics["lost_messages"] = replica.lost_messages
+        if replica.disk_is_full:
+            pulse.ran(metrics, "the disk is full, so the Raft log cannot be written", well=False)
+        else:
+            pulse.ran(metrics, "voting")
+
+    async def _follow_log(self, pulse: Pulse) -> None:
+        pulse.ready("following the log")
+        while True:
+            try:
+                async for applied in self._replica.feed(self._replica.applied_index):
+                    self._notify(pulse, applied.index)
+            except FeedBehindError:  # The state was replaced by a snapshot.
+                self._notify(pulse, self._replica.applied_index)
+
+    def _notify(self, pulse: Pulse, index: int) -> None:
+        self.applied_at = self._clock.now()
+        for wakeup in self._subscribers:
+            wakeup.ring()
+        pulse.ran({"index": index})
