@@ -7,7 +7,7 @@ from typing import Annotated
 import msgspec
 from cyclopts import App, Parameter
 
-from ringrift.cli.steer import act
+from ringrift.cli.steer import act, require_upgraded_node
 from ringrift.cli.target import HERE, AsJson, Profile, Target, client_of, fail, print_json
 from ringrift.tui import text
 from ringrift.tui.cluster import names
@@ -91,6 +91,7 @@ def unset(*settings: SettingName, target: Target = HERE) -> None:
     """
     if not settings:
         fail("Expected at least one setting, such as pipeline.learning_rate", 2)
+    require_upgraded_node(target)
     with client_of(target) as client:
         view = client.settings()
     _share(target, {each.name: FROM_PROFILE for name in settings for each in _named(view, name)})

@@ -5,7 +5,7 @@ from typing import Annotated
 
 from cyclopts import App, Parameter
 
-from ringrift.cli.steer import act, hash_prefix, known_config
+from ringrift.cli.steer import act, hash_prefix, known_config, require_upgraded_node
 from ringrift.cli.target import HERE, Target, fail, flag
 from ringrift.wire.actions import DropGames
 
@@ -39,7 +39,9 @@ def drop(
 
     The games are kept for pipeline.undo_grace_s (one day by default), then removed permanently.
     """
-    act(target, _request(selection, undo=False, dry_run=dry_run))
+    request = _request(selection, undo=False, dry_run=dry_run)
+    require_upgraded_node(target)
+    act(target, request)
 
 
 @app.command
@@ -47,7 +49,9 @@ def undrop(
     *, selection: Selection = NO_FILTERS, dry_run: DryRun = False, target: Target = HERE
 ) -> None:
     """Return dropped games to training, if their grace period has not ended."""
-    act(target, _request(selection, undo=True, dry_run=dry_run))
+    request = _request(selection, undo=True, dry_run=dry_run)
+    require_upgraded_node(target)
+    act(target, request)
 
 
 def _request(selection: Selection, *, undo: bool, dry_run: bool) -> DropGames:

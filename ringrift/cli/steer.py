@@ -157,6 +157,16 @@ def act(target: Target, request: actions.ActionRequest) -> None:
         _decide(client, request)
 
 
+def require_upgraded_node(target: Target) -> None:
+    """Exit with an explanation if the node runs ringrift 0.1.0, which lacks this command."""
+    with client_of(target) as client:
+        status = client.status()
+    if status.supported_format is None:
+        fail(
+            f"{status.name} runs an earlier release without this feature. Upgrade and restart it", 1
+        )
+
+
 def _submit_with_warnings(
     client: "Client", request: actions.ActionRequest, *, yes: bool = False
 ) -> int:

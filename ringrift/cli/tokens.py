@@ -7,7 +7,7 @@ from typing import Annotated
 from cyclopts import App, Parameter
 from msgspec import UNSET
 
-from ringrift.cli.steer import act, hash_prefix
+from ringrift.cli.steer import act, hash_prefix, require_upgraded_node
 from ringrift.cli.target import HERE, AsJson, Target, client_of, fail, flag, print_json, seconds_in
 from ringrift.wire.actions import CreateToken, RevokeToken
 from ringrift.wire.join import Role, WordError, read_token
@@ -45,6 +45,8 @@ def create(
         reusable=reusable or UNSET,
         ephemeral=(reusable if ephemeral is None else ephemeral) or UNSET,
     )
+    if request.reusable or request.ephemeral:
+        require_upgraded_node(target)
     with client_of(target) as client:
         print(client.act(request).token)
 
@@ -52,6 +54,7 @@ def create(
 @app.command(name="list")
 def list_tokens(*, target: Target = HERE, as_json: AsJson = False) -> None:
     """List unexpired join tokens. Their secrets are not stored and cannot be shown."""
+    require_upgraded_node(target)
     with client_of(target) as client:
         tokens = client.tokens()
     if as_json:
@@ -82,4 +85,6 @@ def revoke(
             token = hashlib.sha256(read_token(token).secret).hexdigest()
         except WordError as error:
             fail(str(error), 2)
-    act(target, RevokeToken(token=hash_prefix(token, "token ID")))
+    request = RevokeToken(token=hash_prefix(token, "token ID"))
+    require_upgraded_node(target)
+    act(target, request)
