@@ -36,7 +36,7 @@ wheel: export XDG_CACHE_HOME = $(CURDIR)/build
 wheel: export RINGRIFT_COMPILED = $(CURDIR)/build/ringrift/numba
 wheel: $(VENV)/.dev  ## build dist/*.whl with its kernels compiled for processors like this one
 	@rm -rf build dist
-	$(BIN)/python -m ringrift.train.warm
+	$(BIN)/python -m ringrift.train.runner.precompile
 	@find build -name '*lock' -delete
 	$(BIN)/python -m pip wheel --quiet --no-deps --no-build-isolation -w dist .
 

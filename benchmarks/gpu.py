@@ -40,18 +40,18 @@ from torch.utils.flop_counter import FlopCounterMode
 from ringrift.engine.config import Config
 from ringrift.engine.state import tables_for
 from ringrift.train import job
-from ringrift.train.evaluator import Evaluator, device_for, load_evaluator, rounds_fast
-from ringrift.train.fit import Surroundings, fit
-from ringrift.train.generation import Budgets, Generation, Variety
+from ringrift.train.base.context import World
+from ringrift.train.games.batch import Budgets, Generation, Variety
+from ringrift.train.games.selfplay import run_selfplay
+from ringrift.train.inference.evaluator import Evaluator, device_for, load_evaluator, rounds_fast
+from ringrift.train.inference.serving.client import SharedEvaluator
+from ringrift.train.inference.serving.memory import GROUPS, Hello
 from ringrift.train.network import PRESETS, Network, initial_network
 from ringrift.train.network.folding import can_pack, folded, packed
+from ringrift.train.network.weights import WeightsInfo, save_weights
+from ringrift.train.runner.precompile import Uniform
 from ringrift.train.search.search import Budget
-from ringrift.train.selfplay import run_selfplay
-from ringrift.train.serving.client import SharedEvaluator
-from ringrift.train.serving.memory import GROUPS, Hello
-from ringrift.train.warm import Uniform
-from ringrift.train.weights import WeightsInfo, save_weights
-from ringrift.train.world import World
+from ringrift.train.training.trainer import Surroundings, fit
 from ringrift.wire.job import JobLine, Progress, SelfplayJob, ShardWritten, TrainingJob, Weights
 
 ON_CARDS = tuple(name for name, fields in PRESETS.items() if not fields.get("outlook"))
@@ -145,7 +145,13 @@ def evaluator_process(device: str, directory: Path) -> Iterator[tuple[Path, psut
     with socket.socket(socket.AF_UNIX) as listener:
         listener.bind(str(path))
         listener.listen(128)
-        command = [sys.executable, "-m", "ringrift.train.serving", device, str(listener.fileno())]
+        command = [
+            sys.executable,
+            "-m",
+            "ringrift.train.inference.serving",
+            device,
+            str(listener.fileno()),
+        ]
         process = subprocess.Popen(command, stdin=subprocess.PIPE, pass_fds=[listener.fileno()])
     try:
         yield path, psutil.Process(process.pid)
@@ -401,7 +407,7 @@ def main() -> None:
     config = Config.parse(given.config)
     torch.set_num_threads(1)
     # Asked in another process: forks of one that has used a card cannot use it.
-    asked = "import sys; from ringrift.train.evaluator import device_for; "
+    asked = "import sys; from ringrift.train.inference.evaluator import device_for; "
     asked += "print(device_for(sys.argv[1]).type)"
     kind = subprocess.run(
         [sys.executable, "-c", asked, given.device], check=True, stdout=subprocess.PIPE, text=True

@@ -17,7 +17,7 @@ from pathlib import Path
 from ringrift.learn.journal import read_events
 from ringrift.learn.progress import Progress, progress_of
 from ringrift.node.data.blobs import BlobStore
-from ringrift.train.job import give_way
+from ringrift.train.base.process import give_way
 from ringrift.wire.job import Head, TrainingJob, Weights
 
 VARIANTS: tuple[tuple[Head, ...], ...] = (
@@ -38,9 +38,9 @@ def run_of(directory: Path) -> Progress:
 
 def read_by(directory: Path, heads: tuple[Head, ...], seed: int, rows: int) -> tuple[float, float]:
     """Losses of policy and value of a network that was fitted to `rows` rows with these heads."""
-    from ringrift.train import fit
+    from ringrift.train.training import trainer
 
-    fit._HOLDOUT_ROWS = HOLDOUT_ROWS
+    trainer._HOLDOUT_ROWS = HOLDOUT_ROWS
     progress, blobs = run_of(directory), BlobStore(directory / "blobs")
     with tempfile.TemporaryDirectory() as out:
         job = TrainingJob(
@@ -54,7 +54,7 @@ def read_by(directory: Path, heads: tuple[Head, ...], seed: int, rows: int) -> t
             precision="auto",
             heads=heads,
         )
-        done = fit.fit(job, fit.Surroundings(lambda told: None, lambda: False))
+        done = trainer.fit(job, trainer.Surroundings(lambda told: None, lambda: False))
     assert done is not None and done.holdout_policy_loss and done.holdout_value_loss
     return done.holdout_policy_loss, done.holdout_value_loss
 

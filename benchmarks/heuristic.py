@@ -21,10 +21,10 @@ from ringrift.engine.baselines import Baseline, find_baseline
 from ringrift.engine.config import Config
 from ringrift.engine.rng import seed_rng
 from ringrift.engine.state import SEAT, TURN, Moves, Row, Tables, tables_for
-from ringrift.train.evaluation import random_openings
-from ringrift.train.rating import Score, bounds, histogram_of
-from ringrift.train.replay import Referee, winner_of
-from ringrift.train.world import seed_of
+from ringrift.train.base.context import seed_of
+from ringrift.train.data.replay import Referee, winner_of
+from ringrift.train.games.match import random_openings
+from ringrift.train.stats.rating import Score, bounds, histogram_of
 
 RANDOM, ONE, TWO, THREE = "random-1", "heuristic-1", "heuristic-2", "heuristic-3"
 SMALL = ("hex8_2p", "square8_2p", "hex8_3p", "square8_3p", "hex8_4p", "square8_4p")

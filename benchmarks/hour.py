@@ -17,7 +17,7 @@ from pathlib import Path
 from ringrift.learn.events import Event, Kept, Matched, Trained
 from ringrift.learn.journal import read_events
 from ringrift.learn.progress import Candidate, Progress, progress_of
-from ringrift.train.rating import bounds
+from ringrift.train.stats.rating import bounds
 
 BASELINES = ("random-1", "heuristic-1", "heuristic-2", "heuristic-3")
 RINGRIFT = str(Path(sys.executable).parent / "ringrift")

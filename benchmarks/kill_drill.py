@@ -30,8 +30,8 @@ from ringrift.node.runtime.clock import SystemClock
 from ringrift.node.runtime.directory import NodePaths, next_boot
 from ringrift.node.runtime.disk import RealDisk
 from ringrift.node.state.state import ClusterState
-from ringrift.node.worker.template import ANEW, COMMAND
-from ringrift.train.records import read_shard
+from ringrift.node.worker.forkserver import ANEW, COMMAND
+from ringrift.train.data.shards import read_shard
 from ringrift.wire.views import StatusView
 
 PROFILE = """

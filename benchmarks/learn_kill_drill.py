@@ -25,7 +25,7 @@ from ringrift.learn.events import Event, Kept
 from ringrift.learn.journal import read_events
 from ringrift.learn.progress import Progress, progress_of
 from ringrift.node.data.blobs import BlobStore
-from ringrift.train.records import read_shard
+from ringrift.train.data.shards import read_shard
 
 
 def events(directory: Path) -> list[Event]:

@@ -22,12 +22,12 @@ from ringrift.engine.config import Config
 from ringrift.engine.jit import kernel
 from ringrift.engine.kernels.encoding import write_batch
 from ringrift.engine.state import new_scratch, new_state, tables_for
-from ringrift.train.evaluator import Evaluator
-from ringrift.train.job import keep_memory
+from ringrift.train.base.process import keep_memory
+from ringrift.train.data.replay import Referee
+from ringrift.train.inference.evaluator import Evaluator
 from ringrift.train.network import PRESETS, initial_network
 from ringrift.train.network.tile import in_strips, multiply, tile_for, width_of
 from ringrift.train.network.vectors import Tile
-from ringrift.train.replay import Referee
 from ringrift.wire.presets import OUTLOOK_BOARDS
 
 BATCH = 64

@@ -22,7 +22,7 @@ from dataclasses import dataclass
 import numpy as np
 from numpy.typing import NDArray
 
-from ringrift.train.promotion import SequentialTest, promotion_test, share_at, shown_worse
+from ringrift.train.stats.promotion import SequentialTest, promotion_test, share_at, shown_worse
 
 Vector = NDArray[np.float64]
 Counts = NDArray[np.int64]

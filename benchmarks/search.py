@@ -25,8 +25,8 @@ from numpy.typing import NDArray
 from ringrift.engine.config import CONFIGS, Config
 from ringrift.engine.rng import Rng, seed_rng, uniform
 from ringrift.engine.state import TURN, Row, Tables, new_state, tables_for
-from ringrift.train.evaluator import load_evaluator
-from ringrift.train.replay import Referee, play_random_turns
+from ringrift.train.data.replay import Referee, play_random_turns
+from ringrift.train.inference.evaluator import load_evaluator
 from ringrift.train.search.search import Budget, Decision, Evaluates, Search
 
 SLOTS = 64

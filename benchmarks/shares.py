@@ -23,8 +23,8 @@ from three import SMALL, START_S, learning
 
 from ringrift.client import Client, ClientError
 from ringrift.engine.config import Config
-from ringrift.train.rating import bounds, histogram_of
-from ringrift.train.results import read_raw
+from ringrift.train.stats.rating import bounds, histogram_of
+from ringrift.train.stats.results import read_raw
 from ringrift.wire.views import StatusView
 
 ONE_CORE = "[worker]\nslots = 1\n"

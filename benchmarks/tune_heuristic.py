@@ -19,9 +19,9 @@ from ringrift.engine.config import Config
 from ringrift.engine.heuristic import WEIGHTS, TurnPlayer, Weights
 from ringrift.engine.rng import seed_rng
 from ringrift.engine.state import tables_for
-from ringrift.train.evaluation import random_openings
-from ringrift.train.replay import Referee
-from ringrift.train.world import seed_of
+from ringrift.train.base.context import seed_of
+from ringrift.train.data.replay import Referee
+from ringrift.train.games.match import random_openings
 
 CONFIGS = ("hex8_2p", "square8_2p")
 OPENINGS = 2

@@ -26,8 +26,8 @@ from ringrift import __version__
 from ringrift.learn.events import Founded, Settings
 from ringrift.learn.journal import Journal, read_events
 from ringrift.learn.progress import Progress, progress_of
-from ringrift.train.rating import Score, histogram_of
-from ringrift.train.results import RatedPlayer, read_raw
+from ringrift.train.stats.rating import Score, histogram_of
+from ringrift.train.stats.results import RatedPlayer, read_raw
 
 RINGRIFT = str(Path(sys.executable).parent / "ringrift")
 BASELINES = ("heuristic-1", "heuristic-2")

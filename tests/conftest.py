@@ -47,8 +47,8 @@ def _computes(item: pytest.Item) -> bool:
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
     if _computes(item):
-        from ringrift.train.warm import ALL, compile_kernels
-        from ringrift.train.world import World
+        from ringrift.train.base.context import World
+        from ringrift.train.runner.precompile import ALL, compile_kernels
 
         compile_kernels(World(time.monotonic, lambda line: None, lambda: False), time.sleep, ALL)
 

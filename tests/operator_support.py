@@ -3,7 +3,7 @@
 import trio
 from cluster_support import Ledger, sha
 
-from ringrift.node.net.actions import Operators
+from ringrift.node.api.actions import Operators
 from ringrift.node.raft.replica import Proposed
 from ringrift.node.runtime.clock import SystemClock
 from ringrift.node.runtime.settings import Settings

@@ -10,7 +10,8 @@ from power_loss import PowerLoss
 
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.net import certificates, credentials
-from ringrift.train import artifacts, generation
+from ringrift.train.base import artifacts
+from ringrift.train.games import batch
 
 NOW = dt.datetime.now(dt.UTC).replace(microsecond=0)
 CONTENT = b"games of an hour"
@@ -37,9 +38,9 @@ def test_a_blob_in_the_store(tmp_path: Path, power: PowerLoss, how: str) -> None
 
 def test_unfinished_games_once_and_never_twice(tmp_path: Path, power: PowerLoss) -> None:
     path = tmp_path / "kept" / "carry"
-    generation.write_carry(path, "hex8_2p", [])
-    assert generation.read_carry(power.left() / "kept" / "carry", "hex8_2p") == []
-    generation.remove_carry(path)
+    batch.write_carry(path, "hex8_2p", [])
+    assert batch.read_carry(power.left() / "kept" / "carry", "hex8_2p") == []
+    batch.remove_carry(path)
     assert list((power.left() / "kept").iterdir()) == []
 
 

@@ -14,10 +14,10 @@ from ringrift.node.data.deduplication import Deduplicator, ShardContents, Unveri
 from ringrift.node.lifecycle import backup
 from ringrift.node.state.state import ClusterState
 from ringrift.node.worker.workplace import read_facts
-from ringrift.train.brought import Games, Network
-from ringrift.train.header import has_outlook
-from ringrift.train.records import RecordError, ShardHeader, read_shard, write_shard
-from ringrift.train.run_ids import derive_run_id
+from ringrift.train.base.header import has_outlook
+from ringrift.train.data.run_ids import derive_run_id
+from ringrift.train.data.shards import RecordError, ShardHeader, read_shard, write_shard
+from ringrift.train.runner.importer import Games, Network
 from ringrift.wire.actions import ActionReply, ImportGames, ImportNetwork, Shard
 from ringrift.wire.decoding import convert
 

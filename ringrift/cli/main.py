@@ -49,10 +49,10 @@ VERBS: Final = (
     ("join", "ringrift.cli.join:join", "Join a cluster by a token; then run `ringrift node`."),
     (
         "tui",
-        "ringrift.cli.look:tui",
+        "ringrift.cli.status:tui",
         "Attach the dashboard to a running node.\n\nLeaving it leaves the node alone.",
     ),
-    ("status", "ringrift.cli.look:status", "Show what a node does, on one page."),
+    ("status", "ringrift.cli.status:status", "Show what a node does, on one page."),
     ("health", "ringrift.cli.health:health", "Say how well the cluster is, and what is wrong."),
     (
         "circuits",
@@ -60,18 +60,18 @@ VERBS: Final = (
         "What a node does not do now because it failed: show, reset.",
     ),
     ("feedback", "ringrift.cli.config:feedback", "What learning changes by itself: show, on, off."),
-    ("events", "ringrift.cli.look:events", "Show what happened, or follow it."),
-    ("audit", "ringrift.cli.look:audit", "Show what operators changed."),
+    ("events", "ringrift.cli.status:events", "Show what happened, or follow it."),
+    ("audit", "ringrift.cli.status:audit", "Show what operators changed."),
     (
         "doctor",
-        "ringrift.cli.look:doctor",
+        "ringrift.cli.status:doctor",
         (
             "Say what is wrong with this machine, and the fix.\n\n"
             "Exits 0 when nothing failed, 1 otherwise. The first run compiles the engine's "
             "kernels, which takes about two minutes."
         ),
     ),
-    ("members", "ringrift.cli.look:members", "Show who belongs to the cluster."),
+    ("members", "ringrift.cli.status:members", "Show who belongs to the cluster."),
     ("work", "ringrift.cli.steer:work", "The work queue: list, add, cancel, retry."),
     ("operator", "ringrift.cli.steer:operator", "Voters, roles, timing: what changes rarely."),
     ("drain", "ringrift.cli.steer:drain", "Let a node hand in its work and claim no more."),
@@ -87,7 +87,7 @@ VERBS: Final = (
     ("profile", "ringrift.cli.profile:app", "Profiles of machines: list, show, check, new."),
     (
         "import",
-        "ringrift.cli.bring:import_files",
+        "ringrift.cli.imports:import_files",
         (
             "Bring games and networks from files into the cluster.\n\n"
             "Run it on the machine of a node. Games count once, and fits read them; a network is "

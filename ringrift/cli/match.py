@@ -42,7 +42,7 @@ def match(
     from ringrift.learn.match import MatchError, Matches, Plan
     from ringrift.node.runtime.clock import AwakeClock
     from ringrift.node.runtime.limits import usable_cores
-    from ringrift.train.results import ResultsError
+    from ringrift.train.stats.results import ResultsError
 
     if cores is not None and cores < 1:
         fail(f"cores is {cores}; give 1 or more.", 2)
@@ -113,7 +113,7 @@ def _play(matches: "Matches", plans: "list[Plan]") -> None:
 def _require_playable(openings: int, simulations: int, seed: str, against: list[str]) -> None:
     """End the program for what a child would refuse, before anything is played."""
     from ringrift.engine.config import EngineError
-    from ringrift.train.player import check_baseline
+    from ringrift.train.games.player import check_baseline
 
     if openings < 20:
         fail(f"openings is {openings}; fewer than 20 show nothing.", 2)
@@ -142,7 +142,7 @@ def directions(plan: "Plan") -> "list[Plan]":
 
 
 def _require_writable(out: Path) -> None:
-    from ringrift.train.results import ResultsError, require_whole
+    from ringrift.train.stats.results import ResultsError, require_whole
 
     try:
         require_whole(out / "matches.jsonl")
@@ -153,7 +153,7 @@ def _require_writable(out: Path) -> None:
 
 
 def _tell(plan: "Plan", name: str, done: EvaluationDone) -> None:
-    from ringrift.train.rating import bounds, histogram_of
+    from ringrift.train.stats.rating import bounds, histogram_of
 
     share, low, high = bounds(histogram_of(done.blocks, done.rotations))
     games = len(done.blocks) * done.rotations
@@ -167,8 +167,8 @@ def _tell(plan: "Plan", name: str, done: EvaluationDone) -> None:
 
 def keep(out: Path, plan: "Plan", done: EvaluationDone) -> None:
     """Append the raw result to `out`/matches.jsonl; raises ResultsError or OSError."""
-    from ringrift.train.player import match_settings
-    from ringrift.train.results import RatedPlayer, append_raw, raw_match, search_hash
+    from ringrift.train.games.player import match_settings
+    from ringrift.train.stats.results import RatedPlayer, append_raw, raw_match, search_hash
 
     search = match_settings(plan.simulations)
     key = search_hash(search)
@@ -220,7 +220,7 @@ def verify(
     quiet
         Name only the figures that differ.
     """
-    from ringrift.train.results import (
+    from ringrift.train.stats.results import (
         SUMMARY,
         ResultsError,
         compare,
@@ -269,8 +269,8 @@ def summarise(folder: Path, *, anchor: str = "heuristic-2", anchor_elo: float = 
     anchor_elo
         Its rating.
     """
-    from ringrift.train.results import SUMMARY, read_folder, write_summary
-    from ringrift.train.results import summarise as summary_of
+    from ringrift.train.stats.results import SUMMARY, read_folder, write_summary
+    from ringrift.train.stats.results import summarise as summary_of
 
     try:
         write_summary(folder / SUMMARY, summary_of(read_folder(folder), anchor, anchor_elo))

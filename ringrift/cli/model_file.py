@@ -12,8 +12,8 @@ def checked_weights(option: str, path: Path, config: str) -> Weights:
     """Return the weights at `path` after a test run, or exit with code 2."""
     from ringrift.bounded import open_bounded
     from ringrift.engine.config import Config, EngineError
-    from ringrift.train.artifacts import MAX_ARTIFACT_BYTES
-    from ringrift.train.header import HeaderError, read_header
+    from ringrift.train.base.artifacts import MAX_ARTIFACT_BYTES
+    from ringrift.train.base.header import HeaderError, read_header
 
     try:
         game = Config.parse(config)
@@ -31,8 +31,8 @@ def checked_weights(option: str, path: Path, config: str) -> Weights:
         fail(f"{option}: {path} is not a ringrift weights file ({error}).", 2)
 
     # Imported only now, so that a wrong file is rejected without waiting for PyTorch.
-    from ringrift.train.validation import load_checked
-    from ringrift.train.weights import WeightsError
+    from ringrift.train.network.weights import WeightsError
+    from ringrift.train.training.validation import load_checked
 
     announce_compilation()
     try:

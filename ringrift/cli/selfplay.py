@@ -19,7 +19,7 @@ from cyclopts import Parameter
 from ringrift.bounded import UnsuitableFileError, read_bounded
 from ringrift.cli.model_file import checked_weights
 from ringrift.cli.target import AsJson, fail, print_json
-from ringrift.train.world import Stop, World
+from ringrift.train.base.context import Stop, World
 from ringrift.tui import text
 from ringrift.wire.decoding import convert
 from ringrift.wire.job import (
@@ -55,7 +55,7 @@ def selfplay(
     as_json: AsJson = False,
 ) -> None:
     """Play, with progress on stderr, and print what was played; exits 2 with one sentence."""
-    from ringrift.train.job import give_way
+    from ringrift.train.base.process import give_way
 
     if (games is None) == (minutes is None):
         fail("Give either --games N or --minutes M.", 2)
@@ -190,7 +190,7 @@ def _job(
     config: str, out: Path, weights: Weights | None, seed: int, wanted: dict[str, object]
 ) -> SelfplayJob:
     from ringrift.engine.config import Config, EngineError
-    from ringrift.train.run_ids import derive_run_id
+    from ringrift.train.data.run_ids import derive_run_id
 
     try:
         Config.parse(config)
@@ -227,7 +227,7 @@ def _carry(out: Path, config: str) -> Path:
 
 
 def _seed_for(out: Path, config: str, seed: int) -> str:
-    from ringrift.train.artifacts import MAX_SEALED_BYTES
+    from ringrift.train.base.artifacts import MAX_SEALED_BYTES
 
     # Another one each time something was added to the directory, or games would be opened twice.
     held = sorted(path.name for path in out.glob("*.shard"))
@@ -239,7 +239,7 @@ def _seed_for(out: Path, config: str, seed: int) -> str:
 
 def _run(job: SelfplayJob, view: LiveView, stop: Stop, seconds: float | None) -> Finished:
     from ringrift.train.job import run_job
-    from ringrift.train.warm import compile_kernels, needed_by
+    from ringrift.train.runner.precompile import compile_kernels, needed_by
 
     def stopping() -> bool:
         # First asked when play begins, which is when the time begins.

@@ -370,7 +370,7 @@ for verb, about in {
     "rejoin": "Have a stopped node follow the cluster that was founded anew elsewhere.",
     "authority": "Let this voter sign certificates, by the cluster's root key.",
 }.items():
-    operator.command(f"ringrift.cli.disaster:{verb}", name=verb, help=about)
+    operator.command(f"ringrift.cli.recovery:{verb}", name=verb, help=about)
 
 Member = Annotated[
     str, Parameter(help="Id of a member, or its name if it is the only.", allow_leading_hyphen=True)

@@ -15,7 +15,7 @@ import msgspec
 
 from ringrift.bounded import GIB, read_bounded
 from ringrift.learn.events import Event
-from ringrift.train.artifacts import create_directory, fsync_path
+from ringrift.train.base.artifacts import create_directory, fsync_path
 from ringrift.wire.decoding import json_decoder
 
 MAX_JOURNAL_BYTES = GIB

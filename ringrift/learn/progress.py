@@ -20,8 +20,8 @@ from ringrift.learn.events import (
     Unplayed,
     Worked,
 )
-from ringrift.train.rating import Histogram, Score, histogram_of
-from ringrift.train.window import LESSON_ROWS, rows_due
+from ringrift.train.stats.rating import Histogram, Score, histogram_of
+from ringrift.train.stats.window import LESSON_ROWS, rows_due
 
 
 def is_network(player: str) -> bool:

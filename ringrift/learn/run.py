@@ -21,10 +21,10 @@ from msgspec import UNSET
 
 from ringrift.learn.events import Event, Matched, Stage, Started, Trained, Unfit, Worked
 from ringrift.learn.journal import Journal
+from ringrift.learn.journal_sync import untold
+from ringrift.learn.migrate import take_over
 from ringrift.learn.progress import Progress
 from ringrift.learn.start import node_settings
-from ringrift.learn.takeover import take_over
-from ringrift.learn.untold import untold
 from ringrift.learn.view import Doing
 from ringrift.node.lifecycle.bootstrap import REFUSALS, bootstrap, hex_digits
 from ringrift.node.lifecycle.keeper import EXIT_STOPPED
@@ -36,7 +36,7 @@ from ringrift.node.raft.voter import Voter
 from ringrift.node.runtime.clock import Clock
 from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.state.work import EvaluationWork, Item, SelfplayWork, TrainingWork
-from ringrift.train.artifacts import write_file
+from ringrift.train.base.artifacts import write_file
 from ringrift.wire.job import (
     COMPILING,
     EvaluationDone,

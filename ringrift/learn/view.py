@@ -21,8 +21,8 @@ from ringrift.learn.events import (
     Worked,
 )
 from ringrift.learn.progress import Candidate, Pairing, Progress
-from ringrift.train.promotion import HEURISTIC
-from ringrift.train.rating import (
+from ringrift.train.stats.promotion import HEURISTIC
+from ringrift.train.stats.rating import (
     Match,
     Rating,
     Snapshot,

@@ -8,6 +8,7 @@ from typing import Protocol
 from msgspec.structs import replace
 
 from ringrift import __version__
+from ringrift.node.api.views import ProcessInfo
 from ringrift.node.backups import Backups
 from ringrift.node.controllers import ControlContext
 from ringrift.node.data.blobs import BlobError
@@ -22,7 +23,6 @@ from ringrift.node.lifecycle.environment.monitor import EnvironmentMonitor
 from ringrift.node.lifecycle.exit_request import ExitRequest
 from ringrift.node.lifecycle.keeper import EXIT_RESTART, exit_text
 from ringrift.node.lifecycle.member import Membership, node_name
-from ringrift.node.net.views import ProcessInfo
 from ringrift.node.pipeline.allocation import Allocation, Shares
 from ringrift.node.raft.observer import Observer
 from ringrift.node.raft.voter import Voter

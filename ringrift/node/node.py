@@ -16,6 +16,12 @@ from msgspec import UNSET
 from msgspec.structs import replace
 from starlette.routing import Route
 
+from ringrift.node.api import routes
+from ringrift.node.api.actions import Operators
+from ringrift.node.api.cache import Pictures
+from ringrift.node.api.probes import probe_app, probe_routes
+from ringrift.node.api.settings import settings_view
+from ringrift.node.api.tokens import tokens_route
 from ringrift.node.backups import Backups
 from ringrift.node.controllers import Controller, build_controllers, create_lease_table
 from ringrift.node.data import replication
@@ -35,16 +41,10 @@ from ringrift.node.lifecycle.member import Membership, devices_of, node_name, sl
 from ringrift.node.lifecycle.role_change import RoleChange, keep_agreed
 from ringrift.node.lifecycle.shutdown import RequestTracker, step_down
 from ringrift.node.local import LocalNode
-from ringrift.node.net import routes
-from ringrift.node.net.actions import Operators
-from ringrift.node.net.cache import Pictures
 from ringrift.node.net.certificates import pin_of
 from ringrift.node.net.leader_api import LeaderApi
-from ringrift.node.net.probes import probe_app, probe_routes
 from ringrift.node.net.server import Bind, bind_loopback, bind_unix, serving
 from ringrift.node.net.server import bind as bind_address
-from ringrift.node.net.settings import settings_view
-from ringrift.node.net.tokens import tokens_route
 from ringrift.node.pipeline import shared
 from ringrift.node.raft.proposer import Proposer
 from ringrift.node.raft.voter import Voter
@@ -64,8 +64,8 @@ from ringrift.node.runtime.reporting import EventBus
 from ringrift.node.services import ClusterServices, SingleNode
 from ringrift.node.state.commands import JoinMember
 from ringrift.node.state.state import ClusterState
+from ringrift.node.worker.forkserver import ANEW, COMMAND, Template
 from ringrift.node.worker.offline import OfflineSelfplay
-from ringrift.node.worker.template import ANEW, COMMAND, Template
 from ringrift.node.worker.worker import Worker, renewing
 from ringrift.node.worker.workplace import Workplace, run_ids
 from ringrift.wire.events import AnyEvent, EventLoopBlocked, LoopFailed

@@ -15,6 +15,7 @@ from starlette.routing import Route
 from starlette.types import ASGIApp
 
 from ringrift import __version__
+from ringrift.node.api import routes
 from ringrift.node.data.copies import is_ephemeral
 from ringrift.node.data.evacuation import Evacuation
 from ringrift.node.data.fetch import Fetcher
@@ -33,7 +34,6 @@ from ringrift.node.membership.driver import Gossiping
 from ringrift.node.membership.mdns import Announcement
 from ringrift.node.membership.swim import Standing
 from ringrift.node.membership.timing import gossip_timing
-from ringrift.node.net import routes
 from ringrift.node.net.access import Admittance
 from ringrift.node.net.credentials import LONGEST_PAUSE_S, Renewal, Signing, ask_node
 from ringrift.node.net.joining import JoinHandler, join_route, renew_route

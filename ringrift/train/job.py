@@ -3,13 +3,12 @@
 It reads one `JobSpec` as a JSON line from stdin and writes `JobLine`s as JSON lines to stdout, logs
 to stderr. SIGTERM, or the end of stdin (the parent is gone), make it hand in what it has. Exit
 status: 0 after `Finished`, 1 after `Failed`, 2 when the spec itself is bad. A fit that has several
-graphics cards is done by a process for each (`ringrift.train.ranks`).
+graphics cards is done by a process for each (`ringrift.train.training.multi_gpu`).
 
 Nothing that computes is imported before the spec is read, because numpy, torch and numba take their
 number of threads from the environment when they are imported.
 """
 
-import ctypes
 import os
 import signal
 import sys
@@ -22,8 +21,9 @@ from typing import TYPE_CHECKING
 import msgspec
 from msgspec.structs import replace
 
-from ringrift.train.ranks import fit_on, in_team, own_cards, own_team
-from ringrift.train.world import Stop, World, seed_of
+from ringrift.train.base.context import Stop, World, seed_of
+from ringrift.train.base.process import give_way, keep_memory
+from ringrift.train.training.multi_gpu import fit_on, in_team, own_cards, own_team
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.job import (
     EvaluationJob,
@@ -37,10 +37,9 @@ from ringrift.wire.job import (
 )
 
 if TYPE_CHECKING:
-    from ringrift.train.evaluator import Evaluator
-    from ringrift.train.serving.client import SharedEvaluator
+    from ringrift.train.inference.evaluator import Evaluator
+    from ringrift.train.inference.serving.client import SharedEvaluator
 
-NICENESS = 10
 HEARTBEAT_S = 2.0
 ENOUGH_GAMES = 16
 """Played at once where positions are judged one by one: more would only end later."""
@@ -50,16 +49,6 @@ it needs batches of 512 and more. No card has been measured."""
 
 # A fit's spec names every shard of its window, each in about 200 bytes.
 _MOST_SPEC_BYTES = 64 << 20
-_THREAD_VARIABLES = (
-    "OMP_NUM_THREADS",
-    "MKL_NUM_THREADS",
-    "OPENBLAS_NUM_THREADS",
-    "NUMBA_NUM_THREADS",
-)
-# Names and numbers of <malloc.h>; the first may not be larger than this.
-_M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD = -1, -3
-_LARGEST_ON_HEAP = 32 << 20
-_KEPT_BYTES = 512 << 20
 
 
 class SpecError(ValueError):
@@ -150,26 +139,6 @@ def _claim_stdout() -> int:
     return fd
 
 
-def give_way(threads: int, niceness: int = NICENESS) -> None:
-    """Lower this process's priority and hold the libraries it has yet to import to `threads`."""
-    os.nice(max(0, niceness - os.nice(0)))
-    for variable in _THREAD_VARIABLES:
-        os.environ[variable] = str(threads)
-
-
-def keep_memory() -> None:
-    """Have glibc keep what is freed for the next step; other libraries do as they like.
-
-    By default a tensor of some megabytes goes back to the system and comes anew, page by page: a
-    tenth or more of the time of a training step (docs/networks.md), and on a busy machine half of
-    the time in which selfplay judges positions.
-    """
-    mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
-    if mallopt is not None:
-        mallopt(_M_MMAP_THRESHOLD, _LARGEST_ON_HEAP)
-        mallopt(_M_TRIM_THRESHOLD, _KEPT_BYTES)
-
-
 def main() -> int:
     """Run the one job on stdin; returns the exit status."""
     stop = Stop()
@@ -199,7 +168,7 @@ def _do(spec: JobSpec, world: World) -> Finished | Failed:
     """Carry out `spec` here, or a fit that has several cards in a process for each."""
     if isinstance(spec, TrainingJob) and len(cards := own_cards()) > 1:
         return fit_on(cards, spec, world)
-    from ringrift.train.warm import compile_kernels, needed_by
+    from ringrift.train.runner.precompile import compile_kernels, needed_by
 
     compile_kernels(world, time.sleep, needed_by(spec))
     return run_job(spec, world)
@@ -209,10 +178,10 @@ def run_job(spec: JobSpec, world: World) -> Finished:
     """Carry out `spec`; raises ValueError with one sentence when its inputs do not fit."""
     import torch
 
-    from ringrift.train.evaluation import run_evaluation
-    from ringrift.train.fit import Surroundings, fit
-    from ringrift.train.judges import judges
-    from ringrift.train.selfplay import run_selfplay
+    from ringrift.train.games.match import run_evaluation
+    from ringrift.train.games.selfplay import run_selfplay
+    from ringrift.train.inference.backend import judges
+    from ringrift.train.training.trainer import Surroundings, fit
 
     torch.set_num_threads(spec.threads)
     if isinstance(spec, SelfplayJob):
@@ -231,7 +200,7 @@ def run_job(spec: JobSpec, world: World) -> Finished:
 
 def _suited(spec: SelfplayJob, evaluator: "Evaluator | SharedEvaluator") -> SelfplayJob:
     """The job with as many games at once as suits who judges."""
-    from ringrift.train.serving.client import SharedEvaluator
+    from ringrift.train.inference.serving.client import SharedEvaluator
 
     games = spec.parallel_games
     if isinstance(evaluator, SharedEvaluator):

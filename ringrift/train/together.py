@@ -11,9 +11,9 @@ from pathlib import Path
 import msgspec
 import torch
 
-from ringrift.train.distributed import team
-from ringrift.train.fit import Surroundings, fit
-from ringrift.train.world import Stop
+from ringrift.train.base.context import Stop
+from ringrift.train.training.distributed import team
+from ringrift.train.training.trainer import Surroundings, fit
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.job import Failed, Finished, JobLine, TrainingJob
 

@@ -107,7 +107,7 @@ class TrainingJob(_Job, frozen=True, tag="training"):
     left on another machine. Shards are exported to `export_dir` (None: `out_dir`)
     once, for all fits that share it. `precision` bfloat16 is faster where the machine has it, and
     not reproducible bit for bit; "auto" takes it there. `weighting` is one of
-    `train.sampling.STRATEGIES`. `preset` and `heads` decide a network without parent. The dataset
+    `train.data.sampling.STRATEGIES`. `preset` and `heads` decide a network without parent. The dataset
     takes `dataset_bytes` of memory at most, and fewer rows where that is too little.
     """
 

@@ -22,7 +22,7 @@ from in_process import ringrift as called
 
 from ringrift.engine.config import Config
 from ringrift.train.network import initial_network
-from ringrift.train.weights import WeightsInfo, save_weights
+from ringrift.train.network.weights import WeightsInfo, save_weights
 from tests.node.test_node_process import FAKE, free_offset
 
 ROOT = Path(__file__).parents[2]

@@ -7,7 +7,7 @@ import dashboard
 import pytest
 from replacing import Bounds
 
-from ringrift.cli import look
+from ringrift.cli import status
 from ringrift.client import NotRunningError
 
 
@@ -36,7 +36,7 @@ def test_a_node_that_is_away_is_mentioned_once_each_time(
 ) -> None:
     bounds(RETRY_S=0.0)
     node: Any = Away()
-    found = look.following(node, 1)
+    found = status.following(node, 1)
     assert [next(found), next(found)] == [dashboard.EVENTS[0], dashboard.EVENTS[1]]
     with pytest.raises(KeyboardInterrupt):
         next(found)

@@ -12,15 +12,15 @@ from cluster_support import Ledger
 from fake_node import FakeNode, fake_node
 from msgspec.structs import asdict, replace
 
-from ringrift.cli.bring import import_files
+from ringrift.cli.imports import import_files
 from ringrift.cli.selfplay import selfplay
 from ringrift.client import socket_of
+from ringrift.node.api.actions import command_of
 from ringrift.node.data.blobs import BlobStore
-from ringrift.node.net.actions import command_of
 from ringrift.node.state import commands, formats
 from ringrift.node.state.results import Refused
 from ringrift.node.state.shards import ShardFacts
-from ringrift.train.records import read_shard, write_shard
+from ringrift.train.data.shards import read_shard, write_shard
 from ringrift.wire.actions import ImportGames, ImportNetwork
 from ringrift.wire.views import ErrorView
 

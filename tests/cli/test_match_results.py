@@ -5,7 +5,7 @@ from pathlib import Path
 
 from ringrift.cli.match import directions, keep
 from ringrift.learn.match import Plan
-from ringrift.train.results import read_raw
+from ringrift.train.stats.results import read_raw
 from ringrift.wire.job import EvaluationDone, Weights
 
 ONE, OTHER = Weights("1" * 64, "one"), Weights("2" * 64, "other")

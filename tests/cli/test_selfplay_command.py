@@ -15,10 +15,10 @@ from replacing import Bounds, Instead
 
 from ringrift.cli.selfplay import LiveView, selfplay
 from ringrift.engine.config import Config
-from ringrift.train.job import give_way
+from ringrift.train.base.process import give_way
+from ringrift.train.data.shards import read_shard
 from ringrift.train.network import initial_network
-from ringrift.train.records import read_shard
-from ringrift.train.weights import WeightsInfo, save_weights
+from ringrift.train.network.weights import WeightsInfo, save_weights
 from ringrift.wire.job import Progress, SelfplayJob
 
 CARRY = "unfinished-hex8_2p.carry"

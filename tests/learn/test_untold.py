@@ -4,8 +4,8 @@ from cluster_support import Ledger, sha, training
 from learn_support import SETTINGS
 
 from ringrift.learn.events import Event, Fitting, Founded, Unfit
+from ringrift.learn.journal_sync import untold
 from ringrift.learn.progress import progress_of
-from ringrift.learn.untold import untold
 from ringrift.node.state.commands import FailWork
 
 

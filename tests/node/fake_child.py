@@ -48,10 +48,10 @@ def artefact(out_dir: Path, content: bytes, suffix: str) -> tuple[str, str, int]
 
 def shard(spec: dict, first: int, games: int) -> tuple[Path, str, int]:
     """A real shard of games without decisions: a node that comes back reads those it did not hear
-    of. It is packed here, as `ringrift.train.records` would take half a second to import."""
+    of. It is packed here, as `ringrift.train.data.shards` would take half a second to import."""
     import msgspec
 
-    from ringrift.train.artifacts import seal, write_artifact
+    from ringrift.train.base.artifacts import seal, write_artifact
 
     seats = int(spec["config"][-2])
     header = {

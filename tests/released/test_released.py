@@ -16,14 +16,14 @@ from msgspec import UNSET, UnsetType, defstruct
 
 from ringrift.engine.config import Config
 from ringrift.learn.journal import Journal
+from ringrift.learn.journal_sync import untold
+from ringrift.learn.migrate import take_over
 from ringrift.learn.start import founded, wished
-from ringrift.learn.takeover import take_over
-from ringrift.learn.untold import untold
+from ringrift.node.api.settings import settings_view
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.data.history import History
 from ringrift.node.lifecycle.backup import load
 from ringrift.node.lifecycle.recovery import survey
-from ringrift.node.net.settings import settings_view
 from ringrift.node.raft.autopilot import next_format
 from ringrift.node.raft.log import Log
 from ringrift.node.raft.proposer import Proposer
@@ -42,8 +42,8 @@ from ringrift.node.state.snapshot import Loader
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.table import row_bytes
 from ringrift.node.state.work import Needs
-from ringrift.train.records import read_shard
-from ringrift.train.weights import load_weights
+from ringrift.train.data.shards import read_shard
+from ringrift.train.network.weights import load_weights
 from ringrift.wire.job import ShardQuality
 from tests.node.test_node_process import Site
 

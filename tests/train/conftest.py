@@ -17,9 +17,9 @@ from ringrift.engine.heuristic import heuristic_choice
 from ringrift.engine.kernels import action_index, new_scratch, part_of, ranking
 from ringrift.engine.rng import seed_rng
 from ringrift.engine.state import PART, SEAT, WINNER, new_state, tables_for
-from ringrift.node.worker.template import SOCKET
-from ringrift.train.records import DecisionRow, GameRecord, ShardFile, ShardHeader, write_shard
-from ringrift.train.replay import Referee
+from ringrift.node.worker.forkserver import SOCKET
+from ringrift.train.data.replay import Referee
+from ringrift.train.data.shards import DecisionRow, GameRecord, ShardFile, ShardHeader, write_shard
 
 
 def play_record(config: Config, number: int, seed: int, *, heuristic_seat: int = 0) -> GameRecord:
@@ -114,7 +114,7 @@ def template(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     """A directory at whose socket a template listens."""
     directory = tmp_path_factory.mktemp("work")
     process = subprocess.Popen(
-        [sys.executable, "-m", "ringrift.train.template", SOCKET],
+        [sys.executable, "-m", "ringrift.train.runner.forkserver", SOCKET],
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         cwd=directory,

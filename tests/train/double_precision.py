@@ -7,7 +7,7 @@ import sys
 
 from torch import Tensor, nn
 
-import ringrift.train.fit as fitting
+import ringrift.train.training.trainer as fitting
 from ringrift.train.together import main
 
 load = fitting.load_weights

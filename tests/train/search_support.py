@@ -11,7 +11,7 @@ from ringrift.engine.config import Config
 from ringrift.engine.kernels import action_index, new_scratch, ranking, write_planes
 from ringrift.engine.rng import below, seed_rng
 from ringrift.engine.state import SEAT, WINNER, Row, Tables, new_state, tables_for
-from ringrift.train.replay import Referee, play_random_turns
+from ringrift.train.data.replay import Referee, play_random_turns
 from ringrift.train.search.policy import considered_visits
 from ringrift.train.search.search import Budget, Decision, Search
 

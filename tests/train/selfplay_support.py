@@ -8,11 +8,11 @@ from search_support import HashEvaluator
 
 from ringrift.engine.config import Config
 from ringrift.engine.state import tables_for
-from ringrift.train.generation import Budgets
-from ringrift.train.records import GameRecord, read_shard
+from ringrift.train.base.context import World
+from ringrift.train.data.shards import GameRecord, read_shard
+from ringrift.train.games.batch import Budgets
+from ringrift.train.games.selfplay import run_selfplay
 from ringrift.train.search.search import Budget, Evaluates
-from ringrift.train.selfplay import run_selfplay
-from ringrift.train.world import World
 from ringrift.wire.job import Finished, JobLine, SelfplayJob, ShardWritten
 
 RUN = "0123456789abcdef" * 2

@@ -5,12 +5,12 @@ import sys
 from functools import partial
 
 from ringrift.train import job
-from ringrift.train.ranks import TEAM, fit_on
+from ringrift.train.training.multi_gpu import TEAM, fit_on
 
 if __name__ == "__main__":
     job.fit_on = partial(fit_on, command=(sys.executable, __file__))
     if TEAM in os.environ:
-        from ringrift.train import cuda
+        from ringrift.train.base import cuda
 
         cuda.can_compute = lambda: True
     sys.exit(job.main())

@@ -10,7 +10,7 @@ from typing import BinaryIO
 
 import pytest
 
-from ringrift.train.artifacts import (
+from ringrift.train.base.artifacts import (
     ArtifactError,
     check_artifact,
     fsync_path,

@@ -16,9 +16,9 @@ from ringrift.engine.kernels import (
 )
 from ringrift.engine.kernels.symmetry import symmetries_for
 from ringrift.engine.state import CELLS, PHASE, SEAT, STACK, TERRITORY_PROCESSING, Row, tables_for
-from ringrift.train.batches import Batch, Batches
-from ringrift.train.dataset import Dataset, rows_of
-from ringrift.train.records import ShardFile, read_shard
+from ringrift.train.data.batches import Batch, Batches
+from ringrift.train.data.dataset import Dataset, rows_of
+from ringrift.train.data.shards import ShardFile, read_shard
 
 MakeShard = Callable[..., ShardFile]
 

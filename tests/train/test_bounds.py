@@ -5,7 +5,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ringrift.train.rating import (
+from ringrift.train.stats.rating import (
     Score,
     bounds,
     effective_games,

@@ -9,9 +9,16 @@ from msgspec.structs import replace
 from safetensors.numpy import save
 
 from ringrift.engine.config import Config
-from ringrift.train.brought import BroughtError, Games, Network, Optimiser, arranged, look_into
-from ringrift.train.records import read_shard, write_shard
-from ringrift.train.weights import load_weights, save_weights
+from ringrift.train.data.shards import read_shard, write_shard
+from ringrift.train.network.weights import load_weights, save_weights
+from ringrift.train.runner.importer import (
+    BroughtError,
+    Games,
+    Network,
+    Optimiser,
+    arranged,
+    look_into,
+)
 
 LEARN = Path(__file__).parents[1] / "released" / "learn"
 SHARDS = sorted((LEARN / "shards").glob("*.shard"))

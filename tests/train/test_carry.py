@@ -10,8 +10,8 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from ringrift.train.generation import CarryError, Opponent, Unfinished, read_carry, write_carry
-from ringrift.train.records import DecisionRow, read_shard
+from ringrift.train.data.shards import DecisionRow, read_shard
+from ringrift.train.games.batch import CarryError, Opponent, Unfinished, read_carry, write_carry
 
 ROW = DecisionRow(
     1,

@@ -3,7 +3,7 @@
 import torch
 from torch import Tensor
 
-from ringrift.train.cuda import Forward, Recorded, Repeat
+from ringrift.train.base.cuda import Forward, Recorded, Repeat
 
 
 def test_batches_of_all_sizes_are_answered_alike_by_few_recordings() -> None:

@@ -9,7 +9,7 @@ import pytest
 
 from ringrift.engine.config import Config
 from ringrift.engine.state import COLLAPSED, STACK, TURN, tables_for
-from ringrift.train.dataset import (
+from ringrift.train.data.dataset import (
     FIELDS,
     Combined,
     Dataset,
@@ -23,14 +23,14 @@ from ringrift.train.dataset import (
     newest,
     read_export,
 )
-from ringrift.train.records import (
+from ringrift.train.data.replay import Replayer
+from ringrift.train.data.shards import (
     DecisionRow,
     RecordError,
     ShardFile,
     read_shard,
     write_shard,
 )
-from ringrift.train.replay import Replayer
 from ringrift.wire.job import Weights
 
 MakeShard = Callable[..., ShardFile]

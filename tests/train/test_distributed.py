@@ -14,13 +14,13 @@ import pytest
 import torch
 from safetensors.torch import load_file
 
-import ringrift.train.fit as fitting
+import ringrift.train.training.trainer as fitting
 from ringrift.engine.config import Config
-from ringrift.train.distributed import Team, TeamNorm, share_norms, team_at
+from ringrift.train.data.shards import ShardFile
 from ringrift.train.network import initial_network
-from ringrift.train.records import ShardFile
+from ringrift.train.network.weights import WeightsInfo, save_weights
 from ringrift.train.together import main
-from ringrift.train.weights import WeightsInfo, save_weights
+from ringrift.train.training.distributed import Team, TeamNorm, share_norms, team_at
 from ringrift.wire.job import Failed, Finished, JobLine, TrainingDone, TrainingJob, Weights
 
 MakeShard = Callable[..., ShardFile]

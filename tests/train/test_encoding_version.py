@@ -10,7 +10,7 @@ from ringrift.engine.kernels import choose, new_scratch, settle
 from ringrift.engine.kernels.encoding import write_actions, write_batch
 from ringrift.engine.rng import seed_rng
 from ringrift.engine.state import new_state, tables_for
-from ringrift.train.weights import ENCODING_VERSION
+from ringrift.train.network.weights import ENCODING_VERSION
 
 PINNED = {2: "7688f7717a899ce898c0393bd23b58ad10ec1c136f0ab6b32cac0331ad6de815"}
 
@@ -33,6 +33,6 @@ def digest_of_a_random_game(config: str) -> bytes:
 
 
 def test_a_change_of_planes_or_policy_indices_raises_the_encoding_version():
-    """If this fails, raise ENCODING_VERSION in train/weights.py and pin the new digest here."""
+    """If this fails, raise ENCODING_VERSION in train/network/weights.py and pin the new digest here."""
     found = b"".join(digest_of_a_random_game(config) for config in ("hex8_2p", "square8_3p"))
     assert hashlib.sha256(found).hexdigest() == PINNED[ENCODING_VERSION]

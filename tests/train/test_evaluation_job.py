@@ -10,10 +10,10 @@ from ringrift.engine.baselines import RANDOM_NAME
 from ringrift.engine.config import Config
 from ringrift.engine.heuristic import HEURISTIC_NAME
 from ringrift.engine.state import tables_for
-from ringrift.train.evaluation import even_utility, play_match, run_evaluation
-from ringrift.train.evaluator import load_evaluator
-from ringrift.train.player import BaselinePlayer, SearchPlayer
-from ringrift.train.world import World
+from ringrift.train.base.context import World
+from ringrift.train.games.match import even_utility, play_match, run_evaluation
+from ringrift.train.games.player import BaselinePlayer, SearchPlayer
+from ringrift.train.inference.evaluator import load_evaluator
 from ringrift.wire.job import EvaluationDone, EvaluationJob, Finished, Progress, Weights
 
 NETWORK = Weights(sha256="a" * 64, path="a network")

@@ -10,7 +10,7 @@ import torch
 from replacing import Instead
 
 from ringrift.engine.config import Config
-from ringrift.train.evaluator import (
+from ringrift.train.inference.evaluator import (
     DeviceError,
     Evaluator,
     EvaluatorError,
@@ -22,7 +22,7 @@ from ringrift.train.evaluator import (
 )
 from ringrift.train.network import Network, Outputs, initial_network
 from ringrift.train.network.folding import can_pack, folded, packed
-from ringrift.train.weights import WeightsError, WeightsInfo, save_weights
+from ringrift.train.network.weights import WeightsError, WeightsInfo, save_weights
 
 HEX8 = Config.parse("hex8_2p")
 

@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 
 from ringrift.engine.config import Config
-from ringrift.train.dataset import export_path, exported, has_export
-from ringrift.train.exports import export_missing
-from ringrift.train.records import ShardFile
+from ringrift.train.data.dataset import export_path, exported, has_export
+from ringrift.train.data.exports import export_missing
+from ringrift.train.data.shards import ShardFile
 from ringrift.wire.job import Weights
 
 MakeShard = Callable[..., ShardFile]

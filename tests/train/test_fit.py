@@ -15,19 +15,19 @@ from replacing import Bounds
 
 from ringrift.engine.config import Config
 from ringrift.node.health.stages import EXPORT_UNIT, SHARDS_UNIT
-from ringrift.train.batches import Batch
-from ringrift.train.dataset import DatasetError
-from ringrift.train.fit import FitError, Surroundings, fit
-from ringrift.train.learner import WARM_UP_ROWS, Learner, Step
+from ringrift.train.data.batches import Batch
+from ringrift.train.data.dataset import DatasetError
+from ringrift.train.data.shards import ShardFile
 from ringrift.train.network import initial_network
-from ringrift.train.records import ShardFile
-from ringrift.train.weights import (
+from ringrift.train.network.weights import (
     CheckpointError,
     WeightsError,
     WeightsInfo,
     load_weights,
     save_weights,
 )
+from ringrift.train.training.learner import WARM_UP_ROWS, Learner, Step
+from ringrift.train.training.trainer import FitError, Surroundings, fit
 from ringrift.wire.job import Progress, TrainingDone, TrainingJob, Weights
 
 MakeShard = Callable[..., ShardFile]

@@ -8,7 +8,7 @@ from test_evaluator import RICH, lively_network, planes
 
 from ringrift.engine.config import BOARDS, Config
 from ringrift.engine.state import tables_for
-from ringrift.train.evaluator import Evaluator, utilities
+from ringrift.train.inference.evaluator import Evaluator, utilities
 from ringrift.train.network import Outputs, architecture_for
 from ringrift.train.network.folding import folded
 from ringrift.train.network.fused import FusedNetwork, can_fuse

@@ -10,9 +10,9 @@ from ringrift.engine.heuristic import HEURISTIC_NAME
 from ringrift.engine.kernels import action_index, part_of
 from ringrift.engine.notation import format_move
 from ringrift.engine.state import PART, SEAT, TURN, WINNER, new_state, tables_for
-from ringrift.train.generation import Budgets, Generation, Variety
-from ringrift.train.records import GameRecord
-from ringrift.train.replay import Referee
+from ringrift.train.data.replay import Referee
+from ringrift.train.data.shards import GameRecord
+from ringrift.train.games.batch import Budgets, Generation, Variety
 from ringrift.train.search.search import Budget
 
 HEX8 = tables_for(Config.parse("hex8_2p"))

@@ -6,9 +6,9 @@ from typing import get_args
 import pytest
 
 from ringrift.engine.config import Config
-from ringrift.train.header import architecture_in
+from ringrift.train.base.header import architecture_in
 from ringrift.train.network import initial_network
-from ringrift.train.weights import WeightsInfo, save_weights
+from ringrift.train.network.weights import WeightsInfo, save_weights
 from ringrift.wire.job import Preset
 from ringrift.wire.presets import TRUNKS
 

@@ -14,14 +14,15 @@ import msgspec
 import pytest
 from replacing import Instead
 
-from ringrift.node.worker.template import SOCKET
-from ringrift.train import judges, launch
-from ringrift.train.evaluator import load_evaluator
-from ringrift.train.generation import read_carry
+from ringrift.node.worker.forkserver import SOCKET
+from ringrift.train.base.context import World
+from ringrift.train.data.shards import read_shard
+from ringrift.train.games.batch import read_carry
+from ringrift.train.games.selfplay import run_selfplay
+from ringrift.train.inference import backend
+from ringrift.train.inference.evaluator import load_evaluator
 from ringrift.train.job import ENOUGH_GAMES, Lines, SpecError, read_spec, run_job
-from ringrift.train.records import read_shard
-from ringrift.train.selfplay import run_selfplay
-from ringrift.train.world import World
+from ringrift.train.runner import launch
 from ringrift.wire.job import (
     EvaluationDone,
     EvaluationJob,
@@ -322,7 +323,7 @@ def test_no_more_games_are_played_at_once_than_that_speeds_up(
     instead: Instead, tmp_path: Path, one_by_one: bool, at_once: int
 ) -> None:
     played: list[SelfplayJob] = []
-    assert judges  # imported by now: what uses a thing is known when it is replaced
+    assert backend  # imported by now: what uses a thing is known when it is replaced
     instead(load_evaluator, lambda *_, **__: SimpleNamespace(one_by_one=one_by_one))
     instead(run_selfplay, lambda spec, *_: played.append(spec))
     job = SelfplayJob(

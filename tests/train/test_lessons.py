@@ -8,10 +8,10 @@ from selfplay_support import games_of, job, run
 
 from ringrift.engine.config import Config, EngineError
 from ringrift.engine.state import tables_for
-from ringrift.train.dataset import rows_of
-from ringrift.train.generation import Variety
-from ringrift.train.lessons import Lessons
-from ringrift.train.records import GameRecord, ShardHeader
+from ringrift.train.data.dataset import rows_of
+from ringrift.train.data.shards import GameRecord, ShardHeader
+from ringrift.train.games.batch import Variety
+from ringrift.train.games.warm_start import Lessons
 
 CONFIG = Config.parse("hex8_3p")
 OPENED = Variety(random_openings=1.0)

@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from ringrift.train.learner import LossMonitor
+from ringrift.train.training.learner import LossMonitor
 
 
 def fed(losses: list[float]) -> list[str | None]:

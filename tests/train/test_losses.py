@@ -9,10 +9,17 @@ import torch
 from torch.nn import functional
 
 from ringrift.engine.config import Config
-from ringrift.train.batches import Batch, Batches
-from ringrift.train.dataset import rows_of
-from ringrift.train.learner import TERMS, WEIGHTS, Outputs, loss_counts, loss_sums, total_loss
-from ringrift.train.records import ShardFile, read_shard
+from ringrift.train.data.batches import Batch, Batches
+from ringrift.train.data.dataset import rows_of
+from ringrift.train.data.shards import ShardFile, read_shard
+from ringrift.train.training.learner import (
+    TERMS,
+    WEIGHTS,
+    Outputs,
+    loss_counts,
+    loss_sums,
+    total_loss,
+)
 
 MakeShard = Callable[..., ShardFile]
 

@@ -8,11 +8,11 @@ from ringrift.engine.baselines import RANDOM_NAME
 from ringrift.engine.config import Config
 from ringrift.engine.heuristic import HEURISTIC_NAME
 from ringrift.engine.state import tables_for
-from ringrift.train.evaluation import joined, play_match
-from ringrift.train.player import SearchPlayer, baseline, match_budget
-from ringrift.train.replay import winner_of
+from ringrift.train.base.context import seed_of
+from ringrift.train.data.replay import winner_of
+from ringrift.train.games.match import joined, play_match
+from ringrift.train.games.player import SearchPlayer, baseline, match_budget
 from ringrift.train.search.search import Budget
-from ringrift.train.world import seed_of
 
 
 def tables(config: str):

@@ -9,9 +9,15 @@ from ringrift.engine.config import Config
 from ringrift.engine.kernels import action_index, list_choices, new_scratch, write_planes
 from ringrift.engine.rng import seed_rng
 from ringrift.engine.state import SEAT, WINNER, tables_for
-from ringrift.train.evaluation import play_match
-from ringrift.train.player import ROLLOUTS_NAME, PolicyPlayer, Position, RolloutPlayer, baseline
-from ringrift.train.replay import Referee
+from ringrift.train.data.replay import Referee
+from ringrift.train.games.match import play_match
+from ringrift.train.games.player import (
+    ROLLOUTS_NAME,
+    PolicyPlayer,
+    Position,
+    RolloutPlayer,
+    baseline,
+)
 
 
 def positions(config: str, seed: int):

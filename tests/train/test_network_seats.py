@@ -26,9 +26,9 @@ from ringrift.engine.state import (
     new_state,
     tables_for,
 )
-from ringrift.train.evaluator import Evaluator
+from ringrift.train.data.replay import Referee
+from ringrift.train.inference.evaluator import Evaluator
 from ringrift.train.network import initial_network
-from ringrift.train.replay import Referee
 from ringrift.train.search.tree import absolute_values
 
 A_SEAT_EACH = (HAND, ELIM, TERR, GONE, LPS_MASK, STACKS, MARKERS, RINGS)

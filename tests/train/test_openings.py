@@ -9,7 +9,7 @@ from ringrift.engine.kernels import canonical_hash, transform_row
 from ringrift.engine.kernels.symmetry import symmetries_for
 from ringrift.engine.notation import format_state
 from ringrift.engine.state import PHASE, RING_PLACEMENT, TURN, new_state, tables_for
-from ringrift.train.evaluation import LARGEST_EDGE, even_utility, judge_by, random_openings
+from ringrift.train.games.match import LARGEST_EDGE, even_utility, judge_by, random_openings
 
 
 def tables(config: str):

@@ -16,13 +16,13 @@ from ringrift.engine.kernels import action_index, choose, list_choices, new_scra
 from ringrift.engine.kernels.encoding import write_batch
 from ringrift.engine.moves import field_a, field_b, kind_of
 from ringrift.engine.notation import cell_numbers, parse_state
-from ringrift.train.evaluator import Evaluator, utilities
-from ringrift.train.judges import judges
-from ringrift.train.network import ArchitectureError, initial_network, outlook, turns
-from ringrift.train.network.outlook import Outlook
+from ringrift.train.data.replay import Referee
+from ringrift.train.inference.backend import judges
+from ringrift.train.inference.evaluator import Evaluator, utilities
+from ringrift.train.network import ArchitectureError, initial_network, lookahead, turns
+from ringrift.train.network.lookahead import Outlook
 from ringrift.train.network.turns import GAINS
-from ringrift.train.replay import Referee
-from ringrift.train.weights import WeightsInfo, load_weights, save_weights
+from ringrift.train.network.weights import WeightsInfo, load_weights, save_weights
 from ringrift.wire.job import Weights
 
 HEX8 = Config.parse("hex8_2p")
@@ -89,11 +89,11 @@ def starts(t, row, scratch):
     for choice in choices(t, row, scratch):
         kind, cell = kind_of(choice), field_a(choice)
         if kind == moves.PLACE and row[s.CELLS + cell] >= s.STACK:
-            found[outlook.PLACE_ONE, cell] = [choice]
+            found[lookahead.PLACE_ONE, cell] = [choice]
         elif kind == moves.REGION or moves.MOVE <= kind <= moves.CAPTURE_NEXT:
-            found.setdefault((outlook.LEAVE, cell), []).append(choice)
+            found.setdefault((lookahead.LEAVE, cell), []).append(choice)
             if kind != moves.REGION and row[s.MUST] >= 0:
-                found[outlook.LAND, field_b(choice)] = [choice]
+                found[lookahead.LAND, field_b(choice)] = [choice]
     return found
 
 
@@ -106,7 +106,7 @@ def test_gains_are_those_that_the_engine_finds(config):
     for row, seen in zip(rows, outlooks(config, rows), strict=True):
         for (kind, cell), first in starts(t, row, scratch).items():
             expected = by_the_engine(t, row, first, scratch)
-            if expected is None and kind == outlook.LEAVE:
+            if expected is None and kind == lookahead.LEAVE:
                 break  # its landings share its steps
             if expected is not None:
                 possible, wins, rings, cells, _ = seen[cell, kind * GAINS :][:GAINS]
@@ -130,12 +130,12 @@ def test_it_sees_the_ring_that_walls_itself_in_and_claims_the_board():
     seen = seen_in("6,3:222", "0,1:1")
     assert seen["1,0"][turns.WINS] == 1
     assert seen["4,4"][turns.WINS] == 0
-    assert all(cell[outlook.BEST + turns.WINS] == 1 for cell in seen.values())
-    assert seen_in("6,3:222", "3,3:1")["0,0"][outlook.BEST + turns.WINS] == 0
+    assert all(cell[lookahead.BEST + turns.WINS] == 1 for cell in seen.values())
+    assert seen_in("6,3:222", "3,3:1")["0,0"][lookahead.BEST + turns.WINS] == 0
 
 
 def test_it_sees_the_line_that_the_marker_left_behind_completes():
-    leaving = seen_in("3,4:1111;7,7:2", "3,1:1;3,2:1;3,3:1")["3,4"][outlook.LEAVE * GAINS :]
+    leaving = seen_in("3,4:1111;7,7:2", "3,1:1;3,2:1;3,3:1")["3,4"][lookahead.LEAVE * GAINS :]
     assert (2 * leaving[turns.RINGS]) ** 2 == 1 and (4 * leaving[turns.TERRITORY]) ** 2 == 4
 
 
@@ -146,7 +146,7 @@ def test_it_sees_the_pocket_between_a_new_line_and_the_markers_of_another():
 
 def test_it_tells_whose_markers_cut_a_cell_off():
     seen = seen_in("3,3:1", "0,1:1;1,0:1;6,7:2;7,6:2")
-    cut = {name: cell[outlook.CUT_OFF :][:2].tolist() for name, cell in seen.items()}
+    cut = {name: cell[lookahead.CUT_OFF :][:2].tolist() for name, cell in seen.items()}
     assert {name: by for name, by in cut.items() if any(by)} == {"0,0": [1, 0], "7,7": [0, 1]}
 
 

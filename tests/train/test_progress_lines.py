@@ -1,4 +1,4 @@
-from ringrift.train.world import Pace, World
+from ringrift.train.base.context import Pace, World
 from ringrift.wire.job import Progress
 
 

@@ -5,7 +5,7 @@ import pytest
 
 from ringrift.engine.baselines import RANDOM_NAME
 from ringrift.engine.heuristic import TURN_NAME
-from ringrift.train.promotion import (
+from ringrift.train.stats.promotion import (
     HEURISTIC,
     RANDOM,
     Check,
@@ -16,7 +16,7 @@ from ringrift.train.promotion import (
     promotion_verdict,
     shown_worse,
 )
-from ringrift.train.rating import Score, histogram_of
+from ringrift.train.stats.rating import Score, histogram_of
 
 
 def match(*histogram: int, openings: int | None = None, games: int | None = None) -> Score:

@@ -11,20 +11,20 @@ import torch
 import trio
 from replacing import Instead
 
-import ringrift.train.fit as fitting
+import ringrift.train.training.trainer as fitting
 from ringrift.engine.config import Config
 from ringrift.node.runtime.clock import SystemClock
 from ringrift.node.worker.child import Child, ChildLimits
 from ringrift.node.worker.jobs import checkpoint_of
-from ringrift.train.batches import Batch
-from ringrift.train.cards import TOO_SMALL, CardError, without_cuda
-from ringrift.train.dataset import combine
-from ringrift.train.distributed import Team
-from ringrift.train.learner import Learner
+from ringrift.train.base.context import World
+from ringrift.train.base.gpus import TOO_SMALL, CardError, without_cuda
+from ringrift.train.data.batches import Batch
+from ringrift.train.data.dataset import combine
 from ringrift.train.network import initial_network
-from ringrift.train.ranks import fit_on, own_team
-from ringrift.train.weights import WeightsInfo, load_weights, save_weights
-from ringrift.train.world import World
+from ringrift.train.network.weights import WeightsInfo, load_weights, save_weights
+from ringrift.train.training.distributed import Team
+from ringrift.train.training.learner import Learner
+from ringrift.train.training.multi_gpu import fit_on, own_team
 from ringrift.wire.job import (
     Failed,
     Finished,

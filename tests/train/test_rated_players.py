@@ -3,8 +3,8 @@
 import pytest
 
 from ringrift.engine.baselines import BASELINES
-from ringrift.train.player import ROLLOUTS_NAME
-from ringrift.train.results import NO_SEARCH, RatedPlayer, search_hash
+from ringrift.train.games.player import ROLLOUTS_NAME
+from ringrift.train.stats.results import NO_SEARCH, RatedPlayer, search_hash
 
 SHA = "ab" * 32
 

@@ -5,7 +5,7 @@ import math
 import numpy as np
 import pytest
 
-from ringrift.train.rating import ELO_PER_NAT, Match, fit_ratings, headline_difference
+from ringrift.train.stats.rating import ELO_PER_NAT, Match, fit_ratings, headline_difference
 
 
 def test_two_players_have_the_closed_form():

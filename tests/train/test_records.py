@@ -14,7 +14,7 @@ import zstandard
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from ringrift.train.records import (
+from ringrift.train.data.shards import (
     VERSION,
     DecisionRow,
     GameRecord,

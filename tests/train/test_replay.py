@@ -9,8 +9,8 @@ import pytest
 
 from ringrift.engine.config import Config
 from ringrift.engine.state import tables_for
-from ringrift.train.records import GameRecord, RecordError, ShardFile, read_shard
-from ringrift.train.replay import Replayer
+from ringrift.train.data.replay import Replayer
+from ringrift.train.data.shards import GameRecord, RecordError, ShardFile, read_shard
 
 MakeShard = Callable[..., ShardFile]
 HEX8 = tables_for(Config.parse("hex8_2p"))

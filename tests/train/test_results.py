@@ -7,8 +7,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from ringrift.train.rating import Match, fit_ratings
-from ringrift.train.results import (
+from ringrift.train.stats.rating import Match, fit_ratings
+from ringrift.train.stats.results import (
     RatedPlayer,
     RawMatch,
     ResultsError,

@@ -3,8 +3,8 @@
 import numpy as np
 import pytest
 
-from ringrift.train.dataset import Dataset, DatasetError
-from ringrift.train.sampling import CHEAP_ROW_WEIGHT, draw_rows, row_weights
+from ringrift.train.data.dataset import Dataset, DatasetError
+from ringrift.train.data.sampling import CHEAP_ROW_WEIGHT, draw_rows, row_weights
 
 
 def rows(full: list[bool], held: list[bool]) -> Dataset:

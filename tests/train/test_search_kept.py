@@ -4,7 +4,7 @@ import pytest
 from search_support import HashEvaluator, decisions, position, run, same
 
 from ringrift.engine.rng import seed_rng
-from ringrift.train.replay import Referee
+from ringrift.train.data.replay import Referee
 from ringrift.train.search.search import Budget, Search
 
 FULL, CHEAP = Budget(32, 8), Budget(12, 6)

@@ -7,7 +7,7 @@ import pytest
 from search_support import ConstantEvaluator, HashEvaluator, decisions, run
 
 from ringrift.engine.state import SEAT, WINNER
-from ringrift.train.replay import Referee
+from ringrift.train.data.replay import Referee
 from ringrift.train.search.search import Budget, Search
 
 TOO_MANY = 600

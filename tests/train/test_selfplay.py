@@ -15,9 +15,9 @@ from selfplay_support import RUN, as_plain, games_of, job, lengths, run
 
 from ringrift.engine.config import Config
 from ringrift.engine.state import tables_for
-from ringrift.train.generation import CarryError, Opponent, read_carry, write_carry
-from ringrift.train.records import GameRecord, RecordError, read_shard
-from ringrift.train.selfplay import ShardCutter
+from ringrift.train.data.shards import GameRecord, RecordError, read_shard
+from ringrift.train.games.batch import CarryError, Opponent, read_carry, write_carry
+from ringrift.train.games.selfplay import ShardCutter
 from ringrift.wire.job import Progress, SelfplayDone, ShardWritten, Weights
 
 NEW = Weights("f" * 64, "/nowhere")

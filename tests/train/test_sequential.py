@@ -18,7 +18,7 @@ from promotion import (
 )
 from replacing import Instead
 
-from ringrift.train.promotion import (
+from ringrift.train.stats.promotion import (
     SequentialTest,
     first_end,
     log_likelihood_ratio,

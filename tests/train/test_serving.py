@@ -22,18 +22,22 @@ from torch import Tensor
 
 from ringrift.engine.config import Config
 from ringrift.engine.state import Row, tables_for
-from ringrift.train.cards import CardError
-from ringrift.train.cuda import can_compute
-from ringrift.train.evaluator import Evaluator, load_evaluator
+from ringrift.train.base.context import World
+from ringrift.train.base.cuda import can_compute
+from ringrift.train.base.gpus import CardError
+from ringrift.train.inference.evaluator import Evaluator, load_evaluator
+from ringrift.train.inference.serving import socket_name
+from ringrift.train.inference.serving.batching import Rule
+from ringrift.train.inference.serving.client import (
+    EvaluatorLostError,
+    NotServedError,
+    SharedEvaluator,
+)
+from ringrift.train.inference.serving.memory import Hello, bytes_needed, new_memory
+from ringrift.train.inference.serving.server import Server
 from ringrift.train.job import run_job
 from ringrift.train.network import initial_network
 from ringrift.train.search.search import Budget, Decision, Evaluates, Search
-from ringrift.train.serving import socket_name
-from ringrift.train.serving.batching import Rule
-from ringrift.train.serving.client import EvaluatorLostError, NotServedError, SharedEvaluator
-from ringrift.train.serving.memory import Hello, bytes_needed, new_memory
-from ringrift.train.serving.server import Server
-from ringrift.train.world import World
 from ringrift.wire.job import EvaluationDone, EvaluationJob, JobLine, Weights
 
 HEX8 = tables_for(Config.parse("hex8_2p"))
@@ -269,7 +273,13 @@ def started(path: Path) -> subprocess.Popen[bytes]:
         listener.bind(str(path))
         listener.listen()
         return subprocess.Popen(
-            [sys.executable, "-m", "ringrift.train.serving", "cpu", str(listener.fileno())],
+            [
+                sys.executable,
+                "-m",
+                "ringrift.train.inference.serving",
+                "cpu",
+                str(listener.fileno()),
+            ],
             stdin=subprocess.PIPE,
             pass_fds=[listener.fileno()],
         )

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ringrift.train.serving.batching import Plan, Rule, Waiting, next_batch
+from ringrift.train.inference.serving.batching import Plan, Rule, Waiting, next_batch
 
 RULE = Rule(most_rows=100, patience_s=1.0)
 

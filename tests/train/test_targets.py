@@ -5,7 +5,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from ringrift.train.dataset import chances_of, later_chances, rank_shares, surprise_weights
+from ringrift.train.data.dataset import chances_of, later_chances, rank_shares, surprise_weights
 
 
 def test_with_two_seats_a_utility_is_a_chance():

@@ -12,8 +12,8 @@ import msgspec
 import psutil
 import pytest
 
-from ringrift.node.worker.template import ANEW, SOCKET
-from ringrift.train import launch
+from ringrift.node.worker.forkserver import ANEW, SOCKET
+from ringrift.train.runner import launch
 from ringrift.wire.job import Failed, Finished, Heartbeat, JobLine, Progress, ShardWritten
 from tests.train.test_job import selfplay
 

@@ -11,12 +11,12 @@ from msgspec.structs import replace
 from ringrift.cli.match import match
 from ringrift.cli.selfplay import selfplay
 from ringrift.engine.config import Config
-from ringrift.train.artifacts import seal
-from ringrift.train.brought import BroughtError, arranged, check_optimizer, look_into
+from ringrift.train.base.artifacts import seal
+from ringrift.train.data.shards import VERSION, read_shard, write_shard
 from ringrift.train.network import initial_network
-from ringrift.train.records import VERSION, read_shard, write_shard
-from ringrift.train.validation import check_model
-from ringrift.train.weights import load_state, load_weights, save_state, save_weights
+from ringrift.train.network.weights import load_state, load_weights, save_state, save_weights
+from ringrift.train.runner.importer import BroughtError, arranged, check_optimizer, look_into
+from ringrift.train.training.validation import check_model
 
 LEARN = Path(__file__).parents[1] / "released" / "learn"
 SHARD = min(LEARN.glob("shards/*"))

@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from ringrift.train.rating import Snapshot, Velocity, pace, trend, velocity
+from ringrift.train.stats.rating import Snapshot, Velocity, pace, trend, velocity
 
 
 def test_the_slope_is_that_of_the_line_and_good_ratings_weigh_more():

@@ -13,15 +13,15 @@ from replacing import Instead
 
 import ringrift
 from ringrift.engine import jit
-from ringrift.train import warm
-from ringrift.train.world import World
+from ringrift.train.base.context import World
+from ringrift.train.runner import precompile
 from ringrift.wire.job import JobLine, Progress
 
 
 @pytest.fixture
 def place(tmp_path: Path, instead: Instead) -> Path:
-    instead(warm.cache_root, lambda: tmp_path / "cache")
-    instead(warm.marker, lambda part: tmp_path / "cache" / f"compiled-{part}")
+    instead(precompile.cache_root, lambda: tmp_path / "cache")
+    instead(precompile.marker, lambda part: tmp_path / "cache" / f"compiled-{part}")
     return tmp_path / "cache"
 
 
@@ -35,20 +35,20 @@ def told(lines: list[JobLine]) -> list[tuple[int, int | None]]:
 
 def test_the_first_job_compiles_and_the_next_finds_it_done(place: Path) -> None:
     lines: list[JobLine] = []
-    warm.compile_kernels(world_of(lines, []), lambda _: None, warm.ALL)
-    assert told(lines) == [(done, len(warm.ALL)) for done in range(len(warm.ALL))]
+    precompile.compile_kernels(world_of(lines, []), lambda _: None, precompile.ALL)
+    assert told(lines) == [(done, len(precompile.ALL)) for done in range(len(precompile.ALL))]
     lines.clear()
-    warm.compile_kernels(world_of(lines, []), lambda _: None, warm.ALL)
+    precompile.compile_kernels(world_of(lines, []), lambda _: None, precompile.ALL)
     assert lines == []
 
 
 def test_selfplay_begins_before_the_kernels_of_other_work_are_there(place: Path) -> None:
-    warm.compile_kernels(world_of([], []), lambda _: None, warm.SELFPLAY)
-    assert warm.compiled(warm.SELFPLAY)
+    precompile.compile_kernels(world_of([], []), lambda _: None, precompile.SELFPLAY)
+    assert precompile.compiled(precompile.SELFPLAY)
     lines: list[JobLine] = []
-    warm.compile_kernels(world_of(lines, []), lambda _: None, warm.MATCHES)
-    assert told(lines)[0] == (len(warm.SELFPLAY), len(warm.MATCHES))
-    assert not warm.compiled(warm.ALL)
+    precompile.compile_kernels(world_of(lines, []), lambda _: None, precompile.MATCHES)
+    assert told(lines)[0] == (len(precompile.SELFPLAY), len(precompile.MATCHES))
+    assert not precompile.compiled(precompile.ALL)
 
 
 def test_a_second_job_compiles_what_is_left_then_waits_and_obeys_a_stop(place: Path) -> None:
@@ -57,10 +57,12 @@ def test_a_second_job_compiles_what_is_left_then_waits_and_obeys_a_stop(place: P
     waits: list[float] = []
     with (place / "compiled-lists.lock").open("w") as held:
         fcntl.flock(held, fcntl.LOCK_EX)
-        warm.compile_kernels(world_of(lines, [False] * 4 + [True]), waits.append, warm.SELFPLAY)
-    assert warm.compiled(("network", "leaves"))
-    assert not any(warm.compiled((part,)) for part in ("lists", "turns", "roots", "games"))
-    assert told(lines) == [(done, len(warm.SELFPLAY)) for done in (0, 1, 2, 2, 2)]
+        precompile.compile_kernels(
+            world_of(lines, [False] * 4 + [True]), waits.append, precompile.SELFPLAY
+        )
+    assert precompile.compiled(("network", "leaves"))
+    assert not any(precompile.compiled((part,)) for part in ("lists", "turns", "roots", "games"))
+    assert told(lines) == [(done, len(precompile.SELFPLAY)) for done in (0, 1, 2, 2, 2)]
     assert len(waits) == 2
 
 
@@ -82,32 +84,32 @@ def test_without_locks_each_job_compiles_for_itself(
         raise OSError(errno.ENOSYS, "Function not implemented")
 
     monkeypatch.setattr(fcntl, "flock", unknown)
-    warm.compile_kernels(world_of([], []), lambda _: None, warm.ALL)
-    assert warm.compiled(warm.ALL)
+    precompile.compile_kernels(world_of([], []), lambda _: None, precompile.ALL)
+    assert precompile.compiled(precompile.ALL)
 
 
 def test_unwritable_cache_does_not_fail_the_job(place: Path) -> None:
     place.touch()
-    warm.compile_kernels(world_of([], []), lambda _: None, warm.SELFPLAY)
-    assert warm.compiled(warm.SELFPLAY)
+    precompile.compile_kernels(world_of([], []), lambda _: None, precompile.SELFPLAY)
+    assert precompile.compiled(precompile.SELFPLAY)
 
 
 def test_compilation_finishes_while_the_cache_keeps_being_deleted(place: Path) -> None:
     world = World(lambda: 0.0, lambda _: shutil.rmtree(place, ignore_errors=True), lambda: False)
-    warm.compile_kernels(world, lambda _: None, warm.SELFPLAY)
-    assert warm.compiled(warm.SELFPLAY)
+    precompile.compile_kernels(world, lambda _: None, precompile.SELFPLAY)
+    assert precompile.compiled(precompile.SELFPLAY)
 
 
 def test_what_came_with_the_wheel_is_not_compiled(place: Path, instead: Instead) -> None:
     brought = place.with_name("brought")
     brought.mkdir()
     instead(jit.COMPILED_FOLDER, brought)
-    assert not warm.compiled(warm.SELFPLAY)
-    for part in warm.SELFPLAY:
-        (brought / warm.marker(part).name).touch()
+    assert not precompile.compiled(precompile.SELFPLAY)
+    for part in precompile.SELFPLAY:
+        (brought / precompile.marker(part).name).touch()
     lines: list[JobLine] = []
-    warm.compile_kernels(world_of(lines, []), lambda _: None, warm.SELFPLAY)
-    assert warm.compiled(warm.SELFPLAY) and not lines
+    precompile.compile_kernels(world_of(lines, []), lambda _: None, precompile.SELFPLAY)
+    assert precompile.compiled(precompile.SELFPLAY) and not lines
 
 
 def test_another_checkout_of_the_same_sources_shares_what_is_compiled(tmp_path):
@@ -121,4 +123,4 @@ def test_another_checkout_of_the_same_sources_shares_what_is_compiled(tmp_path):
     done = subprocess.run(
         command, env=env, cwd=tmp_path, capture_output=True, text=True, check=True
     )
-    assert Path(done.stdout.strip()) == warm.marker("rules")
+    assert Path(done.stdout.strip()) == precompile.marker("rules")

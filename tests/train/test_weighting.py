@@ -5,8 +5,14 @@ import pytest
 
 from ringrift.engine import state
 from ringrift.engine.state import CAPTURE, CHAIN_CAPTURE, MOVEMENT, RING_PLACEMENT
-from ringrift.train.dataset import FIELDS, Dataset
-from ringrift.train.sampling import STRATEGIES, Facts, WeightingError, facts_of, strategy_weights
+from ringrift.train.data.dataset import FIELDS, Dataset
+from ringrift.train.data.sampling import (
+    STRATEGIES,
+    Facts,
+    WeightingError,
+    facts_of,
+    strategy_weights,
+)
 
 FACTS = Facts(
     rows=4,

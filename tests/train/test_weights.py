@@ -9,7 +9,7 @@ from safetensors.torch import save
 
 from ringrift.engine.config import Config
 from ringrift.train.network import Network, initial_network
-from ringrift.train.weights import WeightsError, WeightsInfo, load_weights, save_weights
+from ringrift.train.network.weights import WeightsError, WeightsInfo, load_weights, save_weights
 
 HEX8 = Config.parse("hex8_2p")
 

@@ -2,8 +2,8 @@
 
 from cluster_support import Ledger
 
+from ringrift.node.api.views import ProcessInfo, status_view
 from ringrift.node.health.observed import Observed
-from ringrift.node.net.views import ProcessInfo, status_view
 from ringrift.node.pipeline.allocation import UNKNOWN, Allocation, Shares
 from ringrift.node.pipeline.ratings import models_view, networks_of
 from ringrift.node.runtime.settings import PipelineSettings

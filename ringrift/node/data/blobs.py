@@ -19,7 +19,7 @@ from itertools import count
 from pathlib import Path
 
 from ringrift.node.data.copies import StoredFile
-from ringrift.train.artifacts import create_directory, fsync_path
+from ringrift.train.base.artifacts import create_directory, fsync_path
 
 READ_BYTES = 1 << 20
 INCOMING = "incoming"

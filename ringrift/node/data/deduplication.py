@@ -14,8 +14,8 @@ from itertools import chain, count
 from msgspec.structs import replace
 
 from ringrift.node.state.shards import ShardFacts
-from ringrift.train.records import GameRecord, ShardHeader
-from ringrift.train.run_ids import derive_run_id, family_of
+from ringrift.train.data.run_ids import derive_run_id, family_of
+from ringrift.train.data.shards import GameRecord, ShardHeader
 
 ShardContents = tuple[ShardHeader, Sequence[GameRecord]]
 

@@ -19,7 +19,7 @@ from ringrift.node.runtime.limits import open_files, usable_memory
 from ringrift.node.runtime.loops import Pulse
 from ringrift.node.runtime.settings import NodeSettings
 from ringrift.processes import PYTHON, existing_cwd
-from ringrift.train.cards import VISIBLE
+from ringrift.train.base.gpus import VISIBLE
 from ringrift.wire.peer import MAX_GPUS, MAX_SICK, MAX_WHY, Gpu, SoftState
 from ringrift.wire.views import LoopView
 
@@ -148,7 +148,7 @@ NO_CUDA = 3
 """The exit status that says so, and no other trouble."""
 ASKS_TORCH = f"""
 import sys
-from ringrift.train.cuda import can_compute
+from ringrift.train.base.cuda import can_compute
 sys.exit(0 if can_compute() else {NO_CUDA})
 """
 

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 
 from ringrift.node.health.observed import Observed, Past
 from ringrift.node.health.stalls import STILL_S
-from ringrift.node.pipeline.pace import fit_late_s, games_late_s, match_late_s
+from ringrift.node.pipeline.deadlines import fit_late_s, games_late_s, match_late_s
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import Item, Kind
 from ringrift.wire.views import StageAgeView

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from ringrift.node.health.names import member_names
 from ringrift.node.health.observed import Observed
-from ringrift.node.pipeline.pace import (
+from ringrift.node.pipeline.deadlines import (
     fit_late_s,
     games_late_s,
     games_ms,

@@ -12,7 +12,7 @@ from ringrift.node.data.backup.snapshots import Snapshot, decode_snapshot
 from ringrift.node.lifecycle.recovery import RecoveryError
 from ringrift.node.state.formats import FormatError
 from ringrift.node.state.snapshot import SnapshotError
-from ringrift.train.artifacts import fsync_path
+from ringrift.train.base.artifacts import fsync_path
 from ringrift.wire.raft import Voters
 
 TEMPORARY = ".part"

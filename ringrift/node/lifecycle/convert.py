@@ -27,7 +27,7 @@ from ringrift.node.runtime.directory import Identity, NodePaths, write_identity
 from ringrift.node.runtime.disk import RealDisk
 from ringrift.node.state import commands
 from ringrift.node.state.results import Refused, SessionLost
-from ringrift.train.artifacts import fsync_path
+from ringrift.train.base.artifacts import fsync_path
 from ringrift.wire.join import Timing
 from ringrift.wire.raft import NO_SESSION, Entry
 

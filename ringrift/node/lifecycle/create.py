@@ -18,7 +18,7 @@ from ringrift.node.raft import storage
 from ringrift.node.raft.storage import read_vote
 from ringrift.node.runtime.directory import Identity, NodePaths, PathError, write_identity
 from ringrift.node.runtime.disk import RealDisk, write_atomically
-from ringrift.train.artifacts import create_directory
+from ringrift.train.base.artifacts import create_directory
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.join import JoinReply, JoinRequest, Place, Timing, Token
 

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Literal
 
 from ringrift.node.runtime.directory import NodePaths, PathError, make_directory
-from ringrift.train.artifacts import fsync_path
+from ringrift.train.base.artifacts import fsync_path
 
 Operation = Literal["join", "restore"]
 

@@ -45,7 +45,7 @@ from ringrift.node.state.members import MACHINES, Member
 from ringrift.node.state.results import Refused
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.tables import LogPosition, Tables
-from ringrift.train.artifacts import fsync_path
+from ringrift.train.base.artifacts import fsync_path
 from ringrift.wire.join import Place, Rejoin
 from ringrift.wire.raft import NO_SESSION, Entry
 

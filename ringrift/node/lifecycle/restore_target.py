@@ -14,7 +14,7 @@ from ringrift.node.data.backup.snapshots import SnapshotId
 from ringrift.node.lifecycle.recovery import RecoveryError
 from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.runtime.disk import RealDisk, write_atomically
-from ringrift.train.artifacts import create_directory, fsync_path
+from ringrift.train.base.artifacts import create_directory, fsync_path
 from ringrift.wire.decoding import json_decoder
 
 JOURNAL_FILE = "restore.json"

@@ -22,12 +22,12 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from ringrift.engine.caches import CacheError, with_caches
+from ringrift.node.api.routes import guarded
 from ringrift.node.health.resilience import FORMULA, WEIGHTS
 from ringrift.node.lifecycle.environment.installation import run_self_test
 from ringrift.node.lifecycle.keeper import EXIT_FAILED, EXIT_REFUSED, EXIT_STOPPED, Keeper, Stop
 from ringrift.node.lifecycle.options import Options, options_of, parser
 from ringrift.node.net.access import json_response
-from ringrift.node.net.routes import guarded
 from ringrift.node.net.server import BindError, bind_loopback, serve
 from ringrift.node.runtime.clock import AwakeClock, Clock, EventLoopClock
 from ringrift.node.runtime.directory import NodePaths, PathError, make_directory

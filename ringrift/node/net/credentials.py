@@ -30,7 +30,7 @@ from ringrift.node.runtime.clock import Blocking, Clock
 from ringrift.node.runtime.loops import Pulse
 from ringrift.node.state.members import MACHINES, Role
 from ringrift.node.state.state import ClusterState
-from ringrift.train.artifacts import create_directory, fsync_descriptor, fsync_path
+from ringrift.train.base.artifacts import create_directory, fsync_descriptor, fsync_path
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.join import Place, RenewReply, RenewRequest
 from ringrift.wire.proxy import Proxy

@@ -5,7 +5,7 @@ a sequential test ends, then, unless it lost, the baselines of the checklist; be
 champion only these. Between two pieces a newer candidate takes its place if its games do not speak
 for it, but not too often in a row: promotion keeps up with training, and verdicts are reached.
 
-What is shown and what is not is for `ringrift.train.promotion` to say; here its answers become
+What is shown and what is not is for `ringrift.train.stats.promotion` to say; here its answers become
 commands with every reason in them, so that anybody can read later why a network was promoted.
 """
 
@@ -18,8 +18,8 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from ringrift.engine.config import Config
+from ringrift.node.pipeline.deadlines import match_late_s
 from ringrift.node.pipeline.expiry import timeout_s
-from ringrift.node.pipeline.pace import match_late_s
 from ringrift.node.pipeline.training import slots_taken
 from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings
 from ringrift.node.state.commands import (
@@ -41,9 +41,9 @@ from ringrift.node.state.work import (
     Item,
     Kind,
 )
-from ringrift.train import promotion as rules
-from ringrift.train.promotion import HEURISTIC, RANDOM, Look, SequentialTest, promotion_test
-from ringrift.train.rating import Score
+from ringrift.train.stats import promotion as rules
+from ringrift.train.stats.promotion import HEURISTIC, RANDOM, Look, SequentialTest, promotion_test
+from ringrift.train.stats.rating import Score
 
 NAME = "evaluation"
 NEARLY = 0.5

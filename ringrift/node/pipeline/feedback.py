@@ -30,7 +30,7 @@ from ringrift.train.feedback.curriculum import (
     propagation,
 )
 from ringrift.train.feedback.shares import PACES
-from ringrift.train.rating import NORMAL_95, Score, Snapshot, bounds, pace, velocity
+from ringrift.train.stats.rating import NORMAL_95, Score, Snapshot, bounds, pace, velocity
 from ringrift.wire.views import ADOPTED, SWITCH, FeedbackView, ModelView
 
 SNAPSHOTS: Final = 12

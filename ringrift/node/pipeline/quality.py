@@ -19,7 +19,7 @@ from ringrift.node.state.state import ClusterState
 from ringrift.train.feedback import clamp
 from ringrift.train.feedback.curriculum import MOST_REUSE, intensity_of, training_plan
 from ringrift.train.feedback.quality import DataMeasures, Gate, data_quality, quality_gate
-from ringrift.train.rating import NORMAL_95, Score, bounds
+from ringrift.train.stats.rating import NORMAL_95, Score, bounds
 
 FEWEST_GAMES: Final = 500
 """Before so many the score goes by their number more than by what they are."""

@@ -16,8 +16,8 @@ from ringrift.engine.config import CONFIGS
 from ringrift.node.state.models import Model, Status
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import EvaluationOutcome, TrainingOutcome
-from ringrift.train.promotion import HEURISTIC
-from ringrift.train.rating import Match, Score, bounds, fit_ratings, too_uniform
+from ringrift.train.stats.promotion import HEURISTIC
+from ringrift.train.stats.rating import Match, Score, bounds, fit_ratings, too_uniform
 from ringrift.wire.views import (
     MatchView,
     ModelsView,

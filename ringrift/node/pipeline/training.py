@@ -25,7 +25,7 @@ from ringrift.node.state.models import MAX_MODELS, ConfigRow, Model, in_line
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import TRAINING_PRIORITY, Kind, Needs, TrainingWork
 from ringrift.train.feedback.regression import rollback_reason
-from ringrift.train.window import LESSON_ROWS, fit_cores, rows_due, window_rows
+from ringrift.train.stats.window import LESSON_ROWS, fit_cores, rows_due, window_rows
 from ringrift.wire.job import Preset
 from ringrift.wire.presets import TRUNKS
 

@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Protocol
 
-from ringrift.train.artifacts import create_directory, fsync_descriptor, fsync_path
+from ringrift.train.base.artifacts import create_directory, fsync_descriptor, fsync_path
 
 TEMPORARY = ".tmp"
 """Ending of a file that is being written; one found at start is the rest of a crash."""

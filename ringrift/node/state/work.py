@@ -13,7 +13,7 @@ from msgspec import UNSET, UnsetType
 
 from ringrift.node.state.formats import KNOWN_COPIES
 from ringrift.node.state.messages import Text
-from ringrift.train.rating import histogram_of
+from ringrift.train.stats.rating import histogram_of
 from ringrift.wire.job import (
     ConfigName,
     EvaluationDone,
@@ -167,7 +167,7 @@ class TrainingOutcome(
     """A candidate network: content hash, size in bytes, and the child's figures on its fit.
 
     `state` is the file from which the next fit goes on with the optimiser. `architecture` is there
-    from format 6 on, as `train.header` words it.
+    from format 6 on, as `train.base.header` words it.
     """
 
     model: Sha256

@@ -7,8 +7,8 @@ from contextlib import contextmanager
 from itertools import takewhile
 
 from ringrift.node.health.machine import Card
-from ringrift.train.cards import VISIBLE as VISIBLE
-from ringrift.train.cards import without_cuda
+from ringrift.train.base.gpus import VISIBLE as VISIBLE
+from ringrift.train.base.gpus import without_cuda
 from ringrift.wire.job import Failed, Finished, JobSpec, TrainingJob
 from ringrift.wire.views import CardView
 

@@ -18,9 +18,9 @@ from ringrift.node.runtime.socket_file import SocketFile
 from ringrift.node.worker.devices import VISIBLE
 from ringrift.node.worker.helpers import helper, last_words
 from ringrift.processes import PYTHON
-from ringrift.train.serving import socket_name
+from ringrift.train.inference.serving import socket_name
 
-COMMAND: Final = (*PYTHON, "-m", "ringrift.train.serving", "cuda")
+COMMAND: Final = (*PYTHON, "-m", "ringrift.train.inference.serving", "cuda")
 """Followed by the number of the listening socket."""
 
 log: structlog.stdlib.BoundLogger = structlog.get_logger("evaluator")

@@ -25,8 +25,8 @@ from ringrift.node.state.work import (
     TrainingOutcome,
     TrainingWork,
 )
-from ringrift.train.header import architecture_in
-from ringrift.train.records import read_quality
+from ringrift.train.base.header import architecture_in
+from ringrift.train.data.shards import read_quality
 from ringrift.wire.job import (
     EvaluationDone,
     EvaluationJob,

@@ -34,8 +34,8 @@ from ringrift.node.state.shards import ShardFacts
 from ringrift.node.state.work import Item
 from ringrift.node.worker.devices import Devices
 from ringrift.node.worker.evaluators import CardEvaluator
-from ringrift.train.artifacts import create_directory
-from ringrift.train.records import RecordError, read_shard
+from ringrift.train.base.artifacts import create_directory
+from ringrift.train.data.shards import RecordError, read_shard
 from ringrift.wire.decoding import json_decoder, msgpack_decoder
 from ringrift.wire.job import JobLine
 

@@ -16,7 +16,7 @@ from enum import IntEnum
 from itertools import takewhile
 
 from ringrift.train.feedback import require
-from ringrift.train.rating import NORMAL_95, Histogram, Score, bounds
+from ringrift.train.stats.rating import NORMAL_95, Histogram, Score, bounds
 
 # From where on a drop is minor, moderate, severe, critical; .05 is 35 Elo, which is not minor.
 _ELO_LEVELS = (20.0, 35.0, 50.0, 75.0)

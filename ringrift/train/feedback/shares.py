@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from ringrift.engine.config import Config
 from ringrift.train.feedback import FeedbackError, clamp, require
 from ringrift.train.feedback.curriculum import HIGHEST, LOWEST, Intensity
-from ringrift.train.rating import Pace
+from ringrift.train.stats.rating import Pace
 
 FLOOR = 1 / 50
 RESERVE = 0.40

@@ -18,8 +18,8 @@ from ringrift.engine.jit import copy, kernel
 from ringrift.train.network.architecture import Architecture
 from ringrift.train.network.folding import FoldedConvolution, FoldedProduct
 from ringrift.train.network.layers import ResidualBlock
+from ringrift.train.network.lookahead import new_lookout, write_outlooks
 from ringrift.train.network.network import Network, Outputs
-from ringrift.train.network.outlook import new_lookout, write_outlooks
 from ringrift.train.network.tile import (
     MOST_LANES,
     add_dot,

@@ -15,7 +15,7 @@ from torch.nn import functional
 
 from ringrift.engine.state import Tables
 from ringrift.train.network.architecture import Architecture
-from ringrift.train.network.outlook import outlook_size
+from ringrift.train.network.lookahead import outlook_size
 
 
 @dataclass(frozen=True, slots=True, eq=False)

@@ -24,7 +24,7 @@ from ringrift.train.network.layers import (
     board_of,
     from_grid,
 )
-from ringrift.train.network.outlook import Outlook
+from ringrift.train.network.lookahead import Outlook
 
 _SMALL = 0.1
 

@@ -19,6 +19,8 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule, run_state_machine_as_test
 from trio.testing import MockClock
 
+from ringrift.node.api.setting_changes import setting_commands
+from ringrift.node.api.settings import settings_view
 from ringrift.node.data.backup.catalog import Catalog
 from ringrift.node.data.backup.receipt import DestinationLostError
 from ringrift.node.data.backup.repository import file_name
@@ -26,8 +28,6 @@ from ringrift.node.data.backup.store import ObjectCorruptError
 from ringrift.node.data.replication import Replication, Retention
 from ringrift.node.lifecycle.recovery import survey
 from ringrift.node.lifecycle.restore import RestoreOptions, commit, plan_restore, restore_files
-from ringrift.node.net.setting_changes import setting_commands
-from ringrift.node.net.settings import settings_view
 from ringrift.node.pipeline import retirement
 from ringrift.node.pipeline.shared import agreed
 from ringrift.node.runtime.directory import NodePaths

@@ -7,9 +7,9 @@ import dashboard
 import msgspec
 from cluster_support import life
 
+from ringrift.node.api.views import ProcessInfo, status_view
 from ringrift.node.health.problems import Problems
 from ringrift.node.health.reachability import Reachability
-from ringrift.node.net.views import ProcessInfo, status_view
 from ringrift.node.pipeline.ratings import models_view, networks_of
 from ringrift.node.state import commands as c
 from ringrift.wire.peer import SoftState

@@ -4,7 +4,7 @@ from cluster_support import Ledger
 from msgspec.structs import replace
 from prometheus_client import generate_latest
 
-from ringrift.node.net.metrics import StatusCollector
+from ringrift.node.api.metrics import StatusCollector
 from ringrift.wire.views import CardView, ProblemView
 from tests.node.net.test_views import page
 

@@ -8,9 +8,9 @@ import pytest
 from msgspec.structs import replace
 
 from ringrift.cli import health as command
+from ringrift.node.api.routes import mark_truncation
 from ringrift.node.health.machine import cpu_percent
 from ringrift.node.health.reachability import MAX_RESTART_DOWNTIME_S
-from ringrift.node.net.routes import mark_truncation
 from ringrift.node.state import commands as c
 from ringrift.node.state.charter import SharedSettings
 from ringrift.node.state.members import Reach

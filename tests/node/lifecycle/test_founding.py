@@ -15,6 +15,7 @@ import trio
 from alone import alone
 from trio.testing import MockClock
 
+from ringrift.node.api.routes import guarded
 from ringrift.node.health.clocks import Clocks
 from ringrift.node.lifecycle.create import (
     found_cluster,
@@ -27,7 +28,6 @@ from ringrift.node.net import certificates
 from ringrift.node.net import credentials as own
 from ringrift.node.net.credentials import Signing
 from ringrift.node.net.joining import JoinHandler, join_route
-from ringrift.node.net.routes import guarded
 from ringrift.node.raft.proposer import Proposer
 from ringrift.node.raft.storage import Vote, write_vote
 from ringrift.node.runtime.directory import Identity, NodePaths, PathError

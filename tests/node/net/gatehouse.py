@@ -17,18 +17,18 @@ from alone import alone
 from cluster_support import joins
 from msgspec.structs import replace
 
+from ringrift.node.api.actions import Operators
+from ringrift.node.api.routes import acting_route, guarded, looking_routes
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.data.server import BlobIntake, BlobServer, blob_route, with_intake
 from ringrift.node.lifecycle.create import found_cluster
 from ringrift.node.net import certificates
 from ringrift.node.net import credentials as own
 from ringrift.node.net.access import Admittance
-from ringrift.node.net.actions import Operators
 from ringrift.node.net.credentials import Signing
 from ringrift.node.net.joining import JoinHandler, join_route, renew_route
 from ringrift.node.net.leader_api import LeaderApi
 from ringrift.node.net.peers import NodeAddress, Peers
-from ringrift.node.net.routes import acting_route, guarded, looking_routes
 from ringrift.node.pipeline.expiry import LeaseTable, Patience
 from ringrift.node.raft.proposer import Proposer
 from ringrift.node.raft.voter import Voter

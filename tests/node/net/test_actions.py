@@ -8,8 +8,8 @@ from cluster_support import SELFPLAY_DONE, Ledger, able, joins, life, sha, shard
 from msgspec.structs import replace
 from trio.testing import MockClock
 
+from ringrift.node.api.actions import Operators, command_of
 from ringrift.node.net.access import RequestError
-from ringrift.node.net.actions import Operators, command_of
 from ringrift.node.pipeline.selfplay import selfplay
 from ringrift.node.raft.replica import NotLeaderError, Proposed
 from ringrift.node.runtime.settings import Settings

@@ -9,9 +9,9 @@ import trio
 from alone import alone
 from trio.testing import MockClock
 
+from ringrift.node.api.cache import LOOK_S, Pictures
+from ringrift.node.api.views import ProcessInfo
 from ringrift.node.health.observed import Observed
-from ringrift.node.net.cache import LOOK_S, Pictures
-from ringrift.node.net.views import ProcessInfo
 from ringrift.node.raft.proposer import Proposer
 from ringrift.node.rating_tracker import MAX_REFRESH_INTERVAL_S, RatingTracker
 from ringrift.node.runtime.loops import LoopRecord, Pulse

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import httpx
 import pytest
 
-from ringrift.node.net.probes import probe_app
+from ringrift.node.api.probes import probe_app
 
 
 @pytest.mark.parametrize(

@@ -11,10 +11,10 @@ import psutil
 import pytest
 import trio
 
+from ringrift.node.api.routes import acting_route, guarded, looking_routes
 from ringrift.node.lifecycle.sentinel import ProbeError, get
 from ringrift.node.net import server
 from ringrift.node.net.access import RequestError
-from ringrift.node.net.routes import acting_route, guarded, looking_routes
 from ringrift.node.net.server import BindError, bind_loopback, bind_unix, serve
 from ringrift.node.runtime.reporting import EventBus
 from ringrift.wire.actions import ActionReply, ActionRequest, SetNodeMode

@@ -5,8 +5,8 @@ from cluster_support import Ledger, joins
 from msgspec.structs import replace
 from operator_support import PROFILE, perform
 
+from ringrift.node.api.settings import settings_view
 from ringrift.node.net.access import RequestError
-from ringrift.node.net.settings import settings_view
 from ringrift.node.pipeline.shared import adopt, effective_settings
 from ringrift.node.runtime.conflicts import find_conflicts
 from ringrift.node.state import commands as c

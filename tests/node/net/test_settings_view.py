@@ -2,7 +2,7 @@
 
 from cluster_support import Ledger, joins
 
-from ringrift.node.net.settings import settings_view
+from ringrift.node.api.settings import settings_view
 from ringrift.node.pipeline import shared
 from ringrift.node.runtime.settings import Settings
 from ringrift.node.state import commands as c

@@ -2,8 +2,8 @@
 
 from cluster_support import CONFIG, Ledger, joins
 
+from ringrift.node.api.views import stage_views
 from ringrift.node.health.stages import FETCH_UNIT
-from ringrift.node.net.views import stage_views
 from ringrift.node.state import commands as c
 from ringrift.wire.views import ProgressView
 from tests.node.net.test_views import observed

@@ -9,11 +9,11 @@ from msgspec.structs import replace
 from prometheus_client import generate_latest
 
 from ringrift.cli.up import trained
+from ringrift.node.api.metrics import StatusCollector
+from ringrift.node.api.views import ProcessInfo, node_health, stage_views, status_view
 from ringrift.node.health.observed import Observed
 from ringrift.node.health.stages import EXPORT_UNIT
 from ringrift.node.membership.beliefs import Kept
-from ringrift.node.net.metrics import StatusCollector
-from ringrift.node.net.views import ProcessInfo, node_health, stage_views, status_view
 from ringrift.node.pipeline.ratings import Networks, models_view, networks_of
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import IMPORTS

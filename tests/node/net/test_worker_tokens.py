@@ -5,8 +5,8 @@ from cluster_support import Ledger, joins, sha
 from msgspec.structs import replace
 from operator_support import TOKEN, perform
 
+from ringrift.node.api.tokens import tokens_view
 from ringrift.node.net.access import RequestError, forbidden
-from ringrift.node.net.tokens import tokens_view
 from ringrift.node.pipeline.departures import MemberExpiry
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import SAFE_OPERATIONS

@@ -11,7 +11,7 @@ from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.results import Done
 from ringrift.node.state.work import EvaluationWork
-from ringrift.train.promotion import HEURISTIC, RANDOM, promotion_test
+from ringrift.train.stats.promotion import HEURISTIC, RANDOM, promotion_test
 
 PIPELINE = PipelineSettings(fit_first_rows=320, evaluation_share=1.0)
 JUDGE = PromotionSettings()

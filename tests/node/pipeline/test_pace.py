@@ -3,7 +3,7 @@
 import pytest
 from cluster_support import CONFIG, Ledger
 
-from ringrift.node.pipeline.pace import fit_late_s, games_late_s, match_late_s
+from ringrift.node.pipeline.deadlines import fit_late_s, games_late_s, match_late_s
 from ringrift.node.state.commands import SetConfigMode
 
 

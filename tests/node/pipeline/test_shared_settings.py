@@ -4,8 +4,8 @@ import pytest
 from cluster_support import Ledger, joins
 from msgspec.structs import replace
 
+from ringrift.node.api.setting_changes import setting_commands
 from ringrift.node.net.access import RequestError
-from ringrift.node.net.setting_changes import setting_commands
 from ringrift.node.pipeline import shared
 from ringrift.node.pipeline.shared import agreed
 from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings, Settings

@@ -14,8 +14,8 @@ from ringrift.node.state import commands as c
 from ringrift.node.state.formats import WARM_STARTS
 from ringrift.node.state.results import Refused
 from ringrift.node.state.work import EvaluationWork, SelfplayWork
-from ringrift.train.promotion import HEURISTIC
-from ringrift.train.window import LESSON_ROWS
+from ringrift.train.stats.promotion import HEURISTIC
+from ringrift.train.stats.window import LESSON_ROWS
 from ringrift.tui import text
 
 WARM = PipelineSettings(warm_start="heuristic-3")

@@ -10,7 +10,7 @@ import trio
 from ringrift.node.runtime.clock import SystemClock
 from ringrift.node.runtime.loops import LoopRecord, Pulse
 from ringrift.node.worker.evaluators import CardError, CardEvaluator
-from ringrift.train.serving import socket_name
+from ringrift.train.inference.serving import socket_name
 
 SERVES_ONE = """
 import os, socket, sys

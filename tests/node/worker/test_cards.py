@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 from cluster_support import training
 
-from ringrift.train.cards import without_cuda
+from ringrift.train.base.gpus import without_cuda
 from tests.node.worker import test_worker
 from tests.node.worker.test_worker import FAKE, site
 

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from ringrift.node.health.machine import Card
 from ringrift.node.worker.devices import Devices, cards_of_fit, visible_cards
-from ringrift.train.cards import without_cuda
+from ringrift.train.base.gpus import without_cuda
 from ringrift.wire.job import (
     EvaluationJob,
     Failed,

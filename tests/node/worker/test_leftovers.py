@@ -27,7 +27,7 @@ from ringrift.node.worker.workplace import (
     place_of,
     places,
 )
-from ringrift.train.records import GameRecord, ShardHeader, write_shard
+from ringrift.train.data.shards import GameRecord, ShardHeader, write_shard
 
 FAKE = Path(__file__).parents[1] / "fake_child.py"
 

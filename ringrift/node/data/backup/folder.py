@@ -17,7 +17,7 @@ from ringrift.node.data.backup.store import (
     ObjectMissingError,
 )
 from ringrift.node.data.blobs import read_blocks
-from ringrift.train.artifacts import fsync_descriptor, fsync_path
+from ringrift.train.base.artifacts import fsync_descriptor, fsync_path
 
 MIN_FREE_BYTES = 1_000_000_000
 ABANDONED_UPLOAD_S = 86_400

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 
+from ringrift.node.api.routes import framed
 from ringrift.node.data.backup.policy import expired_snapshots
 from ringrift.node.data.backup.receipt import (
     MAX_SAMPLE,
@@ -24,7 +25,6 @@ from ringrift.node.data.backup.scrub import Findings, Scrubber
 from ringrift.node.data.backup.snapshots import Manifest, SnapshotId, count_games
 from ringrift.node.data.backup.store import BackupError, ObjectInfo
 from ringrift.node.data.blobs import BlobError, BlobStore
-from ringrift.node.net.routes import framed
 from ringrift.node.runtime.clock import Blocking, Clock
 from ringrift.node.runtime.settings import BackupSettings
 from ringrift.node.state.state import ClusterState

@@ -12,7 +12,7 @@ from ringrift.node.net import credentials
 from ringrift.node.net.certificates import CertificateError
 from ringrift.node.runtime.directory import NodePaths, PathError, read_identity
 from ringrift.node.runtime.faults import EnvironmentFault
-from ringrift.train.artifacts import create_directory
+from ringrift.train.base.artifacts import create_directory
 
 log: structlog.stdlib.BoundLogger = structlog.get_logger("environment")
 

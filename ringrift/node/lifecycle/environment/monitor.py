@@ -4,11 +4,11 @@ import os
 from collections.abc import Callable
 from collections.abc import Set as AbstractSet
 
+from ringrift.node.api.routes import Act
 from ringrift.node.lifecycle.bootstrap import Bootstrap
 from ringrift.node.lifecycle.environment import installation, profile, storage
 from ringrift.node.lifecycle.environment.turns import reason_to_wait
 from ringrift.node.net.access import RequestError
-from ringrift.node.net.routes import Act
 from ringrift.node.runtime.clock import InThreads
 from ringrift.node.runtime.faults import EnvironmentFault
 from ringrift.node.runtime.loops import Loop, Pulse, Wakeup

@@ -8,7 +8,7 @@ from ringrift.node.lifecycle.bootstrap import Bootstrap
 from ringrift.node.lifecycle.keeper import EXIT_FAILED, EXIT_REFUSED
 from ringrift.node.lifecycle.recovery import RecoveryError
 from ringrift.node.runtime.faults import EnvironmentFault
-from ringrift.train.artifacts import fsync_path
+from ringrift.train.base.artifacts import fsync_path
 
 
 def rescue_state(base: Bootstrap, fault: EnvironmentFault) -> tuple[int, str]:

@@ -1,0 +1,207 @@
+"""`ringrift import`: add games and models from files to a running cluster."""
+
+import os
+import sys
+import time
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+from cyclopts import Parameter
+
+from ringrift.cli.target import (
+    DEFAULT_PROFILE,
+    DataDirectory,
+    Profile,
+    Target,
+    client_of,
+    directory_of,
+    fail,
+    given,
+)
+from ringrift.wire.text import printable
+
+if TYPE_CHECKING:
+    from ringrift.cli.importer import Importer
+    from ringrift.client import Client
+    from ringrift.train.runner.importer import Found, Games, Network
+
+MAX_SOURCE_CHARS = 200
+PROGRESS_INTERVAL_S = 30.0
+"""Time between progress lines for a directory when standard error is not a terminal."""
+
+
+def import_files(
+    *files: Annotated[
+        Path, Parameter(help="Shards, models and optimizer states, or directories to search.")
+    ],
+    source: Annotated[
+        str | None,
+        Parameter(
+            name="--from",
+            help="Label for this import, as used by `games drop --import`. Default: the file's "
+            "name or the directory's path.",
+        ),
+    ] = None,
+    profile: Profile = DEFAULT_PROFILE,
+    data: DataDirectory = None,
+) -> None:
+    """Import games and models through a node on this machine."""
+    from ringrift.train.runner.importer import arranged
+
+    if not files:
+        fail("Specify at least one shard, model or directory to import", 2)
+    if source is not None and not _label(source):
+        fail("--from is empty. Provide a label or omit the option", 2)
+    directory = directory_of(profile, data)
+    with client_of(Target(profile, directory)) as client:
+        importer = _connect(client, directory, profile, given(profile, data))
+        batch = _Batch(files, directory)
+        ordered, orphans = arranged(batch.validate())
+        for state in orphans:
+            batch.skip(
+                state.path,
+                f"{state.path} is the optimizer state of model {state.network[:12]}. "
+                "Import the two files together.",
+            )
+        for found in ordered:
+            batch.submit(importer, found, source)
+    batch.finish()
+
+
+def _connect(client: "Client", directory: Path, profile: str, options: str) -> "Importer":
+    from ringrift.cli.importer import Importer, fetch_state
+    from ringrift.node.data.blobs import BlobStore
+    from ringrift.node.lifecycle.recovery import RecoveryError
+    from ringrift.node.runtime.directory import NodePaths
+    from ringrift.node.runtime.profile import load_settings
+    from ringrift.node.runtime.settings import SettingsError
+
+    try:
+        floor_bytes = load_settings(profile, os.environ).node.disk_floor_bytes
+        state = fetch_state(client)
+    except SettingsError as error:
+        fail(str(error), 2)
+    except (RecoveryError, OSError) as error:
+        fail(f"Cannot load the node's state to check for duplicates: {error}", 1)
+    if directory.stat().st_uid != os.geteuid():
+        fail(f"The node in {directory} belongs to another user. Run the import as that user", 2)
+    store = BlobStore(NodePaths(directory).blobs, runs=True)
+    return Importer(client, state, store, floor_bytes, options)
+
+
+def _label(text: str) -> str:
+    """Normalize a source label to one line of printable text."""
+    return " ".join(printable(text.encode(errors="replace").decode()).split())
+
+
+@dataclass(frozen=True, slots=True)
+class _Origin:
+    """A file's default source label, and whether it was named on the command line."""
+
+    source: str
+    explicit: bool
+
+
+class _Batch:
+    """The files of one import command and their outcomes."""
+
+    def __init__(self, arguments: Sequence[Path], node_directory: Path) -> None:
+        self._origins: dict[Path, _Origin] = {}
+        self._imported = self._skipped = self._exit_code = 0
+        for path in arguments:
+            if os.access(path, os.F_OK) and path.is_dir():
+                self._scan(path, node_directory.resolve())
+            else:
+                self._origins[path] = _Origin(_label(path.name) or "unnamed file", explicit=True)
+
+    def validate(self) -> "Iterator[Found]":
+        """Yield each distinct usable file and report the others."""
+        from ringrift.train.runner.importer import BroughtError, UnfinishedWorkError, look_into
+
+        seen: dict[str, Path] = {}
+        next_report = time.monotonic() + PROGRESS_INTERVAL_S
+        for number, path in enumerate(self._origins, start=1):
+            progress = f"Checking file {number} of {len(self._origins)}"
+            if sys.stderr.isatty():
+                print(progress, end="\r", file=sys.stderr)
+            elif not self._origins[path].explicit and time.monotonic() >= next_report:
+                print(progress, file=sys.stderr)
+                next_report = time.monotonic() + PROGRESS_INTERVAL_S
+            try:
+                found = look_into(path)
+            except UnfinishedWorkError as error:
+                self.skip(path, str(error))
+            except BroughtError as error:
+                self._error(str(error))
+            else:
+                if seen.setdefault(found.sha256, path) == path:
+                    yield found
+                else:
+                    self.skip(path, f"{path} is the same as {seen[found.sha256]}.")
+
+    def submit(self, importer: "Importer", found: "Games | Network", source: str | None) -> None:
+        """Import a shard or a model and print the outcome."""
+        from ringrift.cli.importer import DuplicateError, NotImportedError
+        from ringrift.train.runner.importer import BroughtError, Network, check_optimizer
+
+        files = 1
+        if isinstance(found, Network) and found.optimiser is not None:
+            try:
+                check_optimizer(found)
+                files = 2
+            except BroughtError as error:
+                self._error(f"{error} Importing the model without it.")
+                found = replace(found, optimiser=None)
+        label = _label(source or self._origins[found.path].source)[:MAX_SOURCE_CHARS]
+        try:
+            print(printable(f"{found.path}: {importer.add(found, label)}"))
+            self._imported += files
+        except DuplicateError as error:
+            self.skip(found.path, f"{found.path}: {error}", files)
+        except NotImportedError as error:
+            self._error(f"{found.path}: {error}", error.code)
+
+    def skip(self, path: Path, reason: str, files: int = 1) -> None:
+        """Leave out an intact file. This is an error only if the user named the file."""
+        if self._origins[path].explicit:
+            self._error(reason)
+        else:
+            print(printable(f"Skipped: {reason}"))
+            self._skipped += files
+
+    def finish(self) -> None:
+        """Print the totals, and exit with an error code if any file failed."""
+        skipped = f" Skipped {self._skipped}." if self._skipped else ""
+        print(f"{self._imported} of {len(self._origins)} files are imported.{skipped}")
+        if self._exit_code:
+            raise SystemExit(self._exit_code)
+
+    def _scan(self, directory: Path, node_directory: Path) -> None:
+        from ringrift.node.runtime.directory import NodePaths
+        from ringrift.train.runner.scan import find_artifacts
+
+        def unreadable(error: OSError) -> None:
+            self._error(f"{error.filename} cannot be read ({error.strerror}).")
+
+        # Importing the node's own files would bring back models and games that it has removed.
+        node = NodePaths(node_directory)
+        own = {node.blobs.resolve(), node.work.resolve()}
+        found = list(find_artifacts(directory, unreadable))
+        foreign = [path for path in found if own.isdisjoint(path.parent.resolve().parents)]
+        if not found:
+            self._error(
+                f"{directory} contains nothing to import: expected .shard, .safetensors or .state "
+                "files, or the blobs of a data directory."
+            )
+        elif not foreign:
+            self._error(f"{directory} contains only this node's own files.")
+        origin = _Origin(_label(str(directory.resolve()))[-MAX_SOURCE_CHARS:], explicit=False)
+        for path in foreign:
+            self._origins.setdefault(path, origin)
+
+    def _error(self, message: str, code: int = 2) -> None:
+        ending = "" if message.endswith((".", "`")) else "."
+        print(printable(message + ending), file=sys.stderr)
+        self._exit_code = max(self._exit_code, code)

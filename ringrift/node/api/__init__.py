@@ -1,0 +1,1 @@
+"""The HTTP API of a node: routes, views, metrics and operator actions."""

@@ -1,0 +1,322 @@
+"""Convert operator actions to Raft commands and format their results.
+
+An action (`wire.actions`) and its command (`state.commands`) have one name and the same fields; the
+command's docstring says what it does.
+"""
+
+from collections.abc import Awaitable, Callable
+from collections.abc import Set as AbstractSet
+from dataclasses import dataclass
+from typing import Any
+
+import msgspec
+
+from ringrift.node.api.game_selection import describe_selection, drop_commands, select_shards
+from ringrift.node.api.manual_work import manual_work
+from ringrift.node.api.references import (
+    resolve_config,
+    resolve_member,
+    resolve_model,
+    resolve_prefix,
+)
+from ringrift.node.api.setting_changes import setting_commands
+from ringrift.node.net.access import RequestError
+from ringrift.node.pipeline.shared import agreed
+from ringrift.node.raft.proposer import SessionLostError
+from ringrift.node.raft.replica import Proposed, ReplicaError
+from ringrift.node.runtime.clock import Clock
+from ringrift.node.runtime.settings import Settings
+from ringrift.node.state import commands, formats
+from ringrift.node.state.commands import AddWork, Command, CommandError
+from ringrift.node.state.results import Done, Queued, Refused, message_of
+from ringrift.node.state.shards import ShardFacts
+from ringrift.node.state.state import ClusterState
+from ringrift.node.state.work import EvaluationWork, kind_of
+from ringrift.wire.actions import (
+    ActionReply,
+    ActionRequest,
+    AddEvaluation,
+    AddSelfplay,
+    AddTraining,
+    CreateToken,
+    DropGames,
+    ImportGames,
+    ImportNetwork,
+    ResetCircuits,
+    RevokeToken,
+    SetChampion,
+    ShareSettings,
+    TransferLeadership,
+)
+from ringrift.wire.setting_text import describe_changes
+from ringrift.wire.tokens import TOKEN_ID_LENGTH
+
+Import = ImportGames | ImportNetwork
+PATIENCE_S = 4.0
+"""How long an operator waits for a decision; clients give up at 5 s."""
+LOOK_S = 0.05
+"""Between two looks at who leads."""
+FETCH_TIMEOUT_S = 2.0
+FORMAT_TIMEOUT_S = 2.0
+OUTCOME_UNKNOWN = (
+    "Timed out waiting for the leader: outcome unknown. The request may still be applied, so check "
+    "`ringrift audit` before retrying"
+)
+NO_LEADER = (
+    "The cluster has no leader, so the request was not submitted. A majority of the voters must be "
+    "reachable; see `ringrift health`"
+)
+STANDALONE = (
+    "This node is standalone, so other machines cannot join it. Stop it and run `ringrift init` on "
+    "its data directory; its games and models are kept"
+)
+LABEL_ONLY = (
+    "Warning: only the champion changed. Resetting the self-play model and training parent "
+    "requires every node to be upgraded"
+)
+
+
+@dataclass(slots=True)
+class Operators:
+    """Acts for operators through this node's proposer.
+
+    `leading` says the term and who leads in it, None for nobody known. `node` is this one, `away`
+    are those that cannot be reached; `invite` makes a secret's sha256 and the token that carries
+    the secret, None where nobody can join. `size_of` fetches and verifies a file and returns its
+    size, or None if no intact copy is available.
+    """
+
+    state: Callable[[], ClusterState]
+    propose: Callable[[Command], Awaitable[Proposed]]
+    leading: Callable[[], tuple[int, str | None]]
+    node: str
+    invite: Callable[[], tuple[str, str]] | None
+    settings: Settings
+    clock: Clock
+    size_of: Callable[[str], Awaitable[int | None]]
+    away: Callable[[], AbstractSet[str]] = frozenset
+
+    async def act(self, request: ActionRequest, member: str | None = None) -> ActionReply:
+        """Commit an action for a remote `member`, or for the user of this node's socket.
+
+        Raises `RequestError` if it is refused or times out.
+        """
+        by = self.node if member is None else member
+        await self._await_format()
+        match request:
+            case ImportGames() | ImportNetwork():
+                command = command_of(request, self.state(), by, **await self._look_at(request))
+            case AddSelfplay() | AddTraining() | AddEvaluation():
+                settings = agreed(self.state(), self.settings.pipeline)
+                command = manual_work(self.state(), request, settings, self.away(), by)
+                if isinstance(work := command.payload, EvaluationWork):
+                    for model in self.state().models.rows.keys() & {work.candidate, work.opponent}:
+                        await self._require_file(model, "Choose another model")
+            case CreateToken():
+                return await self._create_token(request, by)
+            case RevokeToken():
+                return await self._revoke_token(request, by)
+            case ShareSettings():
+                return await self._change_settings(request, by)
+            case SetChampion():
+                return await self._change_champion(request, by)
+            case DropGames():
+                return await self._drop_games(request, by)
+            case _:
+                command = command_of(request, self.state(), by)
+        if isinstance(command, commands.TransferLeadership):
+            return await self._hand_over(command)
+        return await self._submit(command)
+
+    async def _await_format(self) -> None:
+        """Wait briefly while a new or fully upgraded cluster raises its state format."""
+        with self.clock.at_most(FORMAT_TIMEOUT_S):
+            while (
+                (state := self.state()).charter.agreed.format < formats.NEWEST
+                and self.leading()[1] is not None
+                and not state.members.behind(formats.NEWEST, state.voters)
+            ):
+                await self.clock.sleep(LOOK_S)
+
+    async def _create_token(self, request: CreateToken, by: str) -> ActionReply:
+        if self.invite is None:
+            raise RequestError(409, STANDALONE)
+        digest, token = self.invite()
+        reply = await self._submit(command_of(request, self.state(), by, token=digest))
+        return msgspec.structs.replace(reply, token=token)
+
+    async def _revoke_token(self, request: RevokeToken, by: str) -> ActionReply:
+        digest = resolve_prefix(request.token, self.state().tokens.rows, "token")
+        reply = await self._submit(commands.ExpireToken(token=digest, by=by))
+        return ActionReply(reply.index, f"revoked token {digest[:TOKEN_ID_LENGTH]}")
+
+    async def _change_settings(self, request: ShareSettings, by: str) -> ActionReply:
+        *before, change = setting_commands(self.state(), self.settings, dict(request.values), by)
+        for command in before:
+            await self._submit(command)
+        reply = await self._submit(change)
+        return ActionReply(reply.index, f"{describe_changes(change.values)} for the whole cluster")
+
+    async def _change_champion(self, request: SetChampion, by: str) -> ActionReply:
+        """Promote the requested model, or roll back if there is none."""
+        state, config, reason = self.state(), request.config, request.reason
+        row = resolve_config(state, config)
+        supported = state.charter.agreed.format >= formats.SAFE_OPERATIONS
+        if request.model is not None:
+            model = resolve_model(state, config, request.model)
+        else:
+            previous = state.models.champion_before(row)
+            model = None if previous is None else previous.sha256
+        if model is not None:
+            await self._require_file(model, "Use `ringrift promote` to choose another model")
+        if request.model is None and row.champion is not None and supported:
+            return await self._submit(
+                commands.RollBack(config=config, champion=row.champion, reason=reason, by=by)
+            )
+        if model is None:
+            raise RequestError(409, f"{config} has no earlier champion to roll back to")
+        reply = await self._submit(
+            commands.SetChampion(
+                config=config,
+                model=model,
+                reason=reason,
+                restart_lineage=supported or msgspec.UNSET,
+                by=by,
+            )
+        )
+        return reply if supported else ActionReply(reply.index, f"{reply.text}. {LABEL_ONLY}")
+
+    async def _require_file(self, model: str, advice: str) -> None:
+        """Raise `RequestError` unless an intact copy of a registered model can be fetched."""
+        with self.clock.at_most(FETCH_TIMEOUT_S):
+            if await self.size_of(model) is not None:
+                return
+            raise RequestError(
+                409,
+                f"No reachable node has an intact file for model {model[:12]}; it may have been "
+                f"deleted by retention. {advice}",
+            )
+        # The link is slow. Holders keep their reports current only for files that are in use.
+        if model not in self.state().networks_at_hand(self.away()):
+            raise RequestError(
+                503, f"Timed out fetching model {model[:12]}. Nothing was changed; try again"
+            )
+
+    async def _drop_games(self, request: DropGames, by: str) -> ActionReply:
+        shards, index = select_shards(self.state(), request), self.state().index
+        games = sum(shard.facts.games for shard in shards)
+        matched = f"{games} games in {len(shards)} shards ({describe_selection(request)})"
+        if request.dry_run:
+            return ActionReply(index, f"would {'restore' if request.undo else 'drop'} {matched}")
+        for command in drop_commands(request, shards, by):
+            index = (await self._submit(command)).index
+        if request.undo:
+            return ActionReply(index, f"restored {matched}")
+        grace_h = agreed(self.state(), self.settings.pipeline).undo_grace_s / 3600
+        undo = f"`ringrift games undrop` with the same options reverses this for {grace_h:.4g} h"
+        return ActionReply(index, f"dropped {matched}; {undo}")
+
+    async def _submit(self, command: Command) -> ActionReply:
+        return _reply(command, await self._decide(command))
+
+    async def _hand_over(self, wish: commands.TransferLeadership) -> ActionReply:
+        """Have another voter lead, and see to it for as long as an operator waits.
+
+        A wish ends with the term in which it was decided. Where a third voter won the election, it
+        is decided anew.
+        """
+        reply, former = None, None
+        with self.clock.at_most(PATIENCE_S):
+            former = await self._elected(0, None)
+            while True:
+                term, _ = self.leading()
+                reply = _reply(wish, await self._decide(msgspec.structs.replace(wish, term=term)))
+                leader = await self._elected(term, wish.to)
+                if leader == wish.to or (wish.to is None and leader != former):
+                    name = self.state().members.rows[leader].name
+                    return msgspec.structs.replace(reply, text=f"{name} leads now")
+        if reply is None:
+            raise RequestError(503, NO_LEADER if former is None else OUTCOME_UNKNOWN)
+        return msgspec.structs.replace(
+            reply, text="leadership transfer was requested, but has not finished: outcome unknown"
+        )
+
+    async def _elected(self, term: int, wanted: str | None) -> str:
+        """Who leads as soon as a term is over, or somebody wanted leads."""
+        while True:
+            now, leader = self.leading()
+            if leader is not None and (now > term or leader == wanted):
+                return leader
+            await self.clock.sleep(LOOK_S)
+
+    async def _decide(self, command: Command) -> Proposed:
+        proposed = None
+        try:
+            # The leader says so as well, unless it is of a version that cannot read the command.
+            formats.require(command, self.state().charter.agreed.format)
+            with self.clock.at_most(PATIENCE_S):
+                proposed = await self.propose(command)
+        except CommandError as error:
+            raise RequestError(403, str(error)) from error
+        except SessionLostError as error:
+            raise RequestError(503, f"The request was not applied. {error}") from error
+        except ReplicaError as error:
+            raise RequestError(
+                503, f"The request was interrupted: outcome unknown. {error}"
+            ) from error
+        if proposed is None:
+            raise RequestError(503, OUTCOME_UNKNOWN)
+        return proposed
+
+    async def _look_at(self, request: Import) -> dict[str, object]:
+        """What the command of an import says of files that must be here by now."""
+        match request:
+            case ImportGames(shard=shard):
+                size = await self._size_of(shard.sha256)
+                return {"shard": ShardFacts(**msgspec.structs.asdict(shard), bytes=size)}
+            case ImportNetwork(model=model, state=state):
+                if state is not None:
+                    await self._size_of(state)
+                return {"bytes": await self._size_of(model)}
+
+    async def _size_of(self, sha256: str) -> int:
+        size = await self.size_of(sha256)
+        if size is None:
+            raise RequestError(
+                409, f"the file {sha256} is not on this node; `ringrift import` puts it there"
+            )
+        return size
+
+
+def _reply(command: Command, proposed: Proposed) -> ActionReply:
+    """What the log answered to an operator's command. Raises `RequestError` when it refused."""
+    match proposed.result:
+        case Queued(item=item) if isinstance(command, AddWork):
+            what = f"{kind_of(command.payload)} of {command.config} is queued as #{item}"
+            return ActionReply(proposed.index, what)
+        case Done() | Queued() as result:
+            return ActionReply(proposed.index, str(message_of(result)))
+        case Refused(reason=reason, code=code):
+            raise RequestError(409, reason, code)
+        case result:
+            raise TypeError(f"an action was answered with {type(result).__name__}")
+
+
+def command_of(request: ActionRequest, state: ClusterState, by: str, **more: object) -> Command:
+    """The command of an action's name, with what the action says: by whom, and of what exists.
+
+    `more` is what the command needs besides. Raises `RequestError` for what does not exist.
+    """
+    fields: dict[str, Any] = {**msgspec.structs.asdict(request), **more}
+    if isinstance(request, ResetCircuits) and request.circuit is None:
+        del fields["circuit"]
+    if isinstance(request, TransferLeadership):
+        fields["term"] = state.term
+    for name in ("node", "member", "to"):
+        if fields.get(name) is not None:
+            fields[name] = resolve_member(state, fields[name])
+    if "config" in fields:
+        resolve_config(state, fields["config"])
+    if "item" in fields and fields["item"] not in state.work.rows:
+        raise RequestError(404, f"item {fields['item']} does not exist (any more)")
+    return getattr(commands, type(request).__name__)(**fields, by=by)

@@ -1,0 +1,87 @@
+"""Build work items that an operator queues manually."""
+
+from collections.abc import Set as AbstractSet
+
+import msgspec
+
+from ringrift.node.api.references import resolve_config, resolve_member, resolve_model
+from ringrift.node.net.access import RequestError
+from ringrift.node.pipeline.evaluation import item_of
+from ringrift.node.pipeline.selfplay import selfplay
+from ringrift.node.pipeline.training import begins_with_lessons, fits
+from ringrift.node.runtime.settings import PipelineSettings
+from ringrift.node.state.commands import AddWork
+from ringrift.node.state.state import ClusterState
+from ringrift.node.state.work import EvaluationWork, Needs, kind_of
+from ringrift.wire.actions import (
+    AddEvaluation,
+    AddSelfplay,
+    AddTraining,
+)
+
+WorkRequest = AddSelfplay | AddTraining | AddEvaluation
+
+
+def manual_work(
+    state: ClusterState,
+    request: WorkRequest,
+    settings: PipelineSettings,
+    unreachable: AbstractSet[str],
+    by: str,
+) -> AddWork:
+    """Return the item that the leader would queue, with the request's overrides applied."""
+    config, row = request.config, resolve_config(state, request.config)
+    match request:
+        case AddSelfplay(games=games):
+            work = selfplay(config, settings)
+            payload = msgspec.structs.replace(work.payload, games=games)
+            if begins_with_lessons(state, config, settings):
+                payload = msgspec.structs.replace(payload, teacher=settings.warm_start)
+            work = msgspec.structs.replace(work, payload=payload)
+        case AddTraining():
+            possible = fits(state, row, settings, unreachable)
+            if not possible:
+                raise RequestError(409, f"No reachable node has the games and models of {config}")
+            (work,) = possible
+        case AddEvaluation():
+            work = _evaluation(state, request, settings)
+    if request.node is not None:
+        # The operator's choice of node overrides the hardware requirements.
+        target = _capable_node(state, request.node, work)
+        work = msgspec.structs.replace(work, target=target, needs=Needs())
+    priority = work.priority if request.priority is None else request.priority
+    return msgspec.structs.replace(work, priority=priority, by=by)
+
+
+def _capable_node(state: ClusterState, given: str, work: AddWork) -> str:
+    row, kind = state.members.rows[resolve_member(state, given)], kind_of(work.payload)
+    if row.life is not None and kind not in row.life.abilities.kinds:
+        raise RequestError(
+            400,
+            f"{row.name} does not run {kind} jobs (see its worker.kinds setting). "
+            "Choose another node or omit --node",
+        )
+    return row.id
+
+
+def _evaluation(state: ClusterState, request: AddEvaluation, settings: PipelineSettings) -> AddWork:
+    config = request.config
+    model = request.model or state.configs.rows[config].champion
+    if model is None:
+        raise RequestError(409, f"{config} has no champion yet; choose a model with --model")
+    candidate = resolve_model(state, config, model)
+    # Only job processes know which baselines exist.
+    is_baseline = "-" in request.opponent
+    opponent = request.opponent if is_baseline else resolve_model(state, config, request.opponent)
+    if candidate == opponent:
+        raise RequestError(409, "A model cannot be evaluated against itself")
+    if state.models.rows[candidate].verdict is None:
+        raise RequestError(409, f"{candidate[:12]} is being evaluated; retry once it has a verdict")
+    work = EvaluationWork(
+        candidate=candidate,
+        opponent=opponent,
+        openings=request.openings or settings.evaluation_openings,
+        simulations=settings.evaluation_simulations,
+    )
+    relative_length = work.openings / settings.evaluation_openings
+    return item_of(config, work, settings, settings.timeout_factor * max(1, relative_length))

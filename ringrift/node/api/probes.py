@@ -1,0 +1,35 @@
+"""Serve `/live` and `/ready` for orchestrators and load balancers.
+
+Responses contain only a fixed reason code, so these routes can be served without authentication.
+"""
+
+from starlette.requests import Request
+from starlette.responses import Response
+from starlette.routing import Route, Router
+from starlette.types import ASGIApp
+
+from ringrift.node.api.cache import Pictures
+from ringrift.node.net.access import Guard, json_response
+
+
+def probe_routes(views: Pictures) -> list[Route]:
+    """Return the two routes, which respond with 200 or 503."""
+
+    async def live(request: Request) -> Response:
+        return _response("live", "stalled" if views.is_stale else "live")
+
+    async def ready(request: Request) -> Response:
+        reason = None if views.status is None else views.status.readiness
+        return _response("ready", "stalled" if views.is_stale else reason or "starting")
+
+    return [Route("/live", live, methods=["GET"]), Route("/ready", ready, methods=["GET"])]
+
+
+def probe_app(views: Pictures) -> ASGIApp:
+    """Return an app that serves only the probes, under any host name."""
+    return Guard(Router(probe_routes(views), redirect_slashes=False), 0, local=False)
+
+
+def _response(probe: str, reason: str) -> Response:
+    passed = reason == probe
+    return json_response({probe: passed, "reason": reason}, 200 if passed else 503)

@@ -1,0 +1,1 @@
+"""Job context, process setup, GPU errors and durable files."""

@@ -1,0 +1,1 @@
+"""Store games in shards and turn them into training samples."""

@@ -1,0 +1,1 @@
+"""Play self-play games and evaluation matches."""

@@ -1,0 +1,1 @@
+"""Run model inference for search, in process or through an inference server."""

@@ -1,0 +1,61 @@
+"""The evaluator process: `python -m ringrift.train.inference.serving DEVICE FD`.
+
+FD is a listening socket, DEVICE "cuda" or "cpu". The process ends when its stdin does, or when it
+has been without clients for a while: whoever holds the socket too starts it again for the next.
+"""
+
+import logging
+import os
+import socket
+import sys
+import time
+from pathlib import Path
+from typing import TYPE_CHECKING, cast
+
+from ringrift.train.base.process import NICENESS, give_way, keep_memory
+
+if TYPE_CHECKING:
+    from ringrift.train.inference.evaluator import Device, Evaluator
+    from ringrift.train.inference.serving.memory import Hello
+
+IDLE_S = 60.0
+
+
+def main(device: "Device", fd: int) -> int:
+    """Serve until the parent ends or nobody comes; returns the exit status."""
+    give_way(threads=1, niceness=NICENESS // 2)  # all games wait for this process
+    keep_memory()
+
+    import torch
+
+    from ringrift.engine.config import Config
+    from ringrift.train.base.cuda import pin
+    from ringrift.train.inference.evaluator import device_for, load_evaluator
+    from ringrift.train.inference.serving.batching import Rule
+    from ringrift.train.inference.serving.server import Server
+
+    torch.set_num_threads(1)
+    device_for(device)  # or everybody would be refused for this one reason
+
+    def load(hello: "Hello") -> "Evaluator":
+        weights = hello.weights
+        return load_evaluator(
+            Config.parse(hello.config),
+            None if weights is None else Path(weights.path),
+            seed=hello.seed,
+            sha256=None if weights is None else weights.sha256,
+            device=device,
+        )
+
+    with socket.socket(fileno=fd) as listener:
+        server = Server(load, time.monotonic, Rule(), pin if device == "cuda" else None)
+        server.serve(listener, parent=0, idle_s=IDLE_S)
+    return 0
+
+
+if __name__ == "__main__":
+    os.dup2(2, 1)  # whoever started this reads stderr
+    logging.basicConfig(format="%(message)s")
+    status = main(cast("Device", sys.argv[1]), int(sys.argv[2]))
+    sys.stderr.flush()
+    os._exit(status)  # taking torch down in order takes most of a second

@@ -1,0 +1,1 @@
+"""Start job processes quickly, and validate files for import."""

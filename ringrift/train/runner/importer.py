@@ -1,0 +1,214 @@
+"""Identify and validate files for import: shards, model weights and optimizer state."""
+
+import hashlib
+import json
+import re
+import shlex
+from collections.abc import Iterable
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+
+from ringrift.bounded import open_bounded, too_large
+from ringrift.engine.config import Config, EngineError
+from ringrift.train.base.artifacts import MAX_ARTIFACT_BYTES, MAX_SEALED_BYTES, hash_in_name
+from ringrift.train.base.header import MAX_HEADER_BYTES, HeaderError, read_header
+from ringrift.train.data.shards import RecordError, read_shard
+
+MOST_HEADER_BYTES = MAX_HEADER_BYTES  # released name
+
+
+class BroughtError(ValueError):
+    """A file cannot be imported. The message names the file."""
+
+
+class UnfinishedWorkError(BroughtError):
+    """A file holds unfinished games or a training checkpoint."""
+
+
+@dataclass(frozen=True, slots=True)
+class Games:
+    """A shard of finished games, written at some moment."""
+
+    path: Path
+    sha256: str
+    written_ms: int
+
+
+@dataclass(frozen=True, slots=True)
+class Optimiser:
+    """What a fit left beside `network`, for the next one to go on with."""
+
+    path: Path
+    sha256: str
+    network: str
+
+
+@dataclass(frozen=True, slots=True)
+class Network:
+    """A network that can play here; `parent` is the one that it was trained from."""
+
+    path: Path
+    sha256: str
+    written_ms: int
+    config: str
+    parent: str | None
+    optimiser: Optimiser | None = None
+
+
+Found = Games | Network | Optimiser
+
+
+def look_into(path: Path) -> Found:
+    """Identify a file, replay its games or run its model, and describe it.
+
+    Optimizer state can only be checked together with its model; see `check_optimizer`.
+
+    Raises:
+        BroughtError: The file cannot be imported.
+    """
+    try:
+        with open_bounded(path, MAX_ARTIFACT_BYTES) as file:
+            magic, status = file.read(8), path.stat()
+            if magic == b"RRCARRY\n":
+                raise UnfinishedWorkError(
+                    f"{path} holds unfinished games. To finish them, repeat the selfplay command "
+                    f"with `--out {shlex.quote(str(path.parent))}`, then import the shards."
+                )
+            header = None if magic == b"RRSHARD\n" else read_header(file)
+            if header is None and status.st_size > MAX_SEALED_BYTES:
+                raise too_large(MAX_SEALED_BYTES)
+            file.seek(0)
+            sha256 = hashlib.file_digest(file, "sha256").hexdigest()
+    except OSError as error:
+        raise BroughtError(f"{path} cannot be read ({error.strerror}).") from error
+    except HeaderError as error:
+        raise _unrecognized(path, str(error)) from error
+    written_ms = max(0, int(1000 * status.st_mtime))
+    if header is None:
+        _replay(path, sha256)
+        return Games(path, sha256, written_ms)
+    if hash_in_name(path) not in (None, sha256):  # safetensors files have no checksum of their own
+        raise BroughtError(
+            f"{path} is damaged: its contents do not match the hash in its name. Use another "
+            "copy, or rename the file if you changed it on purpose."
+        )
+    if "facts" in header:
+        return _optimizer(path, sha256)
+    return _model(path, sha256, written_ms, header)
+
+
+def check_optimizer(model: Network) -> None:
+    """Raise BroughtError if training cannot resume from the model's optimizer state."""
+    from ringrift.train.network.weights import (
+        CheckpointError,
+        WeightsError,
+        load_state,
+        load_weights,
+    )
+    from ringrift.train.training.validation import ModelCheckError, check_optimizer_state
+
+    if (state := model.optimiser) is None:
+        return
+    config = Config.parse(model.config)
+    try:
+        tensors, facts = load_state(state.path, state.sha256)
+        if facts.config != model.config or not 0 <= facts.rows <= 2**53:
+            raise ModelCheckError(f"it reports {facts.rows} samples of {facts.config!r}")
+        check_optimizer_state(tensors, load_weights(model.path, config, model.sha256)[1], config)
+    except (CheckpointError, WeightsError) as error:
+        raise BroughtError(str(error)) from error
+    except ModelCheckError as error:
+        raise BroughtError(f"{state.path} is not usable optimizer state: {error}.") from error
+
+
+def _unrecognized(path: Path, reason: str) -> BroughtError:
+    return BroughtError(f"{path} is not a ringrift shard, model or optimizer state ({reason}).")
+
+
+def _replay(path: Path, sha256: str) -> None:
+    """Build the shard's training samples. One invalid sample would fail every training job."""
+    try:
+        header, games = read_shard(path, sha256)
+    except RecordError as error:
+        raise BroughtError(str(error)) from error
+
+    from ringrift.train.data.dataset import rows_of  # loads the compiled rules
+
+    try:
+        with np.errstate(all="ignore"):
+            samples = rows_of(Config.parse(header.config), header, games)
+    except (ValueError, OverflowError) as error:
+        raise BroughtError(f"{path} has games that cannot be replayed: {error}") from error
+    # Surprise is a KL divergence: NaN if unknown, and negative only through rounding.
+    bad_surprise = np.isinf(samples.surprise) | (samples.surprise < -1)
+    if not np.isfinite(samples.later).all() or (samples.policy < 0).any() or bad_surprise.any():
+        raise BroughtError(
+            f"{path} has training targets that are negative or not finite. The model that played "
+            "these games may have diverged."
+        )
+
+
+def _optimizer(path: Path, sha256: str) -> Optimiser:
+    from ringrift.train.network.weights import CheckpointError, load_checkpoint, load_state
+
+    try:
+        return Optimiser(path, sha256, load_state(path, sha256)[1].weights)
+    except CheckpointError as error:
+        try:
+            load_checkpoint(path)
+        except CheckpointError:
+            raise BroughtError(str(error)) from error
+        raise UnfinishedWorkError(
+            f"{path} is a training checkpoint. Import the model that the job produced instead."
+        ) from error
+
+
+def _model(path: Path, sha256: str, written_ms: int, header: dict[str, Any]) -> Network:
+    try:
+        config = Config.parse(json.loads(header["__metadata__"]["ringrift"])["config"])
+    except EngineError as error:
+        raise BroughtError(f"{path} is a model for another game: {error}") from error
+    except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
+        raise _unrecognized(path, "no ringrift metadata") from error
+
+    from ringrift.train.network.weights import WeightsError
+    from ringrift.train.training.validation import load_checked  # loads PyTorch
+
+    try:
+        info, _ = load_checked(path, config, sha256)
+    except WeightsError as error:
+        raise BroughtError(str(error)) from error
+    if info.parent is not None and not re.fullmatch("[0-9a-f]{64}", info.parent):
+        raise BroughtError(f"{path} is damaged: its parent is not a SHA-256 hash.")
+    return Network(path, sha256, written_ms, config.name, info.parent)
+
+
+def arranged(found: Iterable[Found]) -> tuple[list[Games | Network], list[Optimiser]]:
+    """Files in the order in which they are to come, and optimisers whose network is not there.
+
+    Parents come before children, each with its optimiser, and old games before new ones; networks
+    first, so that the first fit on these games has one to go on from.
+    """
+    files = tuple(found)
+    left = {it.network: it for it in files if isinstance(it, Optimiser)}
+    games = sorted((it for it in files if isinstance(it, Games)), key=lambda it: it.written_ms)
+    networks = [
+        replace(network, optimiser=left.pop(network.sha256, None))
+        for network in _parents_first(it for it in files if isinstance(it, Network))
+    ]
+    return [*networks, *games], list(left.values())
+
+
+def _parents_first(networks: Iterable[Network]) -> list[Network]:
+    """By age, but none before the one that it was trained from: copies may all be of one age."""
+    waiting = {it.sha256: it for it in sorted(networks, key=lambda it: it.written_ms)}
+    order: list[Network] = []
+    while waiting:
+        line = [next(iter(waiting.values()))]
+        while (parent := waiting.get(line[-1].parent or "")) is not None:
+            line.append(parent)
+        order += [waiting.pop(network.sha256) for network in reversed(line)]
+    return order

@@ -1,0 +1,1 @@
+"""Ratings, promotion tests and training windows. Nothing here imports PyTorch."""

@@ -1,0 +1,154 @@
+"""Check that a model and its optimizer state work before they are used or published.
+
+Finite weights are not enough: a diverged model can still overflow during inference.
+"""
+
+import copy
+from collections.abc import Iterator
+from functools import cache
+from pathlib import Path
+
+import numpy as np
+import torch
+from torch import Tensor
+
+from ringrift.engine.config import Config
+from ringrift.engine.kernels import new_scratch, write_planes
+from ringrift.engine.rng import seed_rng
+from ringrift.engine.state import TURN, new_state, tables_for
+from ringrift.train.data.replay import Referee, play_random_turns
+from ringrift.train.network import Network, Outputs
+from ringrift.train.network.folding import folded
+from ringrift.train.network.fused import FusedNetwork, can_fuse
+from ringrift.train.network.weights import WeightsError, WeightsInfo, load_weights
+
+MAX_OUTPUT = 1e5
+"""Outputs are logits. Those of a working model are smaller by orders of magnitude."""
+MAX_SECOND_MOMENT = 1e4
+"""Gradient clipping keeps Adam's mean squared gradient at or below 16."""
+MAX_UPDATE = 100.0
+"""With Adam's default betas, the first moment stays below 7.3 times the root of the second."""
+
+_POSITIONS = 12
+_TURNS_BETWEEN_POSITIONS = 5
+_EPSILON = 1e-5
+_ADAM_FIELDS = ("exp_avg", "exp_avg_sq", "step")
+
+
+class ModelCheckError(ValueError):
+    """A model or its optimizer state is unusable. The caller adds the file name and the fix."""
+
+
+def load_checked(path: Path, config: Config, sha256: str) -> tuple[WeightsInfo, Network]:
+    """Load a user-supplied model and run it on sample positions.
+
+    Raises:
+        WeightsError: The file is invalid, or self-play could not use the model.
+    """
+    info, network = load_weights(path, config, sha256)
+    if info.architecture.scalars:
+        raise WeightsError(
+            f"{path} needs scalar inputs, which search does not provide. Use a model with "
+            "scalars=0."
+        )
+    try:
+        check_model(network, config, fused=True)
+    except ModelCheckError as error:
+        raise WeightsError(
+            f"{path} has diverged or is damaged: {error}. Use an earlier model."
+        ) from error
+    return info, network
+
+
+def check_model(network: Network, config: Config, *, fused: bool = False) -> None:
+    """Run a copy of the model on the CPU, both as training and as self-play would.
+
+    Args:
+        network: The model to check.
+        config: Its game configuration.
+        fused: Also run the fused CPU kernels if they support the model. This may compile them.
+
+    Raises:
+        ModelCheckError: A weight is not finite, or an output is not finite or implausibly large.
+    """
+    model = copy.deepcopy(network).cpu().eval()
+    _check_finite(model.state_dict())
+    with torch.no_grad():
+        for outputs in _infer(model, _sample_positions(config), fused):
+            for head, output in outputs._asdict().items():
+                largest = 0.0 if output is None else float(output.abs().max())
+                if not largest <= MAX_OUTPUT:
+                    found = f"reaches {largest:.1e}" if np.isfinite(largest) else "is not finite"
+                    raise ModelCheckError(f"its {head} output {found} on sample positions")
+
+
+def check_optimizer_state(tensors: dict[str, Tensor], network: Network, config: Config) -> None:
+    """Check that training can resume from `tensors`, saved by `Learner.tensors` for `network`.
+
+    Raises:
+        ModelCheckError: The state belongs to another model or contains impossible values.
+    """
+    _check_layout(tensors, network)
+    _check_finite(tensors)
+    weights = network.state_dict()
+    if not all(torch.equal(tensors[f"average/{name}"], weights[name]) for name in weights):
+        raise ModelCheckError("its averaged weights differ from the model's weights")
+    for name in weights:
+        if f"step/{name}" in tensors:
+            first, second, step = (tensors[f"{field}/{name}"] for field in _ADAM_FIELDS)
+            valid = (step >= 0) & (second >= 0) & (second <= MAX_SECOND_MOMENT)
+            if not (valid & (first.abs() <= MAX_UPDATE * (second.sqrt() + _EPSILON))).all():
+                raise ModelCheckError(f"the Adam statistics of {name} are out of range")
+    unaveraged = copy.deepcopy(network)
+    unaveraged.load_state_dict({name: tensors[f"network/{name}"] for name in weights})
+    check_model(unaveraged, config)
+
+
+def _check_layout(tensors: dict[str, Tensor], network: Network) -> None:
+    expected: dict[str, Tensor] = {
+        f"{prefix}/{name}": tensor
+        for name, tensor in network.state_dict().items()
+        for prefix in ("network", "average")
+    }
+    for name, parameter in network.named_parameters():
+        keys = [f"{field}/{name}" for field in _ADAM_FIELDS]
+        if any(key in tensors for key in keys):  # absent until the parameter's first update
+            expected.update(zip(keys, (parameter, parameter, torch.zeros(())), strict=True))
+    for name, wanted in expected.items():
+        if name not in tensors:
+            raise ModelCheckError(f"tensor {name} is missing")
+        if (tensors[name].shape, tensors[name].dtype) != (wanted.shape, wanted.dtype):
+            raise ModelCheckError(f"tensor {name} has the wrong shape or dtype")
+    if unknown := tensors.keys() - expected.keys():
+        raise ModelCheckError(f"tensor {min(unknown)!r} is not part of the model")
+
+
+def _check_finite(tensors: dict[str, Tensor]) -> None:
+    for name, tensor in tensors.items():
+        if not torch.isfinite(tensor).all():
+            raise ModelCheckError(f"tensor {name} is not finite")
+
+
+def _infer(model: Network, planes: Tensor, fused: bool) -> Iterator[Outputs]:
+    channels_last = planes.contiguous(memory_format=torch.channels_last)
+    yield model(channels_last, auxiliary=True)
+    for_inference = folded(model)
+    yield for_inference(channels_last)
+    if fused and can_fuse(model.architecture):
+        yield FusedNetwork(for_inference)(planes)
+
+
+@cache
+def _sample_positions(config: Config) -> Tensor:
+    """Return the input planes of fixed positions from random play."""
+    tables = tables_for(config)
+    referee, rng, scratch = Referee(tables), seed_rng(0), new_scratch(tables)
+    planes = np.zeros((_POSITIONS, tables.planes, tables.height, tables.width), np.float32)
+    state = new_state(tables)
+    for position in planes:
+        write_planes(tables, state, position, scratch)
+        last_turn = int(state[TURN]) + _TURNS_BETWEEN_POSITIONS - 1
+        choices, _ = play_random_turns(referee, state, last_turn, rng)
+        if len(choices) == 0:
+            state = new_state(tables)
+    return torch.as_tensor(planes)
