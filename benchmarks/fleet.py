@@ -13,7 +13,7 @@ import random
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
-from ringrift.node.membership.beliefs import Peer, Peers
+from ringrift.node.membership.member_state import Peer, Peers
 from ringrift.node.membership.swim import Gossip, Sends
 from ringrift.node.membership.timing import GossipTiming
 from ringrift.node.sim.network import Agenda, Network, Weather

@@ -26,7 +26,7 @@ from functools import partial
 
 from fleet import Fleet
 
-from ringrift.node.membership.beliefs import Peer
+from ringrift.node.membership.member_state import Peer
 from ringrift.node.membership.timing import GossipTiming, gossip_timing
 from ringrift.node.raft.timing import TIMINGS, Profile
 from ringrift.node.sim.network import Weather

@@ -26,7 +26,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from ringrift.client import Client, ClientError
-from ringrift.node.data.copies import Keepers, StoredFile, superfluous
+from ringrift.node.data.placement import Keepers, StoredFile, superfluous
 from ringrift.node.lifecycle import backup
 from ringrift.node.pipeline import allocation, expiry
 from ringrift.node.pipeline.allocation import Allocation

@@ -4,7 +4,7 @@ import random
 
 import pytest
 from cluster_support import INCARNATION
-from fused_disk import FusedDisk
+from crashing_disk import FusedDisk
 
 from ringrift.node.raft.log import LogCorruptError
 from ringrift.node.raft.ready import HardState, Ready

@@ -57,7 +57,7 @@ def test_text_frames_are_free_of_textual() -> None:
 
 
 def test_the_doctor_stays_light() -> None:
-    assert loaded("import sys, ringrift.doctor.examine") == {"httpx"}
+    assert loaded("import sys, ringrift.doctor.runner") == {"httpx"}
 
 
 def test_the_client_needs_no_part_of_the_node() -> None:

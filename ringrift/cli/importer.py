@@ -13,7 +13,7 @@ from ringrift.node.data.blobs import BlobError, BlobStore
 from ringrift.node.data.deduplication import Deduplicator, ShardContents, UnverifiableError
 from ringrift.node.lifecycle import backup
 from ringrift.node.state.state import ClusterState
-from ringrift.node.worker.workplace import read_facts
+from ringrift.node.worker.workspace import read_facts
 from ringrift.train.base.header import has_outlook
 from ringrift.train.data.run_ids import derive_run_id
 from ringrift.train.data.shards import RecordError, ShardHeader, read_shard, write_shard

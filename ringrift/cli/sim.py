@@ -10,8 +10,8 @@ from cyclopts import Parameter
 from ringrift.cli.target import AsJson, fail, flag, number
 
 if TYPE_CHECKING:
-    from ringrift.node.sim.campaign import Summary
-    from ringrift.node.sim.story import Tier
+    from ringrift.node.sim.runner import Summary
+    from ringrift.node.sim.simulation import Tier
 
 _SECONDS_BETWEEN_LINES = 5.0
 
@@ -58,7 +58,7 @@ def sim(
 
 
 def _replay(tier: "Tier", seed: int, nodes: int, *, verbose: bool) -> None:
-    from ringrift.node.sim.campaign import play_one
+    from ringrift.node.sim.runner import play_one
 
     outcome = play_one(tier, seed, nodes, "verbose" if verbose else "plain")
     sys.stdout.write("\n".join(outcome.trace) + "\n")
@@ -70,7 +70,7 @@ def _replay(tier: "Tier", seed: int, nodes: int, *, verbose: bool) -> None:
 def _play(tier: "Tier", seeds: range, nodes: int, jobs: int) -> "Summary":
     from concurrent.futures.process import BrokenProcessPool
 
-    from ringrift.node.sim.campaign import Summary, play
+    from ringrift.node.sim.runner import Summary, play
 
     summary = Summary()
     told = time.monotonic()

@@ -245,7 +245,7 @@ def doctor(
     as_json: AsJson = False,
 ) -> None:
     """Run every check at once and print what was found."""
-    from ringrift.doctor.examine import checks_of, examine, report, site_of, sound
+    from ringrift.doctor.runner import checks_of, examine, report, site_of, sound
     from ringrift.node.lifecycle.locate import locate
     from ringrift.node.runtime.directory import PathError
 

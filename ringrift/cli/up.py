@@ -32,7 +32,7 @@ from ringrift.wire.views import EventView, ModelsView, ModelView, StatusView
 
 if TYPE_CHECKING:
     from ringrift.client import Client
-    from ringrift.node.runtime.suited import Choice
+    from ringrift.node.runtime.profile_selection import Choice
 
 
 def sentinel_command(profile: str, data: Path, port_offset: int) -> list[str]:

@@ -13,7 +13,7 @@ import psutil
 from ringrift.client import MAX_SOCKET_PATH_BYTES, Client, ClientError, NotRunningError, socket_of
 from ringrift.doctor.check import ChildError, Finding, failed, not_applicable, ok, tell, warning
 from ringrift.engine.caches import can_write
-from ringrift.node.lifecycle.keeper import EXIT_RESTART, exit_text
+from ringrift.node.lifecycle.restarts import EXIT_RESTART, exit_text
 from ringrift.node.runtime import hardware
 from ringrift.node.runtime.profile import load_settings
 from ringrift.node.runtime.settings import SettingsError

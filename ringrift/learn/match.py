@@ -14,7 +14,7 @@ import msgspec
 import trio
 
 from ringrift.node.runtime.clock import Clock
-from ringrift.node.worker.child import Child, ChildLimits
+from ringrift.node.worker.process import Child, ChildLimits
 from ringrift.processes import PYTHON
 from ringrift.wire.job import (
     EvaluationDone,

@@ -23,7 +23,7 @@ from ringrift.node.state.shards import Shard, ShardFacts
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import EvaluationOutcome, TrainingOutcome
 from ringrift.node.worker.jobs import UNTRAINED
-from ringrift.node.worker.workplace import KEPT
+from ringrift.node.worker.workspace import KEPT
 from ringrift.train.base.artifacts import create_directory
 
 UNKNOWN_DATASET = "0" * 64

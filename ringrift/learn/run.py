@@ -27,8 +27,8 @@ from ringrift.learn.progress import Progress
 from ringrift.learn.start import node_settings
 from ringrift.learn.view import Doing
 from ringrift.node.lifecycle.bootstrap import REFUSALS, bootstrap, hex_digits
-from ringrift.node.lifecycle.keeper import EXIT_STOPPED
 from ringrift.node.lifecycle.options import Options
+from ringrift.node.lifecycle.restarts import EXIT_STOPPED
 from ringrift.node.node import Node
 from ringrift.node.pipeline.training import slots_taken
 from ringrift.node.raft.replica import ReplicaStoppedError

@@ -18,8 +18,8 @@ import trio
 from ringrift.node.lifecycle.bootstrap import REFUSALS, bootstrap
 from ringrift.node.lifecycle.environment.rescue import rescue_state
 from ringrift.node.lifecycle.exit_request import ExitRequest
-from ringrift.node.lifecycle.keeper import EXIT_FAILED, EXIT_REFUSED, EXIT_STOPPED
 from ringrift.node.lifecycle.options import Options, node_options
+from ringrift.node.lifecycle.restarts import EXIT_FAILED, EXIT_REFUSED, EXIT_STOPPED
 from ringrift.node.node import Node
 from ringrift.node.runtime.clock import EventLoopClock, SystemClock
 from ringrift.node.runtime.disk import DiskFullError

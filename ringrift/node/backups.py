@@ -15,7 +15,7 @@ from ringrift.node.lifecycle.bootstrap import Bootstrap
 from ringrift.node.runtime.loops import Loop
 from ringrift.node.services import ClusterServices, SingleNode
 from ringrift.node.worker.worker import Propose
-from ringrift.node.worker.workplace import Fetch
+from ringrift.node.worker.workspace import Fetch
 from ringrift.wire.proxy import parse_proxy
 
 MAX_THREADS = 4

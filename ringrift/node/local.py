@@ -12,8 +12,8 @@ from ringrift.node.api.views import ProcessInfo
 from ringrift.node.backups import Backups
 from ringrift.node.controllers import ControlContext
 from ringrift.node.data.blobs import BlobError
-from ringrift.node.data.copies import Wanted
 from ringrift.node.data.history import Recorder
+from ringrift.node.data.placement import Wanted
 from ringrift.node.data.replication import Replication
 from ringrift.node.health.machine import HostObserver, soft_state
 from ringrift.node.health.observed import Observed
@@ -21,8 +21,8 @@ from ringrift.node.lifecycle.bootstrap import Bootstrap
 from ringrift.node.lifecycle.duplicates import has_joined
 from ringrift.node.lifecycle.environment.monitor import EnvironmentMonitor
 from ringrift.node.lifecycle.exit_request import ExitRequest
-from ringrift.node.lifecycle.keeper import EXIT_RESTART, exit_text
 from ringrift.node.lifecycle.member import Membership, node_name
+from ringrift.node.lifecycle.restarts import EXIT_RESTART, exit_text
 from ringrift.node.pipeline.allocation import Allocation, Shares
 from ringrift.node.raft.observer import Observer
 from ringrift.node.raft.voter import Voter

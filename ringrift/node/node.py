@@ -25,10 +25,10 @@ from ringrift.node.api.tokens import tokens_route
 from ringrift.node.backups import Backups
 from ringrift.node.controllers import Controller, build_controllers, create_lease_table
 from ringrift.node.data import replication
-from ringrift.node.data.day import LOOK_S, Day
 from ringrift.node.data.history import Recorder
 from ringrift.node.data.replication import Replication, Retention
 from ringrift.node.data.stranded import Stranded
+from ringrift.node.data.timeseries import LOOK_S, Day
 from ringrift.node.health.machine import HostObserver
 from ringrift.node.health.settings_check import settings_check
 from ringrift.node.leader import ControllerDriver
@@ -36,8 +36,8 @@ from ringrift.node.lifecycle.bootstrap import Bootstrap
 from ringrift.node.lifecycle.duplicates import DuplicateCheck
 from ringrift.node.lifecycle.environment.monitor import EnvironmentMonitor
 from ringrift.node.lifecycle.exit_request import ExitRequest
-from ringrift.node.lifecycle.keeper import EXIT_RESTART, EXIT_STOPPED
 from ringrift.node.lifecycle.member import Membership, devices_of, node_name, slots_of_machine
+from ringrift.node.lifecycle.restarts import EXIT_RESTART, EXIT_STOPPED
 from ringrift.node.lifecycle.role_change import RoleChange, keep_agreed
 from ringrift.node.lifecycle.shutdown import RequestTracker, step_down
 from ringrift.node.local import LocalNode
@@ -67,7 +67,7 @@ from ringrift.node.state.state import ClusterState
 from ringrift.node.worker.forkserver import ANEW, COMMAND, Template
 from ringrift.node.worker.offline import OfflineSelfplay
 from ringrift.node.worker.worker import Worker, renewing
-from ringrift.node.worker.workplace import Workplace, run_ids
+from ringrift.node.worker.workspace import Workplace, run_ids
 from ringrift.wire.events import AnyEvent, EventLoopBlocked, LoopFailed
 from ringrift.wire.views import EventView
 

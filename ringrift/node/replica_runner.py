@@ -3,7 +3,7 @@
 import trio
 
 from ringrift.node.lifecycle.exit_request import ExitRequest
-from ringrift.node.lifecycle.keeper import EXIT_REFUSED
+from ringrift.node.lifecycle.restarts import EXIT_REFUSED
 from ringrift.node.raft.observer import Observer
 from ringrift.node.raft.replica import FeedBehindError
 from ringrift.node.raft.voter import Voter

@@ -16,9 +16,9 @@ from starlette.types import ASGIApp
 
 from ringrift import __version__
 from ringrift.node.api import routes
-from ringrift.node.data.copies import is_ephemeral
 from ringrift.node.data.evacuation import Evacuation
 from ringrift.node.data.fetch import Fetcher
+from ringrift.node.data.placement import is_ephemeral
 from ringrift.node.data.push import Pusher, Target, upload_targets
 from ringrift.node.data.receipts import UploadReceipts
 from ringrift.node.data.server import BlobIntake, BlobServer, blob_route, with_intake
@@ -28,10 +28,10 @@ from ringrift.node.leader import autopilot
 from ringrift.node.lifecycle.bootstrap import Bootstrap
 from ringrift.node.lifecycle.duplicates import contact_route, find_witness
 from ringrift.node.lifecycle.role_change import COMPARE_S, StateDivergence
-from ringrift.node.membership.beliefs import Kept
 from ringrift.node.membership.discovery import Discovery
 from ringrift.node.membership.driver import Gossiping
 from ringrift.node.membership.mdns import Announcement
+from ringrift.node.membership.member_state import Kept
 from ringrift.node.membership.swim import Standing
 from ringrift.node.membership.timing import gossip_timing
 from ringrift.node.net.access import Admittance
@@ -46,7 +46,7 @@ from ringrift.node.runtime.loops import Loop, Wakeup
 from ringrift.node.state.members import Reach
 from ringrift.node.state.state import ClusterState
 from ringrift.node.worker.worker import Propose
-from ringrift.node.worker.workplace import fetched_from_here, nothing_else, places
+from ringrift.node.worker.workspace import fetched_from_here, nothing_else, places
 from ringrift.wire.peer import SoftState
 
 UNHEARD_S = 600.0

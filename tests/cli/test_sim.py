@@ -13,9 +13,9 @@ from replacing import Instead
 
 from ringrift.cli import sim as verb
 from ringrift.node.raft.leader import Leading
-from ringrift.node.sim.campaign import play, play_one
 from ringrift.node.sim.checkers.history import Violation
-from ringrift.node.sim.checkers.observer import Tally
+from ringrift.node.sim.checkers.monitor import Tally
+from ringrift.node.sim.runner import play, play_one
 
 
 def exits(*, code: int, **options: object) -> None:

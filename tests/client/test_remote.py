@@ -23,7 +23,7 @@ from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.state import commands as c
 from ringrift.wire.actions import SetConfigMode
 from tests.node.net.authority import NOW, Certificates
-from tests.node.net.gatehouse import Gatehouse, Guest, gatehouse
+from tests.node.net.peer_server import Gatehouse, Guest, gatehouse
 
 in_thread = trio.to_thread.run_sync
 PAUSE = SetConfigMode(config="hex8_2p", mode="paused")

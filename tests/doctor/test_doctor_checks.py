@@ -18,7 +18,6 @@ from fake_node import fake_node
 from ringrift.client import NotRunningError, RefusedError
 from ringrift.doctor import check as child
 from ringrift.doctor.check import Check, Finding, Site
-from ringrift.doctor.examine import checks_of, examine, report, sound
 from ringrift.doctor.machine import (
     GAMES_SCRIPT,
     GB,
@@ -44,6 +43,7 @@ from ringrift.doctor.node import (
     sentinel,
     socket_path,
 )
+from ringrift.doctor.runner import checks_of, examine, report, sound
 from ringrift.engine.caches import CacheError, temporary_name
 from ringrift.wire.views import SentinelView, StatusView
 

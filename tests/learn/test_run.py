@@ -14,8 +14,8 @@ from typing import TypeVar
 import psutil
 import pytest
 import trio
-from alone import alone
 from cluster_support import life
+from single_voter import alone
 
 from ringrift.learn.events import (
     Event,

@@ -29,7 +29,7 @@ from ringrift.node.state import commands as c
 from ringrift.node.state.formats import NEWEST
 from ringrift.node.state.results import Done, Refused
 from ringrift.node.state.state import ClusterState
-from ringrift.node.worker.workplace import nothing_else
+from ringrift.node.worker.workspace import nothing_else
 from ringrift.wire.backup import BackupRequest
 from tests.node.virtual_clock import VirtualClock
 

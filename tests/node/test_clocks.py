@@ -11,7 +11,7 @@ from ringrift.node.net.access import RequestError
 from ringrift.node.net.credentials import Signing
 from ringrift.node.net.link import FrameReader, pack
 from ringrift.wire import peer as p
-from tests.node.net.gatehouse import gatehouse
+from tests.node.net.peer_server import gatehouse
 
 YEARS_MS = 2 * 365 * 86_400_000
 

@@ -9,8 +9,8 @@ from typing import TypeVar
 
 import pytest
 import trio
-from alone import alone
 from cluster_support import joins, shard
+from single_voter import alone
 from trio.testing import MockClock
 
 from ringrift.node.data.history import History, Recorder

@@ -21,7 +21,7 @@ import httpx
 import psutil
 import pytest
 import trio
-from alone import alone
+from single_voter import alone
 
 from ringrift.client import Client, ClientError, RefusedError
 from ringrift.node.data.blobs import BlobStore

@@ -10,9 +10,9 @@ from typing import TypeVar
 
 import pytest
 import trio
-from alone import alone
 from cluster_support import CONFIG, INCARNATION, life, sha
 from msgspec import UNSET, UnsetType, defstruct
+from single_voter import alone
 
 from ringrift.engine.config import Config
 from ringrift.learn.journal import Journal

@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
 import msgspec
-from wording import applied_words, command_words, read_words, role_words, write_words
+from script_format import applied_words, command_words, read_words, role_words, write_words
 
 from ringrift.node.raft.core import ChangeRefusedError, NotLeadingError, Raft, Start
 from ringrift.node.raft.leader import Incoming, Outgoing

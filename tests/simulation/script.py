@@ -24,7 +24,7 @@ A message is `a -> b` when sent and `a => b` when delivered, with what it caused
 from collections.abc import Callable, Iterator, Sequence
 
 from lockstep import Letter, Lockstep, Platter, Snapshot
-from wording import machine_words
+from script_format import machine_words
 
 from ringrift.node.raft.core import Draft
 from ringrift.node.raft.ready import HardState, Origin

@@ -4,8 +4,8 @@ import pickle
 
 import msgspec
 import pytest
+from checker_support import VOTERS, Cluster, caught, forged
 from cluster_support import CONFIG, SELFPLAY
-from observing import VOTERS, Cluster, caught, forged
 
 from ringrift.node.raft.ready import Origin
 from ringrift.node.sim.checkers.history import Violation

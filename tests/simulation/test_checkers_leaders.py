@@ -1,7 +1,7 @@
 """What is said of votes and entries in a term: it must be so, and stay so."""
 
 import pytest
-from observing import VOTERS, Cluster, caught
+from checker_support import VOTERS, Cluster, caught
 
 from ringrift.node.sim.checkers.raft import Decision
 

@@ -1,7 +1,7 @@
 """A claim is not ended before its holder, or whoever leads now, had a whole term."""
 
+from checker_support import Cluster, caught
 from cluster_support import CONFIG, SELFPLAY
-from observing import Cluster, caught
 
 from ringrift.node.sim.checkers.raft import Leases
 from ringrift.node.state import commands as c

@@ -1,6 +1,6 @@
 """Voters change one at a time: in the decided history and in every leader's log."""
 
-from observing import VOTERS, Cluster, caught, forged
+from checker_support import VOTERS, Cluster, caught, forged
 
 from ringrift.node.raft.ready import Origin
 

@@ -3,9 +3,9 @@
 from dataclasses import dataclass
 
 import pytest
+from checker_support import BLANK, Clock
 from hypothesis import assume, given
 from hypothesis import strategies as st
-from observing import BLANK, Clock
 
 from ringrift.node.sim.checkers.clients import Realtime
 from ringrift.node.sim.checkers.history import Operation, Rule, Violation, Write

@@ -4,8 +4,8 @@ import random
 
 import msgspec
 import pytest
+from checker_support import VOTERS, Cluster, caught
 from cluster_support import CONFIG, Ledger, wander
-from observing import VOTERS, Cluster, caught
 
 from ringrift.node.raft.ready import Origin
 from ringrift.node.state import commands as c

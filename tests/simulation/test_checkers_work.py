@@ -2,9 +2,9 @@
 
 import msgspec
 import pytest
+from checker_support import Cluster, caught, forged
 from cluster_support import CONFIG, SELFPLAY, SELFPLAY_DONE, joins, shard, trained, training
 from cluster_support import match as match_of
-from observing import Cluster, caught, forged
 
 from ringrift.node.sim.checkers.history import Rule
 from ringrift.node.state import commands as c

@@ -1,6 +1,6 @@
 """Each plausible bug is found by a rule, and what finds it does not cry wolf.
 
-What fails here after a change of the simulator is mended by `python tests/simulation/hunt.py`.
+What fails here after a change of the simulator is mended by `python tests/simulation/find_seeds.py`.
 """
 
 from collections import Counter
@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import get_args
 
 import pytest
-from hunt import PAGE, SEEDS, broken, noted, with_table
+from find_seeds import PAGE, SEEDS, broken, noted, with_table
 from mutants import MUTANTS, RARE
 from script import retrace
 

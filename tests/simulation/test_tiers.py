@@ -9,9 +9,9 @@ import pytest
 from replacing import Bounds
 
 from ringrift.node.raft.voter_core import VoterCore
-from ringrift.node.sim.campaign import Summary, play, play_one
 from ringrift.node.sim.network import Agenda
-from ringrift.node.sim.story import Tier
+from ringrift.node.sim.runner import Summary, play, play_one
+from ringrift.node.sim.simulation import Tier
 from ringrift.node.sim.trace import Detail
 
 JOBS = 2

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 import trio
 
 from ringrift.node.api.views import ProcessInfo, status_view
-from ringrift.node.health.news import News
+from ringrift.node.health.changes import News
 from ringrift.node.health.observed import Observed
 from ringrift.node.health.problems import Problems
 from ringrift.node.health.reachability import Reachability

@@ -18,7 +18,7 @@ from contextlib import suppress
 from itertools import count
 from pathlib import Path
 
-from ringrift.node.data.copies import StoredFile
+from ringrift.node.data.placement import StoredFile
 from ringrift.train.base.artifacts import create_directory, fsync_path
 
 READ_BYTES = 1 << 20

@@ -9,7 +9,7 @@ from pathlib import Path
 import structlog
 import trio
 
-from ringrift.node.data.copies import is_ephemeral
+from ringrift.node.data.placement import is_ephemeral
 from ringrift.node.data.push import Pusher
 from ringrift.node.data.stranded import Stranded
 from ringrift.node.data.transfer import origin_of

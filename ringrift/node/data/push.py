@@ -15,7 +15,7 @@ import structlog
 import trio
 
 from ringrift.node.data.blobs import BlobStore
-from ringrift.node.data.copies import is_ephemeral
+from ringrift.node.data.placement import is_ephemeral
 from ringrift.node.membership.addresses import Address
 from ringrift.node.net.certificates import answering
 from ringrift.node.runtime.clock import Blocking, Clock

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 import trio
 
 from ringrift.node.data.blobs import BlobError, BlobStore
-from ringrift.node.data.copies import Keepers, Survey, Wanted, superfluous
+from ringrift.node.data.placement import Keepers, Survey, Wanted, superfluous
 from ringrift.node.data.transfer import origin_of
 from ringrift.node.raft.replica import Proposed
 from ringrift.node.runtime.clock import Blocking, Clock

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Protocol
 
-from ringrift.node.membership.beliefs import Kept
+from ringrift.node.membership.member_state import Kept
 from ringrift.node.membership.swim import Standing
 from ringrift.node.pipeline.allocation import UNKNOWN, Shares
 from ringrift.node.state.state import ClusterState

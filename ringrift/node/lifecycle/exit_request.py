@@ -4,7 +4,7 @@ from dataclasses import dataclass, field
 
 import trio
 
-from ringrift.node.lifecycle.keeper import EXIT_STOPPED
+from ringrift.node.lifecycle.restarts import EXIT_STOPPED
 
 
 @dataclass(slots=True)

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 import msgspec
 
 from ringrift.node.health.divergence import Agreement, Findings
-from ringrift.node.membership.beliefs import Kept
+from ringrift.node.membership.member_state import Kept
 from ringrift.node.raft import storage
 from ringrift.node.raft.core import ChangeRefusedError
 from ringrift.node.raft.observer import Observer

@@ -25,8 +25,8 @@ from ringrift.engine.caches import CacheError, with_caches
 from ringrift.node.api.routes import guarded
 from ringrift.node.health.resilience import FORMULA, WEIGHTS
 from ringrift.node.lifecycle.environment.installation import run_self_test
-from ringrift.node.lifecycle.keeper import EXIT_FAILED, EXIT_REFUSED, EXIT_STOPPED, Keeper, Stop
 from ringrift.node.lifecycle.options import Options, options_of, parser
+from ringrift.node.lifecycle.restarts import EXIT_FAILED, EXIT_REFUSED, EXIT_STOPPED, Keeper, Stop
 from ringrift.node.net.access import json_response
 from ringrift.node.net.server import BindError, bind_loopback, serve
 from ringrift.node.runtime.clock import AwakeClock, Clock, EventLoopClock

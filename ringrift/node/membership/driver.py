@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable
 from dataclasses import asdict
 
-from ringrift.node.membership.beliefs import Peer, places_of
+from ringrift.node.membership.member_state import Peer, places_of
 from ringrift.node.membership.swim import Gossip, Sends, Standing
 from ringrift.node.membership.timing import PUBLISH_S, GossipTiming
 from ringrift.node.runtime.clock import Clock

@@ -9,7 +9,7 @@ import random
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from ringrift.node.membership.beliefs import Peers
+from ringrift.node.membership.member_state import Peers
 from ringrift.node.membership.timing import (
     CONFIRMATIONS,
     Counters,

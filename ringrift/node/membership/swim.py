@@ -5,7 +5,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Literal
 
-from ringrift.node.membership.beliefs import (
+from ringrift.node.membership.member_state import (
     Belief,
     Beliefs,
     Kept,

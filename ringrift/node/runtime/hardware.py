@@ -11,7 +11,7 @@ import psutil
 
 from ringrift.node.runtime.directory import NodePaths, kept_profile
 from ringrift.node.runtime.limits import usable_cores, usable_memory
-from ringrift.node.runtime.suited import Card, Choice, Machine, suited
+from ringrift.node.runtime.profile_selection import Card, Choice, Machine, suited
 
 CARDS_TIMEOUT_S = 20.0
 

@@ -11,7 +11,7 @@ from ringrift.node.raft.ready import Chore, Envelope, Ready, Store, Write
 from ringrift.node.raft.storage import Recovered, Storage
 from ringrift.node.raft.timing import TIMINGS
 from ringrift.node.raft.voter_core import Step, Upkeep, VoterCore
-from ringrift.node.sim.checkers.observer import Observer
+from ringrift.node.sim.checkers.monitor import Observer
 from ringrift.node.sim.checkers.raft import Decision
 from ringrift.node.sim.disk import HeldDisk, MemoryDisk
 from ringrift.node.sim.network import Agenda, Network

@@ -26,9 +26,9 @@ from ringrift.node.runtime.settings import PipelineSettings, WorkerSettings
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import SelfplayWork
 from ringrift.node.worker.admission import Admission, Slots
-from ringrift.node.worker.child import Child, ChildLimits
 from ringrift.node.worker.jobs import JobError, job_for
-from ringrift.node.worker.workplace import (
+from ringrift.node.worker.process import Child, ChildLimits
+from ringrift.node.worker.workspace import (
     NOBODY,
     ClaimDirectory,
     Leftovers,

@@ -42,7 +42,6 @@ from ringrift.node.state.formats import KNOWN_COPIES, LOST_FILES
 from ringrift.node.state.results import Claimed, Refused
 from ringrift.node.state.work import Item, Kind, Payload, SelfplayWork, TrainingWork
 from ringrift.node.worker.admission import Admission, Slots, choice
-from ringrift.node.worker.child import Child, ChildLimits
 from ringrift.node.worker.jobs import (
     JobError,
     checkpoint_of,
@@ -55,7 +54,8 @@ from ringrift.node.worker.jobs import (
     shard_facts,
     without,
 )
-from ringrift.node.worker.workplace import (
+from ringrift.node.worker.process import Child, ChildLimits
+from ringrift.node.worker.workspace import (
     BlobLostError,
     ClaimDirectory,
     Fetch,

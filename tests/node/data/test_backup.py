@@ -18,12 +18,12 @@ from ringrift.node.data.backup.service import BackupService
 from ringrift.node.data.backup.snapshots import SnapshotId
 from ringrift.node.data.backup.store import BackupError
 from ringrift.node.data.blobs import BlobError, BlobStore
-from ringrift.node.data.copies import Wanted, superfluous
+from ringrift.node.data.placement import Wanted, superfluous
 from ringrift.node.runtime.loops import LoopRecord, Pulse
 from ringrift.node.runtime.settings import Settings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import NEWEST
-from ringrift.node.worker.workplace import BlobLostError
+from ringrift.node.worker.workspace import BlobLostError
 from ringrift.wire.backup import BackupRequest
 from ringrift.wire.peer import SoftState
 from tests.node.backup_site import FILE_BYTES, Site, damage, is_intact

@@ -36,7 +36,7 @@ from ringrift.node.runtime.settings import Settings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import NEWEST
 from ringrift.node.state.state import ClusterState
-from ringrift.node.worker.workplace import BlobLostError, Supplies, fetched_from_here
+from ringrift.node.worker.workspace import BlobLostError, Supplies, fetched_from_here
 from ringrift.wire.views import FROM_PROFILE
 from tests.node.backup_site import FILE_BYTES, Site, damage, inline, is_intact
 

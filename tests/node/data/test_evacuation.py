@@ -18,8 +18,8 @@ from ringrift.node.data.stranded import Stranded, StrandedReporter
 from ringrift.node.runtime.loops import LoopRecord, Pulse, Wakeup
 from ringrift.node.state import commands as c
 from ringrift.node.state.members import Reach
-from tests.node.blob_town import keep
-from tests.node.data.test_copies import Fleet, in_line
+from tests.node.blob_cluster import keep
+from tests.node.data.test_blob_replication import Fleet, in_line
 from tests.node.virtual_clock import VirtualClock
 
 GRACE_S = 30.0

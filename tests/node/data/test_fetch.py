@@ -13,7 +13,7 @@ from ringrift.node.data.blobs import BlobError, Incoming
 from ringrift.node.data.fetch import AGAIN_S, MOST_AT_ONCE, Fetcher
 from ringrift.node.state.members import Reach
 from ringrift.wire.join import Place
-from tests.node.blob_town import Home, Town, content, keep
+from tests.node.blob_cluster import Home, Town, content, keep
 from tests.node.net.authority import Certificates
 
 DATA = content(1)

@@ -14,7 +14,7 @@ from ringrift.node.data.blobs import BlobStore
 from ringrift.node.data.push import Pusher
 from ringrift.node.data.server import BlobIntake
 from ringrift.node.runtime.clock import InThreads, SystemClock
-from tests.node.blob_town import Home, Town, content, keep, sha_of
+from tests.node.blob_cluster import Home, Town, content, keep, sha_of
 
 
 @pytest.fixture

@@ -6,7 +6,7 @@ from prometheus_client import generate_latest
 
 from ringrift.node.api.metrics import StatusCollector
 from ringrift.wire.views import CardView, ProblemView
-from tests.node.net.test_views import page
+from tests.node.api.test_views import page
 
 
 def test_the_memory_of_each_card_is_told() -> None:

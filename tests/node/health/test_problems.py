@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from ringrift.node.health.observed import Observed
 from ringrift.node.health.problems import Problems, joined, problems
-from ringrift.node.membership.beliefs import Kept
+from ringrift.node.membership.member_state import Kept
 from ringrift.node.membership.swim import Standing
 from ringrift.node.state import commands as c
 from ringrift.node.state.members import Abilities

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from ringrift.node.health.observed import Observed
 from ringrift.node.health.score import cluster_health, node_resilience
-from ringrift.node.membership.beliefs import Kept
+from ringrift.node.membership.member_state import Kept
 from ringrift.wire.peer import SoftState
 from ringrift.wire.views import CircuitView, LoopView, ProblemView
 from tests.node.health.test_problems import cluster, observed

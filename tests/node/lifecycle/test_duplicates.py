@@ -13,8 +13,8 @@ from ringrift.node.lifecycle.duplicates import COPIED, DUPLICATE, DuplicateCheck
 from ringrift.node.runtime.directory import NodePaths, next_boot, write_identity
 from ringrift.node.runtime.loops import LoopRecord, Pulse
 from ringrift.wire.views import Advice
+from tests.node.api.test_view_cache import in_line
 from tests.node.health.monitor import Monitor
-from tests.node.net.test_pictures import in_line
 from tests.node.virtual_clock import VirtualClock
 
 

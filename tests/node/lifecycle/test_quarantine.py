@@ -12,7 +12,7 @@ from replacing import Bounds
 from trio.testing import MockClock
 
 from ringrift.node.lifecycle.role_change import StateDivergence
-from ringrift.node.membership.beliefs import Kept
+from ringrift.node.membership.member_state import Kept
 from ringrift.node.raft.core import ChangeRefusedError
 from ringrift.node.raft.observer import Observer
 from ringrift.node.raft.voter import Voter

@@ -3,11 +3,11 @@
 import random
 from dataclasses import replace
 
-from gossip_town import SOFT, TIMING, Told, open_table, says, talk
+from gossip_support import SOFT, TIMING, Told, open_table, says, talk
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from ringrift.node.membership.beliefs import MAX_ACCUSERS, Beliefs, Peer, strength
+from ringrift.node.membership.member_state import MAX_ACCUSERS, Beliefs, Peer, strength
 from ringrift.node.membership.swim import Gossip
 from ringrift.wire.peer import (
     Ack,

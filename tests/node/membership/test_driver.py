@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 import trio
 from cluster_support import life
-from gossip_town import SOFT, TIMING
+from gossip_support import SOFT, TIMING
 from msgspec.structs import replace
 from trio.testing import MockClock
 

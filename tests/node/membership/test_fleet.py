@@ -3,9 +3,9 @@
 from dataclasses import replace
 
 from fleet import Fleet
-from gossip_town import SOFT, TIMING, fleet, seen
+from gossip_support import SOFT, TIMING, fleet, seen
 
-from ringrift.node.membership.beliefs import Peer
+from ringrift.node.membership.member_state import Peer
 from ringrift.node.sim.network import Weather
 
 OPEN = {f"n{i}": Peer(votes=i < 3) for i in range(8)}

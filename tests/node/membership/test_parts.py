@@ -4,7 +4,7 @@ from cluster_support import life
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ringrift.node.membership.beliefs import Peer, Peers, Rumours, SoftStates, places_of
+from ringrift.node.membership.member_state import Peer, Peers, Rumours, SoftStates, places_of
 from ringrift.node.membership.timing import Pacing, Timers, partition_of
 from ringrift.node.state.members import Member, Reach
 from ringrift.wire.peer import Soft, SoftState

@@ -15,7 +15,7 @@ from replacing import Bounds
 
 from ringrift.node.data.server import first_byte
 from ringrift.node.net.certificates import pem_of
-from tests.node.blob_town import Home, Town, content, keep
+from tests.node.blob_cluster import Home, Town, content, keep
 from tests.node.net.authority import Certificates
 
 

@@ -24,7 +24,7 @@ from ringrift.node.runtime.settings import SettingsError
 from ringrift.wire.proxy import ProxyError, parse_proxy
 from ringrift.wire.tunnel import AsyncTransport, Transport
 from tests.cli.in_process import ringrift
-from tests.node.blob_town import Town, content, keep
+from tests.node.blob_cluster import Town, content, keep
 
 
 def exchange(url: str, host: str, response: bytes) -> tuple[bytes, bytes]:

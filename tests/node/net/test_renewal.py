@@ -21,7 +21,7 @@ from ringrift.node.state import commands as c
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.join import RenewReply, RenewRequest
 from tests.node.net.authority import NOW
-from tests.node.net.gatehouse import Guest, Pulse, gatehouse
+from tests.node.net.peer_server import Guest, Pulse, gatehouse
 from tests.node.virtual_clock import VirtualClock
 
 

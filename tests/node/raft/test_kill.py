@@ -8,8 +8,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import TypeVar
 
-from alone import alone
 from cluster_support import INCARNATION
+from single_voter import alone
 
 import ringrift
 from ringrift.node.runtime.clock import SystemClock

@@ -4,7 +4,7 @@ import contextlib
 
 import pytest
 from cluster_support import INCARNATION
-from fused_disk import FusedDisk, PowerCut
+from crashing_disk import FusedDisk, PowerCut
 from storage_support import (
     VOTERS,
     disk_of,

@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 import pytest
 from cluster_support import INCARNATION
-from fused_disk import FusedDisk, PowerCut
+from crashing_disk import FusedDisk, PowerCut
 from storage_support import VOTERS, entries, joined, picture, recover, refusal, store, written
 
 from ringrift.node.raft.log import Log

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field, replace
 
 import hypothesis.strategies as st
 from cluster_support import INCARNATION
-from fused_disk import FusedDisk, PowerCut
+from crashing_disk import FusedDisk, PowerCut
 from hypothesis import settings
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
 

@@ -11,8 +11,8 @@ from msgspec.structs import replace
 
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.state.commands import RegisterShard
-from ringrift.node.worker.workplace import CHILD_FILE, ChildRecord
-from tests.node.blob_town import content, keep
+from ringrift.node.worker.workspace import CHILD_FILE, ChildRecord
+from tests.node.blob_cluster import content, keep
 from tests.node.worker.test_worker import site
 
 

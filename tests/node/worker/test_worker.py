@@ -14,11 +14,11 @@ from typing import TypeVar
 import msgspec
 import pytest
 import trio
-from alone import alone
 from cluster_support import joins, sha, shard, trained, training
 from msgspec import UNSET
 from msgspec.structs import replace
 from replacing import Bounds
+from single_voter import alone
 
 from ringrift.node.data.blobs import BlobError, BlobStore
 from ringrift.node.raft.proposer import Proposer
@@ -49,8 +49,8 @@ from ringrift.node.worker.admission import Slots, admission
 from ringrift.node.worker.devices import Devices
 from ringrift.node.worker.jobs import needed
 from ringrift.node.worker.worker import MOST_CLAIMED, REGISTER_S, Worker
-from ringrift.node.worker.workplace import CHILD_FILE, ChildRecord, Fetch, Workplace, nothing_else
-from tests.node.blob_town import content, keep
+from ringrift.node.worker.workspace import CHILD_FILE, ChildRecord, Fetch, Workplace, nothing_else
+from tests.node.blob_cluster import content, keep
 
 FAKE = Path(__file__).parents[1] / "fake_child.py"
 NODE = "node-1"

@@ -5,8 +5,8 @@ from dataclasses import replace
 
 from ringrift.node.lifecycle import backup
 from ringrift.node.lifecycle.bootstrap import Bootstrap
-from ringrift.node.lifecycle.keeper import EXIT_FAILED, EXIT_REFUSED
 from ringrift.node.lifecycle.recovery import RecoveryError
+from ringrift.node.lifecycle.restarts import EXIT_FAILED, EXIT_REFUSED
 from ringrift.node.runtime.faults import EnvironmentFault
 from ringrift.train.base.artifacts import fsync_path
 
