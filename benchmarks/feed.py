@@ -24,13 +24,13 @@ from pathlib import Path
 import trio
 
 from ringrift.node.net import certificates
-from ringrift.node.net.link import Link, LinkError, pack
+from ringrift.node.net.link import Link, LinkError, encode_frame
 from ringrift.node.net.log_stream import LogStream, LogSubscription
 from ringrift.node.raft.observer import Observer
 from ringrift.node.raft.proposer import Proposer
 from ringrift.node.raft.timing import TIMINGS
-from ringrift.node.raft.voter import Nowhere, Voter
-from ringrift.node.runtime.clock import InThreads, SystemClock
+from ringrift.node.raft.voter import NullTransport, Voter
+from ringrift.node.runtime.clock import SystemClock, ThreadRunner
 from ringrift.node.runtime.disk import RealDisk
 from ringrift.node.state import commands as c
 from ringrift.node.state import formats
@@ -54,7 +54,10 @@ class Sink(trio.abc.Stream):
     """A follower that counts frames and says that it has taken them."""
 
     def __init__(self, name: str) -> None:
-        self._answers = [pack(CLUSTER, p.Hello(name, 1, "0", 1)), pack(CLUSTER, p.Follow(0))]
+        self._answers = [
+            encode_frame(CLUSTER, p.Hello(name, 1, "0", 1)),
+            encode_frame(CLUSTER, p.Subscribe(0)),
+        ]
         self._taken = -1
         self._rest = b""
         self._bell = trio.Event()
@@ -68,8 +71,8 @@ class Sink(trio.abc.Stream):
                 break
             place = end
             self._taken += 1
-            if self._taken % (p.FEED_AHEAD // 2) == 0 and self._taken:
-                self._answers.append(pack(CLUSTER, p.Taken(self._taken)))
+            if self._taken % (p.MAX_UNACKED_MESSAGES // 2) == 0 and self._taken:
+                self._answers.append(encode_frame(CLUSTER, p.LogAck(self._taken)))
                 self._bell.set()
         self._rest = data[place:]
 
@@ -92,33 +95,33 @@ async def feed(feeder: LogStream, stream: trio.abc.Stream, name: str) -> None:
     link = Link(stream, CLUSTER, name, CLOCK, dialled=False)
 
     def receive(message: p.PeerMessage) -> None:
-        if isinstance(message, p.Follow):
-            feeder.asked(link, message)
-        elif isinstance(message, p.Taken):
-            feeder.taken(link, message)
+        if isinstance(message, p.Subscribe):
+            feeder.subscribe(link, message)
+        elif isinstance(message, p.LogAck):
+            feeder.acknowledge(link, message)
 
     try:
-        await link.greet(p.Hello("voter", 1, "0", 1))
+        await link.handshake(p.Hello("voter", 1, "0", 1))
         await link.run(receive)
     except LinkError:
         pass
     finally:
-        feeder.lost(name)
+        feeder.on_disconnected(name)
         with trio.CancelScope(shield=True):
-            await link.bury()
+            await link.close_stream()
 
 
 def contexts() -> tuple[ssl.SSLContext, ssl.SSLContext]:
     """What the voter and its followers show each other."""
     now = dt.datetime.now(dt.UTC)
-    root = certificates.found_root(now)
+    root = certificates.create_root(now)
     key, signer = certificates.new_key(), certificates.new_signer(root, "voter", now)
-    chain = certificates.pem_of(
-        certificates.issue_node(signer, "n", key.public_key(), now), signer.certificate
+    chain = certificates.encode_certificates(
+        certificates.issue_certificate(signer, "n", key.public_key(), now), signer.certificate
     )
     server, client = (
         certificates.tls_context(
-            server=side, root=root.certificate, chain=chain, key=certificates.key_pem(key)
+            server=side, root=root.certificate, chain=chain, key=certificates.encode_key(key)
         )
         for side in (True, False)
     )
@@ -135,14 +138,14 @@ def follow(port: int, followers: int, context: ssl.SSLContext | None) -> None:
         await plain.send_all(number.to_bytes(2, "big"))
         await plain.receive_some(1)  # the voter measures itself alone first
         link = Link(stream, CLUSTER, "voter", CLOCK, dialled=True)
-        follower = Observer(INCARNATION, CLOCK, TIMING.patience)
+        follower = Observer(INCARNATION, CLOCK, TIMING.leader_timeout)
         following = LogSubscription(follower, lambda: [link], CLOCK, TIMING)
 
         def receive(message: p.PeerMessage) -> None:
-            if isinstance(message, p.Fed | p.FedSnapshot):
-                following.hear(link, message)
+            if isinstance(message, p.LogBatch | p.LogSnapshotChunk):
+                following.receive(link, message)
 
-        await link.greet(p.Hello(name, 1, "0", 1))
+        await link.handshake(p.Hello(name, 1, "0", 1))
         async with trio.open_nursery() as nursery:
             nursery.start_soon(following.run)
             with suppress(LinkError):
@@ -163,13 +166,13 @@ async def voter() -> AsyncIterator[tuple[Voter, Proposer]]:
         replica = await Voter.open(
             RealDisk(Path(directory)),
             CLOCK,
-            InThreads(1),
+            ThreadRunner(1),
             random.Random(1),
-            Nowhere(),
+            NullTransport(),
             TIMING,
             node_id="n",
-            incarnation=INCARNATION,
-            founders=("n",),
+            cluster_id=INCARNATION,
+            initial_voters=("n",),
         )
         async with trio.open_nursery() as nursery:
             await nursery.start(replica.run)

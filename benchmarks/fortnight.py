@@ -16,20 +16,20 @@ from dataclasses import dataclass, field
 
 from msgspec.structs import replace
 
-from ringrift.node.health.observed import Observed
+from ringrift.node.health.observed import Observation
 from ringrift.node.health.stages import stage_ages
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.work import Item, SelfplayWork
 from ringrift.wire.peer import SoftState
-from tests.node.pipeline.toy_learner import LOOK_S, SLOTS, Toy, Truth
+from tests.node.pipeline.toy_learner import REFRESH_INTERVAL_S, SLOTS, LearningCurve, ToyLearner
 
 # Seconds of a slot for a game of two seats, and how slowly networks get stronger.
 BOARDS = {
-    "hex8": Truth(0.7, 60.0, 17),
-    "square8": Truth(1.0, 100.0, 20),
-    "square19": Truth(25.0, 100.0, 80),
-    "hexagonal": Truth(50.0, 100.0, 100),
+    "hex8": LearningCurve(0.7, 60.0, 17),
+    "square8": LearningCurve(1.0, 100.0, 20),
+    "square19": LearningCurve(25.0, 100.0, 80),
+    "hexagonal": LearningCurve(50.0, 100.0, 100),
 }
 TRUTHS = {
     f"{board}_{seats}p": truth._replace(game_s=truth.game_s * seats / 2)
@@ -55,23 +55,23 @@ class Events:
         return self.last.get((event, config))
 
 
-class Fortnight(Toy):
+class Fortnight(ToyLearner):
     """The toy with all configurations, which keeps account of time and waiting."""
 
     def __init__(self, seed: int) -> None:
         settings = PipelineSettings(configs=tuple(TRUTHS))
-        super().__init__(seed, settings, truths=TRUTHS)
+        super().__init__(seed, settings, curves=TRUTHS)
         self.spent, self.due, self.looks = Counter[str](), Counter[str](), 0
         self.late = Counter[tuple[str, str]]()
         self.past = Events()
 
     def length_s(self, item: Item) -> float:
         if isinstance(item.payload, SelfplayWork):
-            return min(super().length_s(item), LONGEST_S)
-        return super().length_s(item)
+            return min(super().duration_s(item), LONGEST_S)
+        return super().duration_s(item)
 
     def do(self, command: c.Command) -> object:
-        self.ledger.later_ms = int(1000 * self.now) - len(self.ledger.entries)
+        self.ledger.clock_offset_ms = int(1000 * self.now) - len(self.ledger.entries)
         applied = self.ledger.apply(command)
         for event in applied.events:
             config = getattr(event, "config", None)
@@ -85,8 +85,8 @@ class Fortnight(Toy):
             games = min(games, item.payload.games)
             item = replace(item, payload=replace(item.payload, games=games))
             self.spent[item.config] += self.now - began_s
-        super().end(item, claim)
-        look = int(self.now // LOOK_S)
+        super().complete(item, claim)
+        look = int(self.now // REFRESH_INTERVAL_S)
         while self.looks < look:
             self.looks += 1
             self.look()
@@ -94,10 +94,10 @@ class Fortnight(Toy):
     def look(self) -> None:
         for config, view in self.shares().views.items():
             self.due[config] += view.wanted
-        observed = Observed(
+        observed = Observation(
             me="n", now_ms=int(1000 * self.now), uptime_s=self.now, leader_id="n", term=1,
             commit_index=1, applied_index=1, applied_age_s=None, loops=(), progress={},
-            here=SoftState(slots=SLOTS, slots_busy=SLOTS), past=self.past,
+            local=SoftState(slots=SLOTS, slots_busy=SLOTS), history=self.past,
         )  # fmt: skip
         for config, ages in stage_ages(self.ledger.state, observed).items():
             for age in ages:
@@ -121,8 +121,8 @@ def main() -> None:
         late = [toy.late[config, stage] / toy.looks for stage in STAGES]
         well = well and abs(wanted - had) <= 0.02 and max(late) <= LATE
         cells = [
-            config, f"{state.shards.of(config).games:,}", str(len(state.models.of(config))),
-            f"{toy.champion(config):.0f}", f"{wanted:.1%}", f"{had:.1%}",
+            config, f"{state.shards.totals_for(config).games:,}", str(len(state.models.for_config(config))),
+            f"{toy.champion_elo(config):.0f}", f"{wanted:.1%}", f"{had:.1%}",
             *(f"{part:.1%}" for part in late),
         ]  # fmt: skip
         print(f"| {' | '.join(cells)} |")

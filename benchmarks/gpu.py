@@ -40,18 +40,23 @@ from torch.utils.flop_counter import FlopCounterMode
 from ringrift.engine.config import Config
 from ringrift.engine.state import tables_for
 from ringrift.train import job
-from ringrift.train.base.context import World
-from ringrift.train.games.batch import Budgets, Generation, Variety
+from ringrift.train.base.context import JobContext
+from ringrift.train.games.batch import Budgets, ExplorationSettings, GameBatch
 from ringrift.train.games.selfplay import run_selfplay
-from ringrift.train.inference.evaluator import Evaluator, device_for, load_evaluator, rounds_fast
+from ringrift.train.inference.evaluator import (
+    Evaluator,
+    has_native_bfloat16,
+    load_evaluator,
+    resolve_device,
+)
 from ringrift.train.inference.serving.client import SharedEvaluator
 from ringrift.train.inference.serving.memory import GROUPS, Hello
 from ringrift.train.network import PRESETS, Network, initial_network
-from ringrift.train.network.folding import can_pack, folded, packed
+from ringrift.train.network.folding import can_pack, fold_batch_norm, pack_weights
 from ringrift.train.network.weights import WeightsInfo, save_weights
-from ringrift.train.runner.precompile import Uniform
+from ringrift.train.runner.precompile import UniformEvaluator
 from ringrift.train.search.search import Budget
-from ringrift.train.training.trainer import Surroundings, fit
+from ringrift.train.training.trainer import TrainingContext, train_model
 from ringrift.wire.job import JobLine, Progress, SelfplayJob, ShardWritten, TrainingJob, Weights
 
 ON_CARDS = tuple(name for name, fields in PRESETS.items() if not fields.get("outlook"))
@@ -125,13 +130,20 @@ def played(
     tables = tables_for(config)
     if place is None:
         evaluator = load_evaluator(config, Path(weights.path), seed=0)
-        slots = job.ENOUGH_GAMES if evaluator.one_by_one else 32
+        slots = job.MAX_FUSED_PARALLEL_GAMES if evaluator.is_fused else 32
     else:
-        slots = job.SHARED_GAMES
+        slots = job.MIN_SERVER_PARALLEL_GAMES
         evaluator = SharedEvaluator(place, Hello(config.name, slots // GROUPS, weights, 0))
     run = f"{seed:032x}"
-    play = Generation(
-        tables, evaluator, BUDGETS, Variety(), run_id=run, source="", games=10**6, slots=slots
+    play = GameBatch(
+        tables,
+        evaluator,
+        BUDGETS,
+        ExplorationSettings(),
+        run_id=run,
+        source="",
+        games=10**6,
+        slots=slots,
     )
     while True:
         play.step()
@@ -274,9 +286,11 @@ def each(start: Callable[[], Callable[[], object]], seconds: float, device: torc
 
 def bare(network: Network, sizes: Extent, device: torch.device) -> tuple[float, int]:
     """The most positions a second of the network alone, and the batch."""
-    fast = rounds_fast(device)
-    plain = folded(network, torch.bfloat16 if fast else torch.float32)
-    plain = (packed(plain) if fast and device.type == "cpu" and can_pack() else plain).to(device)
+    fast = has_native_bfloat16(device)
+    plain = fold_batch_norm(network, torch.bfloat16 if fast else torch.float32)
+    plain = (pack_weights(plain) if fast and device.type == "cpu" and can_pack() else plain).to(
+        device
+    )
     found: list[tuple[float, int]] = []
     with torch.inference_mode():
         for batch in sizes.batches:
@@ -351,7 +365,9 @@ def short_games(config: Config, directory: Path, games: int) -> tuple[list[Weigh
         full_considered=SHORT.considered,
         full_fraction=1.0,
     )
-    run_selfplay(spec, Uniform(tables_for(config)), World(time.monotonic, lines.append, bool))
+    run_selfplay(
+        spec, UniformEvaluator(tables_for(config)), JobContext(time.monotonic, lines.append, bool)
+    )
     shards = [line for line in lines if isinstance(line, ShardWritten)]
     decisions = sum(shard.decisions for shard in shards)
     return [Weights(shard.sha256, shard.path) for shard in shards], decisions / games
@@ -390,7 +406,7 @@ def fits(
                 precision="auto",
                 preset=preset,
             )
-            fit(spec, Surroundings(report, stop, note=lambda _: None, clock=clock))
+            train_model(spec, TrainingContext(report, stop, note=lambda _: None, clock=clock))
             speed, (best, at) = said[-1].rate or 0.0, peers[preset]
             row(preset, batch, figure(speed), f"{figure(best)} at {at}", f"{speed / best:.0%}")
 
@@ -426,7 +442,7 @@ def main() -> None:
         weights = Weights(file.sha256, str(file.path))
         found = selfplay(config, weights, kind, sizes, directory)
 
-        device = device_for(kind)  # pyright: ignore[reportArgumentType]
+        device = resolve_device(kind)  # pyright: ignore[reportArgumentType]
         what = torch.cuda.get_device_name() if kind == "cuda" else f"no card: {kind}"
         print(f"{what}; {os.cpu_count()} cores; {config.name}; torch {torch.__version__}")
         peers = networks(config, sizes, device)

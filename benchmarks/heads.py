@@ -15,7 +15,7 @@ from multiprocessing import get_context
 from pathlib import Path
 
 from ringrift.learn.journal import read_events
-from ringrift.learn.progress import Progress, progress_of
+from ringrift.learn.progress import Progress, replay_events
 from ringrift.node.data.blobs import BlobStore
 from ringrift.train.base.process import give_way
 from ringrift.wire.job import Head, TrainingJob, Weights
@@ -31,7 +31,7 @@ HOLDOUT_ROWS = 20_000
 
 
 def run_of(directory: Path) -> Progress:
-    found = progress_of(read_events((directory / "journal").read_bytes(), str(directory))[0])
+    found = replay_events(read_events((directory / "journal").read_bytes(), str(directory))[0])
     assert found is not None
     return found
 
@@ -54,7 +54,7 @@ def read_by(directory: Path, heads: tuple[Head, ...], seed: int, rows: int) -> t
             precision="auto",
             heads=heads,
         )
-        done = trainer.fit(job, trainer.Surroundings(lambda told: None, lambda: False))
+        done = trainer.train_model(job, trainer.TrainingContext(lambda told: None, lambda: False))
     assert done is not None and done.holdout_policy_loss and done.holdout_value_loss
     return done.holdout_policy_loss, done.holdout_value_loss
 

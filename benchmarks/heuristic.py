@@ -21,10 +21,10 @@ from ringrift.engine.baselines import Baseline, find_baseline
 from ringrift.engine.config import Config
 from ringrift.engine.rng import seed_rng
 from ringrift.engine.state import SEAT, TURN, Moves, Row, Tables, tables_for
-from ringrift.train.base.context import seed_of
-from ringrift.train.data.replay import Referee, winner_of
+from ringrift.train.base.context import derive_seed
+from ringrift.train.data.replay import Referee, winning_seat
 from ringrift.train.games.match import random_openings
-from ringrift.train.stats.rating import Score, bounds, histogram_of
+from ringrift.train.stats.rating import Score, build_histogram, confidence_interval
 
 RANDOM, ONE, TWO, THREE = "random-1", "heuristic-1", "heuristic-2", "heuristic-3"
 SMALL = ("hex8_2p", "square8_2p", "hex8_3p", "square8_3p", "hex8_4p", "square8_4p")
@@ -69,11 +69,11 @@ def play(referee: Referee, start: Row, seats: list[Timed], rng: np.ndarray) -> i
     s = start.copy()
     for player in seats:
         player.turn = -1
-    legal, _ = referee.settle(s)
+    legal, _ = referee.apply_forced_moves(s)
     while len(legal) > 0:
-        move = seats[s[SEAT]].choose(s, referee.legal(s), rng)
+        move = seats[s[SEAT]].choose(s, referee.legal_moves(s), rng)
         legal, _ = referee.play(s, move)
-    return winner_of(s)
+    return winning_seat(s)
 
 
 def match(
@@ -88,11 +88,13 @@ def match(
             seats = [other] * t.players
             seats[seat] = one
             won += (
-                play(referee, opening.start, seats, seed_rng(seed_of(seed, "game", number, seat)))
+                play(
+                    referee, opening.start, seats, seed_rng(derive_seed(seed, "game", number, seat))
+                )
                 == seat
             )
         blocks.append(won)
-    return Score(histogram_of(blocks, t.players)), one, other
+    return Score(build_histogram(blocks, t.players)), one, other
 
 
 def warm() -> None:
@@ -124,7 +126,7 @@ def main() -> int:
                 games=asked.games,
                 seed=asked.seed,
             )
-            share, low, high = bounds(score.histogram)
+            share, low, high = confidence_interval(score.histogram)
             print(
                 f"{name}: {player} wins {score.wins} of {score.games} against {opponent} = "
                 f"{share:.1%} (95 % {low:.1%} to {high:.1%}, {score.openings} openings)"

@@ -14,10 +14,10 @@ import subprocess
 import sys
 from pathlib import Path
 
-from ringrift.learn.events import Event, Kept, Matched, Trained
+from ringrift.learn.events import Event, MatchPlayed, ShardAdded, TrainingFinished
 from ringrift.learn.journal import read_events
-from ringrift.learn.progress import Candidate, Progress, progress_of
-from ringrift.train.stats.rating import bounds
+from ringrift.learn.progress import Candidate, Progress, replay_events
+from ringrift.train.stats.rating import confidence_interval
 
 BASELINES = ("random-1", "heuristic-1", "heuristic-2", "heuristic-3")
 RINGRIFT = str(Path(sys.executable).parent / "ringrift")
@@ -25,7 +25,7 @@ RINGRIFT = str(Path(sys.executable).parent / "ringrift")
 
 def until(events: list[Event], at_s: float) -> Progress:
     """The run as it stood then."""
-    found = progress_of(e for e in events if getattr(e, "at_s", 0.0) <= at_s)
+    found = replay_events(e for e in events if getattr(e, "at_s", 0.0) <= at_s)
     assert found is not None
     return found
 
@@ -42,7 +42,7 @@ def course(events: list[Event]) -> list[dict[str, object]]:
     lines: list[dict[str, object]] = []
     for candidate in run.candidates:
         fit = candidate.trained
-        games = sum(e.games for e in events if isinstance(e, Kept) and e.at_s <= fit.at_s)
+        games = sum(e.games for e in events if isinstance(e, ShardAdded) and e.at_s <= fit.at_s)
         lines.append(
             {
                 "network": candidate.number,
@@ -54,9 +54,11 @@ def course(events: list[Event]) -> list[dict[str, object]]:
                 "value_loss": fit.value_loss,
                 "holdout_policy_loss": fit.holdout_policy_loss,
                 "holdout_value_loss": fit.holdout_value_loss,
-                "decision": candidate.ruled and candidate.ruled.decision,
+                "decision": candidate.verdict and candidate.verdict.decision,
                 "scores": {
-                    run.name_of(opponent): [round(x, 4) for x in bounds(pairing.histogram)]
+                    run.display_name(opponent): [
+                        round(x, 4) for x in confidence_interval(pairing.histogram)
+                    ]
                     for opponent, pairing in candidate.pairings.items()
                 },
             }
@@ -99,8 +101,8 @@ def main() -> None:
         "decisions": run.decisions,
         "full_rows": run.full_rows,
         "core_seconds": run.core_s,
-        "fits": sum(isinstance(e, Trained) for e in events),
-        "matches": sum(isinstance(e, Matched) for e in events),
+        "fits": sum(isinstance(e, TrainingFinished) for e in events),
+        "matches": sum(isinstance(e, MatchPlayed) for e in events),
         "measured": last.number,
         "earlier": {"minute": options.minute, "network": earlier.number},
         "networks": course(events),

@@ -25,12 +25,12 @@ import trio
 from ringrift.client import Client, ClientError
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.raft.timing import TIMINGS
-from ringrift.node.raft.voter import Nowhere, Voter
+from ringrift.node.raft.voter import NullTransport, Voter
 from ringrift.node.runtime.clock import SystemClock
-from ringrift.node.runtime.directory import NodePaths, next_boot
+from ringrift.node.runtime.directory import NodePaths, start_next_boot
 from ringrift.node.runtime.disk import RealDisk
 from ringrift.node.state.state import ClusterState
-from ringrift.node.worker.forkserver import ANEW, COMMAND
+from ringrift.node.worker.forkserver import COMMAND, SPAWN_COMMAND
 from ringrift.train.data.shards import read_shard
 from ringrift.wire.views import StatusView
 
@@ -86,7 +86,7 @@ def jobs(node: int) -> list[psutil.Process]:
     return [
         p
         for p in psutil.Process(node).children()
-        if COMMAND[-2] in p.cmdline() or ANEW[-1] in p.cmdline()
+        if COMMAND[-2] in p.cmdline() or SPAWN_COMMAND[-1] in p.cmdline()
     ]
 
 
@@ -128,16 +128,16 @@ def replayed(data: Path) -> ClusterState:
         async def in_line(function: Callable[[], object]) -> object:
             return function()
 
-        identity = next_boot(NodePaths(data), "drill", lambda n: "0" * n)
+        identity = start_next_boot(NodePaths(data), "drill", lambda n: "0" * n)
         replica = await Voter.open(
             RealDisk(data / "log"),
             SystemClock(),
             in_line,  # type: ignore[arg-type]
             random.Random(0),
-            Nowhere(),
+            NullTransport(),
             TIMINGS["local"],
             node_id=identity.node_id,
-            incarnation=identity.incarnation,
+            cluster_id=identity.incarnation,
         )
         return replica.state
 
@@ -154,7 +154,7 @@ def count(data: Path) -> tuple[int, int, int, int]:
         header, records = read_shard(blobs.verify(shard.facts.sha256))
         read += len(records)
         seen |= {(header.run_id, record.number) for record in records}
-    return len(state.shards.rows), state.shards.of("hex8_2p").games, read, len(seen)
+    return len(state.shards.rows), state.shards.totals_for("hex8_2p").games, read, len(seen)
 
 
 def main() -> int:

@@ -21,9 +21,9 @@ from pathlib import Path
 
 import psutil
 
-from ringrift.learn.events import Event, Kept
+from ringrift.learn.events import Event, ShardAdded
 from ringrift.learn.journal import read_events
-from ringrift.learn.progress import Progress, progress_of
+from ringrift.learn.progress import Progress, replay_events
 from ringrift.node.data.blobs import BlobStore
 from ringrift.train.data.shards import read_shard
 
@@ -34,7 +34,7 @@ def events(directory: Path) -> list[Event]:
 
 
 def progress(directory: Path) -> Progress | None:
-    return progress_of(events(directory))
+    return replay_events(events(directory))
 
 
 def start(command: list[str]) -> subprocess.Popen[bytes]:
@@ -102,7 +102,10 @@ def main() -> int:
         processes = kill_all(parent)
         kills += 1
         after = events(directory)
-        kept = [sum(e.games for e in seen if isinstance(e, Kept)) for seen in (acknowledged, after)]
+        kept = [
+            sum(e.games for e in seen if isinstance(e, ShardAdded))
+            for seen in (acknowledged, after)
+        ]
         lost += after[: len(acknowledged)] != acknowledged
         print(
             f"kill {kills} at {at_s:.0f} s: {processes} processes, {kept[0]} games acknowledged "
@@ -118,11 +121,11 @@ def main() -> int:
     games, distinct = count(found.shards, directory)
     print(
         f"{kills} kills, {found.at_s / 60:.1f} min of work: {found.games} games acknowledged, "
-        f"{games} read back, {distinct} distinct; {found.clashes} shards refused as repeats, "
-        f"{found.lost} games lost, {lost} histories changed"
+        f"{games} read back, {distinct} distinct; {found.duplicate_shards} shards refused as repeats, "
+        f"{found.lost_shards} games lost, {lost} histories changed"
     )
     whole = 0 < found.games == games == distinct  # a drill without a game shows nothing
-    return int(bool(lost) or bool(found.lost) or not whole)
+    return int(bool(lost) or bool(found.lost_shards) or not whole)
 
 
 if __name__ == "__main__":

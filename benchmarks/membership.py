@@ -29,7 +29,7 @@ from fleet import Fleet
 from ringrift.node.membership.member_state import Peer
 from ringrift.node.membership.timing import GossipTiming, gossip_timing
 from ringrift.node.raft.timing import TIMINGS, Profile
-from ringrift.node.sim.network import Weather
+from ringrift.node.sim.network import NetworkConditions
 
 SIZE, VOTERS, LOST = 30, 5, 0.05
 INBOUND = {"open": SIZE, "nat": 12}
@@ -46,11 +46,11 @@ STARVED_S = 600.0
 def table(setup: str) -> dict[str, Peer]:
     inbound = INBOUND[setup]
     return {
-        f"n{i:02}": Peer(votes=i < VOTERS)
+        f"n{i:02}": Peer(is_voter=i < VOTERS)
         if i < inbound
         else Peer(
             inbound=False,
-            anchors=frozenset({f"n{i % VOTERS:02}", f"n{(i + 1) % VOTERS:02}", f"n{5 + i % 7:02}"}),
+            relays=frozenset({f"n{i % VOTERS:02}", f"n{(i + 1) % VOTERS:02}", f"n{5 + i % 7:02}"}),
         )
         for i in range(SIZE)
     }
@@ -58,7 +58,7 @@ def table(setup: str) -> dict[str, Peer]:
 
 def fleet(seed: int, setup: str, profile: Profile, timing: GossipTiming | None = None) -> Fleet:
     fastest, slowest = DELAYS[profile]
-    weather = Weather(lost=LOST, fastest=fastest, slowest=slowest)
+    weather = NetworkConditions(loss_rate=LOST, min_delay=fastest, max_delay=slowest)
     timing = timing or gossip_timing(TIMINGS[profile])
     return Fleet(seed, table(setup), timing, weather)
 
@@ -74,7 +74,7 @@ def until(here: Fleet, seen: Callable[[], bool], limit: float = 120.0) -> float:
 def believed(here: Fleet, who: Iterable[str], of: str, status: str) -> bool:
     now = here.agenda.now
     for name in who:
-        standing = here.nodes[name].core.standings(now).get(of)
+        standing = here.nodes[name].core.member_statuses(now).get(of)
         if standing is None or standing.status != status:
             return False
     return True
@@ -85,7 +85,7 @@ def one_seen(profile: Profile, setup: str, seed: int) -> dict[str, float]:
     here = fleet(seed, setup, profile)
     whole = dict(here.table)
     joins, dark, killed = here.rng.sample(sorted(whole), 3)
-    if not whole[joins].inbound or all(joins not in p.anchors for p in whole.values()):
+    if not whole[joins].inbound or all(joins not in p.relays for p in whole.values()):
         here.table = {name: place for name, place in whole.items() if name != joins}
     for name in here.table:
         here.start(name)
@@ -101,7 +101,7 @@ def one_seen(profile: Profile, setup: str, seed: int) -> dict[str, float]:
     found["dark"] = until(here, lambda: believed(here, here.nodes, dark, "dead"))
     here.agenda.run(here.agenda.now + 10)
     here.kill(killed)
-    witnesses = [name for name in here.nodes if whole[name].witness]
+    witnesses = [name for name in here.nodes if whole[name].is_witness]
     found["killed"] = until(here, lambda: believed(here, witnesses, killed, "dead"))
     found["killed_all"] = found["killed"] + until(
         here, lambda: believed(here, here.nodes, killed, "dead")

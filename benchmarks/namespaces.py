@@ -168,7 +168,7 @@ class Site:
             length = int.from_bytes(data[at : at + 4], "big")
             loader.feed(data[at + 4 : at + 4 + length])
             at += 4 + length
-        return ClusterState.restored(loader)
+        return ClusterState.from_snapshot(loader)
 
     @property
     def incarnation(self) -> str:

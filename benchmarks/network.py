@@ -26,9 +26,9 @@ from ringrift.train.base.process import keep_memory
 from ringrift.train.data.replay import Referee
 from ringrift.train.inference.evaluator import Evaluator
 from ringrift.train.network import PRESETS, initial_network
-from ringrift.train.network.tile import in_strips, multiply, tile_for, width_of
+from ringrift.train.network.tile import multiply, select_tile, split_into_strips, tile_width
 from ringrift.train.network.vectors import Tile
-from ringrift.wire.presets import OUTLOOK_BOARDS
+from ringrift.wire.presets import LOOKAHEAD_BOARDS
 
 BATCH = 64
 SECONDS = 1.0
@@ -57,10 +57,10 @@ def repeat(tile: Tile, x: np.ndarray, weight: np.ndarray, out: np.ndarray) -> No
 
 def most_flops() -> float:
     """Floating-point operations a second of this core, in a tile."""
-    tile = tile_for(48)
-    rows, outputs = len(tile[0]), width_of(tile)
+    tile = select_tile(48)
+    rows, outputs = len(tile[0]), tile_width(tile)
     x, out = np.zeros((rows, INPUTS), np.float32), np.zeros((rows, outputs), np.float32)
-    weight = in_strips(np.zeros((INPUTS, outputs)), tile)
+    weight = split_into_strips(np.zeros((INPUTS, outputs)), tile)
     (seconds,) = seconds_of(lambda: repeat(tile, x, weight, out))
     return 2 * rows * INPUTS * outputs * TILES / seconds
 
@@ -71,7 +71,7 @@ def positions(config: Config) -> np.ndarray:
     referee = Referee(t)
     while len(rows) < 5 * BATCH:
         row = new_state(t)
-        legal, _ = referee.settle(row)
+        legal, _ = referee.apply_forced_moves(row)
         while len(legal):
             rows.append(row.copy())
             legal, _ = referee.play(row, int(rng.choice(legal)))
@@ -91,7 +91,7 @@ def main(names: list[str]) -> None:
         planes = positions(config)
         wanted = np.arange(0, BATCH * tables_for(config).actions, 100)  # about as many are legal
         for preset, fields in PRESETS.items():
-            if fields.get("outlook") and config.board not in OUTLOOK_BOARDS:
+            if fields.get("outlook") and config.board not in LOOKAHEAD_BOARDS:
                 continue
             # As search uses them: it has no scalars to give.
             network = initial_network(config, 0, preset, scalars=0).eval()

@@ -22,7 +22,12 @@ from dataclasses import dataclass
 import numpy as np
 from numpy.typing import NDArray
 
-from ringrift.train.stats.promotion import SequentialTest, promotion_test, share_at, shown_worse
+from ringrift.train.stats.promotion import (
+    SequentialTest,
+    expected_win_rate,
+    is_significantly_worse,
+    promotion_test,
+)
 
 Vector = NDArray[np.float64]
 Counts = NDArray[np.int64]
@@ -115,7 +120,7 @@ def challenge(
 ) -> list[Outcome]:
     """Put the same `count` challengers with this block law to each of `tests`."""
     seats, blocks = len(law) - 1, [0]
-    while (due := tests[0].next_look(blocks[-1], seats)) > blocks[-1]:
+    while (due := tests[0].next_analysis(blocks[-1], seats)) > blocks[-1]:
         blocks.append(due)
     steps = [rng.multinomial(n, law, size=count) for n in np.diff(blocks)]
     ratios = log_likelihood_ratios(np.cumsum(np.stack(steps, axis=1), axis=1), tests[0].elo)
@@ -146,7 +151,7 @@ def challenge_overtaken(
     speak for them.
     """
     seats = len(law) - 1
-    last = test.last_look(seats)
+    last = test.max_blocks(seats)
     blocks = np.arange(test.first_look, last + 1, test.every)
     steps = np.diff(blocks, prepend=0)
     drawn = np.stack([rng.multinomial(n, law, size=count) for n in steps], axis=1)
@@ -168,7 +173,7 @@ def log_likelihood_ratios(histograms: Counts, elo: float) -> Vector:
     """`sequential.log_likelihood_ratio` of many histograms [..., seats + 1] at once."""
     seats = histograms.shape[-1] - 1
     scores = np.arange(seats + 1) / seats
-    even, better = 1 / seats, share_at(elo, seats)
+    even, better = 1 / seats, expected_win_rate(elo, seats)
     blocks = histograms.sum(axis=-1)
     counts = histograms.astype(np.float64)
     score = counts @ scores / blocks
@@ -191,7 +196,7 @@ def fooled_in_a_row(rng: np.random.Generator, law: Vector, count: int, length: i
 def called_worse(rng: np.random.Generator, law: Vector, count: int) -> float:
     """Share of challengers with this law whom the generator gate refuses after 20 openings."""
     histograms: list[list[int]] = rng.multinomial(GENERATOR_BLOCKS, law, size=count).tolist()
-    return float(np.mean([shown_worse(tuple(histogram)) for histogram in histograms]))
+    return float(np.mean([is_significantly_worse(tuple(histogram)) for histogram in histograms]))
 
 
 def _tests(challengers: int) -> None:
@@ -208,7 +213,8 @@ def _tests(challengers: int) -> None:
     for seats in (2, 3, 4):
         for name, model in MODELS.items():
             equal, better, strong = (
-                law_with_score(seats, share_at(elo, seats), **model) for elo in (0, 50, 100)
+                law_with_score(seats, expected_win_rate(elo, seats), **model)
+                for elo in (0, 50, 100)
             )
             fooled = challenge(rng, equal, [first], challengers)[0]
             row = fooled_in_a_row(rng, equal, challengers)
@@ -246,7 +252,7 @@ def _gate(challengers: int) -> None:
         for name, model in MODELS.items():
             refused = [
                 called_worse(
-                    rng, law_with_score(seats, share_at(-elo, seats), **model), challengers
+                    rng, law_with_score(seats, expected_win_rate(-elo, seats), **model), challengers
                 )
                 for elo in (0, 50, 100, 200)
             ]

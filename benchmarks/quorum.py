@@ -64,7 +64,7 @@ from voters import (
 
 from ringrift.node.raft.proposer import Proposer
 from ringrift.node.raft.replica import NotLeaderError
-from ringrift.node.raft.storage import Draft, found
+from ringrift.node.raft.storage import SnapshotWriter, bootstrap_storage
 from ringrift.node.raft.timing import TIMINGS, Profile
 from ringrift.node.runtime.clock import SystemClock
 from ringrift.node.runtime.disk import RealDisk
@@ -125,7 +125,7 @@ async def write(count: int, seconds: float) -> dict[str, bool]:
     for sync_ms in (0.0, SLOW_SYNC_MS):
         label = f"sync {sync_ms:.0f} ms slower" if sync_ms else "disk as it is"
         async with cluster(count, sync_ms=sync_ms) as made:
-            session = Proposer(made.board.gateway, SystemClock(), "bench", 1)
+            session = Proposer(made.board.leader_client, SystemClock(), "bench", 1)
             took: list[float] = []
             meter = Meter(made)
             async with meter.on():
@@ -145,7 +145,7 @@ async def write(count: int, seconds: float) -> dict[str, bool]:
 
 async def pour(made: Cluster, seconds: float) -> tuple[float, Meter]:
     """Write with 256 outstanding; return the commands in a second, and what that took."""
-    sessions = [Proposer(made.board.gateway, SystemClock(), f"bench{n}", 1) for n in range(8)]
+    sessions = [Proposer(made.board.leader_client, SystemClock(), f"bench{n}", 1) for n in range(8)]
     done, meter = 0, Meter(made)
     until = time.perf_counter() + seconds
 
@@ -233,7 +233,7 @@ async def claims(count: int, seconds: float) -> dict[str, bool]:
     for sync_ms in (0.0, SLOW_SYNC_MS):
         label = f"sync {sync_ms:.0f} ms slower" if sync_ms else "disk as it is"
         async with cluster(count, sync_ms=sync_ms) as made:
-            desk = Desk(made, Proposer(made.board.gateway, SystemClock(), "bench", 1))
+            desk = Desk(made, Proposer(made.board.leader_client, SystemClock(), "bench", 1))
             await desk.set_up()
             for slots, outstanding in ((1, 1), (1, 64), (64, 1), (256, 1)):
                 rate, meter = await desk.rate(slots, outstanding, seconds)
@@ -251,7 +251,7 @@ async def claims(count: int, seconds: float) -> dict[str, bool]:
 async def kill(count: int, times: int) -> dict[str, bool]:
     rng = random.Random(1)
     async with cluster(count) as made:
-        session = Proposer(made.board.gateway, SystemClock(), "bench", 1)
+        session = Proposer(made.board.leader_client, SystemClock(), "bench", 1)
         took: list[float] = []
         written = 0
         for _ in range(times):
@@ -311,8 +311,8 @@ class Client:
             began, due, count = time.perf_counter(), self.acknowledged, len(self.writes)
             while True:
                 try:
-                    index = await self._made.board.gateway.barrier()
-                    await follower.feed(index - 1).more()
+                    index = await self._made.board.leader_client.barrier()
+                    await follower.feed(index - 1).wait_for_entries()
                     break
                 except NotLeaderError:
                     await trio.sleep(0.05)
@@ -332,7 +332,7 @@ class Client:
 async def stall(count: int, times: int, timing: Profile) -> dict[str, bool]:
     changes: list[int] = []
     async with cluster(count, timing=timing) as made:
-        client = Client(made, Proposer(made.board.gateway, SystemClock(), "bench", 1))
+        client = Client(made, Proposer(made.board.leader_client, SystemClock(), "bench", 1))
         async with trio.open_nursery() as nursery:
             nursery.start_soon(client.write)
             nursery.start_soon(client.read)
@@ -375,7 +375,7 @@ async def endure(count: int, minutes: float, timing: Profile) -> dict[str, bool]
     async with cluster(count, timing=timing, loss=0.05) as made:
         with busy(os.cpu_count() or 2) as children:
             await trio.sleep(20)  # until the children play
-            client = Client(made, Proposer(made.board.gateway, SystemClock(), "bench", 1))
+            client = Client(made, Proposer(made.board.leader_client, SystemClock(), "bench", 1))
             pulses = Pulses(made, random.Random(secrets.randbits(64)))
             before, terms = await made.led(), made.follower.term
             async with trio.open_nursery() as nursery:
@@ -414,8 +414,8 @@ def settle(directory: Path, voters: tuple[str, ...]) -> int:
     parts = list(state.snapshot(INCARNATION))
     for name in voters:
         disk = RealDisk(directory / name / "log")
-        found(disk, INCARNATION, name, voters)
-        draft = Draft(disk, state.index)
+        bootstrap_storage(disk, INCARNATION, name, voters)
+        draft = SnapshotWriter(disk, state.index)
         for part in parts:
             draft.add(part)
         draft.commit()
@@ -437,7 +437,7 @@ async def snapshot(count: int, rate: float) -> dict[str, bool]:
 
 async def installed(made: Cluster, bystander: Process, rows: int, rate: float) -> dict[str, bool]:
     bounds: dict[str, bool] = {}
-    session = Proposer(made.board.gateway, SystemClock(), "bench", 1)
+    session = Proposer(made.board.leader_client, SystemClock(), "bench", 1)
 
     async def told(when: str, *whom: str) -> None:
         figures = {name: await made.children[name].ask("stats") for name in whom}

@@ -27,7 +27,7 @@ from ringrift.engine.rng import Rng, seed_rng, uniform
 from ringrift.engine.state import TURN, Row, Tables, new_state, tables_for
 from ringrift.train.data.replay import Referee, play_random_turns
 from ringrift.train.inference.evaluator import load_evaluator
-from ringrift.train.search.search import Budget, Decision, Evaluates, Search
+from ringrift.train.search.search import Budget, Decision, Search, SearchEvaluator
 
 SLOTS = 64
 FULL, CHEAP = Budget(32, 16), Budget(8, 8)
@@ -65,7 +65,7 @@ class Game:
 class Selfplay:
     """Endless games, decided as selfplay does, with nothing recorded."""
 
-    def __init__(self, tables: Tables, evaluator: Evaluates, *, symmetric: bool) -> None:
+    def __init__(self, tables: Tables, evaluator: SearchEvaluator, *, symmetric: bool) -> None:
         self.search = Search(
             tables, evaluator, slots=SLOTS, simulations=FULL.simulations, symmetric=symmetric
         )

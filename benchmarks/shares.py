@@ -23,7 +23,7 @@ from three import SMALL, START_S, learning
 
 from ringrift.client import Client, ClientError
 from ringrift.engine.config import Config
-from ringrift.train.stats.rating import bounds, histogram_of
+from ringrift.train.stats.rating import build_histogram, confidence_interval
 from ringrift.train.stats.results import read_raw
 from ringrift.wire.views import StatusView
 
@@ -79,7 +79,7 @@ def meet(out: Path, config: str, needs: Path, equal: Path, openings: int) -> str
     subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
     # With more than two seats a second match follows, in which the other one plays alone.
     blocks = read_raw(out / config / "matches.jsonl")[0].blocks
-    score, low, high = bounds(histogram_of(blocks, Config.parse(config).players))
+    score, low, high = confidence_interval(build_histogram(blocks, Config.parse(config).players))
     return f"{score:.1%} [{low:.1%}, {high:.1%}]"
 
 

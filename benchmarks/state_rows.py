@@ -17,7 +17,14 @@ import time
 from collections.abc import Callable
 from typing import TypeVar
 
-from ringrift.node.state.charter import MAX_LINES, MAX_SESSIONS, WINDOW, AuditLine, Kept, Session
+from ringrift.node.state.charter import (
+    MAX_LINES,
+    MAX_SESSIONS,
+    WINDOW,
+    AuditLine,
+    CachedResult,
+    Session,
+)
 from ringrift.node.state.commands import SetConfigMode, encode_command
 from ringrift.node.state.members import MAX_MEMBERS, Abilities, Boot, Member
 from ringrift.node.state.models import MAX_MODELS, Check, ConfigRow, Model, Verdict
@@ -107,19 +114,21 @@ def filled(scale: float) -> ClusterState:
         token = Token(role="node", member=None, created_at_ms=1_790_000_000_000, lifetime_s=900)
         state.tokens.rows[sha(number)] = token
     for number in range(1, count(MAX_SESSIONS) + 1):
-        kept = tuple(Kept(n, n, Done(f"selfplay #{n} is completed")) for n in range(1, 5))
+        kept = tuple(CachedResult(n, n, Done(f"selfplay #{n} is completed")) for n in range(1, 5))
         if number <= NODES:
-            kept = tuple(Kept(n, n, Done(f"selfplay #{n} is done")) for n in range(1, WINDOW + 1))
+            kept = tuple(
+                CachedResult(n, n, Done(f"selfplay #{n} is done")) for n in range(1, WINDOW + 1)
+            )
         owner = f"node-{number}"
         row = Session(id=number, owner=owner, boot=3, last_index=kept[-1].index, kept=kept)
         state.sessions.rows[number] = row
     for number in range(1, count(MAX_MODELS) + 1):
         state.models.rows[sha(number)] = model(number)
-        state.models.entered(state.models.rows[sha(number)])
+        state.models.index_row(state.models.rows[sha(number)])
     for number in range(count(MAX_SHARDS)):
         row = shard(number)
         state.shards.rows[row.facts.sha256] = row
-        state.shards.entered(row)
+        state.shards.index_row(row)
     for config in CONFIGS:
         own = [r.facts for r in state.shards.rows.values() if r.facts.config == config]
         state.shards.totals[config] = Totals(
@@ -135,11 +144,11 @@ def filled(scale: float) -> ClusterState:
     for number in range(1, items + 1):
         row = item(number, live=number > items - count(MAX_LIVE_ITEMS))
         state.work.rows[number] = row
-        state.work.entered(row)
+        state.work.index_row(row)
     for number in range(1, count(MAX_LINES) + 1):
         line = AuditLine(1_790_000_000_000, "alice", "cancel_work item=4711", "is cancelled", False)
         state.audit.rows[number] = line
-        state.audit.entered(number)
+        state.audit.index_row(number)
     state.index, state.term, state.voters = max(items, count(MAX_LINES)), 3, ("node-0",)
     return state
 
@@ -202,7 +211,7 @@ def loaded(chunks: list[bytes], watch: Stopwatch) -> ClusterState:
     loader = Loader(INCARNATION)
     for chunk in chunks:
         watch("load a chunk", lambda chunk=chunk: loader.feed(chunk))
-    return watch("take over", lambda: ClusterState.restored(loader))
+    return watch("take over", lambda: ClusterState.from_snapshot(loader))
 
 
 def worked_on(state: ClusterState, watch: Stopwatch) -> None:

@@ -19,7 +19,7 @@ from ringrift.engine.config import Config
 from ringrift.engine.heuristic import WEIGHTS, TurnPlayer, Weights
 from ringrift.engine.rng import seed_rng
 from ringrift.engine.state import tables_for
-from ringrift.train.base.context import seed_of
+from ringrift.train.base.context import derive_seed
 from ringrift.train.data.replay import Referee
 from ringrift.train.games.match import random_openings
 
@@ -58,7 +58,7 @@ def outcome(one: Weights, other: Weights, seed: int) -> float:
         for number, opening in enumerate(random_openings(t, seed, OPENINGS)):
             for seat in range(2):
                 seats = [Timed(players[(seat + q) % 2]) for q in range(2)]
-                rng = seed_rng(seed_of(seed, "game", number, seat))
+                rng = seed_rng(derive_seed(seed, "game", number, seat))
                 won = play(referee, opening.start, seats, rng)
                 total += 1 if won == seat else -1
                 games += 1
@@ -77,7 +77,7 @@ def main() -> None:
     half: list[np.ndarray] = []
     for number in range(asked.rounds):
         moved = steps * rng.choice([-1.0, 1.0], len(steps))
-        seed = seed_of(asked.seed, "round", number)
+        seed = derive_seed(asked.seed, "round", number)
         gained = outcome(weights_at(place + moved), weights_at(place - moved), seed)
         gain = LAST_GAIN + (GAIN - LAST_GAIN) * (1 - number / asked.rounds)
         place = place + gain * moved * gained

@@ -23,10 +23,10 @@ from pathlib import Path
 import msgspec
 
 from ringrift import __version__
-from ringrift.learn.events import Founded, Settings
+from ringrift.learn.events import RunCreated, Settings
 from ringrift.learn.journal import Journal, read_events
-from ringrift.learn.progress import Progress, progress_of
-from ringrift.train.stats.rating import Score, histogram_of
+from ringrift.learn.progress import Progress, replay_events
+from ringrift.train.stats.rating import Score, build_histogram
 from ringrift.train.stats.results import RatedPlayer, read_raw
 
 RINGRIFT = str(Path(sys.executable).parent / "ringrift")
@@ -63,7 +63,7 @@ class Run:
 
     def progress(self) -> Progress:
         journal = self.directory / "journal"
-        found = progress_of(read_events(journal.read_bytes(), str(journal))[0])
+        found = replay_events(read_events(journal.read_bytes(), str(journal))[0])
         assert found is not None
         return found
 
@@ -77,7 +77,7 @@ class Run:
 def learn(run: Run, config: str, minutes: float) -> None:
     journal = Journal(run.directory / "journal", time.sleep)
     if not journal.events:
-        journal.append(Founded(run.variant.settings(config, run.seed), __version__))
+        journal.append(RunCreated(run.variant.settings(config, run.seed), __version__))
     journal.close()
     if run.progress().settings != run.variant.settings(config, run.seed):
         sys.exit(f"{run.directory} holds a run of other settings; choose another --out or name.")
@@ -108,7 +108,7 @@ def scores(run: Run) -> dict[str, float]:
     found: dict[str, float] = {}
     for match in read_raw(run.directory / "results" / "matches.jsonl"):
         opponent = RatedPlayer.parse(match.others).who
-        share = Score(histogram_of(match.blocks, len(match.finals[0]))).score
+        share = Score(build_histogram(match.blocks, len(match.finals[0]))).score
         assert share is not None
         found[opponent if opponent in BASELINES else "first"] = share
     return found

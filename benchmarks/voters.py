@@ -34,16 +34,16 @@ from starlette.applications import Starlette
 from ringrift.node.net import certificates
 from ringrift.node.net import credentials as own
 from ringrift.node.net.leader_api import LeaderApi
-from ringrift.node.net.mesh import Contacts
+from ringrift.node.net.mesh import ConnectionPolicy
 from ringrift.node.net.peers import PeerRouter
-from ringrift.node.net.tls import PeerPort, TlsDial
-from ringrift.node.pipeline.expiry import LeaseTable, Patience
+from ringrift.node.net.tls import PeerPort, TlsDialer
+from ringrift.node.pipeline.expiry import LeaseTable, LeaseTimeouts
 from ringrift.node.raft.core import ChangeRefusedError
 from ringrift.node.raft.observer import Observer
 from ringrift.node.raft.replica import NotLeaderError
 from ringrift.node.raft.timing import TIMINGS, Profile
 from ringrift.node.raft.voter import Voter
-from ringrift.node.runtime.clock import InThreads, SystemClock
+from ringrift.node.runtime.clock import SystemClock, ThreadRunner
 from ringrift.node.runtime.disk import RealDisk
 from ringrift.node.state import commands as c
 from ringrift.wire import peer as p
@@ -155,10 +155,10 @@ def board_of(seat: Seat) -> tuple[PeerRouter, own.Credentials]:
         bytes.fromhex(INCARNATION),
         SystemClock(),
         TIMINGS[seat.timing],
-        Contacts(
-            TlsDial(lambda: contexts, lambda subject: True),
-            wanted=lambda: places,
-            admits=lambda peer: None,
+        ConnectionPolicy(
+            TlsDialer(lambda: contexts, lambda subject: True),
+            dial_targets=lambda: places,
+            check_peer=lambda peer: None,
         ),
     )
     return board, mine
@@ -217,7 +217,7 @@ class Office:
                 began = time.perf_counter()
                 heirs = [other for other in voter.voters if other != self._seat.name]
                 try:
-                    done = await voter.hand_over(random.choice(heirs))
+                    done = await voter.transfer_leadership(random.choice(heirs))
                 except (NotLeaderError, ChangeRefusedError):
                     done = False
                 return {"done": done, "ms": 1000 * (time.perf_counter() - began)}
@@ -231,22 +231,22 @@ async def serve(seat: Seat) -> None:
     voter = await Voter.open(
         disk,
         SystemClock(),
-        InThreads(1),
+        ThreadRunner(1),
         random.Random(secrets.randbits(64)),
         board,
         TIMINGS[seat.timing],
         node_id=seat.name,
-        incarnation=INCARNATION,
-        founders=tuple(sorted({seat.name, *seat.links})),
+        cluster_id=INCARNATION,
+        initial_voters=tuple(sorted({seat.name, *seat.links})),
     )
-    leases = LeaseTable(Patience(claim_s=30, session_s=600, overrun_s=60, unwanted_s=300))
+    leases = LeaseTable(LeaseTimeouts(claim_s=30, session_s=600, overrun_s=60, unclaimed_s=300))
     board.connect(voter, Api(voter, leases, SystemClock()))
     listener = socket.create_server(("127.0.0.1", port_of(seat.name)))
     door = PeerPort(
         listener,
         lambda: contexts,
         SystemClock(),
-        knows=lambda subject: True,
+        is_trusted=lambda subject: True,
         accept=board.mesh.accept,
         app=Starlette(),
     )
@@ -329,16 +329,16 @@ class Cluster:
         self.loss = loss
         self.children: dict[str, Process] = {}
         now = dt.datetime.now(dt.UTC)
-        first, _ = own.found("v1", now)
+        first, _ = own.create_cluster_credentials("v1", now)
         assert first.signer is not None
         for name in (*self.names, LOAD):
             key = certificates.new_key()
-            certificate = certificates.issue_node(first.signer, name, key.public_key(), now)
+            certificate = certificates.issue_certificate(first.signer, name, key.public_key(), now)
             chain = [certificate, first.signer.certificate]
             own.write(directory / name, own.Credentials(first.root, key, chain))
         self.board, _ = board_of(self.seat(LOAD))
         clock = SystemClock()
-        patience = TIMINGS[timing].patience
+        patience = TIMINGS[timing].leader_timeout
         self.follower = Observer(INCARNATION, clock, patience)
         self.board.connect(self.follower, None)
 

@@ -26,16 +26,20 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from ringrift.client import Client, ClientError
-from ringrift.node.data.placement import Keepers, StoredFile, superfluous
+from ringrift.node.data.placement import ReplicaPlacement, StoredFile, select_for_deletion
 from ringrift.node.lifecycle import backup
 from ringrift.node.pipeline import allocation, expiry
-from ringrift.node.pipeline.allocation import Allocation
-from ringrift.node.pipeline.evaluation import choose_generators, decide, evaluate
-from ringrift.node.pipeline.expiry import LeaseTable, Patience, evict
+from ringrift.node.pipeline.allocation import ShareAllocator
+from ringrift.node.pipeline.evaluation import (
+    choose_selfplay_models,
+    decide_promotions,
+    schedule_evaluations,
+)
+from ringrift.node.pipeline.expiry import LeaseTable, LeaseTimeouts, evict_finished_work
 from ringrift.node.pipeline.retirement import retire
-from ringrift.node.pipeline.selfplay import Populator, slots_of
-from ringrift.node.pipeline.training import slots_taken, trigger
-from ringrift.node.raft.autopilot import next_format
+from ringrift.node.pipeline.selfplay import Populator, count_active_slots
+from ringrift.node.pipeline.training import schedule_training, slots_required
+from ringrift.node.raft.autopilot import plan_format_upgrade
 from ringrift.node.runtime.settings import NodeSettings, PipelineSettings, PromotionSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import NEWEST
@@ -58,7 +62,9 @@ from ringrift.wire.raft import NO_SESSION, Entry
 CONFIGS = tuple(
     f"{b}_{n}p" for b in ("hex8", "square8", "square19", "hexagonal") for n in (2, 3, 4)
 )
-allocation.ITEM_S = 3_600.0  # time passes in steps that are longer than the usual ten minutes
+allocation.TARGET_ITEM_S = (
+    3_600.0  # time passes in steps that are longer than the usual ten minutes
+)
 KINDS = ("selfplay", "training", "evaluation")
 DAY_S, STEP_S = 86_400, 1_200
 SLOTS, VOTERS = 1, 5
@@ -101,9 +107,9 @@ class Year:
         self.numbers = itertools.count(1)
         self.ends: list[tuple[float, int, int, str]] = []
         self.strength: dict[str, float] = {}
-        self.leases = LeaseTable(Patience(2.5 * STEP_S, 10 * DAY_S, 3_600, 3_600))
+        self.leases = LeaseTable(LeaseTimeouts(2.5 * STEP_S, 10 * DAY_S, 3_600, 3_600))
         self.populator, self.turns = Populator(), itertools.count()
-        self.allocation = Allocation()
+        self.allocation = ShareAllocator()
         self.rounds: dict[str, float] = defaultdict(float)
         self.refused, self.lost = Counter[str](), 0
         for number in range(nodes):
@@ -172,7 +178,9 @@ class Year:
     def claim(self) -> None:
         away = self.away()
         for name in sorted(self.machines.keys() - away):
-            free = SLOTS - sum(slots_taken(it.kind, SLOTS) for it in self.state.work.of(name))
+            free = SLOTS - sum(
+                slots_required(it.kind, SLOTS) for it in self.state.work.claimed_by(name)
+            )
             if free > 0 and self.state.claimable(name, KINDS):
                 boot = self.machines[name].boot
                 claimed = self.do(name, c.ClaimWork(node=name, boot=boot, kinds=KINDS, slots=free))
@@ -206,7 +214,7 @@ class Year:
             for sha256, size in files:
                 self.machines[name].files[sha256] = StoredFile(sha256, size, self.now)
                 new.append((sha256, name))
-        keepers = Keepers.of(self.state, self.away())
+        keepers = ReplicaPlacement.from_state(self.state, self.away())
         self.copy([(sha256, [name]) for sha256, name in new], keepers)
 
     def outcome(self, name: str, item: Item, claim: int) -> tuple[Outcome, list[tuple[str, int]]]:
@@ -245,13 +253,17 @@ class Year:
     # Files: copies come at once, and what nothing needs goes once a day.
 
     def copy_files(self, files: Sequence[tuple[str, str, tuple[str, ...]]]) -> None:
-        keepers = Keepers.of(self.state, self.away())
+        keepers = ReplicaPlacement.from_state(self.state, self.away())
         self.copy(
-            [(sha256, list(holders)) for sha256, _, holders in files if keepers.missing(holders)],
+            [
+                (sha256, list(holders))
+                for sha256, _, holders in files
+                if keepers.count_missing(holders)
+            ],
             keepers,
         )
 
-    def copy(self, files: list[tuple[str, list[str]]], keepers: Keepers) -> None:
+    def copy(self, files: list[tuple[str, list[str]]], keepers: ReplicaPlacement) -> None:
         told: dict[str, list[str]] = defaultdict(list)
         for sha256, holders in files:
             original = next(
@@ -260,7 +272,7 @@ class Year:
             if original is None:
                 self.lost += 1
                 continue
-            for taker in keepers.takers(sha256, holders):
+            for taker in keepers.choose_targets(sha256, holders):
                 self.machines[taker].files[sha256] = original._replace(at_s=self.now)
                 told[taker].append(sha256)
         for taker, names in told.items():
@@ -273,7 +285,7 @@ class Year:
         needed = {file.sha256 for file in self.state.needed_files()}
         spare = NodeSettings().spare_file_bytes
         for machine in self.machines.values():
-            for gone in superfluous(machine.files.values(), needed, set(), spare, self.now):
+            for gone in select_for_deletion(machine.files.values(), needed, set(), spare, self.now):
                 del machine.files[gone]
         return max(sum(f.bytes for f in m.files.values()) for m in self.machines.values())
 
@@ -284,24 +296,27 @@ class Year:
         leases, term = self.leases, self.state.term
         wall_ms = START_MS + int(now * 1000)
         return [
-            ("format", lambda: next_format(state, away)),
-            ("populator", lambda: self.populate(slots_of(state, away), wall_ms)),
-            ("training-trigger", lambda: trigger(state, settings, away)),
+            ("format", lambda: plan_format_upgrade(state, away)),
+            ("populator", lambda: self.populate(count_active_slots(state, away), wall_ms)),
+            ("training-trigger", lambda: schedule_training(state, settings, away)),
             ("retirement", lambda: retire(state, settings, next(self.turns), wall_ms)),
-            ("evaluation", lambda: evaluate(state, settings)),
-            ("promotion", lambda: decide(state, PromotionSettings())),
-            ("generator", lambda: choose_generators(state, away)),
-            ("lost-champions", lambda: leases.lost_champions(term, state, away, now)),
-            ("claim-expiry", lambda: leases.ended_claims(term, state, now)),
-            ("reaper", lambda: leases.overdue_claims(term, state, now)),
-            ("releaser", lambda: leases.unwanted_work(term, state, now)),
-            ("session-expiry", lambda: leases.ended_sessions(term, state, now)),
-            (expiry.NAME, lambda: expiry.expired(state, wall_ms)),
-            ("eviction", lambda: evict(state, settings.terminal_retention_s, wall_ms)),
+            ("evaluation", lambda: schedule_evaluations(state, settings)),
+            ("promotion", lambda: decide_promotions(state, PromotionSettings())),
+            ("generator", lambda: choose_selfplay_models(state, away)),
+            ("lost-champions", lambda: leases.replace_lost_champions(term, state, away, now)),
+            ("claim-expiry", lambda: leases.expire_claims(term, state, now)),
+            ("reaper", lambda: leases.reap_claims(term, state, now)),
+            ("releaser", lambda: leases.relax_constraints(term, state, now)),
+            ("session-expiry", lambda: leases.expire_sessions(term, state, now)),
+            (expiry.NAME, lambda: expiry.expire_tokens(state, wall_ms)),
+            (
+                "eviction",
+                lambda: evict_finished_work(state, settings.terminal_retention_s, wall_ms),
+            ),
         ]
 
     def populate(self, slots: int, wall_ms: int) -> Sequence[c.Command]:
-        shares = self.allocation.now(self.state, self.settings, None, wall_ms)
+        shares = self.allocation.compute(self.state, self.settings, None, wall_ms)
         return self.populator.decide(self.state, self.settings, slots, shares)
 
     def lead(self) -> None:
@@ -309,7 +324,9 @@ class Year:
         all that this simulation has beside the state."""
         leader = self.state.voters[0]
         for name in sorted(self.machines.keys() - self.away()):
-            claims = [(it.id, it.claim.index) for it in self.state.work.of(name) if it.claim]
+            claims = [
+                (it.id, it.claim.index) for it in self.state.work.claimed_by(name) if it.claim
+            ]
             self.leases.renew(self.state.term, self.state, name, claims, self.now)
         for name, choose in self.controllers():
             gc.disable()
@@ -327,7 +344,7 @@ class Year:
         self.claim()
 
     def tell(self, day: int, fullest: int) -> None:
-        games = sum(self.state.shards.of(config).games for config in CONFIGS)
+        games = sum(self.state.shards.totals_for(config).games for config in CONFIGS)
         print(
             f"day {day:3}: {games:13,} games, {len(self.state.shards.rows):6,} shards and "
             f"{len(self.state.models.rows):5,} networks known, "

@@ -44,12 +44,12 @@ MAX_PORT: Final = 65_535
 NOT_MODIFIED = 304
 MAX_SOCKET_PATH_BYTES: Final = 107  # sun_path of Linux, less its final zero
 SOCKET_NAME: Final = "node.sock"
-STREAM_SILENCE_S: Final = 60.0
+STREAM_IDLE_TIMEOUT_S: Final = 60.0
 NODE_SCHEME: Final = "ringrift:"  # of the URI by which a certificate names a node
 
 _TIMEOUT = httpx.Timeout(5.0, connect=2.0)
 _JOIN_TIMEOUT = httpx.Timeout(15.0, connect=3.0)
-_STREAM_TIMEOUT = httpx.Timeout(5.0, connect=2.0, read=STREAM_SILENCE_S)
+_STREAM_TIMEOUT = httpx.Timeout(5.0, connect=2.0, read=STREAM_IDLE_TIMEOUT_S)
 _NOT_SENT = (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout, httpx.ProxyError)
 _RETRYABLE = (408, 429)
 _CERTIFICATE_TIME_ERRORS = (9, 10)  # OpenSSL: not yet valid, expired
@@ -88,7 +88,7 @@ class RefusedError(ClientError):
         self.status = status
 
 
-class UnreadableAnswerError(ClientError):
+class InvalidResponseError(ClientError):
     """The node answered with something this version cannot read."""
 
 
@@ -134,7 +134,7 @@ class Remote:
             ) from error
         return context
 
-    def why(self, error: BaseException) -> str | None:
+    def explain_tls_error(self, error: BaseException) -> str | None:
         """What was wrong with a connection that the other side answered; None when nobody did."""
         chain: BaseException | None = error
         while chain is not None:
@@ -146,14 +146,14 @@ class Remote:
             chain = chain.__cause__ or chain.__context__
         return None
 
-    def hung_up(self) -> str:
+    def explain_disconnect(self) -> str:
         """What it means when a node ends the connection in the middle of the handshake."""
         return (
             f"The node at {self} hung up: it takes no certificate that is expired or of another "
             f"cluster, and the one in {self.tls} may be; if so, {_JOIN_AGAIN}."
         )
 
-    def check(self, tls: Any) -> None:
+    def check_certificate(self, tls: Any) -> None:
         """Make sure that a verified certificate names a node; raises CredentialsError."""
         names = tls.getpeercert().get("subjectAltName", ()) if tls is not None else ()
         if not any(kind == "URI" and name.startswith(NODE_SCHEME) for kind, name in names):
@@ -163,30 +163,30 @@ class Remote:
 Address = Path | str | Remote
 
 
-def socket_of(data: Path) -> Path:
+def node_socket_path(data: Path) -> Path:
     """The Unix socket of the node that lives in this data directory."""
     return data / SOCKET_NAME
 
 
-def ask_to_join(token: Token, wish: JoinRequest, proxy: Proxy | None = None) -> JoinReply:
+def request_join(token: Token, wish: JoinRequest, proxy: Proxy | None = None) -> JoinReply:
     """Knock where the token says until a voter answers; see `wire.join`.
 
     Raises RefusedError with the cluster's own sentence, and NotRunningError when nobody answers.
     """
     context = tls_context()
     context.load_verify_locations(cadata=token.root)
-    urls = [url_of(place) for place in token.places]
+    urls = [peer_url(place) for place in token.places]
     return _ask_around(context, urls, "/join", msgspec.json.encode(wish), JoinReply, proxy)
 
 
-def url_of(place: Place) -> str:
+def peer_url(place: Place) -> str:
     """Where the peers' port of a node is."""
     return f"https://{place}"
 
 
-def ask_to_renew(remote: Remote, places: Sequence[Place], wish: RenewRequest) -> RenewReply:
+def request_renewal(remote: Remote, places: Sequence[Place], wish: RenewRequest) -> RenewReply:
     """Have credentials renewed, by the remote node or at other places; raises ClientError."""
-    urls = [remote.url, *map(url_of, places)]
+    urls = [remote.url, *map(peer_url, places)]
     return _ask_around(
         remote.context(), urls, "/renew", msgspec.json.encode(wish), RenewReply, remote.proxy
     )
@@ -249,7 +249,7 @@ class EventParser:
         """Take what arrived; return the events it completed. Raises UnreadableAnswerError."""
         *lines, self._rest = (self._rest + chunk).split(b"\n")
         if len(self._rest) > MAX_EVENT_BYTES:
-            raise UnreadableAnswerError(
+            raise InvalidResponseError(
                 f"An event of the node is longer than {MAX_EVENT_BYTES} bytes."
             )
         bodies = (line.rstrip(b"\r")[5:].strip() for line in lines if line.startswith(b"data:"))
@@ -263,7 +263,7 @@ def _decode(body: bytes | bytearray, kind: type[T]) -> T:
     try:
         return json_decoder(kind).decode(body)
     except _UNREADABLE as error:
-        raise UnreadableAnswerError(
+        raise InvalidResponseError(
             f"The node's answer is no {kind.__name__} of this version ({error}); "
             "run the same ringrift on both sides."
         ) from error
@@ -293,10 +293,10 @@ def _failure(error: httpx.TransportError, address: Address, path: str) -> Client
     if isinstance(error, httpx.ReadTimeout | httpx.WriteTimeout):
         return NotRunningError(f"The node at {address} took the call but did not answer in 5 s.")
     if isinstance(address, Remote):
-        if why := address.why(error):
+        if why := address.explain_tls_error(error):
             return ClientError(why)
         if not isinstance(error, httpx.ConnectError | httpx.ConnectTimeout):
-            return ClientError(address.hung_up())
+            return ClientError(address.explain_disconnect())
         return NotRunningError(
             f"No node answers at {address}; `ringrift members` says where nodes are."
         )
@@ -357,13 +357,15 @@ def _connection(address: Address) -> dict[str, Any]:
 
 def _check_peer(response: httpx.Response, address: Address) -> None:
     if isinstance(address, Remote):
-        address.check(response.extensions["network_stream"].get_extra_info("ssl_object"))
+        address.check_certificate(
+            response.extensions["network_stream"].get_extra_info("ssl_object")
+        )
 
 
 def _grow(body: bytearray, chunk: bytes) -> None:
     body += chunk
     if len(body) > MAX_BODY_BYTES:
-        raise UnreadableAnswerError(f"The node's answer is longer than {MAX_BODY_BYTES >> 20} MiB.")
+        raise InvalidResponseError(f"The node's answer is longer than {MAX_BODY_BYTES >> 20} MiB.")
 
 
 def _newest(limit: int, after: int | None) -> dict[str, int | str]:

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from ringrift.node.pipeline import evaluation
 from ringrift.node.runtime.settings import PromotionSettings
 from ringrift.node.state import commands as c
-from ringrift.node.state.formats import KNOWN_COPIES, SAFE_OPERATIONS
+from ringrift.node.state.formats import REPLICA_TRACKING, SAFE_OPERATIONS
 from ringrift.node.state.members import Abilities, Boot, Reach, Role
 from ringrift.node.state.models import Verdict
 from ringrift.node.state.results import Applied, Claimed, Queued, Result
@@ -27,7 +27,7 @@ from ringrift.node.state.work import (
 from ringrift.wire.raft import Entry
 
 CONFIG = "hex8_2p"
-INCARNATION = "ab" * 16
+CLUSTER_ID = "ab" * 16
 SELFPLAY = SelfplayWork(64, 32, 32, 32, 8, 8, 4, 0.25)
 SELFPLAY_DONE = SelfplayOutcome(games=64, decisions=900, seconds=12.5)
 
@@ -51,7 +51,7 @@ def training(shards: tuple[str, ...], parent: str | None = None, games: int = 0)
     )
 
 
-def trained(model: str) -> TrainingOutcome:
+def training_outcome(model: str) -> TrainingOutcome:
     return TrainingOutcome(
         model=model,
         bytes=1000,
@@ -92,14 +92,14 @@ def shard(number: int, *, games: int = 32, run: int | None = None, first: int = 
 ALL_KINDS: tuple[Kind, ...] = ("selfplay", "training", "evaluation")
 
 
-def able(
+def make_abilities(
     gpu: str | None = None, memory_bytes: int = 8 << 30, kinds: tuple[Kind, ...] = ALL_KINDS
 ) -> Abilities:
     """A node that does every kind of work, if not said here."""
     return Abilities(kinds=kinds, slots=4, cores=4, memory_bytes=memory_bytes, gpu=gpu)
 
 
-def life(
+def make_boot(
     boot: int = 1,
     *,
     supports: int = 1,
@@ -113,14 +113,16 @@ def life(
         nonce=f"{nonce:032x}",
         version="1",
         supports=supports,
-        abilities=abilities or able(),
+        abilities=abilities or make_abilities(),
         reach=reach or Reach(),
     )
 
 
-def joins(node: str, boot: int = 1, *, name: str | None = None, supports: int = 1) -> c.JoinMember:
+def join_command(
+    node: str, boot: int = 1, *, name: str | None = None, supports: int = 1
+) -> c.JoinMember:
     """A node says that it is up."""
-    return c.JoinMember(node=node, name=name or node, life=life(boot, supports=supports))
+    return c.JoinMember(node=node, name=name or node, life=make_boot(boot, supports=supports))
 
 
 class Ledger:
@@ -130,29 +132,29 @@ class Ledger:
     """
 
     def __init__(self) -> None:
-        self.later_ms = 0
+        self.clock_offset_ms = 0
         self.state = ClusterState()
         self.entries: list[Entry] = []
         self.seq = 0
 
     @staticmethod
-    def founded(agreed: int = 1) -> "Ledger":
+    def bootstrap(state_format: int = 1) -> "Ledger":
         """Session 1 open, node "n" a member in life 1, hex8_2p active: entries 1 to 3; then, by a
         fourth one, a later format of the state."""
         ledger = Ledger()
-        ledger.enter(0, 0, c.OpenSession(owner="n", boot=1))
-        ledger.do(replace(joins("n"), life=life(supports=agreed)))
+        ledger.submit(0, 0, c.OpenSession(owner="n", boot=1))
+        ledger.do(replace(join_command("n"), life=make_boot(supports=state_format)))
         ledger.do(c.SetConfigMode(config=CONFIG, mode="active", by="n"))
-        if agreed > 1:
-            ledger.do(c.RaiseFormat(format=agreed, by="n"))
+        if state_format > 1:
+            ledger.do(c.RaiseFormat(format=state_format, by="n"))
         return ledger
 
-    def enter(self, session: int, seq: int, command: c.Command) -> Result:
+    def submit(self, session: int, seq: int, command: c.Command) -> Result:
         return self._apply(session, seq, command).result
 
     def _apply(self, session: int, seq: int, command: c.Command) -> Applied:
         entry = Entry(
-            self.state.index + 1, 1, 1000 + self.later_ms + len(self.entries), session, seq,
+            self.state.index + 1, 1, 1000 + self.clock_offset_ms + len(self.entries), session, seq,
             c.encode_command(command),
         )  # fmt: skip
         self.entries.append(entry)
@@ -216,7 +218,7 @@ class Ledger:
         item = self.add(training((sha(first),), parent, games), priority=1000, config=config)
         claimed = self.claim()
         assert claimed.items == (item,)
-        outcome = replace(trained(sha(model)), state=state, **told)
+        outcome = replace(training_outcome(sha(model)), state=state, **told)
         self.do(c.CompleteWork(item=item, claim=claimed.claim, outcome=outcome))
         return sha(model)
 
@@ -228,7 +230,7 @@ class Ledger:
         self.do(c.CompleteWork(item=item, claim=claimed.claim, outcome=match(*histogram)))
 
 
-def wander(ledger: Ledger, rng: random.Random, steps: int) -> None:
+def apply_random_commands(ledger: Ledger, rng: random.Random, steps: int) -> None:
     """Apply `steps` plausible commands, right and wrong ones, drawn from the state as it stands."""
     for _ in range(steps):
         ledger.do(_wish(ledger, rng))
@@ -243,7 +245,7 @@ def _wish(ledger: Ledger, rng: random.Random) -> c.Command:
         item = rng.choice(claimed)
     row = state.work.rows.get(item)
     claim = row.claim.index if row is not None and row.claim is not None else rng.randint(1, 500)
-    models = [m.sha256 for m in state.models.of(CONFIG)] or [sha(7)]
+    models = [m.sha256 for m in state.models.for_config(CONFIG)] or [sha(7)]
     number = rng.randint(1, 60)
     shards = sorted(state.shards.rows) or [sha(number)]
     node = f"node-{rng.randint(1, 3)}"
@@ -256,7 +258,7 @@ def _wish(ledger: Ledger, rng: random.Random) -> c.Command:
         reason="drawn",
     )
     outcome = (
-        trained(sha(rng.randint(1, 40)))
+        training_outcome(sha(rng.randint(1, 40)))
         if row is not None and row.kind == "training"
         else match(*(rng.randint(1, 9) for _ in range(3)))
         if row is not None and row.kind == "evaluation"
@@ -265,7 +267,7 @@ def _wish(ledger: Ledger, rng: random.Random) -> c.Command:
     payload: Payload = rng.choice(
         [
             SELFPLAY,
-            training((rng.choice(shards),), None, state.shards.of(CONFIG).games),
+            training((rng.choice(shards),), None, state.shards.totals_for(CONFIG).games),
             EvaluationWork(rng.choice(models), rng.choice(["random-1", *models]), 20, 32),
         ]
     )
@@ -273,7 +275,7 @@ def _wish(ledger: Ledger, rng: random.Random) -> c.Command:
     newcomer = f"newcomer-{number % 5}"
     role: Role = rng.choice(["node", "voter", "operator", "viewer"])
     options: list[c.Command] = [
-        joins(node, boot + rng.randint(0, 1), supports=state.charter.agreed.format),
+        join_command(node, boot + rng.randint(0, 1), supports=state.charter.current.format),
         c.SetNodeMode(node=node, mode=rng.choice(["active", "active", "draining"]), by="n"),
         c.SetConfigMode(config=CONFIG, mode=rng.choice(["active", "active", "paused"]), by="n"),
         c.RestartNode(node=node, by="n"),
@@ -313,7 +315,7 @@ def _wish(ledger: Ledger, rng: random.Random) -> c.Command:
         c.Reject(config=CONFIG, model=rng.choice(models), verdict=verdict),
         c.ExpireSession(session=rng.randint(1, 500), last_index=rng.randint(1, 500)),
     ]
-    if state.charter.agreed.format >= KNOWN_COPIES:
+    if state.charter.current.format >= REPLICA_TRACKING:
         files = (rng.choice([*shards, *models]), rng.choice(shards))
         options += [
             c.ReportFiles(node=node, has=files),
@@ -325,10 +327,10 @@ def _wish(ledger: Ledger, rng: random.Random) -> c.Command:
             options.append(c.RetireShards(config=CONFIG, shards=files[1:]))
         if len(models) > 6:
             options.append(c.RetireModels(models=(rng.choice(models),)))
-    if state.charter.agreed.format >= SAFE_OPERATIONS:
+    if state.charter.current.format >= SAFE_OPERATIONS:
         champion = state.configs.rows[CONFIG].champion or sha(7)
         chosen = (rng.choice(shards), rng.choice(shards))
-        ephemeral = replace(life(boot, supports=state.charter.agreed.format), ephemeral=True)
+        ephemeral = replace(make_boot(boot, supports=state.charter.current.format), ephemeral=True)
         options += [
             c.RollBack(config=CONFIG, champion=champion, reason="drawn", by="n"),
             c.SetChampion(
@@ -347,21 +349,21 @@ def _wish(ledger: Ledger, rng: random.Random) -> c.Command:
     return rng.choices(options, weights)[0]
 
 
-def upgraded(*nodes: str) -> Ledger:
+def ledger_with_replica_tracking(*nodes: str) -> Ledger:
     """A state that knows who has which files, with these nodes besides "n"."""
-    ledger = Ledger.founded(agreed=3)
+    ledger = Ledger.bootstrap(state_format=3)
     for node in nodes:
-        ledger.do(joins(node, supports=3))
+        ledger.do(join_command(node, supports=3))
     return ledger
 
 
-def crowned(ledger: Ledger, model: str) -> None:
+def win_promotion(ledger: Ledger, model: str) -> None:
     """Cancel what is queued, then have a model win its matches and be promoted."""
     for item in list(ledger.state.work.rows.values()):
         if item.live:
             ledger.do(c.CancelWork(item=item.id, by="n"))
-    while due := evaluation.opponents_due(ledger.state, ledger.state.models.rows[model]):
+    while due := evaluation.remaining_opponents(ledger.state, ledger.state.models.rows[model]):
         ledger.record(model, due[0], 0, 0, 20)
-    (command,) = evaluation.decide(ledger.state, PromotionSettings())
+    (command,) = evaluation.decide_promotions(ledger.state, PromotionSettings())
     assert isinstance(command, c.Promote), command
     ledger.do(command)

@@ -15,8 +15,8 @@ from pathlib import Path
 
 import hypothesis
 import pytest
-from power_loss import PowerLoss, watching
-from replacing import Bounds, Instead
+from power_loss import PowerLoss, track_power_loss
+from replacing import ConstantPatcher, ObjectPatcher
 
 from ringrift.node.runtime.limits import usable_cores
 
@@ -47,10 +47,12 @@ def _computes(item: pytest.Item) -> bool:
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
     if _computes(item):
-        from ringrift.train.base.context import World
+        from ringrift.train.base.context import JobContext
         from ringrift.train.runner.precompile import ALL, compile_kernels
 
-        compile_kernels(World(time.monotonic, lambda line: None, lambda: False), time.sleep, ALL)
+        compile_kernels(
+            JobContext(time.monotonic, lambda line: None, lambda: False), time.sleep, ALL
+        )
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -69,15 +71,17 @@ def power(
     tmp_path: Path, tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
 ) -> Iterator[PowerLoss]:
     """Says what a loss of power would leave of the files that a test makes in `tmp_path`."""
-    with watching(tmp_path, tmp_path_factory.mktemp("left") / "copies", monkeypatch) as found:
+    with track_power_loss(
+        tmp_path, tmp_path_factory.mktemp("left") / "copies", monkeypatch
+    ) as found:
         yield found
 
 
 @pytest.fixture
-def bounds(monkeypatch: pytest.MonkeyPatch) -> Bounds:
-    return Bounds(monkeypatch)
+def bounds(monkeypatch: pytest.MonkeyPatch) -> ConstantPatcher:
+    return ConstantPatcher(monkeypatch)
 
 
 @pytest.fixture
-def instead(monkeypatch: pytest.MonkeyPatch) -> Instead:
-    return Instead(monkeypatch)
+def instead(monkeypatch: pytest.MonkeyPatch) -> ObjectPatcher:
+    return ObjectPatcher(monkeypatch)

@@ -7,20 +7,20 @@ class PowerCut(Exception):  # noqa: N818
     """The machine is gone; nothing more reaches the disk until it is started again."""
 
 
-class FusedDisk(MemoryDisk):
+class CrashingDisk(MemoryDisk):
     """Does `fuse` more changes, then raises PowerCut at each; None is no fuse.
 
     `steps` counts the changes that were done.
     """
 
-    fuse: int | None = None
+    crash_after: int | None = None
     steps: int = 0
 
     def _burn(self) -> None:
-        if self.fuse is not None:
-            if self.fuse == 0:
+        if self.crash_after is not None:
+            if self.crash_after == 0:
                 raise PowerCut
-            self.fuse -= 1
+            self.crash_after -= 1
         self.steps += 1
 
     def append(self, name: str, data: bytes) -> None:
@@ -48,5 +48,5 @@ class FusedDisk(MemoryDisk):
         super().fsync_dir()
 
     def crash(self) -> None:
-        self.fuse = None
+        self.crash_after = None
         super().crash()

@@ -11,19 +11,19 @@ from ringrift.wire.views import (
     DayView,
     EventView,
     FeedbackView,
-    Figure,
     HealthView,
     LoopView,
     MatchView,
     MemberView,
+    MetricValue,
     ModelStatus,
     ModelsView,
     ModelView,
     NodeView,
-    PartView,
     ProblemView,
     ProgressView,
     RatingView,
+    ScoreComponentView,
     SettingChangeView,
     SettingsView,
     SettingView,
@@ -75,7 +75,9 @@ LOOPS = (
 )
 
 
-def stage(name: str, state: StageState, reason: str, age: float | None, **of: Figure) -> StageView:
+def stage(
+    name: str, state: StageState, reason: str, age: float | None, **of: MetricValue
+) -> StageView:
     return StageView(name=name, state=state, reason=reason, last_done_age_s=age, figures=of)
 
 
@@ -256,8 +258,8 @@ PROBLEMS = (
 )
 
 
-def part(name: str, weight: float, value: float, reason: str) -> PartView:
-    return PartView(name=name, weight=weight, value=value, reason=reason)
+def part(name: str, weight: float, value: float, reason: str) -> ScoreComponentView:
+    return ScoreComponentView(name=name, weight=weight, value=value, reason=reason)
 
 
 HEALTH = HealthView(

@@ -24,10 +24,10 @@ class FakeNode(socketserver.ThreadingMixIn, socketserver.UnixStreamServer):
     def __init__(self, path: Path) -> None:
         super().__init__(str(path), _Handler)
         self.raw: dict[str, tuple[int, bytes]] = {}
-        self.asked: list[ActionRequest] = []
+        self.actions: list[ActionRequest] = []
         self.status = dashboard.STATUS
 
-    def answer(self, method: str, target: str, body: bytes) -> tuple[int, Any]:
+    def respond(self, method: str, target: str, body: bytes) -> tuple[int, Any]:
         url = urlsplit(target)
         query = parse_qs(url.query)
         match method, url.path:
@@ -49,7 +49,7 @@ class FakeNode(socketserver.ThreadingMixIn, socketserver.UnixStreamServer):
                 return 200, EventsView(events=found)
             case "POST", "/actions":
                 request = msgspec.json.decode(body, type=ActionRequest)
-                self.asked.append(request)
+                self.actions.append(request)
                 return 200, ActionReply(index=1874, text="done as asked")
             case _:
                 return 404, ErrorView(error=f"{method} {url.path} is no route.")
@@ -77,7 +77,7 @@ class _Handler(BaseHTTPRequestHandler):
         if self.path in self.server.raw:
             status, answer = self.server.raw[self.path]
         else:
-            status, view = self.server.answer(self.command, self.path, body)
+            status, view = self.server.respond(self.command, self.path, body)
             answer = msgspec.json.encode(view)
         self.send_response(status)
         self.send_header("content-length", str(len(answer)))

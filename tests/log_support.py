@@ -2,16 +2,16 @@
 
 import random
 
-from cluster_support import INCARNATION
+from cluster_support import CLUSTER_ID
 
 from ringrift.node.raft.log import Log
 from ringrift.node.sim.disk import MemoryDisk
 from ringrift.wire.raft import Entry
 
-CLUSTER = bytes.fromhex(INCARNATION)
+CLUSTER = bytes.fromhex(CLUSTER_ID)
 
 
-def entry(index: int, term: int = 1, size: int = 20) -> Entry:
+def make_entry(index: int, term: int = 1, size: int = 20) -> Entry:
     return Entry(index, term, 1_700_000_000_000 + index, 1, index, bytes([index % 251]) * size)
 
 
@@ -19,11 +19,11 @@ def recover(disk: MemoryDisk, sealed: int = 0, segment_bytes: int = 400) -> Log:
     return Log.recover(disk, CLUSTER, sealed=sealed, segment_bytes=segment_bytes)
 
 
-def written(batches: list[int], seed: int = 0, segment_bytes: int = 400) -> MemoryDisk:
+def write_log(batches: list[int], seed: int = 0, segment_bytes: int = 400) -> MemoryDisk:
     """A disk with a log of synced batches of those sizes."""
     disk = MemoryDisk(random.Random(seed))
     log = recover(disk, segment_bytes=segment_bytes)
     for size in batches:
-        log.append([entry(log.last_index + 1 + i) for i in range(size)])
+        log.append([make_entry(log.last_index + 1 + i) for i in range(size)])
         log.sync()
     return disk

@@ -3,8 +3,8 @@
 import trio
 from cluster_support import Ledger, sha
 
-from ringrift.node.api.actions import Operators
-from ringrift.node.raft.replica import Proposed
+from ringrift.node.api.actions import ActionHandler
+from ringrift.node.raft.replica import CommitResult
 from ringrift.node.runtime.clock import SystemClock
 from ringrift.node.runtime.settings import Settings
 
@@ -17,13 +17,13 @@ def perform(ledger: Ledger, request, *, missing=(), profile=PROFILE):
 
     async def propose(command):
         result = ledger.do(command)
-        return Proposed(ledger.state.index, result)
+        return CommitResult(ledger.state.index, result)
 
     async def size_of(sha256):
         return None if sha256 in missing else 5000
 
     async def run():
-        handler = Operators(
+        handler = ActionHandler(
             lambda: ledger.state,
             propose,
             lambda: (1, "n"),

@@ -53,16 +53,16 @@ class PowerLoss:
         for node in self._nodes.values():
             self._sync(node)
 
-    def left(self) -> Path:
+    def copy_durable_state(self) -> Path:
         """A copy of the directory, of which nothing but what was synced has survived."""
         self._look()
         return self._lay(_tree(self._root, "no names"))
 
-    def moments(self, *crashes: str) -> list[Path]:
+    def copy_crash_states(self, *crashes: str) -> list[Path]:
         """Copies of what these crashes (or any) would have left at each moment, in order."""
         return [self._lay(tree) for crash in crashes or CRASHES for tree in self._moments[crash]]
 
-    def around(self, real: Callable[..., object]) -> Callable[..., object]:
+    def wrap_syscall(self, real: Callable[..., object]) -> Callable[..., object]:
         """A call of the operating system that is followed here."""
 
         def followed(*arguments: object, **named: object) -> object:
@@ -148,10 +148,10 @@ def _write(directory: Path, tree: Tree) -> None:
 
 
 @contextmanager
-def watching(root: Path, copies: Path, patch: pytest.MonkeyPatch) -> Iterator[PowerLoss]:
+def track_power_loss(root: Path, copies: Path, patch: pytest.MonkeyPatch) -> Iterator[PowerLoss]:
     """Follow all that changes below `root` while the context lasts."""
     power = PowerLoss(root, copies)
     with patch.context() as patched:
         for name in ("fsync", "rename", "replace", "link", "unlink", "rmdir"):
-            patched.setattr(os, name, power.around(getattr(os, name)))
+            patched.setattr(os, name, power.wrap_syscall(getattr(os, name)))
         yield power

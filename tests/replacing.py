@@ -13,7 +13,7 @@ def _modules() -> list[ModuleType]:
     return [module for name, module in sys.modules.items() if name.startswith("ringrift.")]
 
 
-class Bounds:
+class ConstantPatcher:
     """bounds(MAX_MEMBERS=4) lasts until the end of the test."""
 
     def __init__(self, patch: pytest.MonkeyPatch) -> None:
@@ -27,7 +27,7 @@ class Bounds:
                 self._patch.setattr(module, name, value)
 
 
-class Instead:
+class ObjectPatcher:
     """instead(load_evaluator, other) lasts until the end of the test."""
 
     def __init__(self, patch: pytest.MonkeyPatch) -> None:

@@ -3,18 +3,18 @@
 import random
 
 from ringrift.node.raft.timing import TIMINGS
-from ringrift.node.raft.voter import Limits, Nowhere, Voter
-from ringrift.node.runtime.clock import Blocking, Clock
+from ringrift.node.raft.voter import Limits, NullTransport, Voter
+from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.disk import Disk
 
 
-async def alone(
+async def open_single_voter(
     disk: Disk,
     clock: Clock,
-    io: Blocking,
+    io: BlockingRunner,
     *,
     node_id: str,
-    incarnation: str,
+    cluster_id: str,
     limits: Limits | None = None,
 ) -> Voter:
     """Open the sole voter of a directory, founding its cluster there when it is empty."""
@@ -23,10 +23,10 @@ async def alone(
         clock,
         io,
         random.Random(1),
-        Nowhere(),
+        NullTransport(),
         TIMINGS["local"],
         node_id=node_id,
-        incarnation=incarnation,
-        founders=(node_id,),
+        cluster_id=cluster_id,
+        initial_voters=(node_id,),
         limits=limits,
     )

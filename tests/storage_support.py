@@ -3,63 +3,67 @@
 import random
 
 import pytest
-from cluster_support import INCARNATION
-from crashing_disk import FusedDisk
+from cluster_support import CLUSTER_ID
+from crashing_disk import CrashingDisk
 
 from ringrift.node.raft.log import LogCorruptError
 from ringrift.node.raft.ready import HardState, Ready
-from ringrift.node.raft.storage import Recovered, Storage, found_empty
+from ringrift.node.raft.storage import RecoveredState, Storage, bootstrap_empty_storage
 from ringrift.node.sim.disk import MemoryDisk
 from ringrift.node.state.commands import NoOp, encode_command
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.raft import Entry, Voters
 
 VOTERS = ("a", "b", "c")
-BLANK = encode_command(NoOp())
+NOOP_COMMAND = encode_command(NoOp())
 
 
-def disk_of(seed: int = 0) -> FusedDisk:
-    return FusedDisk(random.Random(seed))
+def make_disk(seed: int = 0) -> CrashingDisk:
+    return CrashingDisk(random.Random(seed))
 
 
-def recover(disk: MemoryDisk, segment_bytes: int = 400) -> tuple[Storage, Recovered]:
-    return Storage.recover(disk, INCARNATION, "a", segment_bytes)
+def recover(disk: MemoryDisk, segment_bytes: int = 400) -> tuple[Storage, RecoveredState]:
+    return Storage.recover(disk, CLUSTER_ID, "a", segment_bytes)
 
 
-def joined(seed: int = 0, segment_bytes: int = 400) -> tuple[FusedDisk, Storage]:
+def make_empty_storage(seed: int = 0, segment_bytes: int = 400) -> tuple[CrashingDisk, Storage]:
     """A member that knows nothing yet."""
-    disk = disk_of(seed)
-    found_empty(disk, INCARNATION, "a")
+    disk = make_disk(seed)
+    bootstrap_empty_storage(disk, CLUSTER_ID, "a")
     return disk, recover(disk, segment_bytes)[0]
 
 
-def entries(first: int, last: int, term: int = 1, size: int = 30) -> tuple[Entry, ...]:
-    return tuple(Entry(i, term, i, 0, 0, BLANK + bytes(size)) for i in range(first, last + 1))
+def make_entries(first: int, last: int, term: int = 1, size: int = 30) -> tuple[Entry, ...]:
+    return tuple(
+        Entry(i, term, i, 0, 0, NOOP_COMMAND + bytes(size)) for i in range(first, last + 1)
+    )
 
 
-def written(last: int, seed: int = 0, segment_bytes: int = 400) -> tuple[FusedDisk, Storage]:
+def make_storage(
+    last: int, seed: int = 0, segment_bytes: int = 400
+) -> tuple[CrashingDisk, Storage]:
     """A member with synced entries 1 to `last` of term 1, in many segments."""
-    disk, storage = joined(seed, segment_bytes)
+    disk, storage = make_empty_storage(seed, segment_bytes)
     storage.write(Ready(1, HardState(1, "a")))
     for index in range(1, last + 1):
-        storage.write(Ready(2, entries=entries(index, index)))
+        storage.write(Ready(2, entries=make_entries(index, index)))
         storage.sync()
     return disk, storage
 
 
-def picture(index: int, term: int = 1, voters: Voters = VOTERS) -> list[bytes]:
+def make_snapshot(index: int, term: int = 1, voters: Voters = VOTERS) -> list[bytes]:
     state = ClusterState()
     state.index, state.term, state.voters = index, term, voters
-    return list(state.snapshot(INCARNATION))
+    return list(state.snapshot(CLUSTER_ID))
 
 
-def store(storage: Storage, index: int, term: int = 1) -> None:
-    chunks = picture(index, term)
+def store_snapshot(storage: Storage, index: int, term: int = 1) -> None:
+    chunks = make_snapshot(index, term)
     for number, chunk in enumerate(chunks):
-        assert storage.store(index, number, chunk, final=number == len(chunks) - 1)
+        assert storage.store_chunk(index, number, chunk, final=number == len(chunks) - 1)
 
 
-def refusal(disk: MemoryDisk, incarnation: str = INCARNATION, node: str = "a") -> str:
+def expect_recovery_error(disk: MemoryDisk, incarnation: str = CLUSTER_ID, node: str = "a") -> str:
     before = {name: disk.read(name) for name in disk.names()}
     with pytest.raises(LogCorruptError) as refused:
         Storage.recover(disk, incarnation, node, 400)

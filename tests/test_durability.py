@@ -21,17 +21,17 @@ SHA256 = hashlib.sha256(CONTENT).hexdigest()
 @pytest.mark.parametrize("how", ["take", "adopt"])
 def test_a_blob_in_the_store(tmp_path: Path, power: PowerLoss, how: str) -> None:
     store = BlobStore(tmp_path / "blobs")
-    source = store.arriving(SHA256)
+    source = store.new_incoming_path(SHA256)
     source.write_bytes(CONTENT)
     # As a life leaves it that is killed before it has synced what it made.
     store.path(SHA256).parent.mkdir()
     if how == "take":
-        store.take(source, SHA256, len(CONTENT))
+        store.add(source, SHA256, len(CONTENT))
     else:
-        store.adopt(source, SHA256)
-    assert BlobStore(power.left() / "blobs").verify(SHA256).read_bytes() == CONTENT
+        store.commit(source, SHA256)
+    assert BlobStore(power.copy_durable_state() / "blobs").verify(SHA256).read_bytes() == CONTENT
     # At no moment does something else lie under its name.
-    for cut in power.moments():
+    for cut in power.copy_crash_states():
         found = BlobStore(cut / "blobs")
         assert not found.has(SHA256) or found.verify(SHA256)
 
@@ -39,9 +39,9 @@ def test_a_blob_in_the_store(tmp_path: Path, power: PowerLoss, how: str) -> None
 def test_unfinished_games_once_and_never_twice(tmp_path: Path, power: PowerLoss) -> None:
     path = tmp_path / "kept" / "carry"
     batch.write_carry(path, "hex8_2p", [])
-    assert batch.read_carry(power.left() / "kept" / "carry", "hex8_2p") == []
+    assert batch.read_carry(power.copy_durable_state() / "kept" / "carry", "hex8_2p") == []
     batch.remove_carry(path)
-    assert list((power.left() / "kept").iterdir()) == []
+    assert list((power.copy_durable_state() / "kept").iterdir()) == []
 
 
 def test_credentials_and_their_renewal(tmp_path: Path, power: PowerLoss) -> None:
@@ -49,21 +49,21 @@ def test_credentials_and_their_renewal(tmp_path: Path, power: PowerLoss) -> None
         found = credentials.read(data / "tls")
         return found and found.chain
 
-    first, _ = credentials.found("v", NOW)
+    first, _ = credentials.create_cluster_credentials("v", NOW)
     credentials.write(tmp_path / "data" / "tls", first)
-    assert chain(power.left() / "data") == first.chain
+    assert chain(power.copy_durable_state() / "data") == first.chain
     assert first.signer is not None
-    later = certificates.issue_node(
+    later = certificates.issue_certificate(
         first.signer, "v", first.key.public_key(), NOW + dt.timedelta(days=20)
     )
-    second = first.renewed(certificates.pem_of(later, first.signer.certificate))
+    second = first.with_chain(certificates.encode_certificates(later, first.signer.certificate))
     credentials.write(tmp_path / "data" / "tls", second)
-    assert chain(power.left() / "data") == second.chain
-    for cut in power.moments():
+    assert chain(power.copy_durable_state() / "data") == second.chain
+    for cut in power.copy_crash_states():
         assert chain(cut / "data") in (None, first.chain, second.chain)
 
 
 def test_a_file_that_is_named_by_its_hash(tmp_path: Path, power: PowerLoss) -> None:
     made = artifacts.write_artifact(tmp_path / "models", "weights", lambda out: out.write(CONTENT))
-    left = power.left() / made.path.relative_to(tmp_path)
+    left = power.copy_durable_state() / made.path.relative_to(tmp_path)
     assert artifacts.read_artifact(left, SHA256) == CONTENT

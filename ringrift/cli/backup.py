@@ -11,19 +11,19 @@ from typing import TYPE_CHECKING, Annotated
 
 from cyclopts import App, Parameter
 
-from ringrift.cli.proxy import proxy_of
+from ringrift.cli.proxy import resolve_proxy
 from ringrift.cli.target import (
     DEFAULT_PROFILE,
-    HERE,
+    LOCAL_NODE,
     AsJson,
     DataDirectory,
     Profile,
     Target,
-    client_of,
-    directory_of,
     fail,
     flag,
+    open_client,
     print_json,
+    resolve_directory,
 )
 from ringrift.wire.backup import BackupRequest, BackupView
 from ringrift.wire.text import printable
@@ -57,7 +57,7 @@ def now(
         bool, flag("Start a new backup in a destination that lost its contents.")
     ] = False,
     as_json: AsJson = False,
-    target: Target = HERE,
+    target: Target = LOCAL_NODE,
 ) -> None:
     """Back up a running node and wait for the result. Exits 1 unless the backup is complete."""
     with _backup_client(target) as client:
@@ -77,7 +77,7 @@ def now(
 
 
 @app.command
-def status(*, as_json: AsJson = False, target: Target = HERE) -> None:
+def status(*, as_json: AsJson = False, target: Target = LOCAL_NODE) -> None:
     """Show a running node's backup status. Exits 1 unless its last backup was complete."""
     with _backup_client(target) as client:
         _report(client.backup(), as_json)
@@ -190,7 +190,7 @@ def backup_errors() -> Generator[None]:
 def _backup_client(target: Target) -> Generator["Client"]:
     from ringrift.client import RefusedError
 
-    with client_of(target) as client:
+    with open_client(target) as client:
         try:
             yield client
         except RefusedError as error:
@@ -204,14 +204,14 @@ def _open(
 ) -> tuple["Repository", str | None]:
     from ringrift.node.data.backup.location import find_backup
     from ringrift.node.data.backup.receipt import last_location
-    from ringrift.node.runtime.directory import NodePaths, kept_profile
+    from ringrift.node.runtime.directory import NodePaths, read_profile_name
     from ringrift.node.runtime.profile import load_settings
     from ringrift.node.runtime.settings import SettingsError
 
     if place is None:
-        directory = directory_of(profile, data)
+        directory = resolve_directory(profile, data)
         if profile == DEFAULT_PROFILE:
-            profile = kept_profile(NodePaths(directory)) or profile
+            profile = read_profile_name(NodePaths(directory)) or profile
         try:
             settings = load_settings(profile, os.environ).backup
         except SettingsError as error:
@@ -220,7 +220,7 @@ def _open(
         machine_role = machine_role or settings.machine_role
         if place is None:
             fail("No backup is configured. Pass a backup directory or s3://BUCKET/PREFIX.", 2)
-    return find_backup(place, os.environ, machine_role=machine_role, proxy=proxy_of(profile))
+    return find_backup(place, os.environ, machine_role=machine_role, proxy=resolve_proxy(profile))
 
 
 def _report(view: BackupView, as_json: bool) -> None:

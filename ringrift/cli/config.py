@@ -7,16 +7,16 @@ from typing import Annotated
 import msgspec
 from cyclopts import App, Parameter
 
-from ringrift.cli.steer import act, require_upgraded_node
-from ringrift.cli.target import HERE, AsJson, Profile, Target, client_of, fail, print_json
+from ringrift.cli.steer import require_upgraded_node, submit_action
+from ringrift.cli.target import LOCAL_NODE, AsJson, Profile, Target, fail, open_client, print_json
 from ringrift.tui import text
 from ringrift.tui.cluster import names
 from ringrift.tui.columns import lines
 from ringrift.tui.settings import NO_BEFORE, NO_HISTORY, changes
 from ringrift.wire.actions import ShareSettings
 from ringrift.wire.views import (
+    FEEDBACK_SETTING,
     FROM_PROFILE,
-    SWITCH,
     FeedbackName,
     FeedbackView,
     SettingsView,
@@ -27,9 +27,9 @@ app = App(name="config")
 
 
 @app.command
-def show(*, target: Target = HERE, as_json: AsJson = False) -> None:
+def show(*, target: Target = LOCAL_NODE, as_json: AsJson = False) -> None:
     """Show what the cluster goes by, and who decided it; docs/settings.md says what each means."""
-    with client_of(target) as client:
+    with open_client(target) as client:
         view = client.settings()
     if as_json:
         print_json(view)
@@ -44,7 +44,7 @@ def show(*, target: Target = HERE, as_json: AsJson = False) -> None:
 @app.command(name="set")
 def set_values(
     *settings: Annotated[str, Parameter(help="Such as pipeline.learning_rate=0.002.")],
-    target: Target = HERE,
+    target: Target = LOCAL_NODE,
 ) -> None:
     """Have the whole cluster go by other values, from now on and whoever leads."""
     if not settings:
@@ -53,14 +53,14 @@ def set_values(
 
 
 @app.command(name="import")
-def import_profile(profile: Profile, /, *, target: Target = HERE) -> None:
+def import_profile(profile: Profile, /, *, target: Target = LOCAL_NODE) -> None:
     """Have the whole cluster go by what a profile sets in [pipeline] and [promotion]."""
     from ringrift.node.pipeline.shared import shared_values
-    from ringrift.node.runtime.profile import fields_given, load_settings
+    from ringrift.node.runtime.profile import load_settings, read_setting_origins
     from ringrift.node.runtime.settings import SettingsError
 
     try:
-        given = fields_given(profile)
+        given = read_setting_origins(profile)
         values = {n: value for n, value in shared_values(load_settings(profile, {})) if n in given}
     except SettingsError as error:
         fail(str(error), 2)
@@ -73,9 +73,9 @@ SettingName = Annotated[str, Parameter(help="Such as pipeline.learning_rate.")]
 
 
 @app.command
-def undo(name: SettingName, /, *, target: Target = HERE) -> None:
+def undo(name: SettingName, /, *, target: Target = LOCAL_NODE) -> None:
     """Give a setting the value that it had before."""
-    with client_of(target) as client:
+    with open_client(target) as client:
         (setting,) = _named(client.settings(), name)
     if setting.undo_value is None:
         fail(NO_BEFORE.format(setting.name), 1)
@@ -83,7 +83,7 @@ def undo(name: SettingName, /, *, target: Target = HERE) -> None:
 
 
 @app.command
-def unset(*settings: SettingName, target: Target = HERE) -> None:
+def unset(*settings: SettingName, target: Target = LOCAL_NODE) -> None:
     """Return settings to their profile values.
 
     A single node follows its profile again, including later edits. A cluster of several machines
@@ -92,19 +92,19 @@ def unset(*settings: SettingName, target: Target = HERE) -> None:
     if not settings:
         fail("Expected at least one setting, such as pipeline.learning_rate", 2)
     require_upgraded_node(target)
-    with client_of(target) as client:
+    with open_client(target) as client:
         view = client.settings()
     _share(target, {each.name: FROM_PROFILE for name in settings for each in _named(view, name)})
 
 
 @app.command
 def history(
-    name: SettingName | None = None, /, *, target: Target = HERE, as_json: AsJson = False
+    name: SettingName | None = None, /, *, target: Target = LOCAL_NODE, as_json: AsJson = False
 ) -> None:
     """Show who gave a setting which value when, newest first; all settings, if none is named."""
     from ringrift.tui.run import text_width
 
-    with client_of(target) as client:
+    with open_client(target) as client:
         view, called = client.settings(), names(client.status())
     settings = view.settings if name is None else _named(view, name)
     if any(setting.history is None for setting in settings):
@@ -124,13 +124,13 @@ def _named(view: SettingsView, name: str) -> tuple[SettingView, ...]:
 
 
 def _share(target: Target, values: dict[str, str]) -> None:
-    act(target, ShareSettings(values=tuple(values.items())))
+    submit_action(target, ShareSettings(values=tuple(values.items())))
 
 
 def _parsed(given: str) -> tuple[str, str]:
     """The name and the JSON of `section.field=value`, which is read as a variable would be."""
     from ringrift.node.pipeline.shared import shared_values
-    from ringrift.node.runtime.profile import value_of
+    from ringrift.node.runtime.profile import parse_setting_value
     from ringrift.node.runtime.settings import Settings, SettingsError
 
     name, equals, value = given.partition("=")
@@ -142,7 +142,7 @@ def _parsed(given: str) -> tuple[str, str]:
         fail(f"There is no setting {name!r} of a cluster{_nearest(name, known)}", 2)
     try:
         section, _, field = name.partition(".")
-        return name, msgspec.json.encode(value_of(section, field, value)).decode()
+        return name, msgspec.json.encode(parse_setting_value(section, field, value)).decode()
     except SettingsError as error:
         fail(f"{name}: {str(error).partition('] ')[2].partition(': ')[2]}", 2)
 
@@ -157,9 +157,9 @@ LoopName = Annotated[FeedbackName, Parameter(help="A loop of feedback.")]
 
 
 @feedback.default
-def show_feedback(*, target: Target = HERE, as_json: AsJson = False) -> None:
+def show_feedback(*, target: Target = LOCAL_NODE, as_json: AsJson = False) -> None:
     """Show what each loop measures of each configuration, and what it does about it."""
-    with client_of(target) as client:
+    with open_client(target) as client:
         status = client.status()
     found, called = status.feedback, names(status)
     if found is None:
@@ -194,12 +194,12 @@ def _by(row: FeedbackView, called: Mapping[str, str]) -> str:
 
 
 @feedback.command
-def on(name: LoopName, /, *, target: Target = HERE) -> None:
+def on(name: LoopName, /, *, target: Target = LOCAL_NODE) -> None:
     """Let a loop do what it says, in the whole cluster."""
-    _share(target, {SWITCH.format(name): "true"})
+    _share(target, {FEEDBACK_SETTING.format(name): "true"})
 
 
 @feedback.command
-def off(name: LoopName, /, *, target: Target = HERE) -> None:
+def off(name: LoopName, /, *, target: Target = LOCAL_NODE) -> None:
     """Have a loop do nothing, in the whole cluster; it still says what it would do."""
-    _share(target, {SWITCH.format(name): "false"})
+    _share(target, {FEEDBACK_SETTING.format(name): "false"})

@@ -129,23 +129,23 @@ def show(state: str, *, legal: bool = False) -> None:
     """
     from ringrift.engine.config import EngineError
     from ringrift.engine.kernels import new_scratch
-    from ringrift.engine.notation import legal_texts, parse_state
-    from ringrift.engine.terminal.board import Position, picture, plain, written
-    from ringrift.engine.terminal.session import ask
-    from ringrift.engine.terminal.textfile import as_typed
+    from ringrift.engine.notation import format_legal_moves, parse_state
+    from ringrift.engine.terminal.board import Position, render_position, to_ansi, to_plain_text
+    from ringrift.engine.terminal.session import build_prompt
+    from ringrift.engine.terminal.textfile import normalize_input
 
-    state = "".join(as_typed(state).split())
+    state = "".join(normalize_input(state).split())
     try:
         tables, row = parse_state(state)
     except EngineError as error:
         fail(str(error), 2)
     coloured = sys.stdout.isatty() and not os.environ.get("NO_COLOR")
     columns = shutil.get_terminal_size((120, 40)).columns
-    for line in picture(state, tables, ("",) * tables.players, columns):
-        print(written(line, True) if coloured else plain(line))
-    choices, p = list(legal_texts(tables, row, new_scratch(tables))), Position.read(state)
+    for line in render_position(state, tables, ("",) * tables.players, columns):
+        print(to_ansi(line, True) if coloured else to_plain_text(line))
+    choices, p = list(format_legal_moves(tables, row, new_scratch(tables))), Position.read(state)
     if choices:
-        print(f"seat {p.seat}, {p.phase}: {ask(p.phase, p.pending, choices)}")
+        print(f"seat {p.seat}, {p.phase}: {build_prompt(p.phase, p.pending, choices)}")
     else:
         print(f"over: seat {p.winner} won")
     print(f"{len(choices)} legal choices")
@@ -174,9 +174,9 @@ def play(
         fail("--load brings its own --config and --swap; leave them out.", 2)
     announce_compilation()
     from ringrift.engine.config import EngineError
-    from ringrift.engine.terminal.screen import by_lines, on_screen
+    from ringrift.engine.terminal.screen import run_full_screen, run_line_mode
     from ringrift.engine.terminal.session import Session, parse_seats
-    from ringrift.engine.terminal.textfile import typed_lines
+    from ringrift.engine.terminal.textfile import read_input_lines
     from ringrift.engine.terminal.trace import Trace, new_start
     from ringrift.engine.terminal.trace import load as load_trace
 
@@ -199,17 +199,17 @@ def play(
     if load is not None:
         session.own_files.add(load.resolve())
     if sys.stdin.isatty() and sys.stdout.isatty():
-        on_screen(session, not os.environ.get("NO_COLOR"))
+        run_full_screen(session, not os.environ.get("NO_COLOR"))
     else:
         try:
-            by_lines(session, map(printable, typed_lines(sys.stdin.buffer)), sys.stdout)
+            run_line_mode(session, map(printable, read_input_lines(sys.stdin.buffer)), sys.stdout)
         except UnsuitableFileError as error:
             fail(f"Cannot read moves from standard input: {error}", 2)
 
 
 def announce_compilation() -> None:
     """Explain the delay if the kernels have not been compiled yet."""
-    from ringrift.engine.jit import compiled_before
+    from ringrift.engine.jit import has_cached_kernels
 
-    if not compiled_before():
+    if not has_cached_kernels():
         print("The rules are compiled, once on this machine.", file=sys.stderr)

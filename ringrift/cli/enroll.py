@@ -9,12 +9,18 @@ from functools import partial
 from http import HTTPStatus
 
 from ringrift.cli.join_token import TokenSource
-from ringrift.cli.target import fail, name_of, settings_of, setup_errors, warn
-from ringrift.client import ClientError, NotRunningError, RefusedError, ask_to_join
+from ringrift.cli.target import fail, require_settings, resolve_node_name, setup_errors, warn
+from ringrift.client import ClientError, NotRunningError, RefusedError, request_join
 from ringrift.node.lifecycle import intent
-from ringrift.node.lifecycle.create import prepare_to_join, take_place, wish_of
+from ringrift.node.lifecycle.create import build_join_request, complete_join, prepare_to_join
 from ringrift.node.net import certificates, credentials
-from ringrift.node.runtime.directory import Identity, NodePaths, PathError, locked, read_identity
+from ringrift.node.runtime.directory import (
+    Identity,
+    NodePaths,
+    PathError,
+    lock_data_directory,
+    read_identity,
+)
 from ringrift.wire.join import JoinReply, Token
 from ringrift.wire.proxy import parse_proxy
 from ringrift.wire.text import printable
@@ -29,7 +35,7 @@ def has_joined(paths: NodePaths) -> bool:
 
 
 def begin_join(paths: NodePaths, source: TokenSource) -> Token:
-    """Record the attempt, then read the token. Raises `PathError` or `WordError`."""
+    """Record the attempt, then read the token. Raises `PathError` or `TokenFormatError`."""
     if not has_joined(paths):
         intent.record(paths, "join")
     return source.read()
@@ -68,18 +74,18 @@ def enroll(
     paths: NodePaths, token: Token, profile: str, name: str | None, *, retry: bool
 ) -> JoinReply:
     """Obtain and store credentials. Exit with code 2 on a permanent failure, otherwise 1."""
-    proxy = parse_proxy(settings_of(profile).peers.proxy)
-    name = name_of(profile, name)
-    with setup_errors(), locked(paths):
+    proxy = parse_proxy(require_settings(profile).peers.proxy)
+    name = resolve_node_name(profile, name)
+    with setup_errors(), lock_data_directory(paths):
         prepare_to_join(paths)
-        request = partial(ask_to_join, token, wish_of(paths, token, name), proxy)
+        request = partial(request_join, token, build_join_request(paths, token, name), proxy)
         try:
             reply = with_backoff(request, time.sleep, random.Random()) if retry else request()
         except ClientError as error:
             if is_transient(error):
                 fail(f"Could not join: {error}", 1)
             fail(f"Could not join: {error} Get a new token from `ringrift token create`", 2)
-        take_place(paths, token, reply)
+        complete_join(paths, token, reply)
         intent.complete(paths)
     return reply
 

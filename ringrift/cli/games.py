@@ -5,8 +5,13 @@ from typing import Annotated
 
 from cyclopts import App, Parameter
 
-from ringrift.cli.steer import act, hash_prefix, known_config, require_upgraded_node
-from ringrift.cli.target import HERE, Target, fail, flag
+from ringrift.cli.steer import (
+    parse_config_name,
+    parse_hash_prefix,
+    require_upgraded_node,
+    submit_action,
+)
+from ringrift.cli.target import LOCAL_NODE, Target, fail, flag
 from ringrift.wire.actions import DropGames
 
 app = App(name="games")
@@ -33,7 +38,7 @@ DryRun = Annotated[bool, flag("Count the matching games without changing anythin
 
 @app.command
 def drop(
-    *, selection: Selection = NO_FILTERS, dry_run: DryRun = False, target: Target = HERE
+    *, selection: Selection = NO_FILTERS, dry_run: DryRun = False, target: Target = LOCAL_NODE
 ) -> None:
     """Exclude games from training. Models already trained on them are not affected.
 
@@ -41,17 +46,17 @@ def drop(
     """
     request = _request(selection, undo=False, dry_run=dry_run)
     require_upgraded_node(target)
-    act(target, request)
+    submit_action(target, request)
 
 
 @app.command
 def undrop(
-    *, selection: Selection = NO_FILTERS, dry_run: DryRun = False, target: Target = HERE
+    *, selection: Selection = NO_FILTERS, dry_run: DryRun = False, target: Target = LOCAL_NODE
 ) -> None:
     """Return dropped games to training, if their grace period has not ended."""
     request = _request(selection, undo=True, dry_run=dry_run)
     require_upgraded_node(target)
-    act(target, request)
+    submit_action(target, request)
 
 
 def _request(selection: Selection, *, undo: bool, dry_run: bool) -> DropGames:
@@ -60,10 +65,10 @@ def _request(selection: Selection, *, undo: bool, dry_run: bool) -> DropGames:
         fail("Select games with --node, --run, --import or --model", 2)
     return DropGames(
         node=selection.node,
-        run=None if run is None else hash_prefix(run, "run ID"),
+        run=None if run is None else parse_hash_prefix(run, "run ID"),
         source=selection.source,
-        model=None if model is None else hash_prefix(model),
-        config=None if config is None else known_config(config),
+        model=None if model is None else parse_hash_prefix(model),
+        config=None if config is None else parse_config_name(config),
         undo=undo,
         dry_run=dry_run,
     )

@@ -4,29 +4,29 @@ from typing import Annotated, get_args
 
 from cyclopts import App, Parameter
 
-from ringrift.cli.steer import NodeName, act
-from ringrift.cli.target import HERE, AsJson, Target, client_of, fail, flag, print_json
+from ringrift.cli.steer import NodeName, submit_action
+from ringrift.cli.target import LOCAL_NODE, AsJson, Target, fail, flag, open_client, print_json
 from ringrift.tui.health import details, unsettled
 from ringrift.wire.actions import ResetCircuits
 from ringrift.wire.views import HealthView
 
-OLDER = "this node is of a version that does not say; upgrade it"
+UNSUPPORTED_MESSAGE = "this node is of a version that does not say; upgrade it"
 
 
 def health(
     *,
     explain: Annotated[bool, flag("Say what the scores are made of.")] = False,
-    target: Target = HERE,
+    target: Target = LOCAL_NODE,
     as_json: AsJson = False,
 ) -> None:
     """Show the health score of the cluster, and each problem with its fix.
 
     Exits 1 if there is a problem, there is no leader or health is not known yet. Warnings exit 0.
     """
-    with client_of(target) as client:
+    with open_client(target) as client:
         status = client.status()
     if status.health is None or status.problems is None:
-        fail(OLDER, 1)
+        fail(UNSUPPORTED_MESSAGE, 1)
     condition = unsettled(status)
     if as_json:
         told_of = {"health": status.health, "resilience": status.resilience}
@@ -34,7 +34,7 @@ def health(
     else:
         for of, score in (("the cluster", status.health), ("this node", status.resilience)):
             if score is not None and (explain or score is status.health):
-                print(f"{of}: {score_of(score)}")
+                print(f"{of}: {format_health_score(score)}")
             for part in score.parts if explain and score is not None else ():
                 got = "  ?" if part.value is None else f"{100 * part.weight * part.value:3.0f}"
                 print(f"  {part.name:<12}{got} of {100 * part.weight:.0f}  {part.reason}")
@@ -48,7 +48,7 @@ def health(
     raise SystemExit(1 if has_problem or condition else 0)
 
 
-def score_of(health: HealthView) -> str:
+def format_health_score(health: HealthView) -> str:
     """The score and its level in words."""
     if health.score is None or health.level is None:
         return "not known yet"
@@ -59,12 +59,12 @@ circuits = App(name="circuits")
 
 
 @circuits.default
-def show(*, target: Target = HERE, as_json: AsJson = False) -> None:
+def show(*, target: Target = LOCAL_NODE, as_json: AsJson = False) -> None:
     """Show what a node does not do for a while because it failed, and when it tries again."""
-    with client_of(target) as client:
+    with open_client(target) as client:
         found = client.status().circuits
     if found is None:
-        fail(OLDER, 1)
+        fail(UNSUPPORTED_MESSAGE, 1)
     if as_json:
         print_json(found)
         return
@@ -85,14 +85,14 @@ def reset(
         str | None, Parameter(help="Only the circuit of this name, such as training.")
     ] = None,
     everywhere: Annotated[bool, flag("On every node of the cluster.", "--all")] = False,
-    target: Target = HERE,
+    target: Target = LOCAL_NODE,
 ) -> None:
     """Have a node try at once what it does not do now because it failed."""
     from ringrift.node.state.work import Kind
 
     if node is not None and everywhere:
         fail("Name a node or give --all, not both.", 2)
-    with client_of(target) as client:
+    with open_client(target) as client:
         status = client.status()
     known = {*get_args(Kind), *(circuit.name for circuit in status.circuits or ())}
     # Which links another node has, this one cannot know.
@@ -100,4 +100,4 @@ def reset(
         fail(f"--only: there is no circuit {only!r}; there are {', '.join(sorted(known))}", 2)
     nodes = [each.id for each in status.nodes] if everywhere else [node or status.node_id]
     for each in nodes:
-        act(target, ResetCircuits(node=each, circuit=only))
+        submit_action(target, ResetCircuits(node=each, circuit=only))

@@ -13,11 +13,11 @@ from ringrift.node.data.blobs import BlobError, BlobStore
 from ringrift.node.data.deduplication import Deduplicator, ShardContents, UnverifiableError
 from ringrift.node.lifecycle import backup
 from ringrift.node.state.state import ClusterState
-from ringrift.node.worker.workspace import read_facts
-from ringrift.train.base.header import has_outlook
+from ringrift.node.worker.workspace import read_shard_facts
+from ringrift.train.base.header import has_lookahead
 from ringrift.train.data.run_ids import derive_run_id
 from ringrift.train.data.shards import RecordError, ShardHeader, read_shard, write_shard
-from ringrift.train.runner.importer import Games, Network
+from ringrift.train.runner.importer import ImportedModel, ImportedShard
 from ringrift.wire.actions import ActionReply, ImportGames, ImportNetwork, Shard
 from ringrift.wire.decoding import convert
 
@@ -59,14 +59,14 @@ class Importer:
         registered = (row.facts for row in state.shards.rows.values())
         self._deduplicator = Deduplicator(registered, state.shards.was_retired, self._read)
 
-    def add(self, found: Games | Network, source: str) -> str:
+    def add(self, found: ImportedShard | ImportedModel, source: str) -> str:
         """Import a shard, or a model with its optimizer state, and describe the result.
 
         Raises:
             NotImportedError: The file was rejected, or the request failed.
         """
         try:
-            if isinstance(found, Games):
+            if isinstance(found, ImportedShard):
                 return self._add_games(found, source)
             return self._add_model(found, source)
         except (RecordError, UnverifiableError) as error:
@@ -86,23 +86,23 @@ class Importer:
             code = RETRYABLE if _may_be_applied(error) else INVALID
             raise NotImportedError(str(error), code) from error
 
-    def _add_model(self, model: Network, source: str) -> str:
+    def _add_model(self, model: ImportedModel, source: str) -> str:
         files, state = {model.sha256: model.path}, None
         if model.optimiser is not None:
             state = model.optimiser.sha256
             files[state] = model.optimiser.path
         if (known := self._state.models.rows.get(model.sha256)) is not None:
-            if state is not None and self._state.models.with_state(state) is None:
+            if state is not None and self._state.models.find_by_optimizer_state(state) is None:
                 del files[state]
             return self._repair(files, f"this model as generation {known.generation}")
-        outlook = has_outlook(model.path) or UNSET
+        outlook = has_lookahead(model.path) or UNSET
         with self._stage(files):
             reply = self._client.act(
                 ImportNetwork(model.config, model.sha256, source, model.parent, state, outlook)
             )
         return _describe(reply, f"model {model.sha256[:12]}", source)
 
-    def _add_games(self, found: Games, source: str) -> str:
+    def _add_games(self, found: ImportedShard, source: str) -> str:
         path, sha256 = found.path, found.sha256
         if (known := self._state.shards.rows.get(sha256)) is not None and not known.dropped:
             return self._repair({sha256: path}, "these games")
@@ -115,7 +115,7 @@ class Importer:
                 rewritten = write_shard(Path(scratch), *selected)
                 path, sha256 = rewritten.path, rewritten.sha256
             with self._stage({sha256: path}):
-                facts = read_facts(self._store.path(sha256))
+                facts = read_shard_facts(self._store.path(sha256))
                 shard = convert(facts, Shard, from_attributes=True)
                 reply = self._client.act(ImportGames(shard, found.written_ms, source))
         self._deduplicator.add(facts)
@@ -146,7 +146,7 @@ class Importer:
     @contextmanager
     def _stage(self, files: dict[str, Path]) -> Generator[list[str]]:
         """Copy files into the store, and remove the new ones if the import definitely fails."""
-        new = self._store.lacking(files)
+        new = self._store.scrub(files)
         try:
             for sha256 in new:
                 self._check_space(files[sha256].stat().st_size)
@@ -165,7 +165,7 @@ class Importer:
             for sha256 in hashes
             if sha256 not in state.shards.rows
             and sha256 not in state.models.rows
-            and state.models.with_state(sha256) is None
+            and state.models.find_by_optimizer_state(sha256) is None
         )
 
     def _check_space(self, size: int) -> None:

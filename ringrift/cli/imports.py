@@ -15,17 +15,17 @@ from ringrift.cli.target import (
     DataDirectory,
     Profile,
     Target,
-    client_of,
-    directory_of,
     fail,
-    given,
+    format_target_options,
+    open_client,
+    resolve_directory,
 )
 from ringrift.wire.text import printable
 
 if TYPE_CHECKING:
     from ringrift.cli.importer import Importer
     from ringrift.client import Client
-    from ringrift.train.runner.importer import Found, Games, Network
+    from ringrift.train.runner.importer import ImportedFile, ImportedModel, ImportedShard
 
 MAX_SOURCE_CHARS = 200
 PROGRESS_INTERVAL_S = 30.0
@@ -48,17 +48,17 @@ def import_files(
     data: DataDirectory = None,
 ) -> None:
     """Import games and models through a node on this machine."""
-    from ringrift.train.runner.importer import arranged
+    from ringrift.train.runner.importer import order_for_import
 
     if not files:
         fail("Specify at least one shard, model or directory to import", 2)
     if source is not None and not _label(source):
         fail("--from is empty. Provide a label or omit the option", 2)
-    directory = directory_of(profile, data)
-    with client_of(Target(profile, directory)) as client:
-        importer = _connect(client, directory, profile, given(profile, data))
+    directory = resolve_directory(profile, data)
+    with open_client(Target(profile, directory)) as client:
+        importer = _connect(client, directory, profile, format_target_options(profile, data))
         batch = _Batch(files, directory)
-        ordered, orphans = arranged(batch.validate())
+        ordered, orphans = order_for_import(batch.validate())
         for state in orphans:
             batch.skip(
                 state.path,
@@ -87,7 +87,7 @@ def _connect(client: "Client", directory: Path, profile: str, options: str) -> "
         fail(f"Cannot load the node's state to check for duplicates: {error}", 1)
     if directory.stat().st_uid != os.geteuid():
         fail(f"The node in {directory} belongs to another user. Run the import as that user", 2)
-    store = BlobStore(NodePaths(directory).blobs, runs=True)
+    store = BlobStore(NodePaths(directory).blobs, shared=True)
     return Importer(client, state, store, floor_bytes, options)
 
 
@@ -116,9 +116,13 @@ class _Batch:
             else:
                 self._origins[path] = _Origin(_label(path.name) or "unnamed file", explicit=True)
 
-    def validate(self) -> "Iterator[Found]":
+    def validate(self) -> "Iterator[ImportedFile]":
         """Yield each distinct usable file and report the others."""
-        from ringrift.train.runner.importer import BroughtError, UnfinishedWorkError, look_into
+        from ringrift.train.runner.importer import (
+            ImportFileError,
+            UnfinishedWorkError,
+            inspect_file,
+        )
 
         seen: dict[str, Path] = {}
         next_report = time.monotonic() + PROGRESS_INTERVAL_S
@@ -130,10 +134,10 @@ class _Batch:
                 print(progress, file=sys.stderr)
                 next_report = time.monotonic() + PROGRESS_INTERVAL_S
             try:
-                found = look_into(path)
+                found = inspect_file(path)
             except UnfinishedWorkError as error:
                 self.skip(path, str(error))
-            except BroughtError as error:
+            except ImportFileError as error:
                 self._error(str(error))
             else:
                 if seen.setdefault(found.sha256, path) == path:
@@ -141,17 +145,19 @@ class _Batch:
                 else:
                     self.skip(path, f"{path} is the same as {seen[found.sha256]}.")
 
-    def submit(self, importer: "Importer", found: "Games | Network", source: str | None) -> None:
+    def submit(
+        self, importer: "Importer", found: "ImportedShard | ImportedModel", source: str | None
+    ) -> None:
         """Import a shard or a model and print the outcome."""
         from ringrift.cli.importer import DuplicateError, NotImportedError
-        from ringrift.train.runner.importer import BroughtError, Network, check_optimizer
+        from ringrift.train.runner.importer import ImportedModel, ImportFileError, check_optimizer
 
         files = 1
-        if isinstance(found, Network) and found.optimiser is not None:
+        if isinstance(found, ImportedModel) and found.optimiser is not None:
             try:
                 check_optimizer(found)
                 files = 2
-            except BroughtError as error:
+            except ImportFileError as error:
                 self._error(f"{error} Importing the model without it.")
                 found = replace(found, optimiser=None)
         label = _label(source or self._origins[found.path].source)[:MAX_SOURCE_CHARS]

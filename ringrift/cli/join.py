@@ -16,10 +16,10 @@ from ringrift.cli.target import (
     DataDirectory,
     Profile,
     fail,
-    given,
-    name_of,
-    profile_directory_of,
-    settings_of,
+    format_target_options,
+    require_settings,
+    resolve_node_name,
+    resolve_profile_directory,
     setup_errors,
     warn,
 )
@@ -47,15 +47,19 @@ def init(
 ) -> None:
     """Create a cluster that other machines can join, with this machine as its first voter."""
     from ringrift.node.lifecycle import intent
-    from ringrift.node.runtime.directory import NodePaths, locked
+    from ringrift.node.runtime.directory import NodePaths, lock_data_directory
 
-    paths = NodePaths(profile_directory_of(profile, data))
-    settings_of(profile)
-    with setup_errors(), locked(paths):
-        print(_initialize(paths, name_of(profile, name), timing, root, renames=name is not None))
+    paths = NodePaths(resolve_profile_directory(profile, data))
+    require_settings(profile)
+    with setup_errors(), lock_data_directory(paths):
+        print(
+            _initialize(
+                paths, resolve_node_name(profile, name), timing, root, renames=name is not None
+            )
+        )
         intent.clear(paths)
         _finish_setup(paths, profile, data)
-    here = given(profile, data)
+    here = format_target_options(profile, data)
     print(
         f"Next: ringrift node{here}, then ringrift token create --role voter{here}\n"
         "Only this voter can sign certificates: while it is down, no machine can join or renew. "
@@ -68,7 +72,7 @@ def _initialize(paths: "NodePaths", name: str, timing: Timing, root: Path, *, re
     """Create a cluster or convert a standalone node in a locked directory; return a summary."""
     from ringrift.cli.enroll import has_joined
     from ringrift.node.lifecycle.convert import convert_standalone, finish_conversion
-    from ringrift.node.lifecycle.create import found_cluster, require_unused
+    from ringrift.node.lifecycle.create import create_cluster, require_unused
     from ringrift.node.runtime.directory import read_identity
 
     now, keep_root = dt.datetime.now(dt.UTC), partial(_write_root_key, root)
@@ -77,7 +81,7 @@ def _initialize(paths: "NodePaths", name: str, timing: Timing, root: Path, *, re
     identity = read_identity(paths)
     if identity is None or has_joined(paths):
         require_unused(paths)
-        identity = found_cluster(
+        identity = create_cluster(
             paths, name, timing, lambda count: secrets.token_hex(count)[:count], now, keep_root
         )
         summary = f"{identity.node_id} created cluster {identity.incarnation[:8]} in {paths.data}."
@@ -93,12 +97,12 @@ def _initialize(paths: "NodePaths", name: str, timing: Timing, root: Path, *, re
 
 
 def _write_root_key(path: Path, pem: bytes) -> None:
-    from ringrift.node.net.credentials import put
+    from ringrift.node.net.credentials import write_private_file
 
     if os.path.lexists(path):
         fail(f"{path} exists; name another file with --root", 2)
     try:
-        put(path, pem)
+        write_private_file(path, pem)
     except OSError as error:
         problem = f"The root key cannot be written to {path} ({error.strerror})"
         fail(f"{problem}; name another file with --root", 2)
@@ -107,10 +111,10 @@ def _write_root_key(path: Path, pem: bytes) -> None:
 def _finish_setup(paths: "NodePaths", profile: str, data: Path | None) -> None:
     """Remember an explicitly chosen profile, and warn if the machine now has several members."""
     from ringrift.node.lifecycle.locate import is_member, sibling_directories
-    from ringrift.node.runtime.directory import keep_profile
+    from ringrift.node.runtime.directory import save_profile_name
 
     if profile != DEFAULT_PROFILE:
-        keep_profile(paths, profile)
+        save_profile_name(paths, profile)
     if data is None and is_member(paths):
         for other in filter(is_member, sibling_directories(paths.data)):
             warn(f"this machine has another membership in {other.data}. Use --data to choose one.")
@@ -132,13 +136,13 @@ def join(
 ) -> None:
     """Join a cluster as a node, operator or viewer. Does nothing if already a member."""
     from ringrift.cli.enroll import begin_join, enroll, existing_member
-    from ringrift.client import url_of
+    from ringrift.client import peer_url
     from ringrift.node.lifecycle import intent
     from ringrift.node.lifecycle.create import joined_with
     from ringrift.node.lifecycle.locate import sibling_directories
     from ringrift.node.runtime.directory import NodePaths
 
-    paths = NodePaths(profile_directory_of(profile, data))
+    paths = NodePaths(resolve_profile_directory(profile, data))
     with setup_errors():
         parsed = begin_join(paths, TokenSource.take(join_file, " ".join(token) if token else None))
         siblings = sibling_directories(paths.data) if data is None else []
@@ -154,12 +158,12 @@ def join(
         _finish_setup(paths, profile, data)
     joined = f"{reply.node} joined cluster {reply.incarnation[:8]} as {reply.role}."
     if reply.role in ("node", "voter"):
-        print(f"{joined} Next: ringrift node{given(profile, data)}")
+        print(f"{joined} Next: ringrift node{format_target_options(profile, data)}")
         return
     places = [place for voter in reply.voters.values() for place in voter] or parsed.places
-    url = shlex.quote(url_of(places[0]))
+    url = shlex.quote(peer_url(places[0]))
     print(
-        f"{joined} Next: ringrift tui --url {url}{given(profile, data)}\n"
+        f"{joined} Next: ringrift tui --url {url}{format_target_options(profile, data)}\n"
         f"Other commands take the same options. Keep the credentials in {paths.tls} private. They "
         "are valid for 30 days, and any command run after 20 days renews them."
     )

@@ -14,7 +14,7 @@ from typing import Annotated
 from cyclopts import Parameter
 
 from ringrift.bounded import KIB, read_bounded
-from ringrift.wire.join import PREFIX, TOKEN_VARIABLE, Token, WordError, read_token
+from ringrift.wire.join import PREFIX, TOKEN_VARIABLE, Token, TokenFormatError, read_token
 
 MAX_FILE_BYTES = 64 * KIB
 _TOKEN_LIKE = re.compile(r"rr1\.[\w-]{20}|[\w-]{64}", re.IGNORECASE)
@@ -48,11 +48,11 @@ class TokenSource:
         return self != TokenSource()
 
     def read(self) -> Token:
-        """Read and validate the token. Raises `WordError`."""
+        """Read and validate the token. Raises `TokenFormatError`."""
         if option := _OPTION.search(self.argument or ""):
-            raise WordError(f"Unknown option {option[1]}; see `ringrift join --help`")
+            raise TokenFormatError(f"Unknown option {option[1]}; see `ringrift join --help`")
         if self.argument is not None and self.file is not None:
-            raise WordError("Pass either a token or --join-file, not both.")
+            raise TokenFormatError("Pass either a token or --join-file, not both.")
         if self.file is not None:
             return _read_file(self.file)
         if self.argument is not None:
@@ -62,7 +62,7 @@ class TokenSource:
         if self.variable is not None:
             return _parse(self.variable, TOKEN_VARIABLE)
         if sys.stdin.isatty():
-            raise WordError(
+            raise TokenFormatError(
                 f"No join token given. Pass it as an argument, with --join-file or in "
                 f"{TOKEN_VARIABLE}."
             )
@@ -71,7 +71,9 @@ class TokenSource:
 
 def _read_file(name: str) -> Token:
     if not name:
-        raise WordError("--join-file is empty: expected the path of a file that holds a token.")
+        raise TokenFormatError(
+            "--join-file is empty: expected the path of a file that holds a token."
+        )
     source = "standard input" if name == "-" else name
     try:
         if name == "-":
@@ -80,10 +82,12 @@ def _read_file(name: str) -> Token:
             data = read_bounded(Path(name), MAX_FILE_BYTES, pipes=True)
     except OSError as error:
         if _TOKEN_LIKE.search(Path(name).name):
-            raise WordError(
+            raise TokenFormatError(
                 f"--join-file expects a path. To pass the token itself, set {TOKEN_VARIABLE}."
             ) from None
-        raise WordError(f"Cannot read the join token from {source}: {error.strerror}.") from error
+        raise TokenFormatError(
+            f"Cannot read the join token from {source}: {error.strerror}."
+        ) from error
     return _parse(data.decode(json.detect_encoding(data), errors="replace"), source)
 
 
@@ -94,12 +98,12 @@ def _parse(text: str, source: str) -> Token:
     text = "\n".join(line for line in text.splitlines() if not line.lstrip().startswith("#"))
     fix = f"Copy the whole output of `ringrift token create`, which begins with {PREFIX}"
     if not text.strip():
-        raise WordError(f"No join token in {source}: it is empty. {fix}")
+        raise TokenFormatError(f"No join token in {source}: it is empty. {fix}")
     if text.count(PREFIX) > 1:
-        raise WordError(f"Found several join tokens in {source}; keep only one.")
+        raise TokenFormatError(f"Found several join tokens in {source}; keep only one.")
     try:
         token = read_token(text)
         read_certificates(token.root.encode("ascii"))
-    except (WordError, CertificateError, UnicodeError) as error:
-        raise WordError(f"Invalid or incomplete join token in {source}. {fix}") from error
+    except (TokenFormatError, CertificateError, UnicodeError) as error:
+        raise TokenFormatError(f"Invalid or incomplete join token in {source}. {fix}") from error
     return token

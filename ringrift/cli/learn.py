@@ -9,13 +9,13 @@ from typing import TYPE_CHECKING, Annotated, Literal
 
 from cyclopts import Parameter
 
-from ringrift.cli.target import fail, named_path
+from ringrift.cli.target import fail, parse_directory
 
 if TYPE_CHECKING:
     from ringrift.learn.events import Event
-    from ringrift.learn.run import Learning
+    from ringrift.learn.run import LearningRun
 
-PULSE_S = 10.0
+STATUS_INTERVAL_S = 10.0
 
 
 def learn(
@@ -25,7 +25,7 @@ def learn(
         Path | None,
         Parameter(
             help="Directory; ~/.local/share/ringrift/learn/CONFIG when not given.",
-            converter=named_path,
+            converter=parse_directory,
         ),
     ] = None,
     minutes: Annotated[
@@ -53,8 +53,8 @@ def learn(
     import trio
 
     from ringrift.learn.journal import Journal, JournalError
-    from ringrift.learn.run import LearnError, Learning
-    from ringrift.learn.start import StartError, founded, wished
+    from ringrift.learn.run import LearnError, LearningRun
+    from ringrift.learn.start import StartError, build_run_settings, create_or_resume_run
     from ringrift.node.runtime.clock import EventLoopClock, WorkingClock
     from ringrift.node.runtime.limits import usable_cores
 
@@ -71,22 +71,22 @@ def learn(
         fail("the home directory of this user is not known; name a directory with --out", 2)
     try:
         teacher = "heuristic-3" if warm_start == "heuristic" else warm_start or ""
-        settings = wished(config, seed, learning_rate, teacher)
+        settings = build_run_settings(config, seed, learning_rate, teacher)
         journal = Journal(directory / "journal", time.sleep)
-        progress = founded(journal, settings, named_rate=learning_rate is not None)
+        progress = create_or_resume_run(journal, settings, explicit_rate=learning_rate is not None)
     except (JournalError, StartError) as error:
         fail(str(error), 2)
     except OSError as error:
         fail(f"{directory} cannot be written ({error.strerror}); choose another --out.", 2)
     limit_s = None if minutes is None else 60 * minutes
-    learning = Learning(
+    learning = LearningRun(
         directory, journal, progress, count, WorkingClock(), limit_s, lambda event: None, once
     )
     show = _Shower(learning, as_json=json)
-    learning.changed = show
+    learning.on_change = show
     problem: str | None = None
     try:
-        trio.run(obeying, learning, clock=EventLoopClock())
+        trio.run(run_with_signals, learning, clock=EventLoopClock())
     except* LearnError as errors:
         problem = " ".join(map(str, errors.exceptions))
     finally:
@@ -97,7 +97,7 @@ def learn(
         raise BrokenPipeError
 
 
-async def obeying(learning: "Learning") -> None:
+async def run_with_signals(learning: "LearningRun") -> None:
     """Run it, and let the terminal's signals end it in good order or stop it for a while."""
     import trio
 
@@ -108,7 +108,7 @@ async def obeying(learning: "Learning") -> None:
         nursery.cancel_scope.cancel()
 
 
-async def _obey(learning: "Learning", *signals: int) -> None:
+async def _obey(learning: "LearningRun", *signals: int) -> None:
     import trio
 
     with trio.open_signal_receiver(*signals) as received:
@@ -116,7 +116,7 @@ async def _obey(learning: "Learning", *signals: int) -> None:
             learning.stop()
 
 
-async def _rest(learning: "Learning") -> None:
+async def _rest(learning: "LearningRun") -> None:
     """Let Ctrl-Z stop the children too: they are in process groups of their own."""
     import trio
 
@@ -133,9 +133,9 @@ class _Shower:
     When nobody reads any more the run ends in good order, and `unheard` is set.
     """
 
-    def __init__(self, learning: "Learning", *, as_json: bool) -> None:
+    def __init__(self, learning: "LearningRun", *, as_json: bool) -> None:
         self._learning, self._json = learning, as_json
-        self._last = -PULSE_S
+        self._last = -STATUS_INTERVAL_S
         self._live = None
         self.unheard = False
         if sys.stdout.isatty() and not as_json:
@@ -168,16 +168,16 @@ class _Shower:
                 from rich.text import Text
 
                 self._last = now
-                lines = view.page(
-                    learning.progress, learning.doing, learning.at_s, learning.limit_s
+                lines = view.render_page(
+                    learning.progress, learning.activities, learning.at_s, learning.limit_s
                 )
                 self._live.update(Text("\n".join(lines)), refresh=True)
         else:
-            for line in [] if event is None else view.news(learning.progress, event):
+            for line in [] if event is None else view.format_event(learning.progress, event):
                 print(line, flush=True)
-            if now - self._last >= PULSE_S:
+            if now - self._last >= STATUS_INTERVAL_S:
                 self._last = now
-                print(view.pulse(learning.progress, learning.at_s), flush=True)
+                print(view.format_status_line(learning.progress, learning.at_s), flush=True)
 
     def close(self) -> None:
         """Leave the terminal as it was."""

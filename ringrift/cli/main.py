@@ -14,10 +14,12 @@ from typing import TYPE_CHECKING, Final
 if TYPE_CHECKING:
     import cyclopts
 
-ABOUT: Final = "AlphaZero-style training for the RingRift board game. Begin with `ringrift up`."
+DESCRIPTION: Final = (
+    "AlphaZero-style training for the RingRift board game. Begin with `ringrift up`."
+)
 
 # Verb, where it is, and its help: one line for the table, more for its own page.
-VERBS: Final = (
+COMMANDS: Final = (
     (
         "up",
         "ringrift.cli.up:up",
@@ -164,15 +166,15 @@ VERBS: Final = (
 )
 
 
-def page() -> str:
+def format_help() -> str:
     """What `ringrift --help` says: every verb with its one line."""
-    width = max(len(verb) for verb, _, _ in VERBS)
-    lines = [f"  {verb:<{width}}  {about.partition(chr(10))[0]}" for verb, _, about in VERBS]
+    width = max(len(verb) for verb, _, _ in COMMANDS)
+    lines = [f"  {verb:<{width}}  {about.partition(chr(10))[0]}" for verb, _, about in COMMANDS]
     return "\n".join(
         [
             "Usage: ringrift COMMAND [OPTIONS]",
             "",
-            ABOUT,
+            DESCRIPTION,
             "",
             "Commands:",
             *lines,
@@ -183,7 +185,7 @@ def page() -> str:
     )
 
 
-def version_line() -> str:
+def format_version() -> str:
     """Return the output of `ringrift --version`. Its first word is a PEP 440 version."""
     from ringrift.build import build_id
     from ringrift.node.state.formats import NEWEST
@@ -191,17 +193,17 @@ def version_line() -> str:
     return f"{build_id()} (state formats 1-{NEWEST})"
 
 
-def parser() -> "cyclopts.App":
+def build_parser() -> "cyclopts.App":
     """The parser of everything else; a verb's module is imported when the verb is used."""
     import cyclopts
 
     app = cyclopts.App(
         name="ringrift",
-        help=ABOUT,
-        version=version_line,
+        help=DESCRIPTION,
+        version=format_version,
         help_format="plaintext",  # parsing Markdown would double the time to the first word
     )
-    for verb, where, about in VERBS:
+    for verb, where, about in COMMANDS:
         app.command(where, name=verb, help=about)
     return app
 
@@ -219,7 +221,7 @@ _SIGNS: Final = {
 }
 
 
-def in_plain_signs(error: UnicodeError) -> tuple[str, int]:
+def replace_with_ascii(error: UnicodeError) -> tuple[str, int]:
     """Write what an encoding lacks in signs that it has; an error handler of `codecs`."""
     import unicodedata
 
@@ -230,12 +232,12 @@ def in_plain_signs(error: UnicodeError) -> tuple[str, int]:
     return "".join(c if c.isascii() else "?" for c in plain), error.end
 
 
-def speak_any_encoding() -> None:
+def configure_streams() -> None:
     """Let neither a shell that is not UTF-8 nor a closed stream end a verb in mid-sentence."""
     for name, mode in (("stdin", "r"), ("stdout", "w"), ("stderr", "w")):
         if getattr(sys, name) is None:
             setattr(sys, name, os.fdopen(os.open(os.devnull, os.O_RDWR), mode))
-    codecs.register_error("ringrift", in_plain_signs)
+    codecs.register_error("ringrift", replace_with_ascii)
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper):  # not what a test put there
             stream.reconfigure(errors="ringrift")
@@ -243,19 +245,19 @@ def speak_any_encoding() -> None:
 
 def main() -> None:
     """Run the verb that the command line names."""
-    speak_any_encoding()
+    configure_streams()
     try:
         if sys.argv[1:] in ([], ["--help"], ["-h"]):
-            sys.stdout.write(page())
+            sys.stdout.write(format_help())
             sys.stdout.flush()
         elif "--version" in takewhile(lambda argument: argument != "--", sys.argv[1:]):
             # In a command group, the parser would print its own version instead.
-            print(version_line(), flush=True)
+            print(format_version(), flush=True)
         else:
             from ringrift.cli.output import filter_echoed_input
 
             filter_echoed_input()
-            parser()(sys.argv[1:])
+            build_parser()(sys.argv[1:])
     except KeyboardInterrupt:
         raise SystemExit(130) from None
     except BrokenPipeError:

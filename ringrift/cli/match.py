@@ -8,13 +8,13 @@ from typing import TYPE_CHECKING, Annotated
 
 from cyclopts import App, Parameter
 
-from ringrift.cli.model_file import checked_weights
+from ringrift.cli.model_file import validate_model_file
 from ringrift.cli.target import fail
 from ringrift.wire.job import EvaluationDone, Weights
 from ringrift.wire.text import printable
 
 if TYPE_CHECKING:
-    from ringrift.learn.match import Matches, Plan
+    from ringrift.learn.match import MatchPlan, MatchRunner
 
 _LONGEST_SEED = 64
 
@@ -39,7 +39,7 @@ def match(
 ) -> None:
     """Play, print each score with its 95 % bounds over openings, and keep the raw results."""
     from ringrift.engine.config import Config, EngineError
-    from ringrift.learn.match import MatchError, Matches, Plan
+    from ringrift.learn.match import MatchError, MatchPlan, MatchRunner
     from ringrift.node.runtime.clock import AwakeClock
     from ringrift.node.runtime.limits import usable_cores
     from ringrift.train.stats.results import ResultsError
@@ -53,14 +53,14 @@ def match(
         fail(f"config: {error}", 2)
     if out is not None:
         _require_writable(out)
-    measured = checked_weights("model", model, board.name)
-    judging = None if judge is None else checked_weights("judge", judge, board.name)
-    plans: list[Plan] = []
+    measured = validate_model_file("model", model, board.name)
+    judging = None if judge is None else validate_model_file("judge", judge, board.name)
+    plans: list[MatchPlan] = []
     names: list[str] = []
     for name in against:
         opponent = _opponent(name, measured, board.name)
-        both = directions(
-            Plan(board.name, measured, opponent, openings, simulations, seed, judging)
+        both = expand_seatings(
+            MatchPlan(board.name, measured, opponent, openings, simulations, seed, judging)
         )
         plans += both
         names += [f"{name} alone" if each.reverse else name for each in both]
@@ -75,24 +75,26 @@ def match(
         _tell(plans[number], names[number], done)
         if out is not None:
             try:
-                keep(out, plans[number], done)
+                save_result(out, plans[number], done)
             except (ResultsError, OSError) as error:
                 raise MatchError(f"out: the result cannot be kept ({error}).") from error
 
     with tempfile.TemporaryDirectory() as directory:
-        _play(Matches(Path(directory), cores or usable_cores(), AwakeClock(), told, ended), plans)
+        _play(
+            MatchRunner(Path(directory), cores or usable_cores(), AwakeClock(), told, ended), plans
+        )
 
 
 def _opponent(name: str, measured: Weights, config: str) -> Weights | str:
     if not name.endswith(".safetensors"):
         return name
-    opponent = checked_weights("against", Path(name), config)
+    opponent = validate_model_file("against", Path(name), config)
     if opponent.sha256 == measured.sha256:
         fail("against: a network cannot be measured against itself; name another.", 2)
     return opponent
 
 
-def _play(matches: "Matches", plans: "list[Plan]") -> None:
+def _play(matches: "MatchRunner", plans: "list[MatchPlan]") -> None:
     """Play to the end; ends the program with one sentence when that fails."""
     import trio
 
@@ -129,7 +131,7 @@ def _require_playable(openings: int, simulations: int, seed: str, against: list[
         fail(f"against: {error}", 2)
 
 
-def directions(plan: "Plan") -> "list[Plan]":
+def expand_seatings(plan: "MatchPlan") -> "list[MatchPlan]":
     """The matches that measure one network against another, or against a baseline.
 
     With more than two seats networks meet both ways: to be alone among copies of the other is
@@ -142,20 +144,20 @@ def directions(plan: "Plan") -> "list[Plan]":
 
 
 def _require_writable(out: Path) -> None:
-    from ringrift.train.stats.results import ResultsError, require_whole
+    from ringrift.train.stats.results import ResultsError, prepare_for_append
 
     try:
-        require_whole(out / "matches.jsonl")
+        prepare_for_append(out / "matches.jsonl")
     except ResultsError as error:
         fail(f"out: {error}", 2)
     except OSError as error:
         fail(f"out: {out} cannot be written ({error.strerror}); choose another.", 2)
 
 
-def _tell(plan: "Plan", name: str, done: EvaluationDone) -> None:
-    from ringrift.train.stats.rating import bounds, histogram_of
+def _tell(plan: "MatchPlan", name: str, done: EvaluationDone) -> None:
+    from ringrift.train.stats.rating import build_histogram, confidence_interval
 
-    share, low, high = bounds(histogram_of(done.blocks, done.rotations))
+    share, low, high = confidence_interval(build_histogram(done.blocks, done.rotations))
     games = len(done.blocks) * done.rotations
     measured = plan.candidate.sha256[:12]
     who = f"{name} against {measured}" if plan.reverse else f"{measured} against {name}"
@@ -165,7 +167,7 @@ def _tell(plan: "Plan", name: str, done: EvaluationDone) -> None:
     )
 
 
-def keep(out: Path, plan: "Plan", done: EvaluationDone) -> None:
+def save_result(out: Path, plan: "MatchPlan", done: EvaluationDone) -> None:
     """Append the raw result to `out`/matches.jsonl; raises ResultsError or OSError."""
     from ringrift.train.games.player import match_settings
     from ringrift.train.stats.results import RatedPlayer, append_raw, raw_match, search_hash

@@ -8,7 +8,7 @@ from ringrift.cli.target import fail
 from ringrift.wire.job import Weights
 
 
-def checked_weights(option: str, path: Path, config: str) -> Weights:
+def validate_model_file(option: str, path: Path, config: str) -> Weights:
     """Return the weights at `path` after a test run, or exit with code 2."""
     from ringrift.bounded import open_bounded
     from ringrift.engine.config import Config, EngineError

@@ -19,9 +19,12 @@ app = App(name="profile")
 @app.command(name="list")
 def list_profiles(*, as_json: AsJson = False) -> None:
     """List the profiles that come with ringrift, and what each is for."""
-    from ringrift.node.runtime.profile import purpose, shipped_profiles
+    from ringrift.node.runtime.profile import list_builtin_profiles, read_profile_description
 
-    found = {name: purpose(path) for name, path in sorted(shipped_profiles().items())}
+    found = {
+        name: read_profile_description(path)
+        for name, path in sorted(list_builtin_profiles().items())
+    }
     if as_json:
         print_json(found)
         return
@@ -38,12 +41,12 @@ def show(
     as_json: AsJson = False,
 ) -> None:
     """Show every setting that a node with this profile has, variables included."""
-    from ringrift.node.runtime.profile import fields_given, load_settings
+    from ringrift.node.runtime.profile import load_settings, read_setting_origins
     from ringrift.node.runtime.settings import SECTIONS, SettingsError
     from ringrift.node.runtime.variables import setting_variables
 
     try:
-        settings, given = load_settings(profile, os.environ), fields_given(profile)
+        settings, given = load_settings(profile, os.environ), read_setting_origins(profile)
     except SettingsError as error:
         fail(str(error), 2)
     values = {

@@ -7,7 +7,7 @@ from ringrift.wire.proxy import Proxy, parse_proxy
 VARIABLE = "RINGRIFT_PEERS_PROXY"
 
 
-def proxy_of(profile: str) -> Proxy | None:
+def resolve_proxy(profile: str) -> Proxy | None:
     """Return `peers.proxy` from the environment or the profile. Exit with code 2 if invalid."""
     from ringrift.cli.target import fail
     from ringrift.node.runtime.profile import is_path, load_settings

@@ -24,21 +24,21 @@ from ringrift.cli.recovery_options import (
 )
 from ringrift.cli.target import (
     DEFAULT_PROFILE,
-    HERE,
+    LOCAL_NODE,
     AsJson,
     DataDirectory,
     Profile,
     Target,
-    client_of,
-    directory_of,
     flag,
-    given,
+    format_target_options,
+    open_client,
     print_json,
+    resolve_directory,
 )
 from ringrift.wire.join import read_rejoin, write_rejoin
 
 if TYPE_CHECKING:
-    from ringrift.node.lifecycle.recovery import Found
+    from ringrift.node.lifecycle.recovery import LogInspection
     from ringrift.node.runtime.directory import NodePaths
 
 snapshot = App(name="snapshot")
@@ -53,11 +53,11 @@ snapshot.command(
 
 
 @snapshot.command
-def save(file: File, /, *, target: Target = HERE) -> None:
+def save(file: File, /, *, target: Target = LOCAL_NODE) -> None:
     """Save the state of a running node in a new file, which only you may read."""
     from ringrift.node.lifecycle import backup
 
-    with recovery_errors(), client_of(target) as client:
+    with recovery_errors(), open_client(target) as client:
         saved = backup.save(client.snapshot(), file)
     print(f"{file}: incarnation {saved.incarnation}, up to entry {saved.state.index}")
 
@@ -68,7 +68,7 @@ def inspect(file: File, /, *, as_json: AsJson = False) -> None:
     from ringrift.node.lifecycle import backup
 
     with recovery_errors():
-        facts = backup.facts_of(backup.load(file))
+        facts = backup.summarize_snapshot(backup.load(file))
     if as_json:
         print_json(facts)
         return
@@ -101,25 +101,33 @@ def recover(
 
     For when a majority of the voters is gone for good. This node alone decides at first.
     """
-    from ringrift.node.lifecycle.recovery import Basis, Settler, found_next, refuse_behind, survey
+    from ringrift.node.lifecycle.recovery import (
+        RecoverySource,
+        RecoveryTarget,
+        inspect_log,
+        recover_cluster,
+        require_newest_log,
+    )
     from ringrift.node.net import credentials as own
-    from ringrift.node.runtime.directory import NodePaths, PathError, locked
+    from ringrift.node.runtime.directory import NodePaths, PathError, lock_data_directory
 
     addresses = parse_addresses(at)
     with recovery_errors(), _held(profile, data) as paths:
-        found, others = survey(paths), list["Found"]()
+        found, others = inspect_log(paths), list["LogInspection"]()
         for other in compare:
             if not NodePaths(other).identity.exists():
                 raise PathError(f"no node lives in {other}; compare data directories")
-            with locked(NodePaths(other)):
-                others.append(survey(NodePaths(other)))
-        refuse_behind(found, others)
+            with lock_data_directory(NodePaths(other)):
+                others.append(inspect_log(NodePaths(other)))
+        require_newest_log(found, others)
         _tell(found, others)
-        settler = Settler(paths, found.identity, own.read(paths.tls))
+        settler = RecoveryTarget(paths, found.identity, own.read(paths.tls))
         confirm_cluster(confirm, found.identity.incarnation)
-        basis = Basis("operator recover", found.identity.incarnation, found.state, found.term)
+        basis = RecoverySource(
+            "operator recover", found.identity.incarnation, found.state, found.term
+        )
         new = secrets.token_hex(16)
-        word = found_next(basis, settler, addresses, new, int(time.time() * 1000))
+        word = recover_cluster(basis, settler, addresses, new, int(time.time() * 1000))
     print_next_steps(new, profile, paths.data, None if word is None else write_rejoin(word))
 
 
@@ -133,11 +141,11 @@ def rejoin(
     data: DataDirectory = None,
 ) -> None:
     """Have a stopped node follow the new incarnation that was founded elsewhere."""
-    from ringrift.node.lifecycle.recovery import follow, may_follow
+    from ringrift.node.lifecycle.recovery import check_rejoin, rejoin_cluster
 
     with recovery_errors(), _held(profile, data) as paths:
         known = read_rejoin(word)
-        identity = may_follow(paths, known, losing=lose_newer)
+        identity = check_rejoin(paths, known, lose_newer=lose_newer)
         if identity is None:
             print(f"The node in {paths.data} follows incarnation {known.new} already.")
             return
@@ -146,8 +154,8 @@ def rejoin(
             f"which goes on from entry {known.index} of {known.old}. Its key and files stay."
         )
         confirm_cluster(confirm, identity.incarnation)
-        follow(paths, identity, known)
-    print(f"Done. Next: ringrift node{given(profile, data)}")
+        rejoin_cluster(paths, identity, known)
+    print(f"Done. Next: ringrift node{format_target_options(profile, data)}")
 
 
 def authority(
@@ -157,21 +165,25 @@ def authority(
 
     On any node it also replaces a certificate that is not good any more.
     """
-    from ringrift.node.lifecycle.recovery import authorize, certify, identity_in
+    from ringrift.node.lifecycle.recovery import (
+        authorize_signer,
+        renew_expired_certificate,
+        require_identity,
+    )
     from ringrift.node.runtime.directory import NodePaths
 
-    paths, now = NodePaths(directory_of(profile, data)), dt.datetime.now(dt.UTC)
+    paths, now = NodePaths(resolve_directory(profile, data)), dt.datetime.now(dt.UTC)
     with recovery_errors():
         key = load_root(root)
-        if certify(paths, key, now):
+        if renew_expired_certificate(paths, key, now):
             print(f"The node in {paths.data} has a new certificate, from its next start on.")
-            if not identity_in(paths).votes:
+            if not require_identity(paths).votes:
                 return
-        changed, until = authorize(paths, key, now)
+        changed, until = authorize_signer(paths, key, now)
     if changed:
         print(
             f"The voter in {paths.data} may sign until {until:%Y-%m-%d}, from its next start on: "
-            f"if it runs, `ringrift restart{given(profile, data)}`.\n"
+            f"if it runs, `ringrift restart{format_target_options(profile, data)}`.\n"
             f"Move {root} off this machine again."
         )
     else:
@@ -183,17 +195,17 @@ def authority(
 @contextmanager
 def _held(profile: str, data: Path | None) -> Generator["NodePaths"]:
     """Lock the data directory of a stopped node."""
-    from ringrift.node.lifecycle.recovery import identity_in, settle
-    from ringrift.node.runtime.directory import NodePaths, locked
+    from ringrift.node.lifecycle.recovery import finish_cluster_switch, require_identity
+    from ringrift.node.runtime.directory import NodePaths, lock_data_directory
 
-    paths = NodePaths(directory_of(profile, data))
-    identity_in(paths)
-    with locked(paths):
-        settle(paths)
+    paths = NodePaths(resolve_directory(profile, data))
+    require_identity(paths)
+    with lock_data_directory(paths):
+        finish_cluster_switch(paths)
         yield paths
 
 
-def _tell(found: "Found", others: list["Found"]) -> None:
+def _tell(found: "LogInspection", others: list["LogInspection"]) -> None:
     me, state = found.identity, found.state
     at = "at a time that is not known"
     if found.at_ms is not None:

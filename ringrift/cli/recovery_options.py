@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Annotated
 from cyclopts import Parameter
 
 from ringrift.bounded import MIB, read_bounded
-from ringrift.cli.target import confirmed, fail, given
+from ringrift.cli.target import fail, format_target_options, require_confirmation
 from ringrift.wire.decoding import convert
-from ringrift.wire.join import Place, WordError
+from ringrift.wire.join import Place, TokenFormatError
 
 if TYPE_CHECKING:
     from ringrift.node.net.certificates import Authority
@@ -44,7 +44,7 @@ def recovery_errors() -> Generator[None]:
 
     try:
         yield
-    except (LogCorruptError, CertificateError, RecoveryError, PathError, WordError) as error:
+    except (LogCorruptError, CertificateError, RecoveryError, PathError, TokenFormatError) as error:
         fail(str(error), 2)
     except (
         FileExistsError,
@@ -81,7 +81,7 @@ def confirm_cluster(answer: str | None, cluster: str) -> None:
     sys.stdout.flush()
     question = f"Type the first {SHORT_ID} characters of {cluster} to continue: "
     refusal = f"confirm with `--confirm {cluster[:SHORT_ID]}`"
-    confirmed(answer, [cluster[:SHORT_ID], cluster], question, refusal)
+    require_confirmation(answer, [cluster[:SHORT_ID], cluster], question, refusal)
 
 
 def parse_addresses(values: tuple[str, ...]) -> tuple[Place, ...]:
@@ -98,6 +98,6 @@ def parse_addresses(values: tuple[str, ...]) -> tuple[Place, ...]:
 
 def print_next_steps(cluster: str, profile: str, data: Path, rejoin: str | None) -> None:
     """Print how to start the new cluster and move the other members to it."""
-    print(f"Created cluster {cluster}. Next: ringrift node{given(profile, data)}")
+    print(f"Created cluster {cluster}. Next: ringrift node{format_target_options(profile, data)}")
     if rejoin is not None:
         print(f"On every other member, stop the node and run:\nringrift operator rejoin {rejoin}")

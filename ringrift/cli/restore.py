@@ -25,8 +25,8 @@ from ringrift.cli.backup import (
     print_errors,
     show_progress,
 )
-from ringrift.cli.join import name_of
-from ringrift.cli.proxy import proxy_of
+from ringrift.cli.join import resolve_node_name
+from ringrift.cli.proxy import resolve_proxy
 from ringrift.cli.recovery_options import (
     At,
     Confirm,
@@ -43,11 +43,11 @@ from ringrift.cli.target import (
     DEFAULT_PROFILE,
     DataDirectory,
     Profile,
-    directory_of,
     fail,
     flag,
-    given,
-    profile_directory_of,
+    format_target_options,
+    resolve_directory,
+    resolve_profile_directory,
     warn,
 )
 from ringrift.node.data.backup.catalog import Catalog, SelectionError
@@ -55,7 +55,7 @@ from ringrift.node.data.backup.location import find_backup
 from ringrift.node.data.backup.snapshots import Snapshot, SnapshotId, count_games
 from ringrift.node.data.backup.store import ObjectLostError
 from ringrift.node.lifecycle import backup, intent
-from ringrift.node.lifecycle.recovery import identity_in, settle, survey
+from ringrift.node.lifecycle.recovery import finish_cluster_switch, inspect_log, require_identity
 from ringrift.node.lifecycle.restore import (
     RestoreOptions,
     check_root,
@@ -66,7 +66,7 @@ from ringrift.node.lifecycle.restore import (
     state_containing,
 )
 from ringrift.node.lifecycle.restore_target import Journal, TargetInUseError
-from ringrift.node.runtime.directory import NodePaths, PathError, locked
+from ringrift.node.runtime.directory import NodePaths, PathError, lock_data_directory
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.text import printable
 
@@ -105,10 +105,10 @@ def restore_backup(
     if list_only:
         list_snapshots(place, cluster=cluster, machine_role=machine_role, profile=flags.profile)
         return
-    paths = NodePaths(profile_directory_of(flags.profile, flags.data))
+    paths = NodePaths(resolve_profile_directory(flags.profile, flags.data))
     with _restoring(paths, flags):
         repository, named = find_backup(
-            place, os.environ, machine_role=machine_role, proxy=proxy_of(flags.profile)
+            place, os.environ, machine_role=machine_role, proxy=resolve_proxy(flags.profile)
         )
         if named is not None and snapshot is not None:
             fail("Pass either a snapshot file or --snapshot, not both", 2)
@@ -120,7 +120,7 @@ def restore_backup(
 
 def restore_snapshot(file: File, /, *, flags: Flags = DEFAULT_FLAGS) -> None:
     """Create a new cluster from a saved snapshot, with this node as its only voter."""
-    paths = NodePaths(directory_of(flags.profile, flags.data))
+    paths = NodePaths(resolve_directory(flags.profile, flags.data))
     with _restoring(paths, flags):
         file = expand_home(file)
         if file.is_dir() or file.parts[0] == "s3:":
@@ -135,12 +135,12 @@ def restore_snapshot(file: File, /, *, flags: Flags = DEFAULT_FLAGS) -> None:
 @contextmanager
 def _restoring(paths: NodePaths, flags: Flags) -> Generator[None]:
     """Lock the data directory, and block cluster creation in it until the restore succeeds."""
-    with recovery_errors(), backup_errors(), locked(paths):
+    with recovery_errors(), backup_errors(), lock_data_directory(paths):
         if not paths.identity.exists():
             intent.record(paths, "restore")
         try:
             try:
-                settle(paths)
+                finish_cluster_switch(paths)
             except PathError as error:
                 if not flags.replace:
                     raise TargetInUseError(f"{paths.identity} is damaged.") from error
@@ -169,7 +169,7 @@ class _Restore:
         self._machine_role = machine_role
         self._options = RestoreOptions(
             addresses=parse_addresses(flags.at),
-            node=f"{name_of(flags.profile, flags.name)}-{secrets.token_hex(3)}",
+            node=f"{resolve_node_name(flags.profile, flags.name)}-{secrets.token_hex(3)}",
             root=None if flags.root is None else load_root(flags.root),
             replace=flags.replace,
             inputs=[source] if flags.root is None else [source, expand_home(flags.root)],
@@ -225,7 +225,7 @@ class _Restore:
     def _unstarted_restore(self) -> Journal | None:
         with suppress(PathError):  # a damaged identity is replaced
             journal = committed_restore(self._paths)
-            if journal is not None and journal.boot == identity_in(self._paths).boot:
+            if journal is not None and journal.boot == require_identity(self._paths).boot:
                 return journal
         return None
 
@@ -237,7 +237,7 @@ class _Restore:
         if self._flags.replace and not intent.pending(self._paths):
             return False
         print("This snapshot is already restored here; verifying its files.")
-        self._fetch(survey(self._paths).state, None)
+        self._fetch(inspect_log(self._paths).state, None)
         self._finish(journal)
         return True
 
@@ -245,7 +245,7 @@ class _Restore:
         paths, state = self._paths, snapshot.state
         now = dt.datetime.now(dt.UTC)
         plan = plan_restore(paths, snapshot, self._options, secrets.token_hex(16), now)
-        node = plan.settler.identity
+        node = plan.target.identity
         print(
             f"Restoring cluster {snapshot.incarnation} at log index {state.index}: "
             f"{count_games(state):,} games, {len(state.models.rows):,} models.\n"
@@ -256,7 +256,7 @@ class _Restore:
                 "this snapshot is from an earlier release, so --root cannot be verified. "
                 "Other members can only rejoin if it is their cluster's root key."
             )
-        previous = snapshot.incarnation if plan.settler.is_new else node.incarnation
+        previous = snapshot.incarnation if plan.target.is_new else node.incarnation
         confirm_cluster(self._flags.confirm, previous)
         intent.record(paths, "restore")
         key = SnapshotId(snapshot.incarnation, state.index)
@@ -312,7 +312,7 @@ class _Restore:
         command += ["--machine-role"] if self._machine_role else []
         fail(
             f"{message} To restore the older snapshot from {format_time(older.at)} with "
-            f"{older.games} games, run `{shlex.join(command)}{given(flags.profile, flags.data)}`",
+            f"{older.games} games, run `{shlex.join(command)}{format_target_options(flags.profile, flags.data)}`",
             code,
         )
 

@@ -17,9 +17,9 @@ import msgspec
 from cyclopts import Parameter
 
 from ringrift.bounded import UnsuitableFileError, read_bounded
-from ringrift.cli.model_file import checked_weights
+from ringrift.cli.model_file import validate_model_file
 from ringrift.cli.target import AsJson, fail, print_json
-from ringrift.train.base.context import Stop, World
+from ringrift.train.base.context import JobContext, StopFlag
 from ringrift.tui import text
 from ringrift.wire.decoding import convert
 from ringrift.wire.job import (
@@ -74,9 +74,9 @@ def selfplay(
         "opponent_share": 0.0 if opponent is None else opponent_share,
     }
     config = config.lower()
-    weights = None if model is None else checked_weights("--model", model, config)
+    weights = None if model is None else validate_model_file("--model", model, config)
     job = _job(config, out, weights, seed, wanted)
-    view = LiveView(job, sys.stderr, time.monotonic, live=sys.stderr.isatty())
+    view = ProgressDisplay(job, sys.stderr, time.monotonic, live=sys.stderr.isatty())
     with _asked_to_stop() as stop:
         end = _run(job, view, stop, None if minutes is None else 60 * minutes)
     view.close()
@@ -106,7 +106,7 @@ class Summary(msgspec.Struct, frozen=True):
     unfinished: int
 
 
-class LiveView:
+class ProgressDisplay:
     """Progress as people read it: one line that changes, or a plain one every ten seconds."""
 
     def __init__(
@@ -122,7 +122,7 @@ class LiveView:
         self._full_rows = 0
         self.ends_at: float | None = None
 
-    def take(self, line: JobLine) -> None:
+    def update(self, line: JobLine) -> None:
         """Take in a line of the job, and show it where it says how far things are."""
         if isinstance(line, ShardWritten):
             self._shards += 1
@@ -237,9 +237,11 @@ def _seed_for(out: Path, config: str, seed: int) -> str:
     return hashlib.sha256("\0".join([str(seed), config, *held]).encode()).hexdigest()[:32]
 
 
-def _run(job: SelfplayJob, view: LiveView, stop: Stop, seconds: float | None) -> Finished:
+def _run(
+    job: SelfplayJob, view: ProgressDisplay, stop: StopFlag, seconds: float | None
+) -> Finished:
     from ringrift.train.job import run_job
-    from ringrift.train.runner.precompile import compile_kernels, needed_by
+    from ringrift.train.runner.precompile import compile_kernels, required_kernels
 
     def stopping() -> bool:
         # First asked when play begins, which is when the time begins.
@@ -248,8 +250,10 @@ def _run(job: SelfplayJob, view: LiveView, stop: Stop, seconds: float | None) ->
             view.ends_at = now + seconds
         return stop.is_set() or (view.ends_at is not None and now >= view.ends_at)
 
-    compile_kernels(World(time.monotonic, view.take, stop.is_set), time.sleep, needed_by(job))
-    world = World(time.monotonic, view.take, stopping)
+    compile_kernels(
+        JobContext(time.monotonic, view.update, stop.is_set), time.sleep, required_kernels(job)
+    )
+    world = JobContext(time.monotonic, view.update, stopping)
     try:
         return run_job(job, world)
     except ValueError as error:
@@ -258,9 +262,9 @@ def _run(job: SelfplayJob, view: LiveView, stop: Stop, seconds: float | None) ->
 
 
 @contextmanager
-def _asked_to_stop() -> Generator[Stop]:
+def _asked_to_stop() -> Generator[StopFlag]:
     # The first signal asks, the second does not wait for an answer.
-    stop = Stop()
+    stop = StopFlag()
 
     def on_signal(number: int, _frame: FrameType | None) -> None:
         if stop.is_set():

@@ -54,13 +54,13 @@ def sim(
         sys.stdout.write(_json(summary, nodes, tier, seconds) + "\n")
     else:
         sys.stdout.write("\n".join(_lines(summary, nodes, tier, seconds)) + "\n")
-    raise SystemExit(1 if summary.broken or summary.missing() else 0)
+    raise SystemExit(1 if summary.failures or summary.coverage_gaps() else 0)
 
 
 def _replay(tier: "Tier", seed: int, nodes: int, *, verbose: bool) -> None:
-    from ringrift.node.sim.runner import play_one
+    from ringrift.node.sim.runner import run_seed
 
-    outcome = play_one(tier, seed, nodes, "verbose" if verbose else "plain")
+    outcome = run_seed(tier, seed, nodes, "verbose" if verbose else "plain")
     sys.stdout.write("\n".join(outcome.trace) + "\n")
     if outcome.violation is None:
         sys.stdout.write(f"Seed {seed} with {nodes} nodes breaks no rule.\n")
@@ -70,16 +70,16 @@ def _replay(tier: "Tier", seed: int, nodes: int, *, verbose: bool) -> None:
 def _play(tier: "Tier", seeds: range, nodes: int, jobs: int) -> "Summary":
     from concurrent.futures.process import BrokenProcessPool
 
-    from ringrift.node.sim.runner import Summary, play
+    from ringrift.node.sim.runner import Summary, run_seeds
 
     summary = Summary()
     told = time.monotonic()
     try:
-        for played in play(tier, seeds, nodes, jobs):
+        for played in run_seeds(tier, seeds, nodes, jobs):
             summary.add(played)
             if time.monotonic() - told >= _SECONDS_BETWEEN_LINES:
                 told = time.monotonic()
-                done, broken = len(summary.tallies), len(summary.broken)
+                done, broken = len(summary.coverage), len(summary.failures)
                 print(f"  {done} of {len(seeds)} seeds, {broken} broken", file=sys.stderr)
     except BrokenProcessPool:
         fail("One of the processes was killed, maybe for want of memory; try fewer --jobs.", 1)
@@ -88,17 +88,17 @@ def _play(tier: "Tier", seeds: range, nodes: int, jobs: int) -> "Summary":
 
 def _lines(summary: "Summary", nodes: int, tier: str, seconds: float) -> list[str]:
     head = (
-        f"{len(summary.tallies)} seeds of the {tier} tier with {nodes} nodes in {seconds:.1f} s, "
-        f"{summary.pace:.0f} times real time a core: {len(summary.broken) or 'none'} broke a rule"
+        f"{len(summary.coverage)} seeds of the {tier} tier with {nodes} nodes in {seconds:.1f} s, "
+        f"{summary.speedup:.0f} times real time a core: {len(summary.failures) or 'none'} broke a rule"
     )
     lines = [
         head,
-        *(f"  {line}" for line in summary.counts()),
-        *(f"Too little happened: {sentence}" for sentence in summary.missing()),
+        *(f"  {line}" for line in summary.format_counts()),
+        *(f"Too little happened: {sentence}" for sentence in summary.coverage_gaps()),
     ]
-    lines += [f"Seed {outcome.seed}: {outcome.violation}" for outcome in summary.broken]
-    if summary.broken:
-        seed = summary.broken[0].seed
+    lines += [f"Seed {outcome.seed}: {outcome.violation}" for outcome in summary.failures]
+    if summary.failures:
+        seed = summary.failures[0].seed
         which = "" if tier == "core" else f" --tier {tier}"
         lines.append(
             f"Replay the first with `ringrift sim --replay {seed} --nodes {nodes}{which}`."
@@ -109,17 +109,17 @@ def _lines(summary: "Summary", nodes: int, tier: str, seconds: float) -> list[st
 def _json(summary: "Summary", nodes: int, tier: str, seconds: float) -> str:
     broken = [
         {"seed": o.seed, "rule": v.rule, "node": v.node, "at_s": v.at, "text": v.text}
-        for o in summary.broken
+        for o in summary.failures
         if (v := o.violation) is not None
     ]
     facts = {
         "tier": tier,
         "nodes": nodes,
-        "seeds": len(summary.tallies),
+        "seeds": len(summary.coverage),
         "seconds": round(seconds, 3),
-        "pace": round(summary.pace, 1),
+        "pace": round(summary.speedup, 1),
         "counts": summary.totals(),
-        "missing": summary.missing(),
+        "missing": summary.coverage_gaps(),
         "broken": broken,
     }
     return msgspec.json.encode(facts).decode()

@@ -9,7 +9,7 @@ from ringrift.cli.target import fail, setup_errors, warn
 from ringrift.node.lifecycle import intent
 from ringrift.node.lifecycle.locate import sibling_directories
 from ringrift.node.runtime.directory import NodePaths
-from ringrift.wire.join import PREFIX, TOKEN_VARIABLE, WordError
+from ringrift.wire.join import PREFIX, TOKEN_VARIABLE, TokenFormatError
 
 
 def join_if_needed(directory: Path, source: TokenSource, profile: str) -> None:
@@ -20,7 +20,7 @@ def join_if_needed(directory: Path, source: TokenSource, profile: str) -> None:
     with setup_errors():
         try:
             token = begin_join(paths, source)
-        except WordError as error:
+        except TokenFormatError as error:
             if not has_joined(paths):
                 raise
             warn(f"ignoring the token because this node has already joined a cluster. {error}")

@@ -13,17 +13,17 @@ from rich.cells import cell_len
 
 from ringrift.cli.target import (
     DEFAULT_PROFILE,
-    HERE,
+    LOCAL_NODE,
     AsJson,
     DataDirectory,
     PortOffset,
     Target,
-    address_of,
-    client_of,
     fail,
     flag,
     number,
+    open_client,
     print_json,
+    resolve_address,
 )
 from ringrift.tui import text
 from ringrift.tui.columns import clip
@@ -36,20 +36,20 @@ if TYPE_CHECKING:
     from ringrift.client import Client
 
 
-def status(*, target: Target = HERE, as_json: AsJson = False) -> None:
+def status(*, target: Target = LOCAL_NODE, as_json: AsJson = False) -> None:
     """Show what a node does: stages, work, configurations, nodes and the health of its loops."""
     from ringrift.tui.run import once
 
-    with client_of(target) as client:
+    with open_client(target) as client:
         if as_json:
             print_json(client.status())
         else:
             sys.stdout.write(once(client, "overview"))
 
 
-def members(*, target: Target = HERE, as_json: AsJson = False) -> None:
+def members(*, target: Target = LOCAL_NODE, as_json: AsJson = False) -> None:
     """Show who belongs to the cluster: machines and people, their roles, who votes, who leads."""
-    with client_of(target) as client:
+    with open_client(target) as client:
         status = client.status()
     if as_json:
         print_json(status.members)
@@ -103,22 +103,22 @@ def _member_row(member: MemberView, status: StatusView) -> tuple[str, ...]:
     return tuple(map(printable, cells))
 
 
-RETRY_S = 1.0
-CATCH_UP = 1000
+RECONNECT_INTERVAL_S = 1.0
+MAX_CATCH_UP_EVENTS = 1000
 
 
 def events(
     *,
-    target: Target = HERE,
+    target: Target = LOCAL_NODE,
     follow: Annotated[bool, flag("Go on with new ones until Ctrl-C.")] = False,
     as_json: Annotated[bool, flag("As JSON, one a line.", "--json")] = False,
     limit: Annotated[int, number("How many past events.", 1, 1000)] = 50,
     match: Annotated[str, Parameter(help="Only events that contain all of these words.")] = "",
 ) -> None:
     """Show the newest events, oldest first."""
-    with client_of(target) as client:
+    with open_client(target) as client:
         found = (
-            following(client, limit, match)
+            follow_events(client, limit, match)
             if follow
             else iter(client.recent_events(limit, match=match))
         )
@@ -135,12 +135,12 @@ def events(
 
 def audit(
     *,
-    target: Target = HERE,
+    target: Target = LOCAL_NODE,
     limit: Annotated[int, number("How many of the last ones.", 1, 1000)] = 50,
     as_json: AsJson = False,
 ) -> None:
     """Show what operators, and the leader on its own, changed: who, what, and what came of it."""
-    with client_of(target) as client:
+    with open_client(target) as client:
         lines = client.audit(limit)
         names = {member.id: member.name for member in client.status().members}
     if as_json:
@@ -151,7 +151,7 @@ def audit(
         print(f"{text.moment(line.at)}  #{line.index}  {names.get(line.by, line.by)}: {result}")
 
 
-def following(client: "Client", limit: int, match: str = "") -> Iterator[EventView]:
+def follow_events(client: "Client", limit: int, match: str = "") -> Iterator[EventView]:
     """The newest `limit` events that match, then every later one, across restarts of the node."""
     from ringrift.client import NotRunningError
 
@@ -165,7 +165,7 @@ def following(client: "Client", limit: int, match: str = "") -> Iterator[EventVi
             for event in client.events():
                 told = False
                 if event.seq > last + 1:  # some happened while nobody listened
-                    for missed in client.recent_events(CATCH_UP, max(last, 0)):
+                    for missed in client.recent_events(MAX_CATCH_UP_EVENTS, max(last, 0)):
                         if last < missed.seq < event.seq:
                             last = missed.seq
                             yield missed
@@ -176,12 +176,12 @@ def following(client: "Client", limit: int, match: str = "") -> Iterator[EventVi
             if not told:  # once, however long it is away
                 print(f"{error} Waiting for it.", file=sys.stderr)
             told = True
-        time.sleep(RETRY_S)
+        time.sleep(RECONNECT_INTERVAL_S)
 
 
 def tui(
     *,
-    target: Target = HERE,
+    target: Target = LOCAL_NODE,
     screen: Annotated[ScreenName, Parameter(help="Where to begin.")] = "overview",
     readonly: Annotated[bool, flag("Look only: no key changes anything.")] = False,
     once: Annotated[bool, flag("Print one frame as text and leave.")] = False,
@@ -203,7 +203,7 @@ def tui(
     if as_json and not once:
         fail("--json prints one look; add --once.", 2)
     if once:
-        with client_of(target) as client:
+        with open_client(target) as client:
             if as_json:
                 print_json(run.facts(client, screen))
             else:
@@ -212,9 +212,9 @@ def tui(
     if screenshot is None and not (sys.stdin.isatty() and sys.stdout.isatty()):
         fail("The dashboard needs a terminal; use --once for one frame of text.", 2)
     columns, lines = _size(size)
-    with client_of(target) as client:
+    with open_client(target) as client:
         client.status()  # no screen is opened for a node that is not there
-        address = address_of(target)
+        address = resolve_address(target)
         if screenshot is not None:
             _require_folder(screenshot)
             asyncio.run(run.picture(address, screenshot, size=(columns, lines), screen=screen))
@@ -245,20 +245,28 @@ def doctor(
     as_json: AsJson = False,
 ) -> None:
     """Run every check at once and print what was found."""
-    from ringrift.doctor.runner import checks_of, examine, report, site_of, sound
+    from ringrift.doctor.runner import (
+        all_passed,
+        build_checks,
+        format_report,
+        resolve_installation,
+        run_checks,
+    )
     from ringrift.node.lifecycle.locate import locate
     from ringrift.node.runtime.directory import PathError
 
-    # Not `directory_of`: a directory that cannot be used is a finding here, not a refusal.
+    # Not `resolve_directory`: a directory that cannot be used is a finding here, not a refusal.
     try:
-        site = site_of(locate(profile or DEFAULT_PROFILE, data).data, profile, port_offset)
+        site = resolve_installation(
+            locate(profile or DEFAULT_PROFILE, data).data, profile, port_offset
+        )
     except PathError as error:
         fail(str(error), 2)
     if sys.stderr.isatty():
         print("Examining this machine …", file=sys.stderr)
-    found = examine(checks_of(site))
+    found = run_checks(build_checks(site))
     if as_json:
         print_json(found)
     else:
-        sys.stdout.write(report(found))
-    raise SystemExit(0 if sound(found) else 1)
+        sys.stdout.write(format_report(found))
+    raise SystemExit(0 if all_passed(found) else 1)

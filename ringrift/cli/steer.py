@@ -8,16 +8,16 @@ from typing import TYPE_CHECKING, Annotated, Literal
 from cyclopts import App, Parameter
 
 from ringrift.cli.target import (
-    HERE,
+    LOCAL_NODE,
     AsJson,
     Target,
-    client_of,
-    confirmed,
     fail,
     flag,
     number,
+    open_client,
+    parse_duration,
     print_json,
-    seconds_in,
+    require_confirmation,
     warn,
 )
 from ringrift.wire import actions
@@ -28,8 +28,8 @@ from ringrift.wire.views import WorkView
 if TYPE_CHECKING:
     from ringrift.client import Client
 
-LOOK_S = 0.5
-SOON_S = 0.1
+POLL_INTERVAL_S = 0.5
+STALE_POLL_INTERVAL_S = 0.1
 # Hosts such as "ünit" gave their nodes ids that begin with a hyphen; a node may still have one.
 NodeName = Annotated[
     str | None,
@@ -38,7 +38,7 @@ NodeName = Annotated[
     ),
 ]
 Yes = Annotated[bool, flag("Do not ask for confirmation if this would lose the quorum.")]
-ConfigText = Annotated[str, Parameter(help="A configuration, e.g. hex8_2p.")]
+ConfigName = Annotated[str, Parameter(help="A configuration, e.g. hex8_2p.")]
 
 
 def drain(
@@ -57,14 +57,20 @@ def drain(
         Parameter(help="Exit with code 1 if the node is not drained in this time, such as 10m."),
     ] = None,
     detach: Annotated[bool, flag("Do not wait until the node is drained.")] = False,
-    target: Target = HERE,
+    target: Target = LOCAL_NODE,
 ) -> None:
     """Let a node claim no more work; its children hand in what they have."""
-    for_s = None if deadline is None else seconds_in(deadline, "--deadline", least="1s", most="30d")
-    timeout_s = (
-        None if timeout is None else seconds_in(timeout, "--timeout", least="1s", most="30d")
+    for_s = (
+        None
+        if deadline is None
+        else parse_duration(deadline, "--deadline", minimum="1s", maximum="30d")
     )
-    with client_of(target) as client:
+    timeout_s = (
+        None
+        if timeout is None
+        else parse_duration(timeout, "--timeout", minimum="1s", maximum="30d")
+    )
+    with open_client(target) as client:
         drained = _node_id(client, node)
         request = actions.SetNodeMode(node=drained, mode="draining", deadline_s=for_s)
         since = _submit_with_warnings(client, request)
@@ -78,7 +84,7 @@ def _await_drained(client: "Client", node: str, since: int, timeout_s: int | Non
     while True:
         status = client.status()
         if status.applied_index < since:  # a picture from before it was decided
-            time.sleep(SOON_S)
+            time.sleep(STALE_POLL_INTERVAL_S)
             continue
         found = [view for view in status.nodes if view.id == node]
         if not found or found[0].mode == "active":
@@ -93,51 +99,52 @@ def _await_drained(client: "Client", node: str, since: int, timeout_s: int | Non
         if items != told:
             told = items
             print(f"{waiting}; press Ctrl-C to stop waiting.", file=sys.stderr)
-        time.sleep(LOOK_S)
+        time.sleep(POLL_INTERVAL_S)
 
 
-def undrain(node: NodeName = None, /, *, target: Target = HERE) -> None:
+def undrain(node: NodeName = None, /, *, target: Target = LOCAL_NODE) -> None:
     """Let a drained node claim work again."""
-    with client_of(target) as client:
+    with open_client(target) as client:
         _decide(client, actions.SetNodeMode(node=_node_id(client, node), mode="active"))
 
 
-def restart(node: NodeName = None, /, *, yes: Yes = False, target: Target = HERE) -> None:
+def restart(node: NodeName = None, /, *, yes: Yes = False, target: Target = LOCAL_NODE) -> None:
     """End a node cleanly; its sentinel starts it anew."""
-    with client_of(target) as client:
+    with open_client(target) as client:
         _submit_with_warnings(client, actions.RestartNode(node=_node_id(client, node)), yes=yes)
 
 
-def pause(config: ConfigText, /, *, target: Target = HERE) -> None:
+def pause(config: ConfigName, /, *, target: Target = LOCAL_NODE) -> None:
     """Make no new work for a configuration; running items finish."""
-    act(target, actions.SetConfigMode(config=known_config(config), mode="paused"))
+    submit_action(target, actions.SetConfigMode(config=parse_config_name(config), mode="paused"))
 
 
-def resume(config: ConfigText, /, *, target: Target = HERE) -> None:
+def resume(config: ConfigName, /, *, target: Target = LOCAL_NODE) -> None:
     """Make work for a paused configuration again."""
-    act(target, actions.SetConfigMode(config=known_config(config), mode="active"))
+    submit_action(target, actions.SetConfigMode(config=parse_config_name(config), mode="active"))
 
 
 def promote(
-    config: ConfigText,
+    config: ConfigName,
     network: Annotated[str, Parameter(help="Its hash, or the first digits of it.")],
     /,
     *,
-    target: Target = HERE,
+    target: Target = LOCAL_NODE,
 ) -> None:
     """Make a network champion of its configuration, without a test."""
     _change_champion(
-        target, actions.SetChampion(config=known_config(config), model=hash_prefix(network))
+        target,
+        actions.SetChampion(config=parse_config_name(config), model=parse_hash_prefix(network)),
     )
 
 
-def rollback(config: ConfigText, /, *, target: Target = HERE) -> None:
+def rollback(config: ConfigName, /, *, target: Target = LOCAL_NODE) -> None:
     """Go back to the champion before this one."""
-    _change_champion(target, actions.SetChampion(config=known_config(config)))
+    _change_champion(target, actions.SetChampion(config=parse_config_name(config)))
 
 
 def _change_champion(target: Target, request: actions.SetChampion) -> None:
-    with client_of(target) as client:
+    with open_client(target) as client:
         outdated = client.status().active_format is None
         _decide(client, request)
     if outdated:
@@ -147,19 +154,19 @@ def _change_champion(target: Target, request: actions.SetChampion) -> None:
         )
 
 
-WRONG = (400, 404)
+INVALID_REQUEST_STATUSES = (400, 404)
 """How a node answers a request that cannot be right, now or later."""
 
 
-def act(target: Target, request: actions.ActionRequest) -> None:
+def submit_action(target: Target, request: actions.ActionRequest) -> None:
     """Have something decided, and say what came of it."""
-    with client_of(target) as client:
+    with open_client(target) as client:
         _decide(client, request)
 
 
 def require_upgraded_node(target: Target) -> None:
     """Exit with an explanation if the node runs ringrift 0.1.0, which lacks this command."""
-    with client_of(target) as client:
+    with open_client(target) as client:
         status = client.status()
     if status.supported_format is None:
         fail(
@@ -190,7 +197,7 @@ def _decide(client: "Client", request: actions.ActionRequest) -> int:
     try:
         reply = client.act(request)
     except RefusedError as error:
-        fail(str(error), 2 if error.status in WRONG else 1)
+        fail(str(error), 2 if error.status in INVALID_REQUEST_STATUSES else 1)
     print(f"{reply.text} (log #{reply.index})")
     return reply.index
 
@@ -208,7 +215,7 @@ def _node_id(client: "Client", wanted: str | None) -> str:
     return found[0]
 
 
-def known_config(wanted: str) -> str:
+def parse_config_name(wanted: str) -> str:
     """The configuration that is meant; ends the program when there is none."""
     from ringrift.engine.config import Config, EngineError
 
@@ -220,7 +227,7 @@ def known_config(wanted: str) -> str:
 
 work = App(name="work")
 
-Item = Annotated[str, Parameter(help="Work item IDs, such as 9 or '#9'.")]
+ItemId = Annotated[str, Parameter(help="Work item IDs, such as 9 or '#9'.")]
 
 
 @work.command(name="list")
@@ -230,11 +237,11 @@ def list_work(
         Literal["pending", "claimed", "completed", "failed", "cancelled"] | None,
         Parameter(help="Only items in this state."),
     ] = None,
-    target: Target = HERE,
+    target: Target = LOCAL_NODE,
     as_json: AsJson = False,
 ) -> None:
     """Show what is worked on, what waits, and what ended last."""
-    with client_of(target) as client:
+    with open_client(target) as client:
         status = client.status()
     items = [item for item in status.work if state in (None, item.state)]
     if as_json:
@@ -248,7 +255,7 @@ def list_work(
 
 @work.command
 def add(
-    config: ConfigText,
+    config: ConfigName,
     /,
     *,
     kind: Annotated[
@@ -281,10 +288,10 @@ def add(
     node: Annotated[
         str | None, Parameter(help="Only this node may claim it.", allow_leading_hyphen=True)
     ] = None,
-    target: Target = HERE,
+    target: Target = LOCAL_NODE,
 ) -> None:
     """Queue selfplay, a fit that is not due yet, or a match."""
-    name = known_config(config)
+    name = parse_config_name(config)
     for option, value, of in (
         ("--games", games, "selfplay"),
         ("--against", against, "evaluation"),
@@ -303,9 +310,9 @@ def add(
         case "evaluation":
             asked = actions.AddEvaluation(
                 config=name, opponent=_player(against or "heuristic-3"), openings=openings,
-                model=None if model is None else hash_prefix(model), priority=priority, node=node,
+                model=None if model is None else parse_hash_prefix(model), priority=priority, node=node,
             )  # fmt: skip
-    act(target, asked)
+    submit_action(target, asked)
 
 
 def _player(given: str) -> str:
@@ -315,11 +322,11 @@ def _player(given: str) -> str:
     return (
         given
         if given in BASELINES
-        else hash_prefix(given, "opponent", f", or one of {', '.join(BASELINES)}")
+        else parse_hash_prefix(given, "opponent", f", or one of {', '.join(BASELINES)}")
     )
 
 
-def hash_prefix(given: str, noun: str = "model hash", alternatives: str = "") -> str:
+def parse_hash_prefix(given: str, noun: str = "model hash", alternatives: str = "") -> str:
     """Normalize a hexadecimal prefix, or exit with code 2."""
     digits = given.strip().lower()
     if not (4 <= len(digits) <= 64 and set(digits) <= set("0123456789abcdef")):
@@ -328,17 +335,17 @@ def hash_prefix(given: str, noun: str = "model hash", alternatives: str = "") ->
 
 
 @work.command
-def cancel(*items: Item, target: Target = HERE) -> None:
+def cancel(*items: ItemId, target: Target = LOCAL_NODE) -> None:
     """Cancel pending or running work items."""
     for item in _item_ids(items):
-        act(target, actions.CancelWork(item=item))
+        submit_action(target, actions.CancelWork(item=item))
 
 
 @work.command
-def retry(*items: Item, target: Target = HERE) -> None:
+def retry(*items: ItemId, target: Target = LOCAL_NODE) -> None:
     """Requeue failed or cancelled work items."""
     for item in _item_ids(items):
-        act(target, actions.RetryWork(item=item))
+        submit_action(target, actions.RetryWork(item=item))
 
 
 def _item_ids(given: tuple[str, ...]) -> list[int]:
@@ -372,15 +379,15 @@ for verb, about in {
 }.items():
     operator.command(f"ringrift.cli.recovery:{verb}", name=verb, help=about)
 
-Member = Annotated[
+MemberName = Annotated[
     str, Parameter(help="Id of a member, or its name if it is the only.", allow_leading_hyphen=True)
 ]
 
 
 @raft.command(name="list")
-def list_voters(*, target: Target = HERE, as_json: AsJson = False) -> None:
+def list_voters(*, target: Target = LOCAL_NODE, as_json: AsJson = False) -> None:
     """Show the voters, who leads, the term, and how far the log is."""
-    with client_of(target) as client:
+    with open_client(target) as client:
         status = client.status()
     figures = {
         "term": status.term,
@@ -399,40 +406,40 @@ def list_voters(*, target: Target = HERE, as_json: AsJson = False) -> None:
 
 
 @raft.command
-def transfer(to: Member | None = None, /, *, target: Target = HERE) -> None:
+def transfer(to: MemberName | None = None, /, *, target: Target = LOCAL_NODE) -> None:
     """Have another voter lead: the one named, or any that can."""
-    act(target, actions.TransferLeadership(to=to))
+    submit_action(target, actions.TransferLeadership(to=to))
 
 
 @raft.command
-def add_voter(member: Member, /, *, target: Target = HERE) -> None:
+def add_voter(member: MemberName, /, *, target: Target = LOCAL_NODE) -> None:
     """Make a node voter-eligible; it votes as soon as it is linked with the leader."""
     role(member, "voter", target=target)
 
 
 @raft.command
-def remove_peer(member: Member, /, *, yes: Yes = False, target: Target = HERE) -> None:
+def remove_peer(member: MemberName, /, *, yes: Yes = False, target: Target = LOCAL_NODE) -> None:
     """Make a voter a plain node; the others go on without its vote."""
     role(member, "node", yes=yes, target=target)
 
 
 @operator.command
 def role(
-    member: Member,
+    member: MemberName,
     role: Annotated[Role, Parameter(help="The new role.")],
     /,
     *,
     yes: Yes = False,
-    target: Target = HERE,
+    target: Target = LOCAL_NODE,
 ) -> None:
     """Give a member another role."""
-    with client_of(target) as client:
+    with open_client(target) as client:
         _submit_with_warnings(client, actions.ChangeRole(member=member, role=role), yes=yes)
 
 
 @operator.command
 def revoke(
-    member: Member,
+    member: MemberName,
     /,
     *,
     confirm: Annotated[
@@ -442,10 +449,10 @@ def revoke(
             allow_leading_hyphen=True,
         ),
     ] = None,
-    target: Target = HERE,
+    target: Target = LOCAL_NODE,
 ) -> None:
     """Turn a member away for good; its key is never let in again."""
-    with client_of(target) as client:
+    with open_client(target) as client:
         status = client.status()
         members = [each for each in status.members if member in (each.id, each.name)]
         if len(members) == 1 and members[0].id in status.voters:
@@ -458,7 +465,7 @@ def revoke(
         refusal = f"type {name}, or give --confirm {name}"
         # Scripts that turn members away are older than the question.
         if confirm is not None or sys.stdin.isatty():
-            confirmed(confirm, [name, member], question, refusal)
+            require_confirmation(confirm, [name, member], question, refusal)
         _decide(client, actions.RevokeMember(member=member))
 
 
@@ -468,8 +475,8 @@ def timing(
     /,
     *,
     yes: Yes = False,
-    target: Target = HERE,
+    target: Target = LOCAL_NODE,
 ) -> None:
     """Choose the timing of the whole cluster; every node starts anew with it."""
-    with client_of(target) as client:
+    with open_client(target) as client:
         _submit_with_warnings(client, actions.SetTiming(timing=profile), yes=yes)

@@ -22,19 +22,19 @@ if TYPE_CHECKING:
 DEFAULT_PROFILE = "laptop"
 
 
-def flag(about: str, name: str | None = None) -> Parameter:
+def flag(description: str, name: str | None = None) -> Parameter:
     """A flag that is given or not: it has no `--no-…`."""
-    return Parameter(name=name, negative="", help=about)
+    return Parameter(name=name, negative="", help=description)
 
 
-def number(about: str, least: int, most: int | None = None) -> Parameter:
+def number(description: str, minimum: int, maximum: int | None = None) -> Parameter:
     """A whole number within bounds, which are checked before the verb runs."""
-    return Parameter(help=about, validator=validators.Number(gte=least, lte=most))
+    return Parameter(help=description, validator=validators.Number(gte=minimum, lte=maximum))
 
 
 Profile = Annotated[str, Parameter(help="Name of a shipped profile, or the path of a .toml file.")]
 
-SuitedProfile = Annotated[
+AutoProfile = Annotated[
     str | None,
     Parameter(
         help="Name of a shipped profile, or the path of a .toml file. When not given, the one that "
@@ -43,7 +43,7 @@ SuitedProfile = Annotated[
 ]
 
 
-def named_path(_kind: object, tokens: Sequence[Token]) -> Path:
+def parse_directory(_kind: object, tokens: Sequence[Token]) -> Path:
     # Path("") is the working directory, which nobody means by an empty shell variable.
     if not tokens[0].value:
         raise ValueError("it is empty; give a directory, or leave it out")
@@ -59,7 +59,7 @@ DataDirectory = Annotated[
     Parameter(
         help="Data directory. Default: ~/.local/share/ringrift/PROFILE or, if that holds no node, "
         "the directory of this machine's cluster membership.",
-        converter=named_path,
+        converter=parse_directory,
     ),
 ]
 PortOffset = Annotated[
@@ -85,20 +85,20 @@ class Target:
     ] = None
 
 
-HERE = Target()
+LOCAL_NODE = Target()
 
-SECONDS = {"s": 1, "m": 60, "h": 3_600, "d": 86_400}
+UNIT_SECONDS = {"s": 1, "m": 60, "h": 3_600, "d": 86_400}
 
 
-def seconds_in(text: str, option: str, *, least: str, most: str) -> int:
+def parse_duration(text: str, option: str, *, minimum: str, maximum: str) -> int:
     """The seconds that `30m`, `2h` or `1d` mean; ends the program when it means none within."""
-    bounds = [int(bound[:-1]) * SECONDS[bound[-1]] for bound in (least, most)]
+    bounds = [int(bound[:-1]) * UNIT_SECONDS[bound[-1]] for bound in (minimum, maximum)]
     asked = unicodedata.normalize("NFKC", text).lower().replace(" ", "")
     number, unit = asked[:-1], asked[-1:]
-    plain = number.isascii() and number.isdigit() and len(number) <= 8 and unit in SECONDS
-    seconds = int(number) * SECONDS[unit] if plain else -1
+    plain = number.isascii() and number.isdigit() and len(number) <= 8 and unit in UNIT_SECONDS
+    seconds = int(number) * UNIT_SECONDS[unit] if plain else -1
     if not bounds[0] <= seconds <= bounds[1]:
-        fail(f"{option} {text!r}: give a number and s, m, h or d, from {least} to {most}", 2)
+        fail(f"{option} {text!r}: give a number and s, m, h or d, from {minimum} to {maximum}", 2)
     return seconds
 
 
@@ -114,7 +114,7 @@ def print_json(value: object) -> None:
         print(json.dumps(msgspec.to_builtins(value)))
 
 
-def given(profile: str, data: Path | None) -> str:
+def format_target_options(profile: str, data: Path | None) -> str:
     """Format this command's `--profile` and `--data` for use in a suggested command."""
     named = "" if profile == DEFAULT_PROFILE else f" --profile {shlex.quote(profile)}"
     return named if data is None else f"{named} --data {shlex.quote(str(data))}"
@@ -125,14 +125,16 @@ def warn(message: str) -> None:
     print(f"Warning: {printable_lines(message)}", file=sys.stderr)
 
 
-def fail(sentence: str, code: int) -> NoReturn:
+def fail(message: str, code: int) -> NoReturn:
     """End with one sentence: code 2 for a wrong request, 1 for one that could not be met."""
-    sentence = printable_lines(sentence)
-    print(sentence if sentence.endswith((".", "`", "?")) else f"{sentence}.", file=sys.stderr)
+    message = printable_lines(message)
+    print(message if message.endswith((".", "`", "?")) else f"{message}.", file=sys.stderr)
     raise SystemExit(code)
 
 
-def confirmed(given: str | None, wanted: Sequence[str], question: str, refusal: str) -> None:
+def require_confirmation(
+    given: str | None, wanted: Sequence[str], question: str, refusal: str
+) -> None:
     """Return only if one of the wanted words was given, or is typed when asked for."""
     if given is None:
         try:
@@ -143,7 +145,7 @@ def confirmed(given: str | None, wanted: Sequence[str], question: str, refusal: 
         fail(f"Nothing was changed: {refusal}", 2)
 
 
-def directory_of(profile: str, data: Path | None, *, remote: bool = False) -> Path:
+def resolve_directory(profile: str, data: Path | None, *, remote: bool = False) -> Path:
     """Find this machine's node (see `locate`), or exit with code 2."""
     from ringrift.node.lifecycle.locate import locate
     from ringrift.node.runtime.directory import PathError
@@ -157,10 +159,10 @@ def directory_of(profile: str, data: Path | None, *, remote: bool = False) -> Pa
             f"using the standalone node in {location.data}, which hides this machine's cluster "
             f"membership. To use the member, add `--data {shlex.quote(str(member))}`"
         )
-    return profile_directory_of(profile, location.data)
+    return resolve_profile_directory(profile, location.data)
 
 
-def profile_directory_of(profile: str, data: Path | None) -> Path:
+def resolve_profile_directory(profile: str, data: Path | None) -> Path:
     """Return `--data` or the profile's own directory, for commands that set up a new member."""
     from ringrift.node.runtime.directory import PathError, data_directory
 
@@ -170,7 +172,7 @@ def profile_directory_of(profile: str, data: Path | None) -> Path:
         fail(str(error), 2)
 
 
-def settings_of(profile: str) -> "Settings":
+def require_settings(profile: str) -> "Settings":
     """Load a profile with the environment's overrides, or exit with code 2."""
     from ringrift.node.runtime.profile import load_settings
     from ringrift.node.runtime.settings import SettingsError
@@ -181,13 +183,15 @@ def settings_of(profile: str) -> "Settings":
         fail(str(error), 2)
 
 
-def name_of(profile: str, given: str | None) -> str:
+def resolve_node_name(profile: str, given: str | None) -> str:
     """Return the validated `--name`, the profile's node name or the host name."""
-    from ringrift.node.runtime.profile import plain_name
+    from ringrift.node.runtime.profile import sanitize_name
 
     if given is None:
-        return plain_name(settings_of(profile).node.name or socket.gethostname().split(".")[0])
-    plain = plain_name(given)
+        return sanitize_name(
+            require_settings(profile).node.name or socket.gethostname().split(".")[0]
+        )
+    plain = sanitize_name(given)
     if plain != given:
         fail(f"--name {given!r}: use up to 48 letters, digits, - and _, as in {plain!r}", 2)
     return given
@@ -204,27 +208,27 @@ def setup_errors() -> Generator[None]:
         fail(f"{error.filename or 'The data directory'} cannot be used: {error.strerror}", 2)
     except Exception as error:
         # Imported on failure only, to keep a normal start fast.
-        from ringrift.node.lifecycle.bootstrap import REFUSALS
-        from ringrift.wire.join import WordError
+        from ringrift.node.lifecycle.bootstrap import STARTUP_ERRORS
+        from ringrift.wire.join import TokenFormatError
 
-        if not isinstance(error, (*REFUSALS, WordError)):
+        if not isinstance(error, (*STARTUP_ERRORS, TokenFormatError)):
             raise
         fail(str(error), 2)
 
 
-def address_of(target: Target) -> "Address":
+def resolve_address(target: Target) -> "Address":
     """Where the node that is meant can be reached, and as whom."""
-    from ringrift.cli.proxy import proxy_of
-    from ringrift.client import Remote, socket_of
+    from ringrift.cli.proxy import resolve_proxy
+    from ringrift.client import Remote, node_socket_path
 
     if target.url is not None and target.url.startswith("https:"):
-        credentials = directory_of(target.profile, target.data, remote=True)
-        return Remote(target.url.rstrip("/"), credentials, proxy_of(target.profile))
+        credentials = resolve_directory(target.profile, target.data, remote=True)
+        return Remote(target.url.rstrip("/"), credentials, resolve_proxy(target.profile))
     if target.url is not None:
         return target.url
-    directory = directory_of(target.profile, target.data)
+    directory = resolve_directory(target.profile, target.data)
     _reject_user_directory(directory)
-    return socket_of(directory)
+    return node_socket_path(directory)
 
 
 def _reject_user_directory(directory: Path) -> None:
@@ -235,11 +239,11 @@ def _reject_user_directory(directory: Path) -> None:
     paths = NodePaths(directory)
     if not holds_user_credentials(paths):
         return
-    from ringrift.client import url_of
-    from ringrift.node.lifecycle.create import seeds_of
+    from ringrift.client import peer_url
+    from ringrift.node.lifecycle.create import load_seeds
 
     try:
-        urls = [url_of(places[0]) for places in seeds_of(paths).values() if places]
+        urls = [peer_url(places[0]) for places in load_seeds(paths).values() if places]
     except PathError:
         urls = []
     options = " or ".join(f"`--url {shlex.quote(url)}`" for url in urls or ["https://HOST:8775"])
@@ -251,11 +255,11 @@ def _reject_user_directory(directory: Path) -> None:
 
 
 @contextmanager
-def client_of(target: Target) -> Generator["Client"]:
+def open_client(target: Target) -> Generator["Client"]:
     """A client of the node that is meant; its failures end the program with their sentence."""
     from ringrift.client import AddressError, Client, ClientError, Remote
 
-    address = address_of(target)
+    address = resolve_address(target)
     if isinstance(address, Remote):
         renew_if_due(address)
     try:
@@ -267,8 +271,8 @@ def client_of(target: Target) -> Generator["Client"]:
         fail(str(error), 1)
 
 
-WARNED_DAYS = 5
-MOST_PLACES = 8
+EXPIRY_WARNING_DAYS = 5
+MAX_RENEWAL_ADDRESSES = 8
 
 
 def renew_if_due(remote: "Remote") -> None:
@@ -292,17 +296,17 @@ def renew_if_due(remote: "Remote") -> None:
             "a new token made, and join with another --data",
             1,
         )
-    if certificates.renewal_due(first, now):
+    if certificates.is_renewal_due(first, now):
         trouble = _renew(remote)
         days = (first.not_valid_after_utc - now).days
-        if trouble and days < WARNED_DAYS:
+        if trouble and days < EXPIRY_WARNING_DAYS:
             print(f"The certificate ends in {days} days; {trouble}", file=sys.stderr)
 
 
 def _renew(remote: "Remote") -> str:
     """Renew credentials; returns why that failed."""
-    from ringrift.client import ClientError, ask_to_renew
-    from ringrift.node.lifecycle.create import seeds_of
+    from ringrift.client import ClientError, request_renewal
+    from ringrift.node.lifecycle.create import load_seeds
     from ringrift.node.net import certificates
     from ringrift.node.net import credentials as own
     from ringrift.node.runtime.directory import NodePaths, PathError
@@ -311,12 +315,12 @@ def _renew(remote: "Remote") -> str:
     try:
         mine = own.read(remote.tls)
         assert mine is not None
-        voters = seeds_of(NodePaths(remote.data)).values()
-        places = [place for known in voters for place in known][:MOST_PLACES]
-        request = certificates.request_for(mine.key, mine.subject.node).decode()
-        reply = ask_to_renew(remote, places, RenewRequest(request))
-        new = mine.renewed(reply.chain.encode())
-        own.put(remote.tls / own.CHAIN, certificates.pem_of(*new.chain))
+        voters = load_seeds(NodePaths(remote.data)).values()
+        places = [place for known in voters for place in known][:MAX_RENEWAL_ADDRESSES]
+        request = certificates.create_csr(mine.key, mine.subject.node).decode()
+        reply = request_renewal(remote, places, RenewRequest(request))
+        new = mine.with_chain(reply.chain.encode())
+        own.write_private_file(remote.tls / own.CHAIN, certificates.encode_certificates(*new.chain))
     except (ClientError, certificates.CertificateError, PathError, OSError) as error:
         return str(error)
     return ""

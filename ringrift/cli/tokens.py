@@ -7,10 +7,19 @@ from typing import Annotated
 from cyclopts import App, Parameter
 from msgspec import UNSET
 
-from ringrift.cli.steer import act, hash_prefix, require_upgraded_node
-from ringrift.cli.target import HERE, AsJson, Target, client_of, fail, flag, print_json, seconds_in
+from ringrift.cli.steer import parse_hash_prefix, require_upgraded_node, submit_action
+from ringrift.cli.target import (
+    LOCAL_NODE,
+    AsJson,
+    Target,
+    fail,
+    flag,
+    open_client,
+    parse_duration,
+    print_json,
+)
 from ringrift.wire.actions import CreateToken, RevokeToken
-from ringrift.wire.join import Role, WordError, read_token
+from ringrift.wire.join import Role, TokenFormatError, read_token
 
 app = App(name="token")
 
@@ -32,10 +41,10 @@ def create(
             "default for reusable tokens."
         ),
     ] = None,
-    target: Target = HERE,
+    target: Target = LOCAL_NODE,
 ) -> None:
     """Create a join token and print it. By default it can be used once."""
-    seconds = seconds_in(lifetime, "--lifetime", least="1s", most="30d")
+    seconds = parse_duration(lifetime, "--lifetime", minimum="1s", maximum="30d")
     if (reusable or ephemeral) and role != "node":
         fail(f"--reusable and --ephemeral require --role node. Create one token for each {role}", 2)
     # Earlier releases reject these fields, so they are sent only when set.
@@ -47,15 +56,15 @@ def create(
     )
     if request.reusable or request.ephemeral:
         require_upgraded_node(target)
-    with client_of(target) as client:
+    with open_client(target) as client:
         print(client.act(request).token)
 
 
 @app.command(name="list")
-def list_tokens(*, target: Target = HERE, as_json: AsJson = False) -> None:
+def list_tokens(*, target: Target = LOCAL_NODE, as_json: AsJson = False) -> None:
     """List unexpired join tokens. Their secrets are not stored and cannot be shown."""
     require_upgraded_node(target)
-    with client_of(target) as client:
+    with open_client(target) as client:
         tokens = client.tokens()
     if as_json:
         print_json(tokens)
@@ -77,14 +86,14 @@ def revoke(
     token: Annotated[str, Parameter(help="ID from `ringrift token list`, or the token itself.")],
     /,
     *,
-    target: Target = HERE,
+    target: Target = LOCAL_NODE,
 ) -> None:
     """Revoke a join token. Members that already joined are not affected."""
     if "." in token:
         try:
             token = hashlib.sha256(read_token(token).secret).hexdigest()
-        except WordError as error:
+        except TokenFormatError as error:
             fail(str(error), 2)
-    request = RevokeToken(token=hash_prefix(token, "token ID"))
+    request = RevokeToken(token=parse_hash_prefix(token, "token ID"))
     require_upgraded_node(target)
-    act(target, request)
+    submit_action(target, request)

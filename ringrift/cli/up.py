@@ -19,11 +19,11 @@ from ringrift.cli.join_token import JoinFile, TokenSource
 from ringrift.cli.startup import check_start, join_if_needed
 from ringrift.cli.target import (
     DEFAULT_PROFILE,
+    AutoProfile,
     DataDirectory,
     PortOffset,
-    SuitedProfile,
-    directory_of,
     fail,
+    resolve_directory,
     warn,
 )
 from ringrift.processes import PYTHON
@@ -32,7 +32,7 @@ from ringrift.wire.views import EventView, ModelsView, ModelView, StatusView
 
 if TYPE_CHECKING:
     from ringrift.client import Client
-    from ringrift.node.runtime.profile_selection import Choice
+    from ringrift.node.runtime.profile_selection import ProfileChoice
 
 
 def sentinel_command(profile: str, data: Path, port_offset: int) -> list[str]:
@@ -43,14 +43,14 @@ def sentinel_command(profile: str, data: Path, port_offset: int) -> list[str]:
 
 def node(
     *,
-    profile: SuitedProfile = None,
+    profile: AutoProfile = None,
     data: DataDirectory = None,
     port_offset: PortOffset = 0,
     join_file: JoinFile = None,
 ) -> None:
     """Join a cluster if a token is given, then replace this process with the node's sentinel."""
     token = TokenSource.take(join_file)
-    directory = directory_of(profile or DEFAULT_PROFILE, data)
+    directory = resolve_directory(profile or DEFAULT_PROFILE, data)
     if profile is None:
         profile, why = _suited(directory)
         print(f"Profile {profile}: {why}. --profile names another.")
@@ -83,18 +83,18 @@ def _exit_on_signals() -> Generator[None]:
             signal.signal(number, handler)
 
 
-def _suited(directory: Path) -> "Choice":
+def _suited(directory: Path) -> "ProfileChoice":
     """The profile of a node that was given none; its directory is called as if it were a laptop's,
     so that every verb finds it there."""
     from ringrift.node.runtime.directory import NodePaths
-    from ringrift.node.runtime.hardware import profile_for
+    from ringrift.node.runtime.hardware import choose_default_profile
 
-    return profile_for(NodePaths(directory))
+    return choose_default_profile(NodePaths(directory))
 
 
-PULSE_S: Final = 10.0
+STATUS_INTERVAL_S: Final = 10.0
 # Not EVENT_LOOP_BLOCKED: on a busy laptop it says nothing that a stranger could act on.
-TOLD_EVENTS: Final = {
+PRINTED_EVENTS: Final = {
     "WORK_FAILED",
     "WORK_RETURNED",
     "LOOP_FAILED",
@@ -117,7 +117,7 @@ class LiveView:
     last_seq: int | None = None
     """The newest event that was taken in; None before any, when the newest are to be asked."""
 
-    def look(
+    def update(
         self, status: StatusView, models: ModelsView, events: Iterable[EventView], now: float
     ) -> list[str]:
         """Lines to print after this look; `now` is any clock in seconds."""
@@ -130,12 +130,12 @@ class LiveView:
         news = _greeting(status, models) if first else self._news(models)
         stamped = [*([] if first else happened), *((here, line) for line in news)]
         self._told = {model.sha256: model for model in models.models}
-        if self._last_pulse is None or now - self._last_pulse >= PULSE_S:
+        if self._last_pulse is None or now - self._last_pulse >= STATUS_INTERVAL_S:
             self._last_pulse = now
-            stamped.append((here, pulse(status)))
+            stamped.append((here, format_status_line(status)))
         return [f"{at}  {line}" for at, line in stamped]
 
-    def silence(self, problem: str) -> list[str]:
+    def report_unreachable(self, problem: str) -> list[str]:
         """Lines to print when the node did not answer: once, until it answers again."""
         if self._silent:
             return []
@@ -147,7 +147,7 @@ class LiveView:
             if self.last_seq is not None and event.seq <= self.last_seq:
                 continue
             self.last_seq = event.seq
-            if event.name in TOLD_EVENTS:
+            if event.name in PRINTED_EVENTS:
                 yield event
 
     def _news(self, models: ModelsView) -> Iterator[str]:
@@ -155,7 +155,7 @@ class LiveView:
         for model in models.models:
             known = self._told.get(model.sha256)
             if known is None:
-                yield trained(model)
+                yield format_new_model(model)
             old = {} if known is None else {match.opponent: match for match in known.matches}
             changed = [match for match in model.matches if old.get(match.opponent) != match]
             for match in changed:
@@ -166,11 +166,11 @@ class LiveView:
                     f"{match.openings} openings)"
                 )
             if model.verdict is not None and (known is None or known.verdict != model.verdict):
-                yield from decided(model)
-                yield from ratings(models, model.config)
+                yield from format_verdict(model)
+                yield from format_ratings(models, model.config)
 
 
-def pulse(status: StatusView) -> str:
+def format_status_line(status: StatusView) -> str:
     """How things stand, on one line."""
     parts: list[str] = []
     for config in status.configs:
@@ -201,7 +201,7 @@ def pulse(status: StatusView) -> str:
     return " | ".join(parts) or "waiting for the first work"
 
 
-def trained(model: ModelView) -> str:
+def format_new_model(model: ModelView) -> str:
     """One line on a new network."""
     fit = model.training
     if fit is None:
@@ -216,7 +216,7 @@ def trained(model: ModelView) -> str:
     )
 
 
-def decided(model: ModelView) -> Iterator[str]:
+def format_verdict(model: ModelView) -> Iterator[str]:
     """A promotion or rejection with every reason."""
     verdict = model.verdict
     assert verdict is not None
@@ -228,7 +228,7 @@ def decided(model: ModelView) -> Iterator[str]:
         yield f"    {marks[check.passed]:<7} {check.name}: {check.actual}, needed {check.required}"
 
 
-def ratings(models: ModelsView, config: str) -> Iterator[str]:
+def format_ratings(models: ModelsView, config: str) -> Iterator[str]:
     """The ladder of a configuration, strongest first, baselines among the networks."""
     rated = [(text.player(m.sha256), m.rating) for m in models.models if m.config == config]
     rated += list(models.baselines.get(config, {}).items())
@@ -247,20 +247,20 @@ def _greeting(status: StatusView, models: ModelsView) -> Iterator[str]:
     if games or models.models:
         yield f"continuing: {games:,} games and {len(models.models)} networks so far"
         for config in sorted({model.config for model in models.models}):
-            yield from ratings(models, config)
+            yield from format_ratings(models, config)
 
 
 def _name(model: ModelView) -> str:
     return f"{model.config} generation {model.generation} ({text.player(model.sha256)})"
 
 
-START_LIMIT_S = 60.0
-EXPLAINED_LIMIT_S = 10.0
+START_TIMEOUT_S = 60.0
+START_ERROR_GRACE_S = 10.0
 """How long a node that has said what is wrong may take to answer all the same."""
-EXPLANATION = "ringrift: "
+ERROR_PREFIX = "ringrift: "
 """How the sentence begins by which a node or its sentinel says that."""
-STOP_LIMIT_S = 120.0
-LOOK_INTERVAL_S = 2.0
+STOP_TIMEOUT_S = 120.0
+POLL_INTERVAL_S = 2.0
 LOG_NAME = "up.log"
 
 
@@ -270,15 +270,17 @@ class _Started:
 
     process: "subprocess.Popen[bytes]"
     log: Path
-    begun: int
+    log_offset: int
 
-    def last_words(self) -> str:
+    def last_message(self) -> str:
         """Return the last plain-text line of this run's log, or an empty string."""
         try:
             with self.log.open("rb") as file:
                 size = file.seek(0, os.SEEK_END)
-                start = self.begun if size >= self.begun else 0  # the log may have been rotated
-                file.seek(max(start, size - MAX_WORDS_BYTES))
+                start = (
+                    self.log_offset if size >= self.log_offset else 0
+                )  # the log may have been rotated
+                file.seek(max(start, size - MAX_LOG_TAIL_BYTES))
                 lines = file.read().decode(errors="replace").splitlines()
         except OSError as error:
             return f"cannot read {self.log} ({error.strerror}); check the data directory"
@@ -286,7 +288,7 @@ class _Started:
         return next((each for each in sentences if each), "")
 
 
-MAX_WORDS_BYTES = 1 << 16
+MAX_LOG_TAIL_BYTES = 1 << 16
 
 
 def _sentence(line: str) -> str:
@@ -296,17 +298,17 @@ def _sentence(line: str) -> str:
 
 def up(
     *,
-    profile: SuitedProfile = None,
+    profile: AutoProfile = None,
     data: DataDirectory = None,
     port_offset: PortOffset = 0,
     join_file: JoinFile = None,
 ) -> None:
     """Start a node, or attach to the one that runs, and show it until told to end."""
-    from ringrift.client import Client, socket_of
+    from ringrift.client import Client, node_socket_path
     from ringrift.node.runtime.variables import variable_warnings
 
     token = TokenSource.take(join_file)
-    directory, why = directory_of(profile or DEFAULT_PROFILE, data), ""
+    directory, why = resolve_directory(profile or DEFAULT_PROFILE, data), ""
     if profile is None:
         profile, why = _suited(directory)
     else:
@@ -316,7 +318,7 @@ def up(
     try:
         if token.is_given:
             join_if_needed(directory, token, profile)
-        with Client(socket_of(directory)) as client:
+        with Client(node_socket_path(directory)) as client:
             if _running(client):
                 _tell(f"A node already runs in {directory}: attaching, it is left running.")
             else:
@@ -383,7 +385,7 @@ def _running(client: "Client") -> bool:
 
 
 def _start(profile: str, directory: Path, port_offset: int, notes: list[str]) -> _Started:
-    from ringrift.doctor.node import directory as examined
+    from ringrift.doctor.node import check_directory as examined
 
     try:
         found = examined(directory)
@@ -411,7 +413,7 @@ def _await_answer(client: "Client", child: _Started) -> None:
     from ringrift.client import ClientError
 
     started = time.monotonic()
-    deadline = started + START_LIMIT_S
+    deadline = started + START_TIMEOUT_S
     problem, explained = "", False
     while time.monotonic() < deadline:
         _require_alive(child)
@@ -422,19 +424,19 @@ def _await_answer(client: "Client", child: _Started) -> None:
             problem = str(error)
         else:
             return
-        if not explained and child.last_words().startswith(EXPLANATION):
+        if not explained and child.last_message().startswith(ERROR_PREFIX):
             # Its sentinel tries again and again, which helps against what passes by itself only.
             explained = True
-            deadline = min(deadline, time.monotonic() + EXPLAINED_LIMIT_S)
+            deadline = min(deadline, time.monotonic() + START_ERROR_GRACE_S)
         time.sleep(0.2)
     waited = time.monotonic() - started
-    fail(f"The node did not answer within {waited:.0f} s: {child.last_words() or problem}", 1)
+    fail(f"The node did not answer within {waited:.0f} s: {child.last_message() or problem}", 1)
 
 
 def _require_alive(child: _Started | None) -> None:
     code = None if child is None else child.process.poll()
     if child is not None and code is not None:
-        last = child.last_words() or f"it said nothing; see {child.log}."
+        last = child.last_message() or f"it said nothing; see {child.log}."
         fail(f"The node ended with exit status {code}: {last}", 2 if code == 2 else 1)
 
 
@@ -455,12 +457,12 @@ def _watch(client: "Client", child: _Started | None) -> None:
             status, models = client.status(), client.models()
             events = client.recent_events(1000, view.last_seq)
         except ClientError as error:
-            lines = view.silence(str(error))
+            lines = view.report_unreachable(str(error))
         else:
-            lines = view.look(status, models, events, time.monotonic())
+            lines = view.update(status, models, events, time.monotonic())
         for line in lines:
             _tell(line)
-        time.sleep(LOOK_INTERVAL_S)
+        time.sleep(POLL_INTERVAL_S)
 
 
 def _stop(child: "subprocess.Popen[bytes]") -> None:
@@ -472,9 +474,9 @@ def _stop(child: "subprocess.Popen[bytes]") -> None:
     signal.signal(signal.SIGINT, signal.default_int_handler)
     _tell_anybody("Stopping the node: its children hand in what they have.")
     try:
-        code = child.wait(STOP_LIMIT_S)
+        code = child.wait(STOP_TIMEOUT_S)
     except subprocess.TimeoutExpired:
-        fail(f"The node (process {child.pid}) still works after {STOP_LIMIT_S:.0f} s.", 1)
+        fail(f"The node (process {child.pid}) still works after {STOP_TIMEOUT_S:.0f} s.", 1)
     except KeyboardInterrupt:
         fail(f"Not waiting: the node (process {child.pid}) ends by itself.", 1)
     _tell_anybody("Stopped." if code == 0 else f"The node ended with exit status {code}.")

@@ -28,11 +28,11 @@ class Check:
 
     family: str
     name: str
-    look: Callable[[], Finding]
+    run: Callable[[], Finding]
 
 
 @dataclass(frozen=True, slots=True)
-class Site:
+class Installation:
     """What is examined: a profile, its data directory and the offset of its ports."""
 
     profile: str
@@ -56,11 +56,11 @@ def failed(value: str, *, cause: str, fix: str) -> Finding:
     return Finding("failed", value, cause, fix)
 
 
-class ChildError(Exception):
+class ScriptError(Exception):
     """The child failed; the text is the last thing it said."""
 
 
-def tell(
+def run_script(
     script: str,
     *arguments: str,
     timeout_s: float,
@@ -79,12 +79,12 @@ def tell(
             env=environment,
         )
     except subprocess.TimeoutExpired as error:
-        raise ChildError(f"no answer within {timeout_s:.0f} s") from error
+        raise ScriptError(f"no answer within {timeout_s:.0f} s") from error
     if done.returncode != 0:
         lines = done.stderr.strip().splitlines()
-        raise ChildError(lines[-1] if lines else f"exit status {done.returncode}")
+        raise ScriptError(lines[-1] if lines else f"exit status {done.returncode}")
     try:
         answer: object = msgspec.json.decode(done.stdout.strip().splitlines()[-1])
     except (IndexError, msgspec.DecodeError) as error:
-        raise ChildError("it printed no answer") from error
+        raise ScriptError("it printed no answer") from error
     return cast("dict[str, Any]", answer)

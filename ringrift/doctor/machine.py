@@ -8,42 +8,49 @@ from importlib import metadata
 from pathlib import Path
 from typing import Any
 
-from ringrift.doctor.check import ChildError, Finding, failed, ok, tell, warning
-from ringrift.engine.caches import CacheError, cache_directory, temporary_name, with_caches
+from ringrift.doctor.check import Finding, ScriptError, failed, ok, run_script, warning
+from ringrift.engine.caches import (
+    CacheError,
+    build_cache_environment,
+    cache_directory,
+    temporary_cache_path,
+)
 from ringrift.node.runtime import hardware
 from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.runtime.limits import usable_cores, usable_memory
 
 GB = 1_000_000_000
-LEAST_MEMORY = 2 * GB  # one compute child needs about 1 GB with torch loaded
-GOOD_MEMORY = 4 * GB
-LEAST_DISK = 2 * GB  # below this a node claims no work (node.disk_floor_bytes)
-GOOD_DISK = 10 * GB
+MIN_MEMORY_BYTES = 2 * GB  # one compute child needs about 1 GB with torch loaded
+RECOMMENDED_MEMORY_BYTES = 4 * GB
+MIN_DISK_BYTES = 2 * GB  # below this a node claims no work (node.disk_floor_bytes)
+RECOMMENDED_DISK_BYTES = 10 * GB
 
 
-def free_memory(available: Callable[[], int] = lambda: usable_memory().free_bytes) -> Finding:
+def check_memory(available: Callable[[], int] = lambda: usable_memory().free_bytes) -> Finding:
     """Enough memory for a node and a compute child."""
     free = available()
     value = f"{free / GB:.1f} GB"
-    if free < LEAST_MEMORY:
-        cause = f"below {LEAST_MEMORY / GB:.0f} GB compute children are killed"
+    if free < MIN_MEMORY_BYTES:
+        cause = f"below {MIN_MEMORY_BYTES / GB:.0f} GB compute children are killed"
         return failed(value, cause=cause, fix="end other programs or take a larger machine")
-    if free < GOOD_MEMORY:
-        cause = f"with less than {GOOD_MEMORY / GB:.0f} GB two children at once are too many"
+    if free < RECOMMENDED_MEMORY_BYTES:
+        cause = f"with less than {RECOMMENDED_MEMORY_BYTES / GB:.0f} GB two children at once are too many"
         return warning(value, cause=cause, fix="set RINGRIFT_WORKER_SLOTS=1")
     return ok(value)
 
 
-def free_disk(data: Path, measure: Callable[[Path], int] = hardware.free_disk) -> Finding:
+def check_disk(
+    data: Path, measure: Callable[[Path], int] = hardware.get_free_disk_bytes
+) -> Finding:
     """Enough disk for games and networks where the data directory is, or will be."""
     free = measure(data)
     value = f"{free / GB:.1f} GB at {data}"
     fix = "remove what is not needed, or choose another disk with --data"
-    if free < LEAST_DISK:
-        cause = f"below {LEAST_DISK / GB:.0f} GB a node claims no work"
+    if free < MIN_DISK_BYTES:
+        cause = f"below {MIN_DISK_BYTES / GB:.0f} GB a node claims no work"
         return failed(value, cause=cause, fix=fix)
-    if free < GOOD_DISK:
-        cause = f"below {GOOD_DISK / GB:.0f} GB the disk fills within days"
+    if free < RECOMMENDED_DISK_BYTES:
+        cause = f"below {RECOMMENDED_DISK_BYTES / GB:.0f} GB the disk fills within days"
         return warning(value, cause=cause, fix=fix)
     return ok(value)
 
@@ -52,7 +59,7 @@ def _load() -> tuple[float, int, int]:
     return os.getloadavg()[0], os.cpu_count() or 1, usable_cores()
 
 
-def processor(measure: Callable[[], tuple[float, int, int]] = _load) -> Finding:
+def check_cpu(measure: Callable[[], tuple[float, int, int]] = _load) -> Finding:
     """Cores to compute on, not taken by others."""
     load, cores, usable = measure()  # the load is that of the machine, whoever may use how much
     value = f"{usable}{f' of {cores}' if usable < cores else ''} cores, load {load:.1f}"
@@ -67,14 +74,14 @@ def _cache(data: Path) -> Path:
     return Path(named) if named else cache_directory(NodePaths(data).cache)
 
 
-def caches(data: Path, find: Callable[[Path], Path] = _cache) -> Finding:
+def check_cache(data: Path, find: Callable[[Path], Path] = _cache) -> Finding:
     """Compiled kernels have a directory that stays."""
     fix = "set XDG_CACHE_HOME to a directory that this user can write"
     try:
         found = find(data)
     except CacheError as error:
         return failed("nowhere to be kept", cause=str(error), fix=fix)
-    if found == temporary_name():
+    if found == temporary_cache_path():
         cause = "neither the home nor the data directory can be written, and this one may not stay"
         return warning(str(found), cause=cause, fix=fix)
     if found == NodePaths(data).cache:
@@ -82,18 +89,18 @@ def caches(data: Path, find: Callable[[Path], Path] = _cache) -> Finding:
     return ok(str(found))
 
 
-LEAST_PYTHON = (3, 11)
-INSTALL = "run `pip install -c constraints.txt -e .` in the checkout"
+MIN_PYTHON = (3, 11)
+INSTALL_FIX = "run `pip install -c constraints.txt -e .` in the checkout"
 _REQUIREMENT = re.compile(r"^\s*([A-Za-z0-9._-]+)\s*(?:\[[^\]]*\])?\s*([^;]*?)\s*(?:;(.*))?$")
 
 
-def python_version(
+def check_python(
     running: Callable[[], tuple[int, int, int]] = lambda: sys.version_info[:3],
 ) -> Finding:
     """ringrift needs Python 3.11 or newer."""
     version = running()
     words = ".".join(str(part) for part in version)
-    if version[:2] < LEAST_PYTHON:
+    if version[:2] < MIN_PYTHON:
         return failed(
             words,
             cause="ringrift needs Python 3.11 or newer",
@@ -109,7 +116,7 @@ def _installed(package: str) -> str | None:
         return None
 
 
-def packages(
+def check_packages(
     required: Callable[[], list[str]] = lambda: metadata.requires("ringrift") or [],
     installed: Callable[[str], str | None] = _installed,
 ) -> Finding:
@@ -129,12 +136,12 @@ def packages(
             wrong.append(f"{package} is {found}, not {wanted[2:].strip()}")
     if wrong:
         count = f"{len(wrong)} of {seen} not as required"
-        return failed(count, cause="; ".join(wrong), fix=INSTALL)
+        return failed(count, cause="; ".join(wrong), fix=INSTALL_FIX)
     return ok(f"{seen} as required")
 
 
 PYPI = "https://pypi.org/simple"  # its torch for Linux has CUDA; other indexes have others
-NEW_DRIVER = (
+DRIVER_FIX = (
     "sudo ubuntu-drivers install (on Ubuntu; elsewhere update your system's package of the NVIDIA "
     "driver), then restart the machine"
 )
@@ -158,21 +165,23 @@ print(json.dumps({"version": torch.__version__, "device": name, "cuda": torch.ve
 """
 
 
-def torch_computes(
-    attempt: Callable[[], dict[str, Any]] = lambda: tell(TORCH_SCRIPT, timeout_s=TORCH_TIMEOUT_S),
-    cards: Callable[[], Sequence[object]] = hardware.graphics_cards,
+def check_torch(
+    probe: Callable[[], dict[str, Any]] = lambda: run_script(
+        TORCH_SCRIPT, timeout_s=TORCH_TIMEOUT_S
+    ),
+    list_gpus: Callable[[], Sequence[object]] = hardware.detect_gpus,
 ) -> Finding:
     """torch loads, and a convolution on its device is right; it uses the graphics cards."""
     fix = "install the pinned torch again: pip install -c constraints.txt --force-reinstall torch"
     try:
-        told = attempt()
-    except ChildError as error:
+        told = probe()
+    except ScriptError as error:
         return failed("torch does not run", cause=str(error), fix=fix)
     value = f"torch {told['version']} on {told['device']}"
     if not told["error"] <= TOLERANCE:
         cause = f"a convolution is wrong by {told['error']:.2g}"
         return failed(value, cause=cause, fix=fix)
-    if told["device"] == "cpu" and (idle := cards()):
+    if told["device"] == "cpu" and (idle := list_gpus()):
         cause = f"{len(idle)} NVIDIA card{'s' if len(idle) > 1 else ''} would do nothing: "
         if told["cuda"] is None:
             cause += "this build of torch is for processors only"
@@ -180,7 +189,7 @@ def torch_computes(
             fix = f"{sys.executable} -m pip install -i {PYPI} --force-reinstall torch=={release}"
         else:
             cause += f"torch is built for CUDA {told['cuda']}, which the driver does not run"
-            fix = f"{NEW_DRIVER}: `nvidia-smi` is to show CUDA {told['cuda']} or newer"
+            fix = f"{DRIVER_FIX}: `nvidia-smi` is to show CUDA {told['cuda']} or newer"
         return failed(value, cause=cause, fix=fix)
     return ok(value)
 
@@ -202,15 +211,17 @@ print(json.dumps({"games": report.games, "steps": report.steps,
 
 
 def _play_golden(data: Path) -> dict[str, Any]:
-    environment = with_caches(os.environ, NodePaths(data).cache)
-    return tell(GAMES_SCRIPT, str(GOLDEN), timeout_s=GAMES_TIMEOUT_S, environment=environment)
+    environment = build_cache_environment(os.environ, NodePaths(data).cache)
+    return run_script(GAMES_SCRIPT, str(GOLDEN), timeout_s=GAMES_TIMEOUT_S, environment=environment)
 
 
-def golden_games(data: Path, attempt: Callable[[Path], dict[str, Any]] = _play_golden) -> Finding:
+def check_golden_games(
+    data: Path, replay: Callable[[Path], dict[str, Any]] = _play_golden
+) -> Finding:
     """Every legal set, state and result of the golden games is as recorded."""
     try:
-        told = attempt(data)
-    except (ChildError, CacheError) as error:
+        told = replay(data)
+    except (ScriptError, CacheError) as error:
         return failed(
             "the kernels do not run",
             cause=str(error),

@@ -36,7 +36,7 @@ def check_tailscale(profile: str) -> Finding:
     """Warn if Tailscale runs in userspace mode and no proxy is configured."""
     import trio
 
-    from ringrift.node.membership.addresses import TailscaleError, ask
+    from ringrift.node.membership.addresses import TailscaleError, query_tailscale
     from ringrift.node.runtime.clock import SystemClock
 
     try:
@@ -46,7 +46,7 @@ def check_tailscale(profile: str) -> Finding:
     if not settings.discovery.tailscale:
         return not_applicable("discovery.tailscale is false")
     try:
-        tailnet = trio.run(ask, settings.peers.port, SystemClock())
+        tailnet = trio.run(query_tailscale, settings.peers.port, SystemClock())
     except TailscaleError as error:
         return warning("status unknown", cause=str(error), fix="run `tailscale status`")
     if not tailnet.userspace:

@@ -10,15 +10,29 @@ from pathlib import Path
 
 import psutil
 
-from ringrift.client import MAX_SOCKET_PATH_BYTES, Client, ClientError, NotRunningError, socket_of
-from ringrift.doctor.check import ChildError, Finding, failed, not_applicable, ok, tell, warning
+from ringrift.client import (
+    MAX_SOCKET_PATH_BYTES,
+    Client,
+    ClientError,
+    NotRunningError,
+    node_socket_path,
+)
+from ringrift.doctor.check import (
+    Finding,
+    ScriptError,
+    failed,
+    not_applicable,
+    ok,
+    run_script,
+    warning,
+)
 from ringrift.engine.caches import can_write
-from ringrift.node.lifecycle.restarts import EXIT_RESTART, exit_text
+from ringrift.node.lifecycle.restarts import EXIT_RESTART, describe_exit_code
 from ringrift.node.runtime import hardware
 from ringrift.node.runtime.profile import load_settings
 from ringrift.node.runtime.settings import SettingsError
 from ringrift.node.runtime.variables import variable_warnings
-from ringrift.wire.presets import FOR_PROCESSORS, TRUNKS
+from ringrift.wire.presets import CPU_PRESETS, TRUNKS
 from ringrift.wire.views import SentinelView, StatusView
 
 LOG_TIMEOUT_S = 120.0
@@ -49,9 +63,9 @@ def _command(data: Path, *arguments: str) -> str:
     return shlex.join(["ringrift", *arguments, "--data", str(data)])
 
 
-def socket_path(data: Path) -> Finding:
+def check_socket_path(data: Path) -> Finding:
     """The operators' socket fits into an address of the kernel."""
-    length = len(os.fsencode(socket_of(data)))
+    length = len(os.fsencode(node_socket_path(data)))
     value = f"{length} of {MAX_SOCKET_PATH_BYTES} bytes"
     if length > MAX_SOCKET_PATH_BYTES:
         cause = f"{data} is too long for a Unix socket in it"
@@ -67,7 +81,7 @@ def _foreign(data: Path) -> Path | None:
     return next((p for p in files if not p.is_symlink() and not os.access(p, usable)), None)
 
 
-def directory(data: Path) -> Finding:
+def check_directory(data: Path) -> Finding:
     """The data directory and what is in it can be written by us, and not by others."""
     value = str(data)
     if not can_write(data) and not os.access(data, os.F_OK):
@@ -91,14 +105,14 @@ def directory(data: Path) -> Finding:
     return ok(f"{value}, mode {mode:04o}")
 
 
-def log_readable(data: Path) -> Finding:
+def check_raft_log(data: Path) -> Finding:
     """Every record of the durable log is intact (a torn end of a crash is no damage)."""
     log = data / "log"
     if not os.access(log, os.F_OK):
         return not_applicable("no node was founded here yet")
     try:
-        told = tell(LOG_SCRIPT, str(log), timeout_s=LOG_TIMEOUT_S)
-    except ChildError as error:
+        told = run_script(LOG_SCRIPT, str(log), timeout_s=LOG_TIMEOUT_S)
+    except ScriptError as error:
         fix = "look at the permissions of the files in it"
         return failed(f"{log} cannot be read", cause=str(error), fix=fix)
     if "damage" in told:
@@ -107,11 +121,11 @@ def log_readable(data: Path) -> Finding:
     return ok(f"intact up to entry {told['last']:,}")
 
 
-BAD_LAG_MS = 200.0
+MAX_LAG_MS = 200.0
 RECENT_RESTART_S = 300.0
 
 
-def profile(
+def check_profile(
     profile: str, environment: Callable[[], Mapping[str, str]] = lambda: os.environ
 ) -> Finding:
     """The profile and every RINGRIFT_ variable are understood."""
@@ -162,14 +176,14 @@ def _is_foreign(port: int, data: Path) -> bool:
         return False
 
 
-def port(
+def check_port(
     port: int,
     data: Path,
-    taken: Callable[[int], bool] = _bound,
+    is_bound: Callable[[int], bool] = _bound,
     owner: Callable[[int], psutil.Process | None] = _owner,
 ) -> Finding:
     """A port that a node needs is free, or held by the node of this data directory."""
-    if not taken(port):
+    if not is_bound(port):
         return ok(f"{port} is free")
     fix = "end that program, or move all ports with --port-offset"
     try:
@@ -188,14 +202,14 @@ def port(
 
 def fetch_status(data: Path) -> StatusView:
     """Return the status of the node in `data`. Raises `ClientError`."""
-    with Client(socket_of(data)) as client:
+    with Client(node_socket_path(data)) as client:
         return client.status()
 
 
-def health(data: Path, ask: Callable[[Path], StatusView] = fetch_status) -> Finding:
+def check_health(data: Path, fetch: Callable[[Path], StatusView] = fetch_status) -> Finding:
     """If a node runs here, it answers and says that it is healthy."""
     try:
-        status = ask(data)
+        status = fetch(data)
     except NotRunningError:
         return not_applicable(f"no node runs here; `{_command(data, 'up')}` starts one")
     except ClientError as error:
@@ -210,16 +224,16 @@ def health(data: Path, ask: Callable[[Path], StatusView] = fetch_status) -> Find
     if status.healthy is None:
         return warning(value, cause=f"after {status.uptime_s:.0f} s: {status.reason}", fix=fix)
     lags = [n.loop_lag_ms for n in status.nodes if n.id == status.node_id and n.loop_lag_ms]
-    if lags and lags[0] > BAD_LAG_MS:
+    if lags and lags[0] > MAX_LAG_MS:
         cause = f"its event loop stood still for {lags[0]:.0f} ms"
         return warning(value, cause=cause, fix="give it processor time: see `top`")
     return ok(value)
 
 
-def problems(data: Path, ask: Callable[[Path], StatusView] = fetch_status) -> Finding:
+def check_problems(data: Path, fetch: Callable[[Path], StatusView] = fetch_status) -> Finding:
     """Nothing is wrong in the cluster, as far as the node that runs here knows."""
     try:
-        status = ask(data)
+        status = fetch(data)
     except NotRunningError:
         return not_applicable("no node runs here")
     except ClientError as error:
@@ -237,32 +251,32 @@ def problems(data: Path, ask: Callable[[Path], StatusView] = fetch_status) -> Fi
     return finding(value, cause=worst.because, fix=worst.cure or _command(data, "health"))
 
 
-SMALL = ("", *FOR_PROCESSORS, *(TRUNKS[preset] for preset in FOR_PROCESSORS))
+SMALL_ARCHITECTURES = ("", *CPU_PRESETS, *(TRUNKS[preset] for preset in CPU_PRESETS))
 """Networks for processors, as `pipeline.network` and `/models` name them; "" is a new cluster's."""
 
 
 def _trained(data: Path) -> set[str]:
     """The architectures of the networks of the cluster, and the one that is to be trained."""
-    with Client(socket_of(data)) as client:
+    with Client(node_socket_path(data)) as client:
         settings, status = client.settings().settings, client.status()
     chosen = {json.loads(one.value) for one in settings if one.name == "pipeline.network"}
     return chosen | {one.name or "" for one in status.architectures or ()}
 
 
-def network(
+def check_architecture(
     data: Path,
-    cards: Callable[[], Sequence[object]] = hardware.graphics_cards,
-    ask: Callable[[Path], set[str]] = _trained,
+    list_gpus: Callable[[], Sequence[object]] = hardware.detect_gpus,
+    fetch: Callable[[Path], set[str]] = _trained,
 ) -> Finding:
     """A cluster that has graphics cards trains networks that are worth them."""
-    there = len(cards())
+    there = len(list_gpus())
     if not there:
         return not_applicable("this machine has no NVIDIA card")
     try:
-        known = ask(data)
+        known = fetch(data)
     except ClientError as error:
         return not_applicable(str(error))
-    if large := known.difference(SMALL):
+    if large := known.difference(SMALL_ARCHITECTURES):
         return ok(", ".join(sorted(large)))
     cause = "the machine that founded this cluster had none, and networks stay as they are"
     fix = _command(data, "config", "set", "pipeline.network=v3")
@@ -278,21 +292,21 @@ def _sentinel(port: int) -> SentinelView:
         return client.sentinel()
 
 
-def sentinel(
+def check_sentinel(
     port: int,
     data: Path,
-    ask: Callable[[int], SentinelView] = _sentinel,
-    foreign: Callable[[int, Path], bool] = _is_foreign,
+    fetch: Callable[[int], SentinelView] = _sentinel,
+    is_foreign: Callable[[int, Path], bool] = _is_foreign,
 ) -> Finding:
     """The sentinel, if there is one, has a living node and does not restart it again and again."""
     try:
-        view = ask(port)
+        view = fetch(port)
     except NotRunningError:
         return not_applicable("no sentinel runs here")
     except ClientError as error:
         fix = "see the check of its port: another program may answer there"
         return failed(f"port {port} answers otherwise", cause=str(error), fix=fix)
-    if foreign(port, data):
+    if is_foreign(port, data):
         return not_applicable("the sentinel that answers keeps another data directory")
     score = "–" if view.resilience_score is None else f"{view.resilience_score:.2f}"
     value = f"resilience {score}, {view.restarts} restarts"
@@ -300,7 +314,7 @@ def sentinel(
     if not view.node_answers:
         ended = f"; it last ended so: {view.last_exit}" if view.last_exit else ""
         return failed(value, cause=f"its node does not answer{ended}", fix=fix)
-    age_s, was_planned = view.last_restart_age_s, view.last_exit == exit_text(EXIT_RESTART)
+    age_s, was_planned = view.last_restart_age_s, view.last_exit == describe_exit_code(EXIT_RESTART)
     if age_s is not None and age_s < RECENT_RESTART_S and not was_planned:
         cause = f"its node restarted {age_s:.0f} s ago"
         return warning(value, cause=f"{cause} ({view.last_exit})", fix=fix)

@@ -8,7 +8,7 @@ heuristic-2 stays what it was or goes.
 from collections.abc import Callable
 from typing import Protocol
 
-from ringrift.engine.config import EngineError, shown
+from ringrift.engine.config import EngineError, quote_truncated
 from ringrift.engine.heuristic import (
     HEURISTIC_NAME,
     REPLY_NAME,
@@ -18,7 +18,7 @@ from ringrift.engine.heuristic import (
     TurnPlayer,
 )
 from ringrift.engine.jit import kernel
-from ringrift.engine.rng import Rng, below
+from ringrift.engine.rng import Rng, randbelow
 from ringrift.engine.state import Moves, Row, Tables
 
 RANDOM_NAME = "random-1"
@@ -27,7 +27,7 @@ RANDOM_NAME = "random-1"
 @kernel
 def random_choice(t: Tables, s: Row, moves: Moves, n: int, rng: Rng) -> int:
     """Index of one of the n choices, uniformly."""
-    return below(rng, n)
+    return randbelow(rng, n)
 
 
 class RandomPlayer:
@@ -65,5 +65,7 @@ BASELINES = tuple(_BASELINES)
 def find_baseline(name: str) -> Callable[[Tables], Baseline]:
     """What makes the baseline of that name and version; raises EngineError for any other name."""
     if name not in _BASELINES:
-        raise EngineError(f"player {shown(name)} is unknown; use one of {', '.join(BASELINES)}.")
+        raise EngineError(
+            f"player {quote_truncated(name)} is unknown; use one of {', '.join(BASELINES)}."
+        )
     return _BASELINES[name]

@@ -20,7 +20,7 @@ from ringrift.engine.kernels import (
     settle,
     write_planes,
 )
-from ringrift.engine.rng import Rng, below, seed_rng
+from ringrift.engine.rng import Rng, randbelow, seed_rng
 from ringrift.engine.state import Moves, Planes, Row, Scratch, Tables, new_state, tables_for
 
 _WARM_STEPS = 2_000
@@ -77,7 +77,7 @@ def _walk(t: Tables, start: Row, s: Row, scratch: Scratch, rng: Rng, steps: int)
             s[:] = start
             n = legal_moves(t, s, out, scratch)
         choices += n
-        apply_move(t, s, out[below(rng, n)], scratch)
+        apply_move(t, s, out[randbelow(rng, n)], scratch)
     return games, choices
 
 
@@ -90,7 +90,7 @@ def _decide(
     s[:] = start
     n = list_choices(t, s, out, scratch)
     for _ in range(steps):
-        choose(t, s, out[below(rng, n)], scratch)
+        choose(t, s, out[randbelow(rng, n)], scratch)
         n = settle(t, s, out, scratch.log, scratch)[0]
         if planes.size > 0:
             write_planes(t, s, planes, scratch)

@@ -168,7 +168,7 @@ extending.unbox(_Described)(_describe)
 _known: set[type] = set()
 
 
-def by_address(kind: object) -> bool:
+def register_by_address(kind: object) -> bool:
     """Have kernels take NamedTuples of this type, and those within, by their address.
 
     Anything that is no such type is left alone; returns whether it is one.
@@ -179,7 +179,7 @@ def by_address(kind: object) -> bool:
         return True
     _known.add(kind)
     for field in kind.__annotations__.values():
-        by_address(field)
+        register_by_address(field)
 
     def typeof(value: tuple[Any, ...], purpose: Any) -> _Described:
         fields = tuple(extending.typeof_impl(part, purpose) for part in value)

@@ -10,7 +10,7 @@ import tempfile
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-VARIABLE = "XDG_CACHE_HOME"
+CACHE_HOME_VARIABLE = "XDG_CACHE_HOME"
 
 
 class CacheError(ValueError):
@@ -40,9 +40,9 @@ def kernel_directories() -> tuple[Path, ...]:
     return (usual,) if can_write(usual) else (_temporary() / "ringrift" / "numba", usual)
 
 
-def with_caches(environment: Mapping[str, str], spare: Path) -> dict[str, str]:
+def build_cache_environment(environment: Mapping[str, str], spare: Path) -> dict[str, str]:
     """The environment of a child that is to have its caches where `cache_directory` says."""
-    return {**environment, VARIABLE: str(cache_directory(spare))}
+    return {**environment, CACHE_HOME_VARIABLE: str(cache_directory(spare))}
 
 
 def can_write(directory: Path) -> bool:
@@ -52,13 +52,13 @@ def can_write(directory: Path) -> bool:
     return directory.is_dir() and os.access(directory, os.W_OK | os.X_OK)
 
 
-def temporary_name() -> Path:
+def temporary_cache_path() -> Path:
     """The directory that is left to a user who can write in no other."""
     return Path(tempfile.gettempdir()) / f"ringrift-{os.getuid()}"
 
 
 def _own() -> Iterator[Path]:
-    named = Path(os.environ.get(VARIABLE, ""))
+    named = Path(os.environ.get(CACHE_HOME_VARIABLE, ""))
     if named.is_absolute():  # others are to be ignored, says the standard
         yield named
     try:
@@ -69,8 +69,8 @@ def _own() -> Iterator[Path]:
 
 def _temporary() -> Path:
     """Make that directory, for this user alone: code is loaded from it."""
-    directory = temporary_name()
-    advice = f"set {VARIABLE} to a directory that this user can write"
+    directory = temporary_cache_path()
+    advice = f"set {CACHE_HOME_VARIABLE} to a directory that this user can write"
     try:
         directory.mkdir(0o700, exist_ok=True)
         found = directory.lstat()

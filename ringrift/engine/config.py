@@ -11,7 +11,7 @@ class EngineError(ValueError):
     """Bad input to the engine: one sentence that names the field and what would be right."""
 
 
-def shown(given: str, most: int = 40) -> str:
+def quote_truncated(given: str, most: int = 40) -> str:
     """Quote what was given, cut where it is longer than anybody reads."""
     return repr(given if len(given) <= most else given[: most - 3] + "...")
 
@@ -76,7 +76,7 @@ class Config:
         return f"{self.board}_{self.players}p"
 
     @property
-    def facts(self) -> Board:
+    def board_spec(self) -> Board:
         return BOARDS[self.board]
 
     @staticmethod

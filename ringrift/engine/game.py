@@ -7,11 +7,11 @@ import numpy as np
 from ringrift.engine.config import Config, EngineError
 from ringrift.engine.kernels import apply_move, new_scratch, ranking
 from ringrift.engine.notation import (
-    board_of,
     check_grammar,
+    format_legal_moves,
     format_state,
-    illegal_move,
-    legal_texts,
+    get_board_name,
+    illegal_move_error,
     parse_state,
 )
 from ringrift.engine.state import (
@@ -84,7 +84,7 @@ class Game:
 
     def _choices(self) -> dict[str, int]:
         if self._legal is None:
-            self._legal = legal_texts(self._tables, self._row, self._scratch)
+            self._legal = format_legal_moves(self._tables, self._row, self._scratch)
         return self._legal
 
     def legal(self) -> list[str]:
@@ -96,7 +96,7 @@ class Game:
         check_grammar(self._tables, text)
         code = self._choices().get(text)
         if code is None:
-            raise illegal_move(self._row, text)
+            raise illegal_move_error(self._row, text)
         self._before.append(self._row.copy())
         apply_move(self._tables, self._row, code, self._scratch)
         self._legal = None
@@ -151,7 +151,7 @@ class Game:
         return Result(winner + 1, reason, tuple(ranks.tolist()))
 
     def __repr__(self) -> str:
-        name = f"{board_of(self._tables)}_{self._tables.players}p"
+        name = f"{get_board_name(self._tables)}_{self._tables.players}p"
         result = self.result
         if result is not None:
             return f"<Game {name}: seat {result.winner} won by {result.reason or 'unknown means'}>"

@@ -16,8 +16,8 @@ from ringrift.engine.jit import copy, int64, kernel
 from ringrift.engine.kernels.phases import advance, apply_move, is_over
 from ringrift.engine.kernels.position import INCOMPLETE, choose, list_choices
 from ringrift.engine.kernels.symmetry import position_hash
-from ringrift.engine.moves import SKIP_PLACEMENT, SWAP_SIDES, encode, kind_of
-from ringrift.engine.rng import Rng, below, uniform
+from ringrift.engine.moves import SKIP_PLACEMENT, SWAP_SIDES, encode, move_kind
+from ringrift.engine.rng import Rng, randbelow, uniform
 from ringrift.engine.state import (
     CELLS,
     COLLAPSED,
@@ -123,7 +123,7 @@ def _standing(t: Tables, s: Row, seat: int) -> float:
 
 
 @kernel
-def advantage_of(t: Tables, s: Row, seat: int) -> float:
+def evaluate_advantage(t: Tables, s: Row, seat: int) -> float:
     """Advantage of `seat` over its best opponent; a decided game outweighs everything."""
     if s[PHASE] == GAME_OVER:
         return WIN if s[WINNER] == seat else -WIN
@@ -149,11 +149,11 @@ def heuristic_choice(t: Tables, s: Row, moves: Moves, n: int, scratch: Scratch, 
     for k in range(weighed):
         # k-th of `weighed` strata, a random member of it: all of them when few.
         low, high = k * n // weighed, (k + 1) * n // weighed
-        i = low + below(rng, high - low)
+        i = low + randbelow(rng, high - low)
         copy(s, trial)
         apply_move(t, trial, moves[i], scratch)
         advance(t, trial, scratch.moves, scratch.log, scratch)
-        value = advantage_of(t, trial, seat)
+        value = evaluate_advantage(t, trial, seat)
         if value > best_value:
             best, best_value, ties = i, value, 1.0
         elif value == best_value:
@@ -275,7 +275,7 @@ def evaluate(t: Tables, s: Row, seat: int, w: Weights, scores: Scores) -> float:
     return scores[seat] - best
 
 
-NEVER = np.inf
+NO_CUTOFF = np.inf
 """No end is good enough to stop the walk."""
 
 _PLACEMENTS = 64
@@ -290,8 +290,8 @@ _LARGE_CELLS = 100
 _TIE = 1e-6
 
 
-class Walk(NamedTuple):
-    """Work arrays of `walk_turn` and what it found. All but the ends is meaningless between calls.
+class TurnSearch(NamedTuple):
+    """Work arrays of `search_turn` and what it found. All but the ends is meaningless between calls.
 
     No array can overflow: a row is stacked, and a hash kept, only for a node that is counted.
     """
@@ -311,20 +311,20 @@ class Walk(NamedTuple):
     end_values: Scores  # [kept] points for the seat whose turn it is
 
 
-def new_walk(
+def new_turn_search(
     t: Tables,
     *,
     kept: int = 1,
     weights: Weights = WEIGHTS,
     placements: int | None = None,
     nodes: int | None = None,
-) -> Walk:
+) -> TurnSearch:
     """Work arrays for turns of `t` that keep the `kept` best ends."""
     if placements is None:
         placements = _PLACEMENTS if t.players == 2 else _PLACEMENTS_MANY
     if nodes is None:
         nodes = _NODES if t.cells < _LARGE_CELLS else _NODES_LARGE
-    return Walk(
+    return TurnSearch(
         weights=weights,
         placements=placements,
         nodes=nodes,
@@ -355,10 +355,10 @@ def _meet(seen: NDArray[np.uint64], h: np.uint64) -> bool:
 
 
 @kernel
-def _sift(w: Walk, n: int) -> int:
+def _sift(w: TurnSearch, n: int) -> int:
     """Sort the best placements of n choices to the front, to skip behind them; how many remain."""
     choices, values = w.choices, w.values
-    skips = 1 if kind_of(choices[n - 1]) == SKIP_PLACEMENT else 0
+    skips = 1 if move_kind(choices[n - 1]) == SKIP_PLACEMENT else 0
     places = n - skips
     kept = min(places, w.placements)
     for i in range(kept):
@@ -373,7 +373,7 @@ def _sift(w: Walk, n: int) -> int:
 
 
 @kernel
-def _keep(w: Walk, found: int, end: Row, move: int, value: float) -> int:
+def _keep(w: TurnSearch, found: int, end: Row, move: int, value: float) -> int:
     """Insert an end among the best, if it is one; how many there are now."""
     kept = w.end_values.shape[0]
     if found == kept and value <= w.end_values[kept - 1]:
@@ -392,8 +392,8 @@ def _keep(w: Walk, found: int, end: Row, move: int, value: float) -> int:
 
 
 @kernel
-def walk_turn(
-    t: Tables, s: Row, w: Walk, scratch: Scratch, rng: Rng, enough: float
+def search_turn(
+    t: Tables, s: Row, w: TurnSearch, scratch: Scratch, rng: Rng, enough: float
 ) -> tuple[int, int]:
     """Follow the turn of a running game to its ends: (ends kept, at least one; nodes looked at).
 
@@ -414,7 +414,7 @@ def walk_turn(
         copy(w.rows[top], w.here)
         first = w.first[top]
         n = list_choices(t, w.here, w.choices, scratch)
-        if kind_of(w.choices[n - 1]) == SWAP_SIDES:
+        if move_kind(w.choices[n - 1]) == SWAP_SIDES:
             n -= 1
         ranking = w.here[PHASE] == RING_PLACEMENT
         # Backwards, so that what is best comes to lie on top.
@@ -426,7 +426,7 @@ def walk_turn(
             move = choose(t, child, w.choices[i], scratch)
             if ranking:
                 assert n <= len(w.values)
-                w.values[i] = advantage_of(t, child, seat)
+                w.values[i] = evaluate_advantage(t, child, seat)
                 if i == 0:
                     n = _sift(w, n)
                     i = n
@@ -457,12 +457,12 @@ def walk_turn(
     return found, nodes
 
 
-def index_of(moves: Moves, move: int) -> int:
+def find_move_index(moves: Moves, move: int) -> int:
     """Where `move` lies in `moves`, which have it."""
     return int(np.flatnonzero(moves == move)[0])
 
 
-def with_swap(moves: Moves, move: int, value: float) -> int:
+def maybe_swap_sides(moves: Moves, move: int, value: float) -> int:
     """`move`, or to swap sides where that is legal and the turn's best `value` is a disadvantage.
 
     Who swaps leaves this turn and what comes of it to the opponent.
@@ -477,12 +477,12 @@ class TurnPlayer:
     def __init__(self, tables: Tables, weights: Weights = WEIGHTS) -> None:
         self._tables = tables
         self._scratch = new_scratch(tables)
-        self._walk = new_walk(tables, weights=weights)
+        self._walk = new_turn_search(tables, weights=weights)
 
     def choose(self, s: Row, moves: Moves, rng: Rng) -> int:
-        walk_turn(self._tables, s, self._walk, self._scratch, rng, NEVER)
+        search_turn(self._tables, s, self._walk, self._scratch, rng, NO_CUTOFF)
         move, value = int(self._walk.end_moves[0]), float(self._walk.end_values[0])
-        return index_of(moves, with_swap(moves, move, value))
+        return find_move_index(moves, maybe_swap_sides(moves, move, value))
 
 
 _ENDS = 16
@@ -494,12 +494,12 @@ class ReplyPlayer:
     def __init__(self, tables: Tables, weights: Weights = WEIGHTS, ends: int = _ENDS) -> None:
         self._tables = tables
         self._scratch = new_scratch(tables)
-        self._own = new_walk(tables, weights=weights, kept=ends)
-        self._reply = new_walk(tables, weights=weights)
+        self._own = new_turn_search(tables, weights=weights, kept=ends)
+        self._reply = new_turn_search(tables, weights=weights)
 
     def choose(self, s: Row, moves: Moves, rng: Rng) -> int:
         own, seat = self._own, int(s[SEAT])
-        found, _ = walk_turn(self._tables, s, own, self._scratch, rng, NEVER)
+        found, _ = search_turn(self._tables, s, own, self._scratch, rng, NO_CUTOFF)
         best, best_value = 0, -np.inf
         for k in range(found):
             value = float(own.end_values[k])
@@ -509,13 +509,13 @@ class ReplyPlayer:
                 best, best_value = k, value
             if best_value >= WIN:
                 break
-        return index_of(moves, with_swap(moves, int(own.end_moves[best]), best_value))
+        return find_move_index(moves, maybe_swap_sides(moves, int(own.end_moves[best]), best_value))
 
     def _after_reply(self, end: Row, seat: int, rng: Rng, beaten: float) -> float:
         """Points for `seat` after the best reply; some number <= `beaten` if they are not more."""
         t, reply = self._tables, self._reply
         # Between two seats, one's advantage is the other's disadvantage.
-        walk_turn(t, end, reply, self._scratch, rng, -beaten if t.players == 2 else NEVER)
+        search_turn(t, end, reply, self._scratch, rng, -beaten if t.players == 2 else NO_CUTOFF)
         if t.players > 2:
             return float(evaluate(t, reply.ends[0], seat, reply.weights, reply.scores))
         value = -float(reply.end_values[0])

@@ -22,7 +22,7 @@ from numba.core import caching  # noqa: TID251
 from numba.core import config as numba_config  # noqa: TID251
 from numpy.typing import NDArray
 
-from ringrift.engine.by_address import by_address
+from ringrift.engine.by_address import register_by_address
 from ringrift.engine.caches import CacheError, can_write, kernel_directories
 from ringrift.engine.kernel_cache import KernelFiles
 
@@ -75,7 +75,7 @@ _LEVELS = {
 """What a processor must be able to do, besides all that stands below it."""
 
 
-def level_of(features: Collection[str]) -> str | None:
+def detect_x86_level(features: Collection[str]) -> str | None:
     """The highest level of x86-64 that a processor with these features has; None for others."""
     reached = None
     for level in reversed(_LEVELS):
@@ -90,7 +90,7 @@ def _processor() -> str:
     config = cast(Any, numba_config)
     if config.CPU_NAME is None:
         able = [name for name, has in cast(Any, llvm).get_host_cpu_features().items() if has]
-        level = level_of(able)
+        level = detect_x86_level(able)
         if level is None:
             return str(cast(Any, llvm).get_host_cpu_name())
         config.CPU_NAME, config.CPU_FEATURES = level, ""
@@ -122,7 +122,7 @@ def _folder_of(source: Path = ENGINE_FOLDER) -> str:
     return digest.hexdigest()
 
 
-def compiled_before() -> bool:
+def has_cached_kernels() -> bool:
     """Whether kernels of these sources were compiled before."""
     return any(os.access(root / _folder_of(), os.R_OK) for root in cache_roots())
 
@@ -181,7 +181,7 @@ class _SharedCache(cast(Any, caching).FunctionCache):
 
 def kernel(function: Callable[P, R]) -> Callable[P, R]:
     """Compile `function` on first call: machine code, without the GIL, cached on disk."""
-    given = [by_address(kind) for kind in function.__annotations__.values()]
+    given = [register_by_address(kind) for kind in function.__annotations__.values()]
     if any(given) and get_origin(function.__annotations__.get("return")) is np.ndarray:
         raise TypeError(f"{function.__qualname__} returns an array that nothing may keep")
     compiled = cast(Any, numba).njit(nogil=True, no_cfunc_wrapper=True)(function)

@@ -62,7 +62,7 @@ def encode(kind: int, a: int = 0, b: int = 0, c: int = 0, d: int = 0) -> int:
 
 
 @kernel
-def kind_of(move: int) -> int:
+def move_kind(move: int) -> int:
     return move & 31
 
 

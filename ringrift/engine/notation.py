@@ -11,10 +11,10 @@ from functools import lru_cache
 from itertools import pairwise
 
 from ringrift.engine import moves, state
-from ringrift.engine.config import BOARDS, Config, EngineError, shown
+from ringrift.engine.config import BOARDS, Config, EngineError, quote_truncated
 from ringrift.engine.kernels import Scratch, fill_region, legal_moves, new_scratch
 from ringrift.engine.kernels.board import collapse, push_top, set_marker
-from ringrift.engine.moves import field_a, field_b, field_c, field_d, kind_of
+from ringrift.engine.moves import field_a, field_b, field_c, field_d, move_kind
 from ringrift.engine.state import Row, Tables, board_cells, empty_row, tables_for
 
 
@@ -38,7 +38,7 @@ def _board_of_size(cells: int) -> str:
     return next(board.name for board in BOARDS.values() if board.cells == cells)
 
 
-def board_of(t: Tables) -> str:
+def get_board_name(t: Tables) -> str:
     """Name of the board of these tables."""
     return _board_of_size(t.cells)
 
@@ -107,7 +107,7 @@ def _format_line(t: Tables, names: tuple[str, ...], kind: int, move: int) -> str
 
 def format_move(t: Tables, s: Row, move: int, scratch: Scratch | None = None) -> str:
     """The text of a choice that is legal on `s`; `scratch` saves allocating one for regions."""
-    names = cell_names(board_of(t))
+    names = cell_names(get_board_name(t))
     kind = move & 31
     a, b = (move >> 5) & 1023, (move >> 15) & 1023
     if kind == moves.MOVE:
@@ -129,11 +129,11 @@ def format_move(t: Tables, s: Row, move: int, scratch: Scratch | None = None) ->
         work = scratch or new_scratch(t)
         size = fill_region(t, s, move, work)
         return f"choose_territory_option {_cell_list(names, work.queue[:size].tolist())}"
-    assert kind == moves.FORCED, f"unknown move kind {kind_of(move)}"
+    assert kind == moves.FORCED, f"unknown move kind {move_kind(move)}"
     return f"forced_elimination {names[a]}"
 
 
-def legal_texts(t: Tables, s: Row, scratch: Scratch) -> dict[str, int]:
+def format_legal_moves(t: Tables, s: Row, scratch: Scratch) -> dict[str, int]:
     """Every legal choice of a row: text -> code, in the engine's order."""
     n = legal_moves(t, s, scratch.moves, scratch)
     codes: list[int] = scratch.moves[:n].tolist()
@@ -141,7 +141,7 @@ def legal_texts(t: Tables, s: Row, scratch: Scratch) -> dict[str, int]:
 
 
 def _word_fits(t: Tables, pattern: str, word: str) -> bool:
-    numbers = cell_numbers(board_of(t))
+    numbers = cell_numbers(get_board_name(t))
     if pattern == "c":
         return word in numbers
     if pattern == "l":
@@ -158,15 +158,19 @@ def check_grammar(t: Tables, text: str) -> None:
     word, *rest = text.split(" ")
     forms = _GRAMMAR.get(word)
     if forms is None:
-        raise EngineError(f"move {shown(word)} is unknown; use one of {', '.join(_GRAMMAR)}.")
+        raise EngineError(
+            f"move {quote_truncated(word)} is unknown; use one of {', '.join(_GRAMMAR)}."
+        )
     fitting = forms
     for at, given in enumerate(rest):
         wanted = sorted({form[at] for form in fitting if at < len(form)})
         fitting = tuple(f for f in fitting if at < len(f) and _word_fits(t, f[at], given))
         if not fitting:
             want = " or ".join(_WANTED.get(w, w.replace("|", " or ")) for w in wanted)
-            want = want.format(board=board_of(t)) or "absent"
-            raise EngineError(f"move {word}: field {at + 1} is {shown(given)}; it must be {want}.")
+            want = want.format(board=get_board_name(t)) or "absent"
+            raise EngineError(
+                f"move {word}: field {at + 1} is {quote_truncated(given)}; it must be {want}."
+            )
     if all(len(form) != len(rest) for form in fitting):
         raise EngineError(
             f"move {word} has {len(rest)} fields after its name; "
@@ -180,19 +184,19 @@ def parse_move(t: Tables, s: Row, text: str) -> int:
     Raises EngineError naming the field when the text is malformed, the phase when it is not legal.
     """
     check_grammar(t, text)
-    code = legal_texts(t, s, new_scratch(t)).get(text)
+    code = format_legal_moves(t, s, new_scratch(t)).get(text)
     if code is None:
-        raise illegal_move(s, text)
+        raise illegal_move_error(s, text)
     return code
 
 
-def illegal_move(s: Row, text: str) -> EngineError:
+def illegal_move_error(s: Row, text: str) -> EngineError:
     """The refusal of a well-formed move text that is not among the legal choices."""
     if s[state.PHASE] == state.GAME_OVER:
-        return EngineError(f"move {shown(text, 200)} is not legal; the game is over.")
+        return EngineError(f"move {quote_truncated(text, 200)} is not legal; the game is over.")
     phase = state.PHASE_NAMES[int(s[state.PHASE])]
     return EngineError(
-        f"move {shown(text, 200)} is not legal for seat {s[state.SEAT] + 1} in {phase}; "
+        f"move {quote_truncated(text, 200)} is not legal for seat {s[state.SEAT] + 1} in {phase}; "
         f"choose one of the legal moves."
     )
 
@@ -239,7 +243,7 @@ def _lps_text(values: list[int], players: int) -> str:
 
 def format_state(t: Tables, s: Row) -> str:
     """The state text of a row."""
-    board, n = board_of(t), t.players
+    board, n = get_board_name(t), t.players
     names = cell_names(board)
     values: list[int] = s.tolist()
     stacks: list[str] = []
@@ -270,7 +274,7 @@ def format_state(t: Tables, s: Row) -> str:
 
 
 def _fail(field: str, got: str, want: str) -> EngineError:
-    return EngineError(f"state field {field} is {shown(got)}; it must be {want}.")
+    return EngineError(f"state field {field} is {quote_truncated(got)}; it must be {want}.")
 
 
 def _number(field: str, text: str, low: int, high: int) -> int:
@@ -302,13 +306,13 @@ def _split_fields(text: str) -> dict[str, str]:
 
 
 def _cell_entries(t: Tables, field: str, text: str) -> list[tuple[int, str]]:
-    numbers = cell_numbers(board_of(t))
+    numbers = cell_numbers(get_board_name(t))
     entries: list[tuple[int, str]] = []
     for entry in text.split(";") if text else []:
         name, colon, owners = entry.partition(":")
         cell = numbers.get(name)
         if cell is None or not colon:
-            raise _fail(field, entry, f"CELL:OWNER with a cell of {board_of(t)}")
+            raise _fail(field, entry, f"CELL:OWNER with a cell of {get_board_name(t)}")
         if entries and entries[-1][0] >= cell:
             raise _fail(field, entry, "after the entry before it, in cell order without repeats")
         if not owners or any(c not in "1234"[: t.players] for c in owners):
@@ -340,7 +344,7 @@ def _read_cells(t: Tables, row: Row, fields: dict[str, str]) -> None:
             if len(owner) != 1:
                 raise _fail(field, owner, "one owner a cell")
             if row[state.CELLS + cell] != state.EMPTY:
-                name = cell_names(board_of(t))[cell]
+                name = cell_names(get_board_name(t))[cell]
                 raise _fail(field, name, "a cell that holds nothing else")
             place(row, cell, int(owner) - 1)
 
@@ -388,7 +392,7 @@ def _read_must(t: Tables, row: Row, text: str) -> None:
         if phase in (state.CAPTURE, state.CHAIN_CAPTURE):
             raise _fail("must", text, f"the capturing stack's cell in {state.PHASE_NAMES[phase]}")
         return
-    cell = cell_numbers(board_of(t)).get(text)
+    cell = cell_numbers(get_board_name(t)).get(text)
     if phase not in (state.MOVEMENT, state.CAPTURE, state.CHAIN_CAPTURE):
         raise _fail("must", text, f"- in {state.PHASE_NAMES[phase]}")
     if cell is None or row[state.CELLS + cell] != state.STACK + row[state.SEAT]:

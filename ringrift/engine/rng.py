@@ -43,6 +43,6 @@ def uniform(rng: Rng) -> float:
 
 
 @kernel
-def below(rng: Rng, n: int) -> int:
+def randbelow(rng: Rng, n: int) -> int:
     """Uniform integer in 0..n-1 for n >= 1 (bias below n / 2**53)."""
     return int(uniform(rng) * n)

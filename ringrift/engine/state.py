@@ -184,7 +184,7 @@ class Tables(NamedTuple):
 
 def board_cells(config: Config) -> tuple[tuple[int, int], ...]:
     """All cells as (x, y) in cell order."""
-    board = config.facts
+    board = config.board_spec
     if not board.is_hex:
         return tuple((x, y) for x in range(board.side) for y in range(board.side))
     r = board.radius
@@ -194,14 +194,14 @@ def board_cells(config: Config) -> tuple[tuple[int, int], ...]:
 Offsets = tuple[tuple[int, int], ...]
 
 
-def directions_of(config: Config) -> Offsets:
+def board_directions(config: Config) -> Offsets:
     """Of movement, capture, lines and recovery, in the order of their numbers."""
-    return _HEX_DIRECTIONS if config.facts.is_hex else _SQUARE_DIRECTIONS
+    return _HEX_DIRECTIONS if config.board_spec.is_hex else _SQUARE_DIRECTIONS
 
 
 def line_axes(config: Config) -> Offsets:
     """In their binding order, each walked from its lowest cell on."""
-    return _HEX_AXES if config.facts.is_hex else _SQUARE_AXES
+    return _HEX_AXES if config.board_spec.is_hex else _SQUARE_AXES
 
 
 def spread_offsets(config: Config) -> Offsets:
@@ -267,7 +267,7 @@ def tables_for(
     The standard threshold is round(R x (2/3 + (n-1)/3)) = round(R (n+1) / 3), never a tie.
     Raises EngineError when an override is out of range.
     """
-    rings = config.facts.rings if rings_per_player is None else rings_per_player
+    rings = config.board_spec.rings if rings_per_player is None else rings_per_player
     threshold = round(rings * (config.players + 1) / 3)
     if victory_threshold is not None:
         threshold = victory_threshold
@@ -278,10 +278,10 @@ def tables_for(
 
 @lru_cache(maxsize=256)
 def _tables(config: Config, rings: int, threshold: int, lps_rounds: int, pool: int) -> Tables:
-    board, n = config.facts, config.players
+    board, n = config.board_spec, config.players
     cells = board_cells(config)
     count = len(cells)
-    directions, axes = directions_of(config), line_axes(config)
+    directions, axes = board_directions(config), line_axes(config)
     after_cells = CELLS + 5 * count
     policy_planes = (
         PLACE_PLANES
@@ -350,7 +350,7 @@ class Scratch(NamedTuple):
     log: NDArray[np.int64]  # [LOG] forced steps that nobody records
 
 
-LOG = 256
+FORCED_LOG_SIZE = 256
 
 
 def new_scratch(t: Tables) -> Scratch:
@@ -364,5 +364,5 @@ def new_scratch(t: Tables) -> Scratch:
         payers=np.zeros(t.cells, dtype=np.int16),
         moves=np.zeros(t.max_moves, dtype=np.int64),
         rows=np.zeros((2, t.state_size), dtype=np.int16),
-        log=np.zeros(LOG, dtype=np.int64),
+        log=np.zeros(FORCED_LOG_SIZE, dtype=np.int64),
     )

@@ -11,13 +11,13 @@ from typing import Any, TypeVar, cast
 import numpy as np
 
 from ringrift.engine import state
-from ringrift.engine.config import EngineError, shown
+from ringrift.engine.config import EngineError, quote_truncated
 from ringrift.engine.kernels import Scratch, apply_move, new_scratch, ranking
-from ringrift.engine.notation import format_state, legal_texts, parse_state
+from ringrift.engine.notation import format_legal_moves, format_state, parse_state
 from ringrift.engine.state import Row, Tables
 from ringrift.engine.terminal.textfile import bounded_lines, json_lines, open_text
 
-EXAMPLES_KEPT = 20
+MAX_EXAMPLES = 20
 
 Record = dict[str, Any]
 Progress = Callable[["Report"], None]
@@ -38,16 +38,16 @@ class Report:
     differences: int = 0
     examples: list[str] = field(default_factory=list[str])
 
-    def differ(self, where: str, what: str, got: object, want: object) -> None:
+    def add_difference(self, where: str, what: str, got: object, want: object) -> None:
         """Count one difference, and keep the first few in words."""
         self.differences += 1
-        if len(self.examples) < EXAMPLES_KEPT:
+        if len(self.examples) < MAX_EXAMPLES:
             self.examples.append(f"{where}: {what} is {got}, recorded {want}")
 
     def expect(self, where: str, what: str, got: object, want: object) -> bool:
         """Compare one fact; whether it holds."""
         if got != want:
-            self.differ(where, what, got, want)
+            self.add_difference(where, what, got, want)
         return got == want
 
 
@@ -64,33 +64,33 @@ def legal_hash(texts: list[str]) -> str:
 _KINDS: dict[type, str] = {str: "a text", list: "a list", dict: "an object"}
 
 
-def field_of(record: Record, name: str, kind: type[T]) -> T:
+def get_field(record: Record, name: str, kind: type[T]) -> T:
     """A field of that kind. Raises EngineError naming one of another kind, KeyError without it."""
     value = record[name]
     if not isinstance(value, kind):
-        raise EngineError(f"{name} is {shown(str(value))}; it must be {_KINDS[kind]}.")
+        raise EngineError(f"{name} is {quote_truncated(str(value))}; it must be {_KINDS[kind]}.")
     return value
 
 
-def object_of(record: Record, name: str) -> Record:
-    """An object in a record; raises as `field_of`."""
-    return cast(Record, field_of(record, name, dict))
+def get_object(record: Record, name: str) -> Record:
+    """An object in a record; raises as `get_field`."""
+    return cast(Record, get_field(record, name, dict))
 
 
-def number_of(record: Record, name: str) -> int:
-    """A whole number, also one that was saved as text or as 18.0; raises as `field_of`."""
+def get_integer(record: Record, name: str) -> int:
+    """A whole number, also one that was saved as text or as 18.0; raises as `get_field`."""
     value = record[name]
     if isinstance(value, int | str) or (isinstance(value, float) and value.is_integer()):
         try:
             return int(value)
         except ValueError:
             pass
-    raise EngineError(f"{name} is {shown(str(value))}; it must be a whole number.")
+    raise EngineError(f"{name} is {quote_truncated(str(value))}; it must be a whole number.")
 
 
-def steps_of(game: Record) -> list[Record]:
-    """Every step of a recorded game; raises as `field_of`."""
-    steps = cast(list[object], field_of(game, "steps", list))
+def get_steps(game: Record) -> list[Record]:
+    """Every step of a recorded game; raises as `get_field`."""
+    steps = cast(list[object], get_field(game, "steps", list))
     if not all(isinstance(step, dict) for step in steps):
         raise EngineError("steps holds something else; it must hold objects.")
     return cast(list[Record], steps)
@@ -98,18 +98,18 @@ def steps_of(game: Record) -> list[Record]:
 
 def _check_step(report: Report, where: str, t: Tables, s: Row, step: Record, w: Scratch) -> bool:
     """Compare one step and play it; False when the game cannot go on."""
-    legal = legal_texts(t, s, w)
+    legal = format_legal_moves(t, s, w)
     texts = sorted(legal)
     report.choices += len(texts)
-    report.expect(where, "seat", int(s[state.SEAT]) + 1, number_of(step, "p"))
+    report.expect(where, "seat", int(s[state.SEAT]) + 1, get_integer(step, "p"))
     report.expect(where, "phase", state.PHASE_NAMES[int(s[state.PHASE])], step["ph"])
-    report.expect(where, "number of legal choices", len(texts), number_of(step, "n"))
+    report.expect(where, "number of legal choices", len(texts), get_integer(step, "n"))
     report.expect(where, "hash of legal choices", legal_hash(texts), step["lh"])
     if "legal" in step:
         report.expect(where, "legal choices", texts, step["legal"])
-    code = legal.get(field_of(step, "m", str))
+    code = legal.get(get_field(step, "m", str))
     if code is None:
-        report.differ(where, f"move {step['m']!r}", "refused", "played")
+        report.add_difference(where, f"move {step['m']!r}", "refused", "played")
         return False
     apply_move(t, s, code, w)
     after = format_state(t, s)
@@ -121,24 +121,24 @@ def _check_step(report: Report, where: str, t: Tables, s: Row, step: Record, w: 
 
 def _check_game(report: Report, game: Record) -> None:
     """Replay one game; its result is null when it was left before its end."""
-    rules = object_of(game, "rules")
+    rules = get_object(game, "rules")
     t, s = parse_state(
-        field_of(game, "init", str),
-        rings_per_player=number_of(rules, "ringsPerPlayer"),
-        lps_rounds=number_of(rules, "lpsRounds"),
+        get_field(game, "init", str),
+        rings_per_player=get_integer(rules, "ringsPerPlayer"),
+        lps_rounds=get_integer(rules, "lpsRounds"),
     )
     name = str(game["id"])
     report.expect(name, "start state", format_state(t, s), game["init"])
-    report.expect(name, "line length", t.line, number_of(rules, "lineLength"))
-    report.expect(name, "victory threshold", t.threshold, number_of(rules, "victoryThreshold"))
-    report.expect(name, "territory minimum", t.territory, number_of(rules, "territoryMinimum"))
+    report.expect(name, "line length", t.line, get_integer(rules, "lineLength"))
+    report.expect(name, "victory threshold", t.threshold, get_integer(rules, "victoryThreshold"))
+    report.expect(name, "territory minimum", t.territory, get_integer(rules, "territoryMinimum"))
     report.games += 1
     w = new_scratch(t)
-    for i, step in enumerate(steps_of(game)):
+    for i, step in enumerate(get_steps(game)):
         report.steps += 1
         if not _check_step(report, f"{name} step {i}", t, s, step, w):
             return
-    result = None if game["result"] is None else object_of(game, "result")
+    result = None if game["result"] is None else get_object(game, "result")
     report.expect(
         name, "whether it is over", int(s[state.PHASE]) == state.GAME_OVER, result is not None
     )
@@ -146,7 +146,7 @@ def _check_game(report: Report, game: Record) -> None:
         return
     ranks = np.zeros(t.players, dtype=np.int64)
     ranking(t, s, ranks)
-    report.expect(name, "winner", int(s[state.WINNER]) + 1, number_of(result, "winner"))
+    report.expect(name, "winner", int(s[state.WINNER]) + 1, get_integer(result, "winner"))
     report.expect(name, "reason", state.REASON_NAMES[int(s[state.REASON])], result["reason"])
     report.expect(name, "ranking", ranks.tolist(), result["ranking"])
 
@@ -156,15 +156,15 @@ def _play_vector(report: Report, vector: Record, t: Tables, s: Row, legal: dict[
     if vector["move"] is None:
         report.vectors_held += 1
         return
-    move = field_of(vector, "move", str)
+    move = get_field(vector, "move", str)
     if move not in legal:
-        report.differ(name, f"move {move!r}", "refused", "played")
+        report.add_difference(name, f"move {move!r}", "refused", "played")
         return
     w = new_scratch(t)
     apply_move(t, s, legal[move], w)
     held = report.expect(name, "state after", format_state(t, s), vector["after"])
     for forced in vector.get("thenBookkeeping") or ():
-        choices = legal_texts(t, s, w)
+        choices = format_legal_moves(t, s, w)
         if not report.expect(name, "forced step", list(choices), [forced]):
             return
         apply_move(t, s, choices[forced], w)
@@ -181,15 +181,15 @@ def _check_vector(report: Report, vector: Record) -> None:
         return
     own = vector.get("victoryThreshold") is not None
     t, s = parse_state(
-        field_of(vector, "before", str),
-        victory_threshold=number_of(vector, "victoryThreshold") if own else None,
+        get_field(vector, "before", str),
+        victory_threshold=get_integer(vector, "victoryThreshold") if own else None,
     )
-    legal = legal_texts(t, s, new_scratch(t))
+    legal = format_legal_moves(t, s, new_scratch(t))
     report.expect(name, "legal choices", sorted(legal), vector["legal"])
     if status != "illegal":
         _play_vector(report, vector, t, s, legal)
-    elif vector["move"] is not None and field_of(vector, "move", str) in legal:
-        report.differ(name, f"move {vector['move']!r}", "legal", "illegal")
+    elif vector["move"] is not None and get_field(vector, "move", str) in legal:
+        report.add_difference(name, f"move {vector['move']!r}", "legal", "illegal")
     else:
         report.vectors_refused += 1
 

@@ -47,14 +47,14 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     gate_openings: Annotated[int, msgspec.Meta(ge=20)] = 20
 
 
-class Founded(msgspec.Struct, frozen=True, tag="founded"):
+class RunCreated(msgspec.Struct, frozen=True, tag="founded"):
     """The run began; `version` is the ringrift that founded it."""
 
     settings: Settings
     version: str
 
 
-class Started(msgspec.Struct, frozen=True, tag="started"):
+class JobStarted(msgspec.Struct, frozen=True, tag="started"):
     """A child is about to start; its number makes its run id unlike any other's."""
 
     number: int
@@ -62,7 +62,7 @@ class Started(msgspec.Struct, frozen=True, tag="started"):
     at_s: float
 
 
-class Kept(msgspec.Struct, frozen=True, tag="kept"):
+class ShardAdded(msgspec.Struct, frozen=True, tag="kept"):
     """A shard of finished games is acknowledged: from here on these games count."""
 
     sha256: Sha256
@@ -77,14 +77,14 @@ class Kept(msgspec.Struct, frozen=True, tag="kept"):
     at_s: float
 
 
-class Fitting(msgspec.Struct, frozen=True, tag="fitting"):
+class TrainingStarted(msgspec.Struct, frozen=True, tag="fitting"):
     """A fit of the first `seen_rows` full-search rows has begun; if killed, it is taken up so."""
 
     seen_rows: int
     at_s: float
 
 
-class Trained(msgspec.Struct, frozen=True, tag="trained"):
+class TrainingFinished(msgspec.Struct, frozen=True, tag="trained"):
     """A fit published a candidate. `seen_rows`: full-search rows there were when it was begun."""
 
     sha256: Sha256
@@ -102,7 +102,7 @@ class Trained(msgspec.Struct, frozen=True, tag="trained"):
     at_s: float
 
 
-class Matched(msgspec.Struct, frozen=True, tag="matched"):
+class MatchPlayed(msgspec.Struct, frozen=True, tag="matched"):
     """Some blocks of a match were played; `opponent` is a baseline's name or a network's sha256.
 
     `openings` and `finals` are hashes, as in `wire.job.EvaluationDone`.
@@ -120,7 +120,7 @@ class Matched(msgspec.Struct, frozen=True, tag="matched"):
     at_s: float
 
 
-class Ruled(msgspec.Struct, frozen=True, tag="ruled"):
+class PromotionDecided(msgspec.Struct, frozen=True, tag="ruled"):
     """A decision on a candidate, with its reasons: whether it becomes champion."""
 
     candidate: Sha256
@@ -131,7 +131,7 @@ class Ruled(msgspec.Struct, frozen=True, tag="ruled"):
     reason: str = ""
 
 
-class Unplayed(msgspec.Struct, frozen=True, tag="unplayed"):
+class MatchFailed(msgspec.Struct, frozen=True, tag="unplayed"):
     """A match of a candidate could not be played, for this reason; there will be no other try.
 
     A child that said so itself ends the tries, or the third in a row that died.
@@ -143,14 +143,14 @@ class Unplayed(msgspec.Struct, frozen=True, tag="unplayed"):
     at_s: float
 
 
-class Unfit(msgspec.Struct, frozen=True, tag="unfit"):
+class TrainingFailed(msgspec.Struct, frozen=True, tag="unfit"):
     """A fit failed, for this reason; the next start begins it anew, with rows in another order."""
 
     reason: str
     at_s: float
 
 
-class Lost(msgspec.Struct, frozen=True, tag="lost"):
+class ShardLost(msgspec.Struct, frozen=True, tag="lost"):
     """A shard that was acknowledged is missing or damaged: from here on its games do not count."""
 
     sha256: Sha256
@@ -165,7 +165,7 @@ class RolledBack(msgspec.Struct, frozen=True, tag="rolled_back"):
     at_s: float
 
 
-class Worked(msgspec.Struct, frozen=True, tag="worked"):
+class CpuTimeUsed(msgspec.Struct, frozen=True, tag="worked"):
     """So many seconds of cores went into a stage since the last such line of it."""
 
     stage: Stage
@@ -174,16 +174,16 @@ class Worked(msgspec.Struct, frozen=True, tag="worked"):
 
 
 Event = (
-    Founded
-    | Started
-    | Kept
-    | Lost
-    | Fitting
-    | Trained
-    | Unfit
-    | Matched
-    | Unplayed
-    | Ruled
+    RunCreated
+    | JobStarted
+    | ShardAdded
+    | ShardLost
+    | TrainingStarted
+    | TrainingFinished
+    | TrainingFailed
+    | MatchPlayed
+    | MatchFailed
+    | PromotionDecided
     | RolledBack
-    | Worked
+    | CpuTimeUsed
 )

@@ -62,7 +62,7 @@ def read_events(content: bytes, name: str) -> tuple[list[Event], int]:
     return events, at
 
 
-def line_of(event: Event) -> bytes:
+def encode_event(event: Event) -> bytes:
     """The line that stands for `event`, its end included."""
     body = msgspec.json.encode(event)
     return b"%08x %s\n" % (zlib.crc32(body), body)
@@ -114,7 +114,7 @@ class Journal:
 
     def append(self, event: Event) -> None:
         """Remember `event`; it is on the disk when this returns. Raises OSError (disk full)."""
-        line = line_of(event)
+        line = encode_event(event)
         before = os.fstat(self._file).st_size
         try:
             written = 0

@@ -14,7 +14,7 @@ import msgspec
 import trio
 
 from ringrift.node.runtime.clock import Clock
-from ringrift.node.worker.process import Child, ChildLimits
+from ringrift.node.worker.process import JobProcess, ProcessLimits
 from ringrift.processes import PYTHON
 from ringrift.wire.job import (
     EvaluationDone,
@@ -26,7 +26,7 @@ from ringrift.wire.job import (
 )
 
 COMMAND = (*PYTHON, "-m", "ringrift.train.job")
-LIMITS = ChildLimits(silence_s=120.0, run_s=24 * 3600.0, grace_s=60.0)
+LIMITS = ProcessLimits(silence_s=120.0, run_s=24 * 3600.0, grace_s=60.0)
 _PART = 20  # openings; a job has no fewer
 
 
@@ -35,7 +35,7 @@ class MatchError(Exception):
 
 
 @dataclass(frozen=True, slots=True)
-class Plan:
+class MatchPlan:
     """A match to play: `candidate` against `opponent` from `openings` openings.
 
     The candidate sits alone against copies of the opponent, or with `reverse` the other way round.
@@ -50,7 +50,7 @@ class Plan:
     judge: Weights | None = None
     reverse: bool = False
 
-    def parts(self) -> list[EvaluationJob]:
+    def split_into_jobs(self) -> list[EvaluationJob]:
         """Jobs of about `_PART` openings that together are the match."""
         count = max(1, self.openings // _PART)
         edges = [self.openings * i // count for i in range(count + 1)]
@@ -72,7 +72,7 @@ class Plan:
 
 
 @dataclass(slots=True)
-class Matches:
+class MatchRunner:
     """Plays plans on `cores` cores in `directory`.
 
     `told` hears (plan number, games finished), `ended` (plan number, result) when a match is over.
@@ -81,17 +81,17 @@ class Matches:
     directory: Path
     cores: int
     clock: Clock
-    told: Callable[[int, int], object]
-    ended: Callable[[int, EvaluationDone], object]
+    on_progress: Callable[[int, int], object]
+    on_result: Callable[[int, EvaluationDone], object]
     _games: dict[tuple[int, int], int] = field(default_factory=dict[tuple[int, int], int])
 
-    async def play(self, plans: Sequence[Plan]) -> None:
+    async def play(self, plans: Sequence[MatchPlan]) -> None:
         """Play all plans in order; raises MatchError when a child fails."""
         results: list[dict[int, EvaluationDone]] = [{} for _ in plans]
         waiting = [
             (number, place, job)
             for number, plan in enumerate(plans)
-            for place, job in enumerate(plan.parts())
+            for place, job in enumerate(plan.split_into_jobs())
         ][::-1]
 
         async def work() -> None:
@@ -99,8 +99,8 @@ class Matches:
                 number, place, job = waiting.pop()
                 parts = results[number]
                 parts[place] = await self._part(number, place, job)
-                if len(parts) == len(plans[number].parts()):
-                    self.ended(number, joined([parts[place] for place in sorted(parts)]))
+                if len(parts) == len(plans[number].split_into_jobs()):
+                    self.on_result(number, merge_results([parts[place] for place in sorted(parts)]))
 
         async with trio.open_nursery() as nursery:
             for _ in range(self.cores):
@@ -108,7 +108,7 @@ class Matches:
 
     async def _part(self, number: int, place: int, job: EvaluationJob) -> EvaluationDone:
         self.directory.mkdir(parents=True, exist_ok=True)
-        child = Child(COMMAND, job, self.directory, LIMITS, self.clock)
+        child = JobProcess(COMMAND, job, self.directory, LIMITS, self.clock)
         end = await child.run(self._started, partial(self._heard, number, place))
         if isinstance(end, Failed):
             raise MatchError(end.reason)
@@ -122,10 +122,10 @@ class Matches:
     async def _heard(self, number: int, place: int, line: JobLine) -> None:
         if isinstance(line, Progress) and line.unit == "games":
             self._games[number, place] = line.done
-            self.told(number, sum(n for (m, _), n in self._games.items() if m == number))
+            self.on_progress(number, sum(n for (m, _), n in self._games.items() if m == number))
 
 
-def joined(parts: Sequence[EvaluationDone]) -> EvaluationDone:
+def merge_results(parts: Sequence[EvaluationDone]) -> EvaluationDone:
     """One match of parts that follow each other; `seconds` are added up over cores."""
     openings = tuple(key for part in parts for key in part.openings)
     finals = tuple(games for part in parts for games in part.finals)

@@ -11,29 +11,41 @@ from itertools import accumulate
 from math import ceil
 from pathlib import Path
 
-from ringrift.learn.events import Event, Kept, Lost, Ruled, Settings, Trained
-from ringrift.learn.progress import Pairing, Progress, is_network
+from ringrift.learn.events import (
+    Event,
+    PromotionDecided,
+    Settings,
+    ShardAdded,
+    ShardLost,
+    TrainingFinished,
+)
+from ringrift.learn.progress import Pairing, Progress, is_model
 from ringrift.node.data.blobs import BlobError, BlobStore
-from ringrift.node.lifecycle.recovery import Founder, become, founding_entry, lay_beside
-from ringrift.node.runtime.directory import Identity, NodePaths, locked, read_identity
-from ringrift.node.state.commands import clipped
+from ringrift.node.lifecycle.recovery import (
+    InitialVoter,
+    build_initial_entry,
+    stage_log,
+    switch_cluster,
+)
+from ringrift.node.runtime.directory import Identity, NodePaths, lock_data_directory, read_identity
+from ringrift.node.state.commands import truncate_reason
 from ringrift.node.state.members import Member
 from ringrift.node.state.models import Check, ConfigRow, Model, Verdict
 from ringrift.node.state.shards import Shard, ShardFacts
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import EvaluationOutcome, TrainingOutcome
 from ringrift.node.worker.jobs import UNTRAINED
-from ringrift.node.worker.workspace import KEPT
+from ringrift.node.worker.workspace import CACHE_DIRECTORY
 from ringrift.train.base.artifacts import create_directory
 
 UNKNOWN_DATASET = "0" * 64
 """Journals did not say which games a fit could draw from."""
 
 
-def take_over(
+def migrate_legacy_run(
     directory: Path,
     progress: Progress,
-    remember: Callable[[Event], object],
+    record_event: Callable[[Event], object],
     now_ms: int,
     hex_digits: Callable[[int], str],
 ) -> None:
@@ -42,16 +54,18 @@ def take_over(
     Raises PathError or DiskFullError, with nothing changed.
     """
     paths = NodePaths(directory)
-    with locked(paths):
+    with lock_data_directory(paths):
         if read_identity(paths) is None and (progress.shards or progress.candidates):
-            _take_files(paths, progress, remember)
+            _take_files(paths, progress, record_event)
             identity = Identity(f"learn-{hex_digits(6)}", hex_digits(32), 0)
             began_ms = now_ms - int(1000 * progress.at_s)
-            state = state_of(progress, identity.node_id, began_ms, BlobStore(paths.blobs))
-            founder = Founder(identity.node_id, "learn", None)
-            founding = founding_entry(state, founder, state.term + 1, now_ms)
-            lay_beside(paths, identity, state, founding)
-            become(paths, identity)
+            state = build_cluster_state(
+                progress, identity.node_id, began_ms, BlobStore(paths.blobs)
+            )
+            founder = InitialVoter(identity.node_id, "learn", None)
+            founding = build_initial_entry(state, founder, state.term + 1, now_ms)
+            stage_log(paths, identity, state, founding)
+            switch_cluster(paths, identity)
         if read_identity(paths) is not None:
             _leave(paths)
 
@@ -61,16 +75,16 @@ def _take_files(paths: NodePaths, progress: Progress, remember: Callable[[Event]
     blobs, models = BlobStore(paths.blobs), paths.data / "models"
     for shard in list(progress.shards.values()):
         try:
-            blobs.take(paths.data / f"shards/{shard.sha256}.shard", shard.sha256, shard.bytes)
+            blobs.add(paths.data / f"shards/{shard.sha256}.shard", shard.sha256, shard.bytes)
         except BlobError:
-            remember(Lost(shard.sha256, progress.at_s))
+            remember(ShardLost(shard.sha256, progress.at_s))
     for candidate in progress.candidates:
         state = candidate.trained.state_sha256
         for name, sha256 in (("safetensors", candidate.sha256), ("state", state)):
             source = models / f"{sha256}.{name}"
             if sha256 is not None and source.exists():
-                blobs.take(source, sha256, source.stat().st_size)
-    kept = paths.work / KEPT / progress.settings.config
+                blobs.add(source, sha256, source.stat().st_size)
+    kept = paths.work / CACHE_DIRECTORY / progress.settings.config
     create_directory(kept)
     for unfinished in paths.data.glob("unfinished-*.carry"):
         unfinished.replace(kept / unfinished.name)
@@ -84,7 +98,9 @@ def _leave(paths: NodePaths) -> None:
         state.unlink(missing_ok=True)
 
 
-def state_of(progress: Progress, node: str, began_ms: int, blobs: BlobStore) -> ClusterState:
+def build_cluster_state(
+    progress: Progress, node: str, began_ms: int, blobs: BlobStore
+) -> ClusterState:
     """What a cluster of one node would have decided, had it made this run."""
     state, config = ClusterState(), progress.settings.config
     state.members.rows[node] = Member(id=node, name="learn", role="voter")
@@ -112,7 +128,7 @@ def state_of(progress: Progress, node: str, began_ms: int, blobs: BlobStore) -> 
         )
     for candidate in progress.candidates:
         state.index += 1
-        fit, ruled = candidate.trained, candidate.ruled
+        fit, ruled = candidate.trained, candidate.verdict
         state.models.publish(
             Model(
                 sha256=fit.sha256,
@@ -135,13 +151,13 @@ def state_of(progress: Progress, node: str, began_ms: int, blobs: BlobStore) -> 
     return state
 
 
-def _games_seen(shards: list[Kept], rows: int) -> int:
+def _games_seen(shards: list[ShardAdded], rows: int) -> int:
     """The games that a fit of so many rows knew: rows are counted in the order of the shards."""
     known = accumulate((shard.full_rows for shard in shards), initial=0)
     return sum(s.games for s, before in zip(shards, known, strict=False) if before < rows)
 
 
-def _facts(kept: Kept, config: str) -> ShardFacts:
+def _facts(kept: ShardAdded, config: str) -> ShardFacts:
     return ShardFacts(
         sha256=kept.sha256,
         bytes=kept.bytes,
@@ -156,7 +172,7 @@ def _facts(kept: Kept, config: str) -> ShardFacts:
     )
 
 
-def _outcome(fit: Trained, settings: Settings, blobs: BlobStore) -> TrainingOutcome:
+def _outcome(fit: TrainingFinished, settings: Settings, blobs: BlobStore) -> TrainingOutcome:
     return TrainingOutcome(
         model=fit.sha256,
         bytes=blobs.path(fit.sha256).stat().st_size if blobs.has(fit.sha256) else 0,
@@ -182,14 +198,14 @@ def _match(opponent: str, pairing: Pairing) -> EvaluationOutcome:
         distinct_openings=score.distinct_openings or 0,
         distinct_games=score.distinct_games or 0,
         seconds=pairing.seconds,
-        early=is_network(opponent),
+        early=is_model(opponent),
     )
 
 
-def _verdict(ruled: Ruled) -> Verdict:
+def _verdict(ruled: PromotionDecided) -> Verdict:
     checks = tuple(
         Check(name[:200], required[:200], actual[:200], passed)
         for name, required, actual, passed in ruled.checks
     )
     reason = ruled.reason or "; ".join(f"{c.name}: {c.actual}" for c in checks if c.passed is False)
-    return Verdict(ruled.decision, ruled.against, checks, clipped(reason))
+    return Verdict(ruled.decision, ruled.against, checks, truncate_reason(reason))

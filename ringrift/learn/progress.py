@@ -4,27 +4,27 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from ringrift.learn.events import (
+    CpuTimeUsed,
     Event,
-    Fitting,
-    Founded,
-    Kept,
-    Lost,
-    Matched,
+    JobStarted,
+    MatchFailed,
+    MatchPlayed,
+    PromotionDecided,
     RolledBack,
-    Ruled,
+    RunCreated,
     Settings,
+    ShardAdded,
+    ShardLost,
     Stage,
-    Started,
-    Trained,
-    Unfit,
-    Unplayed,
-    Worked,
+    TrainingFailed,
+    TrainingFinished,
+    TrainingStarted,
 )
-from ringrift.train.stats.rating import Histogram, Score, histogram_of
-from ringrift.train.stats.window import LESSON_ROWS, rows_due
+from ringrift.train.stats.rating import Histogram, Score, build_histogram
+from ringrift.train.stats.window import WARM_START_SAMPLES, rows_due
 
 
-def is_network(player: str) -> bool:
+def is_model(player: str) -> bool:
     """Whether this names a network (its sha256) rather than a baseline."""
     return len(player) == 64
 
@@ -41,12 +41,12 @@ class Pairing:
 
     @property
     def histogram(self) -> Histogram:
-        return histogram_of(self.blocks, self.rotations)
+        return build_histogram(self.blocks, self.rotations)
 
     def score(self, blocks: int | None = None) -> Score:
         """The first `blocks` blocks, or all, summed up."""
         finals = {final for block in self.finals[:blocks] for final in block}
-        histogram = histogram_of(self.blocks[:blocks], self.rotations)
+        histogram = build_histogram(self.blocks[:blocks], self.rotations)
         return Score(histogram, len(set(self.openings[:blocks])), len(finals))
 
 
@@ -55,10 +55,10 @@ class Candidate:
     """A trained network: how it was made, whom it met, what was decided."""
 
     number: int  # from 1
-    trained: Trained
+    trained: TrainingFinished
     pairings: dict[str, Pairing] = field(default_factory=dict[str, Pairing])
-    unplayed: Unplayed | None = None
-    ruled: Ruled | None = None
+    match_failure: MatchFailed | None = None
+    verdict: PromotionDecided | None = None
 
     @property
     def sha256(self) -> str:
@@ -82,11 +82,11 @@ class Progress:
     decisions: int = 0
     full_rows: int = 0
     seen_rows: int = 0
-    fitting: int | None = None
-    clashes: int = 0
-    lost: int = 0
-    unfit: int = 0
-    shards: dict[str, Kept] = field(default_factory=dict[str, Kept])
+    training_rows: int | None = None
+    duplicate_shards: int = 0
+    lost_shards: int = 0
+    training_failures: int = 0
+    shards: dict[str, ShardAdded] = field(default_factory=dict[str, ShardAdded])
     candidates: list[Candidate] = field(default_factory=list[Candidate])
     champion: str | None = None
     core_s: dict[Stage, float] = field(default_factory=dict[Stage, float])
@@ -95,18 +95,18 @@ class Progress:
     @property
     def new_rows(self) -> int:
         """Full-search rows that no fit has seen, nor the one that has begun."""
-        return self.full_rows - (self.fitting or self.seen_rows)
+        return self.full_rows - (self.training_rows or self.seen_rows)
 
     @property
     def newest(self) -> Candidate | None:
         return self.candidates[-1] if self.candidates else None
 
     @property
-    def rows_wanted(self) -> int:
+    def required_samples(self) -> int:
         """New full-search rows that the next fit waits for."""
         settings = self.settings
-        if settings.warm_start and not self.candidates and self.full_rows < LESSON_ROWS:
-            return LESSON_ROWS
+        if settings.warm_start and not self.candidates and self.full_rows < WARM_START_SAMPLES:
+            return WARM_START_SAMPLES
         return rows_due(
             self.full_rows,
             share=settings.rows_share,
@@ -126,48 +126,48 @@ class Progress:
                 return found
         raise KeyError(sha256)
 
-    def name_of(self, player: str) -> str:
+    def display_name(self, player: str) -> str:
         """What people call a baseline or a network of this run."""
-        return f"network {self.candidate(player).number}" if is_network(player) else player
+        return f"network {self.candidate(player).number}" if is_model(player) else player
 
-    def take(self, event: Event) -> None:
+    def apply(self, event: Event) -> None:
         """Let `event` have happened."""
-        if not isinstance(event, Founded):
+        if not isinstance(event, RunCreated):
             self.at_s = max(self.at_s, event.at_s)
         match event:
-            case Founded() | RolledBack():
+            case RunCreated() | RolledBack():
                 pass
-            case Started():
+            case JobStarted():
                 self.starts = max(self.starts, event.number)
-            case Kept():
+            case ShardAdded():
                 self._keep(event)
-            case Fitting():
-                self.fitting = event.seen_rows
-            case Trained():
-                self.seen_rows, self.fitting = event.seen_rows, None
+            case TrainingStarted():
+                self.training_rows = event.seen_rows
+            case TrainingFinished():
+                self.seen_rows, self.training_rows = event.seen_rows, None
                 self.candidates.append(Candidate(len(self.candidates) + 1, event))
-            case Matched():
+            case MatchPlayed():
                 self._match(event)
-            case Unplayed():
-                self.candidate(event.candidate).unplayed = event
-            case Unfit():
-                self.unfit += 1
-                self.fitting = None
-            case Lost():
+            case MatchFailed():
+                self.candidate(event.candidate).match_failure = event
+            case TrainingFailed():
+                self.training_failures += 1
+                self.training_rows = None
+            case ShardLost():
                 self._lose(event.sha256)
-            case Ruled():
-                self.candidate(event.candidate).ruled = event
+            case PromotionDecided():
+                self.candidate(event.candidate).verdict = event
                 if event.decision == "promoted":
                     self.champion = event.candidate
-            case Worked():
+            case CpuTimeUsed():
                 spent = self.core_s.get(event.stage, 0.0)
                 self.core_s[event.stage] = spent + event.core_seconds
 
-    def _keep(self, shard: Kept) -> None:
+    def _keep(self, shard: ShardAdded) -> None:
         numbers = range(shard.first_game, shard.first_game + shard.games)
         known = self._ranges.setdefault(shard.run_id, [])
         if any(had.start < numbers.stop and numbers.start < had.stop for had in known):
-            self.clashes += 1
+            self.duplicate_shards += 1
             return
         known.append(numbers)
         self.shards[shard.sha256] = shard
@@ -181,19 +181,19 @@ class Progress:
             if shard.sha256 == sha256:
                 # Rows are counted as seen, and as given to a fit, in the order of the shards.
                 self.seen_rows -= min(shard.full_rows, max(0, self.seen_rows - before))
-                if self.fitting is not None:
-                    self.fitting -= min(shard.full_rows, max(0, self.fitting - before))
-                    if self.fitting <= self.seen_rows:
-                        self.fitting = None
+                if self.training_rows is not None:
+                    self.training_rows -= min(shard.full_rows, max(0, self.training_rows - before))
+                    if self.training_rows <= self.seen_rows:
+                        self.training_rows = None
                 self.games -= shard.games
-                self.lost += shard.games
+                self.lost_shards += shard.games
                 self.decisions -= shard.decisions
                 self.full_rows -= shard.full_rows
                 del self.shards[sha256]
                 return
             before += shard.full_rows
 
-    def _match(self, event: Matched) -> None:
+    def _match(self, event: MatchPlayed) -> None:
         pairings = self.candidate(event.candidate).pairings
         pairing = pairings.setdefault(event.opponent, Pairing(event.rotations))
         if event.first_opening != len(pairing.blocks):
@@ -204,16 +204,16 @@ class Progress:
         pairing.finals.extend(event.finals)
 
 
-def progress_of(events: Iterable[Event]) -> Progress | None:
+def replay_events(events: Iterable[Event]) -> Progress | None:
     """The run that these events make; None when there are none.
 
-    Raises ValueError when they do not begin with `Founded`.
+    Raises ValueError when they do not begin with `RunCreated`.
     """
     progress: Progress | None = None
     for event in events:
         if progress is None:
-            if not isinstance(event, Founded):
+            if not isinstance(event, RunCreated):
                 raise ValueError("the journal does not begin with the founding of a run.")
             progress = Progress(event.settings, event.version)
-        progress.take(event)
+        progress.apply(event)
     return progress

@@ -19,18 +19,26 @@ from signal import Signals
 import psutil
 from msgspec import UNSET
 
-from ringrift.learn.events import Event, Matched, Stage, Started, Trained, Unfit, Worked
+from ringrift.learn.events import (
+    CpuTimeUsed,
+    Event,
+    JobStarted,
+    MatchPlayed,
+    Stage,
+    TrainingFailed,
+    TrainingFinished,
+)
 from ringrift.learn.journal import Journal
-from ringrift.learn.journal_sync import untold
-from ringrift.learn.migrate import take_over
+from ringrift.learn.journal_sync import missing_events
+from ringrift.learn.migrate import migrate_legacy_run
 from ringrift.learn.progress import Progress
 from ringrift.learn.start import node_settings
-from ringrift.learn.view import Doing
-from ringrift.node.lifecycle.bootstrap import REFUSALS, bootstrap, hex_digits
+from ringrift.learn.view import JobActivity
+from ringrift.node.lifecycle.bootstrap import STARTUP_ERRORS, bootstrap, random_hex
 from ringrift.node.lifecycle.options import Options
 from ringrift.node.lifecycle.restarts import EXIT_STOPPED
 from ringrift.node.node import Node
-from ringrift.node.pipeline.training import slots_taken
+from ringrift.node.pipeline.training import slots_required
 from ringrift.node.raft.replica import ReplicaStoppedError
 from ringrift.node.raft.voter import Voter
 from ringrift.node.runtime.clock import Clock
@@ -46,8 +54,8 @@ from ringrift.wire.job import (
 )
 from ringrift.wire.job import Progress as Advance
 
-LOOK_S = 0.1
-REMEMBER_WORK_EVERY_S = 10.0
+POLL_INTERVAL_S = 0.1
+CPU_TIME_RECORD_INTERVAL_S = 10.0
 _IMPORTED = (
     "{0} has imported networks, of which a journal cannot tell how they were trained; go on with "
     "`ringrift up --data {0}`."
@@ -59,7 +67,7 @@ class LearnError(Exception):
 
 
 @dataclass(slots=True)
-class Learning:
+class LearningRun:
     """One run in `directory`. `changed` is called after every event and line of a child."""
 
     directory: Path
@@ -68,10 +76,10 @@ class Learning:
     cores: int
     clock: Clock
     limit_s: float | None
-    changed: Callable[[Event | None], None]
+    on_change: Callable[[Event | None], None]
     once: bool = False
     command: tuple[str, ...] = ()
-    doing: dict[int, Doing] = field(default_factory=dict[int, Doing])
+    activities: dict[int, JobActivity] = field(default_factory=dict[int, JobActivity])
     _node: Node | None = None
     _stopping: bool = False
     _failure: LearnError | None = None
@@ -103,10 +111,10 @@ class Learning:
         self._starts, self._fits = self.progress.starts, len(self.progress.candidates)
         now_ms = self.clock.wall_ms()
         try:
-            take_over(self.directory, self.progress, self._remember, now_ms, hex_digits)
+            migrate_legacy_run(self.directory, self.progress, self._remember, now_ms, random_hex)
             with ExitStack() as stack:
                 await self._live(stack)
-        except REFUSALS as error:
+        except STARTUP_ERRORS as error:
             raise LearnError(str(error)) from error
         except OSError as error:  # DiskFullError is one
             raise self._no_room(error) from error
@@ -115,11 +123,11 @@ class Learning:
 
     async def _live(self, stack: ExitStack) -> None:
         settings = node_settings(self.progress, self.cores, self.command)
-        options = Options(settings, NodePaths(self.directory), hidden=True)
+        options = Options(settings, NodePaths(self.directory), embedded=True)
         equip = partial(replace, heard=self._hear, run_id=self._run_id)
         node = self._node = Node(await bootstrap(options, stack, self.clock), equip)
         try:
-            await node.live(partial(self._keep_journal, node))
+            await node.run(partial(self._keep_journal, node))
         except* ReplicaStoppedError as errors:
             self._failure = LearnError(str(errors.exceptions[0]))
         await self._say(node, last=True)
@@ -130,7 +138,7 @@ class Learning:
         if item is not None and item.kind != "selfplay":
             return _hex(item.kind, settings.seed, len(progress.candidates), item.attempts)
         self._starts += 1
-        self._heard.append(Started(number=self._starts, stage="selfplay", at_s=self.at_s))
+        self._heard.append(JobStarted(number=self._starts, stage="selfplay", at_s=self.at_s))
         claim = 0 if item is None or item.claim is None else item.claim.index
         return _hex("run", settings.config, settings.seed, claim, 0 if item is None else item.id)
 
@@ -139,14 +147,14 @@ class Learning:
     def _hear(self, item: Item, line: JobLine) -> None:
         self._count()
         if isinstance(line, Finished | Failed):
-            self.doing.pop(item.id, None)
+            self.activities.pop(item.id, None)
             if isinstance(line, Finished) and isinstance(line.result, EvaluationDone):
                 self._heard.append(self._matched(item, line.result))
             return
-        doing = self.doing.get(item.id)
+        doing = self.activities.get(item.id)
         if doing is None:
-            cores = slots_taken(item.kind, self.cores)
-            doing = self.doing[item.id] = Doing(item.kind, self._about(item), cores)
+            cores = slots_required(item.kind, self.cores)
+            doing = self.activities[item.id] = JobActivity(item.kind, self._about(item), cores)
         if isinstance(line, Advance):
             doing.stage = "preparing" if line.unit == COMPILING else item.kind
             doing.advance = line
@@ -164,15 +172,15 @@ class Learning:
             case EvaluationWork(candidate=candidate, opponent=opponent):
                 return f"{name_of(candidate)} against {name_of(opponent)}"
             case SelfplayWork(weights=weights) as work:
-                untrained = work.lessons_of or "the untrained network"
+                untrained = work.active_teacher or "the untrained network"
                 return untrained if weights is None else name_of(weights)
             case TrainingWork():
                 return f"network {len(self.progress.candidates) + 1}"
 
-    def _matched(self, item: Item, done: EvaluationDone) -> Matched:
+    def _matched(self, item: Item, done: EvaluationDone) -> MatchPlayed:
         work = item.payload
         assert isinstance(work, EvaluationWork)
-        return Matched(
+        return MatchPlayed(
             candidate=work.candidate,
             opponent=work.opponent,
             first_opening=done.first_opening,
@@ -192,17 +200,17 @@ class Learning:
             await self._say(node)
             if (reason := self._over(node)) is not None:
                 node.exit.request(EXIT_STOPPED, reason)
-            await self.clock.sleep(LOOK_S)
+            await self.clock.sleep(POLL_INTERVAL_S)
         while True:  # until all is handed in
             self._count()
-            await self.clock.sleep(LOOK_S)
+            await self.clock.sleep(POLL_INTERVAL_S)
 
     def _over(self, node: Node) -> str | None:
         """Why the run is to end now, None as long as it goes on."""
         replica = node.replica
         if isinstance(replica, Voter) and replica.disk_is_full:
             self._fail(self._no_room(OSError(ENOSPC, os.strerror(ENOSPC))))
-        if trouble := node.worker.trouble("selfplay"):
+        if trouble := node.worker.failure_reason("selfplay"):
             self._fail(LearnError(trouble))
         if self._failure is not None:
             return str(self._failure)
@@ -219,7 +227,7 @@ class Learning:
         now = self.clock.now()
         passed, self._asked = now - self._asked, now
         self._at_s += passed
-        for doing in self.doing.values():
+        for doing in self.activities.values():
             if doing.stage != "preparing":
                 self._spent[doing.stage] += passed * doing.cores
 
@@ -229,32 +237,32 @@ class Learning:
         if any(model.imported is not UNSET for model in node.replica.state.models.rows.values()):
             self._fail(LearnError(_IMPORTED.format(self.directory)))
             return
-        events = untold(node.replica.state, self.progress, self.at_s)
+        events = missing_events(node.replica.state, self.progress, self.at_s)
         while self._heard:
             events.append(self._heard.popleft())
-        if last or self.at_s - self._told_s >= REMEMBER_WORK_EVERY_S:
+        if last or self.at_s - self._told_s >= CPU_TIME_RECORD_INTERVAL_S:
             spent, self._told_s = dict(self._spent), self.at_s
             self._spent.clear()
-            events += [Worked(stage, seconds, self.at_s) for stage, seconds in spent.items()]
+            events += [CpuTimeUsed(stage, seconds, self.at_s) for stage, seconds in spent.items()]
         try:
             for event in events:
                 await node.base.blocking(partial(self.journal.append, event))
                 self._happened(event)
-                if isinstance(event, Trained):
+                if isinstance(event, TrainingFinished):
                     await node.base.blocking(partial(self._name, node, event.sha256))
         except OSError as error:
             self._fail(self._no_room(error))
-        self.changed(None)
+        self.on_change(None)
 
     def _remember(self, event: Event) -> None:
         self.journal.append(event)
         self._happened(event)
 
     def _happened(self, event: Event) -> None:
-        self.progress.take(event)
-        if isinstance(event, Unfit):
+        self.progress.apply(event)
+        if isinstance(event, TrainingFailed):
             self._fail(LearnError(event.reason))
-        self.changed(event)
+        self.on_change(event)
 
     def _fail(self, error: LearnError) -> None:
         self._failure = self._failure or error
@@ -265,7 +273,7 @@ class Learning:
         models.mkdir(exist_ok=True)
         path = models / f"{network}.safetensors"
         if not path.exists():
-            weights = node.place.blobs.path(network).read_bytes()
+            weights = node.workplace.blobs.path(network).read_bytes()
             write_file(path, lambda file: file.write(weights))
 
     def _no_room(self, error: OSError) -> LearnError:

@@ -6,9 +6,9 @@ import msgspec
 
 from ringrift import __version__
 from ringrift.engine.config import Config, EngineError
-from ringrift.learn.events import Founded, Settings
+from ringrift.learn.events import RunCreated, Settings
 from ringrift.learn.journal import Journal, JournalError
-from ringrift.learn.progress import Progress, progress_of
+from ringrift.learn.progress import Progress, replay_events
 from ringrift.node.runtime import settings as node
 from ringrift.wire.job import Teacher
 from ringrift.wire.presets import TRUNKS
@@ -18,7 +18,7 @@ class StartError(ValueError):
     """Wishes that do not fit each other or the run that is there; one sentence."""
 
 
-def wished(
+def build_run_settings(
     config: str, seed: int, learning_rate: float | None, warm_start: Teacher | Literal[""] = ""
 ) -> Settings:
     """The settings that these wishes make; raises StartError when they are bad."""
@@ -33,23 +33,25 @@ def wished(
     return msgspec.structs.replace(settings, learning_rate=learning_rate)
 
 
-def founded(journal: Journal, settings: Settings, *, named_rate: bool = False) -> Progress:
+def create_or_resume_run(
+    journal: Journal, settings: Settings, *, explicit_rate: bool = False
+) -> Progress:
     """The run of `journal`, founded now with `settings` if it is empty.
 
     Raises StartError when a run of another config or seed is there, one that began otherwise than
-    with a wished warm start, or, with `named_rate`, one of another learning rate; JournalError when
+    with a wished warm start, or, with `explicit_rate`, one of another learning rate; JournalError when
     the journal is of no run; OSError when it is full.
     """
     if not journal.events:
-        journal.append(Founded(settings, __version__))
+        journal.append(RunCreated(settings, __version__))
     try:
-        progress = progress_of(journal.events)
+        progress = replay_events(journal.events)
     except ValueError as error:
         raise JournalError(f"This directory cannot be used: {error}") from error
     assert progress is not None
     there = progress.settings
     if (there.config, there.seed) != (settings.config, settings.seed) or (
-        named_rate and there.learning_rate != settings.learning_rate
+        explicit_rate and there.learning_rate != settings.learning_rate
     ):
         raise StartError(
             f"a run of {there.config} with seed {there.seed} and learning rate "

@@ -5,20 +5,20 @@ from dataclasses import dataclass
 from typing import Literal
 
 from ringrift.learn.events import (
+    CpuTimeUsed,
     Event,
-    Fitting,
-    Founded,
-    Kept,
-    Lost,
-    Matched,
+    JobStarted,
+    MatchFailed,
+    MatchPlayed,
+    PromotionDecided,
     RolledBack,
-    Ruled,
+    RunCreated,
+    ShardAdded,
+    ShardLost,
     Stage,
-    Started,
-    Trained,
-    Unfit,
-    Unplayed,
-    Worked,
+    TrainingFailed,
+    TrainingFinished,
+    TrainingStarted,
 )
 from ringrift.learn.progress import Candidate, Pairing, Progress
 from ringrift.train.stats.promotion import HEURISTIC
@@ -26,10 +26,10 @@ from ringrift.train.stats.rating import (
     Match,
     Rating,
     Snapshot,
-    bounds,
+    check_diversity,
+    confidence_interval,
     fit_ratings,
     pace,
-    too_uniform,
     velocity,
 )
 from ringrift.wire.job import Progress as Advance
@@ -42,31 +42,31 @@ ANCHOR_ELO = 1200.0
 
 
 @dataclass(slots=True)
-class Doing:
+class JobActivity:
     """What one child does at the moment, on so many `cores`."""
 
     stage: Stage | Literal["preparing"]
-    about: str
+    description: str
     cores: int
     advance: Advance | None = None
 
 
-def ratings(progress: Progress) -> dict[str, Rating]:
+def compute_ratings(progress: Progress) -> dict[str, Rating]:
     """Elo of everybody who met somebody, by sha256 or baseline name; the heuristic is 1200."""
     matches = [
-        Match.of_histogram(candidate.sha256, opponent, pairing.histogram)
+        Match.from_histogram(candidate.sha256, opponent, pairing.histogram)
         for candidate in progress.candidates
         for opponent, pairing in candidate.pairings.items()
-        if too_uniform(pairing.score()) is None
+        if check_diversity(pairing.score()) is None
     ]
     return fit_ratings(matches, HEURISTIC, ANCHOR_ELO)
 
 
-def page(
-    progress: Progress, doing: Mapping[int, Doing], at_s: float, limit_s: float | None
+def render_page(
+    progress: Progress, doing: Mapping[int, JobActivity], at_s: float, limit_s: float | None
 ) -> list[str]:
     """The whole view, about 25 lines of at most 100 columns."""
-    rated = ratings(progress)
+    rated = compute_ratings(progress)
     lines = [_headline(progress, at_s, limit_s), ""]
     lines += [f"  core {core}  {_activity(work)}" for core, work in sorted(doing.items())]
     lines += ["", *_figures(progress), "", *_people(progress, rated), ""]
@@ -74,72 +74,72 @@ def page(
     return [line if len(line) <= _COLUMNS else f"{line[: _COLUMNS - 1]}…" for line in lines]
 
 
-def news(progress: Progress, event: Event) -> list[str]:
+def format_event(progress: Progress, event: Event) -> list[str]:
     """What is worth a line for people who read a file or a pipe; nothing for most events."""
-    at = clock(event.at_s) if not isinstance(event, Founded) else clock(0)
+    at = format_elapsed(event.at_s) if not isinstance(event, RunCreated) else format_elapsed(0)
     match event:
-        case Trained():
+        case TrainingFinished():
             number = progress.candidate(event.sha256).number
             text = (
                 f"network {number} trained on {event.rows_drawn:,} rows (reuse "
                 f"{event.reuse:.1f}): policy loss {event.policy_loss:.3f}, value loss "
                 f"{event.value_loss:.3f}, {event.seconds:.0f} s"
             )
-        case Matched():
+        case MatchPlayed():
             candidate = progress.candidate(event.candidate)
             pairing = candidate.pairings[event.opponent]
-            against = progress.name_of(event.opponent)
-            text = f"network {candidate.number} against {against}: {score(pairing)}"
+            against = progress.display_name(event.opponent)
+            text = f"network {candidate.number} against {against}: {format_score(pairing)}"
             text += _warmth(progress)
-        case Ruled():
+        case PromotionDecided():
             number = progress.candidate(event.candidate).number
             text = f"network {number} {event.decision} ({event.reason})"
-        case Unplayed():
+        case MatchFailed():
             number = progress.candidate(event.candidate).number
-            against = progress.name_of(event.opponent)
+            against = progress.display_name(event.opponent)
             text = f"network {number} could not be played against {against}: {event.reason}"
-        case Unfit():
+        case TrainingFailed():
             text = event.reason
-        case Lost():
+        case ShardLost():
             text = (
                 f"shards/{event.sha256}.shard is missing or damaged: its games do not count any "
-                f"more ({progress.lost} lost so far)"
+                f"more ({progress.lost_shards} lost so far)"
             )
         case RolledBack():
             number = progress.candidate(event.champion).number
             text = f"the next fit goes on from network {number}: {event.reason}"
-        case Founded() | Started() | Kept() | Fitting() | Worked():
+        case RunCreated() | JobStarted() | ShardAdded() | TrainingStarted() | CpuTimeUsed():
             return []
     return [f"{at}  {text}"]
 
 
-def clock(seconds: float) -> str:
+def format_elapsed(seconds: float) -> str:
     """Compute time as h:mm:ss."""
     whole = int(seconds)
     return f"{whole // 3600}:{whole // 60 % 60:02}:{whole % 60:02}"
 
 
-def score(pairing: Pairing) -> str:
+def format_score(pairing: Pairing) -> str:
     """First places with their 95 % bounds over blocks."""
-    share, low, high = bounds(pairing.histogram)
+    share, low, high = confidence_interval(pairing.histogram)
     games = len(pairing.blocks) * pairing.rotations
     return f"{share:.1%} [{low:.1%}, {high:.1%}] of {games} games"
 
 
-def pulse(progress: Progress, at_s: float) -> str:
+def format_status_line(progress: Progress, at_s: float) -> str:
     """One line on how things stand."""
     return (
-        f"{clock(at_s)}  {progress.games:,} games, {progress.full_rows:,} full rows, "
+        f"{format_elapsed(at_s)}  {progress.games:,} games, {progress.full_rows:,} full rows, "
         f"{len(progress.candidates)} networks, {progress.new_rows:,} of "
-        f"{progress.rows_wanted:,} new rows until the next fit"
+        f"{progress.required_samples:,} new rows until the next fit"
     )
 
 
 def _headline(progress: Progress, at_s: float, limit_s: float | None) -> str:
-    left = "" if limit_s is None else f" of {clock(limit_s)}"
+    left = "" if limit_s is None else f" of {format_elapsed(limit_s)}"
     settings = progress.settings
     began = f"{settings.config}, seed {settings.seed}{_warmth(progress)}"
-    return f"ringrift learn {began}: {clock(at_s)}{left} of work"
+    return f"ringrift learn {began}: {format_elapsed(at_s)}{left} of work"
 
 
 def _warmth(progress: Progress) -> str:
@@ -148,8 +148,8 @@ def _warmth(progress: Progress) -> str:
     return f" (began with games of {teacher})" if teacher else ""
 
 
-def _activity(work: Doing) -> str:
-    text = f"{work.stage:<10}  {work.about}"
+def _activity(work: JobActivity) -> str:
+    text = f"{work.stage:<10}  {work.description}"
     if (advance := work.advance) is None:
         return f"{text}: starting"
     rate = "" if advance.rate is None else f", {advance.rate:,.1f} {advance.unit}/s"
@@ -175,10 +175,14 @@ def _figures(progress: Progress) -> list[str]:
         (
             f"  games      {progress.games:,}, {progress.decisions:,} decisions, "
             f"{progress.full_rows:,} full rows"
-            + (f"; {progress.clashes} shards repeated games" if progress.clashes else "")
-            + (f"; {progress.lost} games lost" if progress.lost else "")
+            + (
+                f"; {progress.duplicate_shards} shards repeated games"
+                if progress.duplicate_shards
+                else ""
+            )
+            + (f"; {progress.lost_shards} games lost" if progress.lost_shards else "")
         ),
-        f"  next fit   {progress.new_rows:,} of {progress.rows_wanted:,} new rows",
+        f"  next fit   {progress.new_rows:,} of {progress.required_samples:,} new rows",
         f"  core time  {shares or 'unknown'}",
     ]
     if newest is not None:
@@ -196,12 +200,12 @@ def _figures(progress: Progress) -> list[str]:
 def _people(progress: Progress, rated: Mapping[str, Rating]) -> list[str]:
     plays = progress.settings.warm_start or "the untrained network"
     if progress.generator is not None:
-        plays = progress.name_of(progress.generator)
+        plays = progress.display_name(progress.generator)
     if progress.champion is None:
         champion = "none yet"
     else:
         number = progress.candidate(progress.champion).number
-        champion = f"network {number}, Elo {elo(rated.get(progress.champion))}"
+        champion = f"network {number}, Elo {format_elo(rated.get(progress.champion))}"
     champions = [candidate for candidate in progress.candidates if _promoted(candidate)]
     before = [str(candidate.number) for candidate in champions[:-1]]
     shown = " → ".join(["…"] * (len(before) > _SHOWN_CHAMPIONS) + before[-_SHOWN_CHAMPIONS:])
@@ -228,26 +232,26 @@ def _velocity(champions: Sequence[Candidate], rated: Mapping[str, Rating]) -> st
 
 
 def _promoted(candidate: Candidate) -> bool:
-    return candidate.ruled is not None and candidate.ruled.decision == "promoted"
+    return candidate.verdict is not None and candidate.verdict.decision == "promoted"
 
 
 def _ladder(progress: Progress, rated: Mapping[str, Rating]) -> list[str]:
     head = f"  {'network':<9}{'at':>8}  {'Elo':<14}{'decision':<11}scores"
     lines = [head] if progress.candidates else []
     for candidate in progress.candidates[-_SHOWN_CANDIDATES:][::-1]:
-        decision = "waiting" if candidate.ruled is None else candidate.ruled.decision
+        decision = "waiting" if candidate.verdict is None else candidate.verdict.decision
         scores = ", ".join(
-            f"{bounds(pairing.histogram)[0]:.0%} v {progress.name_of(opponent)}"
+            f"{confidence_interval(pairing.histogram)[0]:.0%} v {progress.display_name(opponent)}"
             for opponent, pairing in candidate.pairings.items()
         )
         lines.append(
-            f"  {candidate.number:<9}{clock(candidate.trained.at_s):>8}  "
-            f"{elo(rated.get(candidate.sha256)):<14}{decision:<11}{scores or 'not played'}"
+            f"  {candidate.number:<9}{format_elapsed(candidate.trained.at_s):>8}  "
+            f"{format_elo(rated.get(candidate.sha256)):<14}{decision:<11}{scores or 'not played'}"
         )
     return lines
 
 
-def elo(rating: Rating | None) -> str:
+def format_elo(rating: Rating | None) -> str:
     """Elo with its standard error; unknown is unknown."""
     if rating is None or rating.elo is None or rating.standard_error is None:
         return "unknown"

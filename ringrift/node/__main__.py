@@ -15,10 +15,10 @@ from functools import partial
 import structlog
 import trio
 
-from ringrift.node.lifecycle.bootstrap import REFUSALS, bootstrap
+from ringrift.node.lifecycle.bootstrap import STARTUP_ERRORS, bootstrap
 from ringrift.node.lifecycle.environment.rescue import rescue_state
 from ringrift.node.lifecycle.exit_request import ExitRequest
-from ringrift.node.lifecycle.options import Options, node_options
+from ringrift.node.lifecycle.options import Options, parse_node_options
 from ringrift.node.lifecycle.restarts import EXIT_FAILED, EXIT_REFUSED, EXIT_STOPPED
 from ringrift.node.node import Node
 from ringrift.node.runtime.clock import EventLoopClock, SystemClock
@@ -40,13 +40,13 @@ def main(arguments: Sequence[str]) -> int:
     gc.collect()
     gc.freeze()
     try:
-        options = node_options(arguments)
+        options = parse_node_options(arguments)
         if not options.end_with_stdin:  # Otherwise the sentinel has already warned.
             for warning in variable_warnings(os.environ):
                 sys.stderr.write(f"Warning: {warning}\n")
         require_usable(options.paths)
         return trio.run(run, options, clock=EventLoopClock())
-    except REFUSALS as error:
+    except STARTUP_ERRORS as error:
         return _report(EXIT_REFUSED, str(error))
     except CommandError as error:
         return _report(EXIT_REFUSED, _unreadable_log(error))
@@ -65,7 +65,7 @@ async def run(options: Options) -> int:
         if options.end_with_stdin:
             beside.append(partial(_end_with_stdin, node.exit))
         try:
-            await node.live(*beside)
+            await node.run(*beside)
         except ExceptionGroup as errors:
             if (explained := await _explain_failure(node, errors)) is None:
                 raise

@@ -13,7 +13,7 @@ from ringrift.node.data.backup.service import BackupService, request_route, stat
 from ringrift.node.data.backup.writer import BackupWriter
 from ringrift.node.lifecycle.bootstrap import Bootstrap
 from ringrift.node.runtime.loops import Loop
-from ringrift.node.services import ClusterServices, SingleNode
+from ringrift.node.services import ClusterServices, StandaloneServices
 from ringrift.node.worker.worker import Propose
 from ringrift.node.worker.workspace import Fetch
 from ringrift.wire.proxy import parse_proxy
@@ -29,7 +29,7 @@ class Backups:
     def __init__(
         self,
         base: Bootstrap,
-        cluster: SingleNode | ClusterServices,
+        cluster: StandaloneServices | ClusterServices,
         propose: Propose,
         full_disks: Callable[[], set[str]],
     ) -> None:
@@ -38,7 +38,7 @@ class Backups:
         self._fallback: fallback.BackupFallback | None = None
         self.fetch: Fetch = cluster.fetch
         self.loops: list[Loop] = []
-        enabled = base.settings.backup.to and not base.options.hidden
+        enabled = base.settings.backup.to and not base.options.embedded
         service = self._enable(base, propose, full_disks) if enabled else None
         self.status_route, self.request_route = status_route(service), request_route(service)
 

@@ -10,12 +10,16 @@ from dataclasses import dataclass
 
 from ringrift.node.pipeline import departures, expiry, shared
 from ringrift.node.pipeline.allocation import Shares
-from ringrift.node.pipeline.evaluation import choose_generators, decide, evaluate
-from ringrift.node.pipeline.expiry import LeaseTable, Patience, evict
+from ringrift.node.pipeline.evaluation import (
+    choose_selfplay_models,
+    decide_promotions,
+    schedule_evaluations,
+)
+from ringrift.node.pipeline.expiry import LeaseTable, LeaseTimeouts, evict_finished_work
 from ringrift.node.pipeline.retirement import retire
-from ringrift.node.pipeline.selfplay import Populator, slots_of
-from ringrift.node.pipeline.shared import agreed
-from ringrift.node.pipeline.training import trigger
+from ringrift.node.pipeline.selfplay import Populator, count_active_slots
+from ringrift.node.pipeline.shared import effective_section
+from ringrift.node.pipeline.training import schedule_training
 from ringrift.node.raft import autopilot
 from ringrift.node.runtime.settings import PipelineSettings, Settings
 from ringrift.node.state.commands import Command
@@ -53,7 +57,7 @@ class ControlContext:
     @property
     def pipeline(self) -> PipelineSettings:
         """The effective pipeline settings."""
-        return agreed(self.state, self.profile.pipeline)
+        return effective_section(self.state, self.profile.pipeline)
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,11 +73,11 @@ class Controller:
 def create_lease_table(settings: Settings) -> LeaseTable:
     """Create the leader's in-memory timers for claims and sessions."""
     return LeaseTable(
-        Patience(
+        LeaseTimeouts(
             claim_s=settings.pipeline.claim_ttl_s,
             session_s=SESSION_TTL_S,
             overrun_s=REAP_GRACE_S,
-            unwanted_s=settings.pipeline.release_patience_s,
+            unclaimed_s=settings.pipeline.release_patience_s,
         )
     )
 
@@ -84,54 +88,60 @@ def build_controllers(settings: Settings, leases: LeaseTable) -> list[Controller
     populator, member_expiry, turns = Populator(), departures.MemberExpiry(), itertools.count()
 
     def queue_selfplay(ctx: ControlContext) -> Sequence[Command]:
-        slots = slots_of(ctx.state, ctx.unreachable())
+        slots = count_active_slots(ctx.state, ctx.unreachable())
         return populator.decide(ctx.state, ctx.pipeline, slots, ctx.shares())
 
     def queue_training(ctx: ControlContext) -> Sequence[Command]:
-        return trigger(ctx.state, ctx.pipeline, ctx.unreachable(), ctx.unable_to_train())
+        return schedule_training(ctx.state, ctx.pipeline, ctx.unreachable(), ctx.unable_to_train())
 
     def retire_data(ctx: ControlContext) -> Sequence[Command]:
         return retire(ctx.state, ctx.pipeline, next(turns), ctx.now_ms)
 
     def record_verdicts(ctx: ControlContext) -> Sequence[Command]:
-        return decide(ctx.state, agreed(ctx.state, ctx.profile.promotion))
+        return decide_promotions(ctx.state, effective_section(ctx.state, ctx.profile.promotion))
 
     def replace_champions(ctx: ControlContext) -> Sequence[Command]:
-        commands = leases.lost_champions(ctx.term, ctx.state, ctx.unreachable(), ctx.now)
+        commands = leases.replace_lost_champions(ctx.term, ctx.state, ctx.unreachable(), ctx.now)
         return [] if ctx.is_recovering_files() else commands
 
     def release_work(ctx: ControlContext) -> Sequence[Command]:
         unavailable = ctx.unreachable() | ctx.unable_to_train()
-        return leases.unwanted_work(ctx.term, ctx.state, ctx.now, unavailable)
+        return leases.relax_constraints(ctx.term, ctx.state, ctx.now, unavailable)
 
     def expire_members(ctx: ControlContext) -> Sequence[Command]:
         timeout_s = ctx.pipeline.ephemeral_timeout_s
         return member_expiry.decide(ctx.term, ctx.state, ctx.unreachable(), timeout_s, ctx.now)
 
     def archive_work(ctx: ControlContext) -> Sequence[Command]:
-        return evict(ctx.state, ctx.pipeline.terminal_retention_s, ctx.now_ms)
+        return evict_finished_work(ctx.state, ctx.pipeline.terminal_retention_s, ctx.now_ms)
 
     return [
-        Controller(shared.NAME, slow, lambda ctx: shared.adopt(ctx.state, ctx.profile)),
+        Controller(
+            shared.NAME, slow, lambda ctx: shared.share_leader_profile(ctx.state, ctx.profile)
+        ),
         Controller("populator", fast, queue_selfplay),
         Controller("training-trigger", fast, queue_training),
         Controller("retirement", fast, retire_data, reactive=False),
-        Controller("evaluation", fast, lambda ctx: evaluate(ctx.state, ctx.pipeline)),
+        Controller("evaluation", fast, lambda ctx: schedule_evaluations(ctx.state, ctx.pipeline)),
         Controller("promotion", fast, record_verdicts),
-        Controller("generator", fast, lambda ctx: choose_generators(ctx.state, ctx.unreachable())),
+        Controller(
+            "generator", fast, lambda ctx: choose_selfplay_models(ctx.state, ctx.unreachable())
+        ),
         Controller("lost-champions", slow, replace_champions),
         Controller(
-            "claim-expiry", fast, lambda ctx: leases.ended_claims(ctx.term, ctx.state, ctx.now)
+            "claim-expiry", fast, lambda ctx: leases.expire_claims(ctx.term, ctx.state, ctx.now)
         ),
-        Controller("reaper", slow, lambda ctx: leases.overdue_claims(ctx.term, ctx.state, ctx.now)),
+        Controller("reaper", slow, lambda ctx: leases.reap_claims(ctx.term, ctx.state, ctx.now)),
         Controller("releaser", slow, release_work),
         Controller(
-            "session-expiry", slow, lambda ctx: leases.ended_sessions(ctx.term, ctx.state, ctx.now)
+            "session-expiry", slow, lambda ctx: leases.expire_sessions(ctx.term, ctx.state, ctx.now)
         ),
-        Controller(expiry.NAME, slow, lambda ctx: expiry.expired(ctx.state, ctx.now_ms)),
+        Controller(expiry.NAME, slow, lambda ctx: expiry.expire_tokens(ctx.state, ctx.now_ms)),
         Controller(departures.NAME, fast, expire_members),
         Controller(
-            autopilot.NAME, slow, lambda ctx: autopilot.next_format(ctx.state, ctx.unreachable())
+            autopilot.NAME,
+            slow,
+            lambda ctx: autopilot.plan_format_upgrade(ctx.state, ctx.unreachable()),
         ),
         Controller("eviction", slow, archive_work),
     ]

@@ -5,23 +5,23 @@ from collections.abc import Callable, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field
 
-from ringrift.node.raft.autopilot import HandOver, NameVoters, next_change
+from ringrift.node.raft.autopilot import LeadershipTransfer, VoterChange, plan_voter_change
 from ringrift.node.raft.core import ChangeRefusedError
 from ringrift.node.raft.replica import NotLeaderError, OutcomeUnknownError
 from ringrift.node.raft.voter import Voter
-from ringrift.node.runtime.circuits import Circuits, Policy
+from ringrift.node.runtime.circuits import BackoffPolicy, CircuitBreakers
 from ringrift.node.runtime.clock import Clock
-from ringrift.node.runtime.loops import Body, Pulse, Wakeup
+from ringrift.node.runtime.loops import Body, LoopReporter, Wakeup
 from ringrift.node.state.commands import Command
 from ringrift.node.state.results import Refused
 from ringrift.node.worker.worker import Propose
 
-SHORTEST_PAUSE_S = 0.1
+MIN_INTERVAL_S = 0.1
 """Between two rounds, so that a busy log does not mean a round for each entry."""
-REFUSED = Policy(first_s=2 * SHORTEST_PAUSE_S, longest_s=(60.0,))
-IN_VAIN = 3
+REFUSAL_BACKOFF = BackoffPolicy(first_s=2 * MIN_INTERVAL_S, max_delays_s=(60.0,))
+MAX_REPEATED_REFUSALS = 3
 """Rounds in which the same was refused before it counts as a fault, and not as a race."""
-LOOK_S = 1.0
+POLL_INTERVAL_S = 1.0
 
 
 @dataclass(slots=True)
@@ -36,10 +36,10 @@ class ControllerDriver:
     name: str
     decide: Callable[[], Sequence[Command]]
     propose: Propose
-    leads: Callable[[], bool]
+    is_leader: Callable[[], bool]
     wakeup: Wakeup
     clock: Clock
-    circuits: Circuits
+    circuits: CircuitBreakers
     interval_s: float
     _counts: Counter[str] = field(default_factory=Counter[str])
     _last: str = ""
@@ -50,26 +50,30 @@ class ControllerDriver:
         """What its circuit is called; work has circuits, too, named after its kinds."""
         return f"controller {self.name}"
 
-    async def run(self, pulse: Pulse) -> None:
+    async def run(self, pulse: LoopReporter) -> None:
         """Control until cancelled."""
         while True:
-            if self.leads():
+            if self.is_leader():
                 refused = [it for it in self.decide() if not await self._carried_out(it)]
                 if any(map(self._refused.count, refused)):
-                    self.circuits.failed(self.circuit, self._last, self.clock.now(), REFUSED)
+                    self.circuits.record_failure(
+                        self.circuit, self._last, self.clock.now(), REFUSAL_BACKOFF
+                    )
                 else:
-                    self.circuits.succeeded(self.circuit, self.clock.now())
+                    self.circuits.record_success(self.circuit, self.clock.now())
                 self._refused = refused
-                well = self.circuits.failures(self.circuit) < IN_VAIN
+                well = self.circuits.failures(self.circuit) < MAX_REPEATED_REFUSALS
                 reason = "running" if well else f"refused again and again: {self._last}"
-                pulse.ran({**self._counts, "last": self._last or None}, reason, well=well)
+                pulse.report({**self._counts, "last": self._last or None}, reason, healthy=well)
             else:
                 self._refused = []
                 self.circuits.forget(self.circuit)
-                pulse.ran(reason="another node leads")
-            await self.clock.sleep(SHORTEST_PAUSE_S)
-            while self.leads() and self.circuits.state(self.circuit, self.clock.now()) == "open":
-                await self.clock.sleep(LOOK_S)
+                pulse.report(reason="another node leads")
+            await self.clock.sleep(MIN_INTERVAL_S)
+            while (
+                self.is_leader() and self.circuits.state(self.circuit, self.clock.now()) == "open"
+            ):
+                await self.clock.sleep(POLL_INTERVAL_S)
             await self.wakeup.wait(self.interval_s)
 
     async def _carried_out(self, command: Command) -> bool:
@@ -80,7 +84,7 @@ class ControllerDriver:
         return not refused
 
 
-def autopilot(
+def build_autopilot_loop(
     voter: Voter,
     linked: Callable[[], AbstractSet[str]],
     strained: Callable[[], AbstractSet[str]],
@@ -88,29 +92,29 @@ def autopilot(
     clock: Clock,
     interval_s: float,
 ) -> Body:
-    """The loop that names voters, and hands over, as `next_change` decides."""
+    """The loop that names voters, and hands over, as `plan_voter_change` decides."""
 
-    async def body(pulse: Pulse) -> None:
+    async def body(pulse: LoopReporter) -> None:
         last = "nothing to change"
         while True:
             if voter.leader_id != voter.node_id:
-                pulse.ran(reason="another node leads")
+                pulse.report(reason="another node leads")
             else:
                 me, term = voter.node_id, voter.term
-                change = next_change(voter.state, me, term, linked(), strained())
+                change = plan_voter_change(voter.state, me, term, linked(), strained())
                 last = last if change is None else await _carry_out(voter, change)
-                pulse.ran({"voters": len(voter.voters)}, last)
-            await clock.sleep(SHORTEST_PAUSE_S)
+                pulse.report({"voters": len(voter.voters)}, last)
+            await clock.sleep(MIN_INTERVAL_S)
             await wakeup.wait(interval_s)
 
     return body
 
 
-async def _carry_out(voter: Voter, change: NameVoters | HandOver) -> str:
+async def _carry_out(voter: Voter, change: VoterChange | LeadershipTransfer) -> str:
     """Make a change; return in a few words what came of it."""
     try:
-        if isinstance(change, HandOver):
-            await voter.hand_over(change.to)
+        if isinstance(change, LeadershipTransfer):
+            await voter.transfer_leadership(change.to)
             return f"handing over to {change.to}"
         await voter.change_voters(change.voters)
     except (ChangeRefusedError, NotLeaderError, OutcomeUnknownError) as error:

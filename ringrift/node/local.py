@@ -13,17 +13,17 @@ from ringrift.node.backups import Backups
 from ringrift.node.controllers import ControlContext
 from ringrift.node.data.blobs import BlobError
 from ringrift.node.data.history import Recorder
-from ringrift.node.data.placement import Wanted
+from ringrift.node.data.placement import RetentionPolicy
 from ringrift.node.data.replication import Replication
-from ringrift.node.health.machine import HostObserver, soft_state
-from ringrift.node.health.observed import Observed
+from ringrift.node.health.machine import HostMonitor, build_soft_state
+from ringrift.node.health.observed import Observation
 from ringrift.node.lifecycle.bootstrap import Bootstrap
 from ringrift.node.lifecycle.duplicates import has_joined
 from ringrift.node.lifecycle.environment.monitor import EnvironmentMonitor
 from ringrift.node.lifecycle.exit_request import ExitRequest
 from ringrift.node.lifecycle.member import Membership, node_name
-from ringrift.node.lifecycle.restarts import EXIT_RESTART, exit_text
-from ringrift.node.pipeline.allocation import Allocation, Shares
+from ringrift.node.lifecycle.restarts import EXIT_RESTART, describe_exit_code
+from ringrift.node.pipeline.allocation import ShareAllocator, Shares
 from ringrift.node.raft.observer import Observer
 from ringrift.node.raft.voter import Voter
 from ringrift.node.rating_tracker import RatingTracker
@@ -33,11 +33,11 @@ from ringrift.node.runtime.loops import (
     LagWatchdog,
     Supervisor,
 )
-from ringrift.node.services import ClusterServices, SingleNode
-from ringrift.node.state.formats import KNOWN_COPIES, TOLD_CIRCUITS, TOLD_HINDRANCES
-from ringrift.node.worker.admission import Admission, admission, hindered
-from ringrift.node.worker.devices import Devices
-from ringrift.node.worker.jobs import needed
+from ringrift.node.services import ClusterServices, StandaloneServices
+from ringrift.node.state.formats import GOSSIPED_BLOCKERS, GOSSIPED_CIRCUITS, REPLICA_TRACKING
+from ringrift.node.worker.admission import Admission, blocked_kinds, decide_admission
+from ringrift.node.worker.devices import GpuAllocator
+from ringrift.node.worker.jobs import input_files
 from ringrift.node.worker.worker import Worker
 from ringrift.wire.peer import SoftState
 
@@ -51,12 +51,12 @@ class Components(Protocol):
     awake_clock: AwakeClock
     exit: ExitRequest
     runner: ReplicaRunner
-    cluster: SingleNode | ClusterServices
+    cluster: StandaloneServices | ClusterServices
     backups: Backups
     recorder: Recorder
     ratings: RatingTracker
-    devices: Devices
-    host: HostObserver
+    devices: GpuAllocator
+    host: HostMonitor
     watchdog: LagWatchdog
     environment: EnvironmentMonitor
     membership: Membership
@@ -74,7 +74,7 @@ class LocalNode:
     def __init__(self, node: Components) -> None:
         self._node = node
         self._started_at = node.clock.now()
-        self._allocation = Allocation()
+        self._allocation = ShareAllocator()
 
     def build_control_context(self) -> ControlContext:
         """Return the inputs for one controller run."""
@@ -101,14 +101,14 @@ class LocalNode:
     def compute_shares(self) -> Shares:
         """The share of selfplay of each configuration."""
         profile, models = self._node.base.settings.pipeline, self._node.ratings.models
-        return self._allocation.now(
+        return self._allocation.compute(
             self._node.replica.state, profile, models, self._node.clock.wall_ms()
         )
 
     def is_leader(self) -> bool:
         return self._node.replica.leader_id == self._node.base.identity.node_id
 
-    def select_retained_files(self) -> Wanted | None:
+    def select_retained_files(self) -> RetentionPolicy | None:
         """What is to stay here: nothing goes by a state that may be wrong or is not here yet."""
         state, me, node = (
             self._node.replica.state,
@@ -122,20 +122,20 @@ class LocalNode:
         ):
             return None
         # Also what is worked on here of what was retired meanwhile.
-        here = [file for item in state.work.of(me) for file in needed(item)]
+        here = [file for item in state.work.claimed_by(me) for file in input_files(item)]
         spare = 0 if me in self.find_full_disks() else node.spare_file_bytes
-        if state.charter.agreed.format < KNOWN_COPIES:
+        if state.charter.current.format < REPLICA_TRACKING:
             spare = sys.maxsize  # any network may play again
-        return self._node.replication.wanted(here, spare)
+        return self._node.replication.retention_policy(here, spare)
 
     async def obtain_file(self, sha256: str) -> int | None:
         """Verify or fetch a file. Return its size, or None if no intact copy is available."""
         try:
-            if await self._node.base.bulk(partial(self._node.base.blobs.lacking, [sha256])):
+            if await self._node.base.bulk(partial(self._node.base.blobs.scrub, [sha256])):
                 await self._node.backups.fetch(sha256)
         except BlobError:
             return None
-        return await self._node.base.blocking(partial(self._node.base.blobs.size_of, sha256))
+        return await self._node.base.blocking(partial(self._node.base.blobs.size, sha256))
 
     def find_full_disks(self) -> set[str]:
         """The nodes whose disks are nearly as full as they may be: these are for new work only."""
@@ -154,11 +154,11 @@ class LocalNode:
         if (blocker := self._node.environment.work_blocker) is not None:
             return Admission((), blocker, draining=True)
         settings, host = self._node.base.settings, self._node.host
-        return admission(
+        return decide_admission(
             settings.worker.kinds,
             quarantine=self._node.cluster.divergence,
             active=not by_leader or self._node.membership.is_active,
-            hands_in=self._node.membership.hands_in,
+            stop_jobs=self._node.membership.must_stop_jobs,
             tier=host.tier,
             disk_free_bytes=host.host.disk_free_bytes,
             disk_floor_bytes=settings.node.disk_floor_bytes,
@@ -190,24 +190,24 @@ class LocalNode:
         """How this node is now, for everybody to know."""
         slots, loops = self._node.worker.slots, self._node.supervisor.views()
         marks, lag_ms = self._node.replica.state.marks, self._node.watchdog.lag_ms
-        why = hindered(self._node.base.settings.worker.kinds, self.check_admission())
-        known = self._node.replica.state.is_known
-        soft = soft_state(
+        why = blocked_kinds(self._node.base.settings.worker.kinds, self.check_admission())
+        known = self._node.replica.state.all_nodes_support
+        soft = build_soft_state(
             self._node.host.host, loops, lag_ms, slots.total, slots.busy, marks,
-            why if known(TOLD_HINDRANCES) else None,
+            why if known(GOSSIPED_BLOCKERS) else None,
         )  # fmt: skip
-        if not known(TOLD_CIRCUITS):
+        if not known(GOSSIPED_CIRCUITS):
             return soft
         return replace(soft, circuits=self._node.base.circuits.counts(self._node.clock.now()))
 
-    def observe(self) -> Observed:
+    def observe(self) -> Observation:
         now, replica, cluster, worker = (
             self._node.clock.now(),
             self._node.replica,
             self._node.cluster,
             self._node.worker,
         )
-        return Observed(
+        return Observation(
             me=self._node.base.identity.node_id,
             linked=cluster.linked(),
             standings=cluster.standings(),
@@ -223,20 +223,20 @@ class LocalNode:
             else now - self._node.runner.applied_at,
             loops=self._node.supervisor.views(),
             circuits=self._node.base.circuits.views(now),
-            here=self.build_soft_state(),
-            cards=self._node.devices.views(),
+            local=self.build_soft_state(),
+            gpus=self._node.devices.views(),
             progress=worker.progress(),
-            past=self._node.recorder,
-            alone=self._node.replication.alone,
+            history=self._node.recorder,
+            sole_replicas=self._node.replication.sole_copies,
             drained=self._node.replication.drained,
-            hindered=hindered(self._node.base.settings.worker.kinds, self.check_admission()),
+            blocked=blocked_kinds(self._node.base.settings.worker.kinds, self.check_admission()),
             shares=self.compute_shares(),
             voters=replica.voters,
             heard_s=cluster.heard_s(),
             joined=has_joined(
                 replica.state, self._node.base.identity.node_id, self._node.base.boot
             ),
-            planned_boot=self._node.base.options.after == exit_text(EXIT_RESTART),
+            planned_boot=self._node.base.options.previous_exit == describe_exit_code(EXIT_RESTART),
             stopping=self._node.exit.requested.is_set(),
             diverged=bool(cluster.divergence),
         )

@@ -17,10 +17,10 @@ from msgspec.structs import replace
 from starlette.routing import Route
 
 from ringrift.node.api import routes
-from ringrift.node.api.actions import Operators
-from ringrift.node.api.cache import Pictures
+from ringrift.node.api.actions import ActionHandler
+from ringrift.node.api.cache import ViewCache
 from ringrift.node.api.probes import probe_app, probe_routes
-from ringrift.node.api.settings import settings_view
+from ringrift.node.api.settings import build_settings_view
 from ringrift.node.api.tokens import tokens_route
 from ringrift.node.backups import Backups
 from ringrift.node.controllers import Controller, build_controllers, create_lease_table
@@ -28,29 +28,29 @@ from ringrift.node.data import replication
 from ringrift.node.data.history import Recorder
 from ringrift.node.data.replication import Replication, Retention
 from ringrift.node.data.stranded import Stranded
-from ringrift.node.data.timeseries import LOOK_S, Day
-from ringrift.node.health.machine import HostObserver
+from ringrift.node.data.timeseries import SAMPLE_INTERVAL_S, TimeSeries
+from ringrift.node.health.machine import HostMonitor
 from ringrift.node.health.settings_check import settings_check
 from ringrift.node.leader import ControllerDriver
 from ringrift.node.lifecycle.bootstrap import Bootstrap
 from ringrift.node.lifecycle.duplicates import DuplicateCheck
 from ringrift.node.lifecycle.environment.monitor import EnvironmentMonitor
 from ringrift.node.lifecycle.exit_request import ExitRequest
-from ringrift.node.lifecycle.member import Membership, devices_of, node_name, slots_of_machine
+from ringrift.node.lifecycle.member import Membership, detect_devices, detect_slots, node_name
 from ringrift.node.lifecycle.restarts import EXIT_RESTART, EXIT_STOPPED
-from ringrift.node.lifecycle.role_change import RoleChange, keep_agreed
+from ringrift.node.lifecycle.role_change import RoleChange, prepare_next_boot
 from ringrift.node.lifecycle.shutdown import RequestTracker, step_down
 from ringrift.node.local import LocalNode
-from ringrift.node.net.certificates import pin_of
+from ringrift.node.net.certificates import root_fingerprint
 from ringrift.node.net.leader_api import LeaderApi
-from ringrift.node.net.server import Bind, bind_loopback, bind_unix, serving
+from ringrift.node.net.server import Bind, bind_loopback, bind_unix, server_loop
 from ringrift.node.net.server import bind as bind_address
 from ringrift.node.pipeline import shared
 from ringrift.node.raft.proposer import Proposer
 from ringrift.node.raft.voter import Voter
 from ringrift.node.rating_tracker import RatingTracker
 from ringrift.node.replica_runner import ReplicaRunner
-from ringrift.node.runtime.clock import AwakeClock, InThreads, MonotonicClock
+from ringrift.node.runtime.clock import AwakeClock, MonotonicClock, ThreadRunner
 from ringrift.node.runtime.directory import Identity
 from ringrift.node.runtime.loops import (
     Body,
@@ -61,13 +61,13 @@ from ringrift.node.runtime.loops import (
     Wakeup,
 )
 from ringrift.node.runtime.reporting import EventBus
-from ringrift.node.services import ClusterServices, SingleNode
+from ringrift.node.services import ClusterServices, StandaloneServices
 from ringrift.node.state.commands import JoinMember
 from ringrift.node.state.state import ClusterState
-from ringrift.node.worker.forkserver import ANEW, COMMAND, Template
+from ringrift.node.worker.forkserver import COMMAND, SPAWN_COMMAND, ForkServerLauncher
 from ringrift.node.worker.offline import OfflineSelfplay
-from ringrift.node.worker.worker import Worker, renewing
-from ringrift.node.worker.workspace import Workplace, run_ids
+from ringrift.node.worker.worker import Worker, make_renewal_loop
+from ringrift.node.worker.workspace import Workspace, make_run_id_factory
 from ringrift.wire.events import AnyEvent, EventLoopBlocked, LoopFailed
 from ringrift.wire.views import EventView
 
@@ -84,7 +84,9 @@ class Node:
     """
 
     def __init__(
-        self, base: Bootstrap, equip: Callable[[Workplace], Workplace] = lambda place: place
+        self,
+        base: Bootstrap,
+        customize_workplace: Callable[[Workspace], Workspace] = lambda place: place,
     ) -> None:
         settings, clock, replica, identity = base.settings, base.clock, base.replica, base.identity
         self.base, self.replica, self.clock = base, replica, clock
@@ -101,7 +103,7 @@ class Node:
             else None
         )
         self.cluster = (
-            SingleNode(base, api)
+            StandaloneServices(base, api)
             if base.peers is None
             else ClusterServices(base, base.peers, api, self.local.build_soft_state)
         )
@@ -111,22 +113,22 @@ class Node:
 
         # This node: what it observes, whether it is wanted, what it computes.
         self.events: EventBus[AnyEvent] = EventBus(settings.http.event_buffer)
-        self.recorded: EventBus[EventView] = EventBus(settings.http.event_buffer)
+        self.recorded_events: EventBus[EventView] = EventBus(settings.http.event_buffer)
         self.recorder = Recorder(
             history=base.history,
             replica=replica,
             local=self.events,
-            recorded=self.recorded,
-            one_by_one=InThreads(1),
+            recorded=self.recorded_events,
+            database_thread=ThreadRunner(1),
             clock=clock,
         )
-        self.devices = devices_of(base.boot)
-        self.host = HostObserver(
+        self.devices = detect_devices(base.boot)
+        self.host = HostMonitor(
             settings=settings.node,
             data=base.paths.data,
             clock=clock,
             blocking=base.blocking,
-            heed=self.devices.heed,
+            check_gpus=self.devices.update,
         )
         self.watchdog = LagWatchdog(
             MonotonicClock(),
@@ -141,8 +143,8 @@ class Node:
             partial(self.exit.request, EXIT_RESTART),
         )
         self.membership = self._membership()
-        self.template = Template(base.paths.work)
-        self.place = equip(self._workplace())
+        self.fork_server = ForkServerLauncher(base.paths.work)
+        self.workplace = customize_workplace(self._workplace())
         self.worker = self._worker()
         self.replication = self._replication()
 
@@ -154,36 +156,36 @@ class Node:
             blocking=base.blocking,
             interval_s=settings.node.view_interval_s,
         )
-        self.pictures = Pictures(
+        self.views = ViewCache(
             replica=replica,
-            who=self.local.describe_process(),
+            process=self.local.describe_process(),
             observe=self.local.observe,
             clock=clock,
             interval_s=settings.node.view_interval_s,
             ratings=self.ratings,
-            tell=self.events.publish,
+            publish=self.events.publish,
         )
-        self.day = Day(lambda: self.pictures.status, self.recorder, clock)
-        self.operators = Operators(
+        self.day = TimeSeries(lambda: self.views.status, self.recorder, clock)
+        self.actions = ActionHandler(
             state=self._state,
             propose=self.propose,
-            leading=lambda: (replica.term, replica.leader_id),
+            leadership=lambda: (replica.term, replica.leader_id),
             node=identity.node_id,
-            invite=self.cluster.invite,
+            new_token=self.cluster.invite,
             settings=settings,
             clock=clock,
-            size_of=self.local.obtain_file,
-            away=self.cluster.dead,
+            fetch_size=self.local.obtain_file,
+            unreachable=self.cluster.dead,
         )
         self.supervisor = Supervisor(
             self._loops(),
             clock=self.awake_clock,
             rng=random.Random(secrets.randbits(64)),
-            policy=RestartPolicy.of(settings.node),
+            policy=RestartPolicy.from_settings(settings.node),
             on_failure=lambda loop, why: self.events.publish(LoopFailed(loop=loop, reason=why)),
         )
 
-    async def live(self, *beside: Callable[[], Awaitable[object]]) -> None:
+    async def run(self, *beside: Callable[[], Awaitable[object]]) -> None:
         """Run, with what is named beside it, until the end is asked for; then hand in."""
         identity = self.base.identity
         log.info("node starts", node=identity.node_id, boot=identity.boot)
@@ -216,23 +218,25 @@ class Node:
     def _loops(self) -> list[Loop]:
         node, worker = self.base.settings.node, self.base.settings.worker
         looking = [
-            *routes.looking_routes(self.pictures, self.recorded, self.recorder.recent),
-            routes.settings_route(lambda: settings_view(self.replica.state, self.base.settings)),
+            *routes.monitoring_routes(self.views, self.recorded_events, self.recorder.recent),
+            routes.settings_route(
+                lambda: build_settings_view(self.replica.state, self.base.settings)
+            ),
             routes.audit_route(self._state),
             routes.day_route(self.day.view),
             self.backups.status_route,
-            *probe_routes(self.pictures),
+            *probe_routes(self.views),
         ]
         inside = [
             *looking,
-            routes.acting_route(self.environment.guard(self.operators.act)),
+            routes.actions_route(self.environment.guard(self.actions.act)),
             self.backups.request_route,
             tokens_route(self._state, self.clock),
         ]
         self.requests.track(inside)
         restart = partial(self.exit.request, EXIT_RESTART)
-        ttl_s = self.leases.patience.claim_s
-        leases = renewing(self.worker, self.cluster.gateway.renew, self.awake_clock, ttl_s)
+        ttl_s = self.leases.timeouts.claim_s
+        leases = make_renewal_loop(self.worker, self.cluster.gateway.renew, self.awake_clock, ttl_s)
         return [
             *self.runner.loops,
             *self.environment.loops(),
@@ -240,7 +244,7 @@ class Node:
             Loop("local-events", self.recorder.run_local),
             Loop("watchdog", self.watchdog.run, node.lag_interval_s),
             Loop("host", self.host.run, node.observe_interval_s),
-            *([] if self.base.options.hidden else self._open(looking, inside)),
+            *([] if self.base.options.embedded else self._open(looking, inside)),
             *self.cluster.loops(self.propose, inside, self.runner.subscribe(), restart),
             # Before membership: where this node's vote is what is missing, nobody leads to be asked
             # for admission.
@@ -249,10 +253,10 @@ class Node:
             Loop("autonomy", self._offline_selfplay().run, 1.0),
             Loop("membership", self.membership.run, 1.0),
             Loop("worker", self.worker.run, worker.claim_interval_s),
-            *([Loop("template", self.template.run)] if self._copies_jobs else []),
-            *self.place.evaluators(),
+            *([Loop("template", self.fork_server.run)] if self._copies_jobs else []),
+            *self.workplace.inference_loops(),
             Loop("leases", leases, ttl_s / 3),
-            Loop("copies", self.replication.run, replication.LONGEST_PAUSE_S),
+            Loop("copies", self.replication.run, replication.MAX_SCAN_INTERVAL_S),
             Loop("retention", self._retention().run, node.eviction_interval_s),
             *self.backups.loops,
             *map(self._build_controller_loop, build_controllers(self.base.settings, self.leases)),
@@ -272,8 +276,8 @@ class Node:
         self.requests.track([snapshot])
         return [
             Loop("ratings", self.ratings.run),
-            Loop("views", self.pictures.run, settings.node.view_interval_s),
-            Loop("day", self.day.run, LOOK_S),
+            Loop("views", self.views.run, settings.node.view_interval_s),
+            Loop("day", self.day.run, SAMPLE_INTERVAL_S),
             Loop("identity", self._duplicate_check().run),
             *self._probe_port(),
             Loop("http", self._serving(looking, bind_http)),
@@ -286,7 +290,7 @@ class Node:
         if not http.probe_port:
             return []
         listen = partial(bind_address, http.probe_listen, http.probe_port + offset)
-        return [Loop("probes", serving(probe_app(self.pictures), listen, http.keep_alive_s))]
+        return [Loop("probes", server_loop(probe_app(self.views), listen, http.keep_alive_s))]
 
     def _duplicate_check(self) -> DuplicateCheck:
         base, cluster = self.base, self.cluster
@@ -306,7 +310,7 @@ class Node:
             name=controller.name,
             decide=lambda: controller.decide(self.local.build_control_context()),
             propose=self.propose,
-            leads=self.local.is_leader,
+            is_leader=self.local.is_leader,
             wakeup=self.runner.subscribe() if controller.reactive else Wakeup(),
             clock=self.clock,
             circuits=self.base.circuits,
@@ -323,7 +327,7 @@ class Node:
                 self.base.boot,
                 data=str(self.base.paths.data.absolute()),
                 port_offset=self.base.options.port_offset,
-                root=UNSET if peers is None else pin_of(peers.credentials.root),
+                root=UNSET if peers is None else root_fingerprint(peers.credentials.root),
             ),
             key=self.cluster.key,
         )
@@ -333,24 +337,27 @@ class Node:
             replica=self.replica,
             propose=self.propose,
             reach=self.cluster.reach,
-            signs=self.cluster.signs,
+            can_sign=self.cluster.signs,
             wakeup=self.runner.subscribe(),
             on_restart=self.environment.request_restart,
             on_reset=self.local.reset_circuits,
             clock=self.clock,
-            has_card=lambda: bool(self.devices.left),
+            has_gpu=lambda: bool(self.devices.available),
         )
 
-    def _workplace(self) -> Workplace:
-        return Workplace(
+    def _workplace(self) -> Workspace:
+        return Workspace(
             node_id=self.base.identity.node_id,
             boot=self.base.identity.boot,
             directory=self.base.paths.work,
-            command=self.base.settings.worker.command or (COMMAND if self._copies_jobs else ANEW),
+            command=self.base.settings.worker.command
+            or (COMMAND if self._copies_jobs else SPAWN_COMMAND),
             blobs=self.base.blobs,
-            run_id=run_ids(self.base.identity.incarnation, partial(secrets.token_hex, 16)),
+            run_id=make_run_id_factory(
+                self.base.identity.incarnation, partial(secrets.token_hex, 16)
+            ),
             publish=self.cluster.publish,
-            ended=self.template.worth.set,
+            on_job_exit=self.fork_server.start_requested.set,
             devices=self.devices,
             check_environment=self.environment.check_work,
         )
@@ -363,11 +370,11 @@ class Node:
     def _worker(self) -> Worker:
         settings = self.base.settings.worker
         return Worker(
-            workplace=self.place,
+            workspace=self.workplace,
             replica=self.replica,
             propose=self.propose,
             admit=self.local.check_admission,
-            slots=slots_of_machine(settings),
+            slots=detect_slots(settings),
             settings=settings,
             clock=self.clock,
             blocking=self.base.blocking,
@@ -381,7 +388,7 @@ class Node:
             me=self.base.identity.node_id,
             state=self._state,
             store=self.base.blobs,
-            away=self.cluster.dead,
+            unreachable=self.cluster.dead,
             full=self.local.find_full_disks,
             fetch=self.backups.fetch,
             publish=self.cluster.upload,
@@ -397,7 +404,7 @@ class Node:
         interval_s = self.base.settings.node.eviction_interval_s
         return Retention(
             store=self.base.blobs,
-            wanted=self.local.select_retained_files,
+            policy=self.local.select_retained_files,
             interval_s=interval_s,
             clock=self.clock,
             blocking=self.base.bulk,
@@ -405,11 +412,11 @@ class Node:
 
     def _offline_selfplay(self) -> OfflineSelfplay:
         return OfflineSelfplay(
-            workplace=self.place,
+            workspace=self.workplace,
             replica=self.replica,
             admit=partial(self.local.check_admission, by_leader=False),
             slots=self.worker.slots,
-            leftovers=self.worker.leftovers,
+            recovery=self.worker.recovery,
             worker=self.base.settings.worker,
             pipeline=self.base.settings.pipeline,
             clock=self.clock,
@@ -421,7 +428,7 @@ class Node:
         base, barrier = self.base, self.cluster.gateway.barrier
 
         async def restart(agreed: Identity) -> None:
-            await base.blocking(partial(keep_agreed, base.paths, agreed))
+            await base.blocking(partial(prepare_next_boot, base.paths, agreed))
             self.exit.request(EXIT_RESTART, "the cluster changed this node's vote or timing")
             await trio.sleep_forever()
 
@@ -432,12 +439,12 @@ class Node:
             restart=restart,
             wakeup=self.runner.subscribe(),
             clock=base.clock,
-            damage=base.damage,
+            log_error=base.log_error,
         )
 
     def _serving(self, shown: Sequence[Route], bind: Bind) -> Body:
         http = self.base.settings.http
-        return serving(routes.guarded(shown, http.max_body_bytes), bind, http.keep_alive_s)
+        return server_loop(routes.build_app(shown, http.max_body_bytes), bind, http.keep_alive_s)
 
     def _state(self) -> ClusterState:
         return self.replica.state

@@ -4,10 +4,10 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
 
-from ringrift.node.pipeline.ratings import Networks, models_view, networks_of
+from ringrift.node.pipeline.ratings import RegistrySnapshot, build_models_view, snapshot_registry
 from ringrift.node.raft.replica import Replica
-from ringrift.node.runtime.clock import Blocking, Clock
-from ringrift.node.runtime.loops import Pulse
+from ringrift.node.runtime.clock import BlockingRunner, Clock
+from ringrift.node.runtime.loops import LoopReporter
 from ringrift.wire.views import ModelsView
 
 MAX_REFRESH_INTERVAL_S = 60.0
@@ -27,12 +27,12 @@ class RatingTracker:
     replica: Replica
     promotion_times: Callable[[], Mapping[str, tuple[int, ...]]]
     clock: Clock
-    blocking: Blocking
+    blocking: BlockingRunner
     interval_s: float
     models: ModelsView | None = None
     revision: int = 0
 
-    async def run(self, pulse: Pulse) -> None:
+    async def run(self, pulse: LoopReporter) -> None:
         """Refresh `models` until cancelled."""
         # Fitting can take seconds, and a starting node should respond immediately.
         await self._build(self._copy_registry(), rated=False)
@@ -43,13 +43,13 @@ class RatingTracker:
             if registry != previous or now - built_at >= MAX_REFRESH_INTERVAL_S:
                 await self._build(registry, rated=True)
                 previous, built_at = registry, now
-                pulse.ran({"models": len(registry.status)})
+                pulse.report({"models": len(registry.status)})
             await self.clock.sleep(self.interval_s)
 
-    def _copy_registry(self) -> Networks:
-        return networks_of(self.replica.state, self.promotion_times())
+    def _copy_registry(self) -> RegistrySnapshot:
+        return snapshot_registry(self.replica.state, self.promotion_times())
 
-    async def _build(self, registry: Networks, *, rated: bool) -> None:
-        build = partial(models_view, registry, self.clock.wall_ms(), rated=rated)
+    async def _build(self, registry: RegistrySnapshot, *, rated: bool) -> None:
+        build = partial(build_models_view, registry, self.clock.wall_ms(), rated=rated)
         self.models = await self.blocking(build)
         self.revision += 1

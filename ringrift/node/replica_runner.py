@@ -8,9 +8,9 @@ from ringrift.node.raft.observer import Observer
 from ringrift.node.raft.replica import FeedBehindError
 from ringrift.node.raft.voter import Voter
 from ringrift.node.runtime.clock import Clock
-from ringrift.node.runtime.loops import Loop, Pulse, Wakeup
+from ringrift.node.runtime.loops import Loop, LoopReporter, Wakeup
 from ringrift.node.state.formats import FormatError
-from ringrift.wire.views import Figure
+from ringrift.wire.views import MetricValue
 
 REPORT_INTERVAL_S = 1.0
 
@@ -32,7 +32,7 @@ class ReplicaRunner:
         self._subscribers.append(Wakeup())
         return self._subscribers[-1]
 
-    async def _run_replica(self, pulse: Pulse) -> None:
+    async def _run_replica(self, pulse: LoopReporter) -> None:
         try:
             async with trio.open_nursery() as nursery:
                 await nursery.start(self._replica.run)
@@ -42,19 +42,21 @@ class ReplicaRunner:
         except* FormatError as errors:
             self._exit.request(EXIT_REFUSED, str(errors.exceptions[0]))
 
-    def _report(self, pulse: Pulse) -> None:
+    def _report(self, pulse: LoopReporter) -> None:
         replica = self._replica
-        metrics: dict[str, Figure] = {"index": replica.applied_index, "term": replica.term}
+        metrics: dict[str, MetricValue] = {"index": replica.applied_index, "term": replica.term}
         if not isinstance(replica, Voter):
-            pulse.ran({**metrics, "behind": replica.lag}, "following the voters")
+            pulse.report({**metrics, "behind": replica.lag}, "following the voters")
             return
-        metrics["lost_messages"] = replica.lost_messages
+        metrics["lost_messages"] = replica.dropped_messages
         if replica.disk_is_full:
-            pulse.ran(metrics, "the disk is full, so the Raft log cannot be written", well=False)
+            pulse.report(
+                metrics, "the disk is full, so the Raft log cannot be written", healthy=False
+            )
         else:
-            pulse.ran(metrics, "voting")
+            pulse.report(metrics, "voting")
 
-    async def _follow_log(self, pulse: Pulse) -> None:
+    async def _follow_log(self, pulse: LoopReporter) -> None:
         pulse.ready("following the log")
         while True:
             try:
@@ -63,8 +65,8 @@ class ReplicaRunner:
             except FeedBehindError:  # The state was replaced by a snapshot.
                 self._notify(pulse, self._replica.applied_index)
 
-    def _notify(self, pulse: Pulse, index: int) -> None:
+    def _notify(self, pulse: LoopReporter, index: int) -> None:
         self.applied_at = self._clock.now()
         for wakeup in self._subscribers:
-            wakeup.ring()
-        pulse.ran({"index": index})
+            wakeup.notify()
+        pulse.report({"index": index})

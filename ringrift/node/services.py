@@ -1,6 +1,6 @@
 """Builds what a node runs because it has peers: gossip, files, certificates, discovery, a port.
 
-`SingleNode` answers in its place on a node that is a cluster of its own.
+`StandaloneServices` answers in its place on a node that is a cluster of its own.
 """
 
 import datetime as dt
@@ -21,23 +21,28 @@ from ringrift.node.data.fetch import Fetcher
 from ringrift.node.data.placement import is_ephemeral
 from ringrift.node.data.push import Pusher, Target, upload_targets
 from ringrift.node.data.receipts import UploadReceipts
-from ringrift.node.data.server import BlobIntake, BlobServer, blob_route, with_intake
+from ringrift.node.data.server import BlobServer, UploadHandler, blob_route, with_uploads
 from ringrift.node.data.stranded import Stranded, StrandedReporter
-from ringrift.node.data.transfer import Sources
-from ringrift.node.leader import autopilot
+from ringrift.node.data.transfer import SourceSelector
+from ringrift.node.leader import build_autopilot_loop
 from ringrift.node.lifecycle.bootstrap import Bootstrap
 from ringrift.node.lifecycle.duplicates import contact_route, find_witness
-from ringrift.node.lifecycle.role_change import COMPARE_S, StateDivergence
+from ringrift.node.lifecycle.role_change import COMPARE_INTERVAL_S, StateDivergence
 from ringrift.node.membership.discovery import Discovery
-from ringrift.node.membership.driver import Gossiping
+from ringrift.node.membership.driver import GossipDriver
 from ringrift.node.membership.mdns import Announcement
-from ringrift.node.membership.member_state import Kept
-from ringrift.node.membership.swim import Standing
+from ringrift.node.membership.member_state import SoftStateRecord
+from ringrift.node.membership.swim import MemberStatus
 from ringrift.node.membership.timing import gossip_timing
-from ringrift.node.net.access import Admittance
-from ringrift.node.net.credentials import LONGEST_PAUSE_S, Renewal, Signing, ask_node
+from ringrift.node.net.access import AccessControl
+from ringrift.node.net.credentials import (
+    MAX_BACKOFF_S,
+    CertificateIssuer,
+    CertificateRenewer,
+    send_peer_request,
+)
 from ringrift.node.net.joining import JoinHandler, join_route, renew_route
-from ringrift.node.net.leader_api import Asking, Gateway, LeaderApi
+from ringrift.node.net.leader_api import LeaderApi, LeaderClient, PendingRequests
 from ringrift.node.net.peers import Peers
 from ringrift.node.net.reachability import ReachabilityMonitor
 from ringrift.node.raft.timing import TIMINGS
@@ -46,24 +51,28 @@ from ringrift.node.runtime.loops import Loop, Wakeup
 from ringrift.node.state.members import Reach
 from ringrift.node.state.state import ClusterState
 from ringrift.node.worker.worker import Propose
-from ringrift.node.worker.workspace import fetched_from_here, nothing_else, places
+from ringrift.node.worker.workspace import (
+    fetch_without_peers,
+    list_claim_directories,
+    publish_locally,
+)
 from ringrift.wire.peer import SoftState
 
-UNHEARD_S = 600.0
+UNKNOWN_NODE_TIMEOUT_S = 600.0
 """After so long a machine that was away when this node started counts as dead."""
 
 
-class SingleNode:
+class StandaloneServices:
     """A cluster of one: there is nobody to ask, to fetch from, to tell or to let in."""
 
     invite = key = witness = None
     divergence = ""
     reach = Reach
-    fetch, publish = staticmethod(nothing_else), staticmethod(fetched_from_here)
+    fetch, publish = staticmethod(fetch_without_peers), staticmethod(publish_locally)
 
     def __init__(self, base: Bootstrap, leader_api: LeaderApi | None) -> None:
         self._base = base
-        self.gateway = Gateway(base.identity.node_id, {}, Asking(base.clock, 1.0))
+        self.gateway = LeaderClient(base.identity.node_id, {}, PendingRequests(base.clock, 1.0))
         self.gateway.connect(base.replica, leader_api)
 
     def linked(self) -> frozenset[str]:
@@ -90,13 +99,13 @@ class SingleNode:
     def signs(self) -> bool:
         return False
 
-    def standings(self) -> Mapping[str, Standing]:
+    def standings(self) -> Mapping[str, MemberStatus]:
         return {}
 
     def heard_s(self) -> Mapping[str, float]:
         return {}
 
-    def soft_states(self) -> Mapping[str, Kept]:
+    def soft_states(self) -> Mapping[str, SoftStateRecord]:
         return {}
 
     def loops(self, *_: object) -> list[Loop]:
@@ -116,30 +125,30 @@ class ClusterServices:
         identity, replica, clock, bulk = base.identity, base.replica, base.clock, base.bulk
         self._base, self._peers, self._soft_state = base, peers, soft_state
         peers.connect(replica, leader_api)
-        self.gateway, self.key = peers.router.gateway, peers.key
-        self.linked, self.reach = peers.linked, peers.reach
-        self._gossip = Gossiping(
+        self.gateway, self.key = peers.router.leader_client, peers.key
+        self.linked, self.reach = peers.connected_peers, peers.reach
+        self._gossip = GossipDriver(
             me=identity.node_id,
             boot=identity.boot,
             timing=gossip_timing(TIMINGS[identity.timing]),
             clock=clock,
             rng=_rng(),
-            send=peers.router.gossip_to,
+            send=peers.router.send_gossip,
             members=lambda: replica.state.members.rows.values(),
             soft_state=soft_state,
         )
         peers.router.connect_gossip(self._gossip)
-        self.standings, self.soft_states = self._gossip.standings, self._gossip.soft_states
-        self.heard_s = self._gossip.heard_s
-        self._ask_node = partial(ask_node, peers, proxy=peers.address.proxy)
-        self.witness = partial(find_witness, peers.wanted, self._ask_node, clock)
+        self.standings, self.soft_states = self._gossip.member_statuses, self._gossip.soft_states
+        self.heard_s = self._gossip.last_contact_ages
+        self._ask_node = partial(send_peer_request, peers, proxy=peers.address.proxy)
+        self.witness = partial(find_witness, peers.dial_targets, self._ask_node, clock)
         self._divergence = StateDivergence(identity.node_id, replica, self.soft_states, clock)
         self._fetcher = Fetcher(
             store=base.blobs,
-            sources=Sources(identity.node_id, peers.addresses),
+            sources=SourceSelector(identity.node_id, peers.addresses),
             state=self._state,
             context=lambda: peers.contexts.https,
-            knows=peers.knows,
+            is_member=peers.is_trusted,
             clock=clock,
             blocking=bulk,
             rng=_rng(),
@@ -186,7 +195,7 @@ class ClusterServices:
         return await evacuation.run(stop_jobs, base.settings.worker.stop_grace_s)
 
     def _unregistered_shards(self) -> tuple[Path, ...]:
-        claims = places(self._base.paths.work)
+        claims = list_claim_directories(self._base.paths.work)
         return tuple(path for claim in claims for path in sorted(claim.out.glob("*.shard")))
 
     def _running_peers(self) -> frozenset[str]:
@@ -197,7 +206,7 @@ class ClusterServices:
 
     def _upload_targets(self) -> list[Target]:
         peers = self._peers
-        available = peers.linked() - peers.router.stopped_peers
+        available = peers.connected_peers() - peers.router.stopped_peers
         return upload_targets(self._state(), peers.me, available, peers.addresses)
 
     def unconfirmed(self) -> Mapping[str, float]:
@@ -215,7 +224,8 @@ class ClusterServices:
         return frozenset(
             node
             for node, seen in self.standings().items()
-            if seen.status == "dead" or (seen.status == "unknown" and seen.since_s > UNHEARD_S)
+            if seen.status == "dead"
+            or (seen.status == "unknown" and seen.since_s > UNKNOWN_NODE_TIMEOUT_S)
         )
 
     def _strained(self) -> frozenset[str]:
@@ -231,7 +241,7 @@ class ClusterServices:
     def invite(self) -> tuple[str, str]:
         """A fresh secret's sha256, and the token that carries the secret."""
         secret = secrets.token_bytes(32)
-        return hashlib.sha256(secret).hexdigest(), self._peers.invitation(secret)
+        return hashlib.sha256(secret).hexdigest(), self._peers.build_join_token(secret)
 
     def loops(
         self,
@@ -254,11 +264,11 @@ class ClusterServices:
             clock=base.clock,
             blocking=base.blocking,
         )
-        renewal = Renewal(
+        renewal = CertificateRenewer(
             holder=peers,
             directory=base.paths.tls,
             state=self._state,
-            ask=self._ask_node,
+            send_request=self._ask_node,
             now=self._utc,
             clock=base.clock,
             blocking=base.blocking,
@@ -267,16 +277,20 @@ class ClusterServices:
             Loop("peers", peers.run_links, 1.0),
             Loop("door", lambda pulse: peers.run_port(pulse, port)),
             Loop("gossip", self._gossip.run, 1.0),
-            Loop("agreement", lambda pulse: self._divergence.run(pulse, restart), COMPARE_S),
+            Loop(
+                "agreement", lambda pulse: self._divergence.run(pulse, restart), COMPARE_INTERVAL_S
+            ),
             Loop("fetch", self._fetcher.run, 1.0),
-            Loop("credentials", renewal.run, LONGEST_PAUSE_S),
+            Loop("credentials", renewal.run, MAX_BACKOFF_S),
             *discovery.loops(),
             Loop("reachability", reachability.run),
             Loop("push", self._pusher.run, 1.0),
             Loop("receipts", receipts.run),
         ]
         if isinstance(base.replica, Voter):
-            pilot = autopilot(base.replica, peers.linked, self._strained, wakeup, base.clock, 1.0)
+            pilot = build_autopilot_loop(
+                base.replica, peers.connected_peers, self._strained, wakeup, base.clock, 1.0
+            )
             loops.append(Loop("autopilot", pilot, 1.0))
         return loops
 
@@ -289,7 +303,7 @@ class ClusterServices:
             listen=at.listen,
             settings=wanted,
             book=peers.book,
-            found=peers.look,
+            on_new_address=peers.refresh,
             clock=base.clock,
             blocking=base.bulk,
         )
@@ -297,10 +311,12 @@ class ClusterServices:
     def _port(self, propose: Propose, inside: Sequence[Route], receipts: UploadReceipts) -> ASGIApp:
         """What is answered at the peers' port: newcomers, members, operators."""
         base, peers, clock = self._base, self._peers, self._base.clock
-        signing = Signing(base.identity.node_id, lambda: peers.credentials, self._utc, peers.clocks)
+        signing = CertificateIssuer(
+            base.identity.node_id, lambda: peers.credentials, self._utc, peers.clocks
+        )
         joining = JoinHandler(
-            signing=signing,
-            incarnation=base.identity.incarnation,
+            issuer=signing,
+            cluster_id=base.identity.incarnation,
             state=self._state,
             propose=propose,
             barrier=self.gateway.barrier,
@@ -312,15 +328,15 @@ class ClusterServices:
             contact_route(self.heard_s),
             *inside,
         ]
-        app = routes.guarded(every, base.settings.http.max_body_bytes, local=False)
-        intake = BlobIntake(
+        app = routes.build_app(every, base.settings.http.max_body_bytes, local=False)
+        intake = UploadHandler(
             store=base.blobs,
             blocking=base.bulk,
             clock=clock,
             floor_bytes=base.settings.node.disk_floor_bytes,
             on_stored=receipts.add,
         )
-        return Admittance(with_intake(app, intake), self._state, clock)
+        return AccessControl(with_uploads(app, intake), self._state, clock)
 
     def _state(self) -> ClusterState:
         return self._base.replica.state

@@ -21,9 +21,14 @@ from typing import TYPE_CHECKING
 import msgspec
 from msgspec.structs import replace
 
-from ringrift.train.base.context import Stop, World, seed_of
+from ringrift.train.base.context import JobContext, StopFlag, derive_seed
 from ringrift.train.base.process import give_way, keep_memory
-from ringrift.train.training.multi_gpu import fit_on, in_team, own_cards, own_team
+from ringrift.train.training.multi_gpu import (
+    assigned_gpus,
+    is_group_member,
+    open_process_group,
+    train_on_gpus,
+)
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.job import (
     EvaluationJob,
@@ -40,10 +45,10 @@ if TYPE_CHECKING:
     from ringrift.train.inference.evaluator import Evaluator
     from ringrift.train.inference.serving.client import SharedEvaluator
 
-HEARTBEAT_S = 2.0
-ENOUGH_GAMES = 16
+HEARTBEAT_INTERVAL_S = 2.0
+MAX_FUSED_PARALLEL_GAMES = 16
 """Played at once where positions are judged one by one: more would only end later."""
-SHARED_GAMES = 128
+MIN_SERVER_PARALLEL_GAMES = 128
 """Played at once, or more, where a graphics card judges for many processes: by counted operations
 it needs batches of 512 and more. No card has been measured."""
 
@@ -55,7 +60,7 @@ class SpecError(ValueError):
     """The job spec is bad; one sentence that names the field."""
 
 
-class Lines:
+class JobLineWriter:
     """Job lines on a file descriptor, whole whichever thread sends them.
 
     When nobody reads any more `unheard` is called, and further lines go nowhere: a child whose
@@ -79,7 +84,7 @@ class Lines:
             except BrokenPipeError:
                 self._unheard()
 
-    def silent_for(self) -> float:
+    def seconds_since_last_line(self) -> float:
         return self._clock() - self._last
 
 
@@ -124,10 +129,10 @@ def _end_at_once() -> None:
     os.kill(os.getpid(), signal.SIGKILL)
 
 
-def _beat(lines: Lines) -> None:
+def _beat(lines: JobLineWriter) -> None:
     while True:
-        time.sleep(HEARTBEAT_S / 2)
-        if lines.silent_for() >= HEARTBEAT_S / 2:
+        time.sleep(HEARTBEAT_INTERVAL_S / 2)
+        if lines.seconds_since_last_line() >= HEARTBEAT_INTERVAL_S / 2:
             lines.send(Heartbeat())
 
 
@@ -141,8 +146,8 @@ def _claim_stdout() -> int:
 
 def main() -> int:
     """Run the one job on stdin; returns the exit status."""
-    stop = Stop()
-    lines = Lines(_claim_stdout(), time.monotonic, unheard=stop.set)
+    stop = StopFlag()
+    lines = JobLineWriter(_claim_stdout(), time.monotonic, unheard=stop.set)
     signal.signal(signal.SIGTERM, lambda _signal, _frame: stop.set())
     try:
         spec = read_spec(0)
@@ -152,11 +157,11 @@ def main() -> int:
     give_way(spec.threads)
     keep_memory()
     # One of a team would wait for the others, who may be gone too.
-    gone = _end_at_once if in_team() else stop.set
+    gone = _end_at_once if is_group_member() else stop.set
     threading.Thread(target=_watch_parent, args=(0, gone), daemon=True).start()
     threading.Thread(target=_beat, args=(lines,), daemon=True).start()
     try:
-        end = _do(spec, World(time.monotonic, lines.send, stop.is_set))
+        end = _do(spec, JobContext(time.monotonic, lines.send, stop.is_set))
     except Exception as error:  # noqa: BLE001  # the one place that turns a failure into a line
         traceback.print_exc()
         end = Failed(reason=_reason(spec, error))
@@ -164,37 +169,39 @@ def main() -> int:
     return int(isinstance(end, Failed))
 
 
-def _do(spec: JobSpec, world: World) -> Finished | Failed:
+def _do(spec: JobSpec, world: JobContext) -> Finished | Failed:
     """Carry out `spec` here, or a fit that has several cards in a process for each."""
-    if isinstance(spec, TrainingJob) and len(cards := own_cards()) > 1:
-        return fit_on(cards, spec, world)
-    from ringrift.train.runner.precompile import compile_kernels, needed_by
+    if isinstance(spec, TrainingJob) and len(cards := assigned_gpus()) > 1:
+        return train_on_gpus(cards, spec, world)
+    from ringrift.train.runner.precompile import compile_kernels, required_kernels
 
-    compile_kernels(world, time.sleep, needed_by(spec))
+    compile_kernels(world, time.sleep, required_kernels(spec))
     return run_job(spec, world)
 
 
-def run_job(spec: JobSpec, world: World) -> Finished:
+def run_job(spec: JobSpec, world: JobContext) -> Finished:
     """Carry out `spec`; raises ValueError with one sentence when its inputs do not fit."""
     import torch
 
     from ringrift.train.games.match import run_evaluation
     from ringrift.train.games.selfplay import run_selfplay
-    from ringrift.train.inference.backend import judges
-    from ringrift.train.training.trainer import Surroundings, fit
+    from ringrift.train.inference.backend import open_inference_backend
+    from ringrift.train.training.trainer import TrainingContext, train_model
 
     torch.set_num_threads(spec.threads)
     if isinstance(spec, SelfplayJob):
-        with judges(spec.config) as judge:
-            games = max(spec.parallel_games, SHARED_GAMES)
-            evaluator = judge(spec.weights, seed_of(spec.seed or spec.run_id, "network"), games)
+        with open_inference_backend(spec.config) as judge:
+            games = max(spec.parallel_games, MIN_SERVER_PARALLEL_GAMES)
+            evaluator = judge(spec.weights, derive_seed(spec.seed or spec.run_id, "network"), games)
             return run_selfplay(_suited(spec, evaluator), evaluator, world)
     if isinstance(spec, EvaluationJob):
-        with judges(spec.config) as judge:
+        with open_inference_backend(spec.config) as judge:
             return run_evaluation(spec, world, lambda who, games: judge(who, 0, games))
-    with own_team() as team:
+    with open_process_group() as team:
         torch.set_num_threads(max(1, spec.threads // team.size))
-        done = fit(spec, Surroundings(world.emit, world.stopping, clock=world.clock, team=team))
+        done = train_model(
+            spec, TrainingContext(world.emit, world.stopping, clock=world.clock, team=team)
+        )
     return Finished(result=done, partial=done is None)
 
 
@@ -204,9 +211,9 @@ def _suited(spec: SelfplayJob, evaluator: "Evaluator | SharedEvaluator") -> Self
 
     games = spec.parallel_games
     if isinstance(evaluator, SharedEvaluator):
-        games = max(games, SHARED_GAMES)
-    elif evaluator.one_by_one:
-        games = min(games, ENOUGH_GAMES)
+        games = max(games, MIN_SERVER_PARALLEL_GAMES)
+    elif evaluator.is_fused:
+        games = min(games, MAX_FUSED_PARALLEL_GAMES)
     return replace(spec, parallel_games=games)
 
 

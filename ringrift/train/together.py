@@ -11,9 +11,9 @@ from pathlib import Path
 import msgspec
 import torch
 
-from ringrift.train.base.context import Stop
-from ringrift.train.training.distributed import team
-from ringrift.train.training.trainer import Surroundings, fit
+from ringrift.train.base.context import StopFlag
+from ringrift.train.training.distributed import torchrun_group
+from ringrift.train.training.trainer import TrainingContext, train_model
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.job import Failed, Finished, JobLine, TrainingJob
 
@@ -32,16 +32,16 @@ def main() -> int:
     except (OSError, msgspec.DecodeError) as error:
         _tell(Failed(reason=f"{sys.argv[1]} is no training job ({error})."))
         return 2
-    stop = Stop()
+    stop = StopFlag()
     signal.signal(signal.SIGTERM, lambda signum, frame: stop.set())
     torch.set_num_threads(job.threads)
-    with team() as together:
+    with torchrun_group() as together:
         try:
-            done = fit(job, Surroundings(_tell, stop.is_set, team=together))
+            done = train_model(job, TrainingContext(_tell, stop.is_set, team=together))
         except ValueError as error:
             _tell(Failed(reason=f"training of {job.config} failed: {error}"))
             raise
-    if together.leads:
+    if together.is_main:
         _tell(Finished(result=done, partial=done is None))
     return 0
 

@@ -25,7 +25,7 @@ from ringrift.wire.actions import (
     TransferLeadership,
 )
 from ringrift.wire.decoding import json_decoder
-from ringrift.wire.views import SWITCH
+from ringrift.wire.views import FEEDBACK_SETTING
 
 Target = Literal[
     "none",
@@ -329,7 +329,7 @@ ACTIONS: tuple[Action, ...] = (
         target="loop",
         confirm="Turn feedback by {target}, for the whole cluster?",
         footer=19,
-        request=lambda it: ShareSettings(values=((SWITCH.format(it.key), it.value),)),
+        request=lambda it: ShareSettings(values=((FEEDBACK_SETTING.format(it.key), it.value),)),
     ),
     Action("quit", "q", "quit", "Leave the dashboard.", footer=2),
 )

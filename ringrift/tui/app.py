@@ -23,7 +23,7 @@ from textual.events import Event, InputEvent, Key
 from textual.filter import Monochrome
 from textual.widgets import ContentSwitcher, Input
 
-from ringrift.client import AsyncClient, ClientError, RefusedError, UnreadableAnswerError
+from ringrift.client import AsyncClient, ClientError, InvalidResponseError, RefusedError
 from ringrift.tui import causes, targets
 from ringrift.tui import settings as shared
 from ringrift.tui.actions import ACTIONS, BY_VERB, Action, Subject, allowed
@@ -219,7 +219,7 @@ class Dashboard(App[None]):
     async def _look_at_settings(self) -> None:
         try:
             settings = await self._node.settings()
-        except (RefusedError, UnreadableAnswerError) as error:
+        except (RefusedError, InvalidResponseError) as error:
             told = f"This node does not tell the settings of its cluster: {error}"
             self.seen = replace(self.seen, settings=None, no_settings=told)
         except ClientError as error:

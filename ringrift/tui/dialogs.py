@@ -18,7 +18,7 @@ from ringrift.tui.actions import ACTIONS, BY_VERB, Action, allowed, found, key_n
 from ringrift.tui.columns import Cell, Column, Listing
 from ringrift.tui.listing import ListingView
 from ringrift.tui.rows import listing
-from ringrift.wire.views import Figure, SettingView
+from ringrift.wire.views import MetricValue, SettingView
 
 SENTENCE_WIDTH: Final = 46
 """Fits beside the names of fields where the terminal has 80 columns."""
@@ -105,7 +105,9 @@ def _flat(value: object, name: str) -> Iterator[tuple[str, str]]:
     elif name.rpartition(".")[2] == "at" and isinstance(value, float):
         yield name, text.moment(value)
     else:
-        shown = str(value).lower() if isinstance(value, bool) else text.figure(cast(Figure, value))
+        shown = (
+            str(value).lower() if isinstance(value, bool) else text.figure(cast(MetricValue, value))
+        )
         yield name, shown
 
 

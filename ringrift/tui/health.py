@@ -8,7 +8,7 @@ from ringrift.tui.columns import Cell, Column, Listing
 from ringrift.tui.rows import listing
 from ringrift.wire.fixes import fix_lines
 from ringrift.wire.text import printable
-from ringrift.wire.views import CircuitView, HealthView, PartView, ProblemView, StatusView
+from ringrift.wire.views import CircuitView, HealthView, ProblemView, ScoreComponentView, StatusView
 
 NOT_TOLD: Final = "the node is of a version that does not tell this"
 BAR_WIDTH: Final = 20
@@ -93,14 +93,14 @@ def details(problem: ProblemView) -> list[str]:
 def parts(title: str, view: HealthView | None) -> Listing:
     """What a score is made of."""
 
-    def bar(part: PartView) -> Cell:
+    def bar(part: ScoreComponentView) -> Cell:
         if part.value is None:
             return Cell(text.UNKNOWN, "dim")
         full = round(BAR_WIDTH * part.value)
         tone = "good" if part.value == 1 else "warn" if part.value >= 0.5 else "bad"
         return Cell("━" * full + "╌" * (BAR_WIDTH - full), tone)
 
-    def got(part: PartView) -> str:
+    def got(part: ScoreComponentView) -> str:
         weight = round(100 * part.weight)
         return text.UNKNOWN if part.value is None else f"{weight * part.value:.0f}/{weight}"
 

@@ -6,7 +6,7 @@ An unknown figure is "–", never 0.
 import time
 from typing import Final
 
-from ringrift.wire.views import Figure, MatchView, RatingView
+from ringrift.wire.views import MatchView, MetricValue, RatingView
 
 UNKNOWN: Final = "–"
 LEVELS: Final = "▁▂▃▄▅▆▇"
@@ -98,7 +98,7 @@ def score(match: MatchView | None) -> str:
     return f"{100 * match.score:.0f} % ({100 * match.low:.0f}–{100 * match.high:.0f})"
 
 
-def figure(value: Figure) -> str:
+def figure(value: MetricValue) -> str:
     """A figure of unknown kind, e.g. of a loop."""
     if value is None:
         return UNKNOWN
@@ -107,7 +107,7 @@ def figure(value: Figure) -> str:
     return f"{value:,}" if isinstance(value, int) else value
 
 
-def figures(values: dict[str, Figure]) -> str:
+def figures(values: dict[str, MetricValue]) -> str:
     """Named figures on one line: "games 1,284 · shards 41"."""
     return " · ".join(f"{name.replace('_', ' ')} {figure(v)}" for name, v in values.items())
 

@@ -22,17 +22,17 @@ REJOIN_PREFIX = "rrf1."
 TOKEN_VARIABLE = "RINGRIFT_JOIN_TOKEN"
 MAX_CHARS = 8_192
 MAX_JOIN_BYTES = 16 * 1024
-MAX_PLACES = 16
+MAX_TOKEN_ADDRESSES = 16
 """Most addresses of voters that a token names."""
 
 T = TypeVar("T")
 
 
-class WordError(ValueError):
+class TokenFormatError(ValueError):
     """A word that is not what it should be; one sentence."""
 
 
-def write_word(prefix: str, struct: msgspec.Struct) -> str:
+def encode_token(prefix: str, struct: msgspec.Struct) -> str:
     """The struct behind a prefix that says what it is."""
     return prefix + base64.urlsafe_b64encode(msgspec.msgpack.encode(struct)).decode().rstrip("=")
 
@@ -43,7 +43,7 @@ _AROUND = re.compile(r"[^A-Za-z0-9_-]+")
 _BLANK_LINE = re.compile(r"\n\s*\n")
 
 
-def read_word(word: str, prefix: str, kind: type[T], name: str) -> T:
+def decode_token(word: str, prefix: str, kind: type[T], name: str) -> T:
     """What is in a word as it was pasted: wrapped, quoted, within a mail, with other dashes.
 
     Raises WordError, which calls it by `name`.
@@ -53,12 +53,12 @@ def read_word(word: str, prefix: str, kind: type[T], name: str) -> T:
     body = "" if found is None else _BLANK_LINE.split(pasted[found.end() :])[0]
     body = _AROUND.sub("", body)
     if found is None or len(body) > MAX_CHARS:
-        raise WordError(f"this is no {name}: one begins with {prefix}, copy all of it")
+        raise TokenFormatError(f"this is no {name}: one begins with {prefix}, copy all of it")
     try:
         data = base64.b64decode(body + "=" * (-len(body) % 4), altchars=b"-_", validate=True)
         return msgpack_decoder(kind).decode(data)
     except (binascii.Error, msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-        raise WordError(f"the {name} is damaged or cut short: copy all of it") from error
+        raise TokenFormatError(f"the {name} is damaged or cut short: copy all of it") from error
 
 
 Role = Literal["node", "voter", "operator", "viewer"]
@@ -85,7 +85,7 @@ class Token(msgspec.Struct, frozen=True, array_like=True):
     other certificate), and a secret that lets one key in, once."""
 
     incarnation: Hex
-    places: Annotated[tuple[Place, ...], msgspec.Meta(min_length=1, max_length=MAX_PLACES)]
+    places: Annotated[tuple[Place, ...], msgspec.Meta(min_length=1, max_length=MAX_TOKEN_ADDRESSES)]
     root: Pem
     secret: Annotated[bytes, msgspec.Meta(min_length=16, max_length=64)]
 
@@ -123,15 +123,15 @@ class RenewReply(msgspec.Struct, frozen=True):
 
 def write_token(token: Token) -> str:
     """The token as one word that survives copying."""
-    return write_word(PREFIX, token)
+    return encode_token(PREFIX, token)
 
 
 def read_token(word: str) -> Token:
     """The token in a word; raises WordError."""
-    return read_word(word, PREFIX, Token, "join token")
+    return decode_token(word, PREFIX, Token, "join token")
 
 
-class Rejoin(msgspec.Struct, frozen=True, array_like=True):
+class RejoinToken(msgspec.Struct, frozen=True, array_like=True):
     """`new` goes on from entry `index` of `term` in the cluster `old`.
 
     `root` is the sha256 of the root certificate of both, `voters` where the new one is found.
@@ -148,11 +148,11 @@ class Rejoin(msgspec.Struct, frozen=True, array_like=True):
     ]
 
 
-def write_rejoin(rejoin: Rejoin) -> str:
+def write_rejoin(rejoin: RejoinToken) -> str:
     """It as one word that survives copying."""
-    return write_word(REJOIN_PREFIX, rejoin)
+    return encode_token(REJOIN_PREFIX, rejoin)
 
 
-def read_rejoin(word: str) -> Rejoin:
+def read_rejoin(word: str) -> RejoinToken:
     """What a word says; raises WordError."""
-    return read_word(word, REJOIN_PREFIX, Rejoin, "rejoin word")
+    return decode_token(word, REJOIN_PREFIX, RejoinToken, "rejoin word")

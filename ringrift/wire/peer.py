@@ -3,7 +3,7 @@
 A stream begins with one `Hello` each way. After it, both sides may say anything, whoever dialled.
 Requests carry a number of the asker's choice, which the answer repeats.
 
-Gossip is membership and soft state: a `Talk` begins with the speaker's own `Statement`, and
+Gossip is membership and soft state: a `GossipPacket` begins with the speaker's own `MemberUpdate`, and
 carries news besides.
 """
 
@@ -15,22 +15,24 @@ from ringrift.wire.join import Place
 from ringrift.wire.raft import Entry, NodeId, Number, RaftMessage
 
 MAX_MEMBERS = 1_000
-MAX_NEWS = 16
-MAX_NEWS_SOFT = 8
-MAX_FILL_SOFT = 24
-MAX_GPUS = MAX_SICK = 16
-MAX_WHY = 100
+MAX_GOSSIP_UPDATES = 16
+MAX_GOSSIP_SOFT_STATES = 8
+MAX_SYNC_SOFT_STATES = 24
+MAX_GPUS = MAX_UNHEALTHY_LOOPS = 16
+MAX_REASON_CHARS = 100
 """With these, the largest message is well below the largest frame."""
 
 Status = Literal["alive", "suspect", "dead"]
 MemoryTier = Literal["NORMAL", "CAUTION", "WARNING", "CRITICAL", "EMERGENCY"]
 Percent = Annotated[float, msgspec.Meta(ge=0, le=100)]
 Name = Annotated[str, msgspec.Meta(min_length=1, max_length=48)]
-Why = Annotated[str, msgspec.Meta(max_length=MAX_WHY)]
+ReasonText = Annotated[str, msgspec.Meta(max_length=MAX_REASON_CHARS)]
 Digest = Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{64}$")]
 
 
-class Statement(msgspec.Struct, frozen=True, gc=False, array_like=True, forbid_unknown_fields=True):
+class MemberUpdate(
+    msgspec.Struct, frozen=True, gc=False, array_like=True, forbid_unknown_fields=True
+):
     """What `by` says of a member in its boot number `boot`.
 
     `incarnation` counts within a boot how often the member denied that it was suspect or dead.
@@ -73,13 +75,19 @@ class SoftState(_Struct, frozen=True, gc=False, omit_defaults=True):
     slots: Number | None = None
     slots_busy: Number | None = None
     gpus: Annotated[tuple[Gpu, ...], msgspec.Meta(max_length=MAX_GPUS)] = ()
-    sick_loops: Annotated[tuple[Name, ...], msgspec.Meta(max_length=MAX_SICK)] | None = None
+    sick_loops: Annotated[tuple[Name, ...], msgspec.Meta(max_length=MAX_UNHEALTHY_LOOPS)] | None = (
+        None
+    )
     mark: tuple[Number, Digest] | None = None
-    hindered: Annotated[tuple[tuple[Name, Why], ...], msgspec.Meta(max_length=3)] | None = None
+    hindered: Annotated[tuple[tuple[Name, ReasonText], ...], msgspec.Meta(max_length=3)] | None = (
+        None
+    )
     circuits: tuple[Number, Number] | None = None
 
 
-class Soft(msgspec.Struct, frozen=True, gc=False, array_like=True, forbid_unknown_fields=True):
+class SoftStateUpdate(
+    msgspec.Struct, frozen=True, gc=False, array_like=True, forbid_unknown_fields=True
+):
     """A node's soft state; a larger (`boot`, `version`) replaces a smaller one.
 
     `age_ms` is how long ago the node said it, as far as the sender knows.
@@ -108,7 +116,7 @@ class Ack(_Said, frozen=True, gc=False, tag="ack"):
     probe: Number
 
 
-class PingFor(_Said, frozen=True, gc=False, tag="ping_for"):
+class IndirectPing(_Said, frozen=True, gc=False, tag="ping_for"):
     """Ping `target` and pass its `Ack` on; say `Nack` while `patience_ms` is not yet over."""
 
     probe: Number
@@ -122,43 +130,45 @@ class Nack(_Said, frozen=True, gc=False, tag="nack"):
     probe: Number
 
 
-Word = Ping | Ack | PingFor | Nack
+ProbeMessage = Ping | Ack | IndirectPing | Nack
 
 
-class Talk(_Said, frozen=True, gc=False, tag="talk"):
+class GossipPacket(_Said, frozen=True, gc=False, tag="talk"):
     """A word of probing, or none, and news."""
 
-    word: Word | None
-    statements: Annotated[tuple[Statement, ...], msgspec.Meta(max_length=MAX_NEWS)]
-    soft: Annotated[tuple[Soft, ...], msgspec.Meta(max_length=MAX_NEWS_SOFT)] = ()
+    word: ProbeMessage | None
+    statements: Annotated[tuple[MemberUpdate, ...], msgspec.Meta(max_length=MAX_GOSSIP_UPDATES)]
+    soft: Annotated[
+        tuple[SoftStateUpdate, ...], msgspec.Meta(max_length=MAX_GOSSIP_SOFT_STATES)
+    ] = ()
 
 
-class Compare(_Said, frozen=True, gc=False, tag="compare"):
-    """All that the sender believes, and which soft states it has; answered by a `Fill`."""
+class SyncRequest(_Said, frozen=True, gc=False, tag="compare"):
+    """All that the sender believes, and which soft states it has; answered by a `SyncReply`."""
 
-    statements: Annotated[tuple[Statement, ...], msgspec.Meta(max_length=MAX_MEMBERS)]
+    statements: Annotated[tuple[MemberUpdate, ...], msgspec.Meta(max_length=MAX_MEMBERS)]
     versions: Annotated[
         tuple[tuple[NodeId, Number, Number], ...], msgspec.Meta(max_length=MAX_MEMBERS)
     ]
 
 
-class Fill(_Said, frozen=True, gc=False, tag="fill"):
+class SyncReply(_Said, frozen=True, gc=False, tag="fill"):
     """What the receiver lacked; the soft states that it is to send back are of `wants`."""
 
-    statements: Annotated[tuple[Statement, ...], msgspec.Meta(max_length=MAX_MEMBERS)]
-    soft: Annotated[tuple[Soft, ...], msgspec.Meta(max_length=MAX_FILL_SOFT)] = ()
-    wants: Annotated[tuple[NodeId, ...], msgspec.Meta(max_length=MAX_FILL_SOFT)] = ()
+    statements: Annotated[tuple[MemberUpdate, ...], msgspec.Meta(max_length=MAX_MEMBERS)]
+    soft: Annotated[tuple[SoftStateUpdate, ...], msgspec.Meta(max_length=MAX_SYNC_SOFT_STATES)] = ()
+    wants: Annotated[tuple[NodeId, ...], msgspec.Meta(max_length=MAX_SYNC_SOFT_STATES)] = ()
 
 
-GossipMessage = Talk | Compare | Fill
+GossipMessage = GossipPacket | SyncRequest | SyncReply
 
 
 Text = Annotated[str, msgspec.Meta(max_length=500)]
 DIAL_BACK_PROTOCOL = 3
 """The protocol version that added `DialBack`, `DialBackResult` and `Stopping`."""
 MAX_CLAIMS = 256
-MAX_FEED_ENTRIES = 256
-FEED_AHEAD = 16
+MAX_LOG_BATCH_ENTRIES = 256
+MAX_UNACKED_MESSAGES = 16
 """Messages of a log stream that may be under way: its sender waits for `Taken` beyond that."""
 
 
@@ -176,11 +186,11 @@ class Hello(_Peer, frozen=True, gc=False, tag="hello"):
     format: Number
 
 
-class Alive(_Peer, frozen=True, gc=False, tag="alive"):
+class KeepAlive(_Peer, frozen=True, gc=False, tag="alive"):
     """Nothing but that the sender lives; said when there was nothing else to say for a while."""
 
 
-class Shown(_Peer, frozen=True, gc=False, tag="shown"):
+class ClockReport(_Peer, frozen=True, gc=False, tag="shown"):
     """What the sender's clock shows; said to who speaks format 2 only."""
 
     at_ms: Number
@@ -217,7 +227,7 @@ class Gossip(_Peer, frozen=True, gc=False, tag="gossip"):
 
 
 class Propose(_Peer, frozen=True, gc=False, tag="propose"):
-    """Have a command decided, as `Commits.commit` says; answered by `Proposed` or `NotProposed`.
+    """Have a command decided, as `CommandLog.commit` says; answered by `Proposed` or `RequestFailed`.
 
     `result` there is the msgpack of a `node.state.results.Result`.
     """
@@ -237,19 +247,19 @@ class Proposed(_Peer, frozen=True, gc=False, tag="proposed"):
 
 
 class Barrier(_Peer, frozen=True, gc=False, tag="barrier"):
-    """Ask up to which index all is decided now; answered by `Decided` or `NotProposed`."""
+    """Ask up to which index all is decided now; answered by `Decided` or `RequestFailed`."""
 
     request: Number
 
 
-class Decided(_Peer, frozen=True, gc=False, tag="decided"):
+class BarrierReply(_Peer, frozen=True, gc=False, tag="decided"):
     """Everything that was decided before the question is at or below `index`."""
 
     request: Number
     index: Number
 
 
-class NotProposed(_Peer, frozen=True, gc=False, tag="not_proposed"):
+class RequestFailed(_Peer, frozen=True, gc=False, tag="not_proposed"):
     """No answer: this node does not lead (`leader` may), or whether it was done is `unknown`, or
     the command is `refused` for the reason in `text`."""
 
@@ -273,28 +283,28 @@ class Renewed(_Peer, frozen=True, gc=False, tag="renewed"):
     stale: Annotated[tuple[tuple[Number, Number], ...], msgspec.Meta(max_length=MAX_CLAIMS)]
 
 
-class Follow(_Peer, frozen=True, gc=False, tag="follow"):
+class Subscribe(_Peer, frozen=True, gc=False, tag="follow"):
     """Send the asking node every applied entry after an index, until it asks anew or hangs up.
 
-    The answer opens with a `Fed` that says so; what comes before that answers an earlier question.
+    The answer opens with a `LogBatch` that says so; what comes before that answers an earlier question.
     """
 
     after_index: Number
 
 
-class Taken(_Peer, frozen=True, gc=False, tag="taken"):
+class LogAck(_Peer, frozen=True, gc=False, tag="taken"):
     """So many messages of the log stream, from the opening one on, have been taken in."""
 
     messages: Number
 
 
-class Fed(_Peer, frozen=True, tag="fed"):
+class LogBatch(_Peer, frozen=True, tag="fed"):
     """The next entries of the log stream; `commit`, `term` and `leader` are what its sender knows.
 
     Where that is an observer itself, `age_ms` is how long ago a voter said so.
     """
 
-    entries: Annotated[tuple[Entry, ...], msgspec.Meta(max_length=MAX_FEED_ENTRIES)]
+    entries: Annotated[tuple[Entry, ...], msgspec.Meta(max_length=MAX_LOG_BATCH_ENTRIES)]
     commit: Number
     term: Number
     leader: NodeId | None
@@ -302,7 +312,7 @@ class Fed(_Peer, frozen=True, tag="fed"):
     age_ms: Number = 0
 
 
-class FedSnapshot(_Peer, frozen=True, gc=False, tag="fed_snapshot"):
+class LogSnapshotChunk(_Peer, frozen=True, gc=False, tag="fed_snapshot"):
     """The next part of a snapshot, for an observer too far behind; entries follow the final one.
 
     Part 0 begins a snapshot, also one in place of another that was not finished.
@@ -315,8 +325,8 @@ class FedSnapshot(_Peer, frozen=True, gc=False, tag="fed_snapshot"):
 
 PeerMessage = (
     Hello
-    | Alive
-    | Shown
+    | KeepAlive
+    | ClockReport
     | DialBack
     | DialBackResult
     | Stopping
@@ -325,12 +335,12 @@ PeerMessage = (
     | Propose
     | Proposed
     | Barrier
-    | Decided
-    | NotProposed
+    | BarrierReply
+    | RequestFailed
     | Renew
     | Renewed
-    | Follow
-    | Taken
-    | Fed
-    | FedSnapshot
+    | Subscribe
+    | LogAck
+    | LogBatch
+    | LogSnapshotChunk
 )

@@ -17,8 +17,8 @@ TRUNKS: Final[dict[Preset, str]] = {
 }
 """What `/models` calls the architecture of each."""
 
-WITH_OUTLOOK: Final[frozenset[Preset]] = frozenset({"scout", "scout64"})
-FOR_PROCESSORS: Final[frozenset[Preset]] = frozenset({*WITH_OUTLOOK, "tiny", "tiny64"})
+LOOKAHEAD_PRESETS: Final[frozenset[Preset]] = frozenset({"scout", "scout64"})
+CPU_PRESETS: Final[frozenset[Preset]] = frozenset({*LOOKAHEAD_PRESETS, "tiny", "tiny64"})
 """Those that are too small to be worth a graphics card."""
-OUTLOOK_BOARDS: Final = ("hex8", "square8")
+LOOKAHEAD_BOARDS: Final = ("hex8", "square8")
 """Those whose cells are no more than the bits of an integer."""

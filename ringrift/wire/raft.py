@@ -137,7 +137,7 @@ RaftMessage = (
 )
 
 
-def follows(append: Append) -> bool:
+def has_contiguous_entries(append: Append) -> bool:
     """Whether an append's entries follow its `prev_index` and each other, in index and in term."""
     index, term = append.prev_index, append.prev_term
     for entry in append.entries:

@@ -10,7 +10,7 @@ import msgspec
 
 from ringrift.wire.actions import ActionRequest
 
-Figure = int | float | str | None
+MetricValue = int | float | str | None
 NodeMode = Literal["active", "draining", "drained"]
 ConfigMode = Literal["active", "paused"]
 LoopState = Literal["starting", "running", "backing-off", "crash-looping", "stopped"]
@@ -78,7 +78,7 @@ class LoopView(View, frozen=True):
     runs: int
     failures: int
     restarts: int
-    figures: dict[str, Figure] = {}
+    figures: dict[str, MetricValue] = {}
     since_s: float | None = None
     advice: Advice | None = None
 
@@ -90,7 +90,7 @@ class StageView(View, frozen=True):
     state: StageState
     reason: str
     last_done_age_s: float | None
-    figures: dict[str, Figure] = {}
+    figures: dict[str, MetricValue] = {}
 
 
 class ProgressView(View, frozen=True):
@@ -299,7 +299,7 @@ class ConfigView(View, frozen=True):
     rows_due: int | None = None
 
 
-class CardView(View, frozen=True):
+class GpuView(View, frozen=True):
     """One graphics card of a node now, or a part of one that is shared out (MIG), whose load is not
     known; `work` says what runs on it, as far as this node knows."""
 
@@ -336,7 +336,7 @@ class NodeView(View, frozen=True):
     loop_lag_ms: float | None
     gpus_busy_percent: tuple[float, ...] = ()
     sick_loops: tuple[str, ...] | None = None
-    cards: tuple[CardView, ...] = ()
+    cards: tuple[GpuView, ...] = ()
     kinds: tuple[str, ...] | None = None
     restarting: bool = False
     silent: bool = False
@@ -391,7 +391,7 @@ class ProblemView(View, frozen=True):
     fix: tuple[FixStep, ...] = ()
 
 
-class PartView(View, frozen=True):
+class ScoreComponentView(View, frozen=True):
     """A part of a score: what it weighs, and its value from 0 to 1, None when not known."""
 
     name: str
@@ -405,7 +405,7 @@ class HealthView(View, frozen=True):
 
     score: float | None
     level: str | None
-    parts: tuple[PartView, ...]
+    parts: tuple[ScoreComponentView, ...]
 
 
 class CircuitView(View, frozen=True):
@@ -506,7 +506,7 @@ class EventView(View, frozen=True):
     node: str | None
     index: int | None
     text: str
-    fields: dict[str, Figure] = {}
+    fields: dict[str, MetricValue] = {}
 
 
 class EventsView(View, frozen=True):
@@ -515,7 +515,7 @@ class EventsView(View, frozen=True):
     events: tuple[EventView, ...]
 
 
-SWITCH: Final = "pipeline.feedback_{}"
+FEEDBACK_SETTING: Final = "pipeline.feedback_{}"
 """The setting that turns a loop of feedback on, by its name."""
 FROM_PROFILE: Final = "null"
 """The JSON value that unsets a cluster setting, so that the profile applies again."""

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import cyclopts
 
-from ringrift.cli.main import parser
+from ringrift.cli.main import build_parser
 
 PAGE = Path(__file__).parents[2] / "docs" / "cli.md"
 BEGIN = "<!-- From here on written by `python tests/cli/cli_reference.py`. -->\n"
@@ -20,7 +20,7 @@ SHARED = ("--profile", "--data", "--url")
 
 def reference() -> str:
     """Everything below the line that says it is generated."""
-    return "".join(_verbs(parser(), "ringrift"))
+    return "".join(_verbs(build_parser(), "ringrift"))
 
 
 def _verbs(app: cyclopts.App, path: str) -> typing.Iterator[str]:

@@ -14,7 +14,7 @@ from unittest.mock import patch
 from ringrift.cli.main import main
 
 
-class Done(NamedTuple):
+class CommandResult(NamedTuple):
     """How a call ended, and what it said."""
 
     returncode: int
@@ -22,7 +22,7 @@ class Done(NamedTuple):
     stderr: str
 
 
-def ringrift(*arguments: str | Path) -> Done:
+def ringrift(*arguments: str | Path) -> CommandResult:
     """Type `ringrift` with these arguments into a shell without a terminal."""
     streams = {"stdin": _stream(), "stdout": _stream(), "stderr": _stream()}
     with ExitStack() as stack:
@@ -37,7 +37,7 @@ def ringrift(*arguments: str | Path) -> Done:
         warnings.filterwarnings("ignore", message="Cyclopts application invoked without tokens")
         code = _exit_code(main)
     out, err = (streams[name].detach().getvalue().decode() for name in ("stdout", "stderr"))
-    return Done(code, out, err)
+    return CommandResult(code, out, err)
 
 
 def _stream() -> io.TextIOWrapper:

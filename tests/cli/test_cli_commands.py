@@ -18,9 +18,9 @@ import pytest
 from fake_node import FakeNode, fake_node
 from in_process import ringrift
 
-from ringrift.cli.join import name_of
-from ringrift.cli.main import VERBS, parser
-from ringrift.client import socket_of
+from ringrift.cli.join import resolve_node_name
+from ringrift.cli.main import COMMANDS, build_parser
+from ringrift.client import node_socket_path
 from ringrift.wire.actions import (
     CancelWork,
     RestartNode,
@@ -43,7 +43,7 @@ def data() -> Iterator[Path]:
 
 @pytest.fixture
 def node(data: Path) -> Iterator[FakeNode]:
-    with fake_node(socket_of(data)) as server:
+    with fake_node(node_socket_path(data)) as server:
         yield server
 
 
@@ -57,13 +57,13 @@ def test_help_names_every_verb_with_its_line(arguments: tuple[str, ...]) -> None
     done = ringrift(*arguments)
     assert (done.returncode, done.stderr) == (0, "")
     lines = [" ".join(line.split()) for line in done.stdout.splitlines()]
-    assert all(f"{verb} {about.splitlines()[0]}" in lines for verb, _, about in VERBS)
+    assert all(f"{verb} {about.splitlines()[0]}" in lines for verb, _, about in COMMANDS)
     assert max(map(len, done.stdout.splitlines())) <= 88
 
 
 def test_the_parser_knows_the_verbs_that_the_page_lists() -> None:
-    known = set(parser()) - {"--help", "-h", "--version"}
-    assert known == {verb for verb, _, _ in VERBS}
+    known = set(build_parser()) - {"--help", "-h", "--version"}
+    assert known == {verb for verb, _, _ in COMMANDS}
 
 
 @pytest.mark.parametrize(
@@ -110,7 +110,7 @@ def test_a_wrong_request_gets_one_sentence(
     assert words in " ".join(done.stderr.replace("│", " ").split())
     assert "Traceback" not in done.stderr
     assert len(done.stderr.splitlines()) <= 5
-    assert node.asked == []
+    assert node.actions == []
 
 
 @pytest.mark.parametrize(
@@ -262,7 +262,7 @@ def test_steering_says_what_was_decided(
     done = ringrift(*arguments, "--data", data)
     assert done.returncode == 0, done.stderr
     assert done.stdout == "done as asked (log #1874)\n"
-    assert node.asked == [request_]
+    assert node.actions == [request_]
 
 
 @pytest.mark.parametrize(
@@ -293,14 +293,14 @@ def test_a_person_turns_nobody_away_without_the_name(
     os.close(terminal)
     os.close(person)
     assert done.returncode == (0 if asked else 2), done.stderr
-    assert node.asked == [RevokeMember(member="n-22c4")] * asked
+    assert node.actions == [RevokeMember(member="n-22c4")] * asked
     assert ("Nothing was changed" in done.stderr) is not bool(asked)
 
 
 def test_a_script_turns_members_away_unasked(node: FakeNode, data: Path) -> None:
     done = ringrift("operator", "revoke", "n-22c4", "--data", data)
     assert done.returncode == 0, done.stderr
-    assert node.asked == [RevokeMember(member="n-22c4")]
+    assert node.actions == [RevokeMember(member="n-22c4")]
 
 
 def test_the_settings_of_the_cluster_are_shown_and_imported(
@@ -315,7 +315,7 @@ def test_the_settings_of_the_cluster_are_shown_and_imported(
     profile.write_text("[pipeline]\nbatch_size = 256\n[worker]\nslots = 3\n")
     assert ringrift("config", "import", profile, "--data", data).returncode == 0
     # What the profile does not mention stays as it is.
-    assert node.asked == [ShareSettings(values=(("pipeline.batch_size", "256"),))]
+    assert node.actions == [ShareSettings(values=(("pipeline.batch_size", "256"),))]
     profile.write_text("[worker]\nslots = 3\n")
     refused = ringrift("config", "import", profile, "--data", data)
     assert refused.returncode == 2 and "sets nothing in [pipeline]" in refused.stderr
@@ -360,7 +360,7 @@ def test_a_picture_from_before_the_drain_says_nothing_of_it(node: FakeNode, data
 
 def test_a_machine_of_any_name_gets_one_that_can_be_typed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(socket, "gethostname", lambda: "ünit.lan")
-    assert name_of("laptop", None) == "unit"
+    assert resolve_node_name("laptop", None) == "unit"
 
 
 @pytest.mark.parametrize("name", ["hammer", "-nit-788712"])  # a host "ünit" once gave such an id
@@ -370,7 +370,7 @@ def test_an_unknown_node_is_refused_with_the_known_ones(
     done = ringrift("drain", name, "--data", data)
     assert done.returncode == 2
     assert done.stderr == f"There is no node {name!r}; known are anvil.\n"
-    assert node.asked == []
+    assert node.actions == []
 
 
 def test_a_name_that_several_nodes_have_is_refused_with_their_ids(
@@ -380,7 +380,7 @@ def test_a_name_that_several_nodes_have_is_refused_with_their_ids(
     done = ringrift("drain", "anvil", "--data", data)
     assert done.returncode == 2
     assert done.stderr == "Several nodes are named 'anvil'; give an id: n-6f3a, n-b7d2.\n"
-    assert node.asked == []
+    assert node.actions == []
 
 
 def test_the_dashboard_as_text_and_as_a_picture(node: FakeNode, data: Path) -> None:

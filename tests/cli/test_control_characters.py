@@ -13,7 +13,7 @@ import pytest
 from fake_node import fake_node
 
 from ringrift.cli.main import main
-from ringrift.client import AsyncClient, Client, socket_of
+from ringrift.client import AsyncClient, Client, node_socket_path
 from ringrift.tui.app import Dashboard
 from ringrift.tui.frame import ScreenName
 from ringrift.tui.run import once
@@ -38,15 +38,15 @@ def taint(fields: dict[str, object]) -> dict[str, object]:
 def socket():
     """The socket of a node whose free-text fields all start with `UNSAFE`."""
     with tempfile.TemporaryDirectory(prefix="rr-") as folder:
-        path = socket_of(Path(folder))
+        path = node_socket_path(Path(folder))
         with fake_node(path) as node:
-            clean = node.answer
+            clean = node.respond
 
             def answer(*request):
                 status, view = clean(*request)
                 return status, json.loads(msgspec.json.encode(view), object_hook=taint)
 
-            node.answer = answer
+            node.respond = answer
             yield path
 
 

@@ -5,7 +5,7 @@ from typing import Any
 
 import dashboard
 import pytest
-from replacing import Bounds
+from replacing import ConstantPatcher
 
 from ringrift.cli import status
 from ringrift.client import NotRunningError
@@ -32,11 +32,11 @@ class Away:
 
 
 def test_a_node_that_is_away_is_mentioned_once_each_time(
-    bounds: Bounds, capsys: pytest.CaptureFixture[str]
+    bounds: ConstantPatcher, capsys: pytest.CaptureFixture[str]
 ) -> None:
     bounds(RETRY_S=0.0)
     node: Any = Away()
-    found = status.following(node, 1)
+    found = status.follow_events(node, 1)
     assert [next(found), next(found)] == [dashboard.EVENTS[0], dashboard.EVENTS[1]]
     with pytest.raises(KeyboardInterrupt):
         next(found)

@@ -10,7 +10,7 @@ from fake_node import FakeNode, fake_node
 from in_process import ringrift
 from msgspec.structs import replace
 
-from ringrift.client import socket_of
+from ringrift.client import node_socket_path
 from ringrift.wire.actions import ShareSettings
 from ringrift.wire.views import FeedbackView
 
@@ -30,7 +30,7 @@ def data() -> Iterator[Path]:
 
 @pytest.fixture
 def node(data: Path) -> Iterator[FakeNode]:
-    with fake_node(socket_of(data)) as server:
+    with fake_node(node_socket_path(data)) as server:
         server.status = replace(server.status, feedback=(VELOCITY, NOT_KNOWN))
         yield server
 
@@ -62,7 +62,7 @@ def test_priorities_are_set_as_they_are_written(node: FakeNode, data: Path) -> N
     given = "pipeline.priorities=hexagonal_4p=2, hex8_2p=0.5"
     assert ringrift("config", "set", given, "--data", data).returncode == 0
     words = '["hexagonal_4p=2","hex8_2p=0.5"]'
-    assert node.asked == [ShareSettings(values=(("pipeline.priorities", words),))]
+    assert node.actions == [ShareSettings(values=(("pipeline.priorities", words),))]
 
 
 @pytest.mark.parametrize(("verb", "value"), [("on", "true"), ("off", "false")])
@@ -70,7 +70,7 @@ def test_a_switch_is_a_setting_of_the_cluster(
     node: FakeNode, data: Path, verb: str, value: str
 ) -> None:
     assert ringrift("feedback", verb, "velocity", "--data", data).returncode == 0
-    assert node.asked == [ShareSettings(values=(("pipeline.feedback_velocity", value),))]
+    assert node.actions == [ShareSettings(values=(("pipeline.feedback_velocity", value),))]
     wrong = ringrift("feedback", verb, "velocitee", "--data", data)
     assert wrong.returncode == 2
     assert "velocity" in wrong.stderr

@@ -14,8 +14,8 @@ from msgspec.structs import asdict, replace
 
 from ringrift.cli.imports import import_files
 from ringrift.cli.selfplay import selfplay
-from ringrift.client import socket_of
-from ringrift.node.api.actions import command_of
+from ringrift.client import node_socket_path
+from ringrift.node.api.actions import build_command
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.state import commands, formats
 from ringrift.node.state.results import Refused
@@ -37,7 +37,7 @@ def data() -> Iterator[Path]:
 
 @pytest.fixture
 def ledger() -> Ledger:
-    return Ledger.founded(formats.SAFE_OPERATIONS)
+    return Ledger.bootstrap(formats.SAFE_OPERATIONS)
 
 
 def publish(node: FakeNode, ledger: Ledger) -> None:
@@ -48,19 +48,19 @@ def publish(node: FakeNode, ledger: Ledger) -> None:
 @pytest.fixture
 def node(data: Path, ledger: Ledger) -> Iterator[FakeNode]:
     """A fake node that applies imports to a real cluster state."""
-    with fake_node(socket_of(data)) as server:
-        record = server.answer
+    with fake_node(node_socket_path(data)) as server:
+        record = server.respond
 
         def answer(method: str, target: str, body: bytes):
             reply = record(method, target, body)
-            request, more = server.asked[-1], {"bytes": 1}
+            request, more = server.actions[-1], {"bytes": 1}
             if isinstance(request, ImportGames):
                 more = {"shard": ShardFacts(**asdict(request.shard), bytes=1)}
-            result = ledger.do(command_of(request, ledger.state, "n", **more))
+            result = ledger.do(build_command(request, ledger.state, "n", **more))
             publish(server, ledger)
             return (409, ErrorView(error=str(result))) if isinstance(result, Refused) else reply
 
-        server.answer = answer
+        server.respond = answer
         publish(server, ledger)
         yield server
 
@@ -75,16 +75,16 @@ def code_of(*files: Path, data: Path, source: str | None = None) -> int:
 
 
 def stored(data: Path) -> set[str]:
-    return BlobStore(data / "blobs").names()
+    return BlobStore(data / "blobs").hashes()
 
 
 def test_files_lie_in_the_nodes_store_when_it_is_asked_to_take_them(
     node: FakeNode, data: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    arriving = BlobStore(data / "blobs").arriving("0" * 64)
+    arriving = BlobStore(data / "blobs").new_incoming_path("0" * 64)
     arriving.write_bytes(b"on its way to the node")
     assert code_of(NETWORK, SHARD, OPTIMISER, data=data, source=" gpu-3,\nlast winter ") == 0
-    network, games = node.asked
+    network, games = node.actions
     assert isinstance(games, ImportGames) and isinstance(network, ImportNetwork)
     assert (games.shard.sha256, games.shard.games) == (SHARD.stem, 8)
     assert games.source == network.source == "gpu-3, last winter"
@@ -98,7 +98,7 @@ def test_files_lie_in_the_nodes_store_when_it_is_asked_to_take_them(
 
 def test_without_words_of_its_origin_a_file_keeps_its_name(node: FakeNode, data: Path) -> None:
     assert code_of(SHARD, data=data) == 0
-    assert isinstance(node.asked[0], ImportGames) and node.asked[0].source == SHARD.name
+    assert isinstance(node.actions[0], ImportGames) and node.actions[0].source == SHARD.name
 
 
 def test_the_others_go_in_when_some_are_of_no_use(
@@ -113,7 +113,7 @@ def test_the_others_go_in_when_some_are_of_no_use(
     assert first.startswith(f"{missing} cannot be read")
     assert second == f"{same} is the same as {SHARD}."
     assert str(OPTIMISER) in third and NETWORK.stem[:12] in third
-    assert len(node.asked) == 1
+    assert len(node.actions) == 1
 
 
 @pytest.mark.parametrize(("status", "code"), [(409, 2), (503, 1)])
@@ -154,7 +154,7 @@ def test_a_disk_that_would_be_too_full_takes_nothing(
     monkeypatch.setenv("RINGRIFT_NODE_DISK_FLOOR_BYTES", str(2**53))
     assert code_of(SHARD, data=data) == 1
     assert "GB free" in capsys.readouterr().err
-    assert (stored(data), node.asked) == (set(), [])
+    assert (stored(data), node.actions) == (set(), [])
 
 
 def test_nothing_is_begun_without_a_file_or_with_an_origin_that_says_nothing(data: Path) -> None:
@@ -164,7 +164,7 @@ def test_nothing_is_begun_without_a_file_or_with_an_origin_that_says_nothing(dat
 
 
 def total_games(ledger: Ledger) -> int:
-    return ledger.state.shards.of("hex8_2p").games
+    return ledger.state.shards.totals_for("hex8_2p").games
 
 
 def shard_of(folder: Path, picks: list[int], first: int = 0, **settings: int) -> Path:
@@ -232,7 +232,7 @@ def test_importing_a_data_directory_can_be_repeated(node, data, ledger, tmp_path
     (tmp_path / "loop").symlink_to(tmp_path)
     assert [code_of(tmp_path, data=data) for _ in range(2)] == [0, 0]
     assert [request.source for request in node.asked] == [str(tmp_path.resolve())] * 2
-    assert stored(data) == old.names()
+    assert stored(data) == old.hashes()
     old.path(SHARD.stem).write_bytes(b"")
     assert code_of(tmp_path, data=data) == 2
 

@@ -18,9 +18,9 @@ from in_process import ringrift
 
 from ringrift.cli import enroll
 from ringrift.cli.join_token import TokenSource
-from ringrift.cli.target import Target, address_of
+from ringrift.cli.target import Target, resolve_address
 from ringrift.client import NotRunningError, RefusedError
-from ringrift.node.health.clocks import Clocks
+from ringrift.node.health.clocks import ClockSkew
 from ringrift.node.lifecycle import intent
 from ringrift.node.net import certificates, credentials
 from ringrift.node.runtime.directory import Identity, NodePaths, write_identity
@@ -34,9 +34,11 @@ class FakeCluster:
 
     def __init__(self) -> None:
         now = dt.datetime.now(dt.UTC)
-        own, _ = credentials.found("first", now)
-        self.signing = credentials.Signing("first", lambda: own, lambda: now, Clocks())
-        self.token = Token("ab" * 16, (VOTER,), certificates.pem_of(own.root).decode(), bytes(32))
+        own, _ = credentials.create_cluster_credentials("first", now)
+        self.signing = credentials.CertificateIssuer("first", lambda: own, lambda: now, ClockSkew())
+        self.token = Token(
+            "ab" * 16, (VOTER,), certificates.encode_certificates(own.root).decode(), bytes(32)
+        )
         self.text = write_token(self.token)
         self.role, self.failures, self.requests = "node", [], 0
 
@@ -44,7 +46,9 @@ class FakeCluster:
         self.requests += 1
         if self.failures:
             raise self.failures.pop(0)
-        chain = self.signing.chain("new", credentials.key_in(request.request), self.role)
+        chain = self.signing.issue_chain(
+            "new", credentials.read_csr_key(request.request), self.role
+        )
         return JoinReply("new", self.role, token.incarnation, "lan", chain, {"first": (VOTER,)})
 
 
@@ -91,7 +95,7 @@ def test_member_is_found_with_any_profile(cluster, root, started, setup, profile
     for options in ([], ["--profile", "h100"]):
         assert "new cluster" not in ringrift("node", *options).stderr
         assert str(data) in started.pop()
-    assert address_of(Target(profile="cpu")) == data / "node.sock"
+    assert resolve_address(Target(profile="cpu")) == data / "node.sock"
 
 
 def test_standalone_directory_wins_with_a_warning(cluster, root, started):

@@ -10,7 +10,7 @@ import pytest
 from in_process import ringrift
 
 from ringrift.cli.learn import learn
-from ringrift.learn.run import Learning
+from ringrift.learn.run import LearningRun
 
 
 @pytest.mark.parametrize(
@@ -66,7 +66,7 @@ def test_learn_hands_its_children_a_whole_path(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """They work in a directory of their own, where a relative one would be another."""
-    runs: list[Learning] = []
+    runs: list[LearningRun] = []
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr("trio.run", lambda _run, learning: runs.append(learning))
     learn(config="hex8_2p", out=Path("runs/one"))

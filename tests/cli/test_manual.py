@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from cli_reference import BEGIN, PAGE, reference
 
-from ringrift.cli.main import parser
+from ringrift.cli.main import build_parser
 
 ROOT = Path(__file__).parents[2]
 PACKAGE = ROOT / "ringrift"
@@ -24,14 +24,14 @@ def commands(page: Path) -> list[str]:
 
 def verb(line: str) -> str:
     """The verb that a command line names."""
-    chain, _, _ = parser().parse_commands(shlex.split(line)[1:])
+    chain, _, _ = build_parser().parse_commands(shlex.split(line)[1:])
     return " ".join(chain)
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
 def test_every_example_is_a_command_that_the_program_takes(page):
     for line in commands(page):
-        parser().parse_args(shlex.split(line)[1:], exit_on_error=False, print_error=False)
+        build_parser().parse_args(shlex.split(line)[1:], exit_on_error=False, print_error=False)
 
 
 def test_the_reference_is_what_the_program_says():

@@ -3,19 +3,19 @@
 from dataclasses import replace
 from pathlib import Path
 
-from ringrift.cli.match import directions, keep
-from ringrift.learn.match import Plan
+from ringrift.cli.match import expand_seatings, save_result
+from ringrift.learn.match import MatchPlan
 from ringrift.train.stats.results import read_raw
 from ringrift.wire.job import EvaluationDone, Weights
 
 ONE, OTHER = Weights("1" * 64, "one"), Weights("2" * 64, "other")
 
 
-def plan(config: str, opponent: Weights | str) -> Plan:
-    return Plan(config, ONE, opponent, 20, 64, "s")
+def plan(config: str, opponent: Weights | str) -> MatchPlan:
+    return MatchPlan(config, ONE, opponent, 20, 64, "s")
 
 
-def done(plan: Plan, rotations: int) -> EvaluationDone:
+def done(plan: MatchPlan, rotations: int) -> EvaluationDone:
     names = [f"{n:016x}" for n in range(20)]
     return EvaluationDone(
         opponent=plan.opponent if isinstance(plan.opponent, str) else plan.opponent.sha256,
@@ -31,16 +31,16 @@ def done(plan: Plan, rotations: int) -> EvaluationDone:
 
 
 def test_more_than_two_networks_meet_both_ways() -> None:
-    assert directions(plan("hex8_2p", OTHER)) == [plan("hex8_2p", OTHER)]
-    assert directions(plan("hex8_3p", "random-1")) == [plan("hex8_3p", "random-1")]
-    there, back = directions(plan("hex8_3p", OTHER))
+    assert expand_seatings(plan("hex8_2p", OTHER)) == [plan("hex8_2p", OTHER)]
+    assert expand_seatings(plan("hex8_3p", "random-1")) == [plan("hex8_3p", "random-1")]
+    there, back = expand_seatings(plan("hex8_3p", OTHER))
     assert back == replace(there, reverse=True)
-    assert all(job.reverse for job in back.parts())
+    assert all(job.reverse for job in back.split_into_jobs())
 
 
 def test_a_result_says_who_sat_alone(tmp_path: Path) -> None:
-    for each in directions(plan("hex8_3p", OTHER)):
-        keep(tmp_path, each, done(each, 3))
+    for each in expand_seatings(plan("hex8_3p", OTHER)):
+        save_result(tmp_path, each, done(each, 3))
     there, back = read_raw(tmp_path / "matches.jsonl")
     assert (there.lone, there.others) == (back.others, back.lone)
     assert "1" * 64 in there.lone
@@ -49,7 +49,7 @@ def test_a_result_says_who_sat_alone(tmp_path: Path) -> None:
 def test_a_network_without_search_is_another_player(tmp_path: Path) -> None:
     searching = plan("hex8_2p", "random-1")
     for each in (searching, replace(searching, simulations=0)):
-        keep(tmp_path, each, done(each, 2))
+        save_result(tmp_path, each, done(each, 2))
     one, other = read_raw(tmp_path / "matches.jsonl")
     assert one.lone != other.lone
     assert list(other.searches.values()) == [{"simulations": 0, "considered": 1}]

@@ -9,7 +9,7 @@ import pytest
 
 from ringrift import bounded
 from ringrift.bounded import GIB, MIB, UnsuitableFileError, read_bounded
-from ringrift.cli.main import parser
+from ringrift.cli.main import build_parser
 from ringrift.engine.terminal import textfile
 
 COMMANDS = [
@@ -38,7 +38,7 @@ def test_unsuitable_file_exits_2(tmp_path, monkeypatch, capsys, command, kind):
         unit = {"bomb": b"aa", "blank lines": b"\n\n", "open record": b"{\n"}[kind]
         path.write_bytes(gzip.compress(unit * MIB) * 256)
     with pytest.raises(SystemExit, match="2"):
-        parser()([word.format(file=path, folder=tmp_path) for word in command.split()])
+        build_parser()([word.format(file=path, folder=tmp_path) for word in command.split()])
     (message,) = capsys.readouterr().err.splitlines()
     assert str(path) in message
 

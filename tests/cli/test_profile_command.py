@@ -6,12 +6,12 @@ from pathlib import Path
 import pytest
 from in_process import ringrift
 
-from ringrift.node.runtime.profile import load_settings, shipped_profiles
+from ringrift.node.runtime.profile import list_builtin_profiles, load_settings
 
 
 def test_every_profile_is_listed_with_what_it_is_for_and_can_be_used() -> None:
     listed = json.loads(ringrift("profile", "list", "--json").stdout)
-    assert listed.keys() == shipped_profiles().keys() >= {"laptop", "h100", "voter"}
+    assert listed.keys() == list_builtin_profiles().keys() >= {"laptop", "h100", "voter"}
     for name, purpose in listed.items():
         assert purpose
         assert ringrift("profile", "check", name).returncode == 0

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from ringrift.cli.main import parser
-from ringrift.wire.join import Place, Rejoin, write_rejoin
+from ringrift.cli.main import build_parser
+from ringrift.wire.join import Place, RejoinToken, write_rejoin
 
-WORD = write_rejoin(Rejoin("cd" * 16, "ab" * 16, 1, 9, "0" * 64, {"b": (Place("h", 1),)}))
+WORD = write_rejoin(RejoinToken("cd" * 16, "ab" * 16, 1, 9, "0" * 64, {"b": (Place("h", 1),)}))
 
 
 def told(*arguments: object) -> tuple[int, str]:
@@ -18,7 +18,7 @@ def told(*arguments: object) -> tuple[int, str]:
     with redirect_stdout(out), redirect_stderr(err), pytest.MonkeyPatch.context() as patch:
         patch.setattr(sys, "stdin", io.StringIO())
         try:
-            parser()(["operator", *map(str, arguments)])
+            build_parser()(["operator", *map(str, arguments)])
         except SystemExit as end:
             code = end.code if isinstance(end.code, int) else 0
     return code, err.getvalue()

@@ -11,13 +11,13 @@ from itertools import count
 from pathlib import Path
 
 import pytest
-from cluster_support import Ledger, life, sha
+from cluster_support import Ledger, make_boot, sha
 from msgspec.structs import replace
 
 from ringrift.node.data.backup.snapshots import count_games
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.lifecycle import intent
-from ringrift.node.lifecycle.recovery import settle, survey
+from ringrift.node.lifecycle.recovery import finish_cluster_switch, inspect_log
 from ringrift.node.net import certificates
 from ringrift.node.runtime.directory import Identity, NodePaths, write_identity
 from ringrift.node.state.formats import NEWEST
@@ -49,9 +49,9 @@ def run(code: int, *arguments: object) -> str:
 
 
 def restored_games() -> int:
-    settle(NEW)
-    state = survey(NEW).state
-    assert not BlobStore(NEW.blobs).lacking(file.sha256 for file in state.needed_files())
+    finish_cluster_switch(NEW)
+    state = inspect_log(NEW).state
+    assert not BlobStore(NEW.blobs).scrub(file.sha256 for file in state.needed_files())
     assert {file.holders for file in state.needed_files()} == {state.voters}
     return count_games(state)
 
@@ -70,14 +70,19 @@ def other_cluster(**settings: str) -> Site:
 
 
 def root_key(name: str) -> str:
-    root = certificates.found_root(dt.datetime.now(dt.UTC))
-    Path(name).write_bytes(certificates.pem_of(root.certificate) + certificates.key_pem(root.key))
-    return certificates.pin_of(root.certificate)
+    root = certificates.create_root(dt.datetime.now(dt.UTC))
+    Path(name).write_bytes(
+        certificates.encode_certificates(root.certificate) + certificates.encode_key(root.key)
+    )
+    return certificates.root_fingerprint(root.certificate)
 
 
 def add_credentials(site: Site) -> None:
     """Back up as a two-member cluster whose root key is in root.pem."""
-    rows, boot = site.state.members.rows, replace(life(supports=NEWEST), root=root_key("root.pem"))
+    rows, boot = (
+        site.state.members.rows,
+        replace(make_boot(supports=NEWEST), root=root_key("root.pem")),
+    )
     rows["n"] = replace(rows["n"], key=sha(1), life=boot)
     site.state.members.admit("m", "m", "node", sha(2))
     site.back_up()
@@ -136,7 +141,7 @@ def test_cluster_is_never_guessed(site: Site) -> None:
 
 
 def test_later_snapshot_with_a_lower_index_is_ambiguous(site: Site) -> None:
-    site.ledger = Ledger.founded(NEWEST)
+    site.ledger = Ledger.bootstrap(NEWEST)
     site.clock.seconds += 600
     site.back_up()
     assert "--snapshot" in run(2, "restore", "nas", *TARGET)
@@ -161,7 +166,7 @@ def test_snapshot_without_files_warns(site: Site) -> None:
     shutil.copy(site.nas / site.latest.name, "saved")
     assert "Warning" in run(0, *SNAPSHOT_RESTORE, "saved", *TARGET)
     run(0, "restore", "nas", *TARGET)
-    assert BlobStore(NEW.blobs).names() == site.blobs.names()
+    assert BlobStore(NEW.blobs).hashes() == site.blobs.hashes()
 
 
 def test_missing_files_must_be_accepted(site: Site) -> None:
@@ -177,8 +182,8 @@ def test_standalone_predecessor_is_revoked_and_its_work_requeued(site: Site) -> 
     site.ledger.claim()
     site.back_up()
     run(0, "restore", "nas", *TARGET)
-    state = survey(NEW).state
-    assert tuple(row.id for row in state.members.machines()) == state.voters
+    state = inspect_log(NEW).state
+    assert tuple(row.id for row in state.members.nodes()) == state.voters
     assert state.work.rows[item].state == "pending"
 
 
@@ -187,7 +192,7 @@ def test_snapshot_restores_a_node_that_lost_its_log(site: Site) -> None:
     shutil.copy(site.nas / site.latest.name, "saved")
     site.paths.data.rename(NEW.data)
     run(0, *SNAPSHOT_RESTORE, "saved", *TARGET)
-    assert restored_games() == 64 and survey(NEW).identity.node_id == "n"
+    assert restored_games() == 64 and inspect_log(NEW).identity.node_id == "n"
 
 
 def test_second_run_repairs_local_files(site: Site) -> None:
@@ -205,8 +210,8 @@ def test_foreign_node_needs_replace_and_keeps_its_data(site: Site) -> None:
     assert intent.pending(NEW) is None
     run(0, "restore", "nas", "--replace", *TARGET)
     assert restored_games() == 64
-    assert count_games(survey(NodePaths(NEW.data / "replaced-1")).state) == 32
-    assert BlobStore(NEW.blobs / "replaced-1").names() == other.blobs.names()
+    assert count_games(inspect_log(NodePaths(NEW.data / "replaced-1")).state) == 32
+    assert BlobStore(NEW.blobs / "replaced-1").hashes() == other.blobs.hashes()
 
 
 @pytest.mark.parametrize("extra", [(), ("--replace",)])

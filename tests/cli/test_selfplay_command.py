@@ -11,9 +11,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from replacing import Bounds, Instead
+from replacing import ConstantPatcher, ObjectPatcher
 
-from ringrift.cli.selfplay import LiveView, selfplay
+from ringrift.cli.selfplay import ProgressDisplay, selfplay
 from ringrift.engine.config import Config
 from ringrift.train.base.process import give_way
 from ringrift.train.data.shards import read_shard
@@ -26,7 +26,7 @@ SMALL = {"simulations": 4, "parallel": 3, "seed": 1}
 
 
 @pytest.fixture(autouse=True)
-def keep_the_tests_priority(instead: Instead) -> None:
+def keep_the_tests_priority(instead: ObjectPatcher) -> None:
     instead(give_way, lambda threads: None)
 
 
@@ -62,21 +62,21 @@ def test_the_seed_decides_the_games_and_a_second_call_plays_others(
 def test_a_signal_keeps_unfinished_games_for_the_next_call(
     tmp_path: Path,
     capsys: pytest.CaptureFixture[str],
-    instead: Instead,
-    bounds: Bounds,
+    instead: ObjectPatcher,
+    bounds: ConstantPatcher,
     number: signal.Signals,
 ) -> None:
     lines = iter(range(10**6))
 
-    class Interrupted(LiveView):
+    class Interrupted(ProgressDisplay):
         def take(self, line: Any) -> None:
-            super().take(line)
+            super().update(line)
             if next(lines) == 0:
                 os.kill(os.getpid(), number)
 
     before = signal.getsignal(number)
-    instead(LiveView, Interrupted)
-    bounds(INTERVAL_S=0.05)
+    instead(ProgressDisplay, Interrupted)
+    bounds(PROGRESS_INTERVAL_S=0.05)
     selfplay(out=tmp_path, games=1000, **SMALL)
     assert signal.getsignal(number) is before
     told = capsys.readouterr().out
@@ -157,11 +157,11 @@ def progress(done: int, rate: float | None) -> Progress:
 
 def shown(*, live: bool, ends_at: float | None, clock: Callable[[], float]) -> str:
     stream = io.StringIO()
-    view = LiveView(JOB, stream, clock, live=live)
+    view = ProgressDisplay(JOB, stream, clock, live=live)
     view.ends_at = ends_at
-    view.take(Progress(1, 4, "kernel groups compiled", None))
+    view.update(Progress(1, 4, "kernel groups compiled", None))
     for done in range(0, 1_000, 100):
-        view.take(progress(done, 5.0))
+        view.update(progress(done, 5.0))
     view.close()
     return stream.getvalue()
 
@@ -180,7 +180,7 @@ def test_one_line_changes_at_a_terminal_and_counts_down() -> None:
     told = shown(live=True, ends_at=95.0, clock=lambda: 90.0)
     assert told.count("\n") == 1 and told.endswith("\n")
     assert "hex8_2p  900 games" in told.split("\r\x1b[2K")[-1]
-    assert LiveView(JOB, io.StringIO(), lambda: 0.0, live=True).close() is None
+    assert ProgressDisplay(JOB, io.StringIO(), lambda: 0.0, live=True).close() is None
 
 
 def test_it_is_a_program(tmp_path: Path) -> None:

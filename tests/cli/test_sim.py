@@ -9,13 +9,13 @@ from dataclasses import replace
 
 import psutil
 import pytest
-from replacing import Instead
+from replacing import ObjectPatcher
 
 from ringrift.cli import sim as verb
-from ringrift.node.raft.leader import Leading
+from ringrift.node.raft.leader import LeaderState
 from ringrift.node.sim.checkers.history import Violation
-from ringrift.node.sim.checkers.monitor import Tally
-from ringrift.node.sim.runner import play, play_one
+from ringrift.node.sim.checkers.monitor import CoverageCounts
+from ringrift.node.sim.runner import run_seed, run_seeds
 
 
 def exits(*, code: int, **options: object) -> None:
@@ -42,7 +42,7 @@ def test_json_is_one_line_with_the_same_facts(capsys: pytest.CaptureFixture[str]
     assert facts["pace"] > 1
 
 
-def _half(leading: Leading, durable: int) -> int:
+def _half(leading: LeaderState, durable: int) -> int:
     """A leader believes everything decided that it has itself."""
     return durable
 
@@ -50,7 +50,7 @@ def _half(leading: Leading, durable: int) -> int:
 def test_a_broken_rule_is_told_with_the_command_that_replays_it(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(Leading, "decided", _half)
+    monkeypatch.setattr(LeaderState, "decided", _half)
     exits(code=1, seeds=10, nodes=3, jobs=1)
     said = capsys.readouterr().out.splitlines()
     command = next(line for line in said if line.startswith("Replay the first with "))
@@ -67,10 +67,10 @@ def _killed(*_: object) -> None:
 
 
 def test_floors_count_from_twenty_seeds_on(
-    capsys: pytest.CaptureFixture[str], instead: Instead
+    capsys: pytest.CaptureFixture[str], instead: ObjectPatcher
 ) -> None:
-    outcome = replace(play_one("core", 0, 3), tally=Tally())
-    instead(play_one, lambda *_: outcome)
+    outcome = replace(run_seed("core", 0, 3), tally=CoverageCounts())
+    instead(run_seed, lambda *_: outcome)
     exits(code=0, seeds=19, nodes=3, jobs=1)
     capsys.readouterr()
     exits(code=1, seeds=20, nodes=3, jobs=1)
@@ -78,9 +78,9 @@ def test_floors_count_from_twenty_seeds_on(
 
 
 def test_a_process_that_was_killed_is_told_in_a_sentence(
-    capsys: pytest.CaptureFixture[str], instead: Instead
+    capsys: pytest.CaptureFixture[str], instead: ObjectPatcher
 ) -> None:
-    instead(play, _killed)
+    instead(run_seeds, _killed)
     exits(code=1, seeds=3)
     assert capsys.readouterr().err.endswith("try fewer --jobs.\n")
 
@@ -125,6 +125,6 @@ def test_violations_survive_the_way_from_a_worker_process() -> None:
     import pickle
 
     stuck = Violation("operations end", "a", 1.5, "Stuck.")
-    outcome = replace(play_one("core", 0, 3), violation=stuck)
+    outcome = replace(run_seed("core", 0, 3), violation=stuck)
     back = pickle.loads(pickle.dumps(outcome))
     assert str(back.violation) == str(outcome.violation)

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 from in_process import ringrift
 
-from ringrift.node.runtime.directory import NodePaths, keep_profile
+from ringrift.node.runtime.directory import NodePaths, save_profile_name
 
 LIMIT_S = 240.0
 TESTS = Path(__file__).parents[1]
@@ -87,7 +87,7 @@ def test_a_node_says_which_profile_it_took_and_keeps_it(
     assert re.fullmatch(r"Profile \w+: this .* cores, .*\. --profile names another\.\n", taken)
     assert ringrift("node", "--data", data, "--profile", "voter").stdout == ""
     data.mkdir()
-    keep_profile(NodePaths(data), "ephemeral")
+    save_profile_name(NodePaths(data), "ephemeral")
     assert "had it before" in ringrift("node", "--data", data).stdout
     profiles = [command[command.index("--profile") + 1] for command in started]
     assert profiles == [taken.split()[1].rstrip(":"), "voter", "ephemeral"]
@@ -161,7 +161,7 @@ def test_the_node_ends_when_the_terminal_is_closed(data: Path) -> None:
 
 
 def test_a_node_that_says_why_it_cannot_start_is_not_waited_for(data: Path) -> None:
-    impatient = UP.replace("up.up(", "up.EXPLAINED_LIMIT_S = 0.0; up.up(")
+    impatient = UP.replace("up.up(", "up.START_ERROR_GRACE_S = 0.0; up.up(")
     with start(data, TRIES_AGAIN, script=impatient) as process:
         _, errors = process.communicate(timeout=LIMIT_S)
     assert process.returncode == 1

@@ -12,17 +12,17 @@ import pytest
 from fake_node import FakeNode, fake_node
 from hypothesis import given
 from hypothesis import strategies as st
-from replacing import Bounds
+from replacing import ConstantPatcher
 
 from ringrift.client import (
     AddressError,
     AsyncClient,
     Client,
     EventParser,
+    InvalidResponseError,
     NotRunningError,
     RefusedError,
-    UnreadableAnswerError,
-    socket_of,
+    node_socket_path,
 )
 from ringrift.wire.actions import SetConfigMode
 
@@ -35,13 +35,13 @@ def data() -> Iterator[Path]:
 
 @pytest.fixture
 def node(data: Path) -> Iterator[FakeNode]:
-    with fake_node(socket_of(data)) as server:
+    with fake_node(node_socket_path(data)) as server:
         yield server
 
 
 @pytest.fixture
 def client(node: FakeNode, data: Path) -> Iterator[Client]:
-    with Client(socket_of(data)) as opened:
+    with Client(node_socket_path(data)) as opened:
         yield opened
 
 
@@ -57,14 +57,14 @@ def test_no_certificates_are_looked_for_where_none_are_shown(
     node: FakeNode, data: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("SSL_CERT_FILE", "/nonexistent/ca.pem")
-    with Client(socket_of(data)) as client:
+    with Client(node_socket_path(data)) as client:
         assert client.status() == dashboard.STATUS
 
 
 def test_acts(client: Client, node: FakeNode) -> None:
     request = SetConfigMode(config="hex8_2p", mode="paused")
     assert client.act(request).index == 1874
-    assert node.asked == [request]
+    assert node.actions == [request]
 
 
 def test_a_refusal_is_the_nodes_own_sentence(client: Client, node: FakeNode) -> None:
@@ -82,21 +82,21 @@ def test_a_refusal_without_reason_names_the_status(client: Client, node: FakeNod
 @pytest.mark.parametrize("body", [b"{", b'{"at": 1}', b"\xff", b"[" * 100_000, b"null"])
 def test_an_unreadable_answer_says_which_view(client: Client, node: FakeNode, body: bytes) -> None:
     node.raw["/status"] = (200, body)
-    with pytest.raises(UnreadableAnswerError, match="StatusView"):
+    with pytest.raises(InvalidResponseError, match="StatusView"):
         client.status()
 
 
-def test_an_endless_answer_is_cut(client: Client, node: FakeNode, bounds: Bounds) -> None:
+def test_an_endless_answer_is_cut(client: Client, node: FakeNode, bounds: ConstantPatcher) -> None:
     bounds(MAX_BODY_BYTES=1 << 20)
     node.raw["/status"] = (200, b" " * (2 << 20))
-    with pytest.raises(UnreadableAnswerError, match="longer than 1 MiB"):
+    with pytest.raises(InvalidResponseError, match="longer than 1 MiB"):
         client.status()
 
 
 # httpcore leaves the socket of a failed connect to the garbage collector.
 @pytest.mark.filterwarnings("ignore:unclosed <socket:ResourceWarning")
 def test_no_node_says_which_command_starts_one(data: Path) -> None:
-    with Client(socket_of(data)) as client:
+    with Client(node_socket_path(data)) as client:
         with pytest.raises(NotRunningError, match="ringrift up"):
             client.status()
         with pytest.raises(NotRunningError, match="ringrift up"):
@@ -127,7 +127,7 @@ def test_a_port_that_is_none_is_refused() -> None:
 
 
 async def test_the_async_client_says_the_same(node: FakeNode, data: Path) -> None:
-    async with AsyncClient(socket_of(data)) as client:
+    async with AsyncClient(node_socket_path(data)) as client:
         assert await client.status() == dashboard.STATUS
         assert await client.models() == dashboard.MODELS
         assert [e.seq for e in await client.recent_events(after=310)] == [311, 312]
@@ -156,6 +156,6 @@ def test_the_parser_does_not_care_how_bytes_arrive(cuts: list[int], crlf: bool) 
 
 def test_the_parser_holds_no_endless_line() -> None:
     parser = EventParser()
-    with pytest.raises(UnreadableAnswerError, match="longer than"):
+    with pytest.raises(InvalidResponseError, match="longer than"):
         for _ in range(100):
             parser.feed(b"data: " + b"x" * 1024)

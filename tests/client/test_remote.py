@@ -23,13 +23,13 @@ from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.state import commands as c
 from ringrift.wire.actions import SetConfigMode
 from tests.node.net.authority import NOW, Certificates
-from tests.node.net.peer_server import Gatehouse, Guest, gatehouse
+from tests.node.net.peer_server import ClientIdentity, PeerServer, run_peer_server
 
 in_thread = trio.to_thread.run_sync
 PAUSE = SetConfigMode(config="hex8_2p", mode="paused")
 
 
-async def failure(here: Gatehouse, data: Path, url: str | None = None) -> ClientError:
+async def failure(here: PeerServer, data: Path, url: str | None = None) -> ClientError:
     """How asking as whoever lives in a directory fails; the plain client and the other alike."""
     remote = Remote(url or here.url, data)
 
@@ -48,10 +48,10 @@ async def failure(here: Gatehouse, data: Path, url: str | None = None) -> Client
 
 
 async def test_members_look_and_operators_act_from_afar(tmp_path: Path) -> None:
-    async with gatehouse(tmp_path) as here:
+    async with run_peer_server(tmp_path) as here:
         await here.propose(c.SetConfigMode(config="hex8_2p", mode="active", by=here.voter.node_id))
-        op = Remote(here.url, (await here.admit("op", "operator")).keep(tmp_path / "op"))
-        look = Remote(here.url, (await here.admit("look", "viewer")).keep(tmp_path / "look"))
+        op = Remote(here.url, (await here.admit("op", "operator")).save(tmp_path / "op"))
+        look = Remote(here.url, (await here.admit("look", "viewer")).save(tmp_path / "look"))
 
         def act(remote: Remote) -> str:
             with Client(remote) as client:
@@ -72,27 +72,30 @@ async def test_members_look_and_operators_act_from_afar(tmp_path: Path) -> None:
                 await client.models()
 
 
-async def _revoke_soon(here: Gatehouse) -> None:
+async def _revoke_soon(here: PeerServer) -> None:
     await trio.sleep(0.2)
     await here.propose(c.RevokeMember(member="look", by=here.voter.node_id))
 
 
 async def test_every_failure_is_one_sentence_that_says_what_to_do(tmp_path: Path) -> None:
-    async with gatehouse(tmp_path) as here:
-        look = (await here.admit("look", "viewer")).keep(tmp_path / "look")
+    async with run_peer_server(tmp_path) as here:
+        look = (await here.admit("look", "viewer")).save(tmp_path / "look")
         none = await failure(here, tmp_path / "none")
         assert "no credentials" in str(none) and "ringrift join" in str(none)
-        torn = (here.guest("torn")).keep(tmp_path / "torn")
+        torn = (here.issue_identity("torn")).save(tmp_path / "torn")
         (torn / "tls" / "node.pem").write_text("nonsense")
         assert "cannot be used" in str(await failure(here, torn))
         other = Certificates()
-        strange = here.guest("look")
-        foreign = Guest(
-            "look", strange.key, strange.chain, certificates.pem_of(other.root.certificate)
+        strange = here.issue_identity("look")
+        foreign = ClientIdentity(
+            "look",
+            strange.key,
+            strange.chain,
+            certificates.encode_certificates(other.root.certificate),
         )
-        wrong = await failure(here, foreign.keep(tmp_path / "foreign"))
+        wrong = await failure(here, foreign.save(tmp_path / "foreign"))
         assert "no node of the cluster" in str(wrong)
-        old = here.guest("look", NOW - dt.timedelta(days=40)).keep(tmp_path / "old")
+        old = here.issue_identity("look", NOW - dt.timedelta(days=40)).save(tmp_path / "old")
         assert "hung up" in str(await failure(here, old))
         gone = await failure(here, look, "https://127.0.0.1:9")
         assert isinstance(gone, NotRunningError) and "ringrift members" in str(gone)
@@ -102,11 +105,11 @@ async def test_every_failure_is_one_sentence_that_says_what_to_do(tmp_path: Path
 async def test_credentials_are_renewed_by_using_them(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    async with gatehouse(tmp_path) as here:
+    async with run_peer_server(tmp_path) as here:
         late, early = NOW - dt.timedelta(days=21), NOW - dt.timedelta(days=5)
         ended = NOW - dt.timedelta(days=31)
         remotes = {
-            name: Remote(here.url, (await here.admit(name, "viewer", at)).keep(tmp_path / name))
+            name: Remote(here.url, (await here.admit(name, "viewer", at)).save(tmp_path / name))
             for name, at in {"late": late, "early": early, "ended": ended}.items()
         }
         before = {name: (each.tls / "node.pem").read_bytes() for name, each in remotes.items()}
@@ -114,15 +117,15 @@ async def test_credentials_are_renewed_by_using_them(
             await in_thread(renew_if_due, remotes[name])
         assert (remotes["early"].tls / "node.pem").read_bytes() == before["early"]
         renewed = own.read(remotes["late"].tls)
-        assert renewed is not None and not renewed.renewal_due(NOW)
+        assert renewed is not None and not renewed.is_renewal_due(NOW)
         assert renewed.subject.node == "late"
         with pytest.raises(SystemExit):
             await in_thread(renew_if_due, remotes["ended"])
         assert "ended on" in capsys.readouterr().err
         # Nobody is there to renew it: the verb goes on, and people hear of it in the last days.
         for days, told in ((21, False), (28, True)):
-            guest = here.guest("late", NOW - dt.timedelta(days=days))
-            alone = Remote("https://127.0.0.1:9", guest.keep(tmp_path / f"alone-{days}"))
+            guest = here.issue_identity("late", NOW - dt.timedelta(days=days))
+            alone = Remote("https://127.0.0.1:9", guest.save(tmp_path / f"alone-{days}"))
             await in_thread(partial(renew_if_due, alone))
             assert ("The certificate ends in" in capsys.readouterr().err) == told
 
@@ -135,16 +138,16 @@ async def test_when_a_voter_is_busy_the_next_is_asked(tmp_path: Path, status: st
             asked += await stream.receive_some()
         await stream.send_all(f"HTTP/1.1 {status}\r\ncontent-length: 0\r\n\r\n".encode())
 
-    async with gatehouse(tmp_path) as here, trio.open_nursery() as nursery:
+    async with run_peer_server(tmp_path) as here, trio.open_nursery() as nursery:
         guest = await here.admit("late", "viewer", NOW - dt.timedelta(days=21))
-        data = guest.keep(tmp_path / "late")
+        data = guest.save(tmp_path / "late")
         NodePaths(data).seeds.write_text(f'{{"first": [["127.0.0.1", {here.port}]]}}')
-        voter = here.guest("busy")
+        voter = here.issue_identity("busy")
         context = certificates.tls_context(
             server=True,
             root=here.credentials.root,
             chain=voter.chain,
-            key=certificates.key_pem(voter.key),
+            key=certificates.encode_key(voter.key),
             alpn=certificates.ALPN_HTTP,
         )
         [listener] = await nursery.start(
@@ -154,4 +157,4 @@ async def test_when_a_voter_is_busy_the_next_is_asked(tmp_path: Path, status: st
         await in_thread(renew_if_due, Remote(f"https://127.0.0.1:{port}", data))
         nursery.cancel_scope.cancel()
     renewed = own.read(data / "tls")
-    assert renewed is not None and not renewed.renewal_due(NOW)
+    assert renewed is not None and not renewed.is_renewal_due(NOW)

@@ -25,9 +25,9 @@ from ringrift.engine.kernels import (
     write_planes,
 )
 from ringrift.engine.kernels.symmetry import Symmetries
-from ringrift.engine.moves import REGION, kind_of
-from ringrift.engine.notation import format_state, legal_texts, parse_state
-from ringrift.engine.rng import below, seed_rng
+from ringrift.engine.moves import REGION, move_kind
+from ringrift.engine.notation import format_legal_moves, format_state, parse_state
+from ringrift.engine.rng import randbelow, seed_rng
 from ringrift.engine.state import PART, Row, Tables, new_state
 
 DATA = Path(__file__).parent / "data"
@@ -39,7 +39,7 @@ def subset_games() -> list[dict[str, Any]]:
         return [json.loads(line) for line in lines]
 
 
-def vectors() -> list[dict[str, Any]]:
+def load_vectors() -> list[dict[str, Any]]:
     """The recorded contract vectors that have a position."""
     with gzip.open(DATA / "vectors.jsonl.gz", "rt") as lines:
         records = [json.loads(line) for line in lines]
@@ -60,7 +60,7 @@ def random_game(t: Tables, seed: int, start: Row | None = None) -> Iterator[tupl
         yield s, codes
         if not codes:
             return
-        apply_move(t, s, codes[below(rng, n)], scratch)
+        apply_move(t, s, codes[randbelow(rng, n)], scratch)
 
 
 def replay(game: dict[str, Any]) -> Iterator[tuple[Tables, Row, dict[str, int], Scratch]]:
@@ -71,7 +71,7 @@ def replay(game: dict[str, Any]) -> Iterator[tuple[Tables, Row, dict[str, int], 
     )
     scratch = new_scratch(t)
     for step in game["steps"]:
-        legal = legal_texts(t, s, scratch)
+        legal = format_legal_moves(t, s, scratch)
         yield t, s, legal, scratch
         apply_move(t, s, legal[step["m"]], scratch)
 
@@ -79,62 +79,67 @@ def replay(game: dict[str, Any]) -> Iterator[tuple[Tables, Row, dict[str, int], 
 _SCRATCHES: dict[int, tuple[Tables, Scratch]] = {}
 
 
-def scratch_of(t: Tables) -> Scratch:
+def get_scratch(t: Tables) -> Scratch:
     """The one scratch for these tables: making one takes longer than most kernels."""
     if id(t) not in _SCRATCHES:
         _SCRATCHES[id(t)] = (t, new_scratch(t))  # with the tables, whose id nobody else gets then
     return _SCRATCHES[id(t)][1]
 
 
-def choices_of(t: Tables, s: Row) -> list[int]:
-    scratch = scratch_of(t)
+def get_choices(t: Tables, s: Row) -> list[int]:
+    scratch = get_scratch(t)
     return scratch.moves[: list_choices(t, s, scratch.moves, scratch)].tolist()
 
 
-def image(t: Tables, y: Symmetries, k: int, s: Row) -> Row:
+def transform_position(t: Tables, y: Symmetries, k: int, s: Row) -> Row:
     out = np.zeros_like(s)
     transform_row(t, y, k, s, out)
     return out
 
 
-def planes_of(t: Tables, s: Row) -> np.ndarray:
+def encode_planes(t: Tables, s: Row) -> np.ndarray:
     out = np.zeros((t.planes, t.height * t.width), dtype=np.float32)
-    write_planes(t, s, out.reshape(t.planes, t.height, t.width), scratch_of(t))
+    write_planes(t, s, out.reshape(t.planes, t.height, t.width), get_scratch(t))
     return out[:, t.grid]
 
 
-def after(t: Tables, s: Row, choice: int) -> Row:
+def apply_choice(t: Tables, s: Row, choice: int) -> Row:
     row = s.copy()
-    choose(t, row, choice, scratch_of(t))
+    choose(t, row, choice, get_scratch(t))
     return row
 
 
-def commute(t: Tables, y: Symmetries, s: Row, ks: range, seen: Counter[str]) -> None:
+def assert_symmetries_commute(
+    t: Tables, y: Symmetries, s: Row, ks: range, seen: Counter[str]
+) -> None:
     """Assert that symmetries commute with what can be chosen here and what comes of it, counting
     in `seen` what was equal, and the rules' own exceptions (see `Symmetries`)."""
-    choices, planes = choices_of(t, s), planes_of(t, s)
+    choices, planes = get_choices(t, s), encode_planes(t, s)
     scratch = new_scratch(t)
     for k in ks:
-        turned = image(t, y, k, s)
+        turned = transform_position(t, y, k, s)
         images = [transform_choice(t, y, k, s, choice, scratch) for choice in choices]
         # Of equally long runs through a slide's end, another may be the one on the earlier axis.
-        ties = s[PART] != 0 and sorted(images) != sorted(choices_of(t, turned))
+        ties = s[PART] != 0 and sorted(images) != sorted(get_choices(t, turned))
         if ties:
             seen["another of equally long runs"] += 1
             continue
-        assert sorted(images) == sorted(choices_of(t, turned))
+        assert sorted(images) == sorted(get_choices(t, turned))
         indices = [int(action_index(t, turned, choice)) for choice in images]
         assert len(set(indices)) == len(indices)
         there = np.zeros_like(planes)
         there[:, y.cell[k]] = planes
-        assert np.array_equal(planes_of(t, turned), there)
+        assert np.array_equal(encode_planes(t, turned), there)
         for choice, mapped in zip(choices, images, strict=True):
-            one, other = image(t, y, k, after(t, s, choice)), after(t, turned, mapped)
+            one, other = (
+                transform_position(t, y, k, apply_choice(t, s, choice)),
+                apply_choice(t, turned, mapped),
+            )
             same = position_hash(t, one) == position_hash(t, other)
             assert same == (format_state(t, one) == format_state(t, other)) or one[PART] != 0
             if same:
                 seen["equal"] += 1
-            elif kind_of(choice) == REGION and not y.exact[k]:
+            elif move_kind(choice) == REGION and not y.exact[k]:
                 seen["askew border"] += 1
             else:
                 # The last part of a recovery: the run that collapses lies on another axis.

@@ -13,14 +13,14 @@ import time
 from collections import Counter
 
 import numpy as np
-from engine_support import commute
+from engine_support import assert_symmetries_commute
 
 from ringrift.engine.config import CONFIGS, Config
 from ringrift.engine.jit import int64, kernel
 from ringrift.engine.kernels import apply_move, legal_moves, new_scratch
 from ringrift.engine.kernels.symmetry import symmetries_for
-from ringrift.engine.notation import format_state, legal_texts, parse_state
-from ringrift.engine.rng import below, seed_rng, uniform
+from ringrift.engine.notation import format_legal_moves, format_state, parse_state
+from ringrift.engine.rng import randbelow, seed_rng, uniform
 from ringrift.engine.state import (
     CELLS,
     COLLAPSED,
@@ -46,7 +46,7 @@ SKEWS = (1.0, 1.0, 3.0, 1 / 3)
 
 
 @kernel
-def fault_of(t: Tables, s: Row, counted: Moves, used: Moves) -> int:
+def find_violation(t: Tables, s: Row, counted: Moves, used: Moves) -> int:
     """0 when a row is sound; else which of the checks failed. counted[16] and used[pool] are work
     space: stacks, markers, rings and territory by seat, and the pool nodes that were met."""
     counted[:] = 0
@@ -111,7 +111,7 @@ def check_game(config: Config, seed: int, every: int) -> Counter[str]:
     counted, used = np.zeros(16, np.int64), np.zeros(t.pool, np.int64)
     skew, before = SKEWS[seed % len(SKEWS)], 0
     while True:
-        fault = fault_of(t, s, counted, used)
+        fault = find_violation(t, s, counted, used)
         assert fault == 0, (config.name, seed, fault, format_state(t, s))
         assert progress(s) >= before
         before = progress(s)
@@ -125,9 +125,11 @@ def check_game(config: Config, seed: int, every: int) -> Counter[str]:
             text = format_state(t, s)
             _, back = parse_state(text)
             assert format_state(t, back) == text
-            assert list(legal_texts(t, back, scratch)) == list(legal_texts(t, s, scratch))
-            k = below(rng, len(y.exact))
-            commute(t, y, s, range(k, k + 1), seen)
+            assert list(format_legal_moves(t, back, scratch)) == list(
+                format_legal_moves(t, s, scratch)
+            )
+            k = randbelow(rng, len(y.exact))
+            assert_symmetries_commute(t, y, s, range(k, k + 1), seen)
         choice = codes[min(n - 1, int(n * uniform(rng) ** skew))]
         apply_move(t, s, choice, scratch)
     assert 0 <= s[WINNER] < t.players
@@ -138,7 +140,7 @@ def main(games: int, names: list[str]) -> None:
     """Check that many games of each config, and tell what was seen."""
     for config in [Config.parse(name) for name in names] or CONFIGS:
         began, seen = time.monotonic(), Counter[str]()
-        every = 20 if config.facts.cells < 100 else 300
+        every = 20 if config.board_spec.cells < 100 else 300
         for seed in range(games):
             seen += check_game(config, seed, every)
         print(f"{config.name}: {games} games in {time.monotonic() - began:.0f} s: {dict(seen)}")

@@ -5,7 +5,12 @@ from pathlib import Path
 
 import pytest
 
-from ringrift.engine.caches import CacheError, cache_directory, temporary_name, with_caches
+from ringrift.engine.caches import (
+    CacheError,
+    build_cache_environment,
+    cache_directory,
+    temporary_cache_path,
+)
 
 
 @pytest.fixture
@@ -29,13 +34,13 @@ def test_a_user_has_caches_at_home(nowhere: Path, monkeypatch: pytest.MonkeyPatc
 
 
 def test_a_node_without_a_home_has_them_with_its_data(nowhere: Path) -> None:
-    environment = with_caches({"A": "b"}, nowhere / "cache")
+    environment = build_cache_environment({"A": "b"}, nowhere / "cache")
     assert environment == {"A": "b", "XDG_CACHE_HOME": str(nowhere / "cache")}
 
 
 def test_who_has_neither_gets_a_directory_that_nobody_else_writes(nowhere: Path) -> None:
     found = cache_directory(nowhere / "no data yet" / "cache")
-    assert found == temporary_name() == cache_directory()
+    assert found == temporary_cache_path() == cache_directory()
     assert found.stat().st_mode & 0o777 == 0o700
     found.chmod(0o777)
     with pytest.raises(CacheError, match="XDG_CACHE_HOME"):

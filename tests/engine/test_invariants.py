@@ -21,7 +21,7 @@ from ringrift.engine.state import (
 
 @pytest.mark.parametrize("config", CONFIGS, ids=lambda c: c.name)
 def test_rows_stay_consistent_in_fresh_games(config: Config) -> None:
-    small = config.facts.cells < 100
+    small = config.board_spec.cells < 100
     seen = Counter[str]()
     for seed in range(8 if small else 2):
         seen += check_game(config, seed, 20 if small else 60)

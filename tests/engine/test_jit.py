@@ -62,11 +62,11 @@ def test_a_processor_is_of_the_highest_level_that_it_has_all_of() -> None:
     second = {"cx16", "popcnt", "sahf", "sse4.2", "ssse3", "aes"}
     third = second | {"avx2", "bmi", "bmi2", "f16c", "fma", "lzcnt", "movbe"}
     fourth = third | {"avx512f", "avx512bw", "avx512cd", "avx512dq", "avx512vl"}
-    levels = [jit.level_of(able) for able in (second, third, fourth)]
+    levels = [jit.detect_x86_level(able) for able in (second, third, fourth)]
     assert levels == ["x86-64-v2", "x86-64-v3", "x86-64-v4"]
-    assert jit.level_of(third - {"fma"}) == "x86-64-v2"
-    assert jit.level_of(fourth - {"fma"}) == "x86-64-v2"
-    assert jit.level_of({"neon", "fullfp16"}) is None
+    assert jit.detect_x86_level(third - {"fma"}) == "x86-64-v2"
+    assert jit.detect_x86_level(fourth - {"fma"}) == "x86-64-v2"
+    assert jit.detect_x86_level({"neon", "fullfp16"}) is None
 
 
 KERNEL = """

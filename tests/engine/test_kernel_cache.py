@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from ringrift.engine.caches import kernel_directories, temporary_name
+from ringrift.engine.caches import kernel_directories, temporary_cache_path
 from ringrift.engine.kernel_cache import KernelFiles
 
 
@@ -67,5 +67,5 @@ def test_unwritable_cache_falls_back_to_a_temporary_directory(tmp_path, monkeypa
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
     (tmp_path / "ringrift").touch()
     writable, usual = kernel_directories()
-    assert writable.is_relative_to(temporary_name())
+    assert writable.is_relative_to(temporary_cache_path())
     assert usual == tmp_path / "ringrift" / "numba"

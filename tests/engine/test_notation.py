@@ -4,7 +4,7 @@ from collections import deque
 from itertools import islice
 
 import pytest
-from engine_support import random_game, subset_games, vectors
+from engine_support import load_vectors, random_game, subset_games
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -12,15 +12,15 @@ from ringrift.engine.config import CONFIGS, Config, EngineError
 from ringrift.engine.kernels import new_scratch
 from ringrift.engine.notation import (
     cell_names,
+    format_legal_moves,
     format_move,
     format_state,
-    legal_texts,
     parse_move,
     parse_state,
 )
 from ringrift.engine.state import PHASE, new_state, tables_for
 
-SMALL = [c for c in CONFIGS if c.facts.cells < 100]
+SMALL = [c for c in CONFIGS if c.board_spec.cells < 100]
 START = "RR1|hex8|n=2|ph=ring_placement|p=1|hand=18,18|elim=0,0|terr=0,0|S=|M=|C=|must=-|pend=-"
 START += "|rec=0|act=0|lps=1:1-:0:0|swap=0|win=-"
 BUSY = (
@@ -55,8 +55,8 @@ def test_positions_and_choices_survive_the_trip_through_text(
     again_t, again = parse_state(text)
     assert again_t is t
     assert format_state(t, again) == text
-    legal = legal_texts(t, s, new_scratch(t))
-    assert sorted(legal_texts(t, again, new_scratch(t))) == sorted(legal)
+    legal = format_legal_moves(t, s, new_scratch(t))
+    assert sorted(format_legal_moves(t, again, new_scratch(t))) == sorted(legal)
     for move, code in list(legal.items())[:5]:
         assert parse_move(t, s, move) == code
         assert format_move(t, s, code) == move
@@ -210,7 +210,7 @@ def test_malformed_and_illegal_moves_are_refused(text: str, message: str) -> Non
 def test_any_words_are_refused_without_a_traceback(text: str) -> None:
     t, s = parse_state(BUSY)
     before = s.copy()
-    if text not in legal_texts(t, s, new_scratch(t)):
+    if text not in format_legal_moves(t, s, new_scratch(t)):
         with pytest.raises(EngineError):
             parse_move(t, s, text)
     assert (s == before).all()
@@ -218,7 +218,7 @@ def test_any_words_are_refused_without_a_traceback(text: str) -> None:
 
 def test_every_legal_move_of_the_vectors_has_a_sound_grammar() -> None:
     parsed = 0
-    for vector in vectors():
+    for vector in load_vectors():
         t, s = parse_state(vector["before"], victory_threshold=vector.get("victoryThreshold"))
         for text in vector["legal"][:3]:
             assert format_move(t, s, parse_move(t, s, text)) == text

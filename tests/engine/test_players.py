@@ -9,7 +9,7 @@ from ringrift.engine.baselines import BASELINES, find_baseline, random_choice
 from ringrift.engine.config import Config, EngineError
 from ringrift.engine.heuristic import heuristic_choice
 from ringrift.engine.kernels import advance, apply_move, new_scratch
-from ringrift.engine.rng import below, next_u64, seed_rng, uniform
+from ringrift.engine.rng import next_u64, randbelow, seed_rng, uniform
 from ringrift.engine.state import SEAT, WINNER, Tables, new_state, tables_for
 
 
@@ -77,7 +77,7 @@ def test_splitmix64_reference_values() -> None:
 
 def test_below_is_even_and_uniform_stays_in_range() -> None:
     rng = seed_rng(-1)
-    counts = Counter(below(rng, 6) for _ in range(6000))
+    counts = Counter(randbelow(rng, 6) for _ in range(6000))
     assert set(counts) == set(range(6))
     assert all(850 < count < 1150 for count in counts.values())
     assert all(0.0 <= uniform(rng) < 1.0 for _ in range(1000))

@@ -5,7 +5,7 @@ from functools import cache
 
 import numpy as np
 import pytest
-from engine_support import choices_of, random_game, replay, scratch_of, subset_games
+from engine_support import get_choices, get_scratch, random_game, replay, subset_games
 
 from ringrift.engine.config import CONFIGS, Config
 from ringrift.engine.kernels import (
@@ -14,11 +14,11 @@ from ringrift.engine.kernels import (
     apply_move,
     choose,
     legal_moves,
-    part_of,
+    next_choice_for_move,
     settle,
     write_planes,
 )
-from ringrift.engine.moves import RECOVER_LINE, RECOVER_STRIKE, RECOVER_WINDOW, kind_of
+from ringrift.engine.moves import RECOVER_LINE, RECOVER_STRIKE, RECOVER_WINDOW, move_kind
 from ringrift.engine.state import OPTION, PART, Row, Tables, tables_for
 
 
@@ -28,13 +28,13 @@ def completions(t: Tables, s: Row) -> dict[tuple[int, ...], int]:
     waiting: list[tuple[tuple[int, ...], Row]] = [((), s)]
     while waiting:
         path, position = waiting.pop()
-        choices = choices_of(t, position)
+        choices = get_choices(t, position)
         indices = [int(action_index(t, position, choice)) for choice in choices]
         assert len(set(indices)) == len(indices)
         assert all(0 <= index < t.actions for index in indices)
         for choice, index in zip(choices, indices, strict=True):
             after = position.copy()
-            move = choose(t, after, choice, scratch_of(t))
+            move = choose(t, after, choice, get_scratch(t))
             if move == INCOMPLETE:
                 waiting.append(((*path, index), after))
             else:
@@ -60,7 +60,7 @@ def test_distinct_moves_are_distinct_sequences_of_indices() -> None:
     for t, s, legal in recorded():
         found = completions(t, s)
         assert sorted(found.values()) == sorted(legal)
-        kinds.update(kind_of(move) for move in legal)
+        kinds.update(move_kind(move) for move in legal)
         lengths.update(len(path) for path in found)
     assert all(kinds[kind] > 0 for kind in range(RECOVER_LINE, RECOVER_STRIKE + 1)), kinds
     assert lengths.keys() == {1, 2, 3}
@@ -77,14 +77,14 @@ def test_in_random_play_every_position_has_indices_of_its_own(name: str) -> None
 def test_a_move_is_reached_by_its_parts() -> None:
     lengths: Counter[int] = Counter()
     for t, s, legal in recorded():
-        scratch = scratch_of(t)
+        scratch = get_scratch(t)
         for move in legal:
             whole, parts, position = s.copy(), 0, s.copy()
             apply_move(t, whole, move, scratch)
             reached = INCOMPLETE
             while reached == INCOMPLETE:
-                part = part_of(t, position, move)
-                assert part in choices_of(t, position)
+                part = next_choice_for_move(t, position, move)
+                assert part in get_choices(t, position)
                 reached = choose(t, position, part, scratch)
                 parts += 1
             assert reached == move
@@ -96,9 +96,9 @@ def test_a_move_is_reached_by_its_parts() -> None:
 def test_settling_completes_what_leaves_no_choice() -> None:
     forced_parts = 0
     for t, s, legal in recorded():
-        scratch, out = scratch_of(t), np.zeros(t.max_moves, dtype=np.int64)
+        scratch, out = get_scratch(t), np.zeros(t.max_moves, dtype=np.int64)
         log = np.zeros(256, dtype=np.int64)
-        for choice in choices_of(t, s):
+        for choice in get_choices(t, s):
             position = s.copy()
             if choose(t, position, choice, scratch) == INCOMPLETE:
                 n, forced = settle(t, position, out, log, scratch)
@@ -131,29 +131,29 @@ def test_planes_tell_positions_with_other_choices_apart() -> None:
 def _partial(t: Tables, s: Row) -> list[Row]:
     """The positions in the midst of a recovery from here."""
     found: list[Row] = []
-    for choice in choices_of(t, s):
+    for choice in get_choices(t, s):
         after = s.copy()
-        if choose(t, after, choice, scratch_of(t)) == INCOMPLETE:
+        if choose(t, after, choice, get_scratch(t)) == INCOMPLETE:
             found += [after, *_partial(t, after)]
     return found
 
 
 def _show(name: str, t: Tables, s: Row, shown: dict[tuple[str, bytes], frozenset[int]]) -> None:
     planes = np.full((t.planes, t.height, t.width), np.nan, dtype=np.float32)
-    write_planes(t, s, planes, scratch_of(t))
-    indices = frozenset(int(action_index(t, s, choice)) for choice in choices_of(t, s))
+    write_planes(t, s, planes, get_scratch(t))
+    indices = frozenset(int(action_index(t, s, choice)) for choice in get_choices(t, s))
     assert shown.setdefault((name, planes.tobytes()), indices) == indices
 
 
 def test_a_whole_move_may_be_given_where_no_part_is_chosen() -> None:
     windows = 0
     for t, s, legal in recorded():
-        scratch = scratch_of(t)
+        scratch = get_scratch(t)
         for move in legal:
             one, other = s.copy(), s.copy()
             assert choose(t, one, move, scratch) == move
             apply_move(t, other, move, scratch)
             assert np.array_equal(one, other)
-            windows += kind_of(move) == RECOVER_WINDOW
+            windows += move_kind(move) == RECOVER_WINDOW
         assert legal_moves(t, s, scratch.moves, scratch) == len(legal)
     assert windows > 0

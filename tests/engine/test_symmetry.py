@@ -5,7 +5,15 @@ from collections.abc import Iterator
 
 import numpy as np
 import pytest
-from engine_support import after, choices_of, commute, image, random_game, replay, subset_games
+from engine_support import (
+    apply_choice,
+    assert_symmetries_commute,
+    get_choices,
+    random_game,
+    replay,
+    subset_games,
+    transform_position,
+)
 
 from ringrift.engine.config import CONFIGS, Config
 from ringrift.engine.kernels import (
@@ -13,7 +21,7 @@ from ringrift.engine.kernels import (
     position_hash,
 )
 from ringrift.engine.kernels.symmetry import symmetries_for
-from ringrift.engine.moves import RECOVER_LINE, RECOVER_STRIKE, REGION, SLIDE, kind_of
+from ringrift.engine.moves import RECOVER_LINE, RECOVER_STRIKE, REGION, SLIDE, move_kind
 from ringrift.engine.notation import format_state
 from ringrift.engine.state import Row, Tables, tables_for
 
@@ -23,29 +31,29 @@ SMALL = [config for config in CONFIGS if config.board in ("square8", "hex8")]
 def with_parts(t: Tables, s: Row) -> Iterator[Row]:
     """The position, and those in the midst of its recoveries."""
     yield s
-    for choice in choices_of(t, s):
-        if kind_of(choice) == SLIDE:
-            yield from with_parts(t, after(t, s, choice))
+    for choice in get_choices(t, s):
+        if move_kind(choice) == SLIDE:
+            yield from with_parts(t, apply_choice(t, s, choice))
 
 
 @pytest.mark.parametrize("config", CONFIGS, ids=lambda c: c.name)
 def test_they_are_a_group(config: Config) -> None:
     y = symmetries_for(config)
-    count = 12 if config.facts.is_hex else 8
-    assert y.cell.shape == (count, config.facts.cells)
+    count = 12 if config.board_spec.is_hex else 8
+    assert y.cell.shape == (count, config.board_spec.cells)
     elements = {tuple(row) for row in y.cell.tolist()}
     assert len(elements) == count
     assert all(tuple(a[b]) in elements for a in y.cell for b in y.cell)
     assert y.exact.sum() == (4 if config.board == "hex8" else count)
-    assert y.exact[0] and y.cell[0].tolist() == list(range(config.facts.cells))
+    assert y.exact[0] and y.cell[0].tolist() == list(range(config.board_spec.cells))
 
 
 @pytest.mark.parametrize("config", SMALL, ids=lambda c: c.name)
 def test_they_commute_in_random_play(config: Config) -> None:
     t, y, seen = tables_for(config), symmetries_for(config), Counter[str]()
     for number, (s, legal) in enumerate(random_game(t, 3)):
-        if legal and (number % 5 == 0 or any(kind_of(move) == REGION for move in legal)):
-            commute(t, y, s, range(len(y.exact)), seen)
+        if legal and (number % 5 == 0 or any(move_kind(move) == REGION for move in legal)):
+            assert_symmetries_commute(t, y, s, range(len(y.exact)), seen)
     assert seen["equal"] > 1_000
     assert seen["another of equally long runs"] == 0
 
@@ -57,7 +65,7 @@ def test_they_commute_on_the_large_boards(board: str) -> None:
     for number, (s, legal) in enumerate(random_game(t, 8)):
         if legal and number % 211 == 100:
             k = number % len(y.exact)
-            commute(t, y, s, range(k, k + 1), seen)
+            assert_symmetries_commute(t, y, s, range(k, k + 1), seen)
     assert seen.keys() == {"equal"}
 
 
@@ -68,12 +76,14 @@ def test_they_commute_with_recoveries_and_regions() -> None:
         if game["start"] == "recov":
             y = symmetries_for(Config(game["board"], game["players"]))
             for number, (t, s, legal, _) in enumerate(replay(game)):
-                recovers = any(RECOVER_LINE <= kind_of(m) <= RECOVER_STRIKE for m in legal.values())
+                recovers = any(
+                    RECOVER_LINE <= move_kind(m) <= RECOVER_STRIKE for m in legal.values()
+                )
                 if recovers and number % 3 == 0:
-                    kinds.update(kind_of(move) for move in legal.values())
+                    kinds.update(move_kind(move) for move in legal.values())
                     ks = range(number % 4, len(y.exact), 4)
                     for position in with_parts(t, s):
-                        commute(t, y, position, ks, seen)
+                        assert_symmetries_commute(t, y, position, ks, seen)
     assert all(kinds[kind] > 0 for kind in range(RECOVER_LINE, RECOVER_STRIKE + 1))
     assert seen["equal"] > 1_000
     # Declared, counted, and rare.
@@ -97,7 +107,7 @@ def test_images_that_the_rules_treat_alike_share_one_hash() -> None:
         found: dict[int, str] = {}
         for number, (s, _) in enumerate(random_game(t, 4)):
             if number % 20 == 0:
-                images = [image(t, y, k, s) for k in range(len(y.exact)) if y.exact[k]]
+                images = [transform_position(t, y, k, s) for k in range(len(y.exact)) if y.exact[k]]
                 spare = np.zeros_like(s)
                 hashes = {int(canonical_hash(t, y, row, spare)) for row in images}
                 assert len(hashes) == 1

@@ -9,19 +9,19 @@ from pathlib import Path
 import numpy as np
 import pytest
 from engine_support import random_game
-from players_support import choices_digest, decisions, opening, wins
+from players_support import choices_digest, measure_win_rate, play_decisions, random_opening
 
 from ringrift.engine.baselines import find_baseline
 from ringrift.engine.config import CONFIGS, Config
 from ringrift.engine.heuristic import (
-    NEVER,
+    NO_CUTOFF,
     WEIGHTS,
     WIN,
     ReplyPlayer,
     TurnPlayer,
     evaluate,
-    new_walk,
-    walk_turn,
+    new_turn_search,
+    search_turn,
 )
 from ringrift.engine.kernels import (
     advance,
@@ -74,14 +74,14 @@ def ends_of_turn(t: Tables, s: Row) -> list[Row]:
 @pytest.mark.parametrize("name", ["hex8_2p", "square8_3p"])
 def test_the_best_end_of_all_is_found(name: str) -> None:
     t = tables_for(Config.parse(name))
-    w, scratch, rng = new_walk(t, nodes=100_000), new_scratch(t), seed_rng(1)
+    w, scratch, rng = new_turn_search(t, nodes=100_000), new_scratch(t), seed_rng(1)
     scores = np.zeros(t.players)
     compared = 0
     for seed in range(4):
         for s, codes in random_game(t, seed):
             if len(codes) < 2 or s[PHASE] == RING_PLACEMENT or s[TURN] % 3:
                 continue
-            found, _ = walk_turn(t, s, w, scratch, rng, NEVER)
+            found, _ = search_turn(t, s, w, scratch, rng, NO_CUTOFF)
             values = [evaluate(t, end, int(s[SEAT]), WEIGHTS, scores) for end in ends_of_turn(t, s)]
             assert found == 1
             assert w.end_values[0] == pytest.approx(max(values), abs=1e-5)
@@ -92,16 +92,16 @@ def test_the_best_end_of_all_is_found(name: str) -> None:
 def test_wins_that_take_several_steps_are_found() -> None:
     player, won = TurnPlayer(HEX8), 0
     seats = [player, find_baseline("heuristic-1")(HEX8)]
-    w, scratch = new_walk(HEX8), new_scratch(HEX8)
+    w, scratch = new_turn_search(HEX8), new_scratch(HEX8)
     for seed in range(8):
-        s, turn, steps, sure = opening(HEX8, seed, 4), 0, 0, False
-        for _ in decisions(HEX8, s, seats, seed):
+        s, turn, steps, sure = random_opening(HEX8, seed, 4), 0, 0, False
+        for _ in play_decisions(HEX8, s, seats, seed):
             if s[SEAT] != 0:
                 continue
             if s[TURN] != turn:
                 assert not sure  # a win that was seen is not missed
                 turn, steps = int(s[TURN]), 0
-                walk_turn(HEX8, s, w, scratch, seed_rng(0), NEVER)
+                search_turn(HEX8, s, w, scratch, seed_rng(0), NO_CUTOFF)
                 sure = bool(w.end_values[0] >= WIN)
             steps += 1
         if sure:
@@ -115,7 +115,9 @@ def test_choices_are_legal_everywhere_and_leave_the_position_alone(config: Confi
     t = tables_for(config)
     scratch = new_scratch(t)
     for player in (TurnPlayer(t), ReplyPlayer(t, ends=2)):
-        for s, move in islice(decisions(t, opening(t, 7, 3 * t.players), [player] * 4, 7), 3):
+        for s, move in islice(
+            play_decisions(t, random_opening(t, 7, 3 * t.players), [player] * 4, 7), 3
+        ):
             before = s.copy()
             n = legal_moves(t, s, scratch.moves, scratch)
             codes = scratch.moves[:n].copy()
@@ -130,23 +132,23 @@ def test_choices_are_legal_everywhere_and_leave_the_position_alone(config: Confi
 
 @pytest.mark.parametrize("nodes", [1, 2, 50])
 def test_budgets_are_kept(nodes: int) -> None:
-    w, plenty = new_walk(HEX8, kept=4, nodes=nodes), new_walk(HEX8, kept=4)
+    w, plenty = new_turn_search(HEX8, kept=4, nodes=nodes), new_turn_search(HEX8, kept=4)
     scratch, rng = new_scratch(HEX8), seed_rng(1)
     more = 0
     for s, codes in random_game(HEX8, 3):
         if not codes:
             break
-        found, used = walk_turn(HEX8, s, w, scratch, rng, NEVER)
+        found, used = search_turn(HEX8, s, w, scratch, rng, NO_CUTOFF)
         assert 1 <= found <= 4 and 1 <= used <= nodes
         assert (np.diff(w.end_values[:found]) <= 0).all()
-        more += walk_turn(HEX8, s, plenty, scratch, rng, NEVER)[1] > nodes
+        more += search_turn(HEX8, s, plenty, scratch, rng, NO_CUTOFF)[1] > nodes
     assert more > 5
 
 
 def test_a_walk_stops_at_an_end_that_is_good_enough() -> None:
-    w, scratch, s = new_walk(HEX8), new_scratch(HEX8), opening(HEX8, 1, 6)
-    _, all_nodes = walk_turn(HEX8, s, w, scratch, seed_rng(1), NEVER)
-    assert walk_turn(HEX8, s, w, scratch, seed_rng(1), -WIN)[1] < all_nodes
+    w, scratch, s = new_turn_search(HEX8), new_scratch(HEX8), random_opening(HEX8, 1, 6)
+    _, all_nodes = search_turn(HEX8, s, w, scratch, seed_rng(1), NO_CUTOFF)
+    assert search_turn(HEX8, s, w, scratch, seed_rng(1), -WIN)[1] < all_nodes
 
 
 @pytest.mark.parametrize("name", ["heuristic-2", "heuristic-3"])
@@ -155,7 +157,7 @@ def test_the_same_seed_plays_the_same_game(name: str) -> None:
 
     def played(seed: int) -> list[int]:
         seats = [find_baseline(name)(t)] * t.players
-        return [move for _, move in islice(decisions(t, new_state(t), seats, seed), 5)]
+        return [move for _, move in islice(play_decisions(t, new_state(t), seats, seed), 5)]
 
     assert played(4) == played(4)
     assert played(4) != played(5)
@@ -168,7 +170,7 @@ def test_sides_are_swapped_when_the_opponents_is_better(
 ) -> None:
     s, scratch = new_state(HEX8, swap=True), new_scratch(HEX8)
     seats = [find_baseline("random-1")(HEX8)] * 2
-    for _ in decisions(HEX8, s, seats, 1):
+    for _ in play_decisions(HEX8, s, seats, 1):
         if s[SEAT] == 1:
             break
     s[ELIM + lead] = 12
@@ -194,7 +196,7 @@ def test_sides_are_swapped_when_the_opponents_is_better(
 def test_each_strength_beats_the_one_below(
     name: str, player: str, opponent: str, openings: int, rate: float
 ) -> None:
-    assert wins(name, player, opponent, openings) >= rate
+    assert measure_win_rate(name, player, opponent, openings) >= rate
 
 
 def test_plain_python_chooses_as_machine_code_does() -> None:

@@ -89,7 +89,7 @@ def cluster(directory: Path, old: Build, new: Build) -> Iterator[Cluster]:
 
 
 def active_format(cluster: Cluster) -> int:
-    return cluster.state("old").charter.agreed.format
+    return cluster.state("old").charter.current.format
 
 
 class Operator:
@@ -140,7 +140,9 @@ def train_champion(operator: Operator) -> None:
     def finished(_) -> bool:
         state = operator.state()
         makers = {shard.maker for shard in state.shards.rows.values() if shard.index > start}
-        promoted = any(model.promoted and model.index > start for model in state.models.of(CONFIG))
+        promoted = any(
+            model.promoted and model.index > start for model in state.models.for_config(CONFIG)
+        )
         return promoted and len(makers) == len(WORKERS)
 
     for worker in WORKERS:

@@ -1,7 +1,15 @@
 """Runs of learning made of events, for tests."""
 
-from ringrift.learn.events import Event, Founded, Kept, Matched, Settings, Trained, Worked
-from ringrift.learn.progress import Progress, progress_of
+from ringrift.learn.events import (
+    CpuTimeUsed,
+    Event,
+    MatchPlayed,
+    RunCreated,
+    Settings,
+    ShardAdded,
+    TrainingFinished,
+)
+from ringrift.learn.progress import Progress, replay_events
 
 SETTINGS = Settings(config="hex8_2p", seed=7)
 
@@ -10,9 +18,9 @@ def sha(number: int) -> str:
     return f"{number:064x}"
 
 
-def kept(number: int, *, run: int = 1, games: int = 32, full_rows: int = 500) -> Kept:
+def shard_added(number: int, *, run: int = 1, games: int = 32, full_rows: int = 500) -> ShardAdded:
     """The `number`-th shard of a run, from 0."""
-    return Kept(
+    return ShardAdded(
         sha256=sha(1000 * run + number),
         bytes=1,
         run_id=f"{run:032x}",
@@ -26,8 +34,8 @@ def kept(number: int, *, run: int = 1, games: int = 32, full_rows: int = 500) ->
     )
 
 
-def trained(number: int, *, seen_rows: int = 0, at_s: float = 0.0) -> Trained:
-    return Trained(
+def training_finished(number: int, *, seen_rows: int = 0, at_s: float = 0.0) -> TrainingFinished:
+    return TrainingFinished(
         sha256=sha(number),
         state_sha256=None,
         parent=sha(number - 1) if number > 1 else None,
@@ -44,10 +52,10 @@ def trained(number: int, *, seen_rows: int = 0, at_s: float = 0.0) -> Trained:
     )
 
 
-def matched(
+def match_played(
     number: int, opponent: str, blocks: list[int], *, first: int = 0, rotations: int = 2
-) -> Matched:
-    return Matched(
+) -> MatchPlayed:
+    return MatchPlayed(
         candidate=sha(number),
         opponent=opponent,
         first_opening=first,
@@ -64,11 +72,11 @@ def matched(
     )
 
 
-def worked(stage: str, core_seconds: float, at_s: float = 0.0) -> Worked:
-    return Worked(stage=stage, core_seconds=core_seconds, at_s=at_s)  # pyright: ignore[reportArgumentType]
+def cpu_time_used(stage: str, core_seconds: float, at_s: float = 0.0) -> CpuTimeUsed:
+    return CpuTimeUsed(stage=stage, core_seconds=core_seconds, at_s=at_s)  # pyright: ignore[reportArgumentType]
 
 
-def progress(*events: Event, settings: Settings = SETTINGS) -> Progress:
-    found = progress_of([Founded(settings, "0"), *events])
+def make_progress(*events: Event, settings: Settings = SETTINGS) -> Progress:
+    found = replay_events([RunCreated(settings, "0"), *events])
     assert found is not None
     return found

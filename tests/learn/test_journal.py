@@ -7,25 +7,30 @@ from pathlib import Path
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from learn_support import SETTINGS, kept, trained, worked
+from learn_support import SETTINGS, cpu_time_used, shard_added, training_finished
 from power_loss import PowerLoss
 
-from ringrift.learn.events import Event, Founded
-from ringrift.learn.journal import Journal, JournalError, line_of, read_events
+from ringrift.learn.events import Event, RunCreated
+from ringrift.learn.journal import Journal, JournalError, encode_event, read_events
 
-EVENTS: list[Event] = [Founded(SETTINGS, "0"), kept(0), trained(1), worked("selfplay", 1.5)]
-CONTENT = b"".join(map(line_of, EVENTS))
+EVENTS: list[Event] = [
+    RunCreated(SETTINGS, "0"),
+    shard_added(0),
+    training_finished(1),
+    cpu_time_used("selfplay", 1.5),
+]
+CONTENT = b"".join(map(encode_event, EVENTS))
 
 
 @given(st.integers(0, len(CONTENT)))
 def test_a_cut_anywhere_leaves_the_whole_lines_before_it(length: int) -> None:
     events, whole = read_events(CONTENT[:length], "journal")
     assert events == EVENTS[: len(events)]
-    assert whole == len(b"".join(map(line_of, events)))
+    assert whole == len(b"".join(map(encode_event, events)))
     assert CONTENT[:length].count(b"\n") == len(events)
 
 
-@given(st.integers(0, len(CONTENT) - len(line_of(EVENTS[-1])) - 1), st.integers(1, 255))
+@given(st.integers(0, len(CONTENT) - len(encode_event(EVENTS[-1])) - 1), st.integers(1, 255))
 def test_a_changed_byte_before_the_last_line_is_damage(at: int, change: int) -> None:
     content = bytearray(CONTENT)
     content[at] ^= change
@@ -44,13 +49,13 @@ def test_a_journal_goes_on_where_it_was(tmp_path: Path) -> None:
         journal.append(event)
     journal.close()
     with (tmp_path / "run" / "journal").open("ab") as file:
-        file.write(line_of(EVENTS[2])[:-3])
+        file.write(encode_event(EVENTS[2])[:-3])
     journal = Journal(tmp_path / "run" / "journal", time.sleep)
     assert journal.events == EVENTS[:2]
     journal.append(EVENTS[3])
     journal.close()
     assert (tmp_path / "run" / "journal").read_bytes() == b"".join(
-        map(line_of, [*EVENTS[:2], EVENTS[3]])
+        map(encode_event, [*EVENTS[:2], EVENTS[3]])
     )
 
 
@@ -58,8 +63,8 @@ def test_what_was_appended_outlasts_a_loss_of_power(tmp_path: Path, power: Power
     journal = Journal(tmp_path / "runs" / "one" / "journal", time.sleep)
     for number, event in enumerate(EVENTS, start=1):
         journal.append(event)
-        left = power.left() / "runs" / "one" / "journal"
-        assert left.read_bytes() == b"".join(map(line_of, EVENTS[:number]))
+        left = power.copy_durable_state() / "runs" / "one" / "journal"
+        assert left.read_bytes() == b"".join(map(encode_event, EVENTS[:number]))
     journal.close()
 
 

@@ -3,19 +3,19 @@
 from cluster_support import Ledger, sha, training
 from learn_support import SETTINGS
 
-from ringrift.learn.events import Event, Fitting, Founded, Unfit
-from ringrift.learn.journal_sync import untold
-from ringrift.learn.progress import progress_of
+from ringrift.learn.events import Event, RunCreated, TrainingFailed, TrainingStarted
+from ringrift.learn.journal_sync import missing_events
+from ringrift.learn.progress import replay_events
 from ringrift.node.state.commands import FailWork
 
 
 def test_a_fit_that_failed_is_told_though_the_next_one_is_queued() -> None:
-    ledger, journal = Ledger.founded(), list[Event]([Founded(SETTINGS, "0.1.0")])
+    ledger, journal = Ledger.bootstrap(), list[Event]([RunCreated(SETTINGS, "0.1.0")])
 
     def told() -> list[Event]:
-        progress = progress_of(journal)
+        progress = replay_events(journal)
         assert progress is not None
-        events = untold(ledger.state, progress, 0.0)
+        events = missing_events(ledger.state, progress, 0.0)
         journal.extend(events)
         return events
 
@@ -23,8 +23,8 @@ def test_a_fit_that_failed_is_told_though_the_next_one_is_queued() -> None:
     ledger.claim()
     ledger.register(1)
     first = ledger.add(training((sha(1),), games=10), priority=100, attempts=1)
-    assert told()[-1] == Fitting(10, 0.0)
+    assert told()[-1] == TrainingStarted(10, 0.0)
     ledger.do(FailWork(first, ledger.claim().claim, "no memory"))
     ledger.add(training((sha(1),), games=20))
-    assert told() == [Unfit("training failed: no memory", 0.0)]
-    assert told() == [Fitting(20, 0.0)]
+    assert told() == [TrainingFailed("training failed: no memory", 0.0)]
+    assert told() == [TrainingStarted(20, 0.0)]

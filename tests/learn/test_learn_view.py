@@ -1,16 +1,23 @@
 """The view says what holds, and unknown where nothing is known."""
 
-from learn_support import kept, matched, progress, sha, trained, worked
+from learn_support import (
+    cpu_time_used,
+    make_progress,
+    match_played,
+    sha,
+    shard_added,
+    training_finished,
+)
 
 from ringrift.learn import view
-from ringrift.learn.events import Ruled, Settings, Unplayed
-from ringrift.learn.view import Doing
+from ringrift.learn.events import MatchFailed, PromotionDecided, Settings
+from ringrift.learn.view import JobActivity
 from ringrift.wire.job import Progress as Advance
 
 
 def test_a_young_run_shows_unknown_rather_than_numbers() -> None:
-    doing = {0: Doing("selfplay", "the untrained network", 1)}
-    text = "\n".join(view.page(progress(), doing, 3, None))
+    doing = {0: JobActivity("selfplay", "the untrained network", 1)}
+    text = "\n".join(view.render_page(make_progress(), doing, 3, None))
     assert "core time  unknown" in text
     assert "champion   none yet" in text
     assert "starting" in text
@@ -18,30 +25,36 @@ def test_a_young_run_shows_unknown_rather_than_numbers() -> None:
 
 def test_a_warm_start_names_who_plays_and_says_so_beside_results() -> None:
     settings = Settings(config="hex8_2p", seed=7, warm_start="heuristic-3")
-    text = "\n".join(view.page(progress(kept(0), settings=settings), {}, 3, None))
+    text = "\n".join(
+        view.render_page(make_progress(shard_added(0), settings=settings), {}, 3, None)
+    )
     assert "generator  heuristic-3" in text
     assert "500 of 20,000 new rows" in text
-    run = progress(trained(1), matched(1, "random-1", [2] * 20), settings=settings)
-    (line,) = view.news(run, matched(1, "random-1", [2] * 20))
+    run = make_progress(
+        training_finished(1), match_played(1, "random-1", [2] * 20), settings=settings
+    )
+    (line,) = view.format_event(run, match_played(1, "random-1", [2] * 20))
     assert line.endswith("(began with games of heuristic-3)")
 
 
 def test_the_page_fits_a_terminal_and_names_everybody() -> None:
-    run = progress(
-        *(kept(n) for n in range(3)),
-        trained(1, seen_rows=1500, at_s=61),
-        matched(1, "random-1", [2] * 20),
-        matched(1, "heuristic-2", [0, 1] * 10),
-        Ruled(sha(1), "promoted", None, (), 70.0),
-        trained(2, at_s=130),
-        matched(2, sha(1), [1, 2] * 10),
-        worked("selfplay", 100, 140),
-        worked("evaluation", 20, 140),
+    run = make_progress(
+        *(shard_added(n) for n in range(3)),
+        training_finished(1, seen_rows=1500, at_s=61),
+        match_played(1, "random-1", [2] * 20),
+        match_played(1, "heuristic-2", [0, 1] * 10),
+        PromotionDecided(sha(1), "promoted", None, (), 70.0),
+        training_finished(2, at_s=130),
+        match_played(2, sha(1), [1, 2] * 10),
+        cpu_time_used("selfplay", 100, 140),
+        cpu_time_used("evaluation", 20, 140),
     )
     doing = {
-        0: Doing("evaluation", "x", 1, Advance(3, 40, "games", 1.5, {"evaluations_per_s": 5e3}))
+        0: JobActivity(
+            "evaluation", "x", 1, Advance(3, 40, "games", 1.5, {"evaluations_per_s": 5e3})
+        )
     }
-    lines = view.page(run, doing, 140, 3600)
+    lines = view.render_page(run, doing, 140, 3600)
     assert max(map(len, lines)) <= 100
     text = "\n".join(lines)
     assert "0:02:20 of 1:00:00" in text
@@ -52,25 +65,31 @@ def test_the_page_fits_a_terminal_and_names_everybody() -> None:
 
 
 def test_news_tells_results_and_decisions_with_their_reasons() -> None:
-    run = progress(trained(1), matched(1, "random-1", [2] * 19 + [1]))
-    (line,) = view.news(run, matched(1, "random-1", [2] * 19 + [1]))
+    run = make_progress(training_finished(1), match_played(1, "random-1", [2] * 19 + [1]))
+    (line,) = view.format_event(run, match_played(1, "random-1", [2] * 19 + [1]))
     assert "network 1 against random-1: 97.5%" in line
-    (line,) = view.news(run, Ruled(sha(1), "rejected", None, (), 9, "better than random: 40 %"))
+    (line,) = view.format_event(
+        run, PromotionDecided(sha(1), "rejected", None, (), 9, "better than random: 40 %")
+    )
     assert "network 1 rejected (better than random: 40 %)" in line
-    (line,) = view.news(run, Unplayed(sha(1), "random-1", "no even openings were found", 0.0))
+    (line,) = view.format_event(
+        run, MatchFailed(sha(1), "random-1", "no even openings were found", 0.0)
+    )
     assert "network 1 could not be played against random-1: no even openings" in line
-    assert view.news(run, kept(0)) == []
+    assert view.format_event(run, shard_added(0)) == []
 
 
 def test_velocity_needs_two_rated_champions_and_no_line_is_too_long() -> None:
-    run = progress(trained(1, at_s=600), matched(1, "heuristic-2", [0, 1] * 10))
-    run.take(Ruled(sha(1), "promoted", None, (), 610.0))
-    assert "unknown: it takes two rated champions" in "\n".join(view.page(run, {}, 620, None))
+    run = make_progress(training_finished(1, at_s=600), match_played(1, "heuristic-2", [0, 1] * 10))
+    run.apply(PromotionDecided(sha(1), "promoted", None, (), 610.0))
+    assert "unknown: it takes two rated champions" in "\n".join(
+        view.render_page(run, {}, 620, None)
+    )
     for number in range(2, 40):
-        run.take(trained(number, at_s=600.0 * number))
-        run.take(matched(number, "heuristic-2", [1, 2] * 10))
-        run.take(Ruled(sha(number), "promoted", None, (), 600.0 * number))
-    lines = view.page(run, {}, 24_000, None)
+        run.apply(training_finished(number, at_s=600.0 * number))
+        run.apply(match_played(number, "heuristic-2", [1, 2] * 10))
+        run.apply(PromotionDecided(sha(number), "promoted", None, (), 600.0 * number))
+    lines = view.render_page(run, {}, 24_000, None)
     assert max(map(len, lines)) <= 100
     assert any("Elo/h" in line for line in lines)
     assert any("after … → 33" in line for line in lines)

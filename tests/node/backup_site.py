@@ -12,10 +12,10 @@ from typing import TypeVar
 from unittest.mock import patch
 
 import trio
-from cluster_support import CONFIG, INCARNATION, Ledger, shard, trained, training
+from cluster_support import CLUSTER_ID, CONFIG, Ledger, shard, training, training_outcome
 from msgspec.structs import replace
 
-from ringrift.cli.main import parser
+from ringrift.cli.main import build_parser
 from ringrift.node.data.backup.fallback import BackupFallback
 from ringrift.node.data.backup.location import open_destination
 from ringrift.node.data.backup.repository import Repository, file_name
@@ -23,19 +23,19 @@ from ringrift.node.data.backup.snapshots import SnapshotId
 from ringrift.node.data.backup.writer import BackupWriter, Progress
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.runtime.directory import NodePaths
-from ringrift.node.runtime.loops import LoopRecord, Pulse
+from ringrift.node.runtime.loops import LoopRecord, LoopReporter
 from ringrift.node.runtime.settings import BackupSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import NEWEST
 from ringrift.node.state.results import Done, Refused
 from ringrift.node.state.state import ClusterState
-from ringrift.node.worker.workspace import nothing_else
+from ringrift.node.worker.workspace import fetch_without_peers
 from ringrift.wire.backup import BackupRequest
 from tests.node.virtual_clock import VirtualClock
 
 T = TypeVar("T")
 FILE_BYTES = 1_000
-_parser = cache(parser)
+_parser = cache(build_parser)
 
 
 async def inline(function: Callable[[], T]) -> T:
@@ -94,8 +94,8 @@ class Site:
         self.nas.mkdir()
         self.settings = BackupSettings(**{"to": str(self.nas), **settings})
         self.environment = environment or {}
-        self.ledger, self.clock = Ledger.founded(NEWEST), ManualClock()
-        self.node, self.cluster, self.files = "n", INCARNATION, 0
+        self.ledger, self.clock = Ledger.bootstrap(NEWEST), ManualClock()
+        self.node, self.cluster, self.files = "n", CLUSTER_ID, 0
         self.unreachable: set[str] = set()
         self.restart()
 
@@ -122,7 +122,7 @@ class Site:
         self.fallback = BackupFallback(
             **shared,
             node=self.node,
-            fetch_from_peers=nothing_else,
+            fetch_from_peers=fetch_without_peers,
             unreachable=lambda: self.unreachable,
             disk_is_full=lambda: False,
             propose=self.propose,
@@ -142,7 +142,7 @@ class Site:
         self.files += 1
         data, source = str(self.files).encode().ljust(size), self.paths.data / "output"
         source.write_bytes(data)
-        path = self.blobs.take(source, hashlib.sha256(data).hexdigest(), size)
+        path = self.blobs.add(source, hashlib.sha256(data).hexdigest(), size)
         source.unlink()
         return path.name
 
@@ -158,7 +158,7 @@ class Site:
     def promote(self) -> str:
         """Train a model with optimizer state and make it champion."""
         item = self.ledger.add(training((self.play(),)))
-        outcome = replace(trained(self.add_file()), state=self.add_file())
+        outcome = replace(training_outcome(self.add_file()), state=self.add_file())
         claim = self.ledger.claim(node=self.node).claim
         self.ledger.do(c.CompleteWork(item=item, claim=claim, outcome=outcome))
         promotion = c.SetChampion(config=CONFIG, model=outcome.model, reason="test", by=self.node)
@@ -172,5 +172,5 @@ class Site:
 
     def recover(self) -> LoopRecord:
         record = LoopRecord()
-        trio.run(self.fallback.recover_lost_files, Pulse(record, self.clock, lambda: None))
+        trio.run(self.fallback.recover_lost_files, LoopReporter(record, self.clock, lambda: None))
         return record

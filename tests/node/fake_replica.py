@@ -2,19 +2,19 @@
 
 from collections.abc import Iterable, Iterator
 
-from cluster_support import INCARNATION
+from cluster_support import CLUSTER_ID
 
-from ringrift.node.raft.replica import RecentEntries, Replica, Window
+from ringrift.node.raft.replica import EntryCursor, EntryWindow, Replica
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.raft import Entry
 
 
-class Source(Replica):
+class FakeReplica(Replica):
     """Has applied the first so many of some entries; `forget` leaves the window without them."""
 
     def __init__(self, entries: Iterable[Entry], upto: int = 0, leader: str | None = "a") -> None:
         self.entries = list(entries)
-        self.window = Window(0)
+        self.window = EntryWindow(0)
         self.leader = leader
         self.ahead = 0
         self._state = ClusterState()
@@ -25,8 +25,8 @@ class Source(Replica):
         for entry in self.entries[self._state.index : upto]:
             self.window.add(self._state.apply(entry))
 
-    def forget(self) -> None:
-        self.window.restart(self._state.index)
+    def compact(self) -> None:
+        self.window.reset(self._state.index)
 
     def campaign(self, term: int, leader: str | None) -> None:
         self._term, self.leader = term, leader
@@ -51,8 +51,8 @@ class Source(Replica):
     def leader_id(self) -> str | None:
         return self.leader
 
-    def feed(self, after_index: int) -> RecentEntries:
-        return RecentEntries(self.window, after_index)
+    def feed(self, after_index: int) -> EntryCursor:
+        return EntryCursor(self.window, after_index)
 
     def snapshot(self) -> Iterator[bytes]:
-        return self._state.snapshot(INCARNATION)
+        return self._state.snapshot(CLUSTER_ID)

@@ -9,8 +9,8 @@ from typing import TypeVar
 
 import pytest
 import trio
-from cluster_support import joins, shard
-from single_voter import alone
+from cluster_support import join_command, shard
+from single_voter import open_single_voter
 from trio.testing import MockClock
 
 from ringrift.node.data.history import History, Recorder
@@ -18,8 +18,8 @@ from ringrift.node.leader import ControllerDriver
 from ringrift.node.lifecycle.member import Membership, MembershipError
 from ringrift.node.raft.proposer import Proposer
 from ringrift.node.raft.voter import Voter
-from ringrift.node.runtime.circuits import Circuits
-from ringrift.node.runtime.loops import LoopRecord, Pulse, Wakeup
+from ringrift.node.runtime.circuits import CircuitBreakers
+from ringrift.node.runtime.loops import LoopRecord, LoopReporter, Wakeup
 from ringrift.node.runtime.reporting import EventBus
 from ringrift.node.sim.disk import MemoryDisk
 from ringrift.node.state.commands import (
@@ -32,7 +32,7 @@ from ringrift.node.state.commands import (
     SetConfigMode,
     SetNodeMode,
 )
-from ringrift.node.state.formats import ONE_CIRCUIT
+from ringrift.node.state.formats import SINGLE_CIRCUIT_RESET
 from ringrift.node.state.members import Reach
 from ringrift.wire.events import AnyEvent, LoopFailed
 from ringrift.wire.views import EventView
@@ -50,17 +50,17 @@ class Site:
         self.replica = replica
         self.propose = Proposer(replica, VirtualClock(), "n", 1).propose
         self.record = LoopRecord()
-        self.pulse = Pulse(self.record, VirtualClock(), lambda: None)
+        self.pulse = LoopReporter(self.record, VirtualClock(), lambda: None)
 
 
 @asynccontextmanager
 async def site(disk: MemoryDisk | None = None) -> AsyncIterator[Site]:
-    replica = await alone(
+    replica = await open_single_voter(
         disk or MemoryDisk(random.Random(1)),
         VirtualClock(),
         in_line,
         node_id="n",
-        incarnation="0" * 32,
+        cluster_id="0" * 32,
     )
     async with trio.open_nursery() as nursery:
         await nursery.start(replica.run)
@@ -69,7 +69,7 @@ async def site(disk: MemoryDisk | None = None) -> AsyncIterator[Site]:
 
 
 def joining(here: Site, boot: int, restarts: list[str]) -> Membership:
-    join = joins("n", boot)
+    join = join_command("n", boot)
     ask = partial(restarts.append, "restart")
     return Membership(
         join,
@@ -92,21 +92,21 @@ async def test_a_drain_with_a_deadline_hands_in_when_it_has_passed(
         member = joining(here, 1, [])
         nursery.start_soon(member.run, here.pulse)
         await trio.sleep(2)
-        assert not member.hands_in
+        assert not member.must_stop_jobs
         drain = SetNodeMode(node="n", mode="draining", deadline_s=30, by="n")
         await here.propose(drain)
         await trio.sleep(29)
-        assert not member.is_active and not member.hands_in
+        assert not member.is_active and not member.must_stop_jobs
         await trio.sleep(3)
-        assert member.hands_in
+        assert member.must_stop_jobs
         await here.propose(SetNodeMode(node="n", mode="active", by="n"))
         await trio.sleep(2)
-        assert member.is_active and not member.hands_in
+        assert member.is_active and not member.must_stop_jobs
         await here.propose(drain)
         await trio.sleep(2)
-        assert not member.hands_in
+        assert not member.must_stop_jobs
         await here.propose(SetNodeMode(node="n", mode="draining", by="n"))
-        assert member.hands_in
+        assert member.must_stop_jobs
         nursery.cancel_scope.cancel()
 
 
@@ -122,14 +122,14 @@ async def test_a_member_is_active_once_joined_and_until_it_drains(
         await here.propose(SetNodeMode(node="n", mode="draining", by="n"))
         await trio.sleep(2)
         assert not member.is_active
-        assert here.record.figures["mode"] == "drained"
+        assert here.record.metrics["mode"] == "drained"
         nursery.cancel_scope.cancel()
 
 
 async def test_only_a_restart_asked_in_this_life_ends_it(autojump_clock: MockClock) -> None:
     restarts: list[str] = []
     async with site() as here, trio.open_nursery() as nursery:
-        await here.propose(joins("n"))
+        await here.propose(join_command("n"))
         await here.propose(RestartNode(node="n", by="n"))
         nursery.start_soon(joining(here, 2, restarts).run, here.pulse)
         await trio.sleep(3)
@@ -146,10 +146,10 @@ async def test_circuits_are_reset_all_or_one_and_all_where_a_reset_was_missed(
     resets: list[str] = []
     one = ResetCircuits(node="n", circuit="training", by="n")
     async with site() as here, trio.open_nursery() as nursery:
-        await here.propose(joins("n", supports=ONE_CIRCUIT))
-        await here.propose(RaiseFormat(format=ONE_CIRCUIT, by="n"))
+        await here.propose(join_command("n", supports=SINGLE_CIRCUIT_RESET))
+        await here.propose(RaiseFormat(format=SINGLE_CIRCUIT_RESET, by="n"))
         member = joining(here, 1, resets)
-        member.join = joins("n", supports=ONE_CIRCUIT)
+        member.join = join_command("n", supports=SINGLE_CIRCUIT_RESET)
         nursery.start_soon(member.run, here.pulse)
         await trio.sleep(3)
         for asked in ([one], [ResetCircuits(node="n", by="n")], [one, one]):
@@ -162,7 +162,7 @@ async def test_circuits_are_reset_all_or_one_and_all_where_a_reset_was_missed(
 
 async def test_a_copy_of_an_earlier_life_is_turned_away(autojump_clock: MockClock) -> None:
     async with site() as here:
-        await here.propose(joins("n", 5))
+        await here.propose(join_command("n", 5))
         with pytest.raises(MembershipError, match="life"):
             await joining(here, 4, []).run(here.pulse)
 
@@ -184,20 +184,27 @@ async def test_a_controller_is_asked_on_change_and_never_while_another_leads(
 
     async with site() as here, trio.open_nursery() as nursery:
         driver = ControllerDriver(
-            "x", decide, here.propose, lambda: leads[0], wakeup, VirtualClock(), Circuits(), 60.0
+            "x",
+            decide,
+            here.propose,
+            lambda: leads[0],
+            wakeup,
+            VirtualClock(),
+            CircuitBreakers(),
+            60.0,
         )
         nursery.start_soon(driver.run, here.pulse)
         await trio.sleep(1)
         assert here.replica.state.configs.is_active("hex8_2p")
-        figures = here.record.figures
+        figures = here.record.metrics
         assert (figures["commands"], figures["refused"]) == (1, 1)
         assert "nobody" in str(figures["last"])
         assert len(asked) == 1
-        wakeup.ring()
+        wakeup.notify()
         await trio.sleep(1)
         assert len(asked) == 2
         leads[0] = False
-        wakeup.ring()
+        wakeup.notify()
         await trio.sleep(100)
         assert len(asked) == 2
         assert here.record.reason == "another node leads"
@@ -215,22 +222,22 @@ async def test_a_controller_that_is_refused_again_and_again_rests_and_says_so(
         return wanted
 
     async with site() as here, trio.open_nursery() as nursery:
-        clock, circuits = VirtualClock(), Circuits()
+        clock, circuits = VirtualClock(), CircuitBreakers()
         driver = ControllerDriver(
             "x", decide, here.propose, lambda: True, Wakeup(), clock, circuits, 0.1
         )
         nursery.start_soon(driver.run, here.pulse)
         await trio.sleep(0.5)
-        assert here.record.well
+        assert here.record.healthy
         await trio.sleep(600)
-        assert not here.record.well
+        assert not here.record.healthy
         assert "refused again and again: SetNodeMode: Node nobody is no" in here.record.reason
         assert len(asked) < 25 and asked[-1] - asked[-2] >= 60
         (circuit,) = circuits.views(clock.now())
         assert (circuit.name, circuit.state) == ("controller x", "open")
         wanted.clear()
         await trio.sleep(70)
-        assert here.record.well and len(asked) > 60
+        assert here.record.healthy and len(asked) > 60
         nursery.cancel_scope.cancel()
 
 

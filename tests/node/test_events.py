@@ -5,7 +5,16 @@ import typing
 
 import msgspec
 import pytest
-from cluster_support import CONFIG, Ledger, joins, life, sha, shard, training, wander
+from cluster_support import (
+    CONFIG,
+    Ledger,
+    apply_random_commands,
+    join_command,
+    make_boot,
+    sha,
+    shard,
+    training,
+)
 
 from ringrift.node.data.history import event_name
 from ringrift.node.state import commands as c
@@ -23,12 +32,12 @@ OF_A_NODE = {
 
 
 def test_every_command_can_be_decided_and_what_comes_of_it_is_told() -> None:
-    busy, rare = Ledger.founded(), Ledger()
-    wander(busy, random.Random(1), 4_000)
-    rare.enter(0, 0, c.OpenSession(owner="n", boot=1))
-    rare.enter(0, 0, c.NoOp())
+    busy, rare = Ledger.bootstrap(), Ledger()
+    apply_random_commands(busy, random.Random(1), 4_000)
+    rare.submit(0, 0, c.OpenSession(owner="n", boot=1))
+    rare.submit(0, 0, c.NoOp())
     for node in ("n", "m"):
-        rare.do(msgspec.structs.replace(joins(node), life=life(supports=NEWEST)))
+        rare.do(msgspec.structs.replace(join_command(node), life=make_boot(supports=NEWEST)))
     for voters in (("n",), ("n", "m")):
         named = c.encode_command(c.ChangeVoters())
         rare.entries.append(Entry(rare.state.index + 1, 1, 1_000, 0, 0, named, voters))
@@ -57,7 +66,7 @@ def test_every_command_can_be_decided_and_what_comes_of_it_is_told() -> None:
     for command in (c.DropGames, c.UndropGames):
         rare.do(command(config=CONFIG, selection="run 3", shards=(sha(3),), by="n"))
     rare.do(c.ScheduleRetirement(config=CONFIG, through=1))
-    ephemeral = msgspec.structs.replace(life(supports=NEWEST), ephemeral=True)
+    ephemeral = msgspec.structs.replace(make_boot(supports=NEWEST), ephemeral=True)
     for by in ("spot", "member-expiry"):
         rare.do(c.JoinMember(node="spot", name="spot", life=ephemeral))
         rare.do(c.LeaveCluster(node="spot", boot=1, by=by))

@@ -21,12 +21,12 @@ import httpx
 import psutil
 import pytest
 import trio
-from single_voter import alone
+from single_voter import open_single_voter
 
 from ringrift.client import Client, ClientError, RefusedError
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.runtime.clock import SystemClock
-from ringrift.node.runtime.directory import NodePaths, kept_profile
+from ringrift.node.runtime.directory import NodePaths, read_profile_name
 from ringrift.node.runtime.disk import RealDisk
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.actions import ActionReply, ActionRequest, RestartNode, SetNodeMode
@@ -187,7 +187,7 @@ def test_a_bare_node_works_drains_and_stops_leaving_nothing_behind(site: Site) -
         assert node.wait(DEADLINE_S) == 0
         assert all(is_gone(child.pid) for child in children)
         assert list((site.data / "work").iterdir()) == []
-    assert kept_profile(NodePaths(site.data)) == str(site.profile)
+    assert read_profile_name(NodePaths(site.data)) == str(site.profile)
 
 
 def recovered(data: Path) -> ClusterState:
@@ -198,12 +198,12 @@ def recovered(data: Path) -> ClusterState:
             return function()
 
         identity = json.loads((data / "identity.json").read_text())
-        replica = await alone(
+        replica = await open_single_voter(
             RealDisk(data / "log"),
             SystemClock(),
             in_line,
             node_id=identity["node_id"],
-            incarnation=identity["incarnation"],
+            cluster_id=identity["incarnation"],
         )
         return replica.state
 
@@ -236,7 +236,7 @@ def test_a_killed_node_comes_back_and_neither_loses_nor_repeats_a_game(site: Sit
     blobs = BlobStore(site.data / "blobs")
     assert all(blobs.verify(shard.sha256) for shard in facts)
     numbers = {(f.run_id, f.first_game + n) for f in facts for n in range(f.games)}
-    assert len(numbers) == sum(f.games for f in facts) == state.shards.of("hex8_2p").games
+    assert len(numbers) == sum(f.games for f in facts) == state.shards.totals_for("hex8_2p").games
     assert len(numbers) >= games(after)
 
 

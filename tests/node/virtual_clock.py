@@ -13,5 +13,5 @@ class VirtualClock:
     async def sleep(self, seconds: float) -> None:
         await trio.sleep(seconds)
 
-    def at_most(self, seconds: float) -> trio.CancelScope:
+    def move_on_after(self, seconds: float) -> trio.CancelScope:
         return trio.move_on_after(max(0.0, seconds))

@@ -7,7 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from ringrift.engine.terminal.textfile import as_typed, json_lines, open_text, typed_lines
+from ringrift.engine.terminal.textfile import (
+    json_lines,
+    normalize_input,
+    open_text,
+    read_input_lines,
+)
 
 SAVED = '{"a": "ü"}\n{"b": 2}\n'
 RECORDS = [{"a": "ü"}, {"b": 2}]
@@ -57,8 +62,8 @@ def test_letters_of_another_encoding_harm_only_what_has_them(tmp_path: Path) -> 
 
 
 def test_what_other_keyboards_and_word_processors_write_is_plain() -> None:
-    assert as_typed("\ufeffplace ３，４ −1 “a”") == 'place 3,4 -1 "a"'
-    assert list(typed_lines(io.BufferedReader(io.BytesIO("b\r\n1".encode("utf-16"))))) == [  # type: ignore[arg-type]
+    assert normalize_input("\ufeffplace ３，４ −1 “a”") == 'place 3,4 -1 "a"'
+    assert list(read_input_lines(io.BufferedReader(io.BytesIO("b\r\n1".encode("utf-16"))))) == [  # type: ignore[arg-type]
         "b\n",
         "1",
     ]

@@ -5,7 +5,14 @@ import json
 from pathlib import Path
 
 import pytest
-from play_support import DATA, fresh, people, recorded, rows_equal, settle
+from play_support import (
+    DATA,
+    advance_to_human,
+    load_recorded_games,
+    new_session,
+    replay_with_humans,
+    rows_equal,
+)
 
 from ringrift.cli.engine import app as engine_app
 from ringrift.cli.engine import play
@@ -28,91 +35,91 @@ def differences(path: Path) -> int:
 @pytest.mark.parametrize("config", ["square8_2p", "square19_3p", "hex8_4p", "hexagonal_2p"])
 def test_a_finished_game_there_and_back(config: str, tmp_path: Path) -> None:
     path = tmp_path / "game.jsonl"
-    session = fresh(config, *["random"] * int(config[-2]), seed=4)
-    settle(session)
-    assert " won by " in session.verdict
-    assert session.command(f"s {path}") == [f"saved to {path}"]
+    session = new_session(config, *["random"] * int(config[-2]), seed=4)
+    advance_to_human(session)
+    assert " won by " in session.result_text
+    assert session.run_command(f"s {path}") == [f"saved to {path}"]
     assert differences(path) == 0
     again = loaded(path)
     assert again.played == session.played
-    assert (again.verdict, again.saved) == (session.verdict, True)
+    assert (again.result_text, again.is_saved) == (session.result_text, True)
     assert rows_equal(again.game, session.game)
 
 
 def test_an_unfinished_game_goes_on_as_it_would_have(tmp_path: Path) -> None:
     path = tmp_path / "game.jsonl"
-    session = fresh("square8_2p", "human", "heuristic", seed=9, swap=True)
+    session = new_session("square8_2p", "human", "heuristic", seed=9, swap=True)
     for line in ("3,4 2", "3,4 3,6", "0,0 1", "0,0 0,1"):
-        settle(session)
-        session.command(line)
-    session.command(f"s {path}")
+        advance_to_human(session)
+        session.run_command(line)
+    session.run_command(f"s {path}")
     assert differences(path) == 0
     again = loaded(path)
     assert rows_equal(again.game, session.game)
-    settle(again)
-    settle(session)
+    advance_to_human(again)
+    advance_to_human(session)
     assert again.played == session.played
 
 
 def test_a_resignation_is_kept(tmp_path: Path) -> None:
     path = tmp_path / "game.jsonl"
-    session = fresh("hex8_2p", "human", "human")
-    session.command("0,0 1")
-    assert session.command("r") == ["Seat 1 (human) resigned"]
-    assert (session.waiting, session.legal) == ("over", [])
-    session.command(f"s {path}")
+    session = new_session("hex8_2p", "human", "human")
+    session.run_command("0,0 1")
+    assert session.run_command("r") == ["Seat 1 (human) resigned"]
+    assert (session.waiting_for, session.legal) == ("over", [])
+    session.run_command(f"s {path}")
     assert json.loads(path.read_text())["resigned"] == 1
     assert differences(path) == 0
-    assert session.command("u") == ["the resignation is taken back"]
-    assert session.waiting == "person"
+    assert session.run_command("u") == ["the resignation is taken back"]
+    assert session.waiting_for == "person"
 
 
 def test_the_pie_rule_changes_places() -> None:
-    session = fresh("hex8_2p", "human", "random", swap=True)
+    session = new_session("hex8_2p", "human", "random", swap=True)
     for line in ("0,0 1", "0,0 2,0"):
-        settle(session)
-        session.command(line)
-    while session.waiting == "forced":
+        advance_to_human(session)
+        session.run_command(line)
+    while session.waiting_for == "forced":
         session.step()
     session.game.play("swap_sides")
     session.game.undo()
-    session.take(["swap_sides"])
+    session.play_or_narrow(["swap_sides"])
     assert session.players == ("random", "human")
 
 
 def test_a_corpus_verified_by_the_engine_can_be_played_on() -> None:
-    game = recorded()[0]
-    assert people(game, game["n_steps"]).verdict.startswith("Seat")
+    game = load_recorded_games()[0]
+    assert replay_with_humans(game, game["n_steps"]).result_text.startswith("Seat")
 
 
 def test_a_foreign_file_is_not_written_over(tmp_path: Path) -> None:
-    session, mine, theirs = fresh("hex8_2p", "human", "human"), tmp_path / "a", tmp_path / "b"
+    session, mine, theirs = new_session("hex8_2p", "human", "human"), tmp_path / "a", tmp_path / "b"
     theirs.write_text("a diary")
-    session.command("0,0 1")
-    assert "is there already" in session.command(f"s {theirs}")[0]
+    session.run_command("0,0 1")
+    assert "is there already" in session.run_command(f"s {theirs}")[0]
     assert theirs.read_text() == "a diary"
     for _ in range(2):
-        assert session.command(f"s {mine}") == [f"saved to {mine}"]
-    assert "not saved" in session.command(f"s {tmp_path}/none/x")[0]
-    assert "not saved" in session.command("s ~nobody-of-that-name/x")[0]
-    assert "not saved" in session.command("s a\0b")[0]
-    assert session.command("s") == ["s needs the name of a file"]
+        assert session.run_command(f"s {mine}") == [f"saved to {mine}"]
+    assert "not saved" in session.run_command(f"s {tmp_path}/none/x")[0]
+    assert "not saved" in session.run_command("s ~nobody-of-that-name/x")[0]
+    assert "not saved" in session.run_command("s a\0b")[0]
+    assert session.run_command("s") == ["s needs the name of a file"]
     assert sorted(each.name for each in tmp_path.iterdir()) == ["a", "b"]
 
 
 def test_leaving_offers_to_save(tmp_path: Path) -> None:
-    session = fresh("hex8_2p", "human", "human")
-    session.command("0,0 1")
-    assert "Save first?" in session.command("q")[0]
-    assert "not saved" in session.command(f"{tmp_path}/none/x")[0]
+    session = new_session("hex8_2p", "human", "human")
+    session.run_command("0,0 1")
+    assert "Save first?" in session.run_command("q")[0]
+    assert "not saved" in session.run_command(f"{tmp_path}/none/x")[0]
     assert not session.left
-    session.command("q")
-    assert session.command(f"{tmp_path}/x") == [f"saved to {tmp_path}/x"]
+    session.run_command("q")
+    assert session.run_command(f"{tmp_path}/x") == [f"saved to {tmp_path}/x"]
     assert session.left
 
 
 def hostile() -> dict[str, bytes]:
-    game = min(recorded(), key=lambda game: game["n_steps"])
+    game = min(load_recorded_games(), key=lambda game: game["n_steps"])
     line = json.dumps(game)
     return {
         "empty": b"",
@@ -178,9 +185,9 @@ def test_the_engine_verifies_and_play_prints_moves(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     path = tmp_path / "game.jsonl"
-    session = fresh("square8_2p", "random", "random")
-    settle(session)
-    session.command(f"s {path}")
+    session = new_session("square8_2p", "random", "random")
+    advance_to_human(session)
+    session.run_command(f"s {path}")
     with pytest.raises(SystemExit) as stopped:
         engine_app(["verify", str(path)])
     assert stopped.value.code == 0

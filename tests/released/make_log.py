@@ -6,18 +6,18 @@ import typing
 from pathlib import Path
 
 from cluster_support import (
+    CLUSTER_ID,
     CONFIG,
-    INCARNATION,
     SELFPLAY,
     Ledger,
-    joins,
-    life,
+    apply_random_commands,
+    join_command,
+    make_boot,
     match,
     sha,
     shard,
-    trained,
     training,
-    wander,
+    training_outcome,
 )
 from msgspec import UNSET
 from msgspec.structs import replace
@@ -25,7 +25,7 @@ from scenarios import dropped_games, reusable_tokens_and_departures, rollback
 from transcript import Transcript
 
 from ringrift.node.raft.ready import HardState, Ready
-from ringrift.node.raft.storage import Storage, found_empty
+from ringrift.node.raft.storage import Storage, bootstrap_empty_storage
 from ringrift.node.runtime.disk import RealDisk
 from ringrift.node.state import commands as c
 from ringrift.node.state import formats
@@ -41,7 +41,7 @@ SNAPSHOT, ENTRIES = 1_000, 1_400
 
 def history() -> list[Entry]:
     """Every command there is, with and without effect, and a network that becomes champion."""
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     voters = Entry(4, 1, 900, 0, 0, c.encode_command(c.ChangeVoters()), ("m", "n", "o"))
     ledger.entries.append(voters)
     ledger.state.apply(voters)
@@ -50,11 +50,11 @@ def history() -> list[Entry]:
     ledger.record(model, "heuristic-1", 2, 8, 10)
     verdict = Verdict(decision="promoted", against=None, checks=(), reason="better than random")
     ledger.do(c.Promote(config=CONFIG, model=model, verdict=verdict))
-    ledger.enter(0, 0, c.NoOp())
+    ledger.submit(0, 0, c.NoOp())
     ledger.do(c.TransferLeadership(term=1, to="m", by="n"))
     ledger.do(c.RaiseFormat(format=1, by="n"))
     ledger.do(c.RaiseFormat(format=2, by="n"))
-    wander(ledger, random.Random(0), ENTRIES - len(ledger.entries))
+    apply_random_commands(ledger, random.Random(0), ENTRIES - len(ledger.entries))
     made = {type(c.decode_command(entry.command)) for entry in ledger.entries}
     assert made == {it for it in typing.get_args(c.Command) if it.__name__ not in formats.SINCE}
     return [replace(entry, term=1 if entry.index <= SNAPSHOT else 2) for entry in ledger.entries]
@@ -62,8 +62,8 @@ def history() -> list[Entry]:
 
 def upgraded(agreed: int) -> Ledger:
     """A voter alone, with a state of that format."""
-    ledger = Ledger.founded()
-    ledger.do(joins("n", supports=agreed))
+    ledger = Ledger.bootstrap()
+    ledger.do(join_command("n", supports=agreed))
     voters = Entry(ledger.state.index + 1, 1, 900, 0, 0, c.encode_command(c.ChangeVoters()), ("n",))
     ledger.entries.append(voters)
     ledger.state.apply(voters)
@@ -89,7 +89,7 @@ def pieces() -> list[Entry]:
 def files() -> list[Entry]:
     """What format 3 brought: who has which files and signs, old games, a champion by hand."""
     ledger = upgraded(3)
-    said = replace(life(supports=3), signs=True, ephemeral=True)
+    said = replace(make_boot(supports=3), signs=True, ephemeral=True)
     ledger.do(c.JoinMember(node="m", name="m", life=said))
     former, model = ledger.publish(5, state=sha(105)), ledger.publish(6, state=sha(106))
     for number in range(2, 6):
@@ -154,7 +154,7 @@ def measures() -> list[Entry]:
     assert isinstance(ledger.register(4, item, claimed.claim), ShardKept)
     for model, architecture in ((5, "4 × 48"), (6, UNSET)):
         item, claimed = ledger.add(training((sha(2),)), priority=99), ledger.claim()
-        outcome = replace(trained(sha(model)), architecture=architecture)
+        outcome = replace(training_outcome(sha(model)), architecture=architecture)
         done = c.CompleteWork(item=item, claim=claimed.claim, outcome=outcome)
         assert isinstance(ledger.do(done), Done)
     return ledger.entries
@@ -168,7 +168,7 @@ def architectures() -> list[Entry]:
     for model, preset in ((5, "v2"), (6, UNSET)):
         work = replace(training((sha(2),)), preset=preset)
         item, claimed = ledger.add(work), ledger.claim()
-        done = c.CompleteWork(item=item, claim=claimed.claim, outcome=trained(sha(model)))
+        done = c.CompleteWork(item=item, claim=claimed.claim, outcome=training_outcome(sha(model)))
         assert isinstance(ledger.do(done), Done)
     ledger.add(replace(training((sha(3),)), preset="v3"))
     return ledger.entries
@@ -178,7 +178,7 @@ def ends() -> list[Entry]:
     """What format 8 brought: how the life before ended."""
     ledger = upgraded(8)
     for boot, after in ((1, UNSET), (2, "killed by SIGKILL")):
-        said = replace(life(boot, supports=8), after=after)
+        said = replace(make_boot(boot, supports=8), after=after)
         ledger.do(c.JoinMember(node="m", name="m", life=said))
     return ledger.entries
 
@@ -215,8 +215,8 @@ def result_codes() -> list[Entry]:
 
 def write_entries(directory: Path, entries: list[Entry]) -> None:
     disk = RealDisk(directory)
-    found_empty(disk, INCARNATION, "n")
-    storage, _ = Storage.recover(disk, INCARNATION, "n")
+    bootstrap_empty_storage(disk, CLUSTER_ID, "n")
+    storage, _ = Storage.recover(disk, CLUSTER_ID, "n")
     storage.write(Ready(1, hard_state=HardState(1, "n"), entries=tuple(entries)))
     storage.sync()
     storage.seal()
@@ -229,16 +229,16 @@ def write_entries(directory: Path, entries: list[Entry]) -> None:
 def main(directory: Path) -> None:
     entries = history()
     disk = RealDisk(directory)
-    found_empty(disk, INCARNATION, "n")
-    storage, _ = Storage.recover(disk, INCARNATION, "n", segment_bytes=64_000)
+    bootstrap_empty_storage(disk, CLUSTER_ID, "n")
+    storage, _ = Storage.recover(disk, CLUSTER_ID, "n", segment_bytes=64_000)
     state = ClusterState()
     for entry in entries[:SNAPSHOT]:
         state.apply(entry)
     storage.write(Ready(1, hard_state=HardState(1, "m"), entries=tuple(entries[:SNAPSHOT])))
     storage.sync()
-    chunks = list(state.snapshot(INCARNATION))
+    chunks = list(state.snapshot(CLUSTER_ID))
     for number, chunk in enumerate(chunks):
-        storage.store(SNAPSHOT, number, chunk, final=number == len(chunks) - 1)
+        storage.store_chunk(SNAPSHOT, number, chunk, final=number == len(chunks) - 1)
     storage.write(Ready(2, entries=tuple(replace(entry, term=1) for entry in entries[SNAPSHOT:])))
     storage.sync()
     cut = Ready(3, HardState(2, "n"), truncate_after=SNAPSHOT, entries=tuple(entries[SNAPSHOT:]))

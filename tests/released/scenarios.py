@@ -10,12 +10,12 @@ from cluster_support import (
     CONFIG,
     SELFPLAY,
     SELFPLAY_DONE,
-    able,
+    make_abilities,
     match,
     sha,
     shard,
-    trained,
     training,
+    training_outcome,
 )
 from msgspec.structs import replace
 from transcript import Scenario, Transcript, render
@@ -89,10 +89,10 @@ def sessions(log: Transcript) -> None:
     log.do(c.ExpireSession(session=session, last_index=1))
     log.twice(c.ExpireSession(session=session, last_index=session))
     command = c.EvictWork(items=(UNKNOWN_ITEM,))
-    log.enter(session, 1, command)
+    log.submit(session, 1, command)
     with log.limit("WINDOW", len(log.state.sessions.rows[1].kept)):
         log.do(command)
-        log.enter(1, 1, command)
+        log.submit(1, 1, command)
 
 
 @since(1)
@@ -184,7 +184,7 @@ def queueing(log: Transcript) -> None:
     log.do(add_work(replace(SELFPLAY, weights=A)))
     log.do(add_work(needs=Needs(gpu=True, memory_bytes=7), target="n"))
     item = log.state.index
-    with log.limit("MAX_LIVE_ITEMS", 1), log.limit("MANY_LIVE_ITEMS", 1):
+    with log.limit("MAX_LIVE_ITEMS", 1), log.limit("MAX_LIVE_ITEMS_V3", 1):
         log.do(add_work())
     with log.limit("MAX_PENDING", {"selfplay": 1}):
         log.do(add_work())
@@ -215,14 +215,14 @@ def claims(log: Transcript) -> None:
     complete = c.CompleteWork(item=item, claim=log.claim().claim, outcome=SELFPLAY_DONE)
     log.do(replace(complete, item=UNKNOWN_ITEM))
     log.do(replace(complete, claim=1))
-    log.do(replace(complete, outcome=trained(A)))
+    log.do(replace(complete, outcome=training_outcome(A)))
     log.twice(complete)
 
 
 @since(1)
 def claim_rejections(log: Transcript) -> None:
     publish(log, A)
-    log.join("m", abilities=able(kinds=("selfplay",)))
+    log.join("m", abilities=make_abilities(kinds=("selfplay",)))
     item = log.add()
     log.do(c.FailWork(item=item, claim=log.claim().claim, reason="R"))
     log.do(c.SetConfigMode(config=OTHER_CONFIG, mode="paused", by="n"))
@@ -261,7 +261,9 @@ def training_jobs(log: Transcript) -> None:
     log.do(add_work(training((sha(1),), parent=B)))
     log.twice(add_work(replace(training((sha(1),), parent=A), rollback="R")))
     claimed = log.claim()
-    complete = c.CompleteWork(item=claimed.items[0], claim=claimed.claim, outcome=trained(A))
+    complete = c.CompleteWork(
+        item=claimed.items[0], claim=claimed.claim, outcome=training_outcome(A)
+    )
     with log.limit("MAX_MODELS", 1):
         log.do(complete)
     log.do(complete)

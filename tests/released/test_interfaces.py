@@ -8,7 +8,7 @@ from pathlib import Path
 import httpx
 from msgspec import inspect
 
-from ringrift.cli.main import parser
+from ringrift.cli.main import build_parser
 from ringrift.node.runtime.settings import SECTIONS
 from ringrift.wire.views import ModelsView, SentinelView, StatusView
 from tests.node.test_node_process import DEADLINE_S, Site
@@ -51,7 +51,7 @@ def test_python_names_accept_their_released_arguments():
 
 
 def test_commands_accept_their_released_flags():
-    root, lines, current = parser(), released("cli "), set()
+    root, lines, current = build_parser(), released("cli "), set()
     for command in (line for line in lines if " --" not in line):
         app = root
         for word in command.split():

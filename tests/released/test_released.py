@@ -10,25 +10,25 @@ from typing import TypeVar
 
 import pytest
 import trio
-from cluster_support import CONFIG, INCARNATION, life, sha
+from cluster_support import CLUSTER_ID, CONFIG, make_boot, sha
 from msgspec import UNSET, UnsetType, defstruct
-from single_voter import alone
+from single_voter import open_single_voter
 
 from ringrift.engine.config import Config
 from ringrift.learn.journal import Journal
-from ringrift.learn.journal_sync import untold
-from ringrift.learn.migrate import take_over
-from ringrift.learn.start import founded, wished
-from ringrift.node.api.settings import settings_view
+from ringrift.learn.journal_sync import missing_events
+from ringrift.learn.migrate import migrate_legacy_run
+from ringrift.learn.start import build_run_settings, create_or_resume_run
+from ringrift.node.api.settings import build_settings_view
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.data.history import History
 from ringrift.node.lifecycle.backup import load
-from ringrift.node.lifecycle.recovery import survey
-from ringrift.node.raft.autopilot import next_format
+from ringrift.node.lifecycle.recovery import inspect_log
+from ringrift.node.raft.autopilot import plan_format_upgrade
 from ringrift.node.raft.log import Log
 from ringrift.node.raft.proposer import Proposer
-from ringrift.node.raft.ready import HardState, Origin
-from ringrift.node.raft.storage import Recovered, Storage
+from ringrift.node.raft.ready import HardState, SnapshotMetadata
+from ringrift.node.raft.storage import RecoveredState, Storage
 from ringrift.node.runtime.clock import SystemClock
 from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.runtime.disk import RealDisk
@@ -40,7 +40,7 @@ from ringrift.node.state.models import Imported
 from ringrift.node.state.results import Done
 from ringrift.node.state.snapshot import Loader
 from ringrift.node.state.state import ClusterState
-from ringrift.node.state.table import row_bytes
+from ringrift.node.state.table import encode_row
 from ringrift.node.state.work import Needs
 from ringrift.train.data.shards import read_shard
 from ringrift.train.network.weights import load_weights
@@ -52,14 +52,14 @@ BOARD = Config.parse(CONFIG)
 T = TypeVar("T")
 
 
-def opened(name: str, tmp_path: Path) -> Recovered:
+def opened(name: str, tmp_path: Path) -> RecoveredState:
     shutil.copytree(HERE / name, tmp_path / name)
-    return Storage.recover(RealDisk(tmp_path / name), INCARNATION, "n")[1]
+    return Storage.recover(RealDisk(tmp_path / name), CLUSTER_ID, "n")[1]
 
 
 def test_every_command_does_what_it_did(tmp_path: Path) -> None:
     shutil.copytree(HERE / "log", tmp_path / "log")
-    log = Log.recover(RealDisk(tmp_path / "log"), bytes.fromhex(INCARNATION), sealed=0)
+    log = Log.recover(RealDisk(tmp_path / "log"), bytes.fromhex(CLUSTER_ID), sealed=0)
     state = ClusterState()
     for entry in log.entries(0):
         assert encode_command(decode_command(entry.command)) == entry.command
@@ -76,7 +76,7 @@ def test_format_2_means_what_it_meant(tmp_path: Path) -> None:
         assert encode_command(decode_command(entry.command)) == entry.command
         found.state.apply(entry)
     state = found.state
-    assert state.charter.agreed.format == 2
+    assert state.charter.current.format == 2
     assert state.models.rows[sha(6)].matches[sha(5)].histogram == (8, 18, 14)
     assert [*state.shards.rows] == [sha(2)]
     assert state.digest() == "6ea177c716210f66b9a60e8e188f17c8d2cdc7fe39297ffcbb2505734385202b"
@@ -89,12 +89,17 @@ def test_format_3_means_what_it_meant(tmp_path: Path) -> None:
         found.state.apply(entry)
     state = found.state
     assert state.shards.by_age(CONFIG) == [sha(3), sha(4), sha(5)]
-    assert state.shards.of(CONFIG).games == 5 * 32  # two of the shards are old
+    assert state.shards.totals_for(CONFIG).games == 5 * 32  # two of the shards are old
     held = {file.sha256: file.holders for file in state.needed_files()}
     both = dict.fromkeys((sha(6), sha(106)), ("m", "n"))
     mine = dict.fromkeys((sha(5), sha(8), sha(9), sha(108), sha(109)), ("n",))
     assert held == both | mine | {sha(3): ("m",), sha(4): ()}
-    assert [model.sha256 for model in state.models.of(CONFIG)] == [sha(5), sha(6), sha(8), sha(9)]
+    assert [model.sha256 for model in state.models.for_config(CONFIG)] == [
+        sha(5),
+        sha(6),
+        sha(8),
+        sha(9),
+    ]
     assert state.configs.rows[CONFIG].champion == sha(6)
     assert state.settings.value("pipeline.batch_size") == "128"
     assert [item.left for item in state.work.pending()] == [sha(200)]
@@ -107,8 +112,8 @@ def test_format_4_means_what_it_meant(tmp_path: Path) -> None:
         assert encode_command(decode_command(entry.command)) == entry.command
         found.state.apply(entry)
     state, source = found.state, "gpu-3"
-    assert state.shards.of(CONFIG).games == 2 * 32
-    models = state.models.of(CONFIG)
+    assert state.shards.totals_for(CONFIG).games == 2 * 32
+    models = state.models.for_config(CONFIG)
     assert [(model.sha256, model.training is None) for model in models] == [
         (sha(5), True), (sha(6), True), (sha(7), False),
     ]  # fmt: skip
@@ -141,7 +146,7 @@ def test_format_6_means_what_it_meant(tmp_path: Path) -> None:
     assert {sha256: row.facts.quality for sha256, row in shards.items()} == {
         sha(2): ShardQuality(32.0, 0.75, 11), sha(3): ShardQuality(None, None, 0), sha(4): UNSET,
     }  # fmt: skip
-    trained = [model.training for model in found.state.models.of(CONFIG)]
+    trained = [model.training for model in found.state.models.for_config(CONFIG)]
     assert [fit.architecture for fit in trained if fit is not None] == ["4 × 48", UNSET]
     assert found.state.configs.rows[CONFIG].teacher == "heuristic-3"
     digest = "077e5341d82b1b554ee64d9ecd71537d049b3ad3d79b41b734677d5f9312e303"
@@ -194,7 +199,10 @@ def test_format_10_log_replays_to_the_same_state(tmp_path: Path) -> None:
         state.apply(entry)
     state.check()
     assert [shard.imported_from for shard in state.shards.dropped(CONFIG)] == ["S"]
-    assert [model.sha256[0] for model in state.models.of(CONFIG) if model.rolled_back] == ["a", "c"]
+    assert [model.sha256[0] for model in state.models.for_config(CONFIG) if model.rolled_back] == [
+        "a",
+        "c",
+    ]
     assert [row.id for row in state.members.rows.values() if row.left] == ["o"]
     assert [token.uses for token in state.tokens.rows.values()] == [2]
     assert state.digest() == "8609d12c2294b35d81d8b21e2a3d45d3b667a056ef8b8bb5460657b4a29ec1b4"
@@ -207,14 +215,14 @@ def test_format_11_log_keeps_earlier_text_and_setting_history(tmp_path: Path) ->
         state.apply(entry)
     state.check()
     assert {type(line.result) for line in state.audit.rows.values()} == {str, Message}
-    views = {view.name: view for view in settings_view(state, Settings(profile="")).settings}
+    views = {view.name: view for view in build_settings_view(state, Settings(profile="")).settings}
     assert [change.value for change in views["pipeline.batch_size"].history] == ["16", "32"]
     assert state.digest() == "482897de059748520c5dcd29e28c4913179c6e2e0441be3571d4051eae2555ad"
 
 
 def test_a_voters_directory_opens_with_snapshot_and_tail(tmp_path: Path) -> None:
     found = opened("log", tmp_path)
-    assert found.hard_state == HardState(2, "n") and found.origin == Origin(
+    assert found.hard_state == HardState(2, "n") and found.origin == SnapshotMetadata(
         1000, 1, ("m", "n", "o")
     )
     for entry in found.entries:
@@ -233,9 +241,9 @@ def test_a_saved_snapshot_holds_what_it_held() -> None:
         "shards": 25, "configs": 1, "work": 46, "audit": 37, "retired": 0,
         "settings": 0,
     }  # fmt: skip
-    assert state.shards.of(CONFIG).games == 483
+    assert state.shards.totals_for(CONFIG).games == 483
     assert sum(len(model.matches) for model in state.models.rows.values()) == 5
-    assert state.charter.agreed.timing == "lan"
+    assert state.charter.current.timing == "lan"
 
 
 def test_rows_that_gain_a_field_are_encoded_as_before() -> None:
@@ -246,22 +254,22 @@ def test_rows_that_gain_a_field_are_encoded_as_before() -> None:
                 type(row).__name__, added, bases=(type(row),), frozen=True, kw_only=True
             )
             fields = {field: getattr(row, field) for field in row.__struct_fields__}
-            assert row_bytes(key, grown(**fields)) == row_bytes(key, row), name
+            assert encode_row(key, grown(**fields)) == encode_row(key, row), name
             whole = {name: () if value is UNSET else value for name, value in fields.items()}
-            assert row_bytes(key, grown(**whole, added=7)) != row_bytes(key, row), name
+            assert encode_row(key, grown(**whole, added=7)) != encode_row(key, row), name
 
 
 def test_a_laptops_directory_holds_its_games_networks_matches_and_settings(tmp_path: Path) -> None:
     paths = NodePaths(shutil.copytree(HERE / "laptop", tmp_path / "laptop"))
-    state, blobs = survey(paths).state, BlobStore(paths.blobs)
+    state, blobs = inspect_log(paths).state, BlobStore(paths.blobs)
     config = state.configs.rows[CONFIG]
     assert (config.mode, config.generation) == ("paused", 3)
     assert config.champion is not None and config.champion.startswith("f85424ad")
-    assert [len(model.matches) for model in state.models.of(CONFIG)] == [2, 0, 0]
+    assert [len(model.matches) for model in state.models.for_config(CONFIG)] == [2, 0, 0]
     for model in state.models.rows:
         load_weights(blobs.path(model), BOARD, model)
     games = [len(read_shard(blobs.path(shard), shard)[1]) for shard in state.shards.rows]
-    assert sum(games) == state.shards.of(CONFIG).games == 65
+    assert sum(games) == state.shards.totals_for(CONFIG).games == 65
 
     with closing(History(paths.history)) as history:
         assert history.applied_index == 65 and len(history.recent(1_000, None)) == 68
@@ -271,18 +279,18 @@ def test_a_laptops_directory_holds_its_games_networks_matches_and_settings(tmp_p
 def test_a_run_of_learning_goes_on_with_all_it_had(tmp_path: Path) -> None:
     run = shutil.copytree(HERE / "learn", tmp_path / "learn")
     journal = Journal(run / "journal", lambda pause_s: None)
-    progress = founded(journal, wished(CONFIG, seed=0, learning_rate=None))
+    progress = create_or_resume_run(journal, build_run_settings(CONFIG, seed=0, learning_rate=None))
     assert (progress.games, progress.full_rows, round(progress.at_s)) == (105, 1702, 134)
     assert [len(candidate.pairings) for candidate in progress.candidates] == [1, 0, 0]
     assert progress.candidates[0].pairings["random-1"].histogram == (0, 6, 14)
-    take_over(run, progress, pytest.fail, 1_000_000, lambda digits: "1" * digits)
+    migrate_legacy_run(run, progress, pytest.fail, 1_000_000, lambda digits: "1" * digits)
     journal.close()
     paths = NodePaths(run)
-    state, blobs = survey(paths).state, BlobStore(paths.blobs)
-    totals, row = state.shards.of(CONFIG), state.configs.rows[CONFIG]
+    state, blobs = inspect_log(paths).state, BlobStore(paths.blobs)
+    totals, row = state.shards.totals_for(CONFIG), state.configs.rows[CONFIG]
     assert (totals.games, totals.full_rows, row.generation) == (105, 1702, 3)
     assert row.rows_fitted == progress.seen_rows
-    models = state.models.of(CONFIG)
+    models = state.models.for_config(CONFIG)
     assert [len(model.matches) for model in models] == [1, 0, 0]
     assert models[0].matches["random-1"].histogram == (0, 6, 14)
     for model in models:
@@ -290,7 +298,7 @@ def test_a_run_of_learning_goes_on_with_all_it_had(tmp_path: Path) -> None:
         load_weights(run / f"models/{model.sha256}.safetensors", BOARD, model.sha256)
     for sha256, shard in state.shards.rows.items():
         assert len(read_shard(blobs.path(sha256), sha256)[1]) == shard.facts.games
-    assert untold(state, progress, 0.0) == []
+    assert missing_events(state, progress, 0.0) == []
 
 
 def test_a_node_lives_on_in_a_released_directory_and_refuses_one_of_a_later_version() -> None:
@@ -321,13 +329,15 @@ async def raise_format(data: Path) -> None:
     me = json.loads((data / "identity.json").read_text())
     node, incarnation = me["node_id"], me["incarnation"]
     disk = RealDisk(data / "log")
-    voter = await alone(disk, SystemClock(), in_line, node_id=node, incarnation=incarnation)
+    voter = await open_single_voter(
+        disk, SystemClock(), in_line, node_id=node, cluster_id=incarnation
+    )
     async with trio.open_nursery() as nursery:
         await nursery.start(voter.run)
         session = Proposer(voter, SystemClock(), node, me["boot"] + 1)
-        said = life(me["boot"] + 1, supports=formats.NEWEST)
+        said = make_boot(me["boot"] + 1, supports=formats.NEWEST)
         await session.propose(JoinMember(node=node, name=node, life=said))
-        while raised := next_format(voter.state, frozenset()):
+        while raised := plan_format_upgrade(voter.state, frozenset()):
             assert isinstance((await session.propose(raised[0])).result, Done)
         nursery.cancel_scope.cancel()
 
@@ -342,7 +352,7 @@ def test_a_directory_from_before_the_first_release_opens(tmp_path: Path) -> None
     )
     assert found.state.configs.rows[CONFIG].champion == sha(5)
     # Its rows had fewer fields: what is written of them now must be readable as well.
-    again = Loader(INCARNATION)
-    for chunk in found.state.snapshot(INCARNATION):
+    again = Loader(CLUSTER_ID)
+    for chunk in found.state.snapshot(CLUSTER_ID):
         again.feed(chunk)
-    assert ClusterState.restored(again).digest() == found.state.digest()
+    assert ClusterState.from_snapshot(again).digest() == found.state.digest()

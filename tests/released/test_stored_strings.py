@@ -14,7 +14,7 @@ from scenarios import FIRST_FORMAT, transcript_path
 from transcript import RestoringTranscript, Transcript, render, run
 
 from ringrift.node.state import commands, formats, legacy_messages, messages
-from ringrift.node.state.table import row_bytes
+from ringrift.node.state.table import encode_row
 
 STATE_PACKAGE = Path(formats.__file__).parent
 
@@ -121,7 +121,7 @@ def trace_scenarios() -> tuple[str, set[tuple[str, int]]]:
             stored.update(strings_in(msgspec.to_builtins(applied.result)))
             for table in self.state.tables().values():
                 for key, row in table.items():
-                    stored.update(strings_in(msgspec.msgpack.decode(row_bytes(key, row))))
+                    stored.update(strings_in(msgspec.msgpack.decode(encode_row(key, row))))
             return applied
 
     def trace(frame, event, argument):

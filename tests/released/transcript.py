@@ -7,7 +7,7 @@ from contextlib import ExitStack, contextmanager
 from unittest.mock import patch
 
 import msgspec
-from cluster_support import CONFIG, INCARNATION, Ledger, life
+from cluster_support import CLUSTER_ID, CONFIG, Ledger, make_boot
 from msgspec.structs import replace
 
 from ringrift.node.state import commands as c
@@ -34,13 +34,13 @@ class Transcript(Ledger):
         self.format = state_format
         self.lines: list[str] = []
         self._errors: dict[int, str | None] = {}
-        self.enter(0, 0, c.OpenSession(owner="n", boot=1))
+        self.submit(0, 0, c.OpenSession(owner="n", boot=1))
         self.join("n")
         self.do(c.SetConfigMode(config=CONFIG, mode="active", by="n"))
         self.do(c.RaiseFormat(format=state_format, by="n"))
 
     def join(self, node: str, key: str | None = None, **boot_fields: object) -> Result:
-        boot = replace(life(supports=self.format), **boot_fields)
+        boot = replace(make_boot(supports=self.format), **boot_fields)
         return self.do(c.JoinMember(node=node, name=node, life=boot, key=key))
 
     def twice(self, command: c.Command) -> None:
@@ -68,9 +68,9 @@ class Transcript(Ledger):
     def _apply(
         self, session: int, seq: int, command: c.Command, voters: tuple[str, ...] | None = None
     ) -> Applied:
-        formats.require(command, self.state.charter.agreed.format)
+        formats.require(command, self.state.charter.current.format)
         index = self.state.index + 1
-        at_ms = 1000 + self.later_ms + index
+        at_ms = 1000 + self.clock_offset_ms + index
         entry = Entry(index, 1, at_ms, session, seq, c.encode_command(command), voters)
         self.entries.append(entry)
         applied = self.state.apply(entry)
@@ -91,10 +91,10 @@ class RestoringTranscript(Transcript):
     def _apply(self, *arguments) -> Applied:
         applied = super()._apply(*arguments)
         self.state.check()
-        loader = Loader(INCARNATION)
-        for chunk in self.state.snapshot(INCARNATION):
+        loader = Loader(CLUSTER_ID)
+        for chunk in self.state.snapshot(CLUSTER_ID):
             loader.feed(chunk)
-        self.state = ClusterState.restored(loader)
+        self.state = ClusterState.from_snapshot(loader)
         return applied
 
 

@@ -5,11 +5,11 @@ from contextlib import contextmanager
 from copy import deepcopy
 
 import pytest
-from cluster_support import CONFIG, joins
+from cluster_support import CONFIG, join_command
 
-from ringrift.node.raft.ready import Origin
+from ringrift.node.raft.ready import SnapshotMetadata
 from ringrift.node.sim.checkers.history import Rule, Violation
-from ringrift.node.sim.checkers.monitor import Observer
+from ringrift.node.sim.checkers.monitor import InvariantMonitor
 from ringrift.node.state import commands as c
 from ringrift.node.state.results import Applied, Done, Result
 from ringrift.node.state.state import ClusterState
@@ -31,7 +31,7 @@ class Clock:
 
 
 @contextmanager
-def caught(rule: Rule, node: str | None = None) -> Iterator[None]:
+def expect_violation(rule: Rule, node: str | None = None) -> Iterator[None]:
     """Expect exactly this rule to be found broken (on that node)."""
     with pytest.raises(Violation) as found:
         yield
@@ -39,7 +39,7 @@ def caught(rule: Rule, node: str | None = None) -> Iterator[None]:
     assert node is None or found.value.node == node, found.value
 
 
-def forged(
+def make_applied(
     index: int,
     *,
     command: c.Command | None = None,
@@ -62,52 +62,52 @@ class Cluster:
 
     def __init__(self) -> None:
         self.clock = Clock()
-        self.watch = Observer(self.clock, VOTERS)
-        self.truth = ClusterState()
+        self.monitor = InvariantMonitor(self.clock, VOTERS)
+        self.state = ClusterState()
         self.history: list[Applied] = []
         self.term = 1
         for node in VOTERS:
-            self.watch.started(node, Origin(voters=VOTERS), ())
+            self.monitor.on_start(node, SnapshotMetadata(voters=VOTERS), ())
 
     @staticmethod
-    def founded() -> "Cluster":
+    def bootstrap() -> "Cluster":
         """Session 1 open, node "n" a member in life 1, hex8_2p active: entries 1 to 3."""
         cluster = Cluster()
-        cluster.enter(c.OpenSession(owner="n", boot=1), 0, 0)
-        cluster.enter(joins("n"), 1, 1)
-        cluster.enter(c.SetConfigMode(config=CONFIG, mode="active", by="n"), 1, 2)
+        cluster.apply(c.OpenSession(owner="n", boot=1), 0, 0)
+        cluster.apply(join_command("n"), 1, 1)
+        cluster.apply(c.SetConfigMode(config=CONFIG, mode="active", by="n"), 1, 2)
         return cluster
 
     @property
     def log(self) -> tuple[Entry, ...]:
         return tuple(applied.entry for applied in self.history)
 
-    def decide(
+    def commit(
         self, command: c.Command, session: int, seq: int, voters: Voters | None = None
     ) -> Applied:
         """One more entry of the truth, seen by nobody yet."""
         data = c.encode_command(command)
-        entry = Entry(self.truth.index + 1, self.term, 1000, session, seq, data, voters)
-        self.history.append(self.truth.apply(entry))
+        entry = Entry(self.state.index + 1, self.term, 1000, session, seq, data, voters)
+        self.history.append(self.state.apply(entry))
         return self.history[-1]
 
-    def truth_now(self) -> ClusterState:
+    def copy_state(self) -> ClusterState:
         """A copy of the truth that goes on no more."""
-        return deepcopy(self.truth)
+        return deepcopy(self.state)
 
-    def enter(self, command: c.Command, session: int, seq: int) -> Applied:
+    def apply(self, command: c.Command, session: int, seq: int) -> Applied:
         """One more entry, applied on "a"."""
-        applied = self.decide(command, session, seq)
-        self.watch.applied("a", applied)
+        applied = self.commit(command, session, seq)
+        self.monitor.on_apply("a", applied)
         return applied
 
-    def blanks(self, count: int) -> None:
+    def apply_noops(self, count: int) -> None:
         """`count` entries without effect, applied on "a"."""
         for _ in range(count):
-            self.enter(c.NoOp(), 0, 0)
+            self.apply(c.NoOp(), 0, 0)
 
     def catch_up(self, *nodes: str) -> None:
         """Let nodes apply all that they have not applied yet."""
         for node in nodes:
-            for applied in self.history[self.watch.history.applied_index(node) :]:
-                self.watch.applied(node, applied)
+            for applied in self.history[self.monitor.history.applied_index(node) :]:
+                self.monitor.on_apply(node, applied)

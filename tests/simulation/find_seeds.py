@@ -15,7 +15,7 @@ from mutants import MUTANTS
 from mutation import Mutant
 
 from ringrift.node.sim.checkers.history import Violation
-from ringrift.node.sim.runner import play_one
+from ringrift.node.sim.runner import run_seed
 
 PAGE = Path(__file__).parents[2] / "docs" / "simulation.md"
 SEEDS = 500
@@ -33,7 +33,7 @@ class Catch(NamedTuple):
 def broken(seed: int, mutant: Mutant | None = None) -> Violation | None:
     """What a seed finds, with a mutant or without."""
     with nullcontext() if mutant is None else mutant.alive():
-        return play_one("core", seed, SIZE).violation
+        return run_seed("core", seed, SIZE).violation
 
 
 def first_catch(mutant: Mutant) -> Catch | None:

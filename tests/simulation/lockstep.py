@@ -11,11 +11,11 @@ from dataclasses import dataclass, field
 import msgspec
 from script_format import applied_words, command_words, read_words, role_words, write_words
 
-from ringrift.node.raft.core import ChangeRefusedError, NotLeadingError, Raft, Start
-from ringrift.node.raft.leader import Incoming, Outgoing
-from ringrift.node.raft.ready import Envelope, HardState, Origin, Ready
+from ringrift.node.raft.core import ChangeRefusedError, InitialState, ProposalDroppedError, Raft
+from ringrift.node.raft.leader import SnapshotReceiver, SnapshotSender
+from ringrift.node.raft.ready import Envelope, HardState, Ready, SnapshotMetadata
 from ringrift.node.raft.timing import Timing
-from ringrift.node.sim.trace import message_words
+from ringrift.node.sim.trace import format_message
 from ringrift.wire.raft import Entry, RaftMessage, SnapshotAck, SnapshotChunk
 
 PARTS = 6
@@ -25,7 +25,7 @@ PARTS = 6
 class Snapshot(msgspec.Struct, frozen=True, array_like=True):
     """What was applied up to its origin."""
 
-    origin: Origin
+    origin: SnapshotMetadata
     state: tuple[str, ...] = ()
 
     def parts(self) -> list[bytes]:
@@ -40,15 +40,15 @@ class Platter:
     """What a crash leaves: the newest snapshot, and the log whose first entry follows `origin`."""
 
     snapshot: Snapshot
-    origin: Origin
+    origin: SnapshotMetadata
     hard_state: HardState = field(default_factory=HardState)
     entries: list[Entry] = field(default_factory=list[Entry])
 
     def write(self, ready: Ready) -> None:
         """Make a `Ready` durable."""
         self.hard_state = ready.hard_state or self.hard_state
-        if ready.restart is not None:
-            self.origin, self.entries = ready.restart, []
+        if ready.reset_to is not None:
+            self.origin, self.entries = ready.reset_to, []
         if ready.truncate_after is not None:
             del self.entries[ready.truncate_after - self.origin.index :]
         self.entries += ready.entries
@@ -82,8 +82,8 @@ class Server:
     syncs: bool = True
     pending: list[Ready] = field(default_factory=list[Ready])
     state: list[str] = field(default_factory=list[str])
-    outgoing: dict[str, Outgoing] = field(default_factory=dict[str, Outgoing])
-    incoming: Incoming = field(default_factory=Incoming)
+    outgoing: dict[str, SnapshotSender] = field(default_factory=dict[str, SnapshotSender])
+    incoming: SnapshotReceiver = field(default_factory=SnapshotReceiver)
     parts: list[bytes] = field(default_factory=list[bytes])
     seen: str = ""
 
@@ -98,7 +98,7 @@ class Letter:
     message: RaftMessage
 
     def __str__(self) -> str:
-        return f"{self.sender} -> {self.to}  {message_words(self.message)}"
+        return f"{self.sender} -> {self.to}  {format_message(self.message)}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -149,14 +149,14 @@ class Lockstep:
         platter.begin_after_snapshot()
         server.state = list(platter.snapshot.state)
         rng = random.Random(f"{self._seed}/{name}/{server.boots}")
-        start = Start(platter.hard_state, platter.origin, tuple(platter.entries), b"")
+        start = InitialState(platter.hard_state, platter.origin, tuple(platter.entries), b"")
         server.raft = Raft(name, self.timing, rng, start, self.now)
         server.seen = role_words(server.raft)
 
     def crash(self, name: str) -> None:
         """Stop a machine; what was not durable is gone, and what waited for it is never sent."""
         server = self.servers[name]
-        server.raft, server.incoming = None, Incoming()
+        server.raft, server.incoming = None, SnapshotReceiver()
         server.pending.clear()
         server.outgoing.clear()
 
@@ -171,7 +171,7 @@ class Lockstep:
         server, raft = self.servers[name], self.up(name)
         try:
             deed(raft)
-        except NotLeadingError:
+        except ProposalDroppedError:
             self._tell(f"{name}  refuses: it may not decide now")
         except ChangeRefusedError as error:
             self._tell(f"{name}  refuses: {error}")
@@ -188,7 +188,7 @@ class Lockstep:
         server, raft = self.servers[name], self.up(name)
         state = tuple(line for line in server.state if int(line.partition(" ")[0]) <= index)
         raft.compact(index)
-        server.platter.snapshot = Snapshot(raft.tail.origin, state)
+        server.platter.snapshot = Snapshot(raft.log.origin, state)
         server.platter.begin_after_snapshot()
 
     # Time.
@@ -204,10 +204,10 @@ class Lockstep:
         self.act(name, lambda raft: raft.tick(self.now))
         server = self.servers[name]
         for peer, outgoing in list(server.outgoing.items()):
-            if outgoing.failed(self.now):
+            if outgoing.has_timed_out(self.now):
                 del server.outgoing[peer]
                 self._tell(f"{name}  gives up its snapshot to {peer}")
-                self.act(name, lambda raft, to=peer: raft.snapshot_ended(to, None, self.now))
+                self.act(name, lambda raft, to=peer: raft.report_snapshot(to, None, self.now))
             else:
                 self._send_parts(server, peer, outgoing)
 
@@ -268,7 +268,7 @@ class Lockstep:
             if server.syncs:
                 self._sync(server, raft)
             self._tell_role(server, raft)
-        if raft.leading is None:
+        if raft.leader_state is None:
             server.outgoing.clear()
 
     def _obey(self, server: Server, raft: Raft, ready: Ready) -> None:
@@ -277,18 +277,18 @@ class Lockstep:
             self._tell(f"{name}  {words}{'' if server.syncs else ' (not durable yet)'}")
         for envelope in ready.send:
             self._post(name, envelope)
-        if ready.writes or ready.send_durable:
+        if ready.has_writes or ready.send_durable:
             server.pending.append(ready)
         if not server.syncs:
             for envelope in ready.send_durable:
-                words = message_words(envelope.message)
+                words = format_message(envelope.message)
                 self._tell(f"{name} .. {envelope.to}  {words} (waits for the disk)")
         self._apply(server, ready.apply)
         for read in ready.reads:
             self._tell(f"{name}  {read_words(read)}")
         for peer in ready.snapshots_to:
             self._begin_transfer(server, peer)
-        for sender, message in ready.transfers:
+        for sender, message in ready.snapshot_messages:
             if isinstance(message, SnapshotAck):
                 self._acknowledged(server, raft, sender, message)
             else:
@@ -299,7 +299,7 @@ class Lockstep:
         for ready in pending:
             server.platter.write(ready)
         if pending:
-            raft.synced(pending[-1].number, self.now)
+            raft.mark_durable(pending[-1].number, self.now)
             self._tell_role(server, raft)
         for ready in pending:
             for envelope in ready.send_durable:
@@ -318,13 +318,13 @@ class Lockstep:
     def _begin_transfer(self, server: Server, peer: str) -> None:
         index = server.platter.snapshot.origin.index
         self._tell(f"{server.name}  sends its snapshot up to {index} to {peer}")
-        server.outgoing[peer] = Outgoing(index, PARTS, self.timing, self.now)
+        server.outgoing[peer] = SnapshotSender(index, PARTS, self.timing, self.now)
         self._send_parts(server, peer, server.outgoing[peer])
 
-    def _send_parts(self, server: Server, peer: str, outgoing: Outgoing) -> None:
+    def _send_parts(self, server: Server, peer: str, outgoing: SnapshotSender) -> None:
         parts = server.platter.snapshot.parts()
         term = self.up(server.name).term
-        for number in outgoing.due(self.now):
+        for number in outgoing.take_due_chunks(self.now):
             final = number == PARTS - 1
             chunk = SnapshotChunk(term, outgoing.index, number, final, parts[number])
             self._post(server.name, Envelope(peer, chunk))
@@ -333,15 +333,15 @@ class Lockstep:
         outgoing = server.outgoing.get(peer)
         if outgoing is None or outgoing.index != ack.index:
             return
-        outgoing.acknowledged(ack.number, self.now)
+        outgoing.handle_ack(ack.number, self.now)
         if outgoing.done:
             del server.outgoing[peer]
-            raft.snapshot_ended(peer, ack.index, self.now)
+            raft.report_snapshot(peer, ack.index, self.now)
         else:
             self._send_parts(server, peer, outgoing)
 
     def _take_part(self, server: Server, raft: Raft, sender: str, chunk: SnapshotChunk) -> None:
-        taken = server.incoming.take(sender, chunk)
+        taken = server.incoming.receive(sender, chunk)
         acknowledge = taken.acknowledge
         if taken.first:
             server.parts.clear()
@@ -349,9 +349,9 @@ class Lockstep:
             server.parts.append(chunk.data)
         if taken.last:
             self._install(server, raft)
-            acknowledge = server.incoming.installed()
+            acknowledge = server.incoming.mark_installed()
         if acknowledge is not None:
-            raft.acknowledge(sender, chunk, acknowledge)
+            raft.acknowledge_chunk(sender, chunk, acknowledge)
 
     def _install(self, server: Server, raft: Raft) -> None:
         snapshot = msgspec.json.decode(b"".join(server.parts), type=Snapshot)

@@ -11,34 +11,41 @@ from typing import Any
 from msgspec import structs
 from mutation import MUTANTS, RARE, mutant
 
-from ringrift.node.pipeline.expiry import ClaimKey, LeaseTable, Since
-from ringrift.node.raft.core import ChangeRefusedError, Draft, NotLeadingError, Raft
-from ringrift.node.raft.leader import Leading, Reads, quorum
+from ringrift.node.pipeline.expiry import ClaimKey, LeaseTable, TimeoutTracker
+from ringrift.node.raft.core import ChangeRefusedError, Proposal, ProposalDroppedError, Raft
+from ringrift.node.raft.leader import LeaderState, ReadIndexQueue, quorum
 from ringrift.node.raft.log import Log
-from ringrift.node.raft.ready import Envelope, HardState, Origin, Outbox, Read, Tail
+from ringrift.node.raft.ready import (
+    Envelope,
+    HardState,
+    MemoryLog,
+    Outbox,
+    ReadState,
+    SnapshotMetadata,
+)
 from ringrift.node.sim.disk import MemoryDisk
 from ringrift.node.state import apply_work, queue, snapshot, state
-from ringrift.node.state.charter import Kept, Session, Sessions
+from ringrift.node.state.charter import CachedResult, Session, Sessions
 from ringrift.node.state.results import Done, Effect, Refused, SessionOpened
-from ringrift.node.state.snapshot import Loader, Picture
+from ringrift.node.state.snapshot import Loader, TableCopies
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.raft import AppendReply, Entry, RaftMessage, RequestVote, Voters
 
 __all__ = ["MUTANTS", "RARE"]
 
-_answered = Leading.answered
+_answered = LeaderState.handle_append_reply
 _append = Raft._append
 _begin = LeaseTable._begin
 _cut = Outbox.truncate
 _decide = Raft._decide
-_decided = Leading.decided
+_decided = LeaderState.quorum_match_index
 _end_claim = apply_work._end_claim
 _fsync = MemoryDisk.fsync
 _on_request_vote = Raft._on_request_vote
 _restore = Raft.restore
-_restored = ClusterState.restored
-_truncate = Tail.truncate
-_vote = Outbox.vote
+_restored = ClusterState.from_snapshot
+_truncate = MemoryLog.truncate
+_vote = Outbox.set_hard_state
 
 
 # Persistence.
@@ -66,11 +73,11 @@ def vote_told_before_sync(out: Outbox, to: str, message: RaftMessage) -> None:
 @mutant("persistence", Outbox, "say_once_written")
 def append_told_before_sync(out: Outbox, to: str, message: RaftMessage) -> None:
     """A follower acknowledges entries before its fsync."""
-    out.say(to, message)
+    out.send(to, message)
 
 
-@mutant("persistence", Leading, "decided")
-def own_entry_counted_before_sync(leading: Leading, durable: int) -> int:
+@mutant("persistence", LeaderState, "decided")
+def own_entry_counted_before_sync(leading: LeaderState, durable: int) -> int:
     """A leader counts its own entries before its fsync."""
     return _decided(leading, leading._tail.last_index)
 
@@ -99,8 +106,8 @@ def directory_not_synced(disk: MemoryDisk) -> None:
 @mutant("log", Raft, "_take_entries")
 def conflict_kept(raft: Raft, entries: Sequence[Entry]) -> bool:
     """Entries that differ from the leader's are kept, and only what lies beyond is appended."""
-    beyond = [entry for entry in entries if entry.index > raft.tail.last_index]
-    if beyond and beyond[0].term >= raft.tail.last_term:
+    beyond = [entry for entry in entries if entry.index > raft.log.last_index]
+    if beyond and beyond[0].term >= raft.log.last_term:
         _append(raft, beyond)
     return bool(beyond)
 
@@ -122,21 +129,21 @@ def older_log_gets_vote(raft: Raft, sender: str, ask: RequestVote, now: float) -
 @mutant("log", Raft, "_decide")
 def older_term_counted(raft: Raft, now: float) -> None:
     """A leader decides entries of older terms by counting (thesis, figure 3.7)."""
-    leading = raft.leading
-    if leading is not None and raft.tail.commit_to(leading.decided(raft.durable_index)):
-        leading.announce_commit()
+    leading = raft.leader_state
+    if leading is not None and raft.log.commit_to(leading.quorum_match_index(raft.durable_index)):
+        leading.broadcast_commit()
     _decide(raft, now)
 
 
-@mutant("log", Leading, "decided")
-def quorum_of_the_living(leading: Leading, durable: int) -> int:
+@mutant("log", LeaderState, "decided")
+def quorum_of_the_living(leading: LeaderState, durable: int) -> int:
     """A majority of those heard of lately decides, not of all configured voters."""
     since = leading.next_heartbeat - leading._timing.heartbeat - leading._timing.election
     matches = sorted(
         (
             p.match
             for v, p in leading.peers.items()
-            if p.heard >= since and v in leading._tail.voters
+            if p.last_contact >= since and v in leading._tail.voters
         ),
         reverse=True,
     )
@@ -144,16 +151,16 @@ def quorum_of_the_living(leading: Leading, durable: int) -> int:
     return living[len(living) // 2]
 
 
-@mutant("log", Leading, "decided")
-def half_is_enough(leading: Leading, durable: int) -> int:
+@mutant("log", LeaderState, "decided")
+def half_is_enough(leading: LeaderState, durable: int) -> int:
     """A leader decides with one voter less than a majority."""
     voters = leading._tail.voters
     matches = [durable if v == leading.node else leading.peers[v].match for v in voters]
     return sorted(matches, reverse=True)[max(0, quorum(voters) - 2)]
 
 
-@mutant("log", Leading, "answered")
-def refusal_counts(leading: Leading, peer: str, reply: AppendReply, now: float) -> None:
+@mutant("log", LeaderState, "answered")
+def refusal_counts(leading: LeaderState, peer: str, reply: AppendReply, now: float) -> None:
     """A refused append counts as if it had been taken."""
     _answered(leading, peer, structs.replace(reply, accepted=True), now)
 
@@ -162,27 +169,27 @@ def refusal_counts(leading: Leading, peer: str, reply: AppendReply, now: float) 
 
 
 @mutant("snapshot", Raft, "restore")
-def snapshot_forgets_voters(raft: Raft, origin: Origin) -> bool:
+def snapshot_forgets_voters(raft: Raft, origin: SnapshotMetadata) -> bool:
     """An installed snapshot leaves the log without its voters."""
     return _restore(raft, replace(origin, voters=()))
 
 
 @mutant("snapshot", Raft, "restore", scenario="snapshot_keeps_tail")
-def snapshot_drops_entries(raft: Raft, origin: Origin) -> bool:
+def snapshot_drops_entries(raft: Raft, origin: SnapshotMetadata) -> bool:
     """An installed snapshot drops entries beyond it that were acknowledged."""
-    if origin.index <= raft.tail.commit:
+    if origin.index <= raft.log.commit:
         return False
-    raft.tail.restart(origin)
-    raft._out.restart(origin)
+    raft.log.reset(origin)
+    raft._out.reset(origin)
     return True
 
 
 @mutant("snapshot", Raft, "restore")
-def snapshot_goes_back(raft: Raft, origin: Origin) -> bool:
+def snapshot_goes_back(raft: Raft, origin: SnapshotMetadata) -> bool:
     """A snapshot that is older than the state takes its place all the same."""
-    raft.tail.commit = min(raft.tail.commit, origin.index - 1)
-    raft.tail.restart(origin)
-    raft._out.restart(origin)
+    raft.log.commit = min(raft.log.commit, origin.index - 1)
+    raft.log.reset(origin)
+    raft._out.reset(origin)
     return True
 
 
@@ -197,9 +204,9 @@ def snapshot_forgets_results(loader: Loader) -> ClusterState:
 
 
 @mutant("snapshot", state, "picture")
-def snapshot_of_moving_tables(tables: Any) -> Picture:
+def snapshot_of_moving_tables(tables: Any) -> TableCopies:
     """A snapshot is encoded from the live tables, while they change."""
-    return dict(snapshot.rows_of(tables))
+    return dict(snapshot.tables_by_name(tables))
 
 
 @mutant("snapshot", MemoryDisk, "fsync")
@@ -212,44 +219,44 @@ def snapshot_not_synced(disk: MemoryDisk, name: str) -> None:
 # Membership.
 
 
-def _change(raft: Raft, voters: Voters, draft: Draft, now: float, *, early: bool) -> int:
-    leading = raft.leading
-    if leading is None or leading.handover is not None:
-        raise NotLeadingError
-    undecided = raft.tail.voters_index > raft.tail.commit
-    if (undecided if early else not leading.settled) or not voters:
+def _change(raft: Raft, voters: Voters, draft: Proposal, now: float, *, early: bool) -> int:
+    leading = raft.leader_state
+    if leading is None or leading.pending_transfer is not None:
+        raise ProposalDroppedError
+    undecided = raft.log.voters_index > raft.log.commit
+    if (undecided if early else not leading.has_committed_in_term) or not voters:
         raise ChangeRefusedError("Not now.")
-    if len(set(voters) ^ set(raft.tail.voters)) != 1:
+    if len(set(voters) ^ set(raft.log.voters)) != 1:
         raise ChangeRefusedError("Exactly one voter is added or removed at a time.")
-    index = raft.tail.last_index + 1
+    index = raft.log.last_index + 1
     _append(raft, [Entry(index, raft.term, *draft, voters=voters)])
-    leading.meet(now)
+    leading.track_new_voters(now)
     leading.replicate()
     return index
 
 
 @mutant("membership", Raft, "change_voters")
-def changes_overlap(raft: Raft, voters: Voters, draft: Draft, now: float) -> int:
+def changes_overlap(raft: Raft, voters: Voters, draft: Proposal, now: float) -> int:
     """Voters are changed while an earlier change is undecided."""
     return _change(raft, voters, draft, now, early=False)
 
 
 @mutant("membership", Raft, "change_voters")
-def change_before_first_entry(raft: Raft, voters: Voters, draft: Draft, now: float) -> int:
+def change_before_first_entry(raft: Raft, voters: Voters, draft: Proposal, now: float) -> int:
     """A new leader changes voters before it has decided an entry of its term."""
     return _change(raft, voters, draft, now, early=True)
 
 
-@mutant("membership", Tail, "truncate")
-def change_not_rolled_back(tail: Tail, after: int) -> None:
+@mutant("membership", MemoryLog, "truncate")
+def change_not_rolled_back(tail: MemoryLog, after: int) -> None:
     """Voters that a truncated entry named go on counting."""
     named = list(tail._named)
     _truncate(tail, after)
     tail._named[:] = named
 
 
-@mutant("membership", Leading, "decided")
-def removed_leader_counts_itself(leading: Leading, durable: int) -> int:
+@mutant("membership", LeaderState, "decided")
+def removed_leader_counts_itself(leading: LeaderState, durable: int) -> int:
     """A leader that is removing itself still counts itself."""
     voters = leading._tail.voters
     matches = [durable if v == leading.node else leading.peers[v].match for v in voters]
@@ -258,8 +265,8 @@ def removed_leader_counts_itself(leading: Leading, durable: int) -> int:
     return sorted(matches, reverse=True)[quorum(voters) - 1]
 
 
-@mutant("membership", Leading, "decided")
-def majority_of_old_voters(leading: Leading, durable: int) -> int:
+@mutant("membership", LeaderState, "decided")
+def majority_of_old_voters(leading: LeaderState, durable: int) -> int:
     """A leader goes on counting by the voters it began with, whoever was added or removed."""
     tail = leading._tail
     first = [voters for index, voters in tail._named if index < leading.first_index]
@@ -275,36 +282,36 @@ def majority_of_old_voters(leading: Leading, durable: int) -> int:
 # Reads.
 
 
-@mutant("reads", Leading, "read")
-def read_without_round(leading: Leading, token: int) -> None:
+@mutant("reads", LeaderState, "read")
+def read_without_round(leading: LeaderState, token: int) -> None:
     """A leader answers a read without asking whether it still leads."""
-    index = leading._tail.commit if leading.settled else None
-    leading._out.read(Read(token, index))
+    index = leading._tail.commit if leading.has_committed_in_term else None
+    leading._out.add_read_state(ReadState(token, index))
 
 
-@mutant("reads", Leading, "read")
-def read_under_lease(leading: Leading, token: int) -> None:
+@mutant("reads", LeaderState, "read")
+def read_under_lease(leading: LeaderState, token: int) -> None:
     """A leader answers reads by itself for as long as it would not step down."""
     now = leading.next_heartbeat - leading._timing.heartbeat
-    settled = leading.settled and leading.hears_majority(now)
-    leading._out.read(Read(token, leading._tail.commit if settled else None))
+    settled = leading.has_committed_in_term and leading.is_quorum_active(now)
+    leading._out.add_read_state(ReadState(token, leading._tail.commit if settled else None))
 
 
-@mutant("reads", Leading, "read")
-def read_before_first_entry(leading: Leading, token: int) -> None:
+@mutant("reads", LeaderState, "read")
+def read_before_first_entry(leading: LeaderState, token: int) -> None:
     """A read is answered before the new leader has decided an entry of its term."""
     reads = leading._reads
-    reads.ask(token)
-    if reads.want_round:
+    reads.add(token)
+    if reads.needs_round:
         leading._round += 1
         for peer, progress in leading.peers.items():
             leading._ping(peer, progress)
-        reads.begin(leading._round, leading._tail.commit)
+        reads.start_round(leading._round, leading._tail.commit)
         leading._settle_reads()
 
 
-@mutant("reads", Reads, "ask", scenario="read_round")
-def read_joins_earlier_round(reads: Reads, token: int) -> None:
+@mutant("reads", ReadIndexQueue, "ask", scenario="read_round")
+def read_joins_earlier_round(reads: ReadIndexQueue, token: int) -> None:
     """A read is proven by a round that began before it was asked for."""
     (reads._flying or reads._waiting).append(token)
 
@@ -318,7 +325,7 @@ def results_not_remembered(sessions: Sessions, session: int, seq: int, *_: objec
 
 
 @mutant("sessions", Sessions, "earlier")
-def expired_session_runs(sessions: Sessions, session: int, seq: int) -> Kept | None:
+def expired_session_runs(sessions: Sessions, session: int, seq: int) -> CachedResult | None:
     """A command of an expired session runs."""
     row = sessions.rows.get(session)
     return next((kept for kept in row.kept if kept.seq == seq), None) if row else None
@@ -370,6 +377,6 @@ def new_leader_expires_at_once(leadership: LeaseTable, term: int) -> None:
     leadership._heard = _Silent()
 
 
-class _Silent(Since[ClaimKey]):
+class _Silent(TimeoutTracker[ClaimKey]):
     def get(self, key: ClaimKey, default: Any = None) -> Any:
         return super().get(key, float("-inf"))

@@ -26,8 +26,8 @@ from collections.abc import Callable, Iterator, Sequence
 from lockstep import Letter, Lockstep, Platter, Snapshot
 from script_format import machine_words
 
-from ringrift.node.raft.core import Draft
-from ringrift.node.raft.ready import HardState, Origin
+from ringrift.node.raft.core import Proposal
+from ringrift.node.raft.ready import HardState, SnapshotMetadata
 from ringrift.node.raft.timing import TIMINGS, Profile, Timing
 from ringrift.wire.raft import NO_SESSION, Entry, Voters
 
@@ -212,31 +212,31 @@ class Script:
     def _read(self, words: Sequence[str]) -> None:
         self._reads += 1
         token = self._reads
-        self._world.act(words[0], lambda raft: raft.read(token))
+        self._world.act(words[0], lambda raft: raft.read_index(token))
 
     def _transfer(self, words: Sequence[str]) -> None:
         name, to = words
-        self._world.act(name, lambda raft: raft.hand_over(to, self._world.now))
+        self._world.act(name, lambda raft: raft.transfer_leadership(to, self._world.now))
 
     def _change(self, name: str, other: str, *, add: bool) -> None:
         world = self._world
-        voters = set(world.up(name).tail.voters)
+        voters = set(world.up(name).log.voters)
         changed = tuple(sorted(voters | {other} if add else voters - {other}))
         world.act(name, lambda raft: raft.change_voters(changed, _draft(""), world.now))
 
     def _compact(self, words: Sequence[str]) -> None:
         name, *index = words
-        through = int(index[0]) if index else self._world.up(name).tail.applied
+        through = int(index[0]) if index else self._world.up(name).log.applied
         self._world.compact(name, through)
 
 
 def _empty(voters: Voters) -> Platter:
-    origin = Origin(voters=voters)
+    origin = SnapshotMetadata(voters=voters)
     return Platter(Snapshot(origin), origin)
 
 
-def _draft(command: str) -> Draft:
-    return Draft(0, NO_SESSION, 0, command.encode())
+def _draft(command: str) -> Proposal:
+    return Proposal(0, NO_SESSION, 0, command.encode())
 
 
 def _options(words: Sequence[str]) -> dict[str, str]:

@@ -3,8 +3,8 @@
 from collections.abc import Iterator, Sequence
 
 from ringrift.node.raft.core import Raft
-from ringrift.node.raft.ready import Read, Ready
-from ringrift.node.sim.trace import entries_words, vote_words
+from ringrift.node.raft.ready import ReadState, Ready
+from ringrift.node.sim.trace import format_entry_range, format_hard_state
 from ringrift.wire.raft import Entry
 
 MOST_TOLD = 4
@@ -21,23 +21,23 @@ def command_words(entry: Entry) -> str:
 def applied_words(entries: Sequence[Entry]) -> str:
     """Entries that are applied: what a few of them say, or how far many reach."""
     if len(entries) > MOST_TOLD:
-        return entries_words(entries).rstrip()
+        return format_entry_range(entries).rstrip()
     return ", ".join(f"{e.index}/{e.term} {command_words(e)}" for e in entries)
 
 
 def write_words(ready: Ready) -> Iterator[str]:
     """What a `Ready` wants on disk, a line for each kind of write."""
     if ready.hard_state is not None:
-        yield f"writes {vote_words(ready.hard_state)}"
-    if ready.restart is not None:
-        yield f"begins its log anew after {ready.restart.index}/{ready.restart.term}"
+        yield f"writes {format_hard_state(ready.hard_state)}"
+    if ready.reset_to is not None:
+        yield f"begins its log anew after {ready.reset_to.index}/{ready.reset_to.term}"
     if ready.truncate_after is not None:
         yield f"cuts its log after {ready.truncate_after}"
     if ready.entries:
-        yield f"writes {entries_words(ready.entries)}".rstrip()
+        yield f"writes {format_entry_range(ready.entries)}".rstrip()
 
 
-def read_words(read: Read) -> str:
+def read_words(read: ReadState) -> str:
     """The answer to a read."""
     return f"read {read.token} {'lost' if read.index is None else f'holds at {read.index}'}"
 
@@ -50,8 +50,10 @@ def role_words(raft: Raft) -> str:
 
 def machine_words(raft: Raft) -> str:
     """All that counts about a machine; its log begins after the entry in brackets."""
-    tail = raft.tail
-    log = " ".join(f"{e.index}/{e.term}" for e in tail.between(tail.origin.index, tail.last_index))
+    tail = raft.log
+    log = " ".join(
+        f"{e.index}/{e.term}" for e in tail.entries_between(tail.origin.index, tail.last_index)
+    )
     origin = f"({tail.origin.index}/{tail.origin.term})" if tail.origin.index else ""
     vote = f" voted {raft.voted_for}" if raft.voted_for else ""
     return (

@@ -7,7 +7,7 @@ from checker_support import BLANK, Clock
 from hypothesis import assume, given
 from hypothesis import strategies as st
 
-from ringrift.node.sim.checkers.clients import Realtime
+from ringrift.node.sim.checkers.clients import LinearizabilityChecker
 from ringrift.node.sim.checkers.history import Operation, Rule, Violation, Write
 
 
@@ -39,7 +39,7 @@ def read(called: float, returned: float | None, index: int) -> Op:
 def replay(history: list[Op]) -> None:
     """Show a history to the checker in real-time order; at equal times operations overlap."""
     clock = Clock()
-    realtime = Realtime(clock)
+    realtime = LinearizabilityChecker(clock)
     operations = [
         Operation(number, 0.0, None if op.key is None else Write(1, op.key, BLANK))
         for number, op in enumerate(history)
@@ -50,11 +50,11 @@ def replay(history: list[Op]) -> None:
     for clock.at, what, number in sorted(moments):
         operation, op = operations[number], history[number]
         if what == 0:
-            realtime.called(operation)
+            realtime.on_call(operation)
         elif what == 1:
-            realtime.effective(operation, "a", op.index)
+            realtime.on_effect(operation, "a", op.index)
         else:
-            realtime.returned(operation, "a", op.index)
+            realtime.on_return(operation, "a", op.index)
 
 
 WRITE: Rule = "a write follows all that returned before it"

@@ -2,8 +2,16 @@
 
 import msgspec
 import pytest
-from checker_support import Cluster, caught, forged
-from cluster_support import CONFIG, SELFPLAY, SELFPLAY_DONE, joins, shard, trained, training
+from checker_support import Cluster, expect_violation, make_applied
+from cluster_support import (
+    CONFIG,
+    SELFPLAY,
+    SELFPLAY_DONE,
+    join_command,
+    shard,
+    training,
+    training_outcome,
+)
 from cluster_support import match as match_of
 
 from ringrift.node.sim.checkers.history import Rule
@@ -29,12 +37,12 @@ class Shop:
     """A founded cluster that queues and claims; `next` forges the entry after the newest."""
 
     def __init__(self) -> None:
-        self.cluster = Cluster.founded()
+        self.cluster = Cluster.bootstrap()
         self.seq = 2
 
     def do(self, command: c.Command) -> Applied:
         self.seq += 1
-        return self.cluster.enter(command, 1, self.seq)
+        return self.cluster.apply(command, 1, self.seq)
 
     def add(self, payload: Payload = SELFPLAY, after: tuple[int, ...] = ()) -> int:
         return self.do(
@@ -58,12 +66,12 @@ class Shop:
         return self.add(payload), self.claim()
 
     def next(self, command: c.Command, result: object, *events: AnyEvent) -> Applied:
-        applied = forged(self.cluster.truth.index + 1, command=command, session=1, seq=900)
+        applied = make_applied(self.cluster.state.index + 1, command=command, session=1, seq=900)
         return msgspec.structs.replace(applied, result=result, events=events)
 
     def refuses(self, rule: Rule, command: c.Command, result: object, *events: AnyEvent) -> None:
-        with caught(rule, "a"):
-            self.cluster.watch.applied("a", self.next(command, result, *events))
+        with expect_violation(rule, "a"):
+            self.cluster.monitor.on_apply("a", self.next(command, result, *events))
 
 
 def _claim(item: int, claim: int) -> WorkClaimed:
@@ -159,12 +167,12 @@ def test_a_claim_ends_only_by_its_own_index(verb: str) -> None:
 def test_a_new_life_returns_only_its_own_claims() -> None:
     shop = Shop()
     item, _ = shop.claimed()
-    join = joins("m")
+    join = join_command("m")
     event = WorkReturned(item=item, kind="selfplay", config=CONFIG, reason="x")
     shop.refuses("work under its current claim", join, Done("ok"), event)
     fine = Shop()
     fine.claimed()
-    assert fine.do(joins("n", 2)).events[1:]
+    assert fine.do(join_command("n", 2)).events[1:]
 
 
 def test_an_item_is_claimed_only_after_what_it_depends_on() -> None:
@@ -243,11 +251,11 @@ def test_an_answer_that_a_shard_is_kept_is_true() -> None:
 
 def _trained(shop: Shop) -> tuple[int, c.CompleteWork]:
     item, claim = shop.claimed()
-    if not shop.cluster.truth.shards.rows:
+    if not shop.cluster.state.shards.rows:
         shop.do(c.RegisterShard(item=item, claim=claim, shard=SHARD))
     shop.do(_complete(item, claim))
     item, claim = shop.claimed(training((SHARD.sha256,)))
-    command = c.CompleteWork(item=item, claim=claim, outcome=trained("7" * 64))
+    command = c.CompleteWork(item=item, claim=claim, outcome=training_outcome("7" * 64))
     return item, command
 
 
@@ -276,14 +284,14 @@ def test_the_final_state_holds_the_claims_and_games_that_were_seen() -> None:
     shop = Shop()
     item, claim = shop.claimed()
     shop.do(c.RegisterShard(item=item, claim=claim, shard=SHARD))
-    watch, truth = shop.cluster.watch, shop.cluster.truth
-    watch.work.agrees("a", truth)
+    watch, truth = shop.cluster.monitor, shop.cluster.state
+    watch.work.check_final_state("a", truth)
     truth.shards.totals.clear()
-    with caught("games count once", "a"):
-        watch.work.agrees("a", truth)
+    with expect_violation("games count once", "a"):
+        watch.work.check_final_state("a", truth)
     silent = Shop()
     silent.claimed()
-    state = silent.cluster.truth
-    silent.cluster.decide(c.ExpireClaim(item=item, claim=claim), 1, 99)
-    with caught("one live claim an item", "a"):
-        silent.cluster.watch.work.agrees("a", state)
+    state = silent.cluster.state
+    silent.cluster.commit(c.ExpireClaim(item=item, claim=claim), 1, 99)
+    with expect_violation("one live claim an item", "a"):
+        silent.cluster.monitor.work.check_final_state("a", state)

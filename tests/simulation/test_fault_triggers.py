@@ -2,31 +2,33 @@
 
 from test_fault_injection import Stage
 
-from ringrift.node.raft.ready import Envelope, Ready, Store, Write
-from ringrift.node.raft.voter_core import Barrier, Step
+from ringrift.node.raft.ready import Envelope, Ready, StoreChunk, WriteLog
+from ringrift.node.raft.voter_core import ReadBarrier, Step
 from ringrift.node.sim.faults import Fault
-from ringrift.node.sim.machine import MOMENTS, Moment, moments_of
+from ringrift.node.sim.machine import WEIGHTED_TRIGGERS, Trigger, find_triggers
 from ringrift.wire.raft import Entry, VoteReply
 
 
-def ambush(moment: Moment) -> Fault:
-    return Fault("ambush", 0.0, 20.0, (MOMENTS.index(moment) + 0.5) / len(MOMENTS), 0.5)
+def ambush(moment: Trigger) -> Fault:
+    return Fault(
+        "ambush", 0.0, 20.0, (WEIGHTED_TRIGGERS.index(moment) + 0.5) / len(WEIGHTED_TRIGGERS), 0.5
+    )
 
 
 def test_a_step_tells_which_moments_it_brings() -> None:
     entry = Entry(1, 1, 0, 0, 0, b"", ("a",))
     step = Step(
         send=[Envelope("b", VoteReply(2, True)), Envelope("b", VoteReply(2, False))],
-        chores=[
-            Write(Ready(1, truncate_after=3, entries=(entry,))),
-            Store(5, 0, b"", final=True, received=True),
-            Store(6, 0, b"", final=True, received=False),
+        disk_tasks=[
+            WriteLog(Ready(1, truncate_after=3, entries=(entry,))),
+            StoreChunk(5, 0, b"", final=True, received=True),
+            StoreChunk(6, 0, b"", final=True, received=False),
         ],
-        answers=[Barrier(1, 1)],
+        results=[ReadBarrier(1, 1)],
     )
-    assert list(moments_of(step)) == ["answer", "vote", "truncation", "change", "snapshot"]
+    assert list(find_triggers(step)) == ["answer", "vote", "truncation", "change", "snapshot"]
     granted = Envelope("b", VoteReply(2, True, pre=True))
-    assert list(moments_of(Step(send=[granted]))) == []
+    assert list(find_triggers(Step(send=[granted]))) == []
 
 
 def test_whoever_comes_to_lead_falls_until_the_ambush_ends() -> None:
@@ -35,11 +37,11 @@ def test_whoever_comes_to_lead_falls_until_the_ambush_ends() -> None:
     fallen = [line for line in stage.trace.lines if "is killed" in line or "loses power" in line]
     assert len(fallen) >= 3
     stage.agenda.run(30.0)
-    assert all(not machine.at_moment for machine in stage.machines.values())
-    assert sum(machine.leads for machine in stage.machines.values()) == 1
+    assert all(not machine.trigger_hooks for machine in stage.machines.values())
+    assert sum(machine.is_leader for machine in stage.machines.values()) == 1
 
 
 def test_a_moment_that_does_not_come_ends_nobody() -> None:
     stage = Stage(ambush("snapshot"))
     stage.agenda.run(19.9)
-    assert all(machine.life == 1 for machine in stage.machines.values())
+    assert all(machine.boot == 1 for machine in stage.machines.values())

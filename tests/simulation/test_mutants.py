@@ -14,7 +14,7 @@ from mutants import MUTANTS, RARE
 from script import retrace
 
 from ringrift.node.sim.checkers.history import Rule, Violation
-from ringrift.node.sim.faults import SHARES
+from ringrift.node.sim.faults import FAULT_PROBABILITIES
 
 SCRIPTS = Path(__file__).parent / "scripts"
 CATCHES = noted(PAGE.read_text())
@@ -43,7 +43,7 @@ def test_the_page_tells_of_every_rule_and_every_fault() -> None:
     page = PAGE.read_text()
     for rule in get_args(Rule):
         assert f"| {rule} |" in page
-    for kind in SHARES:
+    for kind in FAULT_PROBABILITIES:
         assert f"`{kind}`" in page
 
 

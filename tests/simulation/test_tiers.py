@@ -6,11 +6,11 @@ import sys
 from unittest import mock
 
 import pytest
-from replacing import Bounds
+from replacing import ConstantPatcher
 
 from ringrift.node.raft.voter_core import VoterCore
-from ringrift.node.sim.network import Agenda
-from ringrift.node.sim.runner import Summary, play, play_one
+from ringrift.node.sim.network import EventQueue
+from ringrift.node.sim.runner import Summary, run_seed, run_seeds
 from ringrift.node.sim.simulation import Tier
 from ringrift.node.sim.trace import Detail
 
@@ -19,9 +19,9 @@ SHORT_S = 20.0
 """A story of ten seconds with faults: enough where only two tellings of it are compared."""
 CHECKSUMS = f"""
 from ringrift.node.sim import campaign, story
-campaign.LENGTH_S = story.LENGTH_S = {SHORT_S}
-campaign.CALM_S = story.CALM_S = {SHORT_S / 2}
-play_one = campaign.play_one
+campaign.RUN_DURATION_S = story.RUN_DURATION_S = {SHORT_S}
+campaign.FAULT_FREE_S = story.FAULT_FREE_S = {SHORT_S / 2}
+play_one = campaign.run_seed
 core, driver = [(1, 5), (4, 7)], [(2, 3)]
 print(*(play_one("core", seed, size).checksum for seed, size in core))
 print(*(play_one("driver", seed, size).checksum for seed, size in driver))
@@ -33,16 +33,16 @@ print(*(play_one("driver", seed, size).checksum for seed, size in driver))
 )
 def test_no_seed_breaks_a_rule_and_enough_happens(tier: Tier, seeds: int, size: int) -> None:
     summary = Summary()
-    for played in play(tier, range(seeds), size, JOBS):
+    for played in run_seeds(tier, range(seeds), size, JOBS):
         summary.add(played)
     broken = [
         f"ringrift sim --replay {o.seed} --nodes {size} --tier {tier}: {o.violation}"
-        for o in summary.broken
+        for o in summary.failures
     ]
     assert broken == []
-    assert summary.missing() == []
-    print(f"{tier}: {seeds} seeds, {size} nodes, {summary.pace:.0f} times real time a core")
-    print("\n".join(summary.counts()))
+    assert summary.coverage_gaps() == []
+    print(f"{tier}: {seeds} seeds, {size} nodes, {summary.speedup:.0f} times real time a core")
+    print("\n".join(summary.format_counts()))
 
 
 def _checksums_under(hash_seed: int) -> str:
@@ -62,10 +62,10 @@ def test_a_seed_gives_the_same_run_in_any_process() -> None:
 
 
 @pytest.mark.parametrize("tier", ["core", "driver"])
-def test_reading_along_changes_nothing(tier: Tier, bounds: Bounds) -> None:
-    bounds(LENGTH_S=SHORT_S, CALM_S=SHORT_S / 2)
+def test_reading_along_changes_nothing(tier: Tier, bounds: ConstantPatcher) -> None:
+    bounds(RUN_DURATION_S=SHORT_S, FAULT_FREE_S=SHORT_S / 2)
     details: tuple[Detail, ...] = ("none", "plain", "verbose")
-    silent, plain, verbose = (play_one(tier, 5, 3, detail) for detail in details)
+    silent, plain, verbose = (run_seed(tier, 5, 3, detail) for detail in details)
     assert silent.checksum == plain.checksum == verbose.checksum
     assert (len(silent.trace) == 0) and (100 < len(plain.trace) < len(verbose.trace))
 
@@ -82,7 +82,7 @@ def test_whatever_production_code_raises_is_held_against_the_seed(tier: Tier) ->
         receive(host, *arguments)  # type: ignore[arg-type]
 
     with mock.patch.object(VoterCore, "receive", stumbles):
-        outcome = play_one(tier, 1, 3, "plain")
+        outcome = run_seed(tier, 1, 3, "plain")
     violation = outcome.violation
     assert violation is not None
     assert violation.rule == "nothing unexpected is raised"
@@ -92,13 +92,13 @@ def test_whatever_production_code_raises_is_held_against_the_seed(tier: Tier) ->
     assert any("in stumbles" in line for line in outcome.trace)
 
 
-def test_a_cluster_that_talks_in_circles_is_stopped(bounds: Bounds) -> None:
-    agenda = Agenda()
+def test_a_cluster_that_talks_in_circles_is_stopped(bounds: ConstantPatcher) -> None:
+    agenda = EventQueue()
 
     def again() -> None:
-        agenda.after(0.0, again)
+        agenda.call_later(0.0, again)
 
     again()
-    bounds(MOST_ACTIONS=1_000)
+    bounds(MAX_ACTIONS=1_000)
     with pytest.raises(AssertionError, match="more than 1000 actions"):
         agenda.run(1.0)

@@ -14,7 +14,7 @@ import pytest
 from ringrift.engine.baselines import random_choice
 from ringrift.engine.config import Config
 from ringrift.engine.heuristic import heuristic_choice
-from ringrift.engine.kernels import action_index, new_scratch, part_of, ranking
+from ringrift.engine.kernels import action_index, new_scratch, next_choice_for_move, ranking
 from ringrift.engine.rng import seed_rng
 from ringrift.engine.state import PART, SEAT, WINNER, new_state, tables_for
 from ringrift.node.worker.forkserver import SOCKET
@@ -33,24 +33,24 @@ def play_record(config: Config, number: int, seed: int, *, heuristic_seat: int =
     moves: list[int] = []
     pending: list[tuple[int, int, list[int], int]] = []
     wished = taken = part = 0
-    choices, played = referee.settle(state)
+    choices, played = referee.apply_forced_moves(state)
     while True:
         moves += played
         if len(choices) == 0:
             break
         if state[PART] == 0:
-            legal = referee.legal(state)
+            legal = referee.legal_moves(state)
             wished = int(legal[heuristic_choice(t, state, legal, len(legal), scratch, rng)])
             taken = wished
             if int(state[SEAT]) != heuristic_seat:
                 taken = int(legal[random_choice(t, state, legal, len(legal), rng)])
         codes: list[int] = choices.tolist()
-        liked = part_of(t, state, wished)
+        liked = next_choice_for_move(t, state, wished)
         actions = [int(action_index(t, state, code)) for code in codes]
         pending.append((len(moves), part, actions, codes.index(liked) if liked in codes else 0))
-        choices, played = referee.play(state, part_of(t, state, taken))
+        choices, played = referee.play(state, next_choice_for_move(t, state, taken))
         part = part + 1 if state[PART] != 0 else 0
-    texts, _ = referee.texts(new_state(t), moves)
+    texts, _ = referee.format_moves(new_state(t), moves)
     winner = int(state[WINNER])
     ranks = np.zeros(t.players, np.int64)
     ranking(t, state, ranks)

@@ -5,12 +5,12 @@ import sys
 from functools import partial
 
 from ringrift.train import job
-from ringrift.train.training.multi_gpu import TEAM, fit_on
+from ringrift.train.training.multi_gpu import PROCESS_GROUP_VARIABLE, train_on_gpus
 
 if __name__ == "__main__":
-    job.fit_on = partial(fit_on, command=(sys.executable, __file__))
-    if TEAM in os.environ:
+    job.train_on_gpus = partial(train_on_gpus, command=(sys.executable, __file__))
+    if PROCESS_GROUP_VARIABLE in os.environ:
         from ringrift.train.base import cuda
 
-        cuda.can_compute = lambda: True
+        cuda.is_gpu_usable = lambda: True
     sys.exit(job.main())

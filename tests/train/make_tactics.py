@@ -21,7 +21,7 @@ from tactics_support import Case, Solver, TooManyError, write_cases
 from ringrift.engine.config import Config
 from ringrift.engine.heuristic import heuristic_choice
 from ringrift.engine.kernels import new_scratch
-from ringrift.engine.moves import SLIDE, kind_of
+from ringrift.engine.moves import SLIDE, move_kind
 from ringrift.engine.notation import format_move, format_state
 from ringrift.engine.rng import seed_rng
 from ringrift.engine.state import PART, SEAT, TURN, WINNER, Row, Tables, new_state, tables_for
@@ -127,7 +127,7 @@ def find_cases(kind: str, config: str, wanted: int) -> list[Case]:
     for game in range(GAMES):
         for state in decisions_of(tables, game):
             choices = Solver(tables).choices(state)
-            if state[PART] or any(kind_of(choice) >= SLIDE for choice in choices):
+            if state[PART] or any(move_kind(choice) >= SLIDE for choice in choices):
                 continue  # a part of a move has no text
             try:
                 right = JUDGES[kind](tables, state)

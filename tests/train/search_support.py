@@ -9,14 +9,14 @@ from numpy.typing import NDArray
 
 from ringrift.engine.config import Config
 from ringrift.engine.kernels import action_index, new_scratch, ranking, write_planes
-from ringrift.engine.rng import below, seed_rng
+from ringrift.engine.rng import randbelow, seed_rng
 from ringrift.engine.state import SEAT, WINNER, Row, Tables, new_state, tables_for
 from ringrift.train.data.replay import Referee, play_random_turns
 from ringrift.train.search.policy import considered_visits
 from ringrift.train.search.search import Budget, Decision, Search
 
 
-def spread(seed: int, n: int) -> NDArray[np.float64]:
+def hash_uniform(seed: int, n: int) -> NDArray[np.float64]:
     """n numbers in [0, 1) by integer hashing (splitmix64 finaliser)."""
     with np.errstate(over="ignore"):
         z = np.uint64(seed) + np.arange(1, n + 1, dtype=np.uint64) * np.uint64(0x9E3779B97F4A7C15)
@@ -33,12 +33,14 @@ class HashEvaluator:
         self.tables = tables
 
     def evaluate(self, planes):
-        answers = [self.one(p) for p in planes]
+        answers = [self.evaluate_one(p) for p in planes]
         return np.stack([a[0] for a in answers]), np.stack([a[1] for a in answers])
 
-    def one(self, planes):
+    def evaluate_one(self, planes):
         digest = hashlib.blake2b(planes.tobytes(), digest_size=8).digest()
-        numbers = spread(int.from_bytes(digest, "big"), self.tables.actions + self.tables.players)
+        numbers = hash_uniform(
+            int.from_bytes(digest, "big"), self.tables.actions + self.tables.players
+        )
         weights = numbers[self.tables.actions :] + 0.05
         logits = 4 * numbers[: self.tables.actions] - 2
         return logits.astype(np.float32), (weights / weights.sum()).astype(np.float32)
@@ -56,34 +58,36 @@ class ConstantEvaluator:
         return np.zeros((n, self.tables.actions), np.float32), np.tile(self.values, (n, 1))
 
 
-def decisions(config: str, seed: int) -> tuple[Tables, list[Row]]:
+def random_game_decisions(config: str, seed: int) -> tuple[Tables, list[Row]]:
     """Every decision of a game played at random."""
     tables = tables_for(Config.parse(config))
     referee, rng = Referee(tables), seed_rng(seed)
     state = new_state(tables)
-    legal, _ = referee.settle(state)
+    legal, _ = referee.apply_forced_moves(state)
     found = []
     while len(legal) > 0:
         found.append(state.copy())
-        legal, _ = referee.play(state, int(legal[below(rng, len(legal))]))
+        legal, _ = referee.play(state, int(legal[randbelow(rng, len(legal))]))
     return tables, found
 
 
-def run(search: Search, slot: int, state, budget: Budget, rng=None, *, salt: int = 0) -> Decision:
+def run_search(
+    search: Search, slot: int, state, budget: Budget, rng=None, *, salt: int = 0
+) -> Decision:
     search.begin(slot, state, budget, rng, salt=salt)
     while slot not in search.step():
         pass
     return search.result(slot)
 
 
-def same(a: Decision, b: Decision) -> bool:
+def decisions_equal(a: Decision, b: Decision) -> bool:
     return a.winner == b.winner and all(
         np.array_equal(getattr(a, name), getattr(b, name))
         for name in ("moves", "actions", "policy", "visits", "root_value", "raw_value")
     )
 
 
-def position(config: str, seed: int, turns: int) -> tuple[Tables, Row]:
+def random_position(config: str, seed: int, turns: int) -> tuple[Tables, Row]:
     """A decision after `turns` random turns, or at most that many: never a finished game."""
     tables = tables_for(Config.parse(config))
     referee = Referee(tables)
@@ -145,7 +149,7 @@ class ReferenceSearch:
         return root, self.best(root), self.improved(root)
 
     def grow(self, state: Row) -> Node:
-        legal, _ = self.referee.settle(state)
+        legal, _ = self.referee.apply_forced_moves(state)
         if len(legal) == 0:
             return Node(state, [], -1, own=utilities(self.t, state))
         planes = np.zeros((self.t.planes, self.t.height, self.t.width), np.float32)

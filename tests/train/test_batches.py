@@ -16,8 +16,8 @@ from ringrift.engine.kernels import (
 )
 from ringrift.engine.kernels.symmetry import symmetries_for
 from ringrift.engine.state import CELLS, PHASE, SEAT, STACK, TERRITORY_PROCESSING, Row, tables_for
-from ringrift.train.data.batches import Batch, Batches
-from ringrift.train.data.dataset import Dataset, rows_of
+from ringrift.train.data.batches import Batch, BatchBuilder
+from ringrift.train.data.dataset import Dataset, build_dataset
 from ringrift.train.data.shards import ShardFile, read_shard
 
 MakeShard = Callable[..., ShardFile]
@@ -30,7 +30,7 @@ def data(
     name: str = request.param
     shard = make_shard(tmp_path_factory.mktemp(name), name, games=6)
     header, games = read_shard(shard.path)
-    return rows_of(Config.parse(name), header, games)
+    return build_dataset(Config.parse(name), header, games)
 
 
 def indices(config: Config, s: Row) -> list[int]:
@@ -44,7 +44,7 @@ def test_without_a_symmetry_rows_are_as_recorded(data: Dataset):
     config = Config.parse(data.config)
     t, scratch = tables_for(config), new_scratch(tables_for(config))
     rows = np.arange(data.rows)
-    batch = Batches(data).of(rows, root_share=0.0)
+    batch = BatchBuilder(data).build(rows, root_share=0.0)
     planes = np.zeros((t.planes, t.height, t.width), np.float32)
     for place, row in enumerate(batch.policy.rows.tolist()):
         write_planes(t, data.states[row], planes, scratch)
@@ -62,14 +62,14 @@ def test_an_image_has_the_choices_of_the_turned_position(data: Dataset):
     """Under every symmetry, and with claims of regions under those that keep their rules."""
     config = Config.parse(data.config)
     t, y = tables_for(config), symmetries_for(config)
-    batches = Batches(data)
+    batches = BatchBuilder(data)
     full = np.flatnonzero(data.full)[::3]
     claims = np.flatnonzero(data.full & (data.states[:, PHASE] == TERRITORY_PROCESSING))
     rows = np.concatenate([full, claims])
     image, planes = np.zeros(t.state_size, np.int16), np.zeros((t.planes, t.height, t.width))
     planes = planes.astype(np.float32)
     for k in range(batches.symmetries):
-        batch = batches.of(rows, 0.0, np.full(len(rows), k))
+        batch = batches.build(rows, 0.0, np.full(len(rows), k))
         for place, row in enumerate(rows):
             candidates = [k] if y.exact[k] or row not in claims else np.flatnonzero(y.exact)
             legal = batch.policy.legal[place]
@@ -89,7 +89,7 @@ def test_owner_eliminations_and_turns_are_seen_from_the_mover(data: Dataset):
     t, y = tables_for(config), symmetries_for(config)
     last = data.starts[1:] - 1
     symmetry = np.arange(len(last)) % len(y.exact)
-    batch = Batches(data).of(last, 0.0, symmetry)
+    batch = BatchBuilder(data).build(last, 0.0, symmetry)
     for i, row in enumerate(last.tolist()):
         seat, game = int(data.states[row, SEAT]), int(data.game[row])
         owners = batch.owner[i].tolist()
@@ -111,14 +111,14 @@ def test_the_value_target_mixes_outcome_and_later_judgement(data: Dataset):
     later = np.full_like(data.later, 1 / data.later.shape[1])
     fields = {name: getattr(data, name) for name in Dataset.__dataclass_fields__}
     even = Dataset(**(fields | {"later": later}))
-    wins = Batches(even).of(np.arange(20), root_share=0.3).wins
+    wins = BatchBuilder(even).build(np.arange(20), root_share=0.3).wins
     players = wins.shape[1]
     np.testing.assert_allclose(wins.max(1).values, 0.7 + 0.3 / players, rtol=1e-6)
     np.testing.assert_allclose(wins.sum(1), 1, rtol=1e-6)
 
 
 def test_cheap_rows_alone_are_a_batch(data: Dataset):
-    batch: Batch = Batches(data).of(np.flatnonzero(~data.full)[:5], 0.0)
+    batch: Batch = BatchBuilder(data).build(np.flatnonzero(~data.full)[:5], 0.0)
     assert batch.rows == 5
     assert len(batch.policy.rows) == 0
     assert batch.planes[:, : 13 * data.ranking.shape[1]].any()

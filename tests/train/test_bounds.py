@@ -7,11 +7,11 @@ from hypothesis import strategies as st
 
 from ringrift.train.stats.rating import (
     Score,
-    bounds,
+    build_histogram,
+    check_diversity,
+    confidence_interval,
     effective_games,
-    histogram_of,
     student_95,
-    too_uniform,
 )
 
 histograms = st.lists(st.integers(0, 60), min_size=3, max_size=5).filter(any).map(tuple)
@@ -27,7 +27,7 @@ def test_score_counts_blocks_games_and_wins():
 def test_score_before_any_game_is_unknown():
     assert Score((0, 0, 0)).score is None
     with pytest.raises(ValueError, match="no games"):
-        bounds((0, 0, 0))
+        confidence_interval((0, 0, 0))
     assert effective_games((0, 0, 0)) == 0
 
 
@@ -38,22 +38,22 @@ def test_impossible_histograms_are_refused(histogram: tuple[int, ...]):
 
 
 def test_histogram_counts_blocks_by_wins_and_refuses_too_many():
-    assert histogram_of([0, 2, 2, 1], 2) == (1, 1, 2)
+    assert build_histogram([0, 2, 2, 1], 2) == (1, 1, 2)
     with pytest.raises(ValueError, match="a block has 3 wins"):
-        histogram_of([3], 2)
+        build_histogram([3], 2)
 
 
 @given(histograms)
 def test_bounds_hold_the_score_and_never_collapse(histogram: tuple[int, ...]):
-    score, low, high = bounds(histogram)
+    score, low, high = confidence_interval(histogram)
     assert 0 <= low <= score <= high <= 1
     assert high - low > 0.01
 
 
 @given(histograms)
 def test_bounds_of_the_other_side_are_mirrored(histogram: tuple[int, ...]):
-    score, low, high = bounds(histogram)
-    other = bounds(histogram[::-1])
+    score, low, high = confidence_interval(histogram)
+    other = confidence_interval(histogram[::-1])
     assert other == pytest.approx((1 - score, 1 - high, 1 - low))
 
 
@@ -66,14 +66,14 @@ def test_blocks_are_worth_between_one_game_and_all_their_games(histogram: tuple[
 
 
 def test_a_clean_sweep_counts_each_block_once():
-    score, low, high = bounds((0, 0, 20))
+    score, low, high = confidence_interval((0, 0, 20))
     assert (score, high) == (1, 1)
     assert 0.80 < low < 0.85
 
 
 def test_games_that_go_together_widen_the_bounds():
-    split = bounds((0, 40, 0))
-    together = bounds((20, 0, 20))
+    split = confidence_interval((0, 40, 0))
+    together = confidence_interval((20, 0, 20))
     assert together[2] - together[1] > 1.3 * (split[2] - split[1])
 
 
@@ -102,7 +102,7 @@ def test_bounds_cover_the_truth_in_95_of_100_matches(
     )
     missed = 0
     for match in wins.tolist():
-        _, low, high = bounds(histogram_of(match, rotations))
+        _, low, high = confidence_interval(build_histogram(match, rotations))
         missed += not low <= truth <= high
     # 5 %, one point for the steps of a binomial, one for the noise of the simulation.
     assert missed / matches < 0.07
@@ -121,5 +121,5 @@ def test_bounds_cover_the_truth_in_95_of_100_matches(
 def test_a_match_of_too_many_equal_games_says_nothing(
     openings: int | None, games: int | None, words: str | None
 ):
-    reason = too_uniform(Score((5, 10, 5), openings, games))
+    reason = check_diversity(Score((5, 10, 5), openings, games))
     assert reason is None if words is None else words in str(reason)

@@ -11,7 +11,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from ringrift.train.data.shards import DecisionRow, read_shard
-from ringrift.train.games.batch import CarryError, Opponent, Unfinished, read_carry, write_carry
+from ringrift.train.games.batch import CarryError, Opponent, UnfinishedGame, read_carry, write_carry
 
 ROW = DecisionRow(
     1,
@@ -24,15 +24,15 @@ ROW = DecisionRow(
     32,
 )
 MOVES = ("place_ring 0,0,0 1", "move_stack 0,0,0 1,0,-1")
-GAME = Unfinished(
+GAME = UnfinishedGame(
     3, MOVES, (ROW,), ("untrained", "heuristic-1"), 2, Opponent(1, "heuristic-1"), 9, 7
 )
 
 
 @st.composite
-def games(draw: st.DrawFn) -> Unfinished:
+def games(draw: st.DrawFn) -> UnfinishedGame:
     rows = st.sampled_from([(), (ROW,), (ROW, replace(ROW, part=1, model=1))])
-    return Unfinished(
+    return UnfinishedGame(
         draw(st.integers(0, 10**6)),
         MOVES,
         draw(rows),
@@ -44,7 +44,7 @@ def games(draw: st.DrawFn) -> Unfinished:
     )
 
 
-def as_plain(game: Unfinished) -> tuple[object, ...]:
+def as_plain(game: UnfinishedGame) -> tuple[object, ...]:
     rows = [(r.step, r.part, r.model, r.actions.tolist(), r.policy.tolist()) for r in game.rows]
     rest = (game.opened, game.moves, game.models, game.opening_turns, game.opponent)
     return rows, *rest, game.seed, game.rng
@@ -52,7 +52,7 @@ def as_plain(game: Unfinished) -> tuple[object, ...]:
 
 @given(st.lists(games(), max_size=4))
 @settings(max_examples=40, suppress_health_check=[HealthCheck.function_scoped_fixture])
-def test_what_goes_in_comes_out(tmp_path: Path, written: list[Unfinished]):
+def test_what_goes_in_comes_out(tmp_path: Path, written: list[UnfinishedGame]):
     path = tmp_path / "carry"
     write_carry(path, "hex8_2p", written)
     assert list(map(as_plain, read_carry(path, "hex8_2p"))) == list(map(as_plain, written))
@@ -78,7 +78,7 @@ def test_every_truncation_and_flipped_byte_is_noticed(tmp_path: Path):
         (replace(GAME, rows=(replace(ROW, visits=ROW.visits[:1]),)), "do not add up"),
     ],
 )
-def test_games_that_cannot_be_are_refused(tmp_path: Path, game: Unfinished, told: str):
+def test_games_that_cannot_be_are_refused(tmp_path: Path, game: UnfinishedGame, told: str):
     write_carry(tmp_path / "carry", "hex8_2p", [game])
     with pytest.raises(CarryError, match=told):
         read_carry(tmp_path / "carry", "hex8_2p")

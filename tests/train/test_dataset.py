@@ -11,17 +11,17 @@ from ringrift.engine.config import Config
 from ringrift.engine.state import COLLAPSED, STACK, TURN, tables_for
 from ringrift.train.data.dataset import (
     FIELDS,
-    Combined,
     Dataset,
     DatasetError,
-    combine,
+    TrainingWindow,
+    concatenate_datasets,
     export_path,
-    exported,
-    forget_exports,
-    is_held_out,
-    join,
-    newest,
+    is_validation_game,
+    load_or_export,
+    load_training_window,
+    prune_exports,
     read_export,
+    take_newest_games,
 )
 from ringrift.train.data.replay import Replayer
 from ringrift.train.data.shards import (
@@ -51,8 +51,8 @@ def ignore(*_: object) -> None:
     pass
 
 
-def combined(directory: Path, shards: list[ShardFile], window_rows: int = 10_000) -> Combined:
-    found = combine(
+def combined(directory: Path, shards: list[ShardFile], window_rows: int = 10_000) -> TrainingWindow:
+    found = load_training_window(
         directory,
         HEX8,
         [local(shard) for shard in shards],
@@ -103,7 +103,7 @@ def test_games_carry_how_they_ended(shards: list[ShardFile], tmp_path: Path):
             cells = np.isin(final[48 : 48 + t.cells], (COLLAPSED + seat, STACK + seat))
             np.testing.assert_array_equal(owned == 1 + seat, cells)
     assert data.eliminations.max() >= 1
-    assert (data.turns[data.game] - data.turn_of(np.arange(data.rows)) >= 0).all()
+    assert (data.turns[data.game] - data.turn_numbers(np.arange(data.rows)) >= 0).all()
 
 
 def test_the_same_shards_give_the_same_bytes(shards: list[ShardFile], tmp_path: Path):
@@ -126,7 +126,7 @@ def test_a_damaged_export_is_named_and_made_anew(
     shards: list[ShardFile], tmp_path: Path, damage: str
 ):
     shard = local(shards[0])
-    rows, digest = exported(tmp_path, HEX8, shard, note=pytest.fail)
+    rows, digest = load_or_export(tmp_path, HEX8, shard, note=pytest.fail)
     path = export_path(tmp_path, shard)
     good = path.read_bytes()
     bad = bytearray(good)
@@ -134,7 +134,7 @@ def test_a_damaged_export_is_named_and_made_anew(
         bad[len(bad) // 2] ^= 1
     path.write_bytes({"cut": good[:-100], "other bytes": b"no export"}.get(damage, bytes(bad)))
     told: list[str] = []
-    again, digest_again = exported(tmp_path, HEX8, shard, note=told.append)
+    again, digest_again = load_or_export(tmp_path, HEX8, shard, note=told.append)
     assert len(told) == 1
     assert str(path) in told[0] and told[0].endswith("It is exported anew.")
     same(again, rows)
@@ -146,7 +146,7 @@ def test_exports_of_another_version_shard_or_content_are_refused(
     shards: list[ShardFile], tmp_path: Path
 ):
     shard = local(shards[0])
-    exported(tmp_path, HEX8, shard, note=pytest.fail)
+    load_or_export(tmp_path, HEX8, shard, note=pytest.fail)
     path = export_path(tmp_path, shard)
     with pytest.raises(DatasetError, match="has shard "):
         read_export(path, HEX8, "0" * 64)
@@ -170,20 +170,23 @@ def test_the_window_counts_full_rows_of_the_newest_whole_games(
     data = built(tmp_path, shards, window_rows=wanted)
     assert data.full_rows == wanted
     whole = built(tmp_path, shards)
-    same(data, newest(whole, 2))
+    same(data, take_newest_games(whole, 2))
     assert built(tmp_path, shards, window_rows=1).games == 1
 
 
 def test_joining_the_parts_gives_the_whole_back(shards: list[ShardFile], tmp_path: Path):
     whole = built(tmp_path, shards)
-    parts = [exported(tmp_path, HEX8, local(shard), note=pytest.fail)[0] for shard in shards]
-    same(join(parts), whole)
-    same(join([newest(parts[0], 1), parts[1]]), newest(whole, 4))
+    parts = [load_or_export(tmp_path, HEX8, local(shard), note=pytest.fail)[0] for shard in shards]
+    same(concatenate_datasets(parts), whole)
+    same(
+        concatenate_datasets([take_newest_games(parts[0], 1), parts[1]]),
+        take_newest_games(whole, 4),
+    )
 
 
 def test_memory_is_bounded_and_the_cut_is_told(shards: list[ShardFile], tmp_path: Path):
     told: list[str] = []
-    found = combine(
+    found = load_training_window(
         tmp_path,
         HEX8,
         [local(shard) for shard in shards],
@@ -200,20 +203,20 @@ def test_memory_is_bounded_and_the_cut_is_told(shards: list[ShardFile], tmp_path
 
 def test_exports_outside_the_window_are_forgotten(shards: list[ShardFile], tmp_path: Path):
     built(tmp_path, shards)
-    forget_exports(tmp_path, [local(shards[1])])
+    prune_exports(tmp_path, [local(shards[1])])
     assert list(tmp_path.iterdir()) == [export_path(tmp_path, local(shards[1]))]
 
 
 def test_one_game_in_twenty_is_held_out_for_good():
-    held = [is_held_out("a" * 32, number) for number in range(4000)]
+    held = [is_validation_game("a" * 32, number) for number in range(4000)]
     assert 0.035 < sum(held) / 4000 < 0.065
-    assert held == [is_held_out("a" * 32, number) for number in range(4000)]
-    assert held != [is_held_out("b" * 32, number) for number in range(4000)]
+    assert held == [is_validation_game("a" * 32, number) for number in range(4000)]
+    assert held != [is_validation_game("b" * 32, number) for number in range(4000)]
 
 
 def test_progress_tells_full_rows(shards: list[ShardFile], tmp_path: Path):
     told: list[tuple[int, int]] = []
-    combine(
+    load_training_window(
         tmp_path,
         HEX8,
         [local(shard) for shard in shards],
@@ -236,7 +239,7 @@ def test_a_stop_between_shards_ends_it(shards: list[ShardFile], tmp_path: Path):
         asked.append(True)
         return len(asked) == 2
 
-    found = combine(
+    found = load_training_window(
         tmp_path,
         HEX8,
         [local(shard) for shard in shards],
@@ -264,7 +267,9 @@ def test_a_damaged_shard_stops_the_build(shards: list[ShardFile], tmp_path: Path
     bad = tmp_path / "bad.shard"
     bad.write_bytes(shards[0].path.read_bytes()[:-1])
     with pytest.raises(RecordError, match="does not hash to"):
-        exported(tmp_path / "out", HEX8, Weights(shards[0].sha256, str(bad)), note=pytest.fail)
+        load_or_export(
+            tmp_path / "out", HEX8, Weights(shards[0].sha256, str(bad)), note=pytest.fail
+        )
     assert not (tmp_path / "out").exists()
 
 

@@ -20,7 +20,12 @@ from ringrift.train.data.shards import ShardFile
 from ringrift.train.network import initial_network
 from ringrift.train.network.weights import WeightsInfo, save_weights
 from ringrift.train.together import main
-from ringrift.train.training.distributed import Team, TeamNorm, share_norms, team_at
+from ringrift.train.training.distributed import (
+    GroupBatchNorm,
+    ProcessGroup,
+    local_group,
+    synchronize_batch_norms,
+)
 from ringrift.wire.job import Failed, Finished, JobLine, TrainingDone, TrainingJob, Weights
 
 MakeShard = Callable[..., ShardFile]
@@ -90,9 +95,9 @@ def test_two_processes_equal_one_after_twenty_steps(
     two = leader[-1].result
     assert isinstance(two, TrainingDone)
     monkeypatch.setattr(fitting, "load_weights", double_precision.load_double)
-    alone = Team(0, 1, torch.device("cpu"))
-    around = fitting.Surroundings(lambda _: None, lambda: False, team=alone)
-    one = fitting.fit(msgspec.structs.replace(job, out_dir=str(tmp_path / "1")), around)
+    alone = ProcessGroup(0, 1, torch.device("cpu"))
+    around = fitting.TrainingContext(lambda _: None, lambda: False, team=alone)
+    one = fitting.train_model(msgspec.structs.replace(job, out_dir=str(tmp_path / "1")), around)
     assert one is not None
     assert one.steps == two.steps == 20
     assert one.rows_drawn == two.rows_drawn
@@ -106,10 +111,10 @@ def test_two_processes_equal_one_after_twenty_steps(
 def test_the_norm_of_a_team_rounds_as_that_of_one_process(tmp_path: Path):
     rows = 3 + torch.randn(64, 4, 5, 5, generator=torch.Generator().manual_seed(1))
     alone, shared = torch.nn.BatchNorm2d(4), torch.nn.BatchNorm2d(4)
-    with team_at(tmp_path, rank=0, size=1) as team:
-        share_norms(torch.nn.Sequential(shared), replace(team, size=2))
+    with local_group(tmp_path, rank=0, size=1) as team:
+        synchronize_batch_norms(torch.nn.Sequential(shared), replace(team, size=2))
         given, wanted = shared(rows.bfloat16()), alone(rows.bfloat16())
-    assert type(shared) is TeamNorm
+    assert type(shared) is GroupBatchNorm
     assert given.dtype == wanted.dtype == torch.bfloat16
     torch.testing.assert_close(given, wanted)
     torch.testing.assert_close(shared.running_var, alone.running_var)

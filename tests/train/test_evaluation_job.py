@@ -3,14 +3,14 @@
 import itertools
 
 import pytest
-from replacing import Instead
+from replacing import ObjectPatcher
 from search_support import ConstantEvaluator
 
 from ringrift.engine.baselines import RANDOM_NAME
 from ringrift.engine.config import Config
 from ringrift.engine.heuristic import HEURISTIC_NAME
 from ringrift.engine.state import tables_for
-from ringrift.train.base.context import World
+from ringrift.train.base.context import JobContext
 from ringrift.train.games.match import even_utility, play_match, run_evaluation
 from ringrift.train.games.player import BaselinePlayer, SearchPlayer
 from ringrift.train.inference.evaluator import load_evaluator
@@ -20,7 +20,7 @@ NETWORK = Weights(sha256="a" * 64, path="a network")
 
 
 @pytest.fixture(autouse=True)
-def networks(instead: Instead) -> None:
+def networks(instead: ObjectPatcher) -> None:
     """Every weights file is a network without opinions: fast, weak, and always alike."""
 
     def load(config: Config, path, *, seed, sha256, device) -> ConstantEvaluator:
@@ -43,7 +43,9 @@ def run(stop_after: int = 10**9, **changes) -> tuple[Finished, list[Progress]]:
             **changes,
         }
     )
-    world = World(lambda: float(next(seconds)), lines.append, lambda: next(looks) >= stop_after)
+    world = JobContext(
+        lambda: float(next(seconds)), lines.append, lambda: next(looks) >= stop_after
+    )
     return run_evaluation(job, world), lines
 
 
@@ -85,7 +87,7 @@ def test_parts_of_a_match_share_a_seed_and_nothing_else():
 
 
 @pytest.mark.parametrize("reverse", [False, True])
-def test_in_reverse_the_opponent_sits_alone(reverse: bool, instead: Instead):
+def test_in_reverse_the_opponent_sits_alone(reverse: bool, instead: ObjectPatcher):
     seated = []
 
     def spy(tables, lone, others, **how):

@@ -7,21 +7,21 @@ from types import SimpleNamespace
 import numpy as np
 import pytest
 import torch
-from replacing import Instead
+from replacing import ObjectPatcher
 
 from ringrift.engine.config import Config
 from ringrift.train.inference.evaluator import (
+    BatchSplitter,
     DeviceError,
     Evaluator,
     EvaluatorError,
-    FittingBatches,
-    device_for,
+    has_native_bfloat16,
     load_evaluator,
-    rounds_fast,
+    resolve_device,
     utilities,
 )
 from ringrift.train.network import Network, Outputs, initial_network
-from ringrift.train.network.folding import can_pack, folded, packed
+from ringrift.train.network.folding import can_pack, fold_batch_norm, pack_weights
 from ringrift.train.network.weights import WeightsError, WeightsInfo, save_weights
 
 HEX8 = Config.parse("hex8_2p")
@@ -74,7 +74,10 @@ def test_answers_are_those_of_the_network(
 @pytest.mark.parametrize("changes", [{}, RICH], ids=["plain", "rich"])
 def test_packing_changes_no_more_than_the_rounding(config: str, changes: dict[str, int]):
     network = lively_network(Config.parse(config), **changes)
-    plain, quick = folded(network, torch.bfloat16), packed(folded(network, torch.bfloat16))
+    plain, quick = (
+        fold_batch_norm(network, torch.bfloat16),
+        pack_weights(fold_batch_norm(network, torch.bfloat16)),
+    )
     for batch in (1, 7, 64, 65):
         x = torch.as_tensor(planes(network, batch)).bfloat16()
         x = x.contiguous(memory_format=torch.channels_last)
@@ -84,12 +87,12 @@ def test_packing_changes_no_more_than_the_rounding(config: str, changes: dict[st
         torch.testing.assert_close(one.wins, other.wins, atol=0.1, rtol=0.02)
 
 
-def test_without_the_operators_the_plain_network_answers(instead: Instead):
+def test_without_the_operators_the_plain_network_answers(instead: ObjectPatcher):
     def refuse(_network: Network) -> Network:
         raise AssertionError("packed without the operators")
 
     instead(can_pack, lambda: False)
-    instead(packed, refuse)
+    instead(pack_weights, refuse)
     network = lively_network()
     batch = planes(network, 3)
     logits, _ = Evaluator(network, "bfloat16", "cpu").evaluate(batch)
@@ -156,11 +159,11 @@ def test_a_network_that_search_cannot_feed_is_refused():
 def test_a_device_that_is_not_there_is_refused(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(torch.cuda, "is_available", lambda: False)
     monkeypatch.setattr(torch.backends.mps, "is_available", lambda: False)
-    assert device_for("auto") == device_for("cpu") == torch.device("cpu")
+    assert resolve_device("auto") == resolve_device("cpu") == torch.device("cpu")
     with pytest.raises(DeviceError, match=r"device is 'cuda', which .*; use 'cpu'\.$"):
-        device_for("cuda")
+        resolve_device("cuda")
     monkeypatch.setattr(torch.cuda, "is_available", lambda: True)
-    assert device_for("auto") == torch.device("cuda")
+    assert resolve_device("auto") == torch.device("cuda")
 
 
 @pytest.mark.parametrize(
@@ -182,7 +185,7 @@ def test_a_batch_too_large_for_the_memory_is_halved_until_it_fits(
             raise error
         return batch * 2, batch * 3
 
-    fitting, batch = FittingBatches(forward), torch.arange(10.0)
+    fitting, batch = BatchSplitter(forward), torch.arange(10.0)
     with caplog.at_level(logging.WARNING):
         doubled, tripled = fitting(batch)
     assert torch.equal(doubled, batch * 2) and torch.equal(tripled, batch * 3)
@@ -194,7 +197,7 @@ def test_a_batch_too_large_for_the_memory_is_halved_until_it_fits(
 
 
 def test_wanted_logits_are_the_same_when_memory_is_short(
-    instead: Instead, caplog: pytest.LogCaptureFixture
+    instead: ObjectPatcher, caplog: pytest.LogCaptureFixture
 ):
     network = lively_network()
     batch, evaluator = planes(network, 7), Evaluator(network, "float32", "cpu")
@@ -225,7 +228,7 @@ def test_another_error_of_a_device_is_not_tried_again():
         raise RuntimeError("CUDA error: an illegal memory access was encountered")
 
     with pytest.raises(RuntimeError, match="illegal"):
-        FittingBatches(forward)(torch.arange(10.0))
+        BatchSplitter(forward)(torch.arange(10.0))
     assert sizes == [10]
 
 
@@ -237,7 +240,7 @@ def test_bfloat16_must_be_native(monkeypatch: pytest.MonkeyPatch):
     for major, native in ((7, False), (8, True)):
         card = SimpleNamespace(major=major)
         monkeypatch.setattr(torch.cuda, "get_device_properties", lambda _, card=card: card)
-        assert rounds_fast(torch.device("cuda")) == native
+        assert has_native_bfloat16(torch.device("cuda")) == native
 
 
 def test_memory_without_room_for_one_position_is_an_error():
@@ -245,4 +248,4 @@ def test_memory_without_room_for_one_position_is_an_error():
         raise torch.OutOfMemoryError
 
     with pytest.raises(torch.OutOfMemoryError):
-        FittingBatches(forward)(torch.arange(10.0))
+        BatchSplitter(forward)(torch.arange(10.0))

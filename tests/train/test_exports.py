@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from ringrift.engine.config import Config
-from ringrift.train.data.dataset import export_path, exported, has_export
+from ringrift.train.data.dataset import export_path, has_export, load_or_export
 from ringrift.train.data.exports import export_missing
 from ringrift.train.data.shards import ShardFile
 from ringrift.wire.job import Weights
@@ -38,7 +38,7 @@ def made(directory: Path, shards: list[Weights], processes: int = 2, *, stop: bo
 
 def test_many_processes_leave_the_bytes_that_one_does(shards: list[Weights], tmp_path: Path):
     for shard in shards:
-        exported(tmp_path / "one", HEX8, shard, pytest.fail)
+        load_or_export(tmp_path / "one", HEX8, shard, pytest.fail)
     told = made(tmp_path / "many", shards, 3)
     assert told[-1] == (5, 5)
     files = [sorted((tmp_path / name).iterdir()) for name in ("one", "many")]
@@ -49,7 +49,7 @@ def test_many_processes_leave_the_bytes_that_one_does(shards: list[Weights], tmp
 
 def test_only_what_is_missing_or_unreadable_is_made(shards: list[Weights], tmp_path: Path):
     for shard in shards[:4]:
-        exported(tmp_path, HEX8, shard, pytest.fail)
+        load_or_export(tmp_path, HEX8, shard, pytest.fail)
     kept, cut = (export_path(tmp_path, shard) for shard in shards[:2])
     before = kept.stat().st_mtime_ns
     cut.write_bytes(cut.read_bytes()[:-100])

@@ -12,21 +12,21 @@ from hypothesis import strategies as st
 from ringrift.engine.config import CONFIGS, Config
 from ringrift.train.feedback import FeedbackError
 from ringrift.train.feedback.curriculum import (
+    CurriculumState,
     Intensity,
-    Standing,
     after_failure,
     after_promotion,
     after_propagation,
     after_regression,
-    intensity_of,
-    mastered,
+    is_mastered,
     next_boost,
-    propagation,
+    required_exploration_boost,
+    select_intensity,
     training_plan,
-    trouble_boost,
+    transfer_share,
 )
 from ringrift.train.feedback.quality import (
-    DataMeasures,
+    DataMetrics,
     data_quality,
     quality_gate,
     required_quality,
@@ -34,22 +34,22 @@ from ringrift.train.feedback.quality import (
 from ringrift.train.feedback.regression import (
     Drop,
     Severity,
-    escalated,
-    response,
-    rollback_refusals,
-    severity,
+    classify_regression,
+    escalate_severity,
+    plan_response,
+    rollback_blockers,
 )
 from ringrift.train.feedback.shares import (
-    FLOOR,
+    MIN_SHARE,
     RESERVE,
     UNDER_SERVED,
-    Need,
+    AllocationInputs,
     allocate,
     factors,
     score,
     search_budget,
     selfplay_shares,
-    weakness,
+    weakness_factor,
 )
 
 HEX8, SQUARE8, HEXAGONAL4 = (Config.parse(n) for n in ("hex8_2p", "square8_2p", "hexagonal_4p"))
@@ -67,7 +67,7 @@ share = st.floats(0, 1)
 maybe_elo = st.none() | st.floats(-500, 3000)
 maybe_velocity = st.none() | st.floats(-200, 200)
 measures = st.builds(
-    DataMeasures,
+    DataMetrics,
     games=st.integers(0, 10**6),
     budgets=st.lists(
         st.tuples(st.integers(0, 5000), st.integers(1, 10**6)), min_size=1, max_size=4
@@ -80,7 +80,7 @@ measures = st.builds(
     age_h=st.floats(0, 1000),
 )
 needs = st.builds(
-    Need,
+    AllocationInputs,
     games=st.integers(0, 10**6),
     elo=maybe_elo,
     elo_error=st.none() | st.floats(0, 1000),
@@ -88,9 +88,9 @@ needs = st.builds(
     training_waits=st.booleans(),
     loops=st.dictionaries(st.sampled_from(["a", "b"]), st.floats(0.3, 3)),
 )
-standings = st.builds(Standing, st.floats(0.3, 3), st.integers(0, 50))
+standings = st.builds(CurriculumState, st.floats(0.3, 3), st.integers(0, 50))
 
-GOOD = DataMeasures(
+GOOD = DataMetrics(
     games=1000,
     budgets=((64, 900),),
     generator_gap=0.0,
@@ -102,7 +102,7 @@ GOOD = DataMeasures(
 )
 
 
-def quality_with(m: DataMeasures = GOOD, **changes: Any) -> float:
+def quality_with(m: DataMetrics = GOOD, **changes: Any) -> float:
     found = data_quality(dataclasses.replace(m, **changes), 64).score
     assert found is not None
     return found
@@ -112,7 +112,7 @@ def quality_with(m: DataMeasures = GOOD, **changes: Any) -> float:
 
 
 @given(measures)
-def test_quality_is_a_share_and_never_gains_from_worse_data(m: DataMeasures):
+def test_quality_is_a_share_and_never_gains_from_worse_data(m: DataMetrics):
     now = quality_with(m)
     assert 0 <= now <= 1
     for worse in (
@@ -127,14 +127,14 @@ def test_quality_is_a_share_and_never_gains_from_worse_data(m: DataMeasures):
         assert quality_with(m, **worse) <= now + 1e-12
 
 
-@given(measures, st.sampled_from([f.name for f in dataclasses.fields(DataMeasures)]))
-def test_one_missing_measurement_makes_quality_unknown(m: DataMeasures, name: str):
+@given(measures, st.sampled_from([f.name for f in dataclasses.fields(DataMetrics)]))
+def test_one_missing_measurement_makes_quality_unknown(m: DataMetrics, name: str):
     found = data_quality(dataclasses.replace(m, **{name: None}), 64)
     assert found.score is None
     assert found.missing == (name,)
     gate = quality_gate(HEX8, found.score, 0, None)
     assert gate == "unknown"
-    assert intensity_of(found.score, gate) is None
+    assert select_intensity(found.score, gate) is None
 
 
 def test_stale_data_falls_through_every_gate():
@@ -154,7 +154,7 @@ def test_the_gate_of_each_config_is_the_one_of_the_table():
     assert quality_gate(HEXAGONAL4, 0.72, 10_000, 1.0) == "closed"
     assert quality_gate(HEXAGONAL4, 0.72, 10_000, 5.0) == "relaxed"
     assert quality_gate(HEXAGONAL4, 0.74, 10_000, 1.0) == "open"
-    assert [intensity_of(0.72, gate) for gate in ("closed", "relaxed", "open")] == [
+    assert [select_intensity(0.72, gate) for gate in ("closed", "relaxed", "open")] == [
         "paused",
         "reduced",
         "normal",
@@ -165,7 +165,7 @@ def test_the_gate_of_each_config_is_the_one_of_the_table():
 
 
 @given(standings, st.floats(0, 1000), share)
-def test_curriculum_stays_between_its_clamps(standing: Standing, drop: float, part: float):
+def test_curriculum_stays_between_its_clamps(standing: CurriculumState, drop: float, part: float):
     fell = after_regression(standing, drop)
     assert fell.weight <= standing.weight
     assert after_regression(standing, drop + 50).weight <= fell.weight
@@ -177,32 +177,32 @@ def test_curriculum_stays_between_its_clamps(standing: Standing, drop: float, pa
 
 
 def test_three_failures_escalate_and_a_promotion_forgets_them():
-    standing = Standing()
+    standing = CurriculumState()
     for _ in range(3):
-        assert not standing.escalates
+        assert not standing.needs_attention
         standing = after_failure(standing)
-    assert standing.escalates
+    assert standing.needs_attention
     assert standing.multiplier == pytest.approx(1.6)
-    assert after_promotion(standing) == Standing(1.1, 0)
+    assert after_promotion(standing) == CurriculumState(1.1, 0)
 
 
 def test_propagation_needs_kinship_or_a_shown_lead():
     square19 = Config.parse("square19_2p")
-    assert propagation(SQUARE8, square19, None) == 0.80
-    assert propagation(SQUARE8, Config.parse("square8_3p"), None) == 0.60
-    assert propagation(HEX8, SQUARE8, 60.0) == 0.40
-    assert propagation(HEX8, SQUARE8, 40.0) == 0.0
-    assert propagation(HEX8, SQUARE8, None) is None
-    assert propagation(HEX8, Config.parse("square8_3p"), 500.0) == 0.0
-    assert propagation(HEX8, HEX8, 500.0) == 0.0
+    assert transfer_share(SQUARE8, square19, None) == 0.80
+    assert transfer_share(SQUARE8, Config.parse("square8_3p"), None) == 0.60
+    assert transfer_share(HEX8, SQUARE8, 60.0) == 0.40
+    assert transfer_share(HEX8, SQUARE8, 40.0) == 0.0
+    assert transfer_share(HEX8, SQUARE8, None) is None
+    assert transfer_share(HEX8, Config.parse("square8_3p"), 500.0) == 0.0
+    assert transfer_share(HEX8, HEX8, 500.0) == 0.0
 
 
 def test_mastery_is_unknown_before_twenty_games():
-    assert mastered(19, 19) is None
-    assert mastered(17, 20) is True
-    assert mastered(16, 20) is False
+    assert is_mastered(19, 19) is None
+    assert is_mastered(17, 20) is True
+    assert is_mastered(16, 20) is False
     with pytest.raises(FeedbackError):
-        mastered(21, 20)
+        is_mastered(21, 20)
 
 
 # Intensity and exploration
@@ -226,7 +226,7 @@ def test_plans_stay_within_their_clamps(level: Intensity, base: float, v: float 
 def test_better_data_never_trains_less(a: float, b: float, config: Config):
     reuse = [
         training_plan(level, base_reuse=2.0).reuse
-        for level in (intensity_of(q, quality_gate(config, q, 0, None)) for q in sorted((a, b)))
+        for level in (select_intensity(q, quality_gate(config, q, 0, None)) for q in sorted((a, b)))
         if level is not None
     ]
     assert reuse == sorted(reuse)
@@ -241,10 +241,10 @@ def test_unknown_velocity_amplifies_nothing():
 
 @given(st.integers(0, 10**6), st.integers(0, 10**6), st.floats(1, 2), maybe_velocity)
 def test_boosts_stay_between_one_and_two(n: int, stalled: int, boost: float, v: float | None):
-    asked = trouble_boost(n, stalled)
+    asked = required_exploration_boost(n, stalled)
     assert 1 <= asked <= 2
-    assert trouble_boost(n + 1, stalled) >= asked
-    assert trouble_boost(n, stalled + 1) >= asked
+    assert required_exploration_boost(n + 1, stalled) >= asked
+    assert required_exploration_boost(n, stalled + 1) >= asked
     assert asked <= next_boost(boost, asked, v) <= 2
     assert next_boost(boost, 1.0, None) == boost
 
@@ -256,49 +256,49 @@ def test_boosts_stay_between_one_and_two(n: int, stalled: int, boost: float, v: 
 def test_severity_grows_with_the_drop_and_shrinks_with_its_error(
     size: float, error: float, more: float, games: int
 ):
-    level = severity(Drop(size, error), None, games)
+    level = classify_regression(Drop(size, error), None, games)
     assert level is not None
-    assert severity(Drop(size, error + more), None, games) in (level, Severity.NONE)
-    deeper = severity(Drop(size + more, error), None, games)
+    assert classify_regression(Drop(size, error + more), None, games) in (level, Severity.NONE)
+    deeper = classify_regression(Drop(size + more, error), None, games)
     assert deeper is not None and deeper >= level
     assert level == Severity.NONE or size > 1.96 * error
 
 
 def test_severity_is_unknown_without_games_or_measurements():
-    assert severity(Drop(100, 1), Drop(0.2, 0.01), 49) is None
-    assert severity(None, None, 1000) is None
-    assert severity(None, Drop(0.11, 0.03), 400) == Severity.SEVERE
-    assert severity(Drop(20, 5), None, 400) == Severity.MINOR
-    assert severity(Drop(75, 40), None, 400) == Severity.NONE
+    assert classify_regression(Drop(100, 1), Drop(0.2, 0.01), 49) is None
+    assert classify_regression(None, None, 1000) is None
+    assert classify_regression(None, Drop(0.11, 0.03), 400) == Severity.SEVERE
+    assert classify_regression(Drop(20, 5), None, 400) == Severity.MINOR
+    assert classify_regression(Drop(75, 40), None, 400) == Severity.NONE
 
 
 @given(st.sampled_from(Severity), st.integers(1, 100), maybe_elo)
 def test_responses_are_bounded_and_never_softer_for_worse(
     level: Severity, n: int, drop: float | None
 ):
-    answer = response(level, n, drop)
+    answer = plan_response(level, n, drop)
     assert 1 <= answer.exploration <= 2
     assert 0 <= answer.extra_games <= 2000
-    assert response(level, n + 1, drop).extra_games >= answer.extra_games
+    assert plan_response(level, n + 1, drop).extra_games >= answer.extra_games
     if level < Severity.CRITICAL:
-        assert response(Severity(level + 1), n, drop).extra_games >= answer.extra_games
-    assert escalated(level, n).severity in (level, min(Severity.CRITICAL, level + 1))
+        assert plan_response(Severity(level + 1), n, drop).extra_games >= answer.extra_games
+    assert escalate_severity(level, n).severity in (level, min(Severity.CRITICAL, level + 1))
 
 
 def test_escalation_follows_the_streak():
-    assert escalated(Severity.MINOR, 1).severity == Severity.MINOR
-    assert escalated(Severity.MINOR, 2).severity == Severity.MODERATE
-    assert [escalated(Severity.MINOR, n).act for n in (1, 2, 3)] == [False, False, True]
-    assert escalated(Severity.NONE, 9) == escalated(Severity.NONE, 0)
+    assert escalate_severity(Severity.MINOR, 1).severity == Severity.MINOR
+    assert escalate_severity(Severity.MINOR, 2).severity == Severity.MODERATE
+    assert [escalate_severity(Severity.MINOR, n).act for n in (1, 2, 3)] == [False, False, True]
+    assert escalate_severity(Severity.NONE, 9) == escalate_severity(Severity.NONE, 0)
 
 
 def test_rollbacks_say_what_is_in_their_way():
     day = 86_400.0
-    assert rollback_refusals(Severity.SEVERE, 3, 20, (), now=day) == ()
-    assert rollback_refusals(Severity.SEVERE, 3, 20, (0.0, 1.0, 2.0), now=2 * day) == ()
-    full = rollback_refusals(Severity.MINOR, 2, 19, (day - 3, day - 2, day - 1), now=day)
+    assert rollback_blockers(Severity.SEVERE, 3, 20, (), now=day) == ()
+    assert rollback_blockers(Severity.SEVERE, 3, 20, (0.0, 1.0, 2.0), now=2 * day) == ()
+    full = rollback_blockers(Severity.MINOR, 2, 19, (day - 3, day - 2, day - 1), now=day)
     assert len(full) == 5
-    assert rollback_refusals(Severity.CRITICAL, 3, 20, (0.0,), now=3599.0) == (
+    assert rollback_blockers(Severity.CRITICAL, 3, 20, (0.0,), now=3599.0) == (
         "the last rollback is less than 1 h ago",
     )
 
@@ -307,10 +307,12 @@ def test_rollbacks_say_what_is_in_their_way():
 
 
 @given(st.dictionaries(st.sampled_from(CONFIGS), needs, min_size=1))
-def test_shares_sum_to_one_and_no_config_gets_fifty_times_another(have: dict[Config, Need]):
+def test_shares_sum_to_one_and_no_config_gets_fifty_times_another(
+    have: dict[Config, AllocationInputs],
+):
     shares = selfplay_shares(have)
     assert sum(shares.values()) == pytest.approx(1)
-    assert min(shares.values()) >= FLOOR - 1e-12
+    assert min(shares.values()) >= MIN_SHARE - 1e-12
     assert max(shares.values()) <= 50 * min(shares.values())
     hungry = [config for config, need in have.items() if need.games < UNDER_SERVED]
     if hungry:
@@ -319,14 +321,16 @@ def test_shares_sum_to_one_and_no_config_gets_fifty_times_another(have: dict[Con
 
 
 @given(needs, st.integers(0, 10**6), st.sampled_from(CONFIGS))
-def test_a_config_with_fewer_games_never_scores_less(need: Need, games: int, config: Config):
+def test_a_config_with_fewer_games_never_scores_less(
+    need: AllocationInputs, games: int, config: Config
+):
     assume(games <= need.games)
     assert 0 < score(config, need) <= 50
     assert score(config, dataclasses.replace(need, games=games)) >= score(config, need)
 
 
 def test_equal_needs_share_equally_and_the_unmeasured_count_for_nobody():
-    blank = Need(
+    blank = AllocationInputs(
         games=9000,
         elo=None,
         elo_error=None,
@@ -343,11 +347,13 @@ def test_equal_needs_share_equally_and_the_unmeasured_count_for_nobody():
 
 
 def test_the_weak_get_more_the_surer_that_is():
-    assert weakness(None, 50) == weakness(1200, None) == weakness(1500, 50) == 1
-    assert weakness(1300, 0) == pytest.approx(2)
-    assert weakness(1100, 20) > weakness(1300, 20) > weakness(1300, 300) > 1
-    assert weakness(3000, 0) == 0.25
-    assert weakness(-500, 0) == 4
+    assert (
+        weakness_factor(None, 50) == weakness_factor(1200, None) == weakness_factor(1500, 50) == 1
+    )
+    assert weakness_factor(1300, 0) == pytest.approx(2)
+    assert weakness_factor(1100, 20) > weakness_factor(1300, 20) > weakness_factor(1300, 300) > 1
+    assert weakness_factor(3000, 0) == 0.25
+    assert weakness_factor(-500, 0) == 4
 
 
 @given(st.integers(0, 10**6), maybe_elo, st.sampled_from(LEVELS), st.sampled_from(CONFIGS))

@@ -12,7 +12,7 @@ import msgspec
 import psutil
 import pytest
 
-from ringrift.node.worker.forkserver import ANEW, SOCKET
+from ringrift.node.worker.forkserver import SOCKET, SPAWN_COMMAND
 from ringrift.train.runner import launch
 from ringrift.wire.job import Failed, Finished, Heartbeat, JobLine, Progress, ShardWritten
 from tests.train.test_job import selfplay
@@ -48,7 +48,7 @@ def closed(process: subprocess.Popen[bytes]) -> int:
 
 def test_a_copy_plays_the_same_games_as_a_job_that_starts_by_itself(template: Path) -> None:
     shards = []
-    for name, command in (("1-1", ()), ("2-1", ANEW)):
+    for name, command in (("1-1", ()), ("2-1", SPAWN_COMMAND)):
         place = template / name
         process = started(place, f"../{SOCKET}", *command)
         said = lines(process, selfplay(place))
@@ -75,9 +75,9 @@ def test_a_launcher_ends_as_its_copy_did(words, status: int | None) -> None:
     ours, theirs = socket.socketpair()
     with ours, theirs:
         for letter, number in words:
-            theirs.sendall(launch.word(letter, number))
+            theirs.sendall(launch.encode_message(letter, number))
         theirs.shutdown(socket.SHUT_WR)
-        assert launch.follow(ours, [], []) == status
+        assert launch.wait_for_job(ours, [], []) == status
 
 
 def test_who_gets_no_copy_starts_a_job_anew_unless_it_was_to_stop(tmp_path: Path) -> None:

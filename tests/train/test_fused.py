@@ -3,18 +3,18 @@
 import numpy as np
 import pytest
 import torch
-from replacing import Instead
+from replacing import ObjectPatcher
 from test_evaluator import RICH, lively_network, planes
 
 from ringrift.engine.config import BOARDS, Config
 from ringrift.engine.state import tables_for
 from ringrift.train.inference.evaluator import Evaluator, utilities
 from ringrift.train.network import Outputs, architecture_for
-from ringrift.train.network.folding import folded
+from ringrift.train.network.folding import fold_batch_norm
 from ringrift.train.network.fused import FusedNetwork, can_fuse
-from ringrift.train.network.layers import board_of
-from ringrift.train.network.tile import tile, tile_for
-from ringrift.train.network.winograd import patches_of
+from ringrift.train.network.layers import build_board
+from ringrift.train.network.tile import make_tile, select_tile
+from ringrift.train.network.winograd import build_patches
 
 
 @pytest.mark.parametrize("config", ["hex8_2p", "square8_3p", "square19_2p", "hexagonal_4p"])
@@ -27,13 +27,13 @@ def test_it_answers_as_the_network(config, changes):
 
 @pytest.mark.parametrize("size", [(4, 3, 8), (6, 2, 8), (8, 3, 16), (6, 4, 16), (8, 2, 16)])
 def test_it_does_with_the_tiles_of_every_processor(instead, size):
-    instead(tile_for, lambda _channels: tile(*size))
+    instead(select_tile, lambda _channels: make_tile(*size))
     assert_same_answers(lively_network(Config.parse("square8_2p"), channels=40))
 
 
 def test_an_answer_does_not_depend_on_the_other_positions():
     network = lively_network()
-    fused, given = FusedNetwork(folded(network)), torch.as_tensor(planes(network, 9))
+    fused, given = FusedNetwork(fold_batch_norm(network)), torch.as_tensor(planes(network, 9))
     given[3] = torch.nan
     together = fused(given).policy
     assert together[3].isnan().any()
@@ -43,13 +43,13 @@ def test_an_answer_does_not_depend_on_the_other_positions():
 
 @pytest.mark.parametrize("board", BOARDS)
 def test_patches_cover_every_cell_once(board):
-    xy = board_of(tables_for(Config(board, 2))).xy.numpy()
-    covered = patches_of(xy)[:, 1:-1, 1:-1]
+    xy = build_board(tables_for(Config(board, 2))).xy.numpy()
+    covered = build_patches(xy)[:, 1:-1, 1:-1]
     assert sorted(covered[covered < len(xy)]) == list(range(len(xy)))
 
 
 def assert_same_answers(network):
-    fused = FusedNetwork(folded(network))
+    fused = FusedNetwork(fold_batch_norm(network))
     for batch in (1, 7):
         given = torch.as_tensor(planes(network, batch))
         with torch.inference_mode():
@@ -63,7 +63,7 @@ def assert_same_answers(network):
 
 
 def test_an_evaluator_of_one_thread_uses_it(
-    monkeypatch: pytest.MonkeyPatch, instead: Instead
+    monkeypatch: pytest.MonkeyPatch, instead: ObjectPatcher
 ) -> None:
     used: list[int] = []
 

@@ -3,28 +3,28 @@
 import numpy as np
 import pytest
 from search_support import ConstantEvaluator, HashEvaluator
-from selfplay_support import RUN, SMALL, as_plain
+from selfplay_support import RUN, SMALL, comparable_fields
 
 from ringrift.engine.config import CONFIGS, Config
 from ringrift.engine.heuristic import HEURISTIC_NAME
-from ringrift.engine.kernels import action_index, part_of
+from ringrift.engine.kernels import action_index, next_choice_for_move
 from ringrift.engine.notation import format_move
 from ringrift.engine.state import PART, SEAT, TURN, WINNER, new_state, tables_for
 from ringrift.train.data.replay import Referee
 from ringrift.train.data.shards import GameRecord
-from ringrift.train.games.batch import Budgets, Generation, Variety
+from ringrift.train.games.batch import Budgets, ExplorationSettings, GameBatch
 from ringrift.train.search.search import Budget
 
 HEX8 = tables_for(Config.parse("hex8_2p"))
 
 
-def generation(config: str, *, games: int, slots: int, budgets=SMALL, **variety) -> Generation:
+def generation(config: str, *, games: int, slots: int, budgets=SMALL, **variety) -> GameBatch:
     tables = tables_for(Config.parse(config))
-    return Generation(
+    return GameBatch(
         tables,
         HashEvaluator(tables),
         budgets,
-        Variety(**variety),
+        ExplorationSettings(**variety),
         run_id=RUN,
         source="hash",
         games=games,
@@ -36,7 +36,7 @@ def generate(config: str, *, games: int, slots: int, **changes) -> dict[int, Gam
     """Finished games by the number of their opening."""
     play = generation(config, games=games, slots=slots, **changes)
     found: dict[int, GameRecord] = {}
-    while not play.over:
+    while not play.is_finished:
         for game in play.step():
             assert game.number == len(found)
             found[game.opened] = game
@@ -56,7 +56,7 @@ def test_every_started_game_ends(five_games):
 def test_a_game_depends_on_its_opening_number_only(five_games):
     other = generate("hex8_2p", games=3, slots=1)
     for opened, game in other.items():
-        assert as_plain(game) == as_plain(five_games[opened])
+        assert comparable_fields(game) == comparable_fields(five_games[opened])
 
 
 @pytest.mark.parametrize("config", ["hex8_2p", "square8_3p"])
@@ -70,7 +70,7 @@ def test_records_replay_step_by_step(config, five_games):
         state = new_state(tables)
         rows = list(game.rows)
         step = part = move = 0
-        choices, played = referee.settle(state)
+        choices, played = referee.apply_forced_moves(state)
         while True:
             step += len(played)
             if len(choices) == 0:
@@ -80,10 +80,10 @@ def test_records_replay_step_by_step(config, five_games):
                 assert (row.step, row.part) == (step, part)
                 check_row(tables, state, choices, row)
             if state[PART] == 0:
-                legal = referee.legal(state).tolist()
+                legal = referee.legal_moves(state).tolist()
                 texts = [format_move(tables, state, code) for code in legal]
                 move = legal[texts.index(game.moves[step])]
-            choices, played = referee.play(state, part_of(tables, state, move))
+            choices, played = referee.play(state, next_choice_for_move(tables, state, move))
             part = 0 if played else part + 1
         assert step == len(game.moves)
         assert not rows
@@ -115,15 +115,15 @@ def test_a_move_chosen_in_parts_is_chosen_again_after_a_carry():
     # Only the wanted game goes on, from before its first move.
     [wanted] = [game for game in first.unfinished() if game.opened == whole.opened]
     amid = generation("hex8_2p", games=1, slots=1)
-    amid.take_up([wanted])
+    amid.resume_games([wanted])
     while amid.decisions < place:
         amid.step()
     [carried] = amid.unfinished()
     assert len(carried.rows) == place - whole.rows[place].part
     last = generation("hex8_2p", games=1, slots=1)
-    last.take_up([carried])
-    [game] = [game for _ in range(10_000) if not last.over for game in last.step()]
-    assert as_plain(game) == as_plain(whole)
+    last.resume_games([carried])
+    [game] = [game for _ in range(10_000) if not last.is_finished for game in last.step()]
+    assert comparable_fields(game) == comparable_fields(whole)
 
 
 @pytest.mark.parametrize(("share", "turns"), [(0.0, {0}), (1.0, {2, 4, 6})])
@@ -154,8 +154,8 @@ def test_first_moves_are_drawn_among_those_that_were_searched():
 
 def first_moves(evaluator, cheap: Budget, temperature: float) -> set[str]:
     budgets = Budgets(full=cheap, cheap=cheap, full_fraction=1e-9)
-    varied = Variety(random_openings=0.0, sampled_turns=1, temperature=temperature)
-    play = Generation(HEX8, evaluator, budgets, varied, run_id=RUN, source="any", games=6, slots=6)
+    varied = ExplorationSettings(random_openings=0.0, sampled_turns=1, temperature=temperature)
+    play = GameBatch(HEX8, evaluator, budgets, varied, run_id=RUN, source="any", games=6, slots=6)
     begun = []
     while len(begun) < 6:
         play.step()
@@ -183,9 +183,9 @@ def searched_seats(tables, game: GameRecord) -> set[int]:
     for step, text in enumerate(game.moves):
         if step in steps:
             seats.add(int(state[SEAT]))
-        legal = referee.legal(state).tolist()
+        legal = referee.legal_moves(state).tolist()
         [code] = [c for c in legal if format_move(tables, state, c) == text]
-        state = referee.texts(state, [code])[1]
+        state = referee.format_moves(state, [code])[1]
     return seats
 
 
@@ -198,8 +198,8 @@ def test_an_unknown_opponent_is_one_sentence():
 def test_every_config_can_be_generated(config):
     tables = tables_for(config)
     evaluator = ConstantEvaluator(tables, [1 / tables.players] * tables.players)
-    play = Generation(
-        tables, evaluator, SMALL, Variety(), run_id=RUN, source="flat", games=2, slots=2
+    play = GameBatch(
+        tables, evaluator, SMALL, ExplorationSettings(), run_id=RUN, source="flat", games=2, slots=2
     )
     for _ in range(60):
         play.step()

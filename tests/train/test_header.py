@@ -6,7 +6,7 @@ from typing import get_args
 import pytest
 
 from ringrift.engine.config import Config
-from ringrift.train.base.header import architecture_in
+from ringrift.train.base.header import read_architecture
 from ringrift.train.network import initial_network
 from ringrift.train.network.weights import WeightsInfo, save_weights
 from ringrift.wire.job import Preset
@@ -28,7 +28,7 @@ def test_a_saved_network_is_named_by_its_trunk(
     about = WeightsInfo(
         config="hex8_2p", architecture=net.architecture, parent=None, run_id="0" * 32
     )
-    assert architecture_in(save_weights(tmp_path, net, about).path) == words
+    assert read_architecture(save_weights(tmp_path, net, about).path) == words
 
 
 @pytest.mark.parametrize(
@@ -43,6 +43,6 @@ def test_a_saved_network_is_named_by_its_trunk(
 )
 def test_another_file_has_no_architecture(tmp_path: Path, content: bytes):
     path = tmp_path / "file"
-    assert architecture_in(path) is None
+    assert read_architecture(path) is None
     path.write_bytes(content)
-    assert architecture_in(path) is None
+    assert read_architecture(path) is None

@@ -12,12 +12,12 @@ from ringrift.engine.config import Config
 from ringrift.train.data.shards import read_shard, write_shard
 from ringrift.train.network.weights import load_weights, save_weights
 from ringrift.train.runner.importer import (
-    BroughtError,
-    Games,
-    Network,
-    Optimiser,
-    arranged,
-    look_into,
+    ImportedModel,
+    ImportedOptimizer,
+    ImportedShard,
+    ImportFileError,
+    inspect_file,
+    order_for_import,
 )
 
 LEARN = Path(__file__).parents[1] / "released" / "learn"
@@ -31,21 +31,26 @@ def the(pattern: str) -> Path:
 
 
 def test_released_files_say_what_they_are() -> None:
-    games, network = look_into(SHARDS[0]), look_into(the(f"models/{SECOND}*"))
-    assert isinstance(games, Games) and games.sha256 == SHARDS[0].stem
-    assert isinstance(network, Network)
+    games, network = inspect_file(SHARDS[0]), inspect_file(the(f"models/{SECOND}*"))
+    assert isinstance(games, ImportedShard) and games.sha256 == SHARDS[0].stem
+    assert isinstance(network, ImportedModel)
     assert (network.config, str(network.parent)[:8]) == ("hex8_2p", FIRST)
-    optimiser = look_into(the("models/dcc9ab93*"))
-    assert isinstance(optimiser, Optimiser) and optimiser.network == network.sha256
+    optimiser = inspect_file(the("models/dcc9ab93*"))
+    assert isinstance(optimiser, ImportedOptimizer) and optimiser.network == network.sha256
 
 
 def test_what_is_older_comes_first_and_a_network_with_its_optimiser() -> None:
-    newer, older = Games(Path("a"), "a" * 64, 9), Games(Path("b"), "b" * 64, 3)
-    child = Network(Path("c"), "c" * 64, 5, "hex8_2p", "d" * 64)
-    parent = Network(Path("d"), "d" * 64, 6, "hex8_2p", "e" * 64)
-    old, new = (Network(Path(it), it * 64, at, "hex8_2p", None) for it, at in (("2", 1), ("3", 9)))
-    its, lone = Optimiser(Path("f"), "f" * 64, "c" * 64), Optimiser(Path("0"), "0" * 64, "1" * 64)
-    coming, left = arranged([its, newer, new, child, lone, older, parent, old])
+    newer, older = ImportedShard(Path("a"), "a" * 64, 9), ImportedShard(Path("b"), "b" * 64, 3)
+    child = ImportedModel(Path("c"), "c" * 64, 5, "hex8_2p", "d" * 64)
+    parent = ImportedModel(Path("d"), "d" * 64, 6, "hex8_2p", "e" * 64)
+    old, new = (
+        ImportedModel(Path(it), it * 64, at, "hex8_2p", None) for it, at in (("2", 1), ("3", 9))
+    )
+    its, lone = (
+        ImportedOptimizer(Path("f"), "f" * 64, "c" * 64),
+        ImportedOptimizer(Path("0"), "0" * 64, "1" * 64),
+    )
+    coming, left = order_for_import([its, newer, new, child, lone, older, parent, old])
     assert [it.path.name for it in coming] == ["2", "d", "c", "3", "b", "a"]
     assert coming[2] == dataclasses.replace(child, optimiser=its)
     assert left == [lone]
@@ -55,8 +60,8 @@ def test_when_a_shard_was_written_is_known(tmp_path: Path) -> None:
     shard = tmp_path / "old.shard"
     shard.write_bytes(SHARDS[0].read_bytes())
     os.utime(shard, (5.0, 7.5))
-    found = look_into(shard)
-    assert isinstance(found, Games) and found.written_ms == 7500
+    found = inspect_file(shard)
+    assert isinstance(found, ImportedShard) and found.written_ms == 7500
 
 
 @pytest.mark.parametrize(
@@ -79,25 +84,25 @@ def test_what_is_of_no_use_is_one_sentence_that_names_the_file(
     path = tmp_path / "brought"
     if content is not None:
         path.write_bytes(content)
-    with pytest.raises(BroughtError, match=words) as caught:
-        look_into(path)
+    with pytest.raises(ImportFileError, match=words) as caught:
+        inspect_file(path)
     assert str(path) in str(caught.value) and "\n" not in str(caught.value)
 
 
 def test_a_directory_is_no_file() -> None:
-    with pytest.raises(BroughtError, match="directory"):
-        look_into(LEARN)
+    with pytest.raises(ImportFileError, match="directory"):
+        inspect_file(LEARN)
 
 
 def test_a_network_of_another_version_is_refused(tmp_path: Path) -> None:
     info, network = load_weights(the(f"models/{FIRST}*"), Config.parse("hex8_2p"))
     old = save_weights(tmp_path, network, replace(info, encoding=1))
-    with pytest.raises(BroughtError, match=r"has encoding version 1; .*train anew"):
-        look_into(old.path)
+    with pytest.raises(ImportFileError, match=r"has encoding version 1; .*train anew"):
+        inspect_file(old.path)
 
 
 def test_games_that_these_rules_do_not_allow_are_refused(tmp_path: Path) -> None:
     header, games = read_shard(SHARDS[0])
     other = write_shard(tmp_path, replace(header, config="square8_2p"), games)
-    with pytest.raises(BroughtError, match="cannot be replayed"):
-        look_into(other.path)
+    with pytest.raises(ImportFileError, match="cannot be replayed"):
+        inspect_file(other.path)

@@ -12,16 +12,22 @@ from types import SimpleNamespace
 
 import msgspec
 import pytest
-from replacing import Instead
+from replacing import ObjectPatcher
 
 from ringrift.node.worker.forkserver import SOCKET
-from ringrift.train.base.context import World
+from ringrift.train.base.context import JobContext
 from ringrift.train.data.shards import read_shard
 from ringrift.train.games.batch import read_carry
 from ringrift.train.games.selfplay import run_selfplay
 from ringrift.train.inference import backend
 from ringrift.train.inference.evaluator import load_evaluator
-from ringrift.train.job import ENOUGH_GAMES, Lines, SpecError, read_spec, run_job
+from ringrift.train.job import (
+    MAX_FUSED_PARALLEL_GAMES,
+    JobLineWriter,
+    SpecError,
+    read_spec,
+    run_job,
+)
 from ringrift.train.runner import launch
 from ringrift.wire.job import (
     EvaluationDone,
@@ -169,7 +175,7 @@ def test_a_fit_may_have_very_many_shards(tmp_path: Path):
 
 def test_lines_of_many_threads_stay_whole():
     reader, writer = os.pipe()
-    lines = Lines(writer, clock=lambda: 0.0, unheard=pytest.fail)
+    lines = JobLineWriter(writer, clock=lambda: 0.0, unheard=pytest.fail)
     line = Progress(1, 2, "games", None, {f"figure {i}": float(i) for i in range(50)})
     threads = [
         threading.Thread(target=lambda: [lines.send(line) for _ in range(20)]) for _ in range(4)
@@ -188,7 +194,7 @@ def test_lines_that_nobody_reads_ask_to_stop():
     reader, writer = os.pipe()
     os.close(reader)
     asked = []
-    lines = Lines(writer, clock=lambda: 0.0, unheard=lambda: asked.append(True))
+    lines = JobLineWriter(writer, clock=lambda: 0.0, unheard=lambda: asked.append(True))
     lines.send(Heartbeat())
     os.close(writer)
     assert asked == [True]
@@ -318,9 +324,9 @@ def test_games_reach_the_disk_when_the_parent_dies(template, tmp_path):
     assert sum(games) > 0
 
 
-@pytest.mark.parametrize(("one_by_one", "at_once"), [(True, ENOUGH_GAMES), (False, 64)])
+@pytest.mark.parametrize(("one_by_one", "at_once"), [(True, MAX_FUSED_PARALLEL_GAMES), (False, 64)])
 def test_no_more_games_are_played_at_once_than_that_speeds_up(
-    instead: Instead, tmp_path: Path, one_by_one: bool, at_once: int
+    instead: ObjectPatcher, tmp_path: Path, one_by_one: bool, at_once: int
 ) -> None:
     played: list[SelfplayJob] = []
     assert backend  # imported by now: what uses a thing is known when it is replaced
@@ -329,7 +335,7 @@ def test_no_more_games_are_played_at_once_than_that_speeds_up(
     job = SelfplayJob(
         config="hex8_2p", run_id="ab" * 16, games=1, out_dir=str(tmp_path), parallel_games=64
     )
-    run_job(job, World(lambda: 0.0, lambda _: None, lambda: False))
+    run_job(job, JobContext(lambda: 0.0, lambda _: None, lambda: False))
     assert [spec.parallel_games for spec in played] == [at_once]
 
 

@@ -14,13 +14,13 @@ from ringrift.engine import state as s
 from ringrift.engine.config import Config
 from ringrift.engine.kernels import action_index, choose, list_choices, new_scratch
 from ringrift.engine.kernels.encoding import write_batch
-from ringrift.engine.moves import field_a, field_b, kind_of
+from ringrift.engine.moves import field_a, field_b, move_kind
 from ringrift.engine.notation import cell_numbers, parse_state
 from ringrift.train.data.replay import Referee
-from ringrift.train.inference.backend import judges
+from ringrift.train.inference.backend import open_inference_backend
 from ringrift.train.inference.evaluator import Evaluator, utilities
 from ringrift.train.network import ArchitectureError, initial_network, lookahead, turns
-from ringrift.train.network.lookahead import Outlook
+from ringrift.train.network.lookahead import Lookahead
 from ringrift.train.network.turns import GAINS
 from ringrift.train.network.weights import WeightsInfo, load_weights, save_weights
 from ringrift.wire.job import Weights
@@ -36,7 +36,7 @@ def decisions(config):
     referee = Referee(t)
     while len(found) < 500:
         row = s.new_state(t)
-        legal, _ = referee.settle(row)
+        legal, _ = referee.apply_forced_moves(row)
         while len(legal):
             found.append(row.copy())
             legal, _ = referee.play(row, int(legal[rng.randrange(len(legal))]))
@@ -53,7 +53,7 @@ def planes_of(config, rows):
 def outlooks(config, rows):
     t = s.tables_for(config)
     cells = planes_of(config, rows).reshape(len(rows), t.planes, -1)[:, :, t.grid].swapaxes(1, 2)
-    return Outlook(config)(torch.as_tensor(cells)).numpy()[:, :, t.planes :]
+    return Lookahead(config)(torch.as_tensor(cells)).numpy()[:, :, t.planes :]
 
 
 def choices(t, row, scratch):
@@ -67,9 +67,9 @@ def by_the_engine(t, row, first, scratch):
     waiting = [(row, choice, False) for choice in first]
     while waiting:
         before, choice, claimed = waiting.pop()
-        kind, after = kind_of(choice), before.copy()
+        kind, after = move_kind(choice), before.copy()
         steps += moves.MOVE <= kind <= moves.CAPTURE_NEXT
-        if moves.LINE <= kind <= moves.LINE_WINDOW or steps >= turns.MOST_STEPS:
+        if moves.LINE <= kind <= moves.LINE_WINDOW or steps >= turns.MAX_STEPS:
             return None
         if claimed and kind == moves.REGION:
             continue
@@ -87,7 +87,7 @@ def starts(t, row, scratch):
     """The choices that are always followed in depth, by the kind and cell of their outlook."""
     found = {}
     for choice in choices(t, row, scratch):
-        kind, cell = kind_of(choice), field_a(choice)
+        kind, cell = move_kind(choice), field_a(choice)
         if kind == moves.PLACE and row[s.CELLS + cell] >= s.STACK:
             found[lookahead.PLACE_ONE, cell] = [choice]
         elif kind == moves.REGION or moves.MOVE <= kind <= moves.CAPTURE_NEXT:
@@ -164,14 +164,14 @@ def test_outlooks_are_what_trained_networks_have_learned_to_read():
 
 @pytest.mark.parametrize("config", SMALL[::5], ids=lambda config: config.name)
 def test_a_move_has_the_logits_of_its_start_and_landing_and_no_choice_that_of_another(config):
-    t, head = s.tables_for(config), Outlook(config)
+    t, head = s.tables_for(config), Lookahead(config)
     said = np.random.default_rng(0).random((t.cells, head.outputs))
     logits, scratch = head.logits(torch.as_tensor(said)[None])[0].numpy(), new_scratch(t)
     for row in decisions(config)[::3]:
         found = {each: logits[action_index(t, row, each)] for each in choices(t, row, scratch)}
         assert len({0, *found.values()}) == 1 + len(found)
         for choice, logit in found.items():
-            if moves.MOVE <= kind_of(choice) <= moves.CAPTURE_NEXT:
+            if moves.MOVE <= move_kind(choice) <= moves.CAPTURE_NEXT:
                 assert logit == said[field_a(choice), 0] + said[field_b(choice), 1]
 
 
@@ -204,8 +204,8 @@ def test_only_files_with_an_outlook_name_what_earlier_versions_refuse(tmp_path):
 def test_a_job_on_a_card_computes_its_outlooks_itself(tmp_path, monkeypatch):
     monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "3")
     file = saved(tmp_path, "scout")
-    with judges(HEX8.name) as judge:
-        assert judge(Weights(file.sha256, str(file.path)), 0, 16).one_by_one
+    with open_inference_backend(HEX8.name) as judge:
+        assert judge(Weights(file.sha256, str(file.path)), 0, 16).is_fused
 
 
 @pytest.mark.parametrize("config", ["square19_2p", "hexagonal_3p"])

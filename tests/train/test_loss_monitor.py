@@ -8,7 +8,7 @@ from ringrift.train.training.learner import LossMonitor
 
 def fed(losses: list[float]) -> list[str | None]:
     monitor = LossMonitor()
-    return [monitor.trouble(loss) for loss in losses]
+    return [monitor.detect_anomaly(loss) for loss in losses]
 
 
 def usual(count: int) -> list[float]:

@@ -9,8 +9,8 @@ import torch
 from torch.nn import functional
 
 from ringrift.engine.config import Config
-from ringrift.train.data.batches import Batch, Batches
-from ringrift.train.data.dataset import rows_of
+from ringrift.train.data.batches import Batch, BatchBuilder
+from ringrift.train.data.dataset import build_dataset
 from ringrift.train.data.shards import ShardFile, read_shard
 from ringrift.train.training.learner import (
     TERMS,
@@ -29,8 +29,8 @@ def batch(make_shard: MakeShard, tmp_path_factory: pytest.TempPathFactory) -> Ba
     """Rows of real games of three seats."""
     file = make_shard(tmp_path_factory.mktemp("losses"), "hex8_3p", games=2)
     header, games = read_shard(file.path)
-    data = rows_of(Config.parse("hex8_3p"), header, games)
-    return Batches(data).of(np.arange(40), root_share=0.3)
+    data = build_dataset(Config.parse("hex8_3p"), header, games)
+    return BatchBuilder(data).build(np.arange(40), root_share=0.3)
 
 
 def outputs(batch: Batch, seed: int = 0) -> Outputs:
@@ -107,8 +107,8 @@ def test_parts_of_a_batch_add_up_to_the_whole(batch: Batch):
 def test_no_policy_row_at_all_is_no_loss(batch: Batch, make_shard: MakeShard, tmp_path: Path):
     del batch
     header, games = read_shard(make_shard(tmp_path, games=1).path)
-    data = rows_of(Config.parse("hex8_2p"), header, games)
-    cheap = Batches(data).of(np.flatnonzero(~data.full)[:3], root_share=0.0)
+    data = build_dataset(Config.parse("hex8_2p"), header, games)
+    cheap = BatchBuilder(data).build(np.flatnonzero(~data.full)[:3], root_share=0.0)
     said = Outputs(
         torch.randn(3, 5913, requires_grad=True), torch.randn(3, 2, requires_grad=True), None
     )

@@ -1,16 +1,16 @@
 """Matches: blocks that depend on their opening alone, and bugs that must not pass unnoticed."""
 
 import pytest
-from replacing import Instead
+from replacing import ObjectPatcher
 from search_support import HashEvaluator
 
 from ringrift.engine.baselines import RANDOM_NAME
 from ringrift.engine.config import Config
 from ringrift.engine.heuristic import HEURISTIC_NAME
 from ringrift.engine.state import tables_for
-from ringrift.train.base.context import seed_of
-from ringrift.train.data.replay import winner_of
-from ringrift.train.games.match import joined, play_match
+from ringrift.train.base.context import derive_seed
+from ringrift.train.data.replay import winning_seat
+from ringrift.train.games.match import merge_matches, play_match
 from ringrift.train.games.player import SearchPlayer, baseline, match_budget
 from ringrift.train.search.search import Budget
 
@@ -65,12 +65,12 @@ def test_a_match_played_in_parts_is_the_match_played_at_once():
     player = searcher("hex8_2p")
     whole, _ = match("hex8_2p", player, random, openings=7)
     parts = [match("hex8_2p", player, random, openings=n, first=k)[0] for k, n in ((0, 3), (3, 4))]
-    assert joined(parts) == whole
-    assert whole.cut(3) == parts[0]
+    assert merge_matches(parts) == whole
+    assert whole.truncate(3) == parts[0]
     with pytest.raises(ValueError, match="a part begins at opening 0; 7 is the next"):
-        joined([parts[0], parts[1], parts[0]])
+        merge_matches([parts[0], parts[1], parts[0]])
     with pytest.raises(ValueError, match="at least one part"):
-        joined([])
+        merge_matches([])
 
 
 def random_against_random():
@@ -104,9 +104,10 @@ def test_games_of_a_block_are_different_games():
     check_games_of_a_block_are_different_games()
 
 
-def test_the_same_seed_in_all_rotations_would_be_noticed(instead: Instead):
+def test_the_same_seed_in_all_rotations_would_be_noticed(instead: ObjectPatcher):
     instead(
-        seed_of, lambda seed, of, *rest: seed_of(seed, of, *rest[: 1 if of == "game" else None])
+        derive_seed,
+        lambda seed, of, *rest: derive_seed(seed, of, *rest[: 1 if of == "game" else None]),
     )
     result = random_against_random()
     assert result.invalid is not None
@@ -124,15 +125,15 @@ class Another(int):
 
 @pytest.mark.parametrize("config", ["hex8_2p", "hex8_3p"])
 @pytest.mark.parametrize("bug", ["players swapped", "winner off by one", "sign of the result"])
-def test_a_wrong_seat_or_sign_would_be_noticed(config, bug, instead: Instead):
+def test_a_wrong_seat_or_sign_would_be_noticed(config, bug, instead: ObjectPatcher):
     players = tables(config).players
     who = (HEURISTIC_NAME, RANDOM_NAME)
     if bug == "players swapped":
         who = who[::-1]
     elif bug == "winner off by one":
-        instead(winner_of, lambda state: (winner_of(state) + 1) % players)
+        instead(winning_seat, lambda state: (winning_seat(state) + 1) % players)
     else:
-        instead(winner_of, lambda state: Another(winner_of(state)))
+        instead(winning_seat, lambda state: Another(winning_seat(state)))
     with pytest.raises(AssertionError):
         check_the_stronger_wins(config, *who)
 

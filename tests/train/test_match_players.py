@@ -2,7 +2,7 @@
 
 import numpy as np
 import pytest
-from search_support import HashEvaluator, decisions
+from search_support import HashEvaluator, random_game_decisions
 
 from ringrift.engine.baselines import RANDOM_NAME
 from ringrift.engine.config import Config
@@ -21,9 +21,9 @@ from ringrift.train.games.player import (
 
 
 def positions(config: str, seed: int):
-    tables, states = decisions(config, seed)
+    tables, states = random_game_decisions(config, seed)
     referee = Referee(tables)
-    return tables, [Position(s, referee.legal(s), seed_rng(i)) for i, s in enumerate(states)]
+    return tables, [Position(s, referee.legal_moves(s), seed_rng(i)) for i, s in enumerate(states)]
 
 
 @pytest.mark.parametrize("config", ["hex8_2p", "square8_3p"])
@@ -35,7 +35,7 @@ def test_policy_only_takes_what_the_policy_likes_best(config):
     choices = np.zeros(tables.max_moves, np.int64)
     for position, move in zip(due, chosen, strict=True):
         write_planes(tables, position.state, planes, scratch)
-        logits, _ = evaluator.one(planes)
+        logits, _ = evaluator.evaluate_one(planes)
         n = list_choices(tables, position.state, choices, scratch)
         likes = {
             int(c): float(logits[action_index(tables, position.state, int(c))]) for c in choices[:n]

@@ -9,22 +9,22 @@ import psutil
 import pytest
 import torch
 import trio
-from replacing import Instead
+from replacing import ObjectPatcher
 
 import ringrift.train.training.trainer as fitting
 from ringrift.engine.config import Config
 from ringrift.node.runtime.clock import SystemClock
 from ringrift.node.worker.jobs import checkpoint_of
-from ringrift.node.worker.process import Child, ChildLimits
-from ringrift.train.base.context import World
-from ringrift.train.base.gpus import TOO_SMALL, CardError, without_cuda
+from ringrift.node.worker.process import JobProcess, ProcessLimits
+from ringrift.train.base.context import JobContext
+from ringrift.train.base.gpus import OUT_OF_MEMORY_MESSAGE, GpuError, format_cuda_unavailable
 from ringrift.train.data.batches import Batch
-from ringrift.train.data.dataset import combine
+from ringrift.train.data.dataset import load_training_window
 from ringrift.train.network import initial_network
 from ringrift.train.network.weights import WeightsInfo, load_weights, save_weights
-from ringrift.train.training.distributed import Team
+from ringrift.train.training.distributed import ProcessGroup
 from ringrift.train.training.learner import Learner
-from ringrift.train.training.multi_gpu import fit_on, own_team
+from ringrift.train.training.multi_gpu import open_process_group, train_on_gpus
 from ringrift.wire.job import (
     Failed,
     Finished,
@@ -40,7 +40,7 @@ MakeShard = Callable[..., object]
 HEX8 = Config.parse("hex8_2p")
 CARDS = ("GPU-a", "GPU-b")
 PATIENCE_S = 600
-LIMITS = ChildLimits(silence_s=PATIENCE_S, run_s=PATIENCE_S, grace_s=PATIENCE_S)
+LIMITS = ProcessLimits(silence_s=PATIENCE_S, run_s=PATIENCE_S, grace_s=PATIENCE_S)
 
 SPEAKS = """
 import json, os, signal, sys, time
@@ -64,7 +64,7 @@ class Parent:
     def __init__(self, stops_after: int = 1000) -> None:
         self.heard: list[JobLine] = []
         self._stops_after = stops_after
-        self.world = World(lambda: 0.0, self.heard.append, self._stopping)
+        self.world = JobContext(lambda: 0.0, self.heard.append, self._stopping)
 
     def _stopping(self) -> bool:
         return len(self.heard) >= self._stops_after
@@ -72,7 +72,7 @@ class Parent:
 
 def end_of(job: TrainingJob, parent: Parent, code: str) -> Finished | Failed:
     """How a fit of two stand-ins ends; none of them is left."""
-    end = fit_on(CARDS, job, parent.world, (sys.executable, "-c", SPEAKS + code))
+    end = train_on_gpus(CARDS, job, parent.world, (sys.executable, "-c", SPEAKS + code))
     out = Path(job.out_dir)
     for file in out.iterdir():
         if told := file.read_text():  # one may have been ended before it could write
@@ -123,7 +123,7 @@ def test_with_too_little_memory_all_start_again_with_smaller_parts(
 ) -> None:
     code = f"""
 if int(parts) == 4: finish()
-elif rank == "1": say(line="failed", reason="{TOO_SMALL} for it")
+elif rank == "1": say(line="failed", reason="{OUT_OF_MEMORY_MESSAGE} for it")
 else: time.sleep(600)
 """
     assert end_of(job, Parent(), code) == Finished(None, partial=True)
@@ -139,10 +139,10 @@ def test_a_fit_that_was_given_a_card_does_not_go_on_without(
     monkeypatch.setenv("CUDA_VISIBLE_DEVICES", cards)
     monkeypatch.setattr(torch.cuda, "is_available", lambda: False)
     if not cards:
-        with own_team() as alone:
+        with open_process_group() as alone:
             assert (alone.size, alone.device.type) == (1, "cpu")
         return
-    with pytest.raises(CardError, match=without_cuda("0")), own_team():
+    with pytest.raises(GpuError, match=format_cuda_unavailable("0")), open_process_group():
         pytest.fail("it went on")
 
 
@@ -163,22 +163,22 @@ def test_asked_to_stop_before_they_could_listen_they_hand_in_nothing(job: Traini
 
 
 def test_the_leader_reads_the_games_for_all(
-    make_shard: MakeShard, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, instead: Instead
+    make_shard: MakeShard, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, instead: ObjectPatcher
 ) -> None:
     shard = make_shard(tmp_path, games=4)
     here = Weights(shard.sha256, str(shard.path))
     asked = TrainingJob("hex8_2p", "7" * 32, str(tmp_path), (here,), new_rows=1)
     device = torch.device("cpu")
-    monkeypatch.setattr(Team, "any", lambda _team, flag: flag)
-    monkeypatch.setattr(Team, "wait", lambda _team: None)
+    monkeypatch.setattr(ProcessGroup, "any", lambda _team, flag: flag)
+    monkeypatch.setattr(ProcessGroup, "wait", lambda _team: None)
 
     def window(rank: int):
-        team = Team(rank, 2, device, tmp_path)
-        around = fitting.Surroundings(lambda _: None, lambda: False, team=team)
+        team = ProcessGroup(rank, 2, device, tmp_path)
+        around = fitting.TrainingContext(lambda _: None, lambda: False, team=team)
         return fitting._window(asked, HEX8, around)
 
     first = window(0)
-    instead(combine, lambda *_, **__: pytest.fail("they were read twice"))
+    instead(load_training_window, lambda *_, **__: pytest.fail("they were read twice"))
     second = window(1)
     assert first.sha256 == second.sha256
     assert first.dataset.games == second.dataset.games == 4
@@ -193,27 +193,29 @@ def test_a_process_of_several_says_what_its_card_is_too_small_for(
     shard = make_shard(tmp_path, games=4)
     here = Weights(shard.sha256, str(shard.path))
     asked = TrainingJob("hex8_2p", "7" * 32, str(tmp_path), (here,), new_rows=80, batch_size=32)
-    monkeypatch.setattr(Team, "any", lambda _team, flag: flag)
-    monkeypatch.setattr(Team, "wait", lambda _team: None)
+    monkeypatch.setattr(ProcessGroup, "any", lambda _team, flag: flag)
+    monkeypatch.setattr(ProcessGroup, "wait", lambda _team: None)
 
     def look(_learner: Learner, batches: list[Batch], _learning: bool) -> None:
         assert [len(batch.planes) for batch in batches] == rows
         raise torch.OutOfMemoryError("CUDA out of memory.")
 
     monkeypatch.setattr(Learner, "look", look)
-    team = Team(0, 2, torch.device("cpu"), tmp_path, parts)
-    around = fitting.Surroundings(lambda _: None, lambda: False, team=team)
+    team = ProcessGroup(0, 2, torch.device("cpu"), tmp_path, parts)
+    around = fitting.TrainingContext(lambda _: None, lambda: False, team=team)
     # With one row at a time there is nothing left to halve.
-    error, words = (CardError, TOO_SMALL) if parts < 16 else (torch.OutOfMemoryError, "CUDA")
+    error, words = (
+        (GpuError, OUT_OF_MEMORY_MESSAGE) if parts < 16 else (torch.OutOfMemoryError, "CUDA")
+    )
     with pytest.raises(error, match=words):
-        fitting.fit(asked, around)
+        fitting.train_model(asked, around)
 
 
 async def child_of(asked: TrainingJob, directory: Path, *, stops: bool) -> Finished | Failed:
     """How a node's child with two cards ends; it `stops` when it has read the games."""
     directory.mkdir()
     job = (sys.executable, fake_gpu_job.__file__)
-    child = Child(job, asked, directory, LIMITS, SystemClock())
+    child = JobProcess(job, asked, directory, LIMITS, SystemClock())
     pids: list[int] = []
 
     async def on_start(pid: int) -> None:

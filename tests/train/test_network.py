@@ -12,7 +12,7 @@ from ringrift.train.network import (
     Network,
     Outputs,
     architecture_for,
-    board_of,
+    build_board,
     initial_network,
 )
 
@@ -60,7 +60,7 @@ def test_every_preset_fits_every_board(name: str, preset: str):
     config = Config.parse(name)
     t = tables_for(config)
     architecture = architecture_for(config, preset, **dict.fromkeys(HEADS, True))
-    board = board_of(t)
+    board = build_board(t)
     with torch.device("meta"):
         network = Network(architecture, board)
     network.to("meta").eval()
@@ -95,7 +95,7 @@ def test_sizes_are_those_that_the_document_tells():
     told = {"tiny": 0.16, "tiny64": 0.27, "v2": 0.83, "v3": 6.67, "v4": 2.71, "v5": 3.80}
     told |= {"v5-heavy": 3.85, "v5-heavy-large": 15.86, "scout": 0.04, "scout64": 0.25}
     assert set(told) == set(PRESETS)
-    board = board_of(tables_for(HEX8))
+    board = build_board(tables_for(HEX8))
     for preset, millions in told.items():
         with torch.device("meta"):
             network = Network(architecture_for(HEX8, preset), board)

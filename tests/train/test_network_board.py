@@ -10,7 +10,7 @@ from torch.nn import functional
 
 from ringrift.engine.config import Config
 from ringrift.engine.state import tables_for
-from ringrift.train.network import Board, board_of, initial_network
+from ringrift.train.network import Board, build_board, initial_network
 from ringrift.train.network.layers import BoardConvolution, GridFilter, HexFilter, board_pool
 
 HEX8 = Config.parse("hex8_2p")
@@ -26,7 +26,7 @@ KINDS = {
 
 
 def board(name: str) -> Board:
-    return board_of(tables_for(Config.parse(name)))
+    return build_board(tables_for(Config.parse(name)))
 
 
 def features(cells: int, channels: int, *, batch: int = 3) -> Tensor:
@@ -36,7 +36,7 @@ def features(cells: int, channels: int, *, batch: int = 3) -> Tensor:
 
 @pytest.mark.parametrize("name", ["hex8_2p", "hexagonal_2p"])
 def test_the_cells_around_one_are_its_neighbours_in_the_engine(name: str):
-    t, around = tables_for(Config.parse(name)), board(name).around(3)
+    t, around = tables_for(Config.parse(name)), board(name).neighbour_indices(3)
     for cell in range(t.cells):
         near = [t.cells if n < 0 else int(n) for n in t.nbr[cell][: t.directions]]
         assert sorted(around[cell].tolist()) == sorted([cell, *near])
@@ -45,7 +45,7 @@ def test_the_cells_around_one_are_its_neighbours_in_the_engine(name: str):
 @pytest.mark.parametrize("size", [3, 5, 7])
 def test_what_is_around_is_mirrored(size: int):
     here = board("hex8_2p")
-    around = here.around(size)
+    around = here.neighbour_indices(size)
     count = around.shape[1]
     assert count == {3: 7, 5: 19, 7: 37}[size]
     for cell in range(here.cells):
@@ -60,7 +60,7 @@ def test_a_hexagonal_filter_is_a_convolution_without_the_far_corners(size: int):
     here = board("hex8_2p")
     layer = HexFilter(4, 6, size, here).double()
     x = features(here.cells, 4).requires_grad_()
-    grid = torch.zeros(3, 81, 4, dtype=torch.float64).index_copy(1, here.places, x)
+    grid = torch.zeros(3, 81, 4, dtype=torch.float64).index_copy(1, here.grid_indices, x)
     weight = torch.zeros(6, 4, size, size, dtype=torch.float64)
     reach, taps = size // 2, layer.product.weight.reshape(6, -1, 4)
     steps = range(size)
@@ -69,7 +69,7 @@ def test_a_hexagonal_filter_is_a_convolution_without_the_far_corners(size: int):
         weight[:, :, i, j] = taps[:, k]
     planes = grid.reshape(3, 9, 9, 4).permute(0, 3, 1, 2)
     filtered = functional.conv2d(planes, weight, padding=reach).flatten(2)
-    expected = filtered[:, :, here.places].transpose(1, 2)
+    expected = filtered[:, :, here.grid_indices].transpose(1, 2)
     torch.testing.assert_close(layer(x), expected)
     for wanted in (x, layer.product.weight):
         one, other = (

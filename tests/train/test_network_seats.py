@@ -6,7 +6,7 @@ import pytest
 from ringrift.engine.config import Config
 from ringrift.engine.kernels import new_scratch
 from ringrift.engine.kernels.encoding import write_actions, write_batch
-from ringrift.engine.rng import below, seed_rng
+from ringrift.engine.rng import randbelow, seed_rng
 from ringrift.engine.state import (
     CELLS,
     ELIM,
@@ -56,10 +56,10 @@ def decisions_of_a_game(config: Config, count: int) -> list[Row]:
     t = tables_for(config)
     referee, rng, state = Referee(t), seed_rng(3), new_state(t)
     rows: list[Row] = []
-    legal, _ = referee.settle(state)
+    legal, _ = referee.apply_forced_moves(state)
     while len(legal):
         rows.append(state.copy())
-        legal, _ = referee.play(state, int(legal[below(rng, len(legal))]))
+        legal, _ = referee.play(state, int(legal[randbelow(rng, len(legal))]))
     return rows[:: max(1, len(rows) // count)][:count]
 
 
@@ -78,7 +78,7 @@ def test_changing_seats_permutes_utilities_and_leaves_policies(name: str):
             state = reseated(t, row, by)
             planes = np.zeros((1, t.planes, t.height, t.width), np.float32)
             write_batch(t, state[None], planes, scratch)
-            legal, steps = referee.settle(state)
+            legal, steps = referee.apply_forced_moves(state)
             assert not steps
             actions = np.zeros(len(legal), np.int32)
             write_actions(t, state, legal, len(legal), actions)

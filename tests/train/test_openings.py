@@ -9,7 +9,12 @@ from ringrift.engine.kernels import canonical_hash, transform_row
 from ringrift.engine.kernels.symmetry import symmetries_for
 from ringrift.engine.notation import format_state
 from ringrift.engine.state import PHASE, RING_PLACEMENT, TURN, new_state, tables_for
-from ringrift.train.games.match import LARGEST_EDGE, even_utility, judge_by, random_openings
+from ringrift.train.games.match import (
+    MAX_OPENING_IMBALANCE,
+    even_utility,
+    make_value_function,
+    random_openings,
+)
 
 
 def tables(config: str):
@@ -29,7 +34,7 @@ def test_openings_are_distinct_decisions_after_full_turns(config):
 
 def test_an_opening_is_the_same_however_many_are_asked_for():
     t = tables("hex8_2p")
-    judge = judge_by(t, HashEvaluator(t))
+    judge = make_value_function(t, HashEvaluator(t))
     whole = [opening.key for opening in random_openings(t, 7, 130, judge=judge)]
     parts = [
         opening.key
@@ -52,14 +57,14 @@ def test_positions_alike_under_symmetry_have_one_key():
 @pytest.mark.parametrize("config", ["hex8_2p", "hex8_3p"])
 def test_only_openings_that_the_judge_holds_for_even_are_kept(config):
     t = tables(config)
-    judge = judge_by(t, HashEvaluator(t))
+    judge = make_value_function(t, HashEvaluator(t))
 
     def one_sided(states):
         return 0.5 + 2 * (judge(states) - 0.5)
 
     kept = random_openings(t, 7, 20, judge=one_sided)
     edges = np.abs(one_sided([opening.start for opening in kept]) - even_utility(t.players))
-    assert edges.max() <= LARGEST_EDGE
+    assert edges.max() <= MAX_OPENING_IMBALANCE
     assert [opening.key for opening in kept] != [
         opening.key for opening in random_openings(t, 7, 20)
     ]
@@ -74,6 +79,6 @@ def test_the_even_utility_is_what_an_equal_player_expects():
 
 def test_when_all_are_decided_there_is_no_match():
     t = tables("hex8_2p")
-    judge = judge_by(t, ConstantEvaluator(t, [0.9, 0.1]))
+    judge = make_value_function(t, ConstantEvaluator(t, [0.9, 0.1]))
     with pytest.raises(ValueError, match="openings is 2; only 0 distinct and even ones were found"):
         random_openings(t, 7, 2, judge=judge)

@@ -12,11 +12,11 @@ from ringrift.train.stats.promotion import (
     PromotionSettings,
     SequentialTest,
     Verdict,
-    may_generate,
+    is_eligible_for_selfplay,
+    is_significantly_worse,
     promotion_verdict,
-    shown_worse,
 )
-from ringrift.train.stats.rating import Score, histogram_of
+from ringrift.train.stats.rating import Score, build_histogram
 
 
 def match(*histogram: int, openings: int | None = None, games: int | None = None) -> Score:
@@ -132,11 +132,11 @@ def test_a_match_of_other_seats_is_refused():
 
 
 def test_shown_worse_needs_games_and_a_clear_loss():
-    assert not shown_worse(None)
-    assert not shown_worse((0, 0, 0))
-    assert not shown_worse((5, 10, 5))
-    assert not shown_worse((7, 10, 3))
-    assert shown_worse((14, 5, 1))
+    assert not is_significantly_worse(None)
+    assert not is_significantly_worse((0, 0, 0))
+    assert not is_significantly_worse((5, 10, 5))
+    assert not is_significantly_worse((7, 10, 3))
+    assert is_significantly_worse((14, 5, 1))
 
 
 def test_by_the_sequential_test_a_running_match_is_undecided_whatever_else_failed():
@@ -176,7 +176,7 @@ def test_the_sequential_test_decides_with_the_rest_of_the_list():
 def test_a_candidate_generates_unless_a_sound_match_shows_it_worse(
     reference: Score | None, may: bool
 ):
-    assert may_generate(reference) is may
+    assert is_eligible_for_selfplay(reference) is may
 
 
 def test_the_baselines_are_named_as_the_engine_names_them():
@@ -198,9 +198,9 @@ def test_few_equal_challengers_are_promoted_or_called_worse(seats: int, together
     sweep = match(*([0] * seats), 20)
     promoted = worse = 0
     for blocks_won in wins.tolist():
-        histogram = histogram_of(blocks_won, seats)
+        histogram = build_histogram(blocks_won, seats)
         promoted += promotion_verdict(seats, sweep, None, match(*histogram)).decision == "promoted"
-        worse += shown_worse(histogram)
+        worse += is_significantly_worse(histogram)
     assert promoted / challengers <= 0.04
     assert worse / challengers <= 0.04
 
@@ -210,6 +210,6 @@ def test_most_clearly_stronger_challengers_are_promoted():
     rng = np.random.default_rng(3)
     promoted = 0
     for _ in range(500):
-        histogram = histogram_of(rng.binomial(2, 0.76, 20).tolist(), 2)
+        histogram = build_histogram(rng.binomial(2, 0.76, 20).tolist(), 2)
         promoted += promotion_verdict(2, SWEEP, None, match(*histogram)).decision == "promoted"
     assert promoted / 500 > 0.8

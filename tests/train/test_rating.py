@@ -5,7 +5,7 @@ import math
 import numpy as np
 import pytest
 
-from ringrift.train.stats.rating import ELO_PER_NAT, Match, fit_ratings, headline_difference
+from ringrift.train.stats.rating import ELO_PER_NAT, Match, fit_ratings, head_to_head_difference
 
 
 def test_two_players_have_the_closed_form():
@@ -101,8 +101,8 @@ def test_a_pair_that_met_in_several_ways_has_one_virtual_game():
 def test_blocks_whose_games_go_together_widen_the_error():
     rated = fit_ratings(
         [
-            Match.of_histogram("together", "anchor", (10, 0, 30)),
-            Match.of_histogram("apart", "anchor", (2, 16, 22)),
+            Match.from_histogram("together", "anchor", (10, 0, 30)),
+            Match.from_histogram("apart", "anchor", (2, 16, 22)),
         ],
         "anchor",
     )
@@ -183,15 +183,15 @@ def test_two_errors_cover_the_truth_in_95_of_100_tournaments(opponents: int):
 def test_headlines_come_from_matches_of_fixed_length_only():
     early = Match("a", "b", 1, 30, 32, early=True)
     fixed = Match("a", "b", 1, 60, 100)
-    found = headline_difference([early, fixed, Match("a", "c", 1, 99, 100)], "a", "b")
+    found = head_to_head_difference([early, fixed, Match("a", "c", 1, 99, 100)], "a", "b")
     assert found is not None
     assert found.games == 100
     assert found.elo == pytest.approx(400 * math.log10(60.5 / 40.5))
     assert found.low < found.elo < found.high
-    back = headline_difference([early, fixed], "b", "a")
+    back = head_to_head_difference([early, fixed], "b", "a")
     assert back is not None
     assert back.elo == pytest.approx(-found.elo)
-    assert headline_difference([early], "a", "b") is None
+    assert head_to_head_difference([early], "a", "b") is None
 
 
 def test_both_directions_of_a_match_of_three_agree_on_a_difference():
@@ -200,6 +200,6 @@ def test_both_directions_of_a_match_of_three_agree_on_a_difference():
     alone = Match("a", "b", 2, round(3000 * strength / (strength + 2)), 3000)
     reverse = Match("b", "a", 2, round(3000 / (1 + 2 * strength)), 3000)
     for matches in ([alone], [reverse], [alone, reverse]):
-        found = headline_difference(matches, "a", "b")
+        found = head_to_head_difference(matches, "a", "b")
         assert found is not None
         assert found.elo == pytest.approx(200, abs=2)

@@ -88,7 +88,7 @@ def test_the_summary_states_scores_ratings_and_headlines():
     assert first.low < 0.75 < first.high
     assert (first.distinct_openings, first.distinct_games, first.invalid) == (8, 16, None)
     rated = fit_ratings(
-        [Match.of_histogram(m.lone, m.others, m.score.histogram) for m in MATCHES], ANCHOR.text
+        [Match.from_histogram(m.lone, m.others, m.score.histogram) for m in MATCHES], ANCHOR.text
     )
     for player in (NETWORK, YOUNGER):
         assert summary.ratings["hex8_2p"][player.text].elo == rated[player.text].elo

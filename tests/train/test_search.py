@@ -9,9 +9,9 @@ from search_support import (
     FlipsSigns,
     HashEvaluator,
     ReferenceSearch,
-    position,
-    run,
-    same,
+    decisions_equal,
+    random_position,
+    run_search,
 )
 
 from ringrift.engine.config import Config
@@ -33,9 +33,9 @@ POSITIONS = (
 
 
 def alone(config: str, seed: int, turns: int, budget: Budget, *, noisy: bool = False) -> Decision:
-    tables, state = position(config, seed, turns)
+    tables, state = random_position(config, seed, turns)
     search = Search(tables, HashEvaluator(tables), slots=1, simulations=budget.simulations)
-    return run(search, 0, state, budget, seed_rng(seed) if noisy else None)
+    return run_search(search, 0, state, budget, seed_rng(seed) if noisy else None)
 
 
 @pytest.mark.parametrize("players", [2, 3, 4])
@@ -52,10 +52,10 @@ def test_values_belong_to_the_mover_and_those_after_it(players):
 @pytest.mark.parametrize(("config", "seed", "turns"), POSITIONS)
 @pytest.mark.parametrize("c_scale", [0.1, 1.0])
 def test_equals_the_reference(config, seed, turns, c_scale):
-    tables, state = position(config, seed, turns)
+    tables, state = random_position(config, seed, turns)
     evaluator = HashEvaluator(tables)
     search = Search(tables, evaluator, slots=1, simulations=48, c_scale=c_scale)
-    found = run(search, 0, state, Budget(48, 6))
+    found = run_search(search, 0, state, Budget(48, 6))
     root, winner, policy = ReferenceSearch(tables, evaluator, c_scale).run(state, 48, 6)
     expected = [root.children[i].visits if i in root.children else 0 for i in range(len(policy))]
     assert found.moves.tolist() == root.moves
@@ -68,9 +68,9 @@ def test_equals_the_reference(config, seed, turns, c_scale):
 @pytest.mark.parametrize("bug", [FlipsSigns, CountsSeatsBackwards])
 def test_a_bug_in_whose_value_it_is_shows(bug):
     """The comparison with the reference would tell: a reference with the bug disagrees."""
-    tables, state = position("square8_3p", 4, 12)
+    tables, state = random_position("square8_3p", 4, 12)
     evaluator = HashEvaluator(tables)
-    found = run(Search(tables, evaluator, slots=1, simulations=48), 0, state, Budget(48, 6))
+    found = run_search(Search(tables, evaluator, slots=1, simulations=48), 0, state, Budget(48, 6))
     assert not np.allclose(found.policy, bug(tables, evaluator, 1.0).run(state, 48, 6)[2])
 
 
@@ -132,7 +132,7 @@ def test_threads_and_batches_change_nothing(threads, slots):
             if waiting:
                 at[slot] = waiting.pop()
                 _, seed, turns = at[slot]
-                state = position(name, seed, turns)[1]
+                state = random_position(name, seed, turns)[1]
                 search.begin(slot, state, Budget(64, 8), seed_rng(seed))
         for slot in search.step():
             _, seed, turns = at.pop(slot)
@@ -143,41 +143,43 @@ def test_threads_and_batches_change_nothing(threads, slots):
 
 def test_company_changes_nothing():
     """Another slot, other games, other budgets, later starts: the same result."""
-    tables, state = position("hex8_2p", 3, 14)
+    tables, state = random_position("hex8_2p", 3, 14)
     evaluator = HashEvaluator(tables)
     budget = Budget(32, 8)
-    lonely = run(Search(tables, evaluator, slots=1, simulations=32), 0, state, budget, seed_rng(9))
+    lonely = run_search(
+        Search(tables, evaluator, slots=1, simulations=32), 0, state, budget, seed_rng(9)
+    )
     search = Search(tables, evaluator, slots=5, simulations=40)
     for slot in range(4):
-        other = position("hex8_2p", 50 + slot, 5 * slot)[1]
+        other = random_position("hex8_2p", 50 + slot, 5 * slot)[1]
         search.begin(slot, other, Budget(40 - slot, 8), seed_rng(slot))
     search.step()
     search.step()
-    assert same(run(search, 4, state, budget, seed_rng(9)), lonely)
+    assert decisions_equal(run_search(search, 4, state, budget, seed_rng(9)), lonely)
 
 
 def test_slots_can_be_used_again():
-    tables, state = position("hex8_2p", 3, 14)
+    tables, state = random_position("hex8_2p", 3, 14)
     search = Search(tables, HashEvaluator(tables), slots=1, simulations=32)
-    first = run(search, 0, state, Budget(32, 8))
-    run(search, 0, position("hex8_2p", 8, 3)[1], Budget(20, 4))
-    assert same(run(search, 0, state, Budget(32, 8)), first)
+    first = run_search(search, 0, state, Budget(32, 8))
+    run_search(search, 0, random_position("hex8_2p", 8, 3)[1], Budget(20, 4))
+    assert decisions_equal(run_search(search, 0, state, Budget(32, 8)), first)
 
 
 def test_trees_grow_beyond_their_first_room():
     """Hundreds of moves a position are more than there is room for, if few simulations are."""
-    tables, state = position("square19_2p", 1, 40)
+    tables, state = random_position("square19_2p", 1, 40)
     evaluator = HashEvaluator(tables)
-    roomy = run(Search(tables, evaluator, slots=1, simulations=400), 0, state, Budget(32, 8))
+    roomy = run_search(Search(tables, evaluator, slots=1, simulations=400), 0, state, Budget(32, 8))
     narrow = Search(tables, evaluator, slots=3, simulations=32)
     narrow.begin(1, new_state(tables), Budget(32, 8), seed_rng(5))
-    assert same(run(narrow, 0, state, Budget(32, 8)), roomy)
+    assert decisions_equal(run_search(narrow, 0, state, Budget(32, 8)), roomy)
 
 
 def test_nodes_are_decisions_or_ends():
-    tables, state = position("hex8_2p", 3, 34)
+    tables, state = random_position("hex8_2p", 3, 34)
     search = Search(tables, ConstantEvaluator(tables, (0.5, 0.5)), slots=1, simulations=200)
-    run(search, 0, state, Budget(200, 16))
+    run_search(search, 0, state, Budget(200, 16))
     f = search._forest
     used = int(f.nodes[0])
     choices, seats = f.choices[0, :used], f.seat[0, :used]
@@ -193,16 +195,16 @@ def test_no_sign_by_depth(config):
     values = (0.7, 0.2, 0.1) if tables.players == 3 else (0.9, 0.1)
     search = Search(tables, ConstantEvaluator(tables, values), slots=1, simulations=16)
     state = new_state(tables)
-    found = run(search, 0, state, Budget(16, 16))
+    found = run_search(search, 0, state, Budget(16, 16))
     assert found.visits.max() == 1
     assert np.allclose(found.root_value, values)
 
 
 def test_an_opinion_counts_for_the_seat_that_holds_it():
     """Values are relative to whoever is to move at a node, however deep, and kept by seat."""
-    tables, state = position("hex8_3p", 11, 34)
+    tables, state = random_position("hex8_3p", 11, 34)
     search = Search(tables, ConstantEvaluator(tables, (0.7, 0.2, 0.1)), slots=1, simulations=300)
-    run(search, 0, state, Budget(300, 300))
+    run_search(search, 0, state, Budget(300, 300))
     f = search._forest
     used = int(f.nodes[0])
     assert {int(seat) for seat in f.seat[0, :used]} >= {0, 1, 2}
@@ -227,14 +229,14 @@ def test_noise_spreads_choices_and_its_lack_does_not():
     tables = tables_for(Config.parse("hex8_2p"))
     search = Search(tables, ConstantEvaluator(tables, (0.5, 0.5)), slots=1, simulations=8)
     state = new_state(tables)
-    quiet = {run(search, 0, state, Budget(8, 4)).winner for _ in range(3)}
-    loud = {run(search, 0, state, Budget(8, 4), seed_rng(s)).winner for s in range(12)}
+    quiet = {run_search(search, 0, state, Budget(8, 4)).winner for _ in range(3)}
+    loud = {run_search(search, 0, state, Budget(8, 4), seed_rng(s)).winner for s in range(12)}
     assert len(quiet) == 1
     assert len(loud) > 8
 
 
 def test_refuses_what_it_cannot_search():
-    tables, state = position("hex8_2p", 1, 0)
+    tables, state = random_position("hex8_2p", 1, 0)
     search = Search(tables, HashEvaluator(tables), slots=1, simulations=8)
     with pytest.raises(ValueError, match="simulations is 9"):
         search.begin(0, state, Budget(9, 4), None)

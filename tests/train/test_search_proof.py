@@ -4,7 +4,7 @@ from collections import Counter
 
 import numpy as np
 import pytest
-from search_support import ConstantEvaluator, HashEvaluator, decisions, run
+from search_support import ConstantEvaluator, HashEvaluator, random_game_decisions, run_search
 
 from ringrift.engine.state import SEAT, WINNER
 from ringrift.train.data.replay import Referee
@@ -25,7 +25,7 @@ class Solver:
         return self._winner(state)
 
     def _winner(self, state):
-        legal, _ = self.referee.settle(state.copy())
+        legal, _ = self.referee.apply_forced_moves(state.copy())
         if len(legal) == 0:
             return int(state[WINNER])
         results = set()
@@ -43,10 +43,10 @@ class Solver:
 
 
 def searched(config: str, seed: int, back: int, simulations: int, considered: int = 16):
-    tables, states = decisions(config, seed)
+    tables, states = random_game_decisions(config, seed)
     state = states[-back]
     search = Search(tables, HashEvaluator(tables), slots=1, simulations=simulations)
-    return search, run(search, 0, state, Budget(simulations, considered)), state
+    return search, run_search(search, 0, state, Budget(simulations, considered)), state
 
 
 def test_what_is_proven_is_true():
@@ -72,13 +72,13 @@ def test_what_is_small_enough_is_proven():
     """Given the simulations to try everything, the root is proven, for whom the solver says."""
     solved = 0
     for seed in range(20):
-        tables, states = decisions("hex8_2p", seed)
+        tables, states = random_game_decisions("hex8_2p", seed)
         state = states[-2]
         winner = Solver(tables).winner(state)
         if winner is None:
             continue
         search = Search(tables, HashEvaluator(tables), slots=1, simulations=1500)
-        found = run(search, 0, state, Budget(1500, 1000))
+        found = run_search(search, 0, state, Budget(1500, 1000))
         if search._forest.proof[0, 0] >= 0:
             solved += 1
             assert found.root_value.tolist() == [float(winner == seat) for seat in (0, 1)]
@@ -102,7 +102,7 @@ def test_a_win_at_hand_is_taken(seed):
     assert found.root_value[mover] == pytest.approx(1)
     assert search.evaluations < 64
     while int(state[WINNER]) < 0:
-        choice = run(search, 0, state, Budget(64, 200))
+        choice = run_search(search, 0, state, Budget(64, 200))
         referee.play(state, int(choice.moves[choice.winner]))
     assert state[WINNER] == mover
 
@@ -119,11 +119,11 @@ def test_a_proven_loss_is_the_last_choice():
     """Whoever believes that everything else is lost still does not choose what surely is."""
     met = 0
     for seed in range(25):
-        tables, states = decisions("hex8_2p", seed)
+        tables, states = random_game_decisions("hex8_2p", seed)
         for state in states[-4:]:
             evaluator = ConstantEvaluator(tables, (0.0, 1.0))
             search = Search(tables, evaluator, slots=1, simulations=48)
-            found = run(search, 0, state, Budget(48, 16))
+            found = run_search(search, 0, state, Budget(48, 16))
             f, n = search._forest, len(found.moves)
             children = f.child[0, :n]
             proofs = np.where(children >= 0, f.proof[0, children], -1)

@@ -2,7 +2,7 @@
 
 import numpy as np
 import pytest
-from search_support import decisions, position, run, same
+from search_support import decisions_equal, random_game_decisions, random_position, run_search
 
 from ringrift.engine.config import Config
 from ringrift.engine.kernels import (
@@ -13,7 +13,7 @@ from ringrift.engine.kernels import (
     write_planes,
 )
 from ringrift.engine.kernels.symmetry import symmetries_for
-from ringrift.engine.moves import LINE, LINE_WINDOW, REGION, SLIDE_WHOLE, SLIDE_WINDOW, kind_of
+from ringrift.engine.moves import LINE, LINE_WINDOW, REGION, SLIDE_WHOLE, SLIDE_WINDOW, move_kind
 from ringrift.engine.state import PLACE_PLANES, new_state, tables_for
 from ringrift.train.search.search import Budget, Search
 
@@ -49,15 +49,15 @@ class Indifferent:
     ("config", "seed"), [("hex8_2p", 5), ("square8_2p", 6), ("hexagonal_3p", 7)]
 )
 def test_an_indifferent_evaluator_leads_to_the_same(config, seed):
-    tables, states = decisions(config, seed)
+    tables, states = random_game_decisions(config, seed)
     states = states[:: max(1, len(states) // 25)]
     plain, turned = (
         Search(tables, Indifferent(tables), slots=1, simulations=24, symmetric=symmetric)
         for symmetric in (False, True)
     )
     for salt, state in enumerate(states):
-        expected = run(plain, 0, state, Budget(24, 8), salt=salt)
-        assert same(run(turned, 0, state, Budget(24, 8), salt=salt), expected)
+        expected = run_search(plain, 0, state, Budget(24, 8), salt=salt)
+        assert decisions_equal(run_search(turned, 0, state, Budget(24, 8), salt=salt), expected)
     assert turned._forest.turned[0] >= 0
 
 
@@ -85,7 +85,7 @@ def test_the_image_is_shown_and_its_choices_are_asked_about(config):
     search = Search(tables, listener, slots=1, simulations=1, symmetric=True)
     used, special = set(), 0
     for seed in range(12):
-        for number, state in enumerate(decisions(config, seed)[1]):
+        for number, state in enumerate(random_game_decisions(config, seed)[1]):
             search.begin(0, state, Budget(1, 1), None, salt=number)
             search.step()
             f = search._forest
@@ -98,7 +98,7 @@ def test_the_image_is_shown_and_its_choices_are_asked_about(config):
             assert len(set(asked)) == n
             assert set(asked) == {action_index(tables, image, c) for c in choices[:n]}
             used.add(k)
-            special += k > 0 and any(depends(kind_of(m)) for m in f.move[0, :n])
+            special += k > 0 and any(depends(move_kind(m)) for m in f.move[0, :n])
     assert used == set(np.flatnonzero(y.exact).tolist())
     assert special > 5
 
@@ -108,8 +108,8 @@ def depends(kind: int) -> bool:
 
 
 def test_symmetries_vary_with_game_and_position():
-    tables, state = position("square8_2p", 1, 6)
-    other = position("square8_2p", 1, 7)[1]
+    tables, state = random_position("square8_2p", 1, 6)
+    other = random_position("square8_2p", 1, 7)[1]
     search = Search(tables, Listener(tables), slots=1, simulations=1, symmetric=True)
     drawn = []
     for salt in range(200):

@@ -16,32 +16,32 @@ from promotion import (
     mean_of,
     variance_ratio,
 )
-from replacing import Instead
+from replacing import ObjectPatcher
 
 from ringrift.train.stats.promotion import (
     SequentialTest,
-    first_end,
+    error_budget,
+    expected_win_rate,
+    find_stopping_point,
     log_likelihood_ratio,
-    look,
     promotion_test,
-    share_at,
-    shared_error,
+    run_sequential_test,
 )
 
 histograms = st.lists(st.integers(0, 60), min_size=3, max_size=5).filter(any).map(tuple)
 
 
 def test_a_share_follows_from_elo_and_seats():
-    assert share_at(0, 2) == 0.5
-    assert share_at(50, 2) == pytest.approx(0.5715, abs=1e-4)
-    assert share_at(50, 3) == pytest.approx(0.4000, abs=1e-4)
-    assert share_at(0, 4) == 0.25
+    assert expected_win_rate(0, 2) == 0.5
+    assert expected_win_rate(50, 2) == pytest.approx(0.5715, abs=1e-4)
+    assert expected_win_rate(50, 3) == pytest.approx(0.4000, abs=1e-4)
+    assert expected_win_rate(0, 4) == 0.25
 
 
 def test_the_ratio_is_that_of_two_normal_means():
     """28 blocks and half a virtual one at each end: mean .6 of the 28."""
     histogram = (4, 14, 10)
-    s0, s1, mean = 0.5, share_at(50, 2), 17 / 28
+    s0, s1, mean = 0.5, expected_win_rate(50, 2), 17 / 28
     centre = (0.5 * 14 + 1.0 * 10.5) / 29
     squares = 4.5 * centre**2 + 14 * (0.5 - centre) ** 2 + 10.5 * (1 - centre) ** 2
     exact = 28 * ((mean - s0) ** 2 - (mean - s1) ** 2) / (2 * squares / 28)
@@ -52,16 +52,16 @@ def test_the_ratio_is_that_of_two_normal_means():
 def test_the_sign_of_the_ratio_says_which_score_is_nearer(histogram: tuple[int, ...]):
     seats = len(histogram) - 1
     score = sum(k * n for k, n in enumerate(histogram)) / sum(histogram) / seats
-    nearer_to_better = score - (1 / seats + share_at(50, seats)) / 2
+    nearer_to_better = score - (1 / seats + expected_win_rate(50, seats)) / 2
     ratio = log_likelihood_ratio(histogram, 50)
     assert ratio == 0 or math.copysign(1, ratio) == math.copysign(1, nearer_to_better)
 
 
 def test_clear_results_end_it_and_even_ones_go_on():
     test = promotion_test(1)
-    assert look((0, 4, 16), test).verdict == "accepted"
-    assert look((16, 4, 0), test).verdict == "rejected"
-    seen = look((5, 9, 6), test)
+    assert run_sequential_test((0, 4, 16), test).verdict == "accepted"
+    assert run_sequential_test((16, 4, 0), test).verdict == "rejected"
+    seen = run_sequential_test((5, 9, 6), test)
     assert seen.verdict == "continue"
     assert seen.rejects_at < seen.ratio < seen.accepts_at
     assert (seen.games, seen.maximum_games) == (40, 1000)
@@ -69,35 +69,35 @@ def test_clear_results_end_it_and_even_ones_go_on():
 
 def test_it_looks_only_when_it_said_it_would():
     test = SequentialTest()
-    assert look((0, 0, 19), test).verdict == "continue"
-    assert look((0, 0, 20), test).verdict == "accepted"
-    assert look((0, 0, 21), test).verdict == "continue"
-    assert look((0, 0, 24), test).verdict == "accepted"
-    assert [test.next_look(n, 2) for n in (0, 19, 20, 23, 24, 498, 500)] == [
+    assert run_sequential_test((0, 0, 19), test).verdict == "continue"
+    assert run_sequential_test((0, 0, 20), test).verdict == "accepted"
+    assert run_sequential_test((0, 0, 21), test).verdict == "continue"
+    assert run_sequential_test((0, 0, 24), test).verdict == "accepted"
+    assert [test.next_analysis(n, 2) for n in (0, 19, 20, 23, 24, 498, 500)] == [
         20, 20, 24, 24, 28, 500, 500,
     ]  # fmt: skip
-    assert SequentialTest(maximum_games=100).last_look(3) == 32
-    assert SequentialTest(maximum_games=100).next_look(30, 3) == 32
+    assert SequentialTest(maximum_games=100).max_blocks(3) == 32
+    assert SequentialTest(maximum_games=100).next_analysis(30, 3) == 32
 
 
 def test_at_the_maximum_a_challenger_not_shown_better_is_rejected():
     test = SequentialTest(maximum_games=80)
     midway = (5, 24, 11)
-    assert look(midway, SequentialTest()).verdict == "continue"
-    seen = look(midway, test)
+    assert run_sequential_test(midway, SequentialTest()).verdict == "continue"
+    seen = run_sequential_test(midway, test)
     assert (seen.verdict, seen.exhausted) == ("rejected", True)
-    assert not look((20, 20, 0), test).exhausted
+    assert not run_sequential_test((20, 20, 0), test).exhausted
 
 
 def test_blocks_played_beyond_the_end_do_not_count():
     test = SequentialTest(maximum_games=100)
     even = [0, 1, 1, 1, 2] * 4
-    assert first_end(even, 2, test)[0] == 20
-    assert first_end(even, 2, test)[1].verdict == "continue"
-    blocks, seen = first_end([*even, *[2] * 16, *[0] * 14], 2, test)
+    assert find_stopping_point(even, 2, test)[0] == 20
+    assert find_stopping_point(even, 2, test)[1].verdict == "continue"
+    blocks, seen = find_stopping_point([*even, *[2] * 16, *[0] * 14], 2, test)
     assert (blocks, seen.verdict) == (36, "accepted")
-    assert seen == look((4, 12, 20), test)
-    blocks, seen = first_end([1] * 60, 2, SequentialTest(maximum_games=100, elo=1))
+    assert seen == run_sequential_test((4, 12, 20), test)
+    blocks, seen = find_stopping_point([1] * 60, 2, SequentialTest(maximum_games=100, elo=1))
     assert (blocks, seen.exhausted) == (48, True)
 
 
@@ -117,14 +117,14 @@ def test_impossible_tests_are_refused(changes: dict[str, float], words: str):
 
 def test_too_short_a_maximum_is_refused():
     with pytest.raises(ValueError, match="maximum_games is 30; it must hold 20 blocks of 2"):
-        look((1, 2, 3), SequentialTest(maximum_games=30))
+        run_sequential_test((1, 2, 3), SequentialTest(maximum_games=30))
 
 
 def test_the_errors_of_a_row_add_up_to_the_whole():
-    assert sum(shared_error(k) for k in range(1, 10_000)) == pytest.approx(0.05, rel=1e-3)
+    assert sum(error_budget(k) for k in range(1, 10_000)) == pytest.approx(0.05, rel=1e-3)
     assert promotion_test(1).error == pytest.approx(0.035)
     with pytest.raises(ValueError, match="attempt is 0"):
-        shared_error(0)
+        error_budget(0)
 
 
 def test_the_models_of_correlation_are_what_they_say():
@@ -155,8 +155,8 @@ def accept_share(law, challengers: int, seed: int) -> float:
         histogram, seen = np.zeros(seats + 1, dtype=np.int64), None
         while seen is None or seen.verdict == "continue":
             blocks = int(histogram.sum())
-            histogram += rng.multinomial(test.next_look(blocks, seats) - blocks, law)
-            seen = look(tuple(histogram.tolist()), test)
+            histogram += rng.multinomial(test.next_analysis(blocks, seats) - blocks, law)
+            seen = run_sequential_test(tuple(histogram.tolist()), test)
         accepted += seen.verdict == "accepted"
     return accepted / challengers
 
@@ -194,13 +194,13 @@ def test_a_row_of_twenty_equal_candidates_is_seldom_fooled(model: dict[str, floa
 
 
 def test_a_challenger_50_elo_better_is_accepted_within_300_games():
-    law = law_with_score(2, share_at(50, 2))
+    law = law_with_score(2, expected_win_rate(50, 2))
     (outcome,) = challenge(np.random.default_rng(5), law, [promotion_test(1)], 2000)
     assert outcome.accepted >= 0.9
     assert outcome.games <= 300
 
 
-def test_a_flipped_sign_would_be_noticed(instead: Instead):
+def test_a_flipped_sign_would_be_noticed(instead: ObjectPatcher):
     instead(log_likelihood_ratio, lambda h, elo: -log_likelihood_ratio(h, elo))
     with pytest.raises(AssertionError):
         test_clear_results_end_it_and_even_ones_go_on()

@@ -15,39 +15,39 @@ import numpy as np
 import pytest
 import torch
 from numpy.typing import NDArray
-from replacing import Instead
-from search_support import HashEvaluator, decisions
-from selfplay_support import as_plain, games_of, job, run
+from replacing import ObjectPatcher
+from search_support import HashEvaluator, random_game_decisions
+from selfplay_support import comparable_fields, make_job, read_games, run_selfplay_job
 from torch import Tensor
 
 from ringrift.engine.config import Config
 from ringrift.engine.state import Row, tables_for
-from ringrift.train.base.context import World
-from ringrift.train.base.cuda import can_compute
-from ringrift.train.base.gpus import CardError
+from ringrift.train.base.context import JobContext
+from ringrift.train.base.cuda import is_gpu_usable
+from ringrift.train.base.gpus import GpuError
 from ringrift.train.inference.evaluator import Evaluator, load_evaluator
 from ringrift.train.inference.serving import socket_name
-from ringrift.train.inference.serving.batching import Rule
+from ringrift.train.inference.serving.batching import BatchingPolicy
 from ringrift.train.inference.serving.client import (
-    EvaluatorLostError,
-    NotServedError,
+    ServerLostError,
+    ServerUnavailableError,
     SharedEvaluator,
 )
-from ringrift.train.inference.serving.memory import Hello, bytes_needed, new_memory
-from ringrift.train.inference.serving.server import Server
+from ringrift.train.inference.serving.memory import Hello, bytes_needed, create_shared_memory
+from ringrift.train.inference.serving.server import InferenceServer
 from ringrift.train.job import run_job
 from ringrift.train.network import initial_network
-from ringrift.train.search.search import Budget, Decision, Evaluates, Search
+from ringrift.train.search.search import Budget, Decision, Search, SearchEvaluator
 from ringrift.wire.job import EvaluationDone, EvaluationJob, JobLine, Weights
 
 HEX8 = tables_for(Config.parse("hex8_2p"))
-QUICK = Rule(most_rows=64, patience_s=0.001)
+QUICK = BatchingPolicy(most_rows=64, patience_s=0.001)
 
 
 class Hashes:
     """What `Evaluator.start` does, exactly alike for every batch, and with many opinions."""
 
-    def __init__(self, evaluator: Evaluates) -> None:
+    def __init__(self, evaluator: SearchEvaluator) -> None:
         self._evaluator = evaluator
 
     def start(self, given: list[Tensor], wanted: Tensor) -> Callable[[], tuple[Tensor, Tensor]]:
@@ -70,7 +70,7 @@ def served(
     with socket.socket(socket.AF_UNIX) as listener:
         listener.bind(str(path))
         listener.listen()
-        server = Server(load, time.monotonic, QUICK, pin)
+        server = InferenceServer(load, time.monotonic, QUICK, pin)
         thread = threading.Thread(target=server.serve, args=(listener, parent, 60.0))
         thread.start()
         try:
@@ -102,15 +102,18 @@ def test_games_are_those_of_an_evaluator_in_the_process(tmp_path: Path, ahead: b
     alone, together = tmp_path / "alone", tmp_path / "together"
     alone.mkdir()
     together.mkdir()
-    expected = {game.opened: as_plain(game) for game in games_of(run(job(alone, games=2))[1])}
+    expected = {
+        game.opened: comparable_fields(game)
+        for game in read_games(run_selfplay_job(make_job(alone, games=2))[1])
+    }
     with served(tmp_path / "socket", pin=pin if ahead else None):
         evaluator = SharedEvaluator(tmp_path / "socket", hello(rows=2))
-        games = games_of(run(job(together, games=2), evaluator=evaluator)[1])
+        games = read_games(run_selfplay_job(make_job(together, games=2), evaluator=evaluator)[1])
         assert pinned == [2, 2] * ahead
         evaluator.close()
         while pinned:
             time.sleep(0.01)
-    assert {game.opened: as_plain(game) for game in games} == expected
+    assert {game.opened: comparable_fields(game) for game in games} == expected
 
 
 def test_several_clients_have_their_own_networks_and_a_new_one_disturbs_none(
@@ -145,13 +148,13 @@ def test_games_go_on_with_a_new_network_in_the_same_process(tmp_path: Path) -> N
     with served(tmp_path / "socket"):
         for seed, (sha256, steps) in enumerate(((old, 30), (new, float("inf")))):
             evaluator = SharedEvaluator(tmp_path / "socket", hello(seed))
-            spec = job(
+            spec = make_job(
                 tmp_path, games=1, carry=str(tmp_path / "carry"), weights=Weights(sha256, "unread")
             )
-            finished, lines = run(spec, steps, evaluator)
+            finished, lines = run_selfplay_job(spec, steps, evaluator)
             evaluator.close()
     assert not finished.partial
-    [game] = games_of(lines)
+    [game] = read_games(lines)
     assert game.models == (old, new)
 
 
@@ -162,7 +165,7 @@ def test_who_asks_for_what_cannot_be_is_sent_away_alone(tmp_path: Path) -> None:
         assert wanted is not None
         wanted[0] = HEX8.actions
         bad.ask(1, 1, 1)
-        with pytest.raises(EvaluatorLostError, match="ended while"):
+        with pytest.raises(ServerLostError, match="ended while"):
             bad.answer(1)
         assert len(good.evaluate(some_planes(9))[0]) == 9
         for each in (bad, good):
@@ -173,12 +176,12 @@ def test_who_is_not_served_is_told_why(tmp_path: Path) -> None:
     def fail(_hello: Hello) -> Evaluator:
         raise torch.OutOfMemoryError("no room for this network")
 
-    with pytest.raises(NotServedError, match="no evaluator process answers"):
+    with pytest.raises(ServerUnavailableError, match="no evaluator process answers"):
         SharedEvaluator(tmp_path / "socket", hello())
     with served(tmp_path / "socket", fail):
-        with pytest.raises(NotServedError, match="no room for this network"):
+        with pytest.raises(ServerUnavailableError, match="no room for this network"):
             SharedEvaluator(tmp_path / "socket", hello())
-        small = new_memory(bytes_needed(HEX8, 4) - 1)
+        small = create_shared_memory(bytes_needed(HEX8, 4) - 1)
         with socket.socket(socket.AF_UNIX) as link:
             link.connect(str(tmp_path / "socket"))
             socket.send_fds(link, [msgspec.json.encode(hello())], [small])
@@ -187,7 +190,7 @@ def test_who_is_not_served_is_told_why(tmp_path: Path) -> None:
 
 
 def test_what_was_asked_for_an_abandoned_search_is_not_taken_for_the_next(tmp_path: Path) -> None:
-    _, states = decisions("hex8_2p", 5)
+    _, states = random_game_decisions("hex8_2p", 5)
     budget = Budget(8, 4)
 
     def found(search: Search, state: Row) -> Decision:
@@ -221,29 +224,29 @@ def test_a_job_on_a_card_asks_its_evaluator_process_or_judges_by_itself(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
     capsys: pytest.CaptureFixture[str],
-    instead: Instead,
+    instead: ObjectPatcher,
 ) -> None:
     lines: list[JobLine] = []
-    world = World(lambda: 0.0, lines.append, lambda: False)
+    world = JobContext(lambda: 0.0, lines.append, lambda: False)
     place = tmp_path / "1-1"
     place.mkdir()
     monkeypatch.chdir(place)
     monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "3")
-    spec = job(place, games=1)
+    spec = make_job(place, games=1)
     with served(tmp_path / socket_name("3")):
         run_job(spec, world)
-    [asked] = games_of(lines)
-    [expected] = games_of(run(spec)[1])
-    assert as_plain(asked) == as_plain(expected)
+    [asked] = read_games(lines)
+    [expected] = read_games(run_selfplay_job(spec)[1])
+    assert comparable_fields(asked) == comparable_fields(expected)
     assert capsys.readouterr().err == ""
     (tmp_path / socket_name("3")).unlink()
-    with pytest.raises(CardError, match="PyTorch cannot use card 3 for CUDA"):
+    with pytest.raises(GpuError, match="PyTorch cannot use card 3 for CUDA"):
         run_job(spec, world)
-    instead(can_compute, lambda: True)
+    instead(is_gpu_usable, lambda: True)
     lines.clear()
     run_job(spec, world)
     assert "judges positions itself: no evaluator process answers" in capsys.readouterr().err
-    assert len(games_of(lines)) == 1
+    assert len(read_games(lines)) == 1
 
 
 def test_a_match_on_a_card_asks_its_evaluator_process_too(
@@ -263,7 +266,7 @@ def test_a_match_on_a_card_asks_its_evaluator_process_too(
     match = EvaluationJob("hex8_2p", "0" * 32, first, second, openings=2, simulations=4)
     lines: list[JobLine] = []
     with served(tmp_path / socket_name("3"), load):
-        finished = run_job(match, World(lambda: 0.0, lines.append, lambda: False))
+        finished = run_job(match, JobContext(lambda: 0.0, lines.append, lambda: False))
     assert isinstance(finished.result, EvaluationDone) and finished.result.distinct_openings == 2
     assert set(asked) == {first.sha256, second.sha256}
 
@@ -313,9 +316,9 @@ def test_either_side_outlives_the_other_and_hands_in(tmp_path: Path) -> None:
 
     out = tmp_path / "games"
     out.mkdir()
-    spec = job(out, games=10_000, carry=str(tmp_path / "carry"), ongoing=True)
-    with pytest.raises(EvaluatorLostError, match="the evaluator process ended"):
-        run(spec, evaluator=Killing(clients[0][0]))
+    spec = make_job(out, games=10_000, carry=str(tmp_path / "carry"), ongoing=True)
+    with pytest.raises(ServerLostError, match="the evaluator process ended"):
+        run_selfplay_job(spec, evaluator=Killing(clients[0][0]))
     assert (tmp_path / "carry").exists()
     clients[1][0].close()
     clients[1][1].evaluate(planes)  # the others do not mind

@@ -20,7 +20,7 @@ from ringrift.train.data.shards import (
     GameRecord,
     RecordError,
     ShardHeader,
-    quality_of,
+    measure_quality,
     read_quality,
     read_shard,
     write_shard,
@@ -152,25 +152,25 @@ def played(number: int, moves: str, *rows: DecisionRow) -> GameRecord:
 def test_quality_tells_sure_from_flat_policies_and_small_from_large_searches():
     flat, sure = searched(0, 0.25, 0.25, 0.25, 0.25), searched(1, 0, 1, 0, simulations=64)
     cheap = searched(2, 0.5, 0.5, simulations=8, full=False)
-    assert quality_of([played(0, "abc", flat)]) == ShardQuality(32.0, 1.0, 0)
-    assert quality_of([played(0, "abc", flat, sure, cheap)]) == ShardQuality(48.0, 0.5, 0)
-    assert quality_of([played(0, "abc", cheap)]) == ShardQuality(None, None, 0)
+    assert measure_quality([played(0, "abc", flat)]) == ShardQuality(32.0, 1.0, 0)
+    assert measure_quality([played(0, "abc", flat, sure, cheap)]) == ShardQuality(48.0, 0.5, 0)
+    assert measure_quality([played(0, "abc", cheap)]) == ShardQuality(None, None, 0)
     taught = searched(0, 0, 1, 0, simulations=0)  # a baseline chose; nobody searched
-    assert quality_of([played(0, "abc", taught)]) == ShardQuality(None, None, 0)
+    assert measure_quality([played(0, "abc", taught)]) == ShardQuality(None, None, 0)
 
 
 def test_decisions_count_as_repeated_where_another_game_came_the_same_way():
     rows = [searched(step, 0.5, 0.5) for step in range(4)]
     games = [played(n, moves, *rows) for n, moves in enumerate(("abcd", "xbcd", "abzz", "abcd"))]
     # "abcd" once more is known whole; "abzz" begins alike, and its third move is chosen there, too.
-    assert quality_of(games).repeated == 4 + 3 + 1
-    assert quality_of(games[:2]).repeated == 1  # where every game begins
+    assert measure_quality(games).repeated == 4 + 3 + 1
+    assert measure_quality(games[:2]).repeated == 1  # where every game begins
 
 
 def test_a_shard_keeps_its_quality_and_older_ones_have_none(tmp_path: Path):
     first, games = small_shard()
     written = write_shard(tmp_path, first, games)
-    assert read_quality(written.path) == quality_of(games)
+    assert read_quality(written.path) == measure_quality(games)
     for older in (Path(__file__).parent.parent / "released/learn/shards").iterdir():
         assert read_quality(older) is None
     written.path.write_bytes(b"no shard")

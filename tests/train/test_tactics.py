@@ -15,7 +15,7 @@ from tactics_support import Case, Solver, read_cases
 from ringrift.engine.config import Config
 from ringrift.engine.rng import Rng
 from ringrift.engine.state import PART, SEAT, SEAT_PLANES, TURN, Row, Tables, tables_for
-from ringrift.train.search.search import Budget, Evaluates, Search
+from ringrift.train.search.search import Budget, Search, SearchEvaluator
 
 CASES = read_cases()
 BUDGETS = {"turn": Budget(256, 64), "reply": Budget(512, 16)}
@@ -24,7 +24,7 @@ KINDS = tuple(BUDGETS)
 
 Planes = NDArray[np.float32]
 Answers = tuple[NDArray[np.float32], NDArray[np.float32]]
-MakeEvaluator = Callable[[Tables], Evaluates]
+MakeEvaluator = Callable[[Tables], SearchEvaluator]
 
 
 def of_kind(kind: str) -> list[Case]:
@@ -64,7 +64,7 @@ class SignByDepth(Search):
     """Planted bug: the sign of a value turns at every level, as if seats always alternated."""
 
     def __init__(
-        self, tables: Tables, evaluator: Evaluates, *, slots: int, simulations: int
+        self, tables: Tables, evaluator: SearchEvaluator, *, slots: int, simulations: int
     ) -> None:
         super().__init__(tables, evaluator, slots=slots, simulations=simulations)
         self._turned = [1] * slots

@@ -5,12 +5,17 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from ringrift.train.data.dataset import chances_of, later_chances, rank_shares, surprise_weights
+from ringrift.train.data.dataset import (
+    n_step_value_targets,
+    rank_shares,
+    surprise_weights,
+    win_probabilities,
+)
 
 
 def test_with_two_seats_a_utility_is_a_chance():
     given_ = np.array([[0.3, 0.7], [1, 0]], np.float32)
-    np.testing.assert_allclose(chances_of(given_), given_)
+    np.testing.assert_allclose(win_probabilities(given_), given_)
 
 
 @pytest.mark.parametrize("players", [3, 4])
@@ -18,7 +23,7 @@ def test_the_utility_of_a_sure_end_and_of_an_even_game_are_told_apart(players: i
     rank = np.arange(1, players + 1)
     end = 0.8 * (rank == 1) + 0.2 * (players - rank) / (players - 1)
     even = np.full(players, 0.8 / players + 0.1)
-    chances = chances_of(np.array([end, even], np.float32))
+    chances = win_probabilities(np.array([end, even], np.float32))
     assert chances[0].argmax() == 0
     assert chances[0, 0] > 0.9
     np.testing.assert_allclose(chances[1], 1 / players, atol=1e-6)
@@ -27,7 +32,7 @@ def test_the_utility_of_a_sure_end_and_of_an_even_game_are_told_apart(players: i
 @settings(derandomize=True, max_examples=50)
 @given(st.lists(st.floats(0, 1, width=32), min_size=3, max_size=4).filter(lambda u: sum(u) > 0.7))
 def test_chances_are_a_distribution_in_the_order_of_utilities(utilities: list[float]):
-    chances = chances_of(np.array(utilities, np.float32))
+    chances = win_probabilities(np.array(utilities, np.float32))
     assert chances.sum() == pytest.approx(1, abs=1e-5)
     assert (chances >= 0).all()
     order = np.argsort(utilities, kind="stable")
@@ -38,7 +43,7 @@ def test_the_judgement_two_turns_of_each_seat_later_is_the_target():
     turns = np.array([1, 1, 2, 4, 5, 6, 8])
     chances = np.arange(14, dtype=np.float32).reshape(7, 2)
     outcome = np.array([0, 1], np.float32)
-    later = later_chances(turns, chances, outcome)
+    later = n_step_value_targets(turns, chances, outcome)
     # Turn 1 looks at turn 5, turn 2 at 6, turn 4 at 8; nothing is left after turn 8.
     np.testing.assert_array_equal(later[:4], chances[[4, 4, 5, 6]])
     np.testing.assert_array_equal(later[4:], np.tile(outcome, (3, 1)))

@@ -11,7 +11,7 @@ import msgspec
 import numpy as np
 import pytest
 import torch
-from replacing import Bounds
+from replacing import ConstantPatcher
 
 from ringrift.engine.config import Config
 from ringrift.node.health.stages import EXPORT_UNIT, SHARDS_UNIT
@@ -26,8 +26,8 @@ from ringrift.train.network.weights import (
     load_weights,
     save_weights,
 )
-from ringrift.train.training.learner import WARM_UP_ROWS, Learner, Step
-from ringrift.train.training.trainer import FitError, Surroundings, fit
+from ringrift.train.training.learner import WARM_UP_ROWS, Learner, StepLosses
+from ringrift.train.training.trainer import TrainingContext, TrainingError, train_model
 from ringrift.wire.job import Progress, TrainingDone, TrainingJob, Weights
 
 MakeShard = Callable[..., ShardFile]
@@ -95,13 +95,13 @@ def surroundings(
     told: list[Progress] | None = None,
     stop: Callable[[], bool] = lambda: False,
     clock: Callable[[], float] = lambda: 0.0,
-) -> Surroundings:
+) -> TrainingContext:
     report = ([] if told is None else told).append
-    return Surroundings(report, stop, note=pytest.fail, clock=clock)
+    return TrainingContext(report, stop, note=pytest.fail, clock=clock)
 
 
 def run(spec: TrainingJob, told: list[Progress] | None = None) -> TrainingDone:
-    done = fit(spec, surroundings(told))
+    done = train_model(spec, surroundings(told))
     assert done is not None
     return done
 
@@ -192,21 +192,27 @@ def test_a_killed_fit_comes_to_the_same_candidate(job: MakeJob, tmp_path: Path, 
             raise Killed
 
     with pytest.raises(Killed):
-        fit(spec, Surroundings(report, lambda: False, pytest.fail, lambda: float(next(seconds))))
+        train_model(
+            spec, TrainingContext(report, lambda: False, pytest.fail, lambda: float(next(seconds)))
+        )
     assert not list((tmp_path / "out").glob("*.partial"))
     told.clear()
-    resumed = fit(spec, surroundings(told, clock=lambda: float(next(seconds))))
+    resumed = train_model(spec, surroundings(told, clock=lambda: float(next(seconds))))
     assert resumed is not None
     assert (resumed.sha256, resumed.state_sha256) == (whole.sha256, whole.state_sha256)
     assert resumed.policy_loss == whole.policy_loss
     # The step that was under way at the kill is taken again, no earlier one.
     assert len([p for p in told if p.unit == "rows"]) == whole.steps - (at - 1)
     told.clear()
-    again = fit(spec, surroundings(told))  # nobody had heard of the candidate: it is told again
+    again = train_model(
+        spec, surroundings(told)
+    )  # nobody had heard of the candidate: it is told again
     assert again is not None
     assert again.sha256 == whole.sha256
     assert not [p for p in told if p.unit == "rows"]
-    assert fit(job(checkpoint_dir=str(checkpoints), new_rows=50), surroundings()) is not None
+    assert (
+        train_model(job(checkpoint_dir=str(checkpoints), new_rows=50), surroundings()) is not None
+    )
     assert len(list(checkpoints.iterdir())) == 1
 
 
@@ -218,9 +224,9 @@ def test_a_stopped_fit_goes_on_later(job: MakeJob, tmp_path: Path):
         return len(asked) == 9
 
     spec = job(checkpoint_dir=str(tmp_path / "checkpoints"))
-    assert fit(spec, surroundings(stop=stop)) is None
+    assert train_model(spec, surroundings(stop=stop)) is None
     told: list[Progress] = []
-    resumed = fit(spec, surroundings(told, clock=iter(range(10**9)).__next__))
+    resumed = train_model(spec, surroundings(told, clock=iter(range(10**9)).__next__))
     assert resumed is not None
     assert resumed.sha256 == run(job()).sha256
     assert len([p for p in told if p.unit == "rows"]) < resumed.steps
@@ -233,22 +239,24 @@ def test_a_fit_goes_on_with_what_it_left_on_another_machine(job: MakeJob, tmp_pa
         asked.append(True)
         return len(asked) == 9
 
-    assert fit(job(checkpoint_dir=str(tmp_path / "here")), surroundings(stop=stop)) is None
+    assert train_model(job(checkpoint_dir=str(tmp_path / "here")), surroundings(stop=stop)) is None
     (path,) = (tmp_path / "here").iterdir()
     left = Weights(sha256=hashlib.sha256(path.read_bytes()).hexdigest(), path=str(path))
     spec = job(checkpoint_dir=str(tmp_path / "there"), checkpoint=left)
     told: list[Progress] = []
-    resumed = fit(spec, surroundings(told, clock=iter(range(10**9)).__next__))
+    resumed = train_model(spec, surroundings(told, clock=iter(range(10**9)).__next__))
     assert resumed is not None and resumed.sha256 == run(job()).sha256
     assert len([p for p in told if p.unit == "rows"]) < resumed.steps
 
     # Of other games it is of no use, and neither is a damaged one.
     notes: list[str] = []
     fewer = job(checkpoint_dir=str(tmp_path / "third"), checkpoint=left, window_rows=20)
-    assert fit(fewer, Surroundings(lambda _: None, lambda: False, notes.append)) is not None
+    assert (
+        train_model(fewer, TrainingContext(lambda _: None, lambda: False, notes.append)) is not None
+    )
     path.write_bytes(b"cut off")
     damaged = job(checkpoint_dir=str(tmp_path / "fourth"), checkpoint=left)
-    again = fit(damaged, Surroundings(lambda _: None, lambda: False, notes.append))
+    again = train_model(damaged, TrainingContext(lambda _: None, lambda: False, notes.append))
     assert again is not None and again.sha256 == resumed.sha256
     assert ["begins anew" in note for note in notes] == [True, True]
 
@@ -257,10 +265,10 @@ def test_a_damaged_checkpoint_is_told_and_deleted(job: MakeJob, tmp_path: Path):
     checkpoints = tmp_path / "checkpoints"
     spec = job(checkpoint_dir=str(checkpoints), new_rows=50)
     stops = iter([False, False, True])
-    assert fit(spec, surroundings(stop=lambda: next(stops))) is None
+    assert train_model(spec, surroundings(stop=lambda: next(stops))) is None
     (path,) = checkpoints.iterdir()
     path.write_bytes(path.read_bytes()[:-100])
-    with pytest.raises(FitError, match=r"is damaged and was deleted; start again\.$"):
+    with pytest.raises(TrainingError, match=r"is damaged and was deleted; start again\.$"):
         run(spec)
     assert run(spec).sha256 == run(job(new_rows=50)).sha256
 
@@ -274,7 +282,7 @@ def test_a_stop_leaves_no_candidate(job: MakeJob, tmp_path: Path, asked_before: 
         asked.append(True)
         return len(asked) > asked_before
 
-    assert fit(job(), surroundings(stop=stop)) is None
+    assert train_model(job(), surroundings(stop=stop)) is None
     assert len(asked) == asked_before + 1
     assert not (tmp_path / "out").exists()
 
@@ -282,15 +290,17 @@ def test_a_stop_leaves_no_candidate(job: MakeJob, tmp_path: Path, asked_before: 
 def test_a_step_too_large_for_the_memory_is_taken_in_parts(
     job: MakeJob, monkeypatch: pytest.MonkeyPatch
 ):
-    look, notes = Learner.look, list[str]()
+    look, notes = Learner.forward_backward, list[str]()
 
-    def small(learner: Learner, batches: list[Batch], learning: bool) -> Step:
+    def small(learner: Learner, batches: list[Batch], learning: bool) -> StepLosses:
         if max(batch.rows for batch in batches) > 20:
             raise RuntimeError("MPS backend out of memory")
         return look(learner, batches, learning)
 
     monkeypatch.setattr(Learner, "look", small)
-    assert fit(job(), Surroundings(lambda progress: None, lambda: False, note=notes.append))
+    assert train_model(
+        job(), TrainingContext(lambda progress: None, lambda: False, note=notes.append)
+    )
     assert notes == [f"The GPU's memory is too small: {rows} rows at a time." for rows in (32, 16)]
 
 
@@ -302,7 +312,9 @@ def test_a_loss_that_is_not_finite_is_one_clear_error(job: MakeJob, tmp_path: Pa
         config="hex8_2p", architecture=network.architecture, parent=None, run_id="0" * 32
     )
     file = save_weights(tmp_path, network, info)
-    with pytest.raises(FitError, match="at step 0: the loss is not finite; lower learning_rate"):
+    with pytest.raises(
+        TrainingError, match="at step 0: the loss is not finite; lower learning_rate"
+    ):
         run(job(parent=Weights(file.sha256, str(file.path))))
     assert not (tmp_path / "out").exists()
 
@@ -311,7 +323,7 @@ def test_a_loss_that_leaps_and_stays_up_is_one_clear_error(
     job: MakeJob, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ):
     """Weights are spoilt from outside after the sixtieth step."""
-    learn = Learner.learn
+    learn = Learner.step
 
     def spoiling(learner: Learner, rate: float, rows: int) -> bool:
         if learner.rows == 60 * 64:
@@ -320,13 +332,13 @@ def test_a_loss_that_leaps_and_stays_up_is_one_clear_error(
         return learn(learner, rate, rows)
 
     monkeypatch.setattr(Learner, "learn", spoiling)
-    with pytest.raises(FitError, match=r"at step 63: the loss .* for 3 steps in a row; lower"):
+    with pytest.raises(TrainingError, match=r"at step 63: the loss .* for 3 steps in a row; lower"):
         run(job(new_rows=1_100))
     assert not (tmp_path / "out").exists()
 
 
 def test_nothing_new_and_wrong_parents_are_refused(job: MakeJob, tmp_path: Path):
-    with pytest.raises(FitError, match="new_rows is 0; there is nothing new"):
+    with pytest.raises(TrainingError, match="new_rows is 0; there is nothing new"):
         run(job(new_rows=0))
     with pytest.raises(WeightsError, match="cannot be read"):
         run(job(parent=Weights("0" * 64, str(tmp_path / "absent"))))
@@ -339,7 +351,7 @@ def test_nothing_new_and_wrong_parents_are_refused(job: MakeJob, tmp_path: Path)
 
 def test_a_state_of_another_parent_or_damaged_is_refused(job: MakeJob, small_parent: Weights):
     left = after(run(job(new_rows=50)))
-    with pytest.raises(FitError, match=r"belongs to weights .*, not to parent"):
+    with pytest.raises(TrainingError, match=r"belongs to weights .*, not to parent"):
         run(job(parent=small_parent, parent_state=left["parent_state"]))
     path = Path(left["parent_state"].path)
     path.write_bytes(path.read_bytes()[:-1])
@@ -377,7 +389,7 @@ def test_too_few_rows_to_hold_a_full_search_are_told(job: MakeJob):
         spec = msgspec.structs.replace(job(new_rows=1, max_reuse=1), run_id=f"{run_id:032x}")
         try:
             done = run(spec)
-        except FitError as error:
+        except TrainingError as error:
             assert str(error).startswith("new_rows is 1; ")
             refused += 1
         else:
@@ -388,7 +400,7 @@ def test_too_few_rows_to_hold_a_full_search_are_told(job: MakeJob):
 @pytest.mark.parametrize("rows", [64, 1024])
 def test_the_rate_rises_over_as_many_steps_however_large_they_are(rows: int) -> None:
     def rate(steps: int, last: int = rows) -> float:
-        return Learner.rate(SimpleNamespace(rows=steps * rows), 0.1, last, rows)
+        return Learner.learning_rate(SimpleNamespace(rows=steps * rows), 0.1, last, rows)
 
     rates = [rate(steps) for steps in (0, 15, 31, 40)]
     assert rates == pytest.approx([0.1 / 32, 0.05, 0.1, 0.1])
@@ -396,10 +408,10 @@ def test_the_rate_rises_over_as_many_steps_however_large_they_are(rows: int) -> 
 
 
 def test_the_rate_rises_once_and_is_constant_from_fit_to_fit(
-    job: MakeJob, monkeypatch: pytest.MonkeyPatch, bounds: Bounds
+    job: MakeJob, monkeypatch: pytest.MonkeyPatch, bounds: ConstantPatcher
 ):
     rates: list[float] = []
-    learn = Learner.learn
+    learn = Learner.step
 
     def spied(learner: Learner, rate: float, rows: int) -> bool:
         rates.append(rate)
@@ -424,12 +436,12 @@ def test_with_several_cores_shards_are_replayed_side_by_side(
     file, told = make_shard(tmp_path, first_game=40, games=1), list[Progress]()
     shards = (shard, Weights(file.sha256, str(file.path)))
     several = job(shards=shards, threads=2, export_dir=str(tmp_path / "new"))
-    assert fit(several, surroundings(told, stop=lambda: bool(told))) is None
+    assert train_model(several, surroundings(told, stop=lambda: bool(told))) is None
     assert told[0].unit == SHARDS_UNIT
 
 
 def test_model_that_diverges_in_the_last_step_is_not_published(job: MakeJob) -> None:
     spec = job(new_rows=64, max_reuse=1.0, learning_rate=1e12)
-    with pytest.raises(FitError, match="not published"):
+    with pytest.raises(TrainingError, match="not published"):
         run(spec)
     assert not list(Path(spec.out_dir).glob("*.safetensors"))

@@ -15,7 +15,12 @@ from ringrift.train.base.artifacts import seal
 from ringrift.train.data.shards import VERSION, read_shard, write_shard
 from ringrift.train.network import initial_network
 from ringrift.train.network.weights import load_state, load_weights, save_state, save_weights
-from ringrift.train.runner.importer import BroughtError, arranged, check_optimizer, look_into
+from ringrift.train.runner.importer import (
+    ImportFileError,
+    check_optimizer,
+    inspect_file,
+    order_for_import,
+)
 from ringrift.train.training.validation import check_model
 
 LEARN = Path(__file__).parents[1] / "released" / "learn"
@@ -34,8 +39,8 @@ def model_filled_with(value: float, suffix: str, folder: Path) -> Path:
 
 @pytest.mark.parametrize(("value", "suffix"), [(1e30, "weight"), (1e7, "bias"), (-1, "_var")])
 def test_finite_weights_with_unusable_outputs_are_rejected(tmp_path, value, suffix):
-    with pytest.raises(BroughtError, match="diverged"):
-        look_into(model_filled_with(value, suffix, tmp_path))
+    with pytest.raises(ImportFileError, match="diverged"):
+        inspect_file(model_filled_with(value, suffix, tmp_path))
 
 
 def test_selfplay_and_match_reject_a_diverged_model_before_playing(tmp_path, capsys, monkeypatch):
@@ -62,8 +67,8 @@ def test_working_models_pass(name, preset):
 def test_huge_declared_architecture_is_not_allocated(tmp_path):
     info, network = load_weights(MODEL, HEX8)
     huge = replace(info, architecture=replace(info.architecture, blocks=2, channels=2048))
-    with pytest.raises(BroughtError, match="too small"):
-        look_into(save_weights(tmp_path, network, huge).path)
+    with pytest.raises(ImportFileError, match="too small"):
+        inspect_file(save_weights(tmp_path, network, huge).path)
 
 
 def test_flipped_bit_in_a_file_named_by_its_hash_is_detected(tmp_path):
@@ -71,8 +76,8 @@ def test_flipped_bit_in_a_file_named_by_its_hash_is_detected(tmp_path):
     content = bytearray(copy.read_bytes())
     content[-4] ^= 1
     copy.write_bytes(content)
-    with pytest.raises(BroughtError, match="damaged"):
-        look_into(copy)
+    with pytest.raises(ImportFileError, match="damaged"):
+        inspect_file(copy)
 
 
 @pytest.mark.parametrize(
@@ -93,8 +98,8 @@ def test_unusable_optimizer_state_is_rejected(tmp_path, prefix, change):
     tensors, facts = load_state(STATE, STATE.stem)
     changed = {name: change(t) if name.startswith(prefix) else t for name, t in tensors.items()}
     state = save_state(tmp_path, changed, facts)
-    (model,), _ = arranged(map(look_into, (MODEL, state.path)))
-    with pytest.raises(BroughtError, match=state.path.name):
+    (model,), _ = order_for_import(map(inspect_file, (MODEL, state.path)))
+    with pytest.raises(ImportFileError, match=state.path.name):
         check_optimizer(model)
 
 
@@ -102,11 +107,11 @@ def test_shard_with_non_finite_targets_is_rejected(tmp_path):
     header, (game, *_) = read_shard(SHARD)
     rows = [dataclasses.replace(row, root_value=row.root_value * torch.nan) for row in game.rows]
     bad = write_shard(tmp_path, replace(header, games=1), [dataclasses.replace(game, rows=rows)])
-    with pytest.raises(BroughtError, match="not finite"):
-        look_into(bad.path)
+    with pytest.raises(ImportFileError, match="not finite"):
+        inspect_file(bad.path)
 
 
 def test_decompression_bomb_is_not_unpacked(tmp_path):
     (tmp_path / "bomb").write_bytes(seal("shard", VERSION, bytes(40 << 20)))
-    with pytest.raises(BroughtError, match="unpacks to more"):
-        look_into(tmp_path / "bomb")
+    with pytest.raises(ImportFileError, match="unpacks to more"):
+        inspect_file(tmp_path / "bomb")

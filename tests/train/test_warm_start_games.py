@@ -4,23 +4,23 @@ from pathlib import Path
 
 import numpy as np
 import pytest
-from selfplay_support import games_of, job, run
+from selfplay_support import make_job, read_games, run_selfplay_job
 
 from ringrift.engine.config import Config, EngineError
 from ringrift.engine.state import tables_for
-from ringrift.train.data.dataset import rows_of
+from ringrift.train.data.dataset import build_dataset
 from ringrift.train.data.shards import GameRecord, ShardHeader
-from ringrift.train.games.batch import Variety
-from ringrift.train.games.warm_start import Lessons
+from ringrift.train.games.batch import ExplorationSettings
+from ringrift.train.games.warm_start import WarmStartGames
 
 CONFIG = Config.parse("hex8_3p")
-OPENED = Variety(random_openings=1.0)
+OPENED = ExplorationSettings(random_openings=1.0)
 
 
 def play(teacher: str = "heuristic-1", games: int = 2, *, run: int = 1) -> list[GameRecord]:
-    lessons = Lessons(tables_for(CONFIG), teacher, OPENED, run_id=f"{run:032x}", games=games)
+    lessons = WarmStartGames(tables_for(CONFIG), teacher, OPENED, run_id=f"{run:032x}", games=games)
     played: list[GameRecord] = []
-    while not lessons.over:
+    while not lessons.is_finished:
         played += lessons.step()
     assert lessons.decisions == sum(len(game.rows) for game in played)
     return played
@@ -33,7 +33,7 @@ def test_fits_read_the_choices_and_the_outcome() -> None:
         full_simulations=2, full_considered=2, cheap_simulations=2, cheap_considered=2,
         full_fraction=1.0,
     )  # fmt: skip
-    data = rows_of(CONFIG, header, games)  # replays them, and compares the choices
+    data = build_dataset(CONFIG, header, games)  # replays them, and compares the choices
     assert data.full.all()
     won = data.ranking[data.game] == 1
     np.testing.assert_array_equal(data.later, won)
@@ -55,8 +55,8 @@ def test_a_teacher_must_be_a_baseline() -> None:
 
 
 def test_asked_to_stop_it_does_not_play_a_long_game_to_its_end(tmp_path: Path) -> None:
-    spec = job(tmp_path, teacher="heuristic-2", games=9, games_per_shard=9)
-    first, *_ = games_of(run(spec)[1])
-    end, lines = run(spec, steps=len({row.step for row in first.rows}) + 3)
+    spec = make_job(tmp_path, teacher="heuristic-2", games=9, games_per_shard=9)
+    first, *_ = read_games(run_selfplay_job(spec)[1])
+    end, lines = run_selfplay_job(spec, steps=len({row.step for row in first.rows}) + 3)
     assert end.partial
-    assert [game.moves for game in games_of(lines)] == [first.moves]
+    assert [game.moves for game in read_games(lines)] == [first.moves]

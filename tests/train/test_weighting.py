@@ -8,13 +8,13 @@ from ringrift.engine.state import CAPTURE, CHAIN_CAPTURE, MOVEMENT, RING_PLACEME
 from ringrift.train.data.dataset import FIELDS, Dataset
 from ringrift.train.data.sampling import (
     STRATEGIES,
-    Facts,
+    SampleFeatures,
     WeightingError,
-    facts_of,
+    extract_features,
     strategy_weights,
 )
 
-FACTS = Facts(
+FACTS = SampleFeatures(
     rows=4,
     progress=np.array([0, 0.5, 1, 1], np.float32),
     phase=np.array([RING_PLACEMENT, MOVEMENT, CAPTURE, CHAIN_CAPTURE]),
@@ -61,16 +61,16 @@ def test_weights_follow_the_formula(strategy: str):
 @pytest.mark.parametrize("strategy", sorted(set(EXPECTED) - {"uniform"}))
 def test_a_missing_fact_is_an_error(strategy: str):
     with pytest.raises(WeightingError, match=f"weighting {strategy} needs .* of every row"):
-        strategy_weights(strategy, Facts(rows=4))
+        strategy_weights(strategy, SampleFeatures(rows=4))
 
 
 def test_other_mistakes_are_named():
     with pytest.raises(WeightingError, match="weighting 'best' is unknown; use one of uniform, "):
         strategy_weights("best", FACTS)
     with pytest.raises(WeightingError, match="progress is given for 4 rows of 5"):
-        strategy_weights("late_game", Facts(rows=5, progress=FACTS.progress))
+        strategy_weights("late_game", SampleFeatures(rows=5, progress=FACTS.progress))
     with pytest.raises(WeightingError, match="source 'rumour' is none of high, medium, base"):
-        strategy_weights("source", Facts(rows=1, source=np.array(["rumour"])))
+        strategy_weights("source", SampleFeatures(rows=1, source=np.array(["rumour"])))
 
 
 def test_a_dataset_says_where_its_chains_begin_and_who_played():
@@ -88,7 +88,7 @@ def test_a_dataset_says_where_its_chains_begin_and_who_played():
         "holdout": np.zeros(2, bool),
         "source": np.array([b"f" * 64, b"heuristic-1"]),
     }
-    facts = facts_of(Dataset(**dict.fromkeys(FIELDS) | {"config": "hex8_2p"} | known))
+    facts = extract_features(Dataset(**dict.fromkeys(FIELDS) | {"config": "hex8_2p"} | known))
     assert facts.chain_start is not None and facts.source is not None
     assert facts.chain_start.tolist() == [False, True, *[False] * 5]
     assert facts.source.tolist() == [*["high"] * 5, "base", "base"]

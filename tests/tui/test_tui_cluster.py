@@ -6,7 +6,7 @@ import pytest
 
 from ringrift.tui import cluster
 from ringrift.tui.columns import Listing
-from ringrift.wire.views import CardView
+from ringrift.wire.views import GpuView
 
 change = msgspec.structs.replace
 
@@ -111,7 +111,7 @@ def test_graphics_cards_have_a_column_where_there_are_any() -> None:
     shown = cluster.nodes(change(dashboard.CLUSTER, nodes=(rented, *others)))
     place = [column.title for column in shown.columns].index("GPU")
     assert [row.cells[place].text for row in shown.rows] == ["2 × 95 %", "–", "–", "–"]
-    parts = change(first, cards=(CardView("H100 MIG 1g", None, None, None),) * 7)
+    parts = change(first, cards=(GpuView("H100 MIG 1g", None, None, None),) * 7)
     shown = cluster.nodes(change(dashboard.CLUSTER, nodes=(parts, *others)))
     assert shown.rows[0].cells[place].text == "7 × –"
 

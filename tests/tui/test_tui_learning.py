@@ -8,7 +8,7 @@ from fake_source import FakeSource
 from test_tui_app import SIZE, line, settle
 from textual.widgets import Label
 
-from ringrift.cli.main import in_plain_signs
+from ringrift.cli.main import replace_with_ascii
 from ringrift.tui import frame, learning
 from ringrift.tui.bars import Header
 from ringrift.tui.columns import Listing
@@ -124,7 +124,7 @@ def test_every_configuration_has_a_line_on_its_fit() -> None:
 def test_every_sign_has_one_in_ascii(status) -> None:
     beyond = {letter for letter in frame.learning(status, 200) if not letter.isascii()}
     plain = {
-        sign: in_plain_signs(UnicodeEncodeError("ascii", sign, 0, 1, ""))[0] for sign in beyond
+        sign: replace_with_ascii(UnicodeEncodeError("ascii", sign, 0, 1, ""))[0] for sign in beyond
     }
     assert [sign for sign, other in plain.items() if other == "?"] == []
 

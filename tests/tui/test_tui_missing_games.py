@@ -2,10 +2,10 @@
 
 from cluster_support import Ledger
 
-from ringrift.node.api.views import ProcessInfo, status_view
-from ringrift.node.health.observed import Observed
-from ringrift.node.pipeline.allocation import UNKNOWN, Allocation, Shares
-from ringrift.node.pipeline.ratings import models_view, networks_of
+from ringrift.node.api.views import ProcessInfo, build_status_view
+from ringrift.node.health.observed import Observation
+from ringrift.node.pipeline.allocation import NO_SHARES, ShareAllocator, Shares
+from ringrift.node.pipeline.ratings import build_models_view, snapshot_registry
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.formats import NEWEST
 from ringrift.tui import learning
@@ -21,17 +21,19 @@ class Past:
         return None
 
 
-def page(ledger: Ledger, shares: Shares = UNKNOWN) -> StatusView:
-    seen = Observed(
+def page(ledger: Ledger, shares: Shares = NO_SHARES) -> StatusView:
+    seen = Observation(
         me="n", now_ms=10_000, uptime_s=5.0, leader_id="n", term=1, commit_index=9, applied_index=9,
-        applied_age_s=None, loops=(), here=SoftState(), progress={}, past=Past(), shares=shares,
+        applied_age_s=None, loops=(), local=SoftState(), progress={}, history=Past(), shares=shares,
     )  # fmt: skip
     who = ProcessInfo("c" * 32, "n", "tester", "1", "laptop", 42)
-    return status_view(ledger.state, models_view(networks_of(ledger.state, {}), 0), who, seen, ())
+    return build_status_view(
+        ledger.state, build_models_view(snapshot_registry(ledger.state, {}), 0), who, seen, ()
+    )
 
 
 def test_missing_games_are_told_by_the_settings_that_hold() -> None:
-    ledger = Ledger.founded(agreed=NEWEST)
+    ledger = Ledger.bootstrap(state_format=NEWEST)
     ledger.add()
     ledger.claim()
     ledger.register(1)
@@ -40,6 +42,6 @@ def test_missing_games_are_told_by_the_settings_that_hold() -> None:
     own = PipelineSettings(
         configs=(config.name,), fit_first_rows=config.full_rows + 1, fit_rows_share=0.01
     )
-    shares = Allocation().now(ledger.state, own, None, 10_000)
+    shares = ShareAllocator().compute(ledger.state, own, None, 10_000)
     (config,) = page(ledger, shares).configs
     assert config.rows_due == config.full_rows + 1 and learning.games_missing(config) == 1

@@ -18,7 +18,7 @@ import dashboard
 import pytest
 from fake_node import fake_node
 
-from ringrift.cli.main import in_plain_signs
+from ringrift.cli.main import replace_with_ascii
 from ringrift.cli.status import tui
 from ringrift.cli.target import Target
 from ringrift.tui.frame import ScreenName
@@ -107,7 +107,7 @@ def sixteen(data: str) -> str:
 
 def test_every_sign_has_one_for_terminals_without_it(sixteen: str) -> None:
     beyond = beyond_ascii(sixteen)
-    plain = [in_plain_signs(UnicodeEncodeError("ascii", sign, 0, 1, ""))[0] for sign in beyond]
+    plain = [replace_with_ascii(UnicodeEncodeError("ascii", sign, 0, 1, ""))[0] for sign in beyond]
     assert [sign for sign, other in zip(beyond, plain, strict=True) if other == "?"] == []
 
 

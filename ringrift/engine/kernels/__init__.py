@@ -7,9 +7,15 @@ here; kernels of other packages may call all of these.
 """
 
 from ringrift.engine.kernels.encoding import action_index, write_planes
-from ringrift.engine.kernels.movement import real_action
+from ringrift.engine.kernels.movement import has_real_action
 from ringrift.engine.kernels.phases import advance, apply_move, is_over, legal_moves, ranking
-from ringrift.engine.kernels.position import INCOMPLETE, choose, list_choices, part_of, settle
+from ringrift.engine.kernels.position import (
+    INCOMPLETE,
+    choose,
+    list_choices,
+    next_choice_for_move,
+    settle,
+)
 from ringrift.engine.kernels.symmetry import (
     canonical_hash,
     position_hash,
@@ -28,14 +34,14 @@ __all__ = [
     "canonical_hash",
     "choose",
     "fill_region",
+    "has_real_action",
     "is_over",
     "legal_moves",
     "list_choices",
     "new_scratch",
-    "part_of",
+    "next_choice_for_move",
     "position_hash",
     "ranking",
-    "real_action",
     "settle",
     "transform_choice",
     "transform_row",

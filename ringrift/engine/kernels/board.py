@@ -32,23 +32,23 @@ ONE = np.uint64(1)
 
 
 @kernel
-def bit_of(t: Tables, cell: int) -> np.uint64:
+def cell_bit(t: Tables, cell: int) -> np.uint64:
     """The bit of a cell in its row."""
     return ONE << np.uint64(int64(t.xy[cell, 1]) + t.radius)
 
 
 @kernel
-def row_of(t: Tables, cell: int) -> int:
+def cell_row(t: Tables, cell: int) -> int:
     """The row of a cell."""
     return int64(t.xy[cell, 0]) + t.radius
 
 
 @kernel
-def scan(t: Tables, s: Row, bits: Bits) -> None:
+def build_bitboards(t: Tables, s: Row, bits: Bits) -> None:
     """Write the cells of every content: bits[content, row] for EMPTY .. STACK + 3."""
     bits[:] = ZERO
     for c in range(t.cells):
-        bits[int64(s[CELLS + c]), row_of(t, c)] |= bit_of(t, c)
+        bits[int64(s[CELLS + c]), cell_row(t, c)] |= cell_bit(t, c)
 
 
 @kernel
@@ -95,7 +95,7 @@ def _grow_row(t: Tables, inside: Bits, area: Bits, x: int, ahead: int) -> bool:
 
 
 @kernel
-def flood(t: Tables, inside: Bits, area: Bits) -> None:
+def flood_fill(t: Tables, inside: Bits, area: Bits) -> None:
     """Grow an area, which must lie inside, to all that is connected with it inside."""
     for x in range(t.height):
         if area[x] != ZERO:
@@ -110,7 +110,7 @@ def flood(t: Tables, inside: Bits, area: Bits) -> None:
 
 
 @kernel
-def area_of(t: Tables, bits: Bits, border: int, inside: Bits) -> None:
+def write_open_cells(t: Tables, bits: Bits, border: int, inside: Bits) -> None:
     """Write where regions may lie: no wall, and no marker of content `border` (-1: any may)."""
     for x in range(t.height):
         inside[x] = t.rows[x]
@@ -147,7 +147,7 @@ def _around(t: Tables, area: Bits, x: int) -> np.uint64:
 
 
 @kernel
-def border_of(t: Tables, bits: Bits, area: Bits, border: Bits) -> None:
+def write_border(t: Tables, bits: Bits, area: Bits, border: Bits) -> None:
     """Write the border of a region: markers next to it, and those they touch (docs/rules.md 6)."""
     for x in range(t.height):
         border[x] = _beside(t, area, x) & _markers(bits, x) & ~area[x]
@@ -251,7 +251,7 @@ def slide_under(t: Tables, s: Row, cell: int, seat: int) -> None:
 
 
 @kernel
-def holds_buried(t: Tables, s: Row, cell: int, seat: int) -> bool:
+def has_buried_ring(t: Tables, s: Row, cell: int, seat: int) -> bool:
     """Whether the stack on `cell` holds a ring of `seat` below its top ring."""
     ring = s[t.at_below + s[t.at_top + cell]]
     while ring >= 0:

@@ -41,7 +41,7 @@ from ringrift.engine import moves
 from ringrift.engine.jit import int64, kernel
 from ringrift.engine.kernels.position import list_choices, slide_direction, slide_start
 from ringrift.engine.kernels.symmetry import Symmetries, transform_choice, transform_row
-from ringrift.engine.moves import field_a, field_b, field_c, field_d, kind_of
+from ringrift.engine.moves import field_a, field_b, field_c, field_d, move_kind
 from ringrift.engine.state import (
     ACT,
     CELLS,
@@ -109,7 +109,7 @@ def _index(t: Tables, plane: int, cell: int) -> int:
 @kernel
 def action_index(t: Tables, s: Row, choice: int) -> int:
     """Index of a choice of a position in [0, t.actions); seats are counted from the mover."""
-    kind = kind_of(choice)
+    kind = move_kind(choice)
     cell = field_a(choice)
     plane = 0
     if kind == moves.PLACE:
@@ -226,8 +226,8 @@ def write_planes(t: Tables, s: Row, out: Planes, scratch: Scratch) -> None:
     _write_turn(t, s, first + PHASE_PLANES, flat)
 
 
-class Images(NamedTuple):
-    """Where `write_images` writes, of B rows with at most K choices each.
+class AugmentedBatch(NamedTuple):
+    """Where `write_augmented_batch` writes, of B rows with at most K choices each.
 
     `planes` float32[B, planes, height, width]; `actions` int32[B, K] the policy indices of each
     image's choices, in the engine's order of the row itself; `counts` int32[B] how many.
@@ -238,17 +238,17 @@ class Images(NamedTuple):
     counts: NDArray[np.int32]
 
 
-class ImageWork(NamedTuple):
-    """Work arrays of `write_images`: a row, choices, and per policy index who used it last."""
+class AugmentationScratch(NamedTuple):
+    """Work arrays of `write_augmented_batch`: a row, choices, and per policy index who used it last."""
 
     image: Row
     choices: Moves
     used: NDArray[np.int32]
 
 
-def image_work(t: Tables) -> ImageWork:
+def new_augmentation_scratch(t: Tables) -> AugmentationScratch:
     """Fresh work arrays for a config."""
-    return ImageWork(
+    return AugmentationScratch(
         np.zeros(t.state_size, dtype=np.int16),
         np.zeros(t.max_moves, dtype=np.int64),
         np.zeros(t.actions, dtype=np.int32),
@@ -278,7 +278,7 @@ def _write_choices(
     n: int,
     out: NDArray[np.int32],
     mark: int,
-    work: ImageWork,
+    work: AugmentationScratch,
     scratch: Scratch,
 ) -> bool:
     """Indices of the images of `n` choices of `s`; whether each has one of its own."""
@@ -294,14 +294,14 @@ def _write_choices(
 
 
 @kernel
-def write_images(
+def write_augmented_batch(
     t: Tables,
     y: Symmetries,
     states: NDArray[np.int16],
     listed: NDArray[np.bool_],
     symmetry: NDArray[np.int64],
-    out: Images,
-    work: ImageWork,
+    out: AugmentedBatch,
+    work: AugmentationScratch,
     scratch: Scratch,
 ) -> None:
     """Encode the image of each of `states` [B, state_size] under its `symmetry` [B].

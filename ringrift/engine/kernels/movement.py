@@ -10,14 +10,14 @@ from ringrift.engine.kernels.board import (
     collapse,
     eliminate_top,
     extract_bottommost,
-    holds_buried,
+    has_buried_ring,
     pop_top,
     relocate,
     set_marker,
     slide_under,
 )
 from ringrift.engine.kernels.territory import collapse_run, run_length
-from ringrift.engine.moves import encode, field_a, field_b, field_c, field_d, kind_of
+from ringrift.engine.moves import encode, field_a, field_b, field_c, field_d, move_kind
 from ringrift.engine.state import (
     CELLS,
     CHAIN_CAPTURE,
@@ -64,7 +64,7 @@ def can_capture(t: Tables, s: Row, cell: int, height: int, cap: int) -> bool:
 
 
 @kernel
-def open_run(t: Tables, s: Row, cell: int, enough: int) -> int:
+def longest_open_run(t: Tables, s: Row, cell: int, enough: int) -> int:
     """Longest run of empty or marker cells from `cell` in any direction, counted up to `enough`."""
     best = 0
     for d in range(t.directions):
@@ -80,16 +80,16 @@ def open_run(t: Tables, s: Row, cell: int, enough: int) -> int:
 
 
 @kernel
-def can_travel(t: Tables, s: Row, cell: int, height: int, cap: int) -> bool:
+def can_move_or_capture(t: Tables, s: Row, cell: int, height: int, cap: int) -> bool:
     """Whether a stack of that height and cap standing on `cell` could move or capture."""
-    return open_run(t, s, cell, height) >= height or can_capture(t, s, cell, height, cap)
+    return longest_open_run(t, s, cell, height) >= height or can_capture(t, s, cell, height, cap)
 
 
 @kernel
-def any_travel(t: Tables, s: Row, seat: int) -> bool:
+def has_move_or_capture(t: Tables, s: Row, seat: int) -> bool:
     """Whether any stack that `seat` controls could move or capture."""
     for c in range(t.cells):
-        if s[CELLS + c] == STACK + seat and can_travel(
+        if s[CELLS + c] == STACK + seat and can_move_or_capture(
             t, s, c, int64(s[t.at_height + c]), int64(s[t.at_cap + c])
         ):
             return True
@@ -97,7 +97,7 @@ def any_travel(t: Tables, s: Row, seat: int) -> bool:
 
 
 @kernel
-def list_travel(t: Tables, s: Row, cell: int, out: Moves, n: int) -> int:
+def list_stack_moves(t: Tables, s: Row, cell: int, out: Moves, n: int) -> int:
     """Append what the stack on `cell` may do in this phase; the new count.
 
     Moves are for movement alone, captures for movement, capture and chain_capture.
@@ -133,11 +133,11 @@ def list_travel(t: Tables, s: Row, cell: int, out: Moves, n: int) -> int:
 def list_movement(t: Tables, s: Row, out: Moves) -> int:
     """All moves and first captures of the stacks the mover may use."""
     if s[MUST] >= 0:
-        return list_travel(t, s, int64(s[MUST]), out, 0)
+        return list_stack_moves(t, s, int64(s[MUST]), out, 0)
     n = 0
     for c in range(t.cells):
         if s[CELLS + c] == STACK + s[SEAT]:
-            n = list_travel(t, s, c, out, n)
+            n = list_stack_moves(t, s, c, out, n)
     return n
 
 
@@ -163,11 +163,11 @@ def _cross(t: Tables, s: Row, start: int, end: int, d: int) -> bool:
 
 
 @kernel
-def travel(t: Tables, s: Row, move: int) -> None:
+def apply_stack_move(t: Tables, s: Row, move: int) -> None:
     """Effects of MOVE, CAPTURE_FIRST and CAPTURE_NEXT on the board (docs/rules.md 2, 3)."""
     start, end = field_a(move), field_b(move)
     captured = -1
-    if kind_of(move) != moves.MOVE:
+    if move_kind(move) != moves.MOVE:
         captured = pop_top(t, s, field_c(move))
     landed = _cross(t, s, start, end, field_d(move))
     if captured >= 0:
@@ -177,7 +177,7 @@ def travel(t: Tables, s: Row, move: int) -> None:
 
 
 @kernel
-def can_capture_on(t: Tables, s: Row, cell: int) -> bool:
+def can_capture_from(t: Tables, s: Row, cell: int) -> bool:
     """Whether the mover controls a stack on `cell` that has a capture."""
     return s[CELLS + cell] == STACK + s[SEAT] and can_capture(
         t, s, cell, int64(s[t.at_height + cell]), int64(s[t.at_cap + cell])
@@ -185,7 +185,7 @@ def can_capture_on(t: Tables, s: Row, cell: int) -> bool:
 
 
 @kernel
-def recovery_eligible(s: Row, seat: int) -> bool:
+def can_recover(s: Row, seat: int) -> bool:
     """No stack, a marker, and a ring on the board (then necessarily a buried one)."""
     return s[STACKS + seat] == 0 and s[MARKERS + seat] > 0 and s[RINGS + seat] > 0
 
@@ -195,7 +195,7 @@ def _can_add_one(t: Tables, s: Row, cell: int, seat: int) -> bool:
     cap = 1
     if s[CELLS + cell] == STACK + seat:
         cap += int64(s[t.at_cap + cell])
-    return can_travel(t, s, cell, int64(s[t.at_height + cell]) + 1, cap)
+    return can_move_or_capture(t, s, cell, int64(s[t.at_height + cell]) + 1, cap)
 
 
 @kernel
@@ -210,7 +210,7 @@ def list_placements(t: Tables, s: Row, seat: int, out: Moves, limit: int) -> int
             break
         content = s[CELLS + c]
         if content == EMPTY:
-            run = open_run(t, s, c, most)
+            run = longest_open_run(t, s, c, most)
             for count in range(1, most + 1):
                 if count <= run or can_capture(t, s, c, count, count):
                     out[n] = encode(moves.PLACE, c, count)
@@ -226,7 +226,7 @@ def list_placement_phase(t: Tables, s: Row, out: Moves) -> int:
     """Everything the mover may choose in ring_placement (docs/rules.md 1)."""
     seat = int64(s[SEAT])
     n = list_placements(t, s, seat, out, t.max_moves)
-    if n > 0 and (any_travel(t, s, seat) or recovery_eligible(s, seat)):
+    if n > 0 and (has_move_or_capture(t, s, seat) or can_recover(s, seat)):
         out[n] = encode(moves.SKIP_PLACEMENT)
         n += 1
     if n == 0:
@@ -239,9 +239,9 @@ def list_placement_phase(t: Tables, s: Row, out: Moves) -> int:
 
 
 @kernel
-def real_action(t: Tables, s: Row, seat: int, spare: Moves) -> bool:
+def has_real_action(t: Tables, s: Row, seat: int, spare: Moves) -> bool:
     """Whether `seat` has a placement, move or capture now, whoever's turn it is."""
-    return any_travel(t, s, seat) or list_placements(t, s, seat, spare, int64(1)) > 0
+    return has_move_or_capture(t, s, seat) or list_placements(t, s, seat, spare, int64(1)) > 0
 
 
 @kernel
@@ -249,14 +249,14 @@ def list_buried(t: Tables, s: Row, seat: int, out: Row) -> int:
     """Cells of the stacks that hold a ring of `seat` below the top, in cell order."""
     n = 0
     for c in range(t.cells):
-        if s[CELLS + c] >= STACK and holds_buried(t, s, c, seat):
+        if s[CELLS + c] >= STACK and has_buried_ring(t, s, c, seat):
             out[n] = c
             n += 1
     return n
 
 
 @kernel
-def formed_run(t: Tables, s: Row, start: int, end: int) -> tuple[int, int, int]:
+def find_run_after_slide(t: Tables, s: Row, start: int, end: int) -> tuple[int, int, int]:
     """First cell, length and axis of the longest run through `end` once the marker has slid there.
 
     Ties go to the earlier axis. The row is as before the slide.
@@ -289,7 +289,7 @@ def slide_end(t: Tables, s: Row, start: int, d: int, lines: bool) -> int:
     end = int64(t.nbr[start, d])
     if end < 0 or EMPTY < s[CELLS + end] < STACK:
         return -1
-    if lines and (s[CELLS + end] != EMPTY or formed_run(t, s, start, end)[1] < t.line):
+    if lines and (s[CELLS + end] != EMPTY or find_run_after_slide(t, s, start, end)[1] < t.line):
         return -1
     return end
 
@@ -316,7 +316,7 @@ def list_recovery(t: Tables, s: Row, out: Moves, scratch: Scratch) -> int:
                     n += 1
                 if not lines:
                     continue
-                first, length, axis = formed_run(t, s, start, end)
+                first, length, axis = find_run_after_slide(t, s, start, end)
                 if length == t.line:
                     continue
                 for _ in range(length - t.line + 1):
@@ -330,15 +330,15 @@ def list_recovery(t: Tables, s: Row, out: Moves, scratch: Scratch) -> int:
 
 
 @kernel
-def recover(t: Tables, s: Row, move: int) -> None:
+def apply_recovery(t: Tables, s: Row, move: int) -> None:
     """Effects of the four recovery slides on the board."""
-    kind, start, end = kind_of(move), field_a(move), field_b(move)
+    kind, start, end = move_kind(move), field_a(move), field_b(move)
     seat = int64(s[SEAT])
     if kind == moves.RECOVER_STRIKE:
         clear_marker(s, start)
         eliminate_top(t, s, end, seat)
     else:
-        first, length, axis = formed_run(t, s, start, end)
+        first, length, axis = find_run_after_slide(t, s, start, end)
         clear_marker(s, start)
         set_marker(s, end, seat)
         if kind == moves.RECOVER_LINE:

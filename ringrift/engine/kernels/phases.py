@@ -7,25 +7,25 @@ from ringrift.engine import moves
 from ringrift.engine.jit import int64, kernel
 from ringrift.engine.kernels.board import eliminate_cap, eliminate_top, extract_bottommost, push_top
 from ringrift.engine.kernels.movement import (
-    can_capture_on,
+    apply_recovery,
+    apply_stack_move,
+    can_capture_from,
+    can_recover,
+    has_real_action,
     list_movement,
     list_placement_phase,
     list_recovery,
-    list_travel,
-    real_action,
-    recover,
-    recovery_eligible,
-    travel,
+    list_stack_moves,
 )
 from ringrift.engine.kernels.territory import (
-    any_line,
     claim_region,
     collapse_line,
+    has_line,
     list_line_phase,
     list_regions,
     list_territory_phase,
 )
-from ringrift.engine.moves import encode, field_a, field_b, kind_of
+from ringrift.engine.moves import encode, field_a, field_b, move_kind
 from ringrift.engine.state import (
     ACT,
     CAPTURE,
@@ -254,12 +254,12 @@ def start_turn(t: Tables, s: Row, scratch: Scratch) -> None:
     """Counter update and its win test for the seat now to act."""
     seat = int64(s[SEAT])
     _count_round(t, s, seat)
-    real = real_action(t, s, seat, scratch.moves)
+    real = has_real_action(t, s, seat, scratch.moves)
     s[LPS_MASK + seat] = 1 if real else 0
     if s[LPS_ROUNDS] < t.lps_rounds or s[LPS_HOLDER] != seat or not real:
         return
     for q in range(t.players):
-        if q != seat and has_rings(s, q) and real_action(t, s, q, scratch.moves):
+        if q != seat and has_rings(s, q) and has_real_action(t, s, q, scratch.moves):
             return
     _finish(s, seat, REASON_LPS_ROUNDS)
 
@@ -293,7 +293,7 @@ def end_turn(t: Tables, s: Row, scratch: Scratch) -> None:
 
 @kernel
 def _list_movement_phase(t: Tables, s: Row, out: Moves, scratch: Scratch) -> int:
-    if recovery_eligible(s, int64(s[SEAT])):
+    if can_recover(s, int64(s[SEAT])):
         return list_recovery(t, s, out, scratch)
     n = list_movement(t, s, out)
     if n == 0:
@@ -324,11 +324,11 @@ def legal_moves(t: Tables, s: Row, out: Moves, scratch: Scratch) -> int:
     if phase == MOVEMENT:
         return _list_movement_phase(t, s, out, scratch)
     if phase == CAPTURE:
-        n = list_travel(t, s, int64(s[MUST]), out, 0)
+        n = list_stack_moves(t, s, int64(s[MUST]), out, 0)
         out[n] = encode(moves.SKIP_CAPTURE)
         return n + 1
     if phase == CHAIN_CAPTURE:
-        return list_travel(t, s, int64(s[MUST]), out, 0)
+        return list_stack_moves(t, s, int64(s[MUST]), out, 0)
     if phase == LINE_PROCESSING:
         return list_line_phase(t, s, out)
     if phase == TERRITORY_PROCESSING:
@@ -347,8 +347,8 @@ def _enter_lines(s: Row) -> None:
 @kernel
 def _after_travel(t: Tables, s: Row, move: int) -> None:
     end = field_b(move)
-    if can_capture_on(t, s, end):
-        s[PHASE] = CAPTURE if kind_of(move) == moves.MOVE else CHAIN_CAPTURE
+    if can_capture_from(t, s, end):
+        s[PHASE] = CAPTURE if move_kind(move) == moves.MOVE else CHAIN_CAPTURE
         s[MUST] = end
     else:
         _enter_lines(s)
@@ -358,7 +358,7 @@ def _after_travel(t: Tables, s: Row, move: int) -> None:
 def _after_line(t: Tables, s: Row, kind: int) -> None:
     if kind != moves.LINE_WINDOW and s[STACKS + s[SEAT]] > 0:
         s[PEND] = PEND_LINE
-    elif not any_line(t, s):
+    elif not has_line(t, s):
         s[PHASE] = TERRITORY_PROCESSING
 
 
@@ -393,19 +393,19 @@ def _place(t: Tables, s: Row, move: int) -> None:
 @kernel
 def apply_move(t: Tables, s: Row, move: int, scratch: Scratch) -> None:
     """Play `move`, which must be legal, on the row in place: effects, next phase, next seat."""
-    kind = kind_of(move)
+    kind = move_kind(move)
     if s[SEAT] == 1:
         s[SWAP] = 0
     if kind == moves.PLACE:
         _place(t, s, move)
     elif moves.MOVE <= kind <= moves.CAPTURE_NEXT:
         s[ACT] = 1
-        travel(t, s, move)
+        apply_stack_move(t, s, move)
         _after_travel(t, s, move)
     elif moves.RECOVER_LINE <= kind <= moves.RECOVER_STRIKE:
         s[ACT] = 1
         s[REC] = 1
-        recover(t, s, move)
+        apply_recovery(t, s, move)
         _enter_lines(s)
     elif moves.LINE <= kind <= moves.LINE_WINDOW:
         s[ACT] = 1

@@ -7,9 +7,14 @@ row (PART, OPTION); the last one completes the move. Everything else is chosen a
 
 from ringrift.engine import moves
 from ringrift.engine.jit import int64, kernel
-from ringrift.engine.kernels.movement import formed_run, list_buried, recovery_eligible, slide_end
+from ringrift.engine.kernels.movement import (
+    can_recover,
+    find_run_after_slide,
+    list_buried,
+    slide_end,
+)
 from ringrift.engine.kernels.phases import apply_move, legal_moves
-from ringrift.engine.moves import encode, field_a, field_b, field_c, field_d, kind_of
+from ringrift.engine.moves import encode, field_a, field_b, field_c, field_d, move_kind
 from ringrift.engine.state import (
     CELLS,
     COLLAPSED,
@@ -67,7 +72,7 @@ def _list_rest(t: Tables, s: Row, out: Moves, scratch: Scratch) -> int:
     end = int64(t.nbr[start, slide_direction(s)])
     n = 0
     if s[OPTION] == 0 and s[CELLS + end] == EMPTY:
-        first, length, axis = formed_run(t, s, start, end)
+        first, length, axis = find_run_after_slide(t, s, start, end)
         if length > t.line:
             out[0] = encode(moves.SLIDE_WHOLE, first, axis)
             n = 1
@@ -90,7 +95,7 @@ def list_choices(t: Tables, s: Row, out: Moves, scratch: Scratch) -> int:
     """
     if s[PART] != 0:
         return _list_rest(t, s, out, scratch)
-    if s[PHASE] == MOVEMENT and recovery_eligible(s, int64(s[SEAT])):
+    if s[PHASE] == MOVEMENT and can_recover(s, int64(s[SEAT])):
         n = _list_slides(t, s, out)
         out[n] = encode(moves.SKIP_RECOVERY)
         return n + 1
@@ -101,13 +106,13 @@ def list_choices(t: Tables, s: Row, out: Moves, scratch: Scratch) -> int:
 def _completed(t: Tables, s: Row, choice: int) -> int:
     start, d = slide_start(s), slide_direction(s)
     end = int64(t.nbr[start, d])
-    if kind_of(choice) == moves.SLIDE_WINDOW:
+    if move_kind(choice) == moves.SLIDE_WINDOW:
         return encode(moves.RECOVER_WINDOW, start, end, field_a(choice), d + 8 * field_b(choice))
     kind = moves.RECOVER_STRIKE
     if s[CELLS + end] < COLLAPSED:
         kind = (
             moves.RECOVER_LINE
-            if formed_run(t, s, start, end)[1] >= t.line
+            if find_run_after_slide(t, s, start, end)[1] >= t.line
             else moves.RECOVER_FALLBACK
         )
     return encode(kind, start, end, field_a(choice), d)
@@ -119,7 +124,7 @@ def choose(t: Tables, s: Row, choice: int, scratch: Scratch) -> int:
 
     A legal move may also be given whole, as long as no part of one is chosen.
     """
-    kind = kind_of(choice)
+    kind = move_kind(choice)
     if kind == moves.SLIDE:
         s[PART] = 1 + 8 * field_a(choice) + field_b(choice)
         return INCOMPLETE
@@ -136,9 +141,9 @@ def choose(t: Tables, s: Row, choice: int, scratch: Scratch) -> int:
 
 
 @kernel
-def part_of(t: Tables, s: Row, move: int) -> int:
+def next_choice_for_move(t: Tables, s: Row, move: int) -> int:
     """The choice of this position that leads to a legal move."""
-    kind = kind_of(move)
+    kind = move_kind(move)
     if not moves.RECOVER_LINE <= kind <= moves.RECOVER_STRIKE:
         return move
     if s[PART] == 0:
@@ -146,7 +151,7 @@ def part_of(t: Tables, s: Row, move: int) -> int:
     if kind == moves.RECOVER_WINDOW:
         return encode(moves.SLIDE_WINDOW, field_c(move), field_d(move) >> 3)
     if kind == moves.RECOVER_LINE and s[OPTION] == 0:
-        first, length, axis = formed_run(t, s, field_a(move), field_b(move))
+        first, length, axis = find_run_after_slide(t, s, field_a(move), field_b(move))
         if length > t.line:
             return encode(moves.SLIDE_WHOLE, first, axis)
     return encode(moves.EXTRACT, field_c(move))

@@ -18,10 +18,10 @@ from numpy.typing import NDArray
 from ringrift.engine import moves
 from ringrift.engine.config import Config
 from ringrift.engine.jit import copy, int64, kernel
-from ringrift.engine.kernels.movement import formed_run
+from ringrift.engine.kernels.movement import find_run_after_slide
 from ringrift.engine.kernels.position import slide_direction, slide_start
 from ringrift.engine.kernels.territory import fill_region
-from ringrift.engine.moves import encode, field_a, field_b, field_c, field_d, kind_of
+from ringrift.engine.moves import encode, field_a, field_b, field_c, field_d, move_kind
 from ringrift.engine.state import (
     CELLS,
     EMPTY,
@@ -37,7 +37,7 @@ from ringrift.engine.state import (
     Scratch,
     Tables,
     board_cells,
-    directions_of,
+    board_directions,
     line_axes,
     spread_offsets,
 )
@@ -87,11 +87,11 @@ def _image(m: Matrix, x: int, y: int) -> tuple[int, int]:
 @lru_cache(maxsize=16)
 def symmetries_for(config: Config) -> Symmetries:
     """The tables of the board of `config`, built once and shared."""
-    cells, is_hex = board_cells(config), config.facts.is_hex
+    cells, is_hex = board_cells(config), config.board_spec.is_hex
     # Twice the coordinates from the middle, so that they stay whole on a board of even side.
-    middle = 0 if is_hex else config.facts.side - 1
+    middle = 0 if is_hex else config.board_spec.side - 1
     number = {(2 * x - middle, 2 * y - middle): i for i, (x, y) in enumerate(cells)}
-    directions, axes = directions_of(config), line_axes(config)
+    directions, axes = board_directions(config), line_axes(config)
     spread = set(spread_offsets(config))
     group = _group(_HEX_TURN if is_hex else _SQUARE_TURN)
     direction = np.full((len(group), 8), -1, dtype=np.int16)
@@ -201,24 +201,24 @@ def _region(t: Tables, y: Symmetries, k: int, s: Row, move: int, scratch: Scratc
 def _recovery(t: Tables, y: Symmetries, k: int, move: int) -> int:
     c, d = field_c(move), field_d(move)
     direction = int64(y.direction[k, d & 7])
-    if kind_of(move) == moves.RECOVER_WINDOW:
+    if move_kind(move) == moves.RECOVER_WINDOW:
         c = _first_of_run(t, y, k, c, t.line, d >> 3)
         direction += 8 * int64(y.axis[k, d >> 3])
     else:
         c = int64(y.cell[k, c])
     start, end = int64(y.cell[k, field_a(move)]), int64(y.cell[k, field_b(move)])
-    return encode(kind_of(move), start, end, c, direction)
+    return encode(move_kind(move), start, end, c, direction)
 
 
 @kernel
 def _line_part(t: Tables, y: Symmetries, k: int, s: Row, choice: int) -> int:
     length = t.line
-    if kind_of(choice) == moves.SLIDE_WHOLE:
+    if move_kind(choice) == moves.SLIDE_WHOLE:
         start = slide_start(s)
-        length = formed_run(t, s, start, int64(t.nbr[start, slide_direction(s)]))[1]
+        length = find_run_after_slide(t, s, start, int64(t.nbr[start, slide_direction(s)]))[1]
     axis = field_b(choice)
     first = _first_of_run(t, y, k, field_a(choice), length, axis)
-    return encode(kind_of(choice), first, int64(y.axis[k, axis]))
+    return encode(move_kind(choice), first, int64(y.axis[k, axis]))
 
 
 @kernel
@@ -226,7 +226,7 @@ def transform_choice(
     t: Tables, y: Symmetries, k: int, s: Row, choice: int, scratch: Scratch
 ) -> int:
     """The image under symmetry `k` of a legal move of `s`, or of a choice of that position."""
-    kind, a, b = kind_of(choice), field_a(choice), field_b(choice)
+    kind, a, b = move_kind(choice), field_a(choice), field_b(choice)
     if kind in (moves.PLACE, moves.PAY, moves.FORCED, moves.EXTRACT):
         return encode(kind, int64(y.cell[k, a]), b)
     if moves.MOVE <= kind <= moves.CAPTURE_NEXT:

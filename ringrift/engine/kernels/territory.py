@@ -12,16 +12,16 @@ from ringrift.engine.kernels.board import (
     ONE,
     ZERO,
     Bits,
-    area_of,
-    bit_of,
-    border_of,
+    build_bitboards,
+    cell_bit,
+    cell_row,
     collapse,
     eliminate_stack,
-    flood,
-    holds_buried,
+    flood_fill,
+    has_buried_ring,
     list_cells,
-    row_of,
-    scan,
+    write_border,
+    write_open_cells,
 )
 from ringrift.engine.moves import encode, field_a, field_b, field_c
 from ringrift.engine.state import (
@@ -66,7 +66,7 @@ def _maximal_run(t: Tables, s: Row, cell: int, axis: int, marker: int) -> int:
 
 
 @kernel
-def any_line(t: Tables, s: Row) -> bool:
+def has_line(t: Tables, s: Row) -> bool:
     """Whether the mover has a line of the required length or longer."""
     seat = int64(s[SEAT])
     if s[MARKERS + seat] < t.line:
@@ -91,7 +91,7 @@ def list_windows(t: Tables, first: int, length: int, axis: int, out: Moves, n: i
 
 
 @kernel
-def list_payers(t: Tables, s: Row, pend: int, out: Moves) -> int:
+def list_payments(t: Tables, s: Row, pend: int, out: Moves) -> int:
     """One payment for each stack the mover controls."""
     n = 0
     for c in range(t.cells):
@@ -105,7 +105,7 @@ def list_payers(t: Tables, s: Row, pend: int, out: Moves) -> int:
 def list_line_phase(t: Tables, s: Row, out: Moves) -> int:
     """Everything the mover may choose in line_processing (docs/rules.md 4)."""
     if s[PEND] == PEND_LINE:
-        return list_payers(t, s, PEND_LINE, out)
+        return list_payments(t, s, PEND_LINE, out)
     marker = MARKER + int64(s[SEAT])
     n = 0
     if s[MARKERS + s[SEAT]] >= t.line:
@@ -160,9 +160,9 @@ def _write_payers(t: Tables, s: Row, scratch: Scratch) -> bool:
         content = s[CELLS + c]
         pays = content == STACK + s[SEAT]
         if s[REC] == 1:
-            pays = content >= STACK and holds_buried(t, s, c, int64(s[SEAT]))
+            pays = content >= STACK and has_buried_ring(t, s, c, int64(s[SEAT]))
         if pays:
-            payers[row_of(t, c)] |= bit_of(t, c)
+            payers[cell_row(t, c)] |= cell_bit(t, c)
             any_payer = True
     return any_payer
 
@@ -215,7 +215,7 @@ def _next_area(t: Tables, x: int, inside: Bits, left: Bits, area: Bits) -> bool:
     """
     area[:] = ZERO
     area[x] = left[x] & (~left[x] + ONE)
-    flood(t, inside, area)
+    flood_fill(t, inside, area)
     others = False
     for i in range(t.height):
         others = others or area[i] != inside[i]
@@ -235,7 +235,7 @@ def list_regions(t: Tables, s: Row, out: Moves, scratch: Scratch, limit: int) ->
         return 0
     if not _write_payers(t, s, scratch):
         return 0
-    scan(t, s, scratch.bits)
+    build_bitboards(t, s, scratch.bits)
     active = 0
     for q in range(t.players):
         if s[RINGS + q] > 0:
@@ -251,7 +251,7 @@ def list_regions(t: Tables, s: Row, out: Moves, scratch: Scratch, limit: int) ->
                 continue
             border = MARKER + owner
             colour = owner + 1
-        area_of(t, scratch.bits, border, inside)
+        write_open_cells(t, scratch.bits, border, inside)
         copy(inside, left)
         for x in range(t.height):
             while left[x] != ZERO:
@@ -268,11 +268,11 @@ def list_regions(t: Tables, s: Row, out: Moves, scratch: Scratch, limit: int) ->
 
 
 @kernel
-def list_buried_payers(t: Tables, s: Row, out: Moves) -> int:
+def list_recovery_payments(t: Tables, s: Row, out: Moves) -> int:
     """One recovery payment for each stack holding a buried ring of the mover."""
     n = 0
     for c in range(t.cells):
-        if s[CELLS + c] >= STACK and holds_buried(t, s, c, int64(s[SEAT])):
+        if s[CELLS + c] >= STACK and has_buried_ring(t, s, c, int64(s[SEAT])):
             out[n] = encode(moves.PAY, c, PEND_RECOVERY)
             n += 1
     return n
@@ -282,9 +282,9 @@ def list_buried_payers(t: Tables, s: Row, out: Moves) -> int:
 def list_territory_phase(t: Tables, s: Row, out: Moves, scratch: Scratch) -> int:
     """Everything the mover may choose in territory_processing (docs/rules.md 6)."""
     if s[PEND] == PEND_RECOVERY:
-        return list_buried_payers(t, s, out)
+        return list_recovery_payments(t, s, out)
     if s[PEND] != PEND_NONE:
-        return list_payers(t, s, PEND_TERRITORY, out)
+        return list_payments(t, s, PEND_TERRITORY, out)
     n = list_regions(t, s, out, scratch, t.max_moves - 1)
     out[n] = encode(moves.NO_TERRITORY if n == 0 else moves.SKIP_TERRITORY)
     return n + 1
@@ -297,12 +297,12 @@ def _region(t: Tables, s: Row, move: int, scratch: Scratch) -> None:
     border = NO_BORDER
     if field_b(move) > 0:
         border = MARKER + field_b(move) - 1
-    scan(t, s, scratch.bits)
-    area_of(t, scratch.bits, border, scratch.areas[INSIDE])
+    build_bitboards(t, s, scratch.bits)
+    write_open_cells(t, scratch.bits, border, scratch.areas[INSIDE])
     area = scratch.areas[AREA]
     area[:] = ZERO
-    area[row_of(t, cell)] = bit_of(t, cell)
-    flood(t, scratch.areas[INSIDE], area)
+    area[cell_row(t, cell)] = cell_bit(t, cell)
+    flood_fill(t, scratch.areas[INSIDE], area)
 
 
 @kernel
@@ -318,7 +318,7 @@ def claim_region(t: Tables, s: Row, move: int, scratch: Scratch) -> None:
     seat = int64(s[SEAT])
     _region(t, s, move, scratch)
     area, border = scratch.areas[AREA], scratch.areas[LEFT]
-    border_of(t, scratch.bits, area, border)
+    write_border(t, scratch.bits, area, border)
     for x in range(t.height):
         border[x] |= area[x]
     for i in range(list_cells(t, border, scratch.queue)):

@@ -19,27 +19,27 @@ PLAIN, BOLD, DIM, UNDERLINE, REVERSE = "", "1", "2", "4", "7"
 _LAST_WITHOUT_COLOUR = 9
 
 
-def seat_ink(seat: int) -> str:
+def seat_style(seat: int) -> str:
     """The colour of a seat: told apart by the colour-blind too, by brightness."""
     return ("96", "93", "95", "92")[seat - 1]
 
 
-def land_ink(seat: int) -> str:
+def territory_style(seat: int) -> str:
     """The ground of a seat's territory."""
     return "30;" + ("46", "43", "45", "42")[seat - 1]
 
 
-def join(*styles: str) -> str:
+def join_styles(*styles: str) -> str:
     """Both styles at once."""
     return ";".join(style for style in styles if style)
 
 
-def length(line: Line) -> int:
+def line_width(line: Line) -> int:
     """How many columns a line takes."""
     return sum(len(text) for text, _ in line)
 
 
-def fit(line: Line, columns: int) -> Line:
+def fit_to_width(line: Line, columns: int) -> Line:
     """The line cut or padded to so many columns."""
     fitted: Line = []
     left = columns
@@ -49,7 +49,7 @@ def fit(line: Line, columns: int) -> Line:
     return [*fitted, (" " * left, PLAIN)]
 
 
-def written(line: Line, colour: bool) -> str:
+def to_ansi(line: Line, colour: bool) -> str:
     """The line as a terminal wants it; without colour bold, dim and reverse remain."""
     out: list[str] = []
     for text, style in line:
@@ -58,7 +58,7 @@ def written(line: Line, colour: bool) -> str:
     return "".join(out)
 
 
-def plain(line: Line) -> str:
+def to_plain_text(line: Line) -> str:
     """The characters alone."""
     return "".join(text for text, _ in line).rstrip()
 
@@ -105,7 +105,7 @@ class Position:
         )
 
     @property
-    def places(self) -> dict[str, tuple[int, int]]:
+    def coordinates(self) -> dict[str, tuple[int, int]]:
         """The x and y of each cell."""
         names = ((name, name.split(",")) for name in cell_names(self.board.name))
         return {name: (int(words[0]), int(words[1])) for name, words in names}
@@ -113,7 +113,7 @@ class Position:
     def describe(self, cell: str) -> str:
         """What lies on a cell, in words."""
         if rings := self.stacks.get(cell):
-            words = f"stack of seat {rings[-1]}, height {len(rings)}, cap {cap(rings)}"
+            words = f"stack of seat {rings[-1]}, height {len(rings)}, cap {cap_height(rings)}"
             return f"{words}, rings from the bottom {rings}"
         if owner := self.markers.get(cell):
             return f"marker of seat {owner}"
@@ -122,7 +122,7 @@ class Position:
         return "empty"
 
 
-def cap(rings: str) -> int:
+def cap_height(rings: str) -> int:
     """The run of the owner's rings at the top of a stack."""
     return len(rings) - len(rings.rstrip(rings[-1]))
 
@@ -134,7 +134,7 @@ _SQUARE_WIDTHS, _HEX_WIDTHS = (7, 6, 5, 4), (8, 6, 4)  # of a cell; hex rows shi
 
 
 @dataclass(frozen=True, slots=True)
-class Marks:
+class Highlights:
     """What to point at; cells by name."""
 
     cursor: str = ""
@@ -162,7 +162,7 @@ class _Canvas:
 
 
 def _stack(rings: str, room: int) -> str:
-    height, top = len(rings), cap(rings)
+    height, top = len(rings), cap_height(rings)
     tall = f"{STACKS[int(rings[-1]) - 1]}{height}"
     if top == height:
         return tall
@@ -173,15 +173,15 @@ def _stack(rings: str, room: int) -> str:
 def _content(p: Position, cell: str, can: bool, room: int) -> Run:
     under = UNDERLINE if can else PLAIN
     if rings := p.stacks.get(cell):
-        return _stack(rings, room), join(BOLD, under, seat_ink(int(rings[-1])))
+        return _stack(rings, room), join_styles(BOLD, under, seat_style(int(rings[-1])))
     if owner := p.markers.get(cell):
-        return MARKERS[int(owner) - 1] + "+" * can, join(under, seat_ink(int(owner)))
+        return MARKERS[int(owner) - 1] + "+" * can, join_styles(under, seat_style(int(owner)))
     if owner := p.collapsed.get(cell):
-        return f"{owner:▒^{room}}", land_ink(int(owner))
+        return f"{owner:▒^{room}}", territory_style(int(owner))
     return ("+", BOLD) if can else ("·", DIM)
 
 
-def _brackets(p: Position, cell: str, marks: Marks) -> str:
+def _brackets(p: Position, cell: str, marks: Highlights) -> str:
     if cell == marks.cursor:
         return "[]"
     if cell in marks.picked:
@@ -212,16 +212,16 @@ class _Grid:
         return (y + r) * self.pitch, (x + r) * self.width + (y * self.width // 2 if r else 0)
 
 
-def _paint_cells(canvas: _Canvas, grid: _Grid, p: Position, marks: Marks) -> None:
-    for cell, (x, y) in p.places.items():
+def _paint_cells(canvas: _Canvas, grid: _Grid, p: Position, marks: Highlights) -> None:
+    for cell, (x, y) in p.coordinates.items():
         row, column = grid.at(x, y)
         text, style = _content(p, cell, cell in marks.open, grid.width - 1)
         lit = REVERSE if cell == marks.cursor else PLAIN
-        canvas.put(row, column + 1, text, join(style, lit))
+        canvas.put(row, column + 1, text, join_styles(style, lit))
         for bracket, at in zip(
             _brackets(p, cell, marks), (column, column + 1 + len(text)), strict=False
         ):
-            canvas.put(row, at, bracket, join(BOLD, lit))
+            canvas.put(row, at, bracket, join_styles(BOLD, lit))
 
 
 def _paint_files(canvas: _Canvas, grid: _Grid) -> None:
@@ -238,8 +238,14 @@ def _from(centre: int, room: int, size: int) -> int:
     return max(0, min(centre - room // 2, size - room))
 
 
-def draw(
-    p: Position, marks: Marks, columns: int, rows: int, *, centre: str = "", whole: bool = False
+def draw_board(
+    p: Position,
+    marks: Highlights,
+    columns: int,
+    rows: int,
+    *,
+    centre: str = "",
+    whole: bool = False,
 ) -> list[Line]:
     """The board in so many columns and rows, or the part of it around the cell `centre`.
 
@@ -251,7 +257,7 @@ def draw(
     side, r = p.board.side, p.board.radius
     size = (side * grid.width + 1, (side - 1) * grid.pitch + 1)
     room, height = size if whole else (min(columns - _MARGIN, size[0]), min(rows - 1, size[1]))
-    row, column = grid.at(*p.places.get(centre, (side // 2 - r, side // 2 - r)))
+    row, column = grid.at(*p.coordinates.get(centre, (side // 2 - r, side // 2 - r)))
     left, top = _from(column, room, size[0]), _from(row, height, size[1])
     left -= left % (grid.width // 2 if r else grid.width)
     # The numbers of square files stay in sight, those of hex ones belong to their row.
@@ -271,7 +277,7 @@ def draw(
 _ACCOUNT = 40  # columns
 
 
-def account(p: Position, t: Tables, names: tuple[str, ...], columns: int) -> list[Line]:
+def render_scoreboard(p: Position, t: Tables, names: tuple[str, ...], columns: int) -> list[Line]:
     """Of every seat: rings in hand, eliminated of what wins, territory of what wins."""
     rows = [("", "hand", "elim", "terr")]
     for q, name in enumerate(names):
@@ -288,18 +294,20 @@ def account(p: Position, t: Tables, names: tuple[str, ...], columns: int) -> lis
         acting = q == p.seat
         who = f"{STACKS[q - 1]} {q} {name[:room]:<{room}}"
         lines.append(
-            [("▶" if acting else " ", BOLD), (who, seat_ink(q)), (row_text, BOLD * acting)]
+            [("▶" if acting else " ", BOLD), (who, seat_style(q)), (row_text, BOLD * acting)]
         )
     return lines
 
 
-def paragraph(text: str, columns: int, style: str = PLAIN) -> list[Line]:
+def wrap_paragraph(text: str, columns: int, style: str = PLAIN) -> list[Line]:
     """A text broken into lines."""
     return [[(line, style)] for line in wrap(text, columns, subsequent_indent="  ")]
 
 
-def picture(state: str, t: Tables, names: tuple[str, ...], columns: int = 120) -> list[Line]:
+def render_position(
+    state: str, t: Tables, names: tuple[str, ...], columns: int = 120
+) -> list[Line]:
     """The whole board above the account of its seats, for where there is no screen."""
     p = Position.read(state)
-    board = draw(p, Marks(), columns, p.board.side + 1, whole=True)
-    return [*board, [], *account(p, t, names, _ACCOUNT)]
+    board = draw_board(p, Highlights(), columns, p.board.side + 1, whole=True)
+    return [*board, [], *render_scoreboard(p, t, names, _ACCOUNT)]

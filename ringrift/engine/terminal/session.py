@@ -9,13 +9,13 @@ from typing import Literal
 import numpy as np
 
 from ringrift.engine.baselines import BASELINES, RANDOM_NAME, find_baseline
-from ringrift.engine.config import EngineError, shown
+from ringrift.engine.config import EngineError, quote_truncated
 from ringrift.engine.game import Game
 from ringrift.engine.heuristic import TURN_NAME
 from ringrift.engine.kernels import legal_moves, new_scratch
 from ringrift.engine.rng import seed_rng
-from ringrift.engine.terminal.textfile import as_typed
-from ringrift.engine.terminal.trace import Start, record
+from ringrift.engine.terminal.textfile import normalize_input
+from ringrift.engine.terminal.trace import Start, build_record
 
 # Of choices with cells: what lists call them, and which of their words a person picks, in order.
 # What is not picked on the board, as counts and options, is chosen from the list of what remains.
@@ -33,32 +33,32 @@ _CHOICES = {
 }
 
 
-def picks(text: str) -> tuple[frozenset[str], ...]:
+def selection_steps(text: str) -> tuple[frozenset[str], ...]:
     """The cells that mean this choice, one set a step: any cell of a list stands for it."""
     words = text.split(" ")
     _, picked = _CHOICES.get(words[0], ("", ()))
     return tuple(frozenset(words[at].split(";")) for at in picked)
 
 
-def cells_of(text: str) -> frozenset[str]:
+def extract_cells(text: str) -> frozenset[str]:
     """Every cell that a choice names."""
     return frozenset(cell for word in text.split(" ") for cell in word.split(";") if "," in cell)
 
 
-def after(texts: list[str], picked: list[str]) -> list[str]:
+def filter_by_selection(texts: list[str], picked: list[str]) -> list[str]:
     """The choices that begin with these picked cells."""
     n = len(picked)
     return [
         text
         for text in texts
-        if len(steps := picks(text)) >= n
+        if len(steps := selection_steps(text)) >= n
         and all(cell in step for cell, step in zip(picked, steps, strict=False))
     ]
 
 
-def cells_open(texts: list[str], picked: list[str]) -> frozenset[str]:
+def selectable_cells(texts: list[str], picked: list[str]) -> frozenset[str]:
     """The cells that can be picked next."""
-    steps = [picks(text) for text in after(texts, picked)]
+    steps = [selection_steps(text) for text in filter_by_selection(texts, picked)]
     return frozenset(
         cell for step in steps if len(step) > len(picked) for cell in step[len(picked)]
     )
@@ -79,7 +79,7 @@ def _fits(typed: list[str], words: list[str], exact: bool) -> bool:
     )
 
 
-def fitting(texts: list[str], typed: str) -> list[str]:
+def match_moves(texts: list[str], typed: str) -> list[str]:
     """The choices that a typed line means: the very text, else whole words, else parts of words."""
     if typed in texts:
         return [typed]
@@ -93,7 +93,7 @@ def fitting(texts: list[str], typed: str) -> list[str]:
     return []
 
 
-def brief(text: str) -> str:
+def abbreviate_move(text: str) -> str:
     """A choice in fewer letters, for lists and logs."""
     first, *words = text.split(" ")
     name, _ = _CHOICES.get(first, (first.removesuffix("_action").replace("_", " "), ()))
@@ -105,7 +105,7 @@ def brief(text: str) -> str:
     return " ".join(shown)
 
 
-def ask(phase: str, pending: str, texts: list[str]) -> str:
+def build_prompt(phase: str, pending: str, texts: list[str]) -> str:
     """What the seat to act is asked, in words."""
     kinds = [kind for kind, _ in groupby(text.split(" ")[0] for text in texts)]
     skips = [kind.split("_")[0] for kind in kinds if kind.startswith(("skip", "swap"))]
@@ -132,7 +132,7 @@ def ask(phase: str, pending: str, texts: list[str]) -> str:
     }.get(phase, "")
 
 
-PERSON = "human"
+HUMAN = "human"
 _NAMES = {"random": RANDOM_NAME, "heuristic": TURN_NAME}
 """What people say, and which player and version that is today; they may say that, too."""
 
@@ -140,18 +140,20 @@ _NAMES = {"random": RANDOM_NAME, "heuristic": TURN_NAME}
 def parse_seats(text: str | None, count: int) -> tuple[str, ...]:
     """The seats named in `human,heuristic`; by default one person and heuristics."""
     if text is None:
-        return (PERSON, *["heuristic"] * (count - 1))
-    seats = tuple(seat.strip() for seat in as_typed(text).lower().split(","))
-    names = [PERSON, *sorted([*_NAMES, *BASELINES])]
+        return (HUMAN, *["heuristic"] * (count - 1))
+    seats = tuple(seat.strip() for seat in normalize_input(text).lower().split(","))
+    names = [HUMAN, *sorted([*_NAMES, *BASELINES])]
     for seat in seats:
         if seat not in names:
-            raise EngineError(f"seat {shown(seat)} is unknown; use one of {', '.join(names)}.")
+            raise EngineError(
+                f"seat {quote_truncated(seat)} is unknown; use one of {', '.join(names)}."
+            )
     if len(seats) != count:
         raise EngineError(f"seats names {len(seats)} players; this game has {count} seats.")
     return seats
 
 
-def choose(name: str, game: Game, seed: int) -> str:
+def choose_baseline_move(name: str, game: Game, seed: int) -> str:
     """What the player of that name would play; the same seed chooses the same."""
     tables, row = game.tables, game.row
     scratch = new_scratch(tables)
@@ -163,7 +165,7 @@ def choose(name: str, game: Game, seed: int) -> str:
 
 Waiting = Literal["person", "computer", "forced", "over"]
 
-LISTED = 20
+PAGE_SIZE = 20
 _DIGITS = 6
 _HINT_SALT, _STEP_SALT = 1 << 40, 1 << 20  # apart, so that a hint costs no player its luck
 
@@ -183,7 +185,7 @@ KEYS_HELP = (
 
 
 @dataclass(frozen=True, slots=True)
-class Played:
+class PlayedMove:
     """One step of the game: who made it, in which turn, and whether there was a choice."""
 
     text: str
@@ -200,7 +202,7 @@ class Session:
     ) -> None:
         self.start, self.seats, self.seed = start, seats, seed
         self.game = start.game()
-        self.played: list[Played] = []
+        self.played: list[PlayedMove] = []
         self.resigned: int | None = None
         self.left = False
         self.asking_for_file = False
@@ -217,14 +219,14 @@ class Session:
         return [] if self.resigned else self.game.legal()
 
     @property
-    def listed(self) -> list[str]:
+    def listed_moves(self) -> list[str]:
         """The choices that numbers mean."""
         return self.narrowed or self.legal
 
     @property
-    def watched(self) -> bool:
+    def is_spectating(self) -> bool:
         """Whether no person plays."""
-        return PERSON not in self.seats
+        return HUMAN not in self.seats
 
     def player(self, seat: int) -> str:
         """Who plays a seat; the pie rule changes places."""
@@ -236,16 +238,16 @@ class Session:
         return tuple(self.player(seat + 1) for seat in range(len(self.seats)))
 
     @property
-    def waiting(self) -> Waiting:
+    def waiting_for(self) -> Waiting:
         """Whose turn it is to do something."""
         if not self.legal:
             return "over"
         if len(self.legal) == 1:
             return "forced"
-        return "person" if self.player(self.game.seat) == PERSON else "computer"
+        return "person" if self.player(self.game.seat) == HUMAN else "computer"
 
     @property
-    def verdict(self) -> str:
+    def result_text(self) -> str:
         """How the game ended; empty while it runs."""
         if self.resigned:
             return f"Seat {self.resigned} ({self.player(self.resigned)}) resigned"
@@ -257,12 +259,12 @@ class Session:
         return f"Seat {result.winner} ({self.player(result.winner)}) won{reason}{ranks}"
 
     def _play(self, text: str) -> None:
-        seat, turn, by = self.game.seat, self.game.turn, self.waiting
+        seat, turn, by = self.game.seat, self.game.turn, self.waiting_for
         self.game.play(text)
-        self.played.append(Played(text, seat, turn, by))
+        self.played.append(PlayedMove(text, seat, turn, by))
         self.narrowed, self.hinted = [], ""
 
-    def step(self) -> Played:
+    def step(self) -> PlayedMove:
         """Play what nobody has to be asked about: the only choice, or a computer's."""
         text = self.legal[0]
         if len(self.legal) > 1:
@@ -271,42 +273,44 @@ class Session:
         return self.played[-1]
 
     def _chosen_by(self, name: str, salt: int) -> str:
-        return choose(name, self.game, self.seed * 1_000_003 + len(self.played) + salt)
+        return choose_baseline_move(
+            name, self.game, self.seed * 1_000_003 + len(self.played) + salt
+        )
 
     def _record_key(self) -> tuple[int, str, int | None]:
         return len(self.played), self.game.state, self.resigned
 
     @property
-    def saved(self) -> bool:
+    def is_saved(self) -> bool:
         """Whether nothing would be lost by leaving."""
         return not self.played or self._kept == self._record_key()
 
-    def command(self, line: str) -> list[str]:
+    def run_command(self, line: str) -> list[str]:
         """Do what a typed line asks for, and say so."""
         if self.asking_for_file:
             return self._leave(line.strip())
         name = line.split(maxsplit=1)[1:]
-        line = as_typed(line).strip().lower()
+        line = normalize_input(line).strip().lower()
         word, _, rest = line.partition(" ")
         if word == "s":
             return [self._save(name[0].strip()) if name else "s needs the name of a file"]
         if word == "l" and (not rest or rest.isdecimal()):
-            return self.page(int(rest or 1))
+            return self.format_page(int(rest or 1))
         if line == "?":
             return list(HELP)
         asked = {"h": self._hint, "u": self._undo, "r": self._resign, "q": self._quit}
         return asked[line]() if line in asked else self._choose(line)
 
-    def page(self, number: int) -> list[str]:
+    def format_page(self, number: int) -> list[str]:
         """Some of the listed choices, with their numbers."""
-        texts = self.listed
-        first = (number - 1) * LISTED
-        lines = [f"{at + 1:>4} {texts[at]}" for at in range(first, len(texts))[:LISTED]]
-        pages = -(-len(texts) // LISTED)
+        texts = self.listed_moves
+        first = (number - 1) * PAGE_SIZE
+        lines = [f"{at + 1:>4} {texts[at]}" for at in range(first, len(texts))[:PAGE_SIZE]]
+        pages = -(-len(texts) // PAGE_SIZE)
         return [*lines, f"page {number} of {pages}"] if pages > 1 else lines or ["no choices"]
 
     def _hint(self) -> list[str]:
-        if self.waiting != "person":
+        if self.waiting_for != "person":
             return ["there is nothing to choose now"]
         self.hinted = self.hinted or self._chosen_by("heuristic", _HINT_SALT)
         return [f"hint: {self.hinted}"]
@@ -315,7 +319,7 @@ class Session:
         if self.resigned:
             self.resigned = None
             return ["the resignation is taken back"]
-        wanted: Waiting = "computer" if self.watched else "person"
+        wanted: Waiting = "computer" if self.is_spectating else "person"
         at = max((i for i, played in enumerate(self.played) if played.by == wanted), default=-1)
         if at < 0:
             return ["there is no decision to take back"]
@@ -327,14 +331,14 @@ class Session:
         return [f"taken back: {taken}"]
 
     def _resign(self) -> list[str]:
-        if self.waiting != "person":
+        if self.waiting_for != "person":
             return ["there is nobody to resign now"]
         self.resigned = self.game.seat
         self.narrowed = []
-        return [self.verdict]
+        return [self.result_text]
 
     def _quit(self) -> list[str]:
-        if self.saved:
+        if self.is_saved:
             self.left = True
             return []
         self.asking_for_file = True
@@ -343,13 +347,13 @@ class Session:
     def _leave(self, name: str) -> list[str]:
         self.asking_for_file = False
         reply = self._save(name) if name else "left without saving"
-        self.left = not name or self.saved
+        self.left = not name or self.is_saved
         return [reply]
 
     def _save(self, name: str) -> str:
         moves = [played.text for played in self.played]
         seats, seed, resigned = self.seats, self.seed, self.resigned
-        found = record(self.start, moves, seats=seats, seed=seed, resigned=resigned)
+        found = build_record(self.start, moves, seats=seats, seed=seed, resigned=resigned)
         try:
             path = Path(name).expanduser()
             # A slip of the finger must not cost a file that is not ours.
@@ -365,48 +369,50 @@ class Session:
         return f"saved to {path}"
 
     def _choose(self, line: str) -> list[str]:
-        if self.waiting != "person":
-            return [self.verdict or "wait for the others"]
+        if self.waiting_for != "person":
+            return [self.result_text or "wait for the others"]
         if not line:
             self.narrowed = []
             return []
         if line.isdecimal() and len(line) <= _DIGITS:
-            if not 1 <= int(line) <= len(self.listed):
-                return [f"there are {len(self.listed)} choices, from 1 on"]
-            return self.take([self.listed[int(line) - 1]])
+            if not 1 <= int(line) <= len(self.listed_moves):
+                return [f"there are {len(self.listed_moves)} choices, from 1 on"]
+            return self.play_or_narrow([self.listed_moves[int(line) - 1]])
         if line in self._just_forced():
             return []
-        return self.take(fitting(self.narrowed, line) or fitting(self.legal, line), line)
+        return self.play_or_narrow(
+            match_moves(self.narrowed, line) or match_moves(self.legal, line), line
+        )
 
     def _just_forced(self) -> list[str]:
         """What played itself since the last decision: a script of all moves names it too."""
         steps = takewhile(lambda played: played.by == "forced", reversed(self.played))
         return [played.text for played in steps]
 
-    def take(self, found: list[str], line: str = "") -> list[str]:
+    def play_or_narrow(self, found: list[str], line: str = "") -> list[str]:
         """Play the one choice found, or list the several."""
         if len(found) == 1:
             self._play(found[0])
             return []
         if not found:
-            return [f"no choice is {shown(line)}; ? helps"]
+            return [f"no choice is {quote_truncated(line)}; ? helps"]
         self.narrowed = found
-        return [f"{len(found)} choices are meant:", *self.page(1)]
+        return [f"{len(found)} choices are meant:", *self.format_page(1)]
 
 
-def step_text(played: Played) -> str:
+def format_step(played: PlayedMove) -> str:
     """A step in words, for the plain mode."""
     why = " (the only choice)" if played.by == "forced" else ""
     return f"seat {played.seat}: {played.text}{why}"
 
 
-def turn_texts(played: list[Played]) -> list[tuple[int, str]]:
+def format_turns(played: list[PlayedMove]) -> list[tuple[int, str]]:
     """The seat and the words of every turn; what was forced stands in brackets."""
     turns: list[tuple[int, str]] = []
     for (turn, seat), steps in groupby(played, key=lambda step: (step.turn, step.seat)):
         words: list[str] = []
         for forced, same in groupby(steps, key=lambda step: step.by == "forced"):
-            brought = ", ".join(brief(step.text) for step in same)
+            brought = ", ".join(abbreviate_move(step.text) for step in same)
             words.append(f"({brought})" if forced else brought)
         turns.append((seat, f"{turn}. {', '.join(words)}"))
     return turns

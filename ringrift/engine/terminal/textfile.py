@@ -50,7 +50,7 @@ def open_text(path: Path, max_bytes: int | None = None) -> Generator[TextIO]:
             if len(content) > max_bytes:
                 raise too_large(max_bytes, path)
             source = io.BufferedReader(io.BytesIO(content))
-        yield text_of(source)
+        yield decode_stream(source)
 
 
 def bounded_lines(text: TextIO) -> Iterator[str]:
@@ -61,15 +61,15 @@ def bounded_lines(text: TextIO) -> Iterator[str]:
         yield line
 
 
-def text_of(file: BinaryIO | gzip.GzipFile) -> TextIO:
+def decode_stream(file: BinaryIO | gzip.GzipFile) -> TextIO:
     """The text of an open file or pipe, whose first bytes tell its encoding."""
     start = cast(io.BufferedReader, file).peek(4)[:4]
     return io.TextIOWrapper(file, json.detect_encoding(start), "surrogateescape")
 
 
-def typed_lines(file: BinaryIO) -> Iterator[str]:
+def read_input_lines(file: BinaryIO) -> Iterator[str]:
     """The lines of a pipe; it is not looked at before the first is wanted."""
-    yield from bounded_lines(text_of(file))
+    yield from bounded_lines(decode_stream(file))
 
 
 def json_lines(lines: Iterable[str]) -> Iterator[tuple[int, str]]:
@@ -111,6 +111,6 @@ def _records(lines: Iterable[str]) -> Iterator[tuple[int, str]]:
         yield begun, " ".join(spread)
 
 
-def as_typed(text: str) -> str:
+def normalize_input(text: str) -> str:
     """The text in the signs of a plain keyboard: `３，４` is `3,4`, and `−1` is `-1`."""
     return unicodedata.normalize("NFKC", text.translate(_PLAIN))

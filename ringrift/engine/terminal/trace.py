@@ -8,16 +8,16 @@ from typing import Any, cast
 
 from ringrift.engine.config import EngineError
 from ringrift.engine.game import Game
-from ringrift.engine.notation import board_of
+from ringrift.engine.notation import get_board_name
 from ringrift.engine.terminal.textfile import bounded_lines, json_lines, open_text
 from ringrift.engine.verify import (
     Record,
-    field_of,
+    get_field,
+    get_integer,
+    get_object,
+    get_steps,
     legal_hash,
-    number_of,
-    object_of,
     short_hash,
-    steps_of,
 )
 
 _STEPS_BETWEEN_STATES = 25
@@ -68,13 +68,13 @@ def _steps(start: Start, moves: list[str]) -> tuple[Game, list[dict[str, Any]]]:
     return game, steps
 
 
-def record(
+def build_record(
     start: Start, moves: list[str], *, seats: tuple[str, ...], seed: int, resigned: int | None
 ) -> dict[str, Any]:
     """The recorded game; its result is null, and `resigned` is the seat that gave up."""
     game, steps = _steps(start, moves)
     t, result = game.tables, game.result
-    board = board_of(t)
+    board = get_board_name(t)
     over = None
     if result is not None:
         over = {"winner": result.winner, "reason": result.reason, "ranking": result.ranking}
@@ -118,10 +118,10 @@ def load(path: Path) -> Trace:
     """The first game of a (gzip-compressed) JSON-lines file; raises EngineError in one sentence."""
     try:
         found = _first_record(path)
-        moves = tuple(field_of(step, "m", str) for step in steps_of(found))
-        rules, seats, seed = object_of(found, "rules"), found.get("seats"), found.get("seed")
-        rings, rounds = number_of(rules, "ringsPerPlayer"), number_of(rules, "lpsRounds")
-        start = Start(field_of(found, "init", str), field_of(found, "start", str), rings, rounds)
+        moves = tuple(get_field(step, "m", str) for step in get_steps(found))
+        rules, seats, seed = get_object(found, "rules"), found.get("seats"), found.get("seed")
+        rings, rounds = get_integer(rules, "ringsPerPlayer"), get_integer(rules, "lpsRounds")
+        start = Start(get_field(found, "init", str), get_field(found, "start", str), rings, rounds)
         game = start.game()
         for move in moves:
             game.play(move)

@@ -12,7 +12,7 @@ from typing import Any
 import msgspec
 
 from ringrift.node.api.game_selection import describe_selection, drop_commands, select_shards
-from ringrift.node.api.manual_work import manual_work
+from ringrift.node.api.manual_work import build_manual_work
 from ringrift.node.api.references import (
     resolve_config,
     resolve_member,
@@ -21,17 +21,17 @@ from ringrift.node.api.references import (
 )
 from ringrift.node.api.setting_changes import setting_commands
 from ringrift.node.net.access import RequestError
-from ringrift.node.pipeline.shared import agreed
+from ringrift.node.pipeline.shared import effective_section
 from ringrift.node.raft.proposer import SessionLostError
-from ringrift.node.raft.replica import Proposed, ReplicaError
+from ringrift.node.raft.replica import CommitResult, ReplicaError
 from ringrift.node.runtime.clock import Clock
 from ringrift.node.runtime.settings import Settings
 from ringrift.node.state import commands, formats
 from ringrift.node.state.commands import AddWork, Command, CommandError
-from ringrift.node.state.results import Done, Queued, Refused, message_of
+from ringrift.node.state.results import Done, Queued, Refused, result_message
 from ringrift.node.state.shards import ShardFacts
 from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import EvaluationWork, kind_of
+from ringrift.node.state.work import EvaluationWork, payload_kind
 from ringrift.wire.actions import (
     ActionReply,
     ActionRequest,
@@ -52,9 +52,9 @@ from ringrift.wire.setting_text import describe_changes
 from ringrift.wire.tokens import TOKEN_ID_LENGTH
 
 Import = ImportGames | ImportNetwork
-PATIENCE_S = 4.0
+ACTION_TIMEOUT_S = 4.0
 """How long an operator waits for a decision; clients give up at 5 s."""
-LOOK_S = 0.05
+POLL_INTERVAL_S = 0.05
 """Between two looks at who leads."""
 FETCH_TIMEOUT_S = 2.0
 FORMAT_TIMEOUT_S = 2.0
@@ -77,7 +77,7 @@ LABEL_ONLY = (
 
 
 @dataclass(slots=True)
-class Operators:
+class ActionHandler:
     """Acts for operators through this node's proposer.
 
     `leading` says the term and who leads in it, None for nobody known. `node` is this one, `away`
@@ -87,14 +87,14 @@ class Operators:
     """
 
     state: Callable[[], ClusterState]
-    propose: Callable[[Command], Awaitable[Proposed]]
-    leading: Callable[[], tuple[int, str | None]]
+    propose: Callable[[Command], Awaitable[CommitResult]]
+    leadership: Callable[[], tuple[int, str | None]]
     node: str
-    invite: Callable[[], tuple[str, str]] | None
+    new_token: Callable[[], tuple[str, str]] | None
     settings: Settings
     clock: Clock
-    size_of: Callable[[str], Awaitable[int | None]]
-    away: Callable[[], AbstractSet[str]] = frozenset
+    fetch_size: Callable[[str], Awaitable[int | None]]
+    unreachable: Callable[[], AbstractSet[str]] = frozenset
 
     async def act(self, request: ActionRequest, member: str | None = None) -> ActionReply:
         """Commit an action for a remote `member`, or for the user of this node's socket.
@@ -105,10 +105,10 @@ class Operators:
         await self._await_format()
         match request:
             case ImportGames() | ImportNetwork():
-                command = command_of(request, self.state(), by, **await self._look_at(request))
+                command = build_command(request, self.state(), by, **await self._look_at(request))
             case AddSelfplay() | AddTraining() | AddEvaluation():
-                settings = agreed(self.state(), self.settings.pipeline)
-                command = manual_work(self.state(), request, settings, self.away(), by)
+                settings = effective_section(self.state(), self.settings.pipeline)
+                command = build_manual_work(self.state(), request, settings, self.unreachable(), by)
                 if isinstance(work := command.payload, EvaluationWork):
                     for model in self.state().models.rows.keys() & {work.candidate, work.opponent}:
                         await self._require_file(model, "Choose another model")
@@ -123,26 +123,26 @@ class Operators:
             case DropGames():
                 return await self._drop_games(request, by)
             case _:
-                command = command_of(request, self.state(), by)
+                command = build_command(request, self.state(), by)
         if isinstance(command, commands.TransferLeadership):
             return await self._hand_over(command)
         return await self._submit(command)
 
     async def _await_format(self) -> None:
         """Wait briefly while a new or fully upgraded cluster raises its state format."""
-        with self.clock.at_most(FORMAT_TIMEOUT_S):
+        with self.clock.move_on_after(FORMAT_TIMEOUT_S):
             while (
-                (state := self.state()).charter.agreed.format < formats.NEWEST
-                and self.leading()[1] is not None
-                and not state.members.behind(formats.NEWEST, state.voters)
+                (state := self.state()).charter.current.format < formats.NEWEST
+                and self.leadership()[1] is not None
+                and not state.members.outdated_nodes(formats.NEWEST, state.voters)
             ):
-                await self.clock.sleep(LOOK_S)
+                await self.clock.sleep(POLL_INTERVAL_S)
 
     async def _create_token(self, request: CreateToken, by: str) -> ActionReply:
-        if self.invite is None:
+        if self.new_token is None:
             raise RequestError(409, STANDALONE)
-        digest, token = self.invite()
-        reply = await self._submit(command_of(request, self.state(), by, token=digest))
+        digest, token = self.new_token()
+        reply = await self._submit(build_command(request, self.state(), by, token=digest))
         return msgspec.structs.replace(reply, token=token)
 
     async def _revoke_token(self, request: RevokeToken, by: str) -> ActionReply:
@@ -161,7 +161,7 @@ class Operators:
         """Promote the requested model, or roll back if there is none."""
         state, config, reason = self.state(), request.config, request.reason
         row = resolve_config(state, config)
-        supported = state.charter.agreed.format >= formats.SAFE_OPERATIONS
+        supported = state.charter.current.format >= formats.SAFE_OPERATIONS
         if request.model is not None:
             model = resolve_model(state, config, request.model)
         else:
@@ -188,8 +188,8 @@ class Operators:
 
     async def _require_file(self, model: str, advice: str) -> None:
         """Raise `RequestError` unless an intact copy of a registered model can be fetched."""
-        with self.clock.at_most(FETCH_TIMEOUT_S):
-            if await self.size_of(model) is not None:
+        with self.clock.move_on_after(FETCH_TIMEOUT_S):
+            if await self.fetch_size(model) is not None:
                 return
             raise RequestError(
                 409,
@@ -197,7 +197,7 @@ class Operators:
                 f"deleted by retention. {advice}",
             )
         # The link is slow. Holders keep their reports current only for files that are in use.
-        if model not in self.state().networks_at_hand(self.away()):
+        if model not in self.state().available_models(self.unreachable()):
             raise RequestError(
                 503, f"Timed out fetching model {model[:12]}. Nothing was changed; try again"
             )
@@ -212,7 +212,7 @@ class Operators:
             index = (await self._submit(command)).index
         if request.undo:
             return ActionReply(index, f"restored {matched}")
-        grace_h = agreed(self.state(), self.settings.pipeline).undo_grace_s / 3600
+        grace_h = effective_section(self.state(), self.settings.pipeline).undo_grace_s / 3600
         undo = f"`ringrift games undrop` with the same options reverses this for {grace_h:.4g} h"
         return ActionReply(index, f"dropped {matched}; {undo}")
 
@@ -226,10 +226,10 @@ class Operators:
         is decided anew.
         """
         reply, former = None, None
-        with self.clock.at_most(PATIENCE_S):
+        with self.clock.move_on_after(ACTION_TIMEOUT_S):
             former = await self._elected(0, None)
             while True:
-                term, _ = self.leading()
+                term, _ = self.leadership()
                 reply = _reply(wish, await self._decide(msgspec.structs.replace(wish, term=term)))
                 leader = await self._elected(term, wish.to)
                 if leader == wish.to or (wish.to is None and leader != former):
@@ -244,17 +244,17 @@ class Operators:
     async def _elected(self, term: int, wanted: str | None) -> str:
         """Who leads as soon as a term is over, or somebody wanted leads."""
         while True:
-            now, leader = self.leading()
+            now, leader = self.leadership()
             if leader is not None and (now > term or leader == wanted):
                 return leader
-            await self.clock.sleep(LOOK_S)
+            await self.clock.sleep(POLL_INTERVAL_S)
 
-    async def _decide(self, command: Command) -> Proposed:
+    async def _decide(self, command: Command) -> CommitResult:
         proposed = None
         try:
             # The leader says so as well, unless it is of a version that cannot read the command.
-            formats.require(command, self.state().charter.agreed.format)
-            with self.clock.at_most(PATIENCE_S):
+            formats.require(command, self.state().charter.current.format)
+            with self.clock.move_on_after(ACTION_TIMEOUT_S):
                 proposed = await self.propose(command)
         except CommandError as error:
             raise RequestError(403, str(error)) from error
@@ -280,7 +280,7 @@ class Operators:
                 return {"bytes": await self._size_of(model)}
 
     async def _size_of(self, sha256: str) -> int:
-        size = await self.size_of(sha256)
+        size = await self.fetch_size(sha256)
         if size is None:
             raise RequestError(
                 409, f"the file {sha256} is not on this node; `ringrift import` puts it there"
@@ -288,21 +288,21 @@ class Operators:
         return size
 
 
-def _reply(command: Command, proposed: Proposed) -> ActionReply:
+def _reply(command: Command, proposed: CommitResult) -> ActionReply:
     """What the log answered to an operator's command. Raises `RequestError` when it refused."""
     match proposed.result:
         case Queued(item=item) if isinstance(command, AddWork):
-            what = f"{kind_of(command.payload)} of {command.config} is queued as #{item}"
+            what = f"{payload_kind(command.payload)} of {command.config} is queued as #{item}"
             return ActionReply(proposed.index, what)
         case Done() | Queued() as result:
-            return ActionReply(proposed.index, str(message_of(result)))
+            return ActionReply(proposed.index, str(result_message(result)))
         case Refused(reason=reason, code=code):
             raise RequestError(409, reason, code)
         case result:
             raise TypeError(f"an action was answered with {type(result).__name__}")
 
 
-def command_of(request: ActionRequest, state: ClusterState, by: str, **more: object) -> Command:
+def build_command(request: ActionRequest, state: ClusterState, by: str, **more: object) -> Command:
     """The command of an action's name, with what the action says: by whom, and of what exists.
 
     `more` is what the command needs besides. Raises `RequestError` for what does not exist.

@@ -5,41 +5,41 @@ from dataclasses import dataclass, field
 
 import trio
 
-from ringrift.node.api.views import ProcessInfo, status_view
-from ringrift.node.health.changes import News
-from ringrift.node.health.observed import Observed
-from ringrift.node.health.problems import Problems
+from ringrift.node.api.views import ProcessInfo, build_status_view
+from ringrift.node.health.changes import StatusChangeDetector
+from ringrift.node.health.observed import Observation
+from ringrift.node.health.problems import ProblemTracker
 from ringrift.node.health.reachability import Reachability
 from ringrift.node.raft.replica import Replica
 from ringrift.node.rating_tracker import RatingTracker
 from ringrift.node.runtime.clock import Clock
-from ringrift.node.runtime.loops import Pulse
+from ringrift.node.runtime.loops import LoopReporter
 from ringrift.wire.events import AnyEvent
 from ringrift.wire.views import ModelsView, StatusView
 
-LOOK_S = 0.1
+POLL_INTERVAL_S = 0.1
 """How often it is looked whether another node leads, which is told at once."""
 MAX_AGE_S = 30.0
 """The status is stale once its update is this late."""
 
 
 @dataclass(slots=True)
-class Pictures:
+class ViewCache:
     """The latest status and model views, which are None until they are first built.
 
     Changes between two status views are published as events.
     """
 
     replica: Replica
-    who: ProcessInfo
-    observe: Callable[[], Observed]
+    process: ProcessInfo
+    observe: Callable[[], Observation]
     clock: Clock
     interval_s: float
     ratings: RatingTracker
-    tell: Callable[[AnyEvent], object]
+    publish: Callable[[AnyEvent], object]
     status: StatusView | None = None
-    problems: Problems = field(default_factory=Problems)
-    news: News = field(default_factory=News)
+    problems: ProblemTracker = field(default_factory=ProblemTracker)
+    news: StatusChangeDetector = field(default_factory=StatusChangeDetector)
     _built_at: float | None = None
 
     @property
@@ -49,7 +49,7 @@ class Pictures:
     @property
     def models_tag(self) -> str:
         """The ETag of `models`. It includes the time because containers reuse process IDs."""
-        return f'"{self.who.pid}-{self.models and self.models.at}-{self.ratings.revision}"'
+        return f'"{self.process.pid}-{self.models and self.models.at}-{self.ratings.revision}"'
 
     @property
     def is_stale(self) -> bool:
@@ -57,26 +57,26 @@ class Pictures:
         built_at = self._built_at
         return built_at is not None and self.clock.now() - built_at > self.interval_s + MAX_AGE_S
 
-    async def run(self, pulse: Pulse) -> None:
+    async def run(self, pulse: LoopReporter) -> None:
         pulse.ready()
         while self.models is None:
-            await self.clock.sleep(LOOK_S)
+            await self.clock.sleep(POLL_INTERVAL_S)
         reachability = Reachability(self.interval_s)
         while True:
             started = self.clock.now()
             state = self.replica.state
             observed = reachability.update(state, self.observe(), started)
-            problems = self.problems.now(state, observed, started)
+            problems = self.problems.update(state, observed, started)
             await trio.lowlevel.checkpoint()  # each of the two may take 20 ms
-            self.status = status_view(state, self.models, self.who, observed, problems)
+            self.status = build_status_view(state, self.models, self.process, observed, problems)
             self._built_at = started
-            for event in self.news.since(self.status, self.problems.lasting):
-                self.tell(event)
-            pulse.ran({"build_ms": round(1000 * (self.clock.now() - started), 2)})
+            for event in self.news.detect(self.status, self.problems.active):
+                self.publish(event)
+            pulse.report({"build_ms": round(1000 * (self.clock.now() - started), 2)})
             await self._pause(observed.leader_id)
 
     async def _pause(self, led: str | None) -> None:
         """Wait until the next picture is due: at once if another node leads by then, or none."""
         due_at = self.clock.now() + self.interval_s
         while self.replica.leader_id == led and (left := due_at - self.clock.now()) > 0:
-            await self.clock.sleep(min(left, LOOK_S))
+            await self.clock.sleep(min(left, POLL_INTERVAL_S))

@@ -6,13 +6,13 @@ import msgspec
 
 from ringrift.node.api.references import resolve_config, resolve_member, resolve_model
 from ringrift.node.net.access import RequestError
-from ringrift.node.pipeline.evaluation import item_of
-from ringrift.node.pipeline.selfplay import selfplay
-from ringrift.node.pipeline.training import begins_with_lessons, fits
+from ringrift.node.pipeline.evaluation import build_evaluation_item
+from ringrift.node.pipeline.selfplay import build_selfplay_item
+from ringrift.node.pipeline.training import needs_warm_start, plan_training_job
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.commands import AddWork
 from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import EvaluationWork, Needs, kind_of
+from ringrift.node.state.work import EvaluationWork, Needs, payload_kind
 from ringrift.wire.actions import (
     AddEvaluation,
     AddSelfplay,
@@ -22,7 +22,7 @@ from ringrift.wire.actions import (
 WorkRequest = AddSelfplay | AddTraining | AddEvaluation
 
 
-def manual_work(
+def build_manual_work(
     state: ClusterState,
     request: WorkRequest,
     settings: PipelineSettings,
@@ -33,13 +33,13 @@ def manual_work(
     config, row = request.config, resolve_config(state, request.config)
     match request:
         case AddSelfplay(games=games):
-            work = selfplay(config, settings)
+            work = build_selfplay_item(config, settings)
             payload = msgspec.structs.replace(work.payload, games=games)
-            if begins_with_lessons(state, config, settings):
+            if needs_warm_start(state, config, settings):
                 payload = msgspec.structs.replace(payload, teacher=settings.warm_start)
             work = msgspec.structs.replace(work, payload=payload)
         case AddTraining():
-            possible = fits(state, row, settings, unreachable)
+            possible = plan_training_job(state, row, settings, unreachable)
             if not possible:
                 raise RequestError(409, f"No reachable node has the games and models of {config}")
             (work,) = possible
@@ -54,7 +54,7 @@ def manual_work(
 
 
 def _capable_node(state: ClusterState, given: str, work: AddWork) -> str:
-    row, kind = state.members.rows[resolve_member(state, given)], kind_of(work.payload)
+    row, kind = state.members.rows[resolve_member(state, given)], payload_kind(work.payload)
     if row.life is not None and kind not in row.life.abilities.kinds:
         raise RequestError(
             400,
@@ -84,4 +84,6 @@ def _evaluation(state: ClusterState, request: AddEvaluation, settings: PipelineS
         simulations=settings.evaluation_simulations,
     )
     relative_length = work.openings / settings.evaluation_openings
-    return item_of(config, work, settings, settings.timeout_factor * max(1, relative_length))
+    return build_evaluation_item(
+        config, work, settings, settings.timeout_factor * max(1, relative_length)
+    )

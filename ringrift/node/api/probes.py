@@ -8,11 +8,11 @@ from starlette.responses import Response
 from starlette.routing import Route, Router
 from starlette.types import ASGIApp
 
-from ringrift.node.api.cache import Pictures
-from ringrift.node.net.access import Guard, json_response
+from ringrift.node.api.cache import ViewCache
+from ringrift.node.net.access import RequestGuard, json_response
 
 
-def probe_routes(views: Pictures) -> list[Route]:
+def probe_routes(views: ViewCache) -> list[Route]:
     """Return the two routes, which respond with 200 or 503."""
 
     async def live(request: Request) -> Response:
@@ -25,9 +25,9 @@ def probe_routes(views: Pictures) -> list[Route]:
     return [Route("/live", live, methods=["GET"]), Route("/ready", ready, methods=["GET"])]
 
 
-def probe_app(views: Pictures) -> ASGIApp:
+def probe_app(views: ViewCache) -> ASGIApp:
     """Return an app that serves only the probes, under any host name."""
-    return Guard(Router(probe_routes(views), redirect_slashes=False), 0, local=False)
+    return RequestGuard(Router(probe_routes(views), redirect_slashes=False), 0, local=False)
 
 
 def _response(probe: str, reason: str) -> Response:

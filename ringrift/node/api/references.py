@@ -22,7 +22,7 @@ def resolve_config(state: ClusterState, config: str) -> ConfigRow:
 
 def resolve_model(state: ClusterState, config: str, prefix: str) -> str:
     """Return the full hash of a configuration's model."""
-    hashes = (model.sha256 for model in state.models.of(config))
+    hashes = (model.sha256 for model in state.models.for_config(config))
     return resolve_prefix(prefix, hashes, f"{config} model")
 
 

@@ -1,6 +1,6 @@
 """Serves a node over HTTP: status, health, models, events, metrics, the whole state, and actions.
 
-Routes for looking show the newest pictures, which `Pictures` builds off the requests and swaps in
+Routes for looking show the newest pictures, which `ViewCache` builds off the requests and swaps in
 one assignment; they compute nothing themselves. Acting is routed where people are known: on the
 Unix socket and at the peers' port.
 """
@@ -19,15 +19,15 @@ from starlette.routing import BaseRoute, Route
 from starlette.types import ASGIApp
 
 from ringrift.engine.config import CONFIGS
-from ringrift.node.api.cache import Pictures
+from ringrift.node.api.cache import ViewCache
 from ringrift.node.api.metrics import StatusCollector
 from ringrift.node.net.access import (
-    Guard,
     RequestError,
-    decoded,
+    RequestGuard,
+    decode_body,
     error_response,
     json_response,
-    one_integer,
+    parse_int_parameter,
 )
 from ringrift.node.net.certificates import Subject
 from ringrift.node.runtime.reporting import EventBus
@@ -50,7 +50,7 @@ from ringrift.wire.views import (
 KEEP_ALIVE_S = 15.0
 """Pause after which a silent event stream says that it is still open."""
 MAX_EVENTS = 1_000
-MAX_WORDS_CHARS = 200
+MAX_MATCH_CHARS = 200
 MAX_STORED_SETTINGS_CHARS = 200
 
 
@@ -59,12 +59,12 @@ def snapshot_route(state: Callable[[], Iterator[bytes]]) -> Route:
     that `lifecycle.backup` reads."""
 
     async def snapshot(request: Request) -> Response:
-        return StreamingResponse(framed(state()), media_type="application/octet-stream")
+        return StreamingResponse(frame_chunks(state()), media_type="application/octet-stream")
 
     return Route("/snapshot", snapshot, methods=["GET"])
 
 
-async def framed(chunks: Iterator[bytes]) -> AsyncIterator[bytes]:
+async def frame_chunks(chunks: Iterator[bytes]) -> AsyncIterator[bytes]:
     """Each chunk behind its length in 4 bytes; one is encoded when the one before was taken."""
     for chunk in chunks:
         yield len(chunk).to_bytes(4, "big") + chunk
@@ -75,12 +75,14 @@ _action_decoder: msgspec.json.Decoder[ActionRequest] = json_decoder(ActionReques
 
 
 T = TypeVar("T")
-Recent = Callable[[int, int | None, str], Awaitable[tuple[EventView, ...]]]
-Act = Callable[[ActionRequest, str | None], Awaitable[ActionReply]]
+EventQuery = Callable[[int, int | None, str], Awaitable[tuple[EventView, ...]]]
+ActionCallback = Callable[[ActionRequest, str | None], Awaitable[ActionReply]]
 """Has an action decided for a member, by id; for None it is whoever may open the socket."""
 
 
-def looking_routes(shown: Pictures, events: EventBus[EventView], recent: Recent) -> list[Route]:
+def monitoring_routes(
+    shown: ViewCache, events: EventBus[EventView], recent: EventQuery
+) -> list[Route]:
     looking = _Looking(shown, events, recent)
     return [
         Route("/status", looking.status, methods=["GET"]),
@@ -108,7 +110,7 @@ def audit_route(state: Callable[[], ClusterState]) -> Route:
 
     async def audit(request: Request) -> Response:
         given = request.query_params.getlist("limit")
-        limit = one_integer(given, "limit", default=100, low=1, high=MAX_EVENTS)
+        limit = parse_int_parameter(given, "limit", default=100, low=1, high=MAX_EVENTS)
         lines = [
             AuditLineView(
                 index=index,
@@ -145,11 +147,11 @@ def day_route(view: Callable[[], Awaitable[DayView]]) -> Route:
     return Route("/day", day, methods=["GET"])
 
 
-def acting_route(act: Act) -> Route:
+def actions_route(act: ActionCallback) -> Route:
     """Where actions go; whoever composes it makes sure that only those get there who may act."""
 
     async def actions(request: Request) -> Response:
-        wanted = decoded(_action_decoder, await request.body(), "action")
+        wanted = decode_body(_action_decoder, await request.body(), "action")
         # Only the peers' port knows certificates, and puts their subjects here.
         subject: Subject | None = getattr(request.state, "subject", None)
         return json_response(await act(wanted, None if subject is None else subject.node))
@@ -157,16 +159,16 @@ def acting_route(act: Act) -> Route:
     return Route("/actions", actions, methods=["POST"])
 
 
-def guarded(routes: Sequence[BaseRoute], max_body_bytes: int, *, local: bool = True) -> ASGIApp:
-    """Return an app of these routes behind the `Guard`; its every error is an `ErrorView`."""
+def build_app(routes: Sequence[BaseRoute], max_body_bytes: int, *, local: bool = True) -> ASGIApp:
+    """Return an app of these routes behind the `RequestGuard`; its every error is an `ErrorView`."""
     app = Starlette(
         routes=routes, exception_handlers={HTTPException: _refuse_http, RequestError: _refuse}
     )
-    return Guard(app, max_body_bytes, local=local)
+    return RequestGuard(app, max_body_bytes, local=local)
 
 
 class _Looking:
-    def __init__(self, shown: Pictures, events: EventBus[EventView], recent: Recent) -> None:
+    def __init__(self, shown: ViewCache, events: EventBus[EventView], recent: EventQuery) -> None:
         self._shown, self._events, self._recent = shown, events, recent
 
     def _status(self) -> StatusView | None:
@@ -215,9 +217,13 @@ class _Looking:
 
     async def recent(self, request: Request) -> Response:
         query = request.query_params
-        limit = one_integer(query.getlist("limit"), "limit", default=100, low=1, high=MAX_EVENTS)
-        after = one_integer(query.getlist("after"), "after", default=None, low=0, high=2**53)
-        wanted = query.get("match", "")[:MAX_WORDS_CHARS]
+        limit = parse_int_parameter(
+            query.getlist("limit"), "limit", default=100, low=1, high=MAX_EVENTS
+        )
+        after = parse_int_parameter(
+            query.getlist("after"), "after", default=None, low=0, high=2**53
+        )
+        wanted = query.get("match", "")[:MAX_MATCH_CHARS]
         return json_response(EventsView(events=await self._recent(limit, after, wanted)))
 
     async def stream(self, request: Request) -> Response:

@@ -4,16 +4,16 @@ import msgspec
 
 from ringrift.node.net.access import RequestError
 from ringrift.node.pipeline.shared import (
-    changed,
     effective_settings,
     follows_profile,
     shared_values,
+    with_json_values,
 )
 from ringrift.node.runtime.conflicts import find_conflicts
-from ringrift.node.runtime.settings import Settings, SettingsError, check_together
+from ringrift.node.runtime.settings import Settings, SettingsError, validate_settings
 from ringrift.node.state import commands, formats
 from ringrift.node.state.state import ClusterState
-from ringrift.wire.presets import WITH_OUTLOOK
+from ringrift.wire.presets import LOOKAHEAD_PRESETS
 from ringrift.wire.views import ADOPTED, FROM_PROFILE
 
 
@@ -48,12 +48,12 @@ def _validate(state: ClusterState, current: Settings, values: dict[str, str]) ->
     for name, value in values.items():
         section, _, field = name.partition(".")
         try:
-            part = changed(getattr(wanted, section), {field: value})
+            part = with_json_values(getattr(wanted, section), {field: value})
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
             raise RequestError(400, f"{name} cannot be {value[:80]}: {error}") from error
         wanted = msgspec.structs.replace(wanted, **{section: part})
     try:
-        check_together(wanted, lambda *_: "the cluster's settings")
+        validate_settings(wanted, lambda *_: "the cluster's settings")
     except SettingsError as error:
         raise RequestError(400, str(error)) from error
     # An existing conflict must not block unrelated changes, or fixing conflicts one at a time.
@@ -64,12 +64,16 @@ def _validate(state: ClusterState, current: Settings, values: dict[str, str]) ->
             raise RequestError(400, f"{conflict.message}. {advice}")
     # An older leader would silently ignore these values.
     required_format = {
-        "pipeline.network": formats.OUTLOOKS if wanted.pipeline.network in WITH_OUTLOOK else 1,
-        "pipeline.searches": formats.OUTLOOKS if wanted.pipeline.searches else 1,
-        "pipeline.feedback_growth": formats.OUTLOOKS if wanted.pipeline.feedback_growth else 1,
+        "pipeline.network": formats.LOOKAHEAD_MODELS
+        if wanted.pipeline.network in LOOKAHEAD_PRESETS
+        else 1,
+        "pipeline.searches": formats.LOOKAHEAD_MODELS if wanted.pipeline.searches else 1,
+        "pipeline.feedback_growth": formats.LOOKAHEAD_MODELS
+        if wanted.pipeline.feedback_growth
+        else 1,
         "pipeline.undo_grace_s": formats.SAFE_OPERATIONS,
         "pipeline.ephemeral_timeout_s": formats.SAFE_OPERATIONS,
     }
     for name in values:
-        if state.charter.agreed.format < required_format.get(name, 1):
+        if state.charter.current.format < required_format.get(name, 1):
             raise RequestError(409, f"{name}: some nodes do not support this; upgrade them first")

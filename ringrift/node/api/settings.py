@@ -12,26 +12,26 @@ from functools import lru_cache
 
 from msgspec.structs import replace
 
-from ringrift.node.pipeline.shared import SHARED, effective_settings, shared_values
-from ringrift.node.runtime.settings import Settings, meanings
+from ringrift.node.pipeline.shared import SHARED_SECTIONS, effective_settings, shared_values
+from ringrift.node.runtime.settings import Settings, describe_fields
 from ringrift.node.state.charter import AuditLine, SharedSetting
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.views import FROM_PROFILE, SettingChangeView, SettingsView, SettingView
 
-MOST_LINES = 200
+MAX_AUDIT_LINES = 200
 """How many lines of the audit are read for the history of settings, the newest."""
 _BEGIN = "share_settings values=("
 _TEXT = r"'(?:[^'\\]|\\.)*'|\"(?:[^\"\\]|\\.)*\""
 _PAIR = re.compile(rf"(?:, )?\(({_TEXT}), ({_TEXT})\)")
 
 
-def settings_view(state: ClusterState, own: Settings) -> SettingsView:
+def build_settings_view(state: ClusterState, own: Settings) -> SettingsView:
     """By what the cluster goes now, where this node's profile is `own`."""
     now, profile = effective_settings(state, own), dict(shared_values(own))
     known = {
         f"{section}.{each.field}": each
-        for section, kind in SHARED.items()
-        for each in meanings(kind)
+        for section, kind in SHARED_SECTIONS.items()
+        for each in describe_fields(kind)
     }
     rows, given = state.settings.rows, _given(state)
     return SettingsView(
@@ -44,7 +44,7 @@ def settings_view(state: ClusterState, own: Settings) -> SettingsView:
                 was_unset=before == FROM_PROFILE,
                 default=known[name].default,
                 bounds=known[name].bounds,
-                meaning=known[name].words,
+                meaning=known[name].description,
                 history=_history(name, row, given) if row else (),
             )
             for name, value in shared_values(now)
@@ -71,10 +71,10 @@ def _given(state: ClusterState) -> list[_Given]:
         for index, line in state.audit.after(0)
         if isinstance(line.result, str) and line.action.startswith(_BEGIN) and not line.refused
     ]
-    return [_read(index, line) for index, line in lines[-MOST_LINES:]]
+    return [_read(index, line) for index, line in lines[-MAX_AUDIT_LINES:]]
 
 
-@lru_cache(maxsize=MOST_LINES)
+@lru_cache(maxsize=MAX_AUDIT_LINES)
 def _read(index: int, line: AuditLine) -> _Given:
     place, values = len(_BEGIN), dict[str, str]()
     while pair := _PAIR.match(line.action, place):

@@ -12,7 +12,7 @@ from ringrift.node.state.state import ClusterState
 from ringrift.wire.tokens import TOKEN_ID_LENGTH, TokensView, TokenView
 
 
-def tokens_view(state: ClusterState, now_ms: int) -> TokensView:
+def build_tokens_view(state: ClusterState, now_ms: int) -> TokensView:
     """Return the unexpired tokens."""
     views = (
         TokenView(
@@ -34,6 +34,6 @@ def tokens_route(state: Callable[[], ClusterState], clock: Clock) -> Route:
     """Return the route for `GET /tokens`."""
 
     async def tokens(request: Request) -> Response:
-        return json_response(tokens_view(state(), clock.wall_ms()))
+        return json_response(build_tokens_view(state(), clock.wall_ms()))
 
     return Route("/tokens", tokens, methods=["GET"])

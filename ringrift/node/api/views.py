@@ -8,16 +8,16 @@ from typing import TypeVar
 import msgspec
 from msgspec import UNSET, UnsetType
 
-from ringrift.node.health.loop_failures import excused_loops
-from ringrift.node.health.observed import Observed
+from ringrift.node.health.loop_failures import ignored_loops
+from ringrift.node.health.observed import Observation
 from ringrift.node.health.quorum import has_quorum
 from ringrift.node.health.reachability import has_direct_link
 from ringrift.node.health.readiness import readiness
 from ringrift.node.health.score import cluster_health, node_resilience
-from ringrift.node.health.stages import FETCH_UNIT, exports, last_done_ms, stage_ages
-from ringrift.node.pipeline.training import new_rows
+from ringrift.node.health.stages import FETCH_UNIT, is_exporting, last_done_ms, stage_ages
+from ringrift.node.pipeline.training import count_new_samples
 from ringrift.node.state import formats
-from ringrift.node.state.members import MACHINES, Member
+from ringrift.node.state.members import NODE_ROLES, Member
 from ringrift.node.state.models import ConfigRow
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import (
@@ -30,11 +30,11 @@ from ringrift.node.state.work import (
 from ringrift.wire.fixes import resolve_fixes
 from ringrift.wire.peer import SoftState
 from ringrift.wire.views import (
-    CardView,
     ConfigView,
-    Figure,
+    GpuView,
     LoopView,
     MemberView,
+    MetricValue,
     ModelsView,
     NodeMode,
     NodeView,
@@ -70,11 +70,11 @@ class ProcessInfo:
     port_offset: int | None = None
 
 
-Stage = tuple[StageState, str, dict[str, Figure]]
+Stage = tuple[StageState, str, dict[str, MetricValue]]
 """How a stage is, why, and its figures."""
 
 
-def stage_views(state: ClusterState, observed: Observed) -> tuple[StageView, ...]:
+def build_stage_views(state: ClusterState, observed: Observation) -> tuple[StageView, ...]:
     """The seven stages of the pipeline, in the order in which a game passes through them.
 
     A dataset is written by the child that fits, so export is the first part of a training item, and
@@ -82,7 +82,7 @@ def stage_views(state: ClusterState, observed: Observed) -> tuple[StageView, ...
     starts; of that only what this node fetches is known here. The stages say so.
     """
     live = [*state.work.claimed(), *state.work.pending()]
-    exporting = [item for item in live if exports(item, observed)]
+    exporting = [item for item in live if is_exporting(item, observed)]
     fitting = [item for item in live if item.kind == "training" and item not in exporting]
     export: Stage = ("idle", "done by the child that fits, as its first part", {})
     if exporting:
@@ -103,7 +103,7 @@ def stage_views(state: ClusterState, observed: Observed) -> tuple[StageView, ...
             name=name,
             state=how,
             reason=reason,
-            last_done_age_s=observed.age_s(last_done_ms(name, observed.past)),
+            last_done_age_s=observed.age_s(last_done_ms(name, observed.history)),
             figures=figures,
         )
         for name, (how, reason, figures) in stages.items()
@@ -111,12 +111,12 @@ def stage_views(state: ClusterState, observed: Observed) -> tuple[StageView, ...
 
 
 def _work_stage(
-    state: ClusterState, items: list[Item], kind: Kind, observed: Observed, idle: str
+    state: ClusterState, items: list[Item], kind: Kind, observed: Observation, idle: str
 ) -> Stage:
     running = [item for item in items if item.kind == kind and item.state == "claimed"]
     waiting = [item for item in items if item.kind == kind and item.state == "pending"]
-    figures: dict[str, Figure] = {"running": len(running), "pending": len(waiting)}
-    blocked = observed.hindered.get(kind) or _all_paused(state, waiting)
+    figures: dict[str, MetricValue] = {"running": len(running), "pending": len(waiting)}
+    blocked = observed.blocked.get(kind) or _all_paused(state, waiting)
     rates = [
         p.rate
         for item in running
@@ -144,7 +144,7 @@ def _all_paused(state: ClusterState, items: list[Item]) -> str | None:
     return f"{', '.join(sorted(configs))} {'is' if len(configs) == 1 else 'are'} paused"
 
 
-def _sync(state: ClusterState, observed: Observed) -> Stage:
+def _sync(state: ClusterState, observed: Observation) -> Stage:
     fetching = [
         (key[0], said) for key, said in observed.progress.items() if said.unit == FETCH_UNIT
     ]
@@ -153,7 +153,7 @@ def _sync(state: ClusterState, observed: Observed) -> Stage:
         more = f" (and for {len(fetching) - 1} more)" if len(fetching) > 1 else ""
         reason = f"{said.done} of {said.total} files fetched for #{item}{more}"
         return "running", reason, {}
-    alone = sum(1 for _ in state.members.machines()) <= 1
+    alone = sum(1 for _ in state.members.nodes()) <= 1
     reason = "one node: nothing to copy" if alone else "no work here waits for others' files"
     return "idle", reason, {}
 
@@ -167,7 +167,7 @@ def _why_no_games(state: ClusterState) -> str:
 
 def _why_no_fit(state: ClusterState) -> str:
     news = [
-        f"{row.name} has {state.shards.of(row.name).games - row.games_fitted} new games"
+        f"{row.name} has {state.shards.totals_for(row.name).games - row.games_fitted} new games"
         for row in state.configs.rows.values()
     ]
     return "; ".join(news) or "no configuration yet"
@@ -175,7 +175,7 @@ def _why_no_fit(state: ClusterState) -> str:
 
 def _promotion(state: ClusterState) -> Stage:
     open_now = [m for config in state.configs.rows for m in state.models.with_verdict(config, None)]
-    figures: dict[str, Figure] = {"undecided": len(open_now)}
+    figures: dict[str, MetricValue] = {"undecided": len(open_now)}
     if not open_now:
         return "idle", "every candidate has its verdict", figures
     newest = max(open_now, key=lambda model: model.index)
@@ -183,11 +183,11 @@ def _promotion(state: ClusterState) -> Stage:
     return "waiting", reason, figures
 
 
-def status_view(
+def build_status_view(
     state: ClusterState,
     models: ModelsView,
     who: ProcessInfo,
-    observed: Observed,
+    observed: Observation,
     problems: tuple[ProblemView, ...],
 ) -> StatusView:
     """Return the whole node on one page."""
@@ -205,10 +205,10 @@ def status_view(
         leader_id=observed.leader_id,
         term=observed.term,
         voter_quorum_ok=has_quorum(state, observed),
-        voters=observed.voters_in(state),
+        voters=observed.current_voters(state),
         alive_peers=sum(
-            row.id != who.node_id and observed.lives(row.id) is True
-            for row in state.members.machines()
+            row.id != who.node_id and observed.is_alive(row.id) is True
+            for row in state.members.nodes()
         ),
         commit_index=observed.commit_index,
         applied_index=observed.applied_index,
@@ -216,25 +216,25 @@ def status_view(
         state_digest=f"{state.index}:{state.digest()}",
         healthy=healthy,
         reason=reason,
-        stages=stage_views(state, observed),
+        stages=build_stage_views(state, observed),
         loops=observed.loops,
         members=_members(state, observed),
-        nodes=tuple(_node(state, row, observed) for row in state.members.machines()),
+        nodes=tuple(_node(state, row, observed) for row in state.members.nodes()),
         configs=tuple(
             _config(state, row, ratings, observed, stages) for row in state.configs.rows.values()
         ),
         work_counts={name: counts[name] for name in STATES},
-        work=tuple(work_view(item, observed) for item in shown_items(state)),
+        work=tuple(build_work_view(item, observed) for item in select_work_items(state)),
         problems=problems,
         circuits=observed.circuits,
         health=cluster_health(state, observed, problems),
         resilience=node_resilience(state, observed),
         feedback=observed.shares.loops,
         architectures=observed.shares.architectures,
-        timing=state.charter.agreed.timing if state.index else None,
+        timing=state.charter.current.timing if state.index else None,
         readiness=ready,
         supported_format=formats.NEWEST,
-        active_format=state.charter.agreed.format if state.index else None,
+        active_format=state.charter.current.format if state.index else None,
     )
     own = state.members.rows.get(who.node_id)
     if own is not None and own.ephemeral:  # Set by its join token, whatever its profile says.
@@ -243,10 +243,10 @@ def status_view(
 
 
 def _own_health(
-    state: ClusterState, observed: Observed, ready: Readiness
+    state: ClusterState, observed: Observation, ready: Readiness
 ) -> tuple[bool | None, str]:
     """Return whether this node is healthy (None if not known yet), and the reason."""
-    excused = excused_loops(state, observed)
+    excused = ignored_loops(state, observed)
     loops = tuple(it for it in observed.loops if it.healthy is not False or it.name not in excused)
     healthy, reason = node_health(loops)
     if healthy is not False and ready == "no_leader":
@@ -269,7 +269,7 @@ def node_health(loops: tuple[LoopView, ...]) -> tuple[bool | None, str]:
     return True, f"{len(loops)} loops run"
 
 
-def shown_items(state: ClusterState) -> list[Item]:
+def select_work_items(state: ClusterState) -> list[Item]:
     """Return what is worth a line: what is being worked on, what waits, what ended last."""
     live = [*state.work.claimed(), *state.work.pending()]
     ended = [item for item in state.work.rows.values() if not item.live]
@@ -277,7 +277,7 @@ def shown_items(state: ClusterState) -> list[Item]:
     return [*live, *ended][:MAX_WORK_SHOWN]
 
 
-def work_view(item: Item, observed: Observed) -> WorkView:
+def build_work_view(item: Item, observed: Observation) -> WorkView:
     """Return a work item; its age counts from its end, its claim, or its start in the queue."""
     claim = item.claim
     claimed_ms = claim.at_ms if claim is not None else None
@@ -292,7 +292,7 @@ def work_view(item: Item, observed: Observed) -> WorkView:
         max_attempts=item.max_attempts,
         node=claim.node if claim is not None else None,
         claim=claim.index if claim is not None else None,
-        summary=work_summary(item),
+        summary=summarize_work(item),
         error=None if item.error is None else str(item.error),
         target=item.target,
         age_s=observed.age_s(item.ended_at_ms or claimed_ms or item.queued_at_ms),
@@ -300,7 +300,7 @@ def work_view(item: Item, observed: Observed) -> WorkView:
     )
 
 
-def work_summary(item: Item) -> str:
+def summarize_work(item: Item) -> str:
     """Say in a few words what is to be done."""
     match item.payload:
         case SelfplayWork(games=games) if item.state == "pending":
@@ -317,20 +317,20 @@ def work_summary(item: Item) -> str:
             return f"{candidate[:8]} against {opponent[:16]} from {most}{openings} openings"
 
 
-def _node(state: ClusterState, row: Member, observed: Observed) -> NodeView:
+def _node(state: ClusterState, row: Member, observed: Observation) -> NodeView:
     """A machine among the members, with how it is as far as it has said."""
     # The last measurements of a node that is down no longer describe it.
-    soft = SoftState() if observed.is_down(row.id) else observed.soft_of(row.id)
+    soft = SoftState() if observed.is_down(row.id) else observed.get_soft_state(row.id)
     computes = row.life is None or bool(row.life.abilities.kinds)
     is_watched = row.id in state.voters and has_direct_link(state, observed.me, row.id)
     return NodeView(
         id=row.id,
         name=row.name,
         votes=row.id in state.voters,
-        items=sum(1 for _ in state.work.of(row.id)),
+        items=sum(1 for _ in state.work.claimed_by(row.id)),
         mode=_mode(state, row, observed),
         restart_generation=row.restart_generation,
-        alive=observed.lives(row.id),
+        alive=observed.is_alive(row.id),
         age_s=observed.age_s(row.joined_at_ms),
         version=None if row.life is None else row.life.version,
         slots=soft.slots if computes else 0,
@@ -342,18 +342,18 @@ def _node(state: ClusterState, row: Member, observed: Observed) -> NodeView:
         loop_lag_ms=soft.loop_lag_ms,
         gpus_busy_percent=tuple(card.busy_percent for card in soft.gpus),
         sick_loops=soft.sick_loops,
-        cards=observed.cards if row.id == observed.me else _cards(row, soft),
+        cards=observed.gpus if row.id == observed.me else _cards(row, soft),
         kinds=None if row.life is None else row.life.abilities.kinds,
         restarting=row.id in observed.restarting,
         silent=is_watched and (row.id in observed.silent or row.id not in observed.linked),
     )
 
 
-def _cards(row: Member, soft: SoftState) -> tuple[CardView, ...]:
+def _cards(row: Member, soft: SoftState) -> tuple[GpuView, ...]:
     """The graphics cards of another machine, all by the name of which it has said one."""
     name = None if row.life is None else row.life.abilities.gpu
     return tuple(
-        CardView(
+        GpuView(
             name=name or "NVIDIA card",
             busy_percent=card.busy_percent,
             memory_used_bytes=card.memory_used_bytes,
@@ -363,13 +363,13 @@ def _cards(row: Member, soft: SoftState) -> tuple[CardView, ...]:
     )
 
 
-def _mode(state: ClusterState, row: Member, observed: Observed) -> NodeMode:
+def _mode(state: ClusterState, row: Member, observed: Observation) -> NodeMode:
     """What is wanted of a node; it counts as drained when no needed file is left on it alone."""
     mode, can_go = state.node_mode(row.id), observed.drained
     return "draining" if mode == "drained" and can_go is not None and row.id not in can_go else mode
 
 
-def _members(state: ClusterState, observed: Observed) -> tuple[MemberView, ...]:
+def _members(state: ClusterState, observed: Observation) -> tuple[MemberView, ...]:
     signers = state.members.signers()
     return tuple(
         _member(state, row, observed, only_signer=signers == [row.id])
@@ -378,18 +378,18 @@ def _members(state: ClusterState, observed: Observed) -> tuple[MemberView, ...]:
 
 
 def _member(
-    state: ClusterState, row: Member, observed: Observed, *, only_signer: bool
+    state: ClusterState, row: Member, observed: Observation, *, only_signer: bool
 ) -> MemberView:
     life = row.life
     return MemberView(
         id=row.id,
         name=row.name,
         role=row.role,
-        machine=row.role in MACHINES,
+        machine=row.role in NODE_ROLES,
         votes=row.id in state.voters,
         revoked=row.revoked is not None,
-        alive=observed.lives(row.id),
-        mode=_mode(state, row, observed) if row.machine else row.mode,
+        alive=observed.is_alive(row.id),
+        mode=_mode(state, row, observed) if row.is_node else row.mode,
         version=None if row.life is None else row.life.version,
         addresses=tuple(map(str, row.reach.addresses)),
         warnings=_warnings(row, observed, only_signer=only_signer),
@@ -406,9 +406,9 @@ def _known(value: T | UnsetType) -> T | None:
     return None if value is UNSET else value
 
 
-def _warnings(row: Member, observed: Observed, *, only_signer: bool) -> tuple[str, ...]:
+def _warnings(row: Member, observed: Observation, *, only_signer: bool) -> tuple[str, ...]:
     """What the cluster would lose with a member, each a sentence."""
-    if not row.machine:
+    if not row.is_node:
         return ()
     found: list[str] = []
     if only_signer:
@@ -417,7 +417,7 @@ def _warnings(row: Member, observed: Observed, *, only_signer: bool) -> tuple[st
             "certificates end within 30 days, unless you run `ringrift operator authority` on "
             "another voter."
         )
-    if files := observed.alone.get(row.id, 0):
+    if files := observed.sole_replicas.get(row.id, 0):
         many = "A file that training needs is" if files == 1 else f"{files} needed files are"
         found.append(f"{many} on this machine only.")
     return tuple(found)
@@ -427,10 +427,10 @@ def _config(
     state: ClusterState,
     row: ConfigRow,
     ratings: dict[str, RatingView],
-    observed: Observed,
+    observed: Observation,
     stages: Mapping[str, tuple[StageAgeView, ...]],
 ) -> ConfigView:
-    totals = state.shards.of(row.name)
+    totals = state.shards.totals_for(row.name)
     before = state.models.champion_before(row)
     return ConfigView(
         name=row.name,
@@ -438,7 +438,7 @@ def _config(
         games=totals.games,
         shards=totals.shards,
         full_rows=totals.full_rows,
-        games_per_s=observed.past.games_per_s(row.name),
+        games_per_s=observed.history.games_per_s(row.name),
         generation=row.generation,
         generator=row.generator,
         champion=row.champion,
@@ -447,6 +447,6 @@ def _config(
         champion_before=None if before is None else before.sha256,
         share=observed.shares.views.get(row.name),
         stages=stages[row.name],
-        new_rows=new_rows(state, row.name),
-        rows_due=observed.shares.due.get(row.name),
+        new_rows=count_new_samples(state, row.name),
+        rows_due=observed.shares.required_samples.get(row.name),
     )

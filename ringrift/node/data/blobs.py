@@ -30,7 +30,7 @@ class BlobError(Exception):
     """A file that is not what it was said to be, or not there: one sentence."""
 
 
-class BlobDamagedError(BlobError):
+class BlobCorruptError(BlobError):
     """A file whose bytes are not those it was stored with."""
 
 
@@ -52,11 +52,11 @@ class BlobStore:
     Not so if the node `runs`, and another program brings it a file.
     """
 
-    def __init__(self, root: Path, *, runs: bool = False) -> None:
+    def __init__(self, root: Path, *, shared: bool = False) -> None:
         self._root = root
         self._arrivals = count()
         self._sources: dict[str, Path] = {}
-        if not runs:
+        if not shared:
             with suppress(FileNotFoundError):
                 shutil.rmtree(root / INCOMING)
 
@@ -74,14 +74,14 @@ class BlobStore:
         """Whether the blob is here; its bytes are not looked at (`verify` does)."""
         return self.path(sha256).is_file()
 
-    def size_of(self, sha256: str) -> int | None:
+    def size(self, sha256: str) -> int | None:
         """How many bytes the blob has, None when it is not here."""
         try:
             return self.path(sha256).stat().st_size
         except FileNotFoundError:
             return None
 
-    def names(self) -> set[str]:
+    def hashes(self) -> set[str]:
         """The hashes of all blobs here."""
         return {entry.name for entry in self._entries()}
 
@@ -103,7 +103,7 @@ class BlobStore:
             with os.scandir(folder) as entries:
                 yield from (entry for entry in entries if is_sha256(entry.name))
 
-    def take(self, source: Path, sha256: str, size: int) -> Path:
+    def add(self, source: Path, sha256: str, size: int) -> Path:
         """Verify `source`, store it durably and return its path in the store.
 
         The blob is a hard link where possible and a copy otherwise. It replaces a corrupt blob.
@@ -115,7 +115,7 @@ class BlobStore:
         create_directory(target.parent)
         fsync_path(source)
         self._sources[sha256] = source
-        if self.lacking([sha256]):
+        if self.scrub([sha256]):
             try:
                 target.hardlink_to(source)
             except OSError:
@@ -125,7 +125,7 @@ class BlobStore:
         fsync_path(self._root)
         return target
 
-    def arriving(self, sha256: str) -> Path:
+    def new_incoming_path(self, sha256: str) -> Path:
         """Where to write a blob that comes in from elsewhere; makes the directory.
 
         A new name at each call: the same blob may be fetched and sent here at once.
@@ -139,7 +139,7 @@ class BlobStore:
 
         Raises `BlobError` when it does not have that hash (any more), and OSError.
         """
-        incoming = Incoming(self, sha256, source.stat().st_size)
+        incoming = BlobWriter(self, sha256, source.stat().st_size)
         try:
             for block in read_blocks(source):
                 incoming.write(block)
@@ -147,7 +147,7 @@ class BlobStore:
         finally:
             incoming.discard()
 
-    def adopt(self, source: Path, sha256: str) -> Path:
+    def commit(self, source: Path, sha256: str) -> Path:
         """Have what arrived in the store, durably; the caller computed its hash as it came in."""
         target = self.path(sha256)
         create_directory(target.parent)
@@ -163,25 +163,25 @@ class BlobStore:
         fsync_path(self._root)
         return target
 
-    def remove(self, unread: Iterable[str]) -> int:
+    def remove(self, hashes: Iterable[str]) -> int:
         """Delete those of these blobs that are here; returns how many that were."""
-        here = [sha256 for sha256 in unread if self.has(sha256)]
+        here = [sha256 for sha256 in hashes if self.has(sha256)]
         for sha256 in here:
             self.path(sha256).unlink(missing_ok=True)
         return len(here)
 
-    def lacking(self, wanted: Iterable[str]) -> list[str]:
+    def scrub(self, hashes: Iterable[str]) -> list[str]:
         """Which of these are not here; all are read, and a damaged one goes, to come anew.
 
         Raises `BlobError` for one that cannot be read.
         """
         lacking: list[str] = []
-        for sha256 in wanted:
+        for sha256 in hashes:
             try:
                 if self.has(sha256):
                     self.verify(sha256)
                     continue
-            except BlobDamagedError:
+            except BlobCorruptError:
                 self.remove([sha256])
             lacking.append(sha256)
         return lacking
@@ -217,27 +217,27 @@ def _check(path: Path, sha256: str, size: int | None) -> None:
     if size is not None and status.st_size != size:
         raise BlobError(f"{path.name} has {status.st_size} bytes and not {size} as said")
     if digest.hexdigest() != sha256:
-        raise BlobDamagedError(f"{path.name} does not have the sha256 {sha256}: its bytes changed")
+        raise BlobCorruptError(f"{path.name} does not have the sha256 {sha256}: its bytes changed")
 
 
-class WrongBytesError(BlobError):
+class ContentMismatchError(BlobError):
     """What another node sends is not the blob that was asked for; one sentence."""
 
 
-class Incoming:
+class BlobWriter:
     """The file of a blob of `most` bytes or fewer; `received` of them are here."""
 
-    def __init__(self, store: BlobStore, sha256: str, most: int) -> None:
+    def __init__(self, store: BlobStore, sha256: str, max_bytes: int) -> None:
         self.received = 0
-        self._store, self._sha256, self._most = store, sha256, most
+        self._store, self._sha256, self._most = store, sha256, max_bytes
         self._digest = hashlib.sha256()
-        self._path = store.arriving(sha256)
+        self._path = store.new_incoming_path(sha256)
         self._file = self._path.open("wb")
 
     def write(self, block: bytes) -> None:
-        """Take the next bytes. Raises `WrongBytesError` when they are too many."""
+        """Take the next bytes. Raises `ContentMismatchError` when they are too many."""
         if self.received + len(block) > self._most:
-            raise WrongBytesError(f"it sends more than the {self._most} bytes there may be")
+            raise ContentMismatchError(f"it sends more than the {self._most} bytes there may be")
         self._file.write(block)
         self._digest.update(block)
         self.received += len(block)
@@ -249,11 +249,11 @@ class Incoming:
         self.received = 0
 
     def finish(self) -> Path:
-        """Take the blob into the store. Raises `WrongBytesError` when it has another hash."""
+        """Take the blob into the store. Raises `ContentMismatchError` when it has another hash."""
         if self._digest.hexdigest() != self._sha256:
-            raise WrongBytesError(f"it sent {self.received} bytes that have another sha256")
+            raise ContentMismatchError(f"it sent {self.received} bytes that have another sha256")
         self._file.close()
-        return self._store.adopt(self._path, self._sha256)
+        return self._store.commit(self._path, self._sha256)
 
     def discard(self) -> None:
         """Remove what is left of it: nothing, when it was finished."""

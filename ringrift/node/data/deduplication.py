@@ -14,7 +14,7 @@ from itertools import chain, count
 from msgspec.structs import replace
 
 from ringrift.node.state.shards import ShardFacts
-from ringrift.train.data.run_ids import derive_run_id, family_of
+from ringrift.train.data.run_ids import derive_run_id, run_family
 from ringrift.train.data.shards import GameRecord, ShardHeader
 
 ShardContents = tuple[ShardHeader, Sequence[GameRecord]]
@@ -55,7 +55,7 @@ class Deduplicator:
 
     def add(self, facts: ShardFacts) -> None:
         """Record that a shard has been registered."""
-        self._families[family_of(facts.run_id)].append(facts)
+        self._families[run_family(facts.run_id)].append(facts)
 
     def select(self, header: ShardHeader, games: Sequence[GameRecord]) -> ShardContents | None:
         """Return the shard to register, or None if the cluster already has all of its games.
@@ -65,7 +65,7 @@ class Deduplicator:
         Raises:
             UnverifiableError: A shard that may hold the same games is retired or on another node.
         """
-        relatives = self._families[family_of(header.run_id)]
+        relatives = self._families[run_family(header.run_id)]
         known: set[bytes] = set()
         for facts in relatives:
             if (summary := self._summarize(facts)) is not None:

@@ -12,12 +12,12 @@ import trio
 from ringrift.node.data.placement import is_ephemeral
 from ringrift.node.data.push import Pusher
 from ringrift.node.data.stranded import Stranded
-from ringrift.node.data.transfer import origin_of
+from ringrift.node.data.transfer import locate_blob
 from ringrift.node.raft.replica import ReplicaError
-from ringrift.node.runtime.clock import Blocking, Clock
+from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.state.commands import Command, ReportFiles
 from ringrift.node.state.files import NeededFile
-from ringrift.node.state.formats import KNOWN_COPIES
+from ringrift.node.state.formats import REPLICA_TRACKING
 from ringrift.node.state.state import ClusterState
 
 MAX_CONCURRENT_UPLOADS = 3
@@ -35,7 +35,7 @@ log: structlog.stdlib.BoundLogger = structlog.get_logger("blobs")
 
 def durable_peers(state: ClusterState, me: str) -> set[str]:
     """Return the other nodes that keep their disks and can serve files."""
-    others = [row for row in state.members.machines() if row.id != me and row.reach.inbound]
+    others = [row for row in state.members.nodes() if row.id != me and row.reach.inbound]
     return {row.id for row in others if not is_ephemeral(row)} or {row.id for row in others}
 
 
@@ -63,7 +63,7 @@ class Evacuation:
     unregistered: Callable[[], tuple[Path, ...]]
     report: Callable[[Stranded], None]
     clock: Clock
-    blocking: Blocking
+    blocking: BlockingRunner
     _uploaded: set[str] = field(default_factory=set[str])
 
     async def run(self, stop_jobs: Callable[[], Awaitable[None]], grace_s: float) -> Stranded:
@@ -75,7 +75,7 @@ class Evacuation:
             nursery.start_soon(self._report_early, deadline)
             await stop_jobs()
             jobs_stopped.set()
-            with self.clock.at_most(max(deadline - self.clock.now(), MIN_UPLOAD_TIME_S)):
+            with self.clock.move_on_after(max(deadline - self.clock.now(), MIN_UPLOAD_TIME_S)):
                 await finished.wait()
             nursery.cancel_scope.cancel()
         return await self._report()
@@ -112,7 +112,7 @@ class Evacuation:
         while await self._should_retry():
             await self.clock.sleep(RETRY_INTERVAL_S)
             await self._upload_round()
-        with self.clock.at_most(RECORD_TIMEOUT_S):
+        with self.clock.move_on_after(RECORD_TIMEOUT_S):
             await self._wait_until_recorded()
         finished.set()
 
@@ -147,7 +147,7 @@ class Evacuation:
 
     async def _files_missing_from(self, nodes: AbstractSet[str]) -> list[NeededFile]:
         """List needed local files that none of `nodes` holds and that were not uploaded."""
-        local = await self.blocking(self.pusher.store.names)
+        local = await self.blocking(self.pusher.store.hashes)
         files: list[NeededFile] = []
         for number, file in enumerate(self.state().needed_files(), start=1):
             pending = file.sha256 in local and file.sha256 not in self._uploaded
@@ -159,15 +159,15 @@ class Evacuation:
 
     def _unrecorded(self) -> tuple[str, ...]:
         state = self.state()
-        others = {row.id for row in state.members.machines()} - {self.me}
+        others = {row.id for row in state.members.nodes()} - {self.me}
         return tuple(
             sha256
             for sha256 in sorted(self._uploaded)
-            if others.isdisjoint(origin_of(state, sha256).holders)
+            if others.isdisjoint(locate_blob(state, sha256).holders)
         )
 
     async def _wait_until_recorded(self) -> None:
-        if not self._unrecorded() or not self.state().is_known(KNOWN_COPIES):
+        if not self._unrecorded() or not self.state().all_nodes_support(REPLICA_TRACKING):
             return
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._wake_receivers)

@@ -16,23 +16,34 @@ import httpx
 import structlog
 import trio
 
-from ringrift.node.data.blobs import BlobError, BlobStore, Incoming, is_sha256
-from ringrift.node.data.transfer import Fault, Receiving, SourceError, Sources, origin_of
+from ringrift.node.data.blobs import BlobError, BlobStore, BlobWriter, is_sha256
+from ringrift.node.data.transfer import (
+    BlobDownload,
+    Fault,
+    SourceError,
+    SourceSelector,
+    locate_blob,
+)
 from ringrift.node.net.certificates import Subject
-from ringrift.node.runtime.clock import Blocking, Clock
-from ringrift.node.runtime.loops import Pulse
+from ringrift.node.runtime.clock import BlockingRunner, Clock
+from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.proxy import Proxy
 from ringrift.wire.tunnel import AsyncTransport
-from ringrift.wire.views import Figure
+from ringrift.wire.views import MetricValue
 
-MOST_AT_ONCE = 4
-MOST_BYTES = 1 << 30
+MAX_CONCURRENT_FETCHES = 4
+MAX_BLOB_BYTES = 1 << 30
 """Longest blob that is taken when nobody knows how long it is."""
-CONNECT_S, SILENCE_S, CLOSE_S, PULSE_S = 5.0, 20.0, 1.0, 1.0
-AGAIN_S: dict[Fault, float] = {"busy": 120.0, "unreachable": 10.0, "lacks": 0.0, "wrong": 0.0}
+CONNECT_TIMEOUT_S, READ_TIMEOUT_S, CLOSE_TIMEOUT_S, REPORT_INTERVAL_S = 5.0, 20.0, 1.0, 1.0
+RETRY_WINDOW_S: dict[Fault, float] = {
+    "busy": 120.0,
+    "unreachable": 10.0,
+    "lacks": 0.0,
+    "wrong": 0.0,
+}
 """For how long a blob is asked again of a node that did not send it, by what was wrong."""
-AGAIN_PAUSE_S = 1.0
+RETRY_INTERVAL_S = 1.0
 
 log: structlog.stdlib.BoundLogger = structlog.get_logger("blobs")
 
@@ -55,34 +66,34 @@ class Fetcher:
     def __init__(
         self,
         store: BlobStore,
-        sources: Sources,
+        sources: SourceSelector,
         state: Callable[[], ClusterState],
         context: Callable[[], ssl.SSLContext],
-        knows: Callable[[Subject], bool],
+        is_member: Callable[[Subject], bool],
         clock: Clock,
-        blocking: Blocking,
+        blocking: BlockingRunner,
         rng: random.Random,
         proxy: Proxy | None = None,
     ) -> None:
         self._store, self._sources, self._state = store, sources, state
-        self._context, self._knows, self._proxy = context, knows, proxy
+        self._context, self._knows, self._proxy = context, is_member, proxy
         self._clock, self._blocking, self._rng = clock, blocking, rng
-        self._room = trio.CapacityLimiter(MOST_AT_ONCE)
+        self._room = trio.CapacityLimiter(MAX_CONCURRENT_FETCHES)
         self._transfers: dict[str, Transfer] = {}
         self._client: httpx.AsyncClient | None = None
         self._users = 0
         self._counts: Counter[str] = Counter(fetched=0, bytes=0, resumed=0, failed=0)
         self._last_error = ""
 
-    def figures(self) -> dict[str, Figure]:
+    def metrics(self) -> dict[str, MetricValue]:
         """Blobs and bytes that came, connections that broke and were resumed, blobs that failed."""
         return {"under_way": len(self._transfers), **self._counts}
 
-    async def run(self, pulse: Pulse) -> None:
+    async def run(self, pulse: LoopReporter) -> None:
         """Say how it goes, until cancelled; a loop."""
         while True:
-            pulse.ran(self.figures(), self._last_error or "fetching what is asked for")
-            await self._clock.sleep(PULSE_S)
+            pulse.report(self.metrics(), self._last_error or "fetching what is asked for")
+            await self._clock.sleep(REPORT_INTERVAL_S)
 
     async def fetch(self, sha256: str) -> Path:
         """Have a blob here; returns its path.
@@ -110,7 +121,7 @@ class Fetcher:
             raise BlobError(f"{sha256[:80]!r} is no sha256 of 64 hex digits")
         if await self._blocking(lambda: self._store.has(sha256)):
             return self._store.path(sha256)
-        size = origin_of(self._state(), sha256).bytes
+        size = locate_blob(self._state(), sha256).bytes
         async with self._connected() as client, self._room:
             try:
                 return await self._receive(client, sha256, size)
@@ -118,9 +129,9 @@ class Fetcher:
                 raise BlobError(f"the file {sha256} cannot be kept: {error.strerror}") from error
 
     async def _receive(self, client: httpx.AsyncClient, sha256: str, size: int | None) -> Path:
-        most = MOST_BYTES if size is None else size
-        incoming = await self._blocking(lambda: Incoming(self._store, sha256, most))
-        receiving = Receiving(client, self._knows, self._blocking, incoming, sha256, size)
+        most = MAX_BLOB_BYTES if size is None else size
+        incoming = await self._blocking(lambda: BlobWriter(self._store, sha256, most))
+        receiving = BlobDownload(client, self._knows, self._blocking, incoming, sha256, size)
         try:
             path = await self._ask_around(receiving)
         finally:
@@ -132,7 +143,7 @@ class Fetcher:
         self._last_error = ""
         return path
 
-    async def _ask_around(self, receiving: Receiving) -> Path:
+    async def _ask_around(self, receiving: BlobDownload) -> Path:
         """Ask one node after the other, and those that may only need a while again."""
         sha256, begun = receiving.sha256, self._clock.now()
         until: dict[str, float] = {}
@@ -143,14 +154,14 @@ class Fetcher:
                 if until.get(source.id, now) < now:
                     continue
                 try:
-                    return await receiving.from_node(source, self._sources.addresses(source))
+                    return await receiving.fetch_from(source, self._sources.addresses(source))
                 except SourceError as error:
                     reason = f"{source.id}: {error}"
-                    until[source.id] = begun + AGAIN_S[error.fault]
+                    until[source.id] = begun + RETRY_WINDOW_S[error.fault]
                     self._note(source.id, sha256, error)
             if max(until.values(), default=now) <= self._clock.now():
                 break
-            await self._clock.sleep(AGAIN_PAUSE_S * self._rng.uniform(0.5, 1.5))
+            await self._clock.sleep(RETRY_INTERVAL_S * self._rng.uniform(0.5, 1.5))
         if not until:
             raise BlobError(f"the file {sha256} is not here, and no node can be asked for it")
         many = "1 node" if len(until) == 1 else f"{len(until)} nodes"
@@ -161,15 +172,15 @@ class Fetcher:
         say = log.debug if error.fault in ("lacks", "busy") else log.info
         say("a node sent no blob", node=node, sha256=sha256, reason=str(error))
         if error.fault == "lacks":
-            self._sources.lacked(node, sha256, self._clock.now())
+            self._sources.record_miss(node, sha256, self._clock.now())
         elif error.fault != "busy":
-            self._sources.failed(node, self._clock.now())
+            self._sources.record_failure(node, self._clock.now())
 
     @asynccontextmanager
     async def _connected(self) -> AsyncGenerator[httpx.AsyncClient, None]:
         """One client for all that is fetched at a time: renewed certificates come with the next."""
         if self._client is None:
-            timeout = httpx.Timeout(SILENCE_S, connect=CONNECT_S, pool=None)
+            timeout = httpx.Timeout(READ_TIMEOUT_S, connect=CONNECT_TIMEOUT_S, pool=None)
             self._client = httpx.AsyncClient(
                 transport=AsyncTransport(self._context(), self._proxy),
                 trust_env=False,
@@ -183,5 +194,5 @@ class Fetcher:
             self._users -= 1
             if self._users == 0:
                 self._client = None
-                with trio.CancelScope(shield=True), self._clock.at_most(CLOSE_S):
+                with trio.CancelScope(shield=True), self._clock.move_on_after(CLOSE_TIMEOUT_S):
                     await client.aclose()

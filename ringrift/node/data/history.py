@@ -19,8 +19,8 @@ import structlog
 import trio
 
 from ringrift.node.raft.replica import FeedBehindError, Replica
-from ringrift.node.runtime.clock import Blocking, Clock
-from ringrift.node.runtime.loops import Pulse
+from ringrift.node.runtime.clock import BlockingRunner, Clock
+from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.runtime.reporting import EventBus
 from ringrift.node.state.results import Applied
 from ringrift.node.state.shards import Shard
@@ -34,12 +34,12 @@ from ringrift.wire.events import (
     WorkQueued,
     WorkReturned,
 )
-from ringrift.wire.views import EventView, Figure
+from ringrift.wire.views import EventView, MetricValue
 
 MAX_EVENTS = 100_000
 """Events kept however old; of older ones those that do not come with every item of work stay for
-`KEPT_MS`, in all up to ten times as many."""
-KEPT_MS = 30 * 86_400_000
+`RETENTION_MS`, in all up to ten times as many."""
+RETENTION_MS = 30 * 86_400_000
 TRIM_EVERY = 1_000
 
 SCHEMA = """
@@ -78,17 +78,17 @@ _PASSING = ", ".join(
 """What comes with every item of work: by far most events, and nobody asks for them next month."""
 PROMOTED = str(ModelPromoted.__struct_config__.tag)
 RATE_WINDOW_MS = 300_000
-RATE_SPAN_MS = 30_000
+MIN_RATE_SPAN_MS = 30_000
 """Shortest measurement of a rate: children that began together hand in together, and the first few
 seconds would promise several times of what comes."""
 
 log: structlog.stdlib.BoundLogger = structlog.get_logger("history")
-_fields_decoder: msgspec.json.Decoder[dict[str, Figure]] = json_decoder(dict[str, Figure])
+_fields_decoder: msgspec.json.Decoder[dict[str, MetricValue]] = json_decoder(dict[str, MetricValue])
 T = TypeVar("T")
 
-MOST_DAMAGED = 3
+MAX_CORRUPT_FILES = 3
 """So many files that were damaged are kept."""
-DAMAGE = (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB)
+CORRUPTION_CODES = (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB)
 """What SQLite says of a damaged file; it says other things of one that another program has locked,
 that this user may not write, or for which there is no room."""
 
@@ -97,7 +97,7 @@ def _is_damage(error: sqlite3.Error) -> bool:
     code: int | None = getattr(error, "sqlite_errorcode", None)
     if code is None:  # a text that is none any more: Python says so, not SQLite
         return isinstance(error, sqlite3.OperationalError)
-    return code & 0xFF in DAMAGE
+    return code & 0xFF in CORRUPTION_CODES
 
 
 def open_history(path: Path) -> "History":
@@ -122,7 +122,7 @@ def _set_aside(path: Path, error: sqlite3.Error) -> None:
     endings = (old.name.rpartition("-")[2] for old in path.parent.glob(f"{path.stem}.damaged-*"))
     kept = sorted(int(ending) for ending in endings if ending.isdigit())
     aside = path.with_suffix(f".damaged-{kept[-1] + 1 if kept else 1}")
-    for number in kept[: -MOST_DAMAGED + 1]:
+    for number in kept[: -MAX_CORRUPT_FILES + 1]:
         for ending in ("-wal", "-shm", ""):
             Path(f"{path.with_suffix(f'.damaged-{number}')}{ending}").unlink(missing_ok=True)
     # What SQLite keeps beside a file would be taken for a part of the next one.
@@ -158,7 +158,7 @@ class History:
     def close(self) -> None:
         self._db.close()
 
-    def mending(self, work: Callable[[], T]) -> T:
+    def run_with_recovery(self, work: Callable[[], T]) -> T:
         """Do something with this history, in another file if this one turns out to be damaged.
 
         Damage in the middle of a file shows only when something is looked for there.
@@ -190,7 +190,7 @@ class History:
         (index,) = self._db.execute("SELECT applied FROM progress").fetchone()
         return int(index)
 
-    def fill(self) -> int:
+    def begin_replay(self) -> int:
         """Have it filled by whoever calls, from the entry after the one that is returned."""
         self.is_behind = False
         return self.applied_index
@@ -219,7 +219,7 @@ class History:
             self._trim([view])
         return view
 
-    def refill(self, shards: Iterable[Shard], applied_index: int) -> None:
+    def backfill(self, shards: Iterable[Shard], applied_index: int) -> None:
         """Take the games from the state, when the log no longer reaches back to what is missing."""
         with self._db:
             for shard in shards:
@@ -227,12 +227,12 @@ class History:
                 self._insert_games(facts.sha256, shard.at_ms, facts.config, facts.games)
             self._advance(applied_index)
 
-    def recent(self, limit: int, after: int | None, wanted: str = "") -> tuple[EventView, ...]:
+    def recent(self, limit: int, after: int | None, search: str = "") -> tuple[EventView, ...]:
         """Return at most `limit` events, oldest first: the first after `after`, or the newest.
 
         Only those in which every word of `wanted` occurs.
         """
-        words = wanted.lower().split()
+        words = search.lower().split()
         matching = "".join(f" AND instr(lowered({_TOLD}), ?)" for _ in words)
         order = "DESC" if after is None else "ASC"
         query = f"SELECT * FROM events WHERE seq > ?{matching} ORDER BY seq {order} LIMIT ?"
@@ -244,7 +244,7 @@ class History:
         query = "SELECT config, at_ms, games FROM games WHERE at_ms >= ? ORDER BY at_ms"
         return self._db.execute(query, (at_ms,)).fetchall()
 
-    def day(
+    def read_series(
         self, first: int, end: int, step_ms: int
     ) -> tuple[list[tuple[str, int, int]], list[tuple[str, int, float]]]:
         """Return (config, step, games) and (name, step, mean) of the steps `first` to `end`."""
@@ -256,7 +256,7 @@ class History:
         asked = {"ms": step_ms, "first": first, "end": end}
         return self._db.execute(games, asked).fetchall(), self._db.execute(means, asked).fetchall()
 
-    def keep_means(self, step: int, means: Mapping[str, float], first: int, step_ms: int) -> None:
+    def store_means(self, step: int, means: Mapping[str, float], first: int, step_ms: int) -> None:
         """Keep the means of a step, and neither these nor games from before the `first` one."""
         rows = [(step, name, mean) for name, mean in means.items()]
         with self._db:
@@ -283,7 +283,7 @@ class History:
     def _insert(
         self, event: AnyEvent, at_ms: int, index: int | None, ordinal: int | None
     ) -> EventView | None:
-        fields: dict[str, Figure] = msgspec.structs.asdict(event)
+        fields: dict[str, MetricValue] = msgspec.structs.asdict(event)
         config, node = fields.pop("config", None), fields.pop("node", None)
         row = (at_ms, event_name(event), config, node, index, ordinal, event.summary())
         cursor = self._db.execute(
@@ -307,7 +307,7 @@ class History:
 
     def _trim(self, new: list[EventView]) -> None:
         if any(view.seq % TRIM_EVERY == 0 for view in new):
-            last, oldest_ms = new[-1].seq, int(new[-1].at * 1000) - KEPT_MS
+            last, oldest_ms = new[-1].seq, int(new[-1].at * 1000) - RETENTION_MS
             self._db.execute(
                 f"DELETE FROM events WHERE seq <= ? AND (at_ms < ? OR name IN ({_PASSING}))",
                 (last - MAX_EVENTS, oldest_ms),
@@ -348,7 +348,7 @@ class Recorder:
     replica: Replica
     local: EventBus[AnyEvent]
     recorded: EventBus[EventView]
-    one_by_one: Blocking
+    database_thread: BlockingRunner
     clock: Clock
     promoted: Mapping[str, tuple[int, ...]] = field(default_factory=dict[str, tuple[int, ...]])
     _order: trio.Lock = field(default_factory=trio.Lock)
@@ -375,7 +375,7 @@ class Recorder:
             return None
         elapsed_ms = now_ms - shards[0][0]
         games = sum(games for _, games in shards) - shards[0][1]
-        return 1000 * games / elapsed_ms if elapsed_ms >= RATE_SPAN_MS else None
+        return 1000 * games / elapsed_ms if elapsed_ms >= MIN_RATE_SPAN_MS else None
 
     def last_at_ms(self, event: str, config: str | None = None) -> int | None:
         """When an event of this name was last recorded, of one config or of any; None if it never
@@ -383,35 +383,35 @@ class Recorder:
         return self._last_at_ms.get((event, config))
 
     async def recent(
-        self, limit: int, after: int | None, wanted: str = ""
+        self, limit: int, after: int | None, search: str = ""
     ) -> tuple[EventView, ...]:
-        return await self.ask(lambda: self.history.recent(limit, after, wanted))
+        return await self.execute(lambda: self.history.recent(limit, after, search))
 
-    async def ask(self, question: Callable[[], T]) -> T:
+    async def execute(self, question: Callable[[], T]) -> T:
         """Ask the history something in its thread; a damaged file is begun anew, and filled."""
-        answer = await self.one_by_one(lambda: self.history.mending(question))
+        answer = await self.database_thread(lambda: self.history.run_with_recovery(question))
         if self.history.is_behind:
             self._filling.cancel()  # and begun again, from the first entry that there is
         return answer
 
-    async def run_feed(self, pulse: Pulse) -> None:
+    async def run_feed(self, pulse: LoopReporter) -> None:
         """Record what the log says, from where the file ends, until cancelled."""
         while True:
             with trio.CancelScope() as self._filling:
                 await self._fill(pulse)
 
-    async def _fill(self, pulse: Pulse) -> None:
+    async def _fill(self, pulse: LoopReporter) -> None:
         """Record what the log says, from where the file ends, until that is damaged."""
         # First, so that damage which the next questions find begins this again, and only once.
-        index = await self.ask(self.history.fill)
+        index = await self.execute(self.history.begin_replay)
         since_ms = self.clock.wall_ms() - RATE_WINDOW_MS
-        recorded = await self.ask(lambda: self.history.games_since(since_ms))
+        recorded = await self.execute(lambda: self.history.games_since(since_ms))
         self._games.clear()  # after a restart all of them are among those recorded
         for config, at_ms, games in recorded:
             self._count_games(config, at_ms, games)
-        self._last_at_ms |= await self.ask(self.history.last_at_ms)
+        self._last_at_ms |= await self.execute(self.history.last_at_ms)
         self.promoted = {}
-        for model, at_ms in await self.ask(self.history.promotions):
+        for model, at_ms in await self.execute(self.history.promotions):
             self._count_promotion(model, at_ms)
         pulse.ready("following the log")
         try:
@@ -419,13 +419,13 @@ class Recorder:
         except FeedBehindError as behind:
             shards = list(self.replica.state.shards.rows.values())
             oldest = behind.oldest
-            await self.ask(lambda: self.history.refill(shards, oldest))
+            await self.execute(lambda: self.history.backfill(shards, oldest))
             await self._follow(self.replica.feed(oldest), pulse)
 
-    async def _follow(self, feed: AsyncIterator[Applied], pulse: Pulse) -> None:
+    async def _follow(self, feed: AsyncIterator[Applied], pulse: LoopReporter) -> None:
         async for applied in feed:
             await self._record(applied)
-            pulse.ran(
+            pulse.report(
                 {
                     "index": applied.index,
                     "events": self.recorded.published,
@@ -438,7 +438,7 @@ class Recorder:
         if not applied.events:
             return  # recorded with the next entry that says something; a feed may repeat itself
         async with self._order:
-            events = await self.ask(lambda: self.history.record([applied]))
+            events = await self.execute(lambda: self.history.record([applied]))
             is_news = applied.index > self._published
             self._published = max(self._published, applied.index if events else 0)
             for event in events:
@@ -452,7 +452,7 @@ class Recorder:
             if isinstance(event, ShardRegistered):
                 self._count_games(event.config, applied.at_ms, event.games)
 
-    async def run_local(self, pulse: Pulse) -> None:
+    async def run_local(self, pulse: LoopReporter) -> None:
         """Record what this node observes itself, until cancelled."""
         with self.local.subscribe() as events:
             pulse.ready("waiting for events")
@@ -460,8 +460,8 @@ class Recorder:
                 at_ms = self.clock.wall_ms()
                 async with self._order:
                     record = partial(self.history.record_local, event, at_ms)
-                    self.recorded.publish(await self.ask(record))
-                pulse.ran({"events": self.local.published, "dropped": self.local.dropped})
+                    self.recorded.publish(await self.execute(record))
+                pulse.report({"events": self.local.published, "dropped": self.local.dropped})
 
     def _count_games(self, config: str, at_ms: int, games: int) -> None:
         self._games.setdefault(config, deque(maxlen=10_000)).append((at_ms, games))

@@ -17,15 +17,15 @@ import trio
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.data.placement import is_ephemeral
 from ringrift.node.membership.addresses import Address
-from ringrift.node.net.certificates import answering
-from ringrift.node.runtime.clock import Blocking, Clock
-from ringrift.node.runtime.loops import Pulse
+from ringrift.node.net.certificates import read_server_subject
+from ringrift.node.runtime.clock import BlockingRunner, Clock
+from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.state.members import Member
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.join import Place
 from ringrift.wire.proxy import Proxy
 from ringrift.wire.tunnel import AsyncTransport
-from ringrift.wire.views import Figure
+from ringrift.wire.views import MetricValue
 
 BLOCK_BYTES = 256 * 1024
 TIMEOUT = httpx.Timeout(40.0, connect=5.0)
@@ -50,9 +50,9 @@ def upload_targets(
     """List upload targets, best first. Ephemeral nodes are used only if there is no other kind."""
 
     def rank(row: Member) -> tuple[bool, bool, int]:
-        return not row.works, row.role != "voter", zlib.crc32(f"{me} {row.id}".encode())
+        return not row.is_schedulable, row.role != "voter", zlib.crc32(f"{me} {row.id}".encode())
 
-    rows = [row for row in state.members.machines() if row.id in available and row.reach.inbound]
+    rows = [row for row in state.members.nodes() if row.id in available and row.reach.inbound]
     rows = [row for row in rows if not is_ephemeral(row)] or rows
     numbered = [
         (number, (row.id, address))
@@ -71,7 +71,7 @@ class Pusher:
     targets: Callable[[], Sequence[Target]]
     context: Callable[[], ssl.SSLContext]
     clock: Clock
-    blocking: Blocking
+    blocking: BlockingRunner
     proxy: Proxy | None = None
     last_error: str = ""
     _all_failed: bool = False
@@ -80,11 +80,11 @@ class Pusher:
     _failed_at: dict[Target, float] = field(default_factory=dict[Target, float])
     _running: dict[str, trio.Event] = field(default_factory=dict[str, trio.Event])
 
-    def figures(self) -> dict[str, Figure]:
+    def metrics(self) -> dict[str, MetricValue]:
         """Count accepted files and failed attempts."""
         return {"pushed": self._pushed, "refused": self._refused}
 
-    async def run(self, pulse: Pulse) -> None:
+    async def run(self, pulse: LoopReporter) -> None:
         """Report status and expire old failures until cancelled."""
         while True:
             cutoff = self.clock.now() - FAILURE_TTL_S
@@ -92,7 +92,7 @@ class Pusher:
             if not self._failed_at:
                 self.last_error, self._all_failed = "", False
             reason = self.last_error or f"files uploaded to peers: {self._pushed}"
-            pulse.ran(self.figures(), reason, well=not self._all_failed)
+            pulse.report(self.metrics(), reason, healthy=not self._all_failed)
             await self.clock.sleep(REPORT_INTERVAL_S)
 
     async def push(self, sha256: str, required: Callable[[], bool] = lambda: True) -> None:
@@ -136,7 +136,7 @@ class Pusher:
         async with httpx.AsyncClient(transport=transport, timeout=TIMEOUT, trust_env=False) as http:
             # Send HEAD first, because a server that rejects an unread body resets the connection.
             response = await http.head(url)
-            subject = answering(response.extensions)
+            subject = read_server_subject(response.extensions)
             if subject is None or subject.node != node:
                 return "a different node responded"
             if response.status_code == HTTPStatus.NOT_FOUND:

@@ -3,11 +3,11 @@
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 
-from ringrift.node.data.transfer import origin_of
+from ringrift.node.data.transfer import locate_blob
 from ringrift.node.runtime.clock import Clock
-from ringrift.node.runtime.loops import Pulse, Wakeup
+from ringrift.node.runtime.loops import LoopReporter, Wakeup
 from ringrift.node.state.commands import Command, ReportFiles
-from ringrift.node.state.formats import KNOWN_COPIES
+from ringrift.node.state.formats import REPLICA_TRACKING
 from ringrift.node.state.state import ClusterState
 
 POLL_INTERVAL_S = 0.25
@@ -31,21 +31,23 @@ class UploadReceipts:
         """Queue a file that was verified and stored."""
         if len(self._deadlines) < MAX_PENDING:
             self._deadlines[sha256] = self.clock.now() + REGISTRATION_TIMEOUT_S
-            self._wakeup.ring()
+            self._wakeup.notify()
 
-    async def run(self, pulse: Pulse) -> None:
+    async def run(self, pulse: LoopReporter) -> None:
         """Report files until cancelled."""
         recorded = 0
         while True:
-            pulse.ran({"recorded": recorded}, f"uploads recorded as replicas: {recorded}")
+            pulse.report({"recorded": recorded}, f"uploads recorded as replicas: {recorded}")
             await self._wakeup.wait(POLL_INTERVAL_S if self._deadlines else REGISTRATION_TIMEOUT_S)
             state, now = self.state(), self.clock.now()
-            registered = {sha256 for sha256 in self._deadlines if origin_of(state, sha256).holders}
+            registered = {
+                sha256 for sha256 in self._deadlines if locate_blob(state, sha256).holders
+            }
             self._deadlines = {
                 sha256: deadline
                 for sha256, deadline in self._deadlines.items()
                 if deadline > now and sha256 not in registered
             }
-            if registered and state.is_known(KNOWN_COPIES):
+            if registered and state.all_nodes_support(REPLICA_TRACKING):
                 await self.propose(ReportFiles(node=self.me, has=tuple(sorted(registered))))
                 recorded += len(registered)

@@ -23,19 +23,19 @@ from starlette.responses import Response
 from starlette.routing import Route
 from starlette.types import ASGIApp, Receive, Scope, Send
 
-from ringrift.node.data.blobs import BlobStore, Incoming, WrongBytesError, is_sha256
-from ringrift.node.net.access import RequestError, error_response, json_response, whole
-from ringrift.node.runtime.clock import Blocking, Clock
+from ringrift.node.data.blobs import BlobStore, BlobWriter, ContentMismatchError, is_sha256
+from ringrift.node.net.access import RequestError, error_response, json_response, parse_unsigned
+from ringrift.node.runtime.clock import BlockingRunner, Clock
 
-MOST_TRANSFERS = 8
+MAX_DOWNLOADS = 8
 """Blobs that leave at once; whoever comes then is asked to come back."""
 RETRY_AFTER_S = 1
 BLOCK_BYTES = 256 * 1024
-STALLED_S = 30.0
+STALL_TIMEOUT_S = 30.0
 """A transfer of which not a block was taken for this long is ended: it keeps others waiting."""
-MOST_AT_ONCE = 4
-MOST_BYTES = 1 << 30
-BLOCK_S = 30.0
+MAX_UPLOADS = 4
+MAX_UPLOAD_BYTES = 1 << 30
+READ_TIMEOUT_S = 30.0
 """How long a block may take to come."""
 
 log: structlog.stdlib.BoundLogger = structlog.get_logger("blobs")
@@ -46,21 +46,21 @@ class Transfer:
     """One blob on its way out: where it is read, how much of it is to go, and how it is ended."""
 
     file: BinaryIO
-    left: int
-    hang_up: Callable[[], Awaitable[None]]
+    remaining: int
+    disconnect: Callable[[], Awaitable[None]]
 
 
 class BlobServer:
     """Hands out blobs over HTTPS; an ASGI endpoint."""
 
-    def __init__(self, store: BlobStore, blocking: Blocking, clock: Clock) -> None:
+    def __init__(self, store: BlobStore, blocking: BlockingRunner, clock: Clock) -> None:
         self._store, self._blocking, self._clock = store, blocking, clock
         self._under_way = 0
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         request = Request(scope)
         try:
-            with await self._opened(hash_in(request)) as file:
+            with await self._opened(parse_blob_hash(request)) as file:
                 await self._answer(request, file, receive, send)
         except RequestError as error:
             answer = error_response(error.status, str(error))
@@ -76,7 +76,7 @@ class BlobServer:
 
     async def _answer(self, request: Request, file: BinaryIO, receive: Receive, send: Send) -> None:
         size = fstat(file.fileno()).st_size
-        begin = first_byte(request.headers.get("range"))
+        begin = parse_range_start(request.headers.get("range"))
         first = begin or 0
         if begin is not None and begin >= size:
             raise RequestError(416, f"there is no byte {begin} in a file of {size}")
@@ -92,8 +92,8 @@ class BlobServer:
             await send(start)
             await send({"type": "http.response.body"})
             return
-        if self._under_way >= MOST_TRANSFERS:
-            raise RequestError(503, f"{MOST_TRANSFERS} transfers are under way; try again")
+        if self._under_way >= MAX_DOWNLOADS:
+            raise RequestError(503, f"{MAX_DOWNLOADS} transfers are under way; try again")
         self._under_way += 1
         try:
             file.seek(first)
@@ -108,29 +108,29 @@ class BlobServer:
             self._under_way -= 1
 
     async def _send_blocks(self, transfer: Transfer, send: Send) -> None:
-        while transfer.left:
+        while transfer.remaining:
             block = await self._blocking(
-                lambda: transfer.file.read(min(BLOCK_BYTES, transfer.left))
+                lambda: transfer.file.read(min(BLOCK_BYTES, transfer.remaining))
             )
             if not block:
                 # The length was promised already, so only a broken connection can take it back.
-                await transfer.hang_up()
+                await transfer.disconnect()
                 return
             await send({"type": "http.response.body", "body": block, "more_body": True})
-            transfer.left -= len(block)
+            transfer.remaining -= len(block)
         await send({"type": "http.response.body"})
 
     async def _until_stalled(self, transfer: Transfer) -> None:
         left = -1
-        while transfer.left != left:
-            left = transfer.left
-            await self._clock.sleep(STALLED_S)
+        while transfer.remaining != left:
+            left = transfer.remaining
+            await self._clock.sleep(STALL_TIMEOUT_S)
         log.warning("a transfer stalled", left=left)
         # The server shields what it sends: cancelling alone would not end it.
-        await transfer.hang_up()
+        await transfer.disconnect()
 
 
-def hash_in(request: Request) -> str:
+def parse_blob_hash(request: Request) -> str:
     """Which blob is meant. Raises RequestError when none can be."""
     sha256 = str(request.path_params["sha256"])
     if not is_sha256(sha256):
@@ -144,14 +144,14 @@ async def _until_gone(receive: Receive, scope: trio.CancelScope) -> None:
     scope.cancel()
 
 
-def first_byte(header: str | None) -> int | None:
+def parse_range_start(header: str | None) -> int | None:
     """Where `Range: bytes=N-` begins; None for any other, which is answered as if there was none.
 
     (A server may ignore ranges; several, or ones with an end, are of no use here.)
     """
     unit, _, rest = (header or "").partition("=")
     digits, dash, end = rest.partition("-")
-    return whole(digits) if unit == "bytes" and dash and not end else None
+    return parse_unsigned(digits) if unit == "bytes" and dash and not end else None
 
 
 def blob_route(server: BlobServer) -> Route:
@@ -159,11 +159,11 @@ def blob_route(server: BlobServer) -> Route:
 
 
 @dataclass(slots=True)
-class BlobIntake:
+class UploadHandler:
     """Takes blobs in, as long as `floor_bytes` of the disk stay free."""
 
     store: BlobStore
-    blocking: Blocking
+    blocking: BlockingRunner
     clock: Clock
     floor_bytes: int
     on_stored: Callable[[str], None] = lambda sha256: None
@@ -188,13 +188,13 @@ class BlobIntake:
 
     def _announced(self, request: Request) -> tuple[str, int]:
         """Hash and length of what is to come. Raises RequestError when it is not to come."""
-        sha256 = hash_in(request)
-        size = whole(request.headers.get("content-length", ""))
+        sha256 = parse_blob_hash(request)
+        size = parse_unsigned(request.headers.get("content-length", ""))
         if size is None:
             raise RequestError(411, "say in content-length how long the blob is")
-        if size > MOST_BYTES:
-            raise RequestError(413, f"a blob may have {MOST_BYTES} bytes")
-        if sha256 in self._under_way or len(self._under_way) >= MOST_AT_ONCE:
+        if size > MAX_UPLOAD_BYTES:
+            raise RequestError(413, f"a blob may have {MAX_UPLOAD_BYTES} bytes")
+        if sha256 in self._under_way or len(self._under_way) >= MAX_UPLOADS:
             raise RequestError(503, "too much is coming in; try again")
         return sha256, size
 
@@ -204,11 +204,11 @@ class BlobIntake:
             raise RequestError(507, f"there is no room here for {size} bytes more")
 
     async def _take(self, request: Request, sha256: str, size: int) -> None:
-        incoming = await self.blocking(partial(Incoming, self.store, sha256, size))
+        incoming = await self.blocking(partial(BlobWriter, self.store, sha256, size))
         try:
             await self._receive(request, incoming)
             await self.blocking(incoming.finish)
-        except WrongBytesError as error:
+        except ContentMismatchError as error:
             raise RequestError(422, str(error)) from error
         except OSError as error:
             raise RequestError(507, f"it cannot be kept here: {error.strerror}") from error
@@ -216,12 +216,12 @@ class BlobIntake:
             with trio.CancelScope(shield=True):
                 await self.blocking(incoming.discard)
 
-    async def _receive(self, request: Request, incoming: Incoming) -> None:
+    async def _receive(self, request: Request, incoming: BlobWriter) -> None:
         block = bytearray()
         async with aclosing(request.stream()) as parts:
             while True:
                 part: bytes | None = None
-                with self.clock.at_most(BLOCK_S):
+                with self.clock.move_on_after(READ_TIMEOUT_S):
                     part = await anext(parts, b"")
                 if part is None:
                     raise RequestError(408, "nothing more came")
@@ -233,10 +233,10 @@ class BlobIntake:
                     return
 
 
-def with_intake(app: ASGIApp, intake: BlobIntake) -> ASGIApp:
+def with_uploads(app: ASGIApp, handler: UploadHandler) -> ASGIApp:
     """An app that also takes blobs in, which are longer than other bodies and take longer to come;
     `app` answers everything else."""
-    taking = Starlette(routes=[Route("/blobs/{sha256:path}", intake.put, methods=["PUT"])])
+    taking = Starlette(routes=[Route("/blobs/{sha256:path}", handler.put, methods=["PUT"])])
 
     async def either(scope: Scope, receive: Receive, send: Send) -> None:
         sent = scope["type"] == "http" and scope["method"] == "PUT"

@@ -12,15 +12,15 @@ from statistics import fmean
 
 from ringrift.node.data.history import Recorder
 from ringrift.node.runtime.clock import Clock
-from ringrift.node.runtime.loops import Pulse
+from ringrift.node.runtime.loops import LoopReporter
 from ringrift.wire.views import DayView, StatusView
 
 STEP_MS, STEPS = 300_000, 288
-LOOK_S = 10.0
+SAMPLE_INTERVAL_S = 10.0
 HEALTH, LOAD = "health", "load "
 
 
-class Means:
+class StepAverager:
     """Takes the readings of a step one after the other, and gives their means when it is over."""
 
     def __init__(self) -> None:
@@ -38,7 +38,7 @@ class Means:
         return over
 
 
-def readings(status: StatusView) -> dict[str, float]:
+def extract_readings(status: StatusView) -> dict[str, float]:
     """What is kept of one look at the cluster: shares from 0 to 1, where they are known."""
     loads = {LOAD + node.id: node.cpu_percent for node in status.nodes if node.alive}
     known = {name: load / 100 for name, load in loads.items() if load is not None}
@@ -46,7 +46,7 @@ def readings(status: StatusView) -> dict[str, float]:
     return known if score is None else {**known, HEALTH: score}
 
 
-def day_view(
+def build_day_view(
     now: int, games: Iterable[tuple[str, int, int]], means: Iterable[tuple[str, int, float]]
 ) -> DayView:
     """The steps before `now`, of (config, step, games) and (reading, step, mean)."""
@@ -69,7 +69,7 @@ def day_view(
 
 
 @dataclass(frozen=True, slots=True)
-class Day:
+class TimeSeries:
     """Looks at the newest status again and again, and answers with the day so far."""
 
     status: Callable[[], StatusView | None]
@@ -80,24 +80,26 @@ class Day:
         """The last 24 hours without the five minutes that are not over."""
         now, history = self._step(), self.recorder.history
         # In the history's thread: of 200 machines it takes a tenth of a second.
-        return await self.recorder.ask(
-            lambda: day_view(now, *history.day(now - STEPS, now, STEP_MS))
+        return await self.recorder.execute(
+            lambda: build_day_view(now, *history.read_series(now - STEPS, now, STEP_MS))
         )
 
-    async def run(self, pulse: Pulse) -> None:
+    async def run(self, pulse: LoopReporter) -> None:
         """Keep the means of every step until cancelled."""
-        means, history = Means(), self.recorder.history
+        means, history = StepAverager(), self.recorder.history
         while True:
             status = self.status()
             if status is not None:
                 now = self._step()
-                step, over = means.add(now, readings(status))
+                step, over = means.add(now, extract_readings(status))
                 if over:
                     # A clock that was ahead for a moment must not end the day.
                     first = min(step, now) - STEPS
-                    await self.recorder.ask(partial(history.keep_means, step, over, first, STEP_MS))
-            pulse.ran()
-            await self.clock.sleep(LOOK_S)
+                    await self.recorder.execute(
+                        partial(history.store_means, step, over, first, STEP_MS)
+                    )
+            pulse.report()
+            await self.clock.sleep(SAMPLE_INTERVAL_S)
 
     def _step(self) -> int:
         return self.clock.wall_ms() // STEP_MS

@@ -9,44 +9,44 @@ from typing import Literal
 import httpx
 import trio
 
-from ringrift.node.data.blobs import Incoming, WrongBytesError
+from ringrift.node.data.blobs import BlobWriter, ContentMismatchError
 from ringrift.node.membership.addresses import Address
-from ringrift.node.net.certificates import Subject, answering
-from ringrift.node.runtime.clock import Blocking
+from ringrift.node.net.certificates import Subject, read_server_subject
+from ringrift.node.runtime.clock import BlockingRunner
 from ringrift.node.state.members import Member
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.join import Place
 
-LATELY_S = 60.0
+FAILURE_TTL_S = 60.0
 """For this long a node that failed, or had not got a blob, is asked after the others."""
-MOST_NOTES = 10_000
+MAX_FAILURE_RECORDS = 10_000
 """Nodes and blobs that are kept in mind; beyond, the oldest note is dropped."""
 BLOCK_BYTES = 1 << 20
-MOST_RESUMES = 20
+MAX_RESUMES = 20
 """Connections to one address that may break in the middle of one blob."""
 
 
 @dataclass(frozen=True, slots=True)
-class Origin:
+class BlobLocation:
     """What the cluster knows of a blob: the nodes that have it, and how many bytes it has."""
 
     holders: tuple[str, ...] = ()
     bytes: int | None = None
 
 
-def origin_of(state: ClusterState, sha256: str) -> Origin:
+def locate_blob(state: ClusterState, sha256: str) -> BlobLocation:
     """Who has a shard, a network or its optimiser; nobody that is known for any other hash."""
     shard = state.shards.rows.get(sha256)
     if shard is not None:
-        return Origin(shard.holders, shard.facts.bytes)
+        return BlobLocation(shard.holders, shard.facts.bytes)
     model = state.models.rows.get(sha256)
     if model is not None:
-        return Origin(model.holders, model.made.bytes)
-    trained = state.models.with_state(sha256)
-    return Origin() if trained is None else Origin(trained.state_holders)
+        return BlobLocation(model.holders, model.provenance.bytes)
+    trained = state.models.find_by_optimizer_state(sha256)
+    return BlobLocation() if trained is None else BlobLocation(trained.state_holders)
 
 
-class Sources:
+class SourceSelector:
     """The other nodes as sources of blobs, from the point of view of node `me`."""
 
     def __init__(
@@ -60,11 +60,11 @@ class Sources:
         preferred = [Place(*address) for address in self._known_addresses(source.id)[:1]]
         return list(dict.fromkeys([*preferred, *source.reach.addresses]))
 
-    def failed(self, node: str, now: float) -> None:
+    def record_failure(self, node: str, now: float) -> None:
         """Note that a node could not be reached, or sent what it should not."""
         self._note((node, None), now)
 
-    def lacked(self, node: str, sha256: str, now: float) -> None:
+    def record_miss(self, node: str, sha256: str, now: float) -> None:
         """Note that a node had not got a blob."""
         self._note((node, sha256), now)
 
@@ -77,7 +77,7 @@ class Sources:
         first, then the others; alike ones by chance, so that not all ask the same. Who lately
         failed, or lacked it, last.
         """
-        holders = origin_of(state, sha256).holders
+        holders = locate_blob(state, sha256).holders
 
         def rank(row: Member) -> tuple[bool, bool, bool]:
             bad = self._lately((row.id, None), now) or self._lately((row.id, sha256), now)
@@ -86,7 +86,7 @@ class Sources:
 
         others = [
             row
-            for row in state.members.machines()
+            for row in state.members.nodes()
             if row.id != self._me and row.reach.inbound and row.reach.addresses
         ]
         return sorted(rng.sample(others, len(others)), key=rank)
@@ -94,11 +94,11 @@ class Sources:
     def _note(self, what: tuple[str, str | None], now: float) -> None:
         self._noted.pop(what, None)
         self._noted[what] = now
-        if len(self._noted) > MOST_NOTES:
+        if len(self._noted) > MAX_FAILURE_RECORDS:
             del self._noted[next(iter(self._noted))]
 
     def _lately(self, what: tuple[str, str | None], now: float) -> bool:
-        return now - self._noted.get(what, float("-inf")) < LATELY_S
+        return now - self._noted.get(what, float("-inf")) < FAILURE_TTL_S
 
 
 Fault = Literal["busy", "lacks", "unreachable", "wrong"]
@@ -113,36 +113,36 @@ class SourceError(Exception):
 
 
 @dataclass(slots=True)
-class Receiving:
+class BlobDownload:
     """One blob that is to come: `size` is None when nobody knows it.
 
     `resumed` counts the connections that broke in the middle, and were gone on with.
     """
 
     client: httpx.AsyncClient
-    knows: Callable[[Subject], bool]
-    blocking: Blocking
-    incoming: Incoming
+    is_member: Callable[[Subject], bool]
+    blocking: BlockingRunner
+    writer: BlobWriter
     sha256: str
     size: int | None
     resumed: int = 0
-    _failure: WrongBytesError | OSError | None = None
+    _failure: ContentMismatchError | OSError | None = None
 
-    async def from_node(self, source: Member, addresses: Sequence[Place]) -> Path:
+    async def fetch_from(self, source: Member, addresses: Sequence[Place]) -> Path:
         """Have the blob in the store, sent by this node alone, so that it answers for every byte.
 
         Raises `SourceError`, and OSError for this node's disk.
         """
         self._failure = None
-        await self.blocking(self.incoming.restart)
+        await self.blocking(self.writer.restart)
         reason = "it has no address"
         for address in addresses:
-            for _ in range(MOST_RESUMES):
-                before = self.incoming.received
+            for _ in range(MAX_RESUMES):
+                before = self.writer.received
                 try:
                     await self._from_address(address, source.id)
-                    return await self.blocking(self.incoming.finish)
-                except WrongBytesError as error:
+                    return await self.blocking(self.writer.finish)
+                except ContentMismatchError as error:
                     raise SourceError("wrong", str(error)) from error
                 except SourceError as error:
                     if error.fault != "unreachable":
@@ -150,7 +150,7 @@ class Receiving:
                     reason = str(error)
                 except (httpx.TransportError, httpx.InvalidURL, UnicodeError) as error:
                     reason = f"it cannot be reached at {address}: {_why(error)}"
-                if self.incoming.received <= before:
+                if self.writer.received <= before:
                     break
                 self.resumed += 1
         raise SourceError("unreachable", reason)
@@ -160,30 +160,30 @@ class Receiving:
         url = httpx.URL(scheme="https", host=address.host, port=address.port, path=path)
         # Bytes as they lie there: what is packed could unpack to more than was said.
         headers = {"accept-encoding": "identity"}
-        if self.incoming.received:
-            headers["range"] = f"bytes={self.incoming.received}-"
+        if self.writer.received:
+            headers["range"] = f"bytes={self.writer.received}-"
         async with self.client.stream("GET", url, headers=headers) as answer:
             self._check_peer(answer, node)
             begin = self._begin(answer)
             said = answer.headers.get("content-length", "no")
             if self.size is not None and said != str(self.size - begin):
                 raise SourceError("wrong", f"it offers {said} bytes and not {self.size - begin}")
-            if begin < self.incoming.received:
-                await self.blocking(self.incoming.restart)
+            if begin < self.writer.received:
+                await self.blocking(self.writer.restart)
             await self._take(answer)
 
     def _check_peer(self, answer: httpx.Response, node: str) -> None:
         # The request gave away no more than a hash; nothing that it says is looked at before this.
-        subject = answering(answer.extensions)
+        subject = read_server_subject(answer.extensions)
         if subject is None or subject.node != node:
             who = "nobody" if subject is None else subject.node
             raise SourceError("unreachable", f"{answer.url.netloc.decode()} is {who}")
-        if not self.knows(subject):
+        if not self.is_member(subject):
             raise SourceError("wrong", "its key is not its member's")
 
     def _begin(self, answer: httpx.Response) -> int:
         """Which byte of the blob an answer begins with."""
-        received = self.incoming.received
+        received = self.writer.received
         match answer.status_code:
             case 200:
                 return 0
@@ -218,8 +218,8 @@ class Receiving:
         if self._failure is None:
             try:
                 with trio.CancelScope(shield=True):
-                    await self.blocking(lambda: self.incoming.write(block))
-            except (WrongBytesError, OSError) as error:
+                    await self.blocking(lambda: self.writer.write(block))
+            except (ContentMismatchError, OSError) as error:
                 self._failure = error
         return self._failure is None
 

@@ -13,11 +13,11 @@ from ringrift.wire.events import (
 )
 from ringrift.wire.views import ProblemView, StatusView
 
-FAILS_STILL = 3
+MIN_REPORTED_FAILURES = 3
 """A circuit that opened is news after so many failures in a row: single ones pass."""
 
 
-class News:
+class StatusChangeDetector:
     """What to tell between two looks: who leads, what went wrong and is over, whose memory is under
     another pressure, and what rests here.
 
@@ -31,8 +31,8 @@ class News:
         self._resting = set[str]()
         self._tiers = dict[str, str]()
 
-    def since(self, status: StatusView, lasting: Iterable[ProblemView]) -> list[AnyEvent]:
-        """The events since the last call; `lasting` is each problem by itself (`Problems`)."""
+    def detect(self, status: StatusView, active: Iterable[ProblemView]) -> list[AnyEvent]:
+        """The events since the last call; `lasting` is each problem by itself (`ProblemTracker`)."""
         told: list[AnyEvent] = []
         if status.leader_id is not None:
             leads = (status.leader_id, status.term)
@@ -46,7 +46,7 @@ class News:
                     )
                 )
             self._leader, self._led_at = leads, status.at
-        now = {(each.kind, each.what): each for each in lasting}
+        now = {(each.kind, each.what): each for each in active}
         for key in now.keys() - self._problems.keys():
             begun = now[key]
             told.append(ProblemBegan(kind=begun.kind, what=begun.what, because=begun.because))
@@ -69,7 +69,7 @@ class News:
         may_be_down += [member.id for member in status.members if member.ephemeral]
         quiet = self._resting | {f"link to {node}" for node in may_be_down}
         for name, each in failing.items():
-            if name not in quiet and each.failures >= FAILS_STILL:
+            if name not in quiet and each.failures >= MIN_REPORTED_FAILURES:
                 self._resting.add(name)
                 told.append(CircuitOpened(circuit=name, failures=each.failures, reason=each.reason))
         return told

@@ -6,7 +6,7 @@ from collections.abc import Set as AbstractSet
 from msgspec.structs import replace
 
 from ringrift.node.health.names import join_names
-from ringrift.node.health.observed import Observed
+from ringrift.node.health.observed import Observation
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.views import FixStep, ProblemView
 
@@ -15,17 +15,17 @@ CONSENSUS_LOOPS = frozenset({"replica", "credentials", "door", "standing"})
 """Loops whose failure can be the reason that a node has no leader."""
 
 
-def excused_loops(state: ClusterState, observed: Observed) -> frozenset[str]:
+def ignored_loops(state: ClusterState, observed: Observation) -> frozenset[str]:
     """Return the loops whose failure currently says nothing about the node that runs them."""
     # Gossip reports unreachable peers, which have their own problems.
     excused = {"gossip"}
-    if any(observed.is_down(row.id) for row in state.members.machines()):
+    if any(observed.is_down(row.id) for row in state.members.nodes()):
         excused |= TRANSFER_LOOPS
     crashed = {it.name for it in observed.loops if it.state in ("backing-off", "crash-looping")}
     return frozenset(excused - crashed)
 
 
-def advised_problems(observed: Observed, name: str) -> Iterator[ProblemView]:
+def advised_problems(observed: Observation, name: str) -> Iterator[ProblemView]:
     """Report the loops of this node, called `name`, that supply their own cause and fix."""
     for loop in observed.loops:
         if loop.healthy is False and (advice := loop.advice) is not None:
@@ -45,7 +45,7 @@ def advised_problems(observed: Observed, name: str) -> Iterator[ProblemView]:
             )
 
 
-def leaderless_problems(observed: Observed, name: str) -> Iterator[ProblemView]:
+def leaderless_problems(observed: Observation, name: str) -> Iterator[ProblemView]:
     """Report the local failures that remain meaningful without a leader."""
     yield from advised_problems(observed, name)
     failing = [
@@ -59,29 +59,29 @@ def leaderless_problems(observed: Observed, name: str) -> Iterator[ProblemView]:
 
 def loop_problems(
     state: ClusterState,
-    observed: Observed,
+    observed: Observation,
     names: Mapping[str, str],
     explained: AbstractSet[tuple[str, str]],
 ) -> Iterator[ProblemView]:
     """Report failing loops on all nodes, except the (node, loop) pairs in `explained`."""
     yield from advised_problems(observed, names.get(observed.me, observed.me))
     explained = {*explained, *((observed.me, it.name) for it in observed.loops if it.advice)}
-    excused = excused_loops(state, observed)
-    for row in state.members.machines():
+    excused = ignored_loops(state, observed)
+    for row in state.members.nodes():
         failing = [
             loop
-            for loop in observed.soft_of(row.id).sick_loops or ()
+            for loop in observed.get_soft_state(row.id).sick_loops or ()
             if loop not in excused and (row.id, loop) not in explained
         ]
-        if failing and observed.lives(row.id) is not False:
+        if failing and observed.is_alive(row.id) is not False:
             yield _loop_problem(observed, row.id, names[row.id], failing)
 
 
-def stranded_files(
-    state: ClusterState, observed: Observed, names: Mapping[str, str]
+def find_stranded_files(
+    state: ClusterState, observed: Observation, names: Mapping[str, str]
 ) -> Iterator[ProblemView]:
     """Report files that vanished with ephemeral nodes, whose absence is not itself a problem."""
-    down = [row.id for row in state.members.machines() if observed.lives(row.id) is False]
+    down = [row.id for row in state.members.nodes() if observed.is_alive(row.id) is False]
     for loop in observed.loops if down else ():
         if loop.name == "copies" and loop.healthy is False and loop.advice is None:
             holders = join_names(names[node] for node in down)
@@ -95,7 +95,7 @@ def stranded_files(
             )
 
 
-def _loop_problem(observed: Observed, node: str, name: str, failing: list[str]) -> ProblemView:
+def _loop_problem(observed: Observation, node: str, name: str, failing: list[str]) -> ProblemView:
     reasons = [f"{loop.name}: {loop.reason}" for loop in observed.loops if loop.name in failing]
     if node == observed.me and reasons:
         because = "; ".join(reasons)

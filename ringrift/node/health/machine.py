@@ -14,31 +14,31 @@ import msgspec
 import psutil
 
 from ringrift.node.health.resilience import MemoryPressure, Tier
-from ringrift.node.runtime.clock import Blocking, Clock
-from ringrift.node.runtime.limits import open_files, usable_memory
-from ringrift.node.runtime.loops import Pulse
+from ringrift.node.runtime.clock import BlockingRunner, Clock
+from ringrift.node.runtime.limits import get_open_file_limit, usable_memory
+from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.runtime.settings import NodeSettings
 from ringrift.processes import PYTHON, existing_cwd
-from ringrift.train.base.gpus import VISIBLE
-from ringrift.wire.peer import MAX_GPUS, MAX_SICK, MAX_WHY, Gpu, SoftState
+from ringrift.train.base.gpus import VISIBLE_DEVICES_VARIABLE
+from ringrift.wire.peer import MAX_GPUS, MAX_REASON_CHARS, MAX_UNHEALTHY_LOOPS, Gpu, SoftState
 from ringrift.wire.views import LoopView
 
-NAME_CHARS = 64
+MAX_GPU_NAME_CHARS = 64
 TEMPERATURE_GPU, THRESHOLD_SLOWDOWN = 0, 1
 """What NVIDIA's library calls them."""
-FILES_SHARE = 0.8
+MAX_OPEN_FILES_FRACTION = 0.8
 """When so many of the files are open that may be, connections will soon be refused."""
-CARD_FREE_BYTES = 1_000_000_000
+MIN_GPU_FREE_BYTES = 1_000_000_000
 """A child that starts needs up to this much of a card for CUDA alone. It is no share of the card:
 4 % of a large one are room for several, and PyTorch keeps what it once took, needed or not."""
 
 
 @dataclass(frozen=True, slots=True)
-class Card:
+class GpuReading:
     """A graphics card of this machine, or a part of one that is shared out (MIG), as it is now.
 
-    None is what it does not tell, as a part its load. `heat_c` is its temperature, and from
-    `slows_at_c` on it computes more slowly. Parts have the `number` of their card, and each an `id`
+    None is what it does not tell, as a part its load. `temperature_c` is its temperature, and from
+    `throttle_c` on it computes more slowly. Parts have the `number` of their card, and each an `id`
     of its own.
     """
 
@@ -46,28 +46,28 @@ class Card:
     busy_percent: float | None = None
     memory_used_bytes: int | None = None
     memory_bytes: int | None = None
-    heat_c: int | None = None
-    slows_at_c: int | None = None
+    temperature_c: int | None = None
+    throttle_c: int | None = None
     number: int = 0
     id: str = ""
 
     @property
-    def now(self) -> Gpu | None:
+    def usage(self) -> Gpu | None:
         """What other nodes are told of it: nothing unless all of that is known."""
         busy, used, size = self.busy_percent, self.memory_used_bytes, self.memory_bytes
         return None if busy is None or used is None or size is None else Gpu(busy, used, size)
 
-    def goes_by(self, name: str) -> bool:
+    def matches(self, name: str) -> bool:
         """Whether CUDA_VISIBLE_DEVICES means this card by `name`: a number, or an id cut short."""
         is_id = name.startswith(("GPU-", "MIG-"))
         return self.id.startswith(name) if is_id else name == str(self.number)
 
-    def is_among(self, chosen: str) -> bool:
+    def is_selected_by(self, chosen: str) -> bool:
         """Whether an operator who named some cards so has children use this one."""
-        return any(self.goes_by(name.strip()) for name in chosen.split(","))
+        return any(self.matches(name.strip()) for name in chosen.split(","))
 
 
-def cards(library: Any = None) -> tuple[Card, ...]:
+def query_gpus(library: Any = None) -> tuple[GpuReading, ...]:
     """Every card that answers; `library` is `pynvml`, imported when not given.
 
     Of one that is shared out these are its parts. Without the package, as after an update of the
@@ -91,7 +91,7 @@ def cards(library: Any = None) -> tuple[Card, ...]:
         library.nvmlShutdown()
 
 
-def _cards(library: Any, number: int) -> Iterator[Card]:
+def _cards(library: Any, number: int) -> Iterator[GpuReading]:
     """The card of a number or its parts; nothing when it does not answer: the others may."""
     try:
         handle = library.nvmlDeviceGetHandleByIndex(number)
@@ -110,10 +110,10 @@ def _cards(library: Any, number: int) -> Iterator[Card]:
             found = _card(
                 library, library.nvmlDeviceGetMigDeviceHandleByIndex(handle, part), number
             )
-            yield replace(found, heat_c=whole.heat_c, slows_at_c=whole.slows_at_c)
+            yield replace(found, heat_c=whole.temperature_c, slows_at_c=whole.throttle_c)
 
 
-def _card(library: Any, handle: Any, number: int) -> Card:
+def _card(library: Any, handle: Any, number: int) -> GpuReading:
     """What answers to a handle; raises NVMLError when it does not even say who it is."""
     name = _text(library.nvmlDeviceGetName(handle))
 
@@ -127,13 +127,13 @@ def _card(library: Any, handle: Any, number: int) -> Card:
     load = ask(lambda: library.nvmlDeviceGetUtilizationRates(handle))
     heat = ask(lambda: library.nvmlDeviceGetTemperature(handle, TEMPERATURE_GPU))
     slows = ask(lambda: library.nvmlDeviceGetTemperatureThreshold(handle, THRESHOLD_SLOWDOWN))
-    return Card(
-        name=name[:NAME_CHARS] or "unnamed",
+    return GpuReading(
+        name=name[:MAX_GPU_NAME_CHARS] or "unnamed",
         busy_percent=None if load is None else float(load.gpu),
         memory_used_bytes=None if memory is None else int(memory.used),
         memory_bytes=None if memory is None else int(memory.total),
-        heat_c=None if heat is None else int(heat),
-        slows_at_c=None if slows is None else int(slows),
+        temperature_c=None if heat is None else int(heat),
+        throttle_c=None if slows is None else int(slows),
         number=number,
         id=_text(ask(lambda: library.nvmlDeviceGetUUID(handle)) or ""),
     )
@@ -144,16 +144,16 @@ def _text(told: Any) -> str:
 
 
 TORCH_TIMEOUT_S = 30.0
-NO_CUDA = 3
+EXIT_NO_CUDA = 3
 """The exit status that says so, and no other trouble."""
-ASKS_TORCH = f"""
+CUDA_PROBE_SCRIPT = f"""
 import sys
 from ringrift.train.base.cuda import can_compute
-sys.exit(0 if can_compute() else {NO_CUDA})
+sys.exit(0 if can_compute() else {EXIT_NO_CUDA})
 """
 
 
-def torch_finds_cards(program: str = ASKS_TORCH) -> bool:
+def torch_can_use_gpus(program: str = CUDA_PROBE_SCRIPT) -> bool:
     """Whether PyTorch can use the cards that the driver lists: a build for processors, or one that
     is newer than the driver, cannot.
 
@@ -170,10 +170,12 @@ def torch_finds_cards(program: str = ASKS_TORCH) -> bool:
         )
     except subprocess.TimeoutExpired:
         return True
-    return asked.returncode != NO_CUDA
+    return asked.returncode != EXIT_NO_CUDA
 
 
-def strain(found: Sequence[Card], open_now: int, may_be_open: int, *, gpu: bool = False) -> str:
+def diagnose_host(
+    found: Sequence[GpuReading], open_now: int, may_be_open: int, *, gpu: bool = False
+) -> str:
     """What is wrong with this machine beside main memory and disk, in a few words; else nothing.
 
     `gpu` is whether it should have a card.
@@ -181,22 +183,22 @@ def strain(found: Sequence[Card], open_now: int, may_be_open: int, *, gpu: bool 
     if gpu and not found:
         return "no NVIDIA card answers: install its driver, until `nvidia-smi` lists one"
     for card in found:
-        heat, slows = card.heat_c, card.slows_at_c
+        heat, slows = card.temperature_c, card.throttle_c
         if heat is not None and slows is not None and heat >= slows:
             return f"{card.name} is at {heat} °C: it slows down from {slows} °C on"
         used, size = card.memory_used_bytes, card.memory_bytes
         free = None if used is None or size is None else size - used
-        if free is not None and free < CARD_FREE_BYTES:
+        if free is not None and free < MIN_GPU_FREE_BYTES:
             return (
                 f"{card.name} has {free / 1e9:.1f} GB of its memory free, too little for another "
                 "child: end other programs on it, or set fewer worker.slots"
             )
-    if open_now >= FILES_SHARE * may_be_open:
+    if open_now >= MAX_OPEN_FILES_FRACTION * may_be_open:
         return f"{open_now:,} files and connections are open, {may_be_open:,} may be"
     return ""
 
 
-def soft_state(
+def build_soft_state(
     host: SoftState,
     loops: Iterable[LoopView],
     loop_lag_ms: float | None,
@@ -211,14 +213,14 @@ def soft_state(
     """
     why = None
     if hindered is not None:
-        why = tuple((kind, reason[:MAX_WHY]) for kind, reason in hindered.items())
+        why = tuple((kind, reason[:MAX_REASON_CHARS]) for kind, reason in hindered.items())
     sick = [loop.name for loop in loops if loop.healthy is False]
     return msgspec.structs.replace(
         host,
         loop_lag_ms=loop_lag_ms,
         slots=slots,
         slots_busy=slots_busy,
-        sick_loops=tuple(sick[:MAX_SICK]),
+        sick_loops=tuple(sick[:MAX_UNHEALTHY_LOOPS]),
         mark=max(marks.items(), default=None),
         hindered=why,
     )
@@ -235,7 +237,7 @@ def cpu_percent(before: Mapping[str, float], after: Mapping[str, float]) -> floa
     return round(100 * (total - idle) / total, 1) if total else None
 
 
-class HostObserver:
+class HostMonitor:
     """Measures the machine at an interval; `host` is what came of it last.
 
     `heed` is told which cards answer, and returns in a few words what is wrong with those of them
@@ -247,14 +249,14 @@ class HostObserver:
         settings: NodeSettings,
         data: Path,
         clock: Clock,
-        blocking: Blocking,
-        heed: Callable[[Sequence[Card]], str] = lambda found: "",
+        blocking: BlockingRunner,
+        check_gpus: Callable[[Sequence[GpuReading]], str] = lambda found: "",
     ) -> None:
         self._interval_s = settings.observe_interval_s
         self._pressure = MemoryPressure(
             settings.memory_tiers, settings.memory_hysteresis, settings.memory_samples
         )
-        self._gpu, self._data, self._heed = settings.gpu, data, heed
+        self._gpu, self._data, self._heed = settings.gpu, data, check_gpus
         self._clock = clock
         self._blocking = blocking
         self._cpu_times: Mapping[str, float] | None = None
@@ -265,12 +267,12 @@ class HostObserver:
         """The memory tier, None before the first measurement."""
         return None if self.host.memory_percent is None else self._pressure.tier
 
-    async def run(self, pulse: Pulse) -> None:
+    async def run(self, pulse: LoopReporter) -> None:
         while True:
             cpu, memory, disk_free, found, strained = await self._blocking(self._measure)
             strained = self._heed(found) or strained
-            self._pressure = self._pressure.after(memory)
-            gpus = [card.now for card in found if card.now is not None]
+            self._pressure = self._pressure.with_sample(memory)
+            gpus = [card.usage for card in found if card.usage is not None]
             self.host = SoftState(
                 cpu_percent=cpu,
                 memory_percent=memory,
@@ -278,7 +280,7 @@ class HostObserver:
                 disk_free_bytes=disk_free,
                 gpus=tuple(gpus[:MAX_GPUS]),
             )
-            pulse.ran(
+            pulse.report(
                 {
                     "cpu_percent": cpu,
                     "memory_percent": memory,
@@ -287,17 +289,17 @@ class HostObserver:
                     "gpus": len(found),
                 },
                 strained or "running",
-                well=not strained,
+                healthy=not strained,
             )
             await self._clock.sleep(self._interval_s)
 
-    def _measure(self) -> tuple[float | None, float, int, tuple[Card, ...], str]:
+    def _measure(self) -> tuple[float | None, float, int, tuple[GpuReading, ...], str]:
         # psutil.cpu_percent keeps one baseline per thread, and this runs in a thread pool.
         before, self._cpu_times = self._cpu_times, psutil.cpu_times()._asdict()
         cpu = None if before is None else cpu_percent(before, self._cpu_times)
         memory, disk = usable_memory().used_percent, shutil.disk_usage(self._data).free
-        found, chosen = cards(), os.environ.get(VISIBLE)
-        used = [card for card in found if chosen is None or card.is_among(chosen)]
+        found, chosen = query_gpus(), os.environ.get(VISIBLE_DEVICES_VARIABLE)
+        used = [card for card in found if chosen is None or card.is_selected_by(chosen)]
         open_now = psutil.Process().num_fds()
-        strained = strain(used, open_now, open_files(), gpu=self._gpu and not found)
+        strained = diagnose_host(used, open_now, get_open_file_limit(), gpu=self._gpu and not found)
         return cpu, memory, disk, found, strained

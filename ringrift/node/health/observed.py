@@ -4,15 +4,15 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Protocol
 
-from ringrift.node.membership.member_state import Kept
-from ringrift.node.membership.swim import Standing
-from ringrift.node.pipeline.allocation import UNKNOWN, Shares
+from ringrift.node.membership.member_state import SoftStateRecord
+from ringrift.node.membership.swim import MemberStatus
+from ringrift.node.pipeline.allocation import NO_SHARES, Shares
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.peer import SoftState
-from ringrift.wire.views import CardView, CircuitView, LoopView, ProgressView
+from ringrift.wire.views import CircuitView, GpuView, LoopView, ProgressView
 
 
-class Past(Protocol):
+class HistorySource(Protocol):
     """What a `Recorder` knows of the past."""
 
     def games_per_s(self, config: str) -> float | None: ...
@@ -20,13 +20,13 @@ class Past(Protocol):
     def last_at_ms(self, event: str, config: str | None = None) -> int | None: ...
 
 
-UNHEARD_S = 60.0
+NO_CONTACT_TIMEOUT_S = 60.0
 """After so long a machine of which nobody has heard counts as away: it may not have come back from
 a power cut."""
 
 
 @dataclass(frozen=True, slots=True)
-class Observed:
+class Observation:
     """One moment of the node `me`. Ages are taken against `now_ms`, its own wall clock.
 
     `here` is how this node is itself, `soft` how each of the others saw itself last, `standings`
@@ -51,18 +51,18 @@ class Observed:
     applied_index: int
     applied_age_s: float | None
     loops: tuple[LoopView, ...]
-    here: SoftState
+    local: SoftState
     progress: dict[tuple[int, int], ProgressView]
-    past: Past
+    history: HistorySource
     circuits: tuple[CircuitView, ...] = ()
-    hindered: dict[str, str] = field(default_factory=dict[str, str])
+    blocked: dict[str, str] = field(default_factory=dict[str, str])
     linked: frozenset[str] = frozenset()
-    standings: Mapping[str, Standing] = field(default_factory=dict[str, Standing])
-    soft: Mapping[str, Kept] = field(default_factory=dict[str, Kept])
-    alone: Mapping[str, int] = field(default_factory=dict[str, int])
+    standings: Mapping[str, MemberStatus] = field(default_factory=dict[str, MemberStatus])
+    soft: Mapping[str, SoftStateRecord] = field(default_factory=dict[str, SoftStateRecord])
+    sole_replicas: Mapping[str, int] = field(default_factory=dict[str, int])
     drained: frozenset[str] | None = None
-    shares: Shares = UNKNOWN
-    cards: tuple[CardView, ...] = ()
+    shares: Shares = NO_SHARES
+    gpus: tuple[GpuView, ...] = ()
     voters: tuple[str, ...] = ()
     heard_s: Mapping[str, float] = field(default_factory=dict[str, float])
     joined: bool = True
@@ -73,7 +73,7 @@ class Observed:
     unreachable: frozenset[str] = frozenset()
     restarting: frozenset[str] = frozenset()
 
-    def voters_in(self, state: ClusterState) -> tuple[str, ...]:
+    def current_voters(self, state: ClusterState) -> tuple[str, ...]:
         """Return the current voters, even if `state` has not caught up with the Raft log."""
         return self.voters or state.voters
 
@@ -81,7 +81,7 @@ class Observed:
         """Return how long ago a wall-clock time was; never negative."""
         return None if at_ms is None else max(0.0, (self.now_ms - at_ms) / 1000)
 
-    def lives(self, node: str) -> bool | None:
+    def is_alive(self, node: str) -> bool | None:
         """Return whether a node is alive, or None if unknown or down for a planned restart."""
         alive = self._is_alive(node)
         return None if not alive and node in self.restarting else alive
@@ -101,11 +101,11 @@ class Observed:
             return standing.status != "dead"
         if node in self.linked:
             return True
-        return False if standing is not None and standing.since_s >= UNHEARD_S else None
+        return False if standing is not None and standing.since_s >= NO_CONTACT_TIMEOUT_S else None
 
-    def soft_of(self, node: str) -> SoftState:
+    def get_soft_state(self, node: str) -> SoftState:
         """How a machine saw itself last; nothing is known of one that has said nothing."""
         if node == self.me:
-            return self.here
+            return self.local
         kept = self.soft.get(node)
         return SoftState() if kept is None else kept.state

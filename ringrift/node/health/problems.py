@@ -12,9 +12,13 @@ from itertools import islice
 
 from msgspec.structs import replace
 
-from ringrift.node.health.loop_failures import leaderless_problems, loop_problems, stranded_files
+from ringrift.node.health.loop_failures import (
+    find_stranded_files,
+    leaderless_problems,
+    loop_problems,
+)
 from ringrift.node.health.names import member_names
-from ringrift.node.health.observed import Observed
+from ringrift.node.health.observed import Observation
 from ringrift.node.health.quorum import (
     consensus_problem,
     has_quorum,
@@ -22,15 +26,22 @@ from ringrift.node.health.quorum import (
     unreachable_node,
 )
 from ringrift.node.health.readiness import DUPLICATE_NODE, readiness
-from ringrift.node.health.stalls import KINDS, alike, missed, newest_games, playing, stalls
-from ringrift.node.pipeline.expiry import Since
+from ringrift.node.health.stalls import (
+    KINDS,
+    configs_expecting_games,
+    find_stalls,
+    merge_stalls,
+    missing_nodes,
+    newest_shard_hash,
+)
+from ringrift.node.pipeline.expiry import TimeoutTracker
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.peer import SoftState
 from ringrift.wire.views import FixStep, ProblemView
 
-LOOK_EVERY_S = 1.0
+SCAN_INTERVAL_S = 1.0
 """A look goes through all work that the state remembers: ten milliseconds of the event loop."""
-PATIENCE_S: dict[str, float] = {
+REPORT_AFTER_S: dict[str, float] = {
     "no_leader": 5.0,
     "loop_fails": 15.0,
     "files_unavailable": 15.0,
@@ -40,7 +51,7 @@ PATIENCE_S: dict[str, float] = {
     "work_late": 180.0,
 }
 """How long some kinds must last before they are told: most end by themselves within that."""
-GRAVE_AFTER_S: dict[str, float] = {
+ESCALATE_AFTER_S: dict[str, float] = {
     "loop_lags": 600.0,
     "loop_fails": 1800.0,
     "no_signer": 1800.0,
@@ -48,60 +59,67 @@ GRAVE_AFTER_S: dict[str, float] = {
     "work_failed": 1800.0,
 }
 """When a warning becomes a problem. It may have passed by itself, or be meant, as a drain is."""
-LINGERS_S: dict[str, float] = {"disk_full": 60.0, "loop_lags": 60.0, "single_signer": 3.0}
+CLEAR_AFTER_S: dict[str, float] = {"disk_full": 60.0, "loop_lags": 60.0, "single_signer": 3.0}
 """For how long what is measured at a limit must be well before it is over."""
-OF_A_MACHINE = ("node_away", "disk_full", "memory_short")
+ROOT_CAUSE_KINDS = ("node_away", "disk_full", "memory_short")
 """Kinds of trouble with a machine that may keep work from being done, the worst first."""
-TOLD_WITH = {
+MERGED_INTO = {
     "node_flaps": ("node_away",),
     "disk_full": ("node_away",),
     "loop_lags": ("node_away", "memory_short"),
 }
 """With which trouble of the same machine another is told."""
-FULL_BYTES = 2_000_000_000
+DEFAULT_DISK_FLOOR_BYTES = 2_000_000_000
 """Free disk space below which nodes take no work, unless their profiles say otherwise."""
-LAG_MS = 200.0
+MAX_LAG_MS = 200.0
 """Who answers so late, in more than a hundredth of cases, may be taken for dead."""
-OFTEN, HOUR_S = 3, 3600.0
+FLAP_COUNT, FLAP_WINDOW_S = 3, 3600.0
 """So often within so long is a machine away that comes and goes."""
-CUT_OFF_S = 60.0
+PARTITION_WINDOW_S = 60.0
 """Who loses sight of the others loses them one by one, within so long."""
-REJECTED = (DUPLICATE_NODE, "node_rejected")
+REJECTION_KINDS = (DUPLICATE_NODE, "node_rejected")
 """Kinds of problem in which the cluster refuses this node's connections."""
-UNDECIDED = ("quorum_lost", "no_leader", *REJECTED)
+CONSENSUS_KINDS = ("quorum_lost", "no_leader", *REJECTION_KINDS)
 """Kinds of problems that hide all others: these are neither over nor known to last."""
 
 
-class Problems:
+class ProblemTracker:
     """Remembers since when each problem lasts.
 
     `lasting` is each by itself, as events tell it: also what is hidden while nobody decides.
     """
 
     def __init__(self) -> None:
-        self.lasting: tuple[ProblemView, ...] = ()
-        self._since, self._quiet = Since[tuple[str, str]](), Since[tuple[str, str]]()
-        self._undecided = Since[tuple[str, str]]()
+        self.active: tuple[ProblemView, ...] = ()
+        self._since, self._quiet = (
+            TimeoutTracker[tuple[str, str]](),
+            TimeoutTracker[tuple[str, str]](),
+        )
+        self._undecided = TimeoutTracker[tuple[str, str]]()
         self._cut_off = False
         self._told: tuple[ProblemView, ...] = ()
         self._hidden = frozenset[tuple[str, str]]()
-        self._looked_at = -LOOK_EVERY_S
+        self._looked_at = -SCAN_INTERVAL_S
         self._seen: tuple[frozenset[str], bool] = frozenset(), False
         self._away = frozenset[str]()
         self._went = defaultdict[str, list[float]](list)
         self._lingers: dict[tuple[str, str], tuple[ProblemView, float]] = {}
 
-    def now(self, state: ClusterState, observed: Observed, now: float) -> tuple[ProblemView, ...]:
+    def update(
+        self, state: ClusterState, observed: Observation, now: float
+    ) -> tuple[ProblemView, ...]:
         """What is wrong at `now`, by a clock that never goes back; the gravest and oldest first."""
         standings = observed.standings.items()
         dead = frozenset(node for node, standing in standings if standing.status == "dead")
         seen = dead | observed.unreachable, observed.leader_id is None
-        if seen != self._seen or now - self._looked_at >= LOOK_EVERY_S:
+        if seen != self._seen or now - self._looked_at >= SCAN_INTERVAL_S:
             self._told = self._look(state, observed, now)
             self._looked_at, self._seen = now, seen
         return self._told
 
-    def _look(self, state: ClusterState, observed: Observed, now: float) -> tuple[ProblemView, ...]:
+    def _look(
+        self, state: ClusterState, observed: Observation, now: float
+    ) -> tuple[ProblemView, ...]:
         if self._cut_off:
             for clocks in (self._since, self._quiet):  # much waits for a leader only
                 _stand_still(clocks, now - self._looked_at, self._hidden)
@@ -112,12 +130,12 @@ class Problems:
                 self._count(observed, now, decided=False)
             told = _lasting(found, self._undecided, now)
             passed_s = now - self._looked_at
-            self.lasting = (*told, *(_longer(it, passed_s) for it in self._not_over(told)))
+            self.active = (*told, *(_longer(it, passed_s) for it in self._not_over(told)))
             # An election takes a moment, in which what was told last is not over.
             return told or self._told
         self._count(observed, now, decided=True)
         self._undecided.clear()
-        plays = playing(state, observed)
+        plays = configs_expecting_games(state, observed)
         if plays:
             self._quiet.overdue(plays, now)
         else:  # a match or a moment without memory does not bring games
@@ -125,26 +143,27 @@ class Problems:
         quiet_s = {
             config: now - since
             for (config, newest), since in self._quiet.items()
-            if newest == newest_games(state, config)
+            if newest == newest_shard_hash(state, config)
         }
-        found = [*problems(state, observed, quiet_s), *self._coming_and_going(state)]
-        self.lasting = _lasting(self._with_lingering(found, now), self._since, now)
-        self._hidden = frozenset((each.kind, each.what) for each in self.lasting)
-        return _gravest_first(joined(state, self.lasting))
+        found = [*find_problems(state, observed, quiet_s), *self._coming_and_going(state)]
+        self.active = _lasting(self._with_lingering(found, now), self._since, now)
+        self._hidden = frozenset((each.kind, each.what) for each in self.active)
+        return _gravest_first(merge_by_cause(state, self.active))
 
     def _not_over(self, told: tuple[ProblemView, ...]) -> list[ProblemView]:
         """What was wrong before nobody decided, which lasts on for all that is known."""
         current = {(each.kind, each.what) for each in told}
         return [
             each
-            for each in self.lasting
-            if not told or (each.kind not in UNDECIDED and (each.kind, each.what) not in current)
+            for each in self.active
+            if not told
+            or (each.kind not in CONSENSUS_KINDS and (each.kind, each.what) not in current)
         ]
 
     def _with_lingering(self, found: list[ProblemView], now: float) -> Iterator[ProblemView]:
         """All that is found, and what was found a moment ago at a limit."""
         for each in found:
-            if each.kind in LINGERS_S:
+            if each.kind in CLEAR_AFTER_S:
                 self._lingers[each.kind, each.what] = each, now
         yield from found
         known = {(each.kind, each.what) for each in found}
@@ -152,32 +171,32 @@ class Problems:
         # What replaces it is not told yet.
         stuck = {each.what for each in found if each.kind == "nobody_can"}
         stuck -= {what for kind, what in self._hidden if kind == "nobody_can"}
-        yield from (it for it in self.lasting if it.kind == "no_games" and it.what in stuck)
+        yield from (it for it in self.active if it.kind == "no_games" and it.what in stuck)
         for key, (each, at) in list(self._lingers.items()):
             if each.kind == "disk_full" and each.about in missed:  # it has not made room
                 self._lingers[key] = each, at = each, now
-            if now - at >= LINGERS_S[each.kind]:
+            if now - at >= CLEAR_AFTER_S[each.kind]:
                 del self._lingers[key]
             elif key not in known and key in self._hidden:
                 yield each
 
-    def _count(self, observed: Observed, now: float, *, decided: bool) -> None:
+    def _count(self, observed: Observation, now: float, *, decided: bool) -> None:
         """Note which machines went away. Where the quorum goes with them, it may be this one that
         was cut off."""
-        away = frozenset(node for node in observed.standings if observed.lives(node) is False)
+        away = frozenset(node for node in observed.standings if observed.is_alive(node) is False)
         for node in away - self._away if decided else ():
             self._went[node].append(now)
         for node, went in self._went.items():
-            since = HOUR_S if decided else CUT_OFF_S
+            since = FLAP_WINDOW_S if decided else PARTITION_WINDOW_S
             self._went[node] = [at for at in went if (now - at < since) is decided]
         self._away = away
 
     def _coming_and_going(self, state: ClusterState) -> Iterator[ProblemView]:
         """Machines that went away again and again; those that may vanish are not missed."""
         called = member_names(state)
-        for row in state.members.machines():
+        for row in state.members.nodes():
             went = self._went[row.id]
-            if len(went) >= OFTEN and row.life is not None and not row.expires:
+            if len(went) >= FLAP_COUNT and row.life is not None and not row.expires:
                 yield ProblemView(
                     kind="node_flaps",
                     severity="warning",
@@ -196,7 +215,7 @@ class Problems:
 
 
 def _stand_still(
-    clocks: Since[tuple[str, str]],
+    clocks: TimeoutTracker[tuple[str, str]],
     passed_s: float,
     told: AbstractSet[tuple[str, str]] = frozenset(),
 ) -> None:
@@ -206,11 +225,11 @@ def _stand_still(
 
 
 def _lasting(
-    found: Iterable[ProblemView], clocks: Since[tuple[str, str]], now: float
+    found: Iterable[ProblemView], clocks: TimeoutTracker[tuple[str, str]], now: float
 ) -> tuple[ProblemView, ...]:
     """What has been wrong for long enough to be told."""
     known = {(each.kind, each.what): each for each in found}
-    patience = {key: PATIENCE_S.get(each.kind, 0.0) for key, each in known.items()}
+    patience = {key: REPORT_AFTER_S.get(each.kind, 0.0) for key, each in known.items()}
     return tuple(_aged(known[key], now - clocks[key]) for key in clocks.overdue(patience, now))
 
 
@@ -230,12 +249,12 @@ def _gravest_first(told: Iterable[ProblemView]) -> tuple[ProblemView, ...]:
 
 def _aged(problem: ProblemView, seen_s: float) -> ProblemView:
     since_s = max(problem.since_s or 0.0, seen_s)
-    grave = since_s >= GRAVE_AFTER_S.get(problem.kind, math.inf)
+    grave = since_s >= ESCALATE_AFTER_S.get(problem.kind, math.inf)
     return replace(problem, since_s=since_s, severity="problem" if grave else problem.severity)
 
 
-def problems(
-    state: ClusterState, observed: Observed, quiet_s: Mapping[str, float]
+def find_problems(
+    state: ClusterState, observed: Observation, quiet_s: Mapping[str, float]
 ) -> Iterator[ProblemView]:
     """Yield every current problem, however brief. See `stalls` for `quiet_s`."""
     if _is_cut_off(state, observed):
@@ -244,14 +263,14 @@ def problems(
     if not state.voters:  # The state has not arrived yet.
         return
     names = member_names(state)
-    unreachable = missed(state, observed)
+    unreachable = missing_nodes(state, observed)
     for row in unreachable:
         yield unreachable_node(state, observed, row, names)
     if not unreachable:
-        yield from stranded_files(state, observed, names)
+        yield from find_stranded_files(state, observed, names)
     yield from _machines(state, observed, names)
     explained = set[tuple[str, str]]()
-    for found in (*stalls(state, observed, quiet_s), *signer_problems(state, observed, names)):
+    for found in (*find_stalls(state, observed, quiet_s), *signer_problems(state, observed, names)):
         if found.kind == "work_failed":
             nodes = state.work.rows[int(found.about)].excluded
             explained.update((node, "worker") for node in nodes)
@@ -261,28 +280,28 @@ def problems(
     yield from loop_problems(state, observed, names, explained)
 
 
-def _is_cut_off(state: ClusterState, observed: Observed) -> bool:
+def _is_cut_off(state: ClusterState, observed: Observation) -> bool:
     return readiness(state, observed) == "duplicate" or not has_quorum(state, observed)
 
 
-def _cut_off_problems(state: ClusterState, observed: Observed) -> list[ProblemView]:
+def _cut_off_problems(state: ClusterState, observed: Observation) -> list[ProblemView]:
     """Return what a node can report while its view of the cluster may be out of date."""
     local = list(leaderless_problems(observed, member_names(state).get(observed.me, observed.me)))
     # Voters that reject this node only appear to be down.
-    if rejected := [each for each in local if each.kind in REJECTED]:
+    if rejected := [each for each in local if each.kind in REJECTION_KINDS]:
         return rejected
     consensus = consensus_problem(state, observed)
     return local if consensus is None else [consensus, *local]
 
 
-def joined(state: ClusterState, found: Iterable[ProblemView]) -> list[ProblemView]:
+def merge_by_cause(state: ClusterState, found: Iterable[ProblemView]) -> list[ProblemView]:
     """Tell what has one cause as one problem: with the trouble of a machine what is wrong with it
     besides, and what work is not done because of it.
 
     Where an action would mend that, because something drains, it is told by itself, too.
     """
-    found = list(alike(state, found))
-    causes = {(each.kind, each.about) for each in found if each.kind in OF_A_MACHINE}
+    found = list(merge_stalls(state, found))
+    causes = {(each.kind, each.about) for each in found if each.kind in ROOT_CAUSE_KINDS}
     follows, told = defaultdict[tuple[str, str], list[ProblemView]](list), list[ProblemView]()
     for each in found:
         heads = set(_heads(state, each, causes))
@@ -300,19 +319,19 @@ def _heads(
     state: ClusterState, problem: ProblemView, causes: AbstractSet[tuple[str, str]]
 ) -> Iterator[tuple[str, str]]:
     """The troubles of machines with which a problem is told, if any."""
-    worse = ((kind, problem.about) for kind in TOLD_WITH.get(problem.kind, ()))
+    worse = ((kind, problem.about) for kind in MERGED_INTO.get(problem.kind, ()))
     yield from islice((cause for cause in worse if cause in causes), 1)
     if problem.subject != "work" or problem.kind not in ("nobody_can", "work_late"):
         return
     item = state.work.rows[int(problem.about)]
-    for row in state.members.machines():
+    for row in state.members.nodes():
         if item.claim is not None:
             would = row.id == item.claim.node
         else:  # one that drains takes nothing, whatever else is wrong, unless it is gone
-            there = row.works or ("node_away", row.id) in causes
-            would = there and row.life and state.why_not(row.id, item) in (None, "same")
+            there = row.is_schedulable or ("node_away", row.id) in causes
+            would = there and row.life and state.claim_rejection(row.id, item) in (None, "same")
         if would:
-            its = ((kind, row.id) for kind in OF_A_MACHINE)
+            its = ((kind, row.id) for kind in ROOT_CAUSE_KINDS)
             yield from islice((cause for cause in its if cause in causes), 1)
 
 
@@ -326,12 +345,12 @@ def _with(problem: ProblemView, follows: list[ProblemView]) -> ProblemView:
 
 
 def _machines(
-    state: ClusterState, observed: Observed, called: Mapping[str, str]
+    state: ClusterState, observed: Observation, called: Mapping[str, str]
 ) -> Iterator[ProblemView]:
     """Machines that take no work, or not all of it, for want of memory or disk space."""
-    for row in state.members.machines():
-        soft, name = observed.soft_of(row.id), called[row.id]
-        if observed.lives(row.id) is False:
+    for row in state.members.nodes():
+        soft, name = observed.get_soft_state(row.id), called[row.id]
+        if observed.is_alive(row.id) is False:
             continue
         full = _full(soft)
         if full:
@@ -357,7 +376,7 @@ def _machines(
                 subject="node",
                 about=row.id,
             )
-        if soft.loop_lag_ms is not None and soft.loop_lag_ms >= LAG_MS:
+        if soft.loop_lag_ms is not None and soft.loop_lag_ms >= MAX_LAG_MS:
             yield ProblemView(
                 kind="loop_lags",
                 severity="warning",
@@ -382,4 +401,8 @@ def _full(soft: SoftState) -> str:
             return why.removeprefix("disk: ")
     silent = soft.hindered is None or len(said) == len(KINDS)
     free = soft.disk_free_bytes
-    return f"{free / 1e9:.1f} GB free" if silent and free is not None and free < FULL_BYTES else ""
+    return (
+        f"{free / 1e9:.1f} GB free"
+        if silent and free is not None and free < DEFAULT_DISK_FLOOR_BYTES
+        else ""
+    )

@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Mapping, Sequence
 
 from ringrift.node.health.names import join_names, member_names
-from ringrift.node.health.observed import Observed
+from ringrift.node.health.observed import Observation
 from ringrift.node.health.reachability import FIRST_CONTACT_S, SILENCE_S
 from ringrift.node.state.members import Member
 from ringrift.node.state.state import ClusterState
@@ -16,34 +16,34 @@ SET_SEEDS = FixStep(
 )
 
 
-def spare_voters(state: ClusterState, observed: Observed) -> int:
+def spare_voters(state: ClusterState, observed: Observation) -> int:
     """Return how many more voters may fail. The result is negative if the quorum is lost."""
-    voters = observed.voters_in(state)
+    voters = observed.current_voters(state)
     return sum(not observed.is_down(voter) for voter in voters) - (len(voters) // 2 + 1)
 
 
-def has_quorum(state: ClusterState, observed: Observed) -> bool:
+def has_quorum(state: ClusterState, observed: Observation) -> bool:
     """Return whether there is a leader and a majority of voters is reachable."""
     if observed.leader_id is None:
         return False
-    return not observed.voters_in(state) or spare_voters(state, observed) >= 0
+    return not observed.current_voters(state) or spare_voters(state, observed) >= 0
 
 
-def is_planned_outage(state: ClusterState, observed: Observed) -> bool:
+def is_planned_outage(state: ClusterState, observed: Observation) -> bool:
     """Return whether planned restarts alone explain the lack of a leader."""
     if observed.planned_boot and not observed.joined and observed.uptime_s < FIRST_CONTACT_S:
         return True
-    voters = observed.voters_in(state)
-    if spare_voters(state, observed) < 0 and any(observed.lives(v) is False for v in voters):
+    voters = observed.current_voters(state)
+    if spare_voters(state, observed) < 0 and any(observed.is_alive(v) is False for v in voters):
         return False
     return not observed.restarting.isdisjoint((*voters, observed.me))
 
 
-def consensus_problem(state: ClusterState, observed: Observed) -> ProblemView | None:
+def consensus_problem(state: ClusterState, observed: Observation) -> ProblemView | None:
     """Explain why this node cannot commit changes, unless it can or the outage is planned."""
     if has_quorum(state, observed) or is_planned_outage(state, observed):
         return None
-    voters = observed.voters_in(state)
+    voters = observed.current_voters(state)
     if voters and spare_voters(state, observed) < 0:
         return _quorum_lost(state, observed, voters)
     if voters:
@@ -79,7 +79,7 @@ def _no_quorum(because: str, fix: Sequence[FixStep]) -> ProblemView:
     )
 
 
-def _quorum_lost(state: ClusterState, observed: Observed, voters: Sequence[str]) -> ProblemView:
+def _quorum_lost(state: ClusterState, observed: Observation, voters: Sequence[str]) -> ProblemView:
     names = {voter: voter for voter in voters} | member_names(state)
     down = [voter for voter in voters if observed.is_down(voter)]
     by_symptom: dict[str, list[str]] = {}
@@ -101,13 +101,13 @@ def _quorum_lost(state: ClusterState, observed: Observed, voters: Sequence[str])
     return _no_quorum(because, fix)
 
 
-def _symptom(observed: Observed, node: str) -> str:
+def _symptom(observed: Observation, node: str) -> str:
     if node in observed.restarting:
         return "restarting"
     return "not responding" if node in observed.linked else "unreachable"
 
 
-def _revive(observed: Observed, node: str, name: str) -> FixStep:
+def _revive(observed: Observation, node: str, name: str) -> FixStep:
     if node in observed.linked:
         text = f"Check whether {name} is suspended, overloaded or cut off"
         return FixStep(text=text, command=("doctor",), node=node)
@@ -115,7 +115,7 @@ def _revive(observed: Observed, node: str, name: str) -> FixStep:
 
 
 def unreachable_node(
-    state: ClusterState, observed: Observed, row: Member, names: Mapping[str, str]
+    state: ClusterState, observed: Observation, row: Member, names: Mapping[str, str]
 ) -> ProblemView:
     """Report a node that is down while the cluster has a quorum."""
     name, so, critical = names[row.id], "other nodes take over its work where they can", False
@@ -148,11 +148,11 @@ def unreachable_node(
 
 
 def signer_problems(
-    state: ClusterState, observed: Observed, names: Mapping[str, str]
+    state: ClusterState, observed: Observation, names: Mapping[str, str]
 ) -> Iterator[ProblemView]:
     """Warn if a multi-node cluster has fewer than two voters that can sign certificates."""
     signers = state.members.signers()
-    if signers is None or len(signers) > 1 or len(list(state.members.machines())) < 2:
+    if signers is None or len(signers) > 1 or len(list(state.members.nodes())) < 2:
         return
     candidates = [voter for voter in state.voters if voter not in signers and voter in names]
     if candidates:

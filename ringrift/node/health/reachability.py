@@ -8,7 +8,7 @@ heartbeats that every node exchanges with the voters. Nothing here affects sched
 import math
 from dataclasses import dataclass, replace
 
-from ringrift.node.health.observed import Observed
+from ringrift.node.health.observed import Observation
 from ringrift.node.state.members import Member
 from ringrift.node.state.state import ClusterState
 
@@ -41,14 +41,14 @@ class Reachability:
         self._timing_changed_ms: int | None = None
         self._restarts: dict[str, _Restart] = {}
 
-    def update(self, state: ClusterState, observed: Observed, now: float) -> Observed:
+    def update(self, state: ClusterState, observed: Observation, now: float) -> Observation:
         """Return `observed` with those fields set. `now` is a monotonic time in seconds."""
         if now - self._updated_at > self._interval_s + PAUSE_S:
             self._awake_since = now
         self._updated_at = now
         silence = {
             voter: min(observed.heard_s.get(voter, math.inf), now - self._awake_since)
-            for voter in observed.voters_in(state)
+            for voter in observed.current_voters(state)
             if has_direct_link(state, observed.me, voter)
         }
         silent = {voter: seconds for voter, seconds in silence.items() if seconds >= SILENCE_S}
@@ -60,14 +60,14 @@ class Reachability:
         self._finish_restarts(observed, now)
         return replace(observed, restarting=frozenset(self._restarts))
 
-    def _start_restarts(self, state: ClusterState, observed: Observed, now: float) -> None:
+    def _start_restarts(self, state: ClusterState, observed: Observation, now: float) -> None:
         # A timing change restarts this node too, so its time comes from the recorded history.
-        changed_ms = observed.past.last_at_ms("TIMING_CHANGED")
+        changed_ms = observed.history.last_at_ms("TIMING_CHANGED")
         age_s = observed.age_s(changed_ms)
         is_new = changed_ms != self._timing_changed_ms and (age_s or 0.0) < MAX_RESTART_S
         self._timing_changed_ms = changed_ms
 
-        previous, self._members = self._members, {row.id: row for row in state.members.machines()}
+        previous, self._members = self._members, {row.id: row for row in state.members.nodes()}
         for node, row in self._members.items():
             before = previous.get(node, row)
             requested = row.boot == before.boot and (
@@ -75,13 +75,13 @@ class Reachability:
             )
             retimed = is_new and _awaits_timing(row, changed_ms or 0)
             # A request must not hide a node that had already failed.
-            if (requested or retimed) and observed.lives(node) is not False:
+            if (requested or retimed) and observed.is_alive(node) is not False:
                 self._restarts[node] = _Restart(row.boot, now + MAX_RESTART_S)
 
-    def _finish_restarts(self, observed: Observed, now: float) -> None:
+    def _finish_restarts(self, observed: Observation, now: float) -> None:
         for node, restart in list(self._restarts.items()):
             row = self._members.get(node)
-            is_up = observed.lives(node) is True and node not in observed.silent
+            is_up = observed.is_alive(node) is True and node not in observed.silent
             if not is_up:
                 restart.deadline = min(restart.deadline, now + MAX_RESTART_DOWNTIME_S)
             if row is None or now >= restart.deadline or (is_up and row.boot > restart.boot):
@@ -106,20 +106,20 @@ def has_direct_link(state: ClusterState, me: str, peer: str) -> bool:
 
 
 def _unreachable(
-    state: ClusterState, observed: Observed, silent: dict[str, float]
+    state: ClusterState, observed: Observation, silent: dict[str, float]
 ) -> frozenset[str]:
     """Return the silent voters that are reported as down without waiting for gossip."""
-    voters = observed.voters_in(state)
+    voters = observed.current_voters(state)
     unknown = {
         voter
         for voter, seconds in silent.items()
-        if observed.lives(voter) is None and seconds >= FIRST_CONTACT_S
+        if observed.is_alive(voter) is None and seconds >= FIRST_CONTACT_S
     }
     missing = {
         voter
         for voter in silent
         if observed.leader_id is None or observed.heard_s.get(voter, math.inf) < STALE_LEADER_S
     }
-    down = unknown | missing | {voter for voter in voters if observed.lives(voter) is False}
+    down = unknown | missing | {voter for voter in voters if observed.is_alive(voter) is False}
     has_quorum = 2 * len(down) < len(voters)
     return frozenset(unknown if has_quorum else unknown | missing)

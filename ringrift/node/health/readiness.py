@@ -1,6 +1,6 @@
 """Decide whether this node is a working member of its cluster."""
 
-from ringrift.node.health.observed import Observed
+from ringrift.node.health.observed import Observation
 from ringrift.node.health.quorum import has_quorum
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.views import Readiness
@@ -10,7 +10,7 @@ DUPLICATE_NODE = "duplicate_node"
 """The problem kind for a node that runs from a copy of another node's data directory."""
 
 
-def readiness(state: ClusterState, observed: Observed) -> Readiness:
+def readiness(state: ClusterState, observed: Observation) -> Readiness:
     """Return "ready", or the reason why this node is not. Other nodes' problems do not count."""
     if any(loop.advice and loop.advice.kind == DUPLICATE_NODE for loop in observed.loops):
         return "duplicate"

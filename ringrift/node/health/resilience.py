@@ -15,7 +15,7 @@ from typing import Literal
 Tier = Literal["NORMAL", "CAUTION", "WARNING", "CRITICAL", "EMERGENCY"]
 TIERS: tuple[Tier, ...] = ("NORMAL", "CAUTION", "WARNING", "CRITICAL", "EMERGENCY")
 
-SCORES: dict[Tier, float] = {
+TIER_SCORES: dict[Tier, float] = {
     "NORMAL": 1.0,
     "CAUTION": 0.75,
     "WARNING": 0.5,
@@ -27,8 +27,8 @@ WEIGHTS = {"memory": 0.30, "coordinator": 0.30, "quorum": 0.25, "daemons": 0.15}
 WARNING_BELOW = 0.85
 DEGRADED_BELOW = 0.65
 CRITICAL_BELOW = 0.45
-QUORUM_LOST_AT_MOST = 0.44
-NO_COORDINATOR = 0.3
+MAX_SCORE_WITHOUT_QUORUM = 0.44
+NO_LEADER_SCORE = 0.3
 FORMULA = (
     "0.30·memory (NORMAL 1, CAUTION .75, WARNING .5, CRITICAL .25, EMERGENCY 0)"
     " + 0.30·coordinator (a leader is known 1, none .3)"
@@ -42,13 +42,13 @@ FORMULA = (
 class MemoryPressure:
     """The tier now, and how many measurements in a row have asked for another one."""
 
-    marks: tuple[float, float, float, float]
+    thresholds: tuple[float, float, float, float]
     hysteresis: float
     samples: int
     tier: Tier = "NORMAL"
     streak: int = 0
 
-    def after(self, percent: float) -> "MemoryPressure":
+    def with_sample(self, percent: float) -> "MemoryPressure":
         """Return the state after one more measurement of the used share, in %.
 
         One change of tier goes all the way to the tier that the newest measurement asks for.
@@ -66,8 +66,8 @@ class MemoryPressure:
     def _wanted(self, percent: float) -> Tier:
         """Return the tier for one measurement, given the tier that would have to be left."""
         now = TIERS.index(self.tier)
-        up = sum(percent >= mark for mark in self.marks)
-        down = sum(percent >= mark - self.hysteresis for mark in self.marks)
+        up = sum(percent >= mark for mark in self.thresholds)
+        down = sum(percent >= mark - self.hysteresis for mark in self.thresholds)
         return TIERS[up if up > now else min(down, now)]
 
 
@@ -82,7 +82,7 @@ class Resilience:
     components: dict[str, float | None]
 
 
-def resilience(
+def compute_resilience(
     memory: Tier | None, leader_known: bool, quorum_held: bool, loops: tuple[bool | None, ...]
 ) -> Resilience:
     """Score an installation.
@@ -92,8 +92,8 @@ def resilience(
     """
     judged = [healthy for healthy in loops if healthy is not None]
     components: dict[str, float | None] = {
-        "memory": None if memory is None else SCORES[memory],
-        "coordinator": 1.0 if leader_known else NO_COORDINATOR,
+        "memory": None if memory is None else TIER_SCORES[memory],
+        "coordinator": 1.0 if leader_known else NO_LEADER_SCORE,
         "quorum": float(quorum_held),
         "daemons": sum(judged) / len(judged) if judged else None,
     }
@@ -102,11 +102,11 @@ def resilience(
         return Resilience(None, components)
     score = sum(WEIGHTS[name] * value for name, value in known.items())
     if not quorum_held:
-        score = min(score, QUORUM_LOST_AT_MOST)
+        score = min(score, MAX_SCORE_WITHOUT_QUORUM)
     return Resilience(score, components)
 
 
-def level(score: float) -> Level:
+def classify_score(score: float) -> Level:
     """Name a score."""
     if score < CRITICAL_BELOW:
         return "CRITICAL"

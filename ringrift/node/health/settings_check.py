@@ -2,10 +2,10 @@
 
 from collections.abc import Callable
 
-from ringrift.node.pipeline.shared import SHARED
+from ringrift.node.pipeline.shared import SHARED_SECTIONS
 from ringrift.node.runtime.clock import Clock
 from ringrift.node.runtime.conflicts import Conflict, find_conflicts
-from ringrift.node.runtime.loops import Loop, Pulse
+from ringrift.node.runtime.loops import Loop, LoopReporter
 from ringrift.node.runtime.settings import Settings
 from ringrift.wire.views import Advice, FixStep
 
@@ -17,23 +17,23 @@ def settings_check(
 ) -> Loop:
     """Return the background loop. Only the leader reports conflicts in cluster settings."""
 
-    async def run(pulse: Pulse) -> None:
+    async def run(pulse: LoopReporter) -> None:
         while True:
             conflicts = [it for it in find_conflicts(effective()) if leads() or not _is_shared(it)]
             if conflicts:
                 fix = tuple(map(_fix, conflicts))
                 advice = Advice(kind="settings_conflict", what="conflicting settings", fix=fix)
                 reason = "; ".join(conflict.message for conflict in conflicts)
-                pulse.ran(reason=reason, well=False, advice=advice)
+                pulse.report(reason=reason, healthy=False, advice=advice)
             else:
-                pulse.ran(reason="no conflicts")
+                pulse.report(reason="no conflicts")
             await clock.sleep(CHECK_INTERVAL_S)
 
     return Loop("settings-check", run, CHECK_INTERVAL_S)
 
 
 def _is_shared(conflict: Conflict) -> bool:
-    return conflict.setting.partition(".")[0] in SHARED
+    return conflict.setting.partition(".")[0] in SHARED_SECTIONS
 
 
 def _fix(conflict: Conflict) -> FixStep:

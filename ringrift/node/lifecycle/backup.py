@@ -15,39 +15,39 @@ from ringrift.node.state.snapshot import SnapshotError
 from ringrift.train.base.artifacts import fsync_path
 from ringrift.wire.raft import Voters
 
-TEMPORARY = ".part"
+PARTIAL_SUFFIX = ".part"
 MAX_FILE_BYTES = 4 * GIB
 
 
-class KnownMember(msgspec.Struct, frozen=True):
+class MemberSummary(msgspec.Struct, frozen=True):
     """A member by its id, with what it is: its role, or "revoked"."""
 
     id: str
     role: str
 
 
-class Facts(msgspec.Struct, frozen=True):
+class SnapshotSummary(msgspec.Struct, frozen=True):
     """What a snapshot says at a glance; `rows` counts those of each table."""
 
     incarnation: str
     index: int
     term: int
     voters: Voters
-    members: list[KnownMember]
+    members: list[MemberSummary]
     rows: dict[str, int]
     digest: str
 
 
-def facts_of(saved: Snapshot) -> Facts:
+def summarize_snapshot(saved: Snapshot) -> SnapshotSummary:
     """The facts of a snapshot, members by id."""
     state = saved.state
-    return Facts(
+    return SnapshotSummary(
         saved.incarnation,
         state.index,
         state.term,
         state.voters,
         [
-            KnownMember(row.id, row.role if row.revoked is None else "revoked")
+            MemberSummary(row.id, row.role if row.revoked is None else "revoked")
             for _, row in sorted(state.members.rows.items())
         ],
         {name: len(table) for name, table in state.tables().items()},
@@ -79,7 +79,7 @@ def save(pieces: Iterable[bytes], path: Path) -> Snapshot:
     """
     if path.exists():
         raise RecoveryError(f"{path} exists already; name another file.")
-    part = path.with_name(path.name + TEMPORARY)
+    part = path.with_name(path.name + PARTIAL_SUFFIX)
     try:
         descriptor = os.open(part, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
         with os.fdopen(descriptor, "wb") as file:

@@ -19,31 +19,31 @@ from ringrift.node.data.blobs import BlobStore
 from ringrift.node.data.history import History, open_history
 from ringrift.node.lifecycle import creation_guard
 from ringrift.node.lifecycle.convert import finish_conversion
-from ringrift.node.lifecycle.create import seeds_of
-from ringrift.node.lifecycle.member import boot_of, node_name
+from ringrift.node.lifecycle.create import load_seeds
+from ringrift.node.lifecycle.member import build_boot, node_name
 from ringrift.node.lifecycle.options import Options
-from ringrift.node.lifecycle.recovery import RecoveryError, settle
-from ringrift.node.membership.addresses import StaticError
+from ringrift.node.lifecycle.recovery import RecoveryError, finish_cluster_switch
+from ringrift.node.membership.addresses import InvalidSeedError
 from ringrift.node.net import credentials as own
-from ringrift.node.net.certificates import CertificateError, is_of_machine
+from ringrift.node.net.certificates import CertificateError, is_node_certificate
 from ringrift.node.net.peers import NodeAddress, Peers
 from ringrift.node.net.server import BindError, bind, bind_loopback
 from ringrift.node.raft.log import LogCorruptError
 from ringrift.node.raft.observer import Observer
 from ringrift.node.raft.timing import TIMINGS
-from ringrift.node.raft.voter import Nowhere, Voter
-from ringrift.node.runtime.circuits import Circuits
-from ringrift.node.runtime.clock import Blocking, Clock, InThreads
+from ringrift.node.raft.voter import NullTransport, Voter
+from ringrift.node.runtime.circuits import CircuitBreakers
+from ringrift.node.runtime.clock import BlockingRunner, Clock, ThreadRunner
 from ringrift.node.runtime.directory import (
     Identity,
     NodePaths,
     PathError,
-    keep_profile,
-    locked,
-    next_boot,
+    lock_data_directory,
+    save_profile_name,
+    start_next_boot,
 )
 from ringrift.node.runtime.guarded_disk import GuardedDisk
-from ringrift.node.runtime.limits import raise_open_files
+from ringrift.node.runtime.limits import raise_open_file_limit
 from ringrift.node.runtime.lock import DirectoryLock
 from ringrift.node.runtime.reporting import logging_to
 from ringrift.node.runtime.settings import Settings, SettingsError
@@ -68,15 +68,15 @@ class Bootstrap:
     boot: Boot
     peers: Peers | None
     replica: Voter | Observer
-    damage: str
+    log_error: str
     history: History
     blobs: BlobStore
     clock: Clock
-    circuits: Circuits
+    circuits: CircuitBreakers
     lock: DirectoryLock
     log_disk: GuardedDisk | None
-    blocking: Blocking = field(default_factory=partial(InThreads, 4))
-    bulk: Blocking = field(default_factory=partial(InThreads, 4))
+    blocking: BlockingRunner = field(default_factory=partial(ThreadRunner, 4))
+    bulk: BlockingRunner = field(default_factory=partial(ThreadRunner, 4))
 
     @property
     def settings(self) -> Settings:
@@ -89,7 +89,7 @@ class Bootstrap:
         return self.options.paths
 
 
-REFUSALS = (
+STARTUP_ERRORS = (
     SettingsError,
     PathError,
     BindError,
@@ -97,49 +97,51 @@ REFUSALS = (
     SnapshotError,
     FormatError,
     CertificateError,
-    StaticError,
+    InvalidSeedError,
     RecoveryError,
 )
 """Why a node cannot run like this, each one sentence."""
 
 
 async def bootstrap(options: Options, stack: ExitStack, clock: Clock) -> Bootstrap:
-    """Open everything; `stack` closes it. Raises one of `REFUSALS`, or DiskFullError."""
+    """Open everything; `stack` closes it. Raises one of `STARTUP_ERRORS`, or DiskFullError."""
     settings, paths = options.settings, options.paths
     os.environ.pop(TOKEN_VARIABLE, None)  # jobs must not inherit the secret
-    raise_open_files()
-    restarted = bool(options.after)
-    if not options.hidden:
+    raise_open_file_limit()
+    restarted = bool(options.previous_exit)
+    if not options.embedded:
         creation_guard.check_identity(paths, restarted=restarted)
-    lock = stack.enter_context(locked(paths))
-    settle(paths)
+    lock = stack.enter_context(lock_data_directory(paths))
+    finish_cluster_switch(paths)
     finish_conversion(paths, clock.wall_ms())
-    stack.enter_context(logging_to(paths.logs, settings.node.log_level, aloud=not options.hidden))
+    stack.enter_context(
+        logging_to(paths.logs, settings.node.log_level, stderr=not options.embedded)
+    )
     # A taken port must be reported before anything changes; the loop binds it again.
-    if not options.hidden:
+    if not options.embedded:
         bind_loopback(settings.http.port + options.port_offset).close()
         if settings.http.probe_port:
             bind(settings.http.probe_listen, settings.http.probe_port + options.port_offset).close()
     credentials = own.read(paths.tls)
-    if credentials is not None and not is_of_machine(credentials.chain[0]):
+    if credentials is not None and not is_node_certificate(credentials.chain[0]):
         raise PathError(
             f"{paths.data} holds the credentials of a person, {credentials.subject.node}; choose "
             "another directory for a node with --data"
         )
-    standalone = credentials is None and not options.hidden
+    standalone = credentials is None and not options.embedded
     is_new = standalone and creation_guard.check_standalone(paths, restarted=restarted)
-    log_thread = InThreads(1)
+    log_thread = ThreadRunner(1)
     port = settings.peers.port + options.port_offset
-    address = await log_thread(partial(NodeAddress.of, settings.peers, port))
+    address = await log_thread(partial(NodeAddress.from_settings, settings.peers, port))
     if credentials is not None and address.reach.inbound:
         bind(address.listen, address.port).close()
-    identity = next_boot(paths, node_name(settings), hex_digits)
+    identity = start_next_boot(paths, node_name(settings), random_hex)
     if options.profile is not None:
-        keep_profile(paths, options.profile)
-    peers, circuits = None, Circuits()
+        save_profile_name(paths, options.profile)
+    peers, circuits = None, CircuitBreakers()
     if credentials is not None:
         contexts = await log_thread(credentials.contexts)
-        peers = Peers(identity, credentials, contexts, seeds_of(paths), address, clock, circuits)
+        peers = Peers(identity, credentials, contexts, load_seeds(paths), address, clock, circuits)
     disk = GuardedDisk(paths.log) if peers is None or identity.votes else None
     replica, damage = await _replica(disk, identity, peers, clock, log_thread)
     if standalone and not replica.state.members.is_open:
@@ -150,8 +152,8 @@ async def bootstrap(options: Options, stack: ExitStack, clock: Clock) -> Bootstr
     stack.callback(history.close)
     # Asking for graphics cards takes longer than the event loop may stand still.
     reach = Reach() if peers is None else address.reach
-    boot = await log_thread(partial(boot_of, settings, identity.boot, reach))
-    boot = replace(boot, after=options.after or UNSET)
+    boot = await log_thread(partial(build_boot, settings, identity.boot, reach))
+    boot = replace(boot, after=options.previous_exit or UNSET)
     blobs = BlobStore(paths.blobs)
     return Bootstrap(
         options,
@@ -174,7 +176,7 @@ async def _replica(
     identity: Identity,
     peers: Peers | None,
     clock: Clock,
-    log_thread: Blocking,
+    log_thread: BlockingRunner,
 ) -> tuple[Voter | Observer, str]:
     """The cluster's state here: by this node's own vote, or as voters send it.
 
@@ -189,22 +191,22 @@ async def _replica(
                 clock,
                 log_thread,
                 random.Random(secrets.randbits(64)),
-                Nowhere() if peers is None else peers.router,
+                NullTransport() if peers is None else peers.router,
                 timing,
                 node_id=identity.node_id,
-                incarnation=identity.incarnation,
+                cluster_id=identity.incarnation,
                 # With credentials the log was created when they were given out; one that is gone
                 # since then is not to be created again.
-                founders=(identity.node_id,) if peers is None else (),
+                initial_voters=(identity.node_id,) if peers is None else (),
             ), damage
         except LogCorruptError as error:
             if peers is None:
                 raise
             damage = str(error)
             log.error("the log is damaged; going without a vote", reason=damage)
-    return Observer(identity.incarnation, clock, timing.patience), damage
+    return Observer(identity.incarnation, clock, timing.leader_timeout), damage
 
 
-def hex_digits(count: int) -> str:
+def random_hex(count: int) -> str:
     """So many random hex digits."""
     return secrets.token_hex((count + 1) // 2)[:count]

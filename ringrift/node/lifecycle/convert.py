@@ -19,7 +19,12 @@ from contextlib import closing
 from msgspec.structs import replace
 
 from ringrift.node.lifecycle.creation_guard import check_standalone, missing_credentials
-from ringrift.node.lifecycle.recovery import RecoveryError, identity_in, settle, survey
+from ringrift.node.lifecycle.recovery import (
+    RecoveryError,
+    finish_cluster_switch,
+    inspect_log,
+    require_identity,
+)
 from ringrift.node.net import certificates, credentials
 from ringrift.node.raft import storage
 from ringrift.node.raft.ready import HardState, Ready
@@ -43,17 +48,21 @@ def convert_standalone(
 
     Raises `PathError`, `LogCorruptError` or `RecoveryError` if the directory is damaged.
     """
-    settle(paths)
+    finish_cluster_switch(paths)
     if check_standalone(paths, restarted=False):
         with closing(RealDisk(paths.log)) as disk:
-            storage.found(disk, identity.incarnation, identity.node_id, (identity.node_id,))
-    if not survey(paths).state.members.is_open:
+            storage.bootstrap_storage(
+                disk, identity.incarnation, identity.node_id, (identity.node_id,)
+            )
+    if not inspect_log(paths).state.members.is_open:
         raise missing_credentials(paths)
     now_ms = int(now.timestamp() * 1000)
-    own, root = credentials.found(identity.node_id, now)
+    own, root = credentials.create_cluster_credentials(identity.node_id, now)
     identity = replace(identity, timing=timing, boot=identity.boot + 1)
     _admission_entries(paths, identity, own, now_ms)  # fail now if the state would refuse them
-    keep_root(certificates.pem_of(root.certificate) + certificates.key_pem(root.key))
+    keep_root(
+        certificates.encode_certificates(root.certificate) + certificates.encode_key(root.key)
+    )
     write_identity(paths, identity)
     credentials.write(paths.pending_tls, own)
     finish_conversion(paths, now_ms)
@@ -64,7 +73,7 @@ def finish_conversion(paths: NodePaths, now_ms: int) -> bool:
     own = credentials.read(paths.pending_tls)
     if own is None:
         return False
-    identity = identity_in(paths)
+    identity = require_identity(paths)
     entries = _admission_entries(paths, identity, own, now_ms)
     with closing(RealDisk(paths.log)) as disk:
         log, _ = storage.Storage.recover(disk, identity.incarnation, identity.node_id)
@@ -81,7 +90,7 @@ def _admission_entries(
     paths: NodePaths, identity: Identity, own: credentials.Credentials, now_ms: int
 ) -> tuple[Entry, ...]:
     """Build and check the entries still needed. A sole voter commits whatever is in its log."""
-    found = survey(paths)
+    found = inspect_log(paths)
     state, node, key = found.state, identity.node_id, own.subject.fingerprint
     needed: list[commands.Command] = [
         commands.OpenSession(owner=node, boot=identity.boot),

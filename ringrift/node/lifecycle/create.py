@@ -11,7 +11,7 @@ from contextlib import closing
 
 import msgspec
 
-from ringrift.node.lifecycle.role_change import keep_agreed
+from ringrift.node.lifecycle.role_change import prepare_next_boot
 from ringrift.node.net import certificates
 from ringrift.node.net import credentials as own
 from ringrift.node.raft import storage
@@ -40,9 +40,9 @@ def prepare_to_join(paths: NodePaths) -> None:
         return
     with closing(RealDisk(paths.log)) as disk:
         vote = read_vote(disk)
-        if vote is not None and vote.term == 0:  # written by `take_place` and never used
-            disk.remove(storage.NAME)
-        if storage.founded(disk):
+        if vote is not None and vote.term == 0:  # written by `complete_join` and never used
+            disk.remove(storage.VOTE_FILE)
+        if storage.is_bootstrapped(disk):
             raise _missing_identity(paths)
 
 
@@ -65,7 +65,7 @@ def _hash_of(token: Token) -> bytes:
     return hashlib.sha256(token.secret).hexdigest().encode()
 
 
-def found_cluster(
+def create_cluster(
     paths: NodePaths,
     name: str,
     timing: Timing,
@@ -84,11 +84,13 @@ def found_cluster(
     if begun is None:
         begun = f"{name}-{hex_digits(6)}", hex_digits(32)
     identity = Identity(*begun, boot=0, timing=timing)
-    credentials, root = own.found(identity.node_id, now)
-    keep_root(certificates.pem_of(root.certificate) + certificates.key_pem(root.key))
+    credentials, root = own.create_cluster_credentials(identity.node_id, now)
+    keep_root(
+        certificates.encode_certificates(root.certificate) + certificates.encode_key(root.key)
+    )
     own.write(paths.tls, credentials)
-    if not storage.founded(disk):
-        storage.found(disk, identity.incarnation, identity.node_id, (identity.node_id,))
+    if not storage.is_bootstrapped(disk):
+        storage.bootstrap_storage(disk, identity.incarnation, identity.node_id, (identity.node_id,))
     disk.close()
     write_identity(paths, identity)
     return identity
@@ -97,29 +99,29 @@ def found_cluster(
 def _begun(paths: NodePaths, disk: RealDisk) -> tuple[str, str] | None:
     """The node and the incarnation that a founding which was cut short has written down."""
     vote = read_vote(disk)
-    if vote is None and not storage.founded(disk):
+    if vote is None and not storage.is_bootstrapped(disk):
         return None
-    if vote is not None and (vote.term, vote.voted_for) == (storage.FOUNDING_TERM, None):
+    if vote is not None and (vote.term, vote.voted_for) == (storage.BOOTSTRAP_TERM, None):
         return vote.node, vote.incarnation
     raise _missing_identity(paths)
 
 
-def wish_of(paths: NodePaths, token: Token, name: str) -> JoinRequest:
+def build_join_request(paths: NodePaths, token: Token, name: str) -> JoinRequest:
     """What to ask with; the key is made at the first asking, and kept for the next."""
     create_directory(paths.tls, 0o700)
     path = paths.tls / own.KEY
     if not path.exists():
-        own.put(path, certificates.key_pem(certificates.new_key()))
-    request = certificates.request_for(certificates.read_key(path.read_bytes()), name).decode()
+        own.write_private_file(path, certificates.encode_key(certificates.new_key()))
+    request = certificates.create_csr(certificates.read_key(path.read_bytes()), name).decode()
     return JoinRequest(token.secret.hex(), request, name)
 
 
-def take_place(paths: NodePaths, token: Token, reply: JoinReply) -> Identity:
+def complete_join(paths: NodePaths, token: Token, reply: JoinReply) -> Identity:
     """Settle as who a cluster let in. Raises CertificateError when the answer does not fit."""
     root = certificates.read_certificates(token.root.encode())[0]
     key = certificates.read_key((paths.tls / own.KEY).read_bytes())
     chain = certificates.read_certificates(reply.chain.encode())
-    subject = certificates.subject_of(chain[0])
+    subject = certificates.read_subject(chain[0])
     if subject != certificates.Subject(reply.node, certificates.fingerprint(key.public_key())):
         raise certificates.CertificateError(
             "The cluster answered with somebody else's certificate."
@@ -131,12 +133,12 @@ def take_place(paths: NodePaths, token: Token, reply: JoinReply) -> Identity:
     identity = Identity(reply.node, reply.incarnation, 0, reply.role == "voter", reply.timing)
     own.write(paths.tls, own.Credentials(root, key, chain))
     write_atomically(RealDisk(paths.data), paths.seeds.name, [msgspec.json.encode(reply.voters)])
-    own.put(paths.token_hash, _hash_of(token))
-    keep_agreed(paths, identity)
+    own.write_private_file(paths.token_hash, _hash_of(token))
+    prepare_next_boot(paths, identity)
     return identity
 
 
-def seeds_of(paths: NodePaths) -> dict[str, tuple[Place, ...]]:
+def load_seeds(paths: NodePaths) -> dict[str, tuple[Place, ...]]:
     """Where voters were when this node joined; none for its first node. Raises PathError."""
     try:
         return json_decoder(dict[str, tuple[Place, ...]]).decode(paths.seeds.read_bytes())

@@ -7,7 +7,7 @@ certificate means that data was lost, and a new cluster would hide the loss.
 import os
 
 from ringrift.node.lifecycle import intent
-from ringrift.node.lifecycle.recovery import Untouched
+from ringrift.node.lifecycle.recovery import OverlayDisk
 from ringrift.node.raft import storage
 from ringrift.node.runtime.directory import NodePaths, PathError, read_identity
 
@@ -49,7 +49,7 @@ def check_standalone(paths: NodePaths, *, restarted: bool) -> bool:
     identity = read_identity(paths)
     if identity is not None and (not identity.votes or membership_data(paths)):
         raise missing_credentials(paths)
-    if storage.founded(Untouched(paths.log)):
+    if storage.is_bootstrapped(OverlayDisk(paths.log)):
         return False
     # An interrupted first start leaves an identity and part of a log, but nothing else.
     if restarted or set(node_data(paths)) - {paths.log.name}:

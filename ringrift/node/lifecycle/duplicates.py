@@ -22,11 +22,11 @@ from starlette.routing import Route
 from ringrift.node.health.readiness import DUPLICATE_NODE
 from ringrift.node.membership.addresses import Address
 from ringrift.node.net.access import json_response
-from ringrift.node.net.credentials import Ask, RenewalError
-from ringrift.node.runtime.clock import Blocking, Clock
+from ringrift.node.net.credentials import PeerRequester, RenewalError
+from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.directory import NodePaths, PathError, read_identity
 from ringrift.node.runtime.disk import RealDisk, write_atomically
-from ringrift.node.runtime.loops import Pulse
+from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.state.members import Boot
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.decoding import json_decoder
@@ -92,12 +92,15 @@ def contact_route(heard_s: Callable[[], Mapping[str, float]]) -> Route:
 
 
 async def find_witness(
-    peers: Callable[[], Mapping[str, Sequence[Address]]], ask: Ask, clock: Clock, within_s: float
+    peers: Callable[[], Mapping[str, Sequence[Address]]],
+    ask: PeerRequester,
+    clock: Clock,
+    within_s: float,
 ) -> str | None:
     """Return a peer that has heard from this node's ID in the last `within_s` seconds."""
     for peer, addresses in list(islice(peers().items(), MAX_PEERS_ASKED)):
         # Older peers have no such route.
-        with clock.at_most(REQUEST_TIMEOUT_S), suppress(RenewalError, msgspec.DecodeError):
+        with clock.move_on_after(REQUEST_TIMEOUT_S), suppress(RenewalError, msgspec.DecodeError):
             body = await ask(peer, addresses[0], "GET", "/contact", b"")
             heard_s = json_decoder(Contact).decode(body).heard_s
             if heard_s is not None and heard_s < within_s:
@@ -122,9 +125,9 @@ class DuplicateCheck:
     heard_s: Callable[[], Mapping[str, float]]
     witness: Callable[[float], Awaitable[str | None]] | None
     clock: Clock
-    blocking: Blocking
+    blocking: BlockingRunner
 
-    async def run(self, pulse: Pulse) -> None:
+    async def run(self, pulse: LoopReporter) -> None:
         """Check until cancelled."""
         started_at = self.clock.now()
         here, saved = await self.blocking(self._locations)
@@ -135,7 +138,7 @@ class DuplicateCheck:
         while True:
             joined = has_joined(self.state(), self.node, self.boot)
             reason, advice = await self._diagnose(source, witness, joined=joined)
-            pulse.ran(reason=reason, well=advice is None, advice=advice)
+            pulse.report(reason=reason, healthy=advice is None, advice=advice)
             if joined and advice is not DUPLICATE and saved != here:
                 await self.blocking(partial(self._save, here))
                 saved = here

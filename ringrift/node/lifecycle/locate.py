@@ -9,7 +9,7 @@ import shlex
 from pathlib import Path
 from typing import NamedTuple
 
-from ringrift.node.runtime.directory import NodePaths, PathError, named_directory
+from ringrift.node.runtime.directory import NodePaths, PathError, resolve_directory
 
 
 class Location(NamedTuple):
@@ -30,7 +30,7 @@ def locate(profile: str, given: Path | None, *, remote: bool = False) -> Locatio
     Raises:
         PathError: Several directories qualify, or the home directory is unknown.
     """
-    own = NodePaths(named_directory(profile, given))
+    own = NodePaths(resolve_directory(profile, given))
     others = [] if given is not None else sibling_directories(own.data)
     if not others or is_member(own):
         return Location(own.data)
@@ -68,7 +68,7 @@ def holds_user_credentials(paths: NodePaths) -> bool:
         chain = certificates.read_certificates((paths.tls / "node.pem").read_bytes())
     except (OSError, certificates.CertificateError):
         return False
-    return not certificates.is_of_machine(chain[0])
+    return not certificates.is_node_certificate(chain[0])
 
 
 def is_member(paths: NodePaths) -> bool:

@@ -25,12 +25,12 @@ class Options:
     paths: NodePaths
     port_offset: int = 0
     end_with_stdin: bool = False
-    hidden: bool = False
+    embedded: bool = False
     profile: str | None = None
-    after: str = ""
+    previous_exit: str = ""
 
 
-def parser(program: str) -> argparse.ArgumentParser:
+def build_parser(program: str) -> argparse.ArgumentParser:
     """Return the parser of the arguments that both understand."""
     made = argparse.ArgumentParser(prog=program)
     made.add_argument("--profile", default="laptop", help="a shipped profile or a path to a .toml")
@@ -45,22 +45,22 @@ def _directory(text: str) -> Path:
     return Path(text)
 
 
-def node_options(arguments: Sequence[str]) -> Options:
+def parse_node_options(arguments: Sequence[str]) -> Options:
     """Parse the arguments of ``python -m ringrift.node``.
 
     Raises `SettingsError` or `PathError`; argparse itself ends with code 2 on a wrong argument.
     """
-    made = parser("python -m ringrift.node")
+    made = build_parser("python -m ringrift.node")
     made.add_argument(
         "--end-with-stdin", action="store_true", help="end when stdin does (for the sentinel)"
     )
     made.add_argument("--after", default="", help="how the life before ended (by the sentinel)")
     given = made.parse_args(arguments)
-    options = options_of(given, end_with_stdin=given.end_with_stdin)
+    options = load_options(given, end_with_stdin=given.end_with_stdin)
     return replace(options, after=given.after)
 
 
-def options_of(given: argparse.Namespace, *, end_with_stdin: bool) -> Options:
+def load_options(given: argparse.Namespace, *, end_with_stdin: bool) -> Options:
     """Load the profile and settle the paths."""
     profile: str = given.profile
     offset: int = given.port_offset

@@ -30,23 +30,28 @@ from typing import Literal
 import msgspec
 from msgspec.structs import replace
 
-from ringrift.node.lifecycle.create import seeds_of
+from ringrift.node.lifecycle.create import load_seeds
 from ringrift.node.net import certificates
 from ringrift.node.net import credentials as own
 from ringrift.node.raft.log import LogCorruptError
-from ringrift.node.raft.ready import HardState, Origin, Ready
-from ringrift.node.raft.storage import Storage, forget, found_empty, read_vote
+from ringrift.node.raft.ready import HardState, Ready, SnapshotMetadata
+from ringrift.node.raft.storage import (
+    Storage,
+    bootstrap_empty_storage,
+    delete_log_and_snapshots,
+    read_vote,
+)
 from ringrift.node.runtime.directory import Identity, NodePaths, read_identity, write_identity
 from ringrift.node.runtime.disk import Disk, DiskFullError, RealDisk, write_atomically
 from ringrift.node.state.apply_members import revoke_member
 from ringrift.node.state.charter import AuditLine
 from ringrift.node.state.commands import ChangeVoters, CommandError, RevokeMember, encode_command
-from ringrift.node.state.members import MACHINES, Member
+from ringrift.node.state.members import NODE_ROLES, Member
 from ringrift.node.state.results import Refused
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.tables import LogPosition, Tables
 from ringrift.train.base.artifacts import fsync_path
-from ringrift.wire.join import Place, Rejoin
+from ringrift.wire.join import Place, RejoinToken
 from ringrift.wire.raft import NO_SESSION, Entry
 
 DRAFT = "log.draft"
@@ -60,7 +65,7 @@ incarnation may have an index that the old one gave to something else.
 """
 
 
-class Untouched:
+class OverlayDisk:
     """A `Disk` whose changes are in memory only, so that a start can be tried on a real log.
 
     Only for what `storage.recovery` does: it cuts tears and removes leftovers, small things both.
@@ -108,7 +113,7 @@ class Untouched:
         """Nothing is to be durable."""
 
 
-def log_beside(paths: NodePaths, incarnation: str) -> Path:
+def inactive_log_path(paths: NodePaths, incarnation: str) -> Path:
     """Where a log of another incarnation than the directory's lies."""
     return paths.data / f"log.{incarnation}"
 
@@ -117,19 +122,19 @@ def write_log(
     disk: Disk, incarnation: str, node: str, state: ClusterState, founding: Entry
 ) -> None:
     """Write, into an empty directory, a log that begins with a snapshot and one entry after it."""
-    found_empty(disk, incarnation, node)
+    bootstrap_empty_storage(disk, incarnation, node)
     storage, _ = Storage.recover(disk, incarnation, node)
     parts = list(state.snapshot(incarnation))
     for number, part in enumerate(parts):
-        if not storage.store(state.index, number, part, final=number == len(parts) - 1):
+        if not storage.store_chunk(state.index, number, part, final=number == len(parts) - 1):
             raise DiskFullError(errno.ENOSPC, "no room for the new log")
-    origin = Origin(state.index, state.term, state.voters)
-    storage.write(Ready(1, HardState(founding.term), restart=origin, entries=(founding,)))
+    origin = SnapshotMetadata(state.index, state.term, state.voters)
+    storage.write(Ready(1, HardState(founding.term), reset_to=origin, entries=(founding,)))
     storage.sync()
     storage.seal()
 
 
-def lay_beside(paths: NodePaths, identity: Identity, state: ClusterState, founding: Entry) -> None:
+def stage_log(paths: NodePaths, identity: Identity, state: ClusterState, founding: Entry) -> None:
     """Steps 1 and 2. Raises DiskFullError, or LogCorruptError when what was written reads back
     otherwise; nothing has changed for the node then."""
     draft = paths.data / DRAFT
@@ -137,19 +142,19 @@ def lay_beside(paths: NodePaths, identity: Identity, state: ClusterState, foundi
     disk = RealDisk(draft)
     write_log(disk, identity.incarnation, identity.node_id, state, founding)
     disk.close()
-    _, back = Storage.recover(Untouched(draft), identity.incarnation, identity.node_id)
+    _, back = Storage.recover(OverlayDisk(draft), identity.incarnation, identity.node_id)
     if back.state.digest() != state.digest() or back.entries != [founding]:
         raise LogCorruptError("The new log does not read back as it was written; nothing changed.")
-    _move(draft, log_beside(paths, identity.incarnation))
+    _move(draft, inactive_log_path(paths, identity.incarnation))
 
 
-def become(paths: NodePaths, identity: Identity) -> None:
+def switch_cluster(paths: NodePaths, identity: Identity) -> None:
     """Steps 3 to 5: be of this incarnation from now on."""
     write_identity(paths, identity)
-    settle(paths)
+    finish_cluster_switch(paths)
 
 
-def settle(paths: NodePaths) -> None:
+def finish_cluster_switch(paths: NodePaths) -> None:
     """Finish a change of incarnations that a crash cut short; usually there is nothing to do.
 
     A node without a vote has no use for the log of when it had one: it would find that when it
@@ -159,17 +164,17 @@ def settle(paths: NodePaths) -> None:
     identity = read_identity(paths)
     if identity is None:
         return
-    waiting, held = log_beside(paths, identity.incarnation), _incarnation_in(paths.log)
+    waiting, held = inactive_log_path(paths, identity.incarnation), _incarnation_in(paths.log)
     # Without a vote no log is read, but one of an earlier incarnation would be found by the boot
     # in which this node votes again.
     leaves = waiting.is_dir() or (held != DAMAGED and not identity.votes)
     if leaves and held not in (None, identity.incarnation):
-        _move(paths.log, _free(log_beside(paths, held)))
+        _move(paths.log, _free(inactive_log_path(paths, held)))
     if waiting.is_dir() and not paths.log.exists():
         _move(waiting, paths.log)
     if not identity.votes and _incarnation_in(paths.log) == identity.incarnation:
         disk = RealDisk(paths.log)
-        forget(disk)
+        delete_log_and_snapshots(disk)
         disk.close()
 
 
@@ -178,7 +183,7 @@ def _incarnation_in(log: Path) -> str | None:
     if not log.is_dir():
         return None
     try:
-        vote = read_vote(Untouched(log))
+        vote = read_vote(OverlayDisk(log))
     except LogCorruptError:
         return DAMAGED
     return DAMAGED if vote is None else vote.incarnation
@@ -203,18 +208,18 @@ class RecoveryError(ValueError):
 
 
 @dataclass(frozen=True, slots=True)
-class Founder:
+class InitialVoter:
     """The node that alone decides at first: its id, name, the sha256 of its key if it has one, and
     whether the operator showed the cluster's root key, so that it need not be known."""
 
     node: str
     name: str
     key: str | None
-    vouched: bool = False
+    has_root_key: bool = False
 
 
-def found_anew(
-    state: ClusterState, founder: Founder, old: str, new: str, how: str, now_ms: int
+def prepare_recovered_state(
+    state: ClusterState, founder: InitialVoter, old: str, new: str, how: str, now_ms: int
 ) -> None:
     """Turn the state of incarnation `old` into the one that `new` begins with; `how` for the audit.
 
@@ -234,19 +239,21 @@ def found_anew(
     state.audit.record(state.index, AuditLine(now_ms, founder.node, how, result, refused=False))
 
 
-def founding_entry(state: ClusterState, founder: Founder, term: int, now_ms: int) -> Entry:
+def build_initial_entry(
+    state: ClusterState, founder: InitialVoter, term: int, now_ms: int
+) -> Entry:
     """The first entry after the state: it names the only voter, in a term above all known ones."""
     command = encode_command(ChangeVoters())
     voters = (founder.node,)
     return Entry(state.index + 1, term, now_ms, NO_SESSION, 0, command, voters)
 
 
-def _enter(state: ClusterState, founder: Founder) -> None:
+def _enter(state: ClusterState, founder: InitialVoter) -> None:
     """See to it that the founder is a member that may vote, known by its key."""
     members, row = state.members, state.members.rows.get(founder.node)
     if row is None:
         _admit(state, founder)
-    elif row.revoked is not None or row.role not in MACHINES:
+    elif row.revoked is not None or row.role not in NODE_ROLES:
         raise RecoveryError(f"{founder.node} is no node of this cluster (any more).")
     elif row.key != founder.key:
         raise RecoveryError(f"The cluster knows {founder.node} by another key than is here.")
@@ -254,9 +261,9 @@ def _enter(state: ClusterState, founder: Founder) -> None:
         members.change_role(founder.node, "voter")
 
 
-def _admit(state: ClusterState, founder: Founder) -> None:
+def _admit(state: ClusterState, founder: InitialVoter) -> None:
     members = state.members
-    if founder.key is not None and founder.vouched:
+    if founder.key is not None and founder.has_root_key:
         result = members.admit(founder.node, founder.name, "voter", founder.key).result
     elif founder.key is None and members.is_open:
         result = members.add(Member(id=founder.node, name=founder.name, role="voter"))
@@ -270,7 +277,7 @@ def _admit(state: ClusterState, founder: Founder) -> None:
 
 
 @dataclass(frozen=True, slots=True)
-class Found:
+class LogInspection:
     """`state` is what all entries of the log make, decided or not: an entry that was acknowledged
     may be the last of them. `term` is the newest that this voter knew of, `at_ms` the proposer's
     wall clock at the last entry, None when that is in the snapshot."""
@@ -282,24 +289,24 @@ class Found:
     at_ms: int | None
 
     @property
-    def reach(self) -> tuple[int, int]:
+    def last_position(self) -> tuple[int, int]:
         """Term and index of the last entry: of two voters' logs the higher one holds all that was
         decided by any majority with both."""
         return self.state.term, self.state.index
 
 
-def survey(paths: NodePaths) -> Found:
+def inspect_log(paths: NodePaths) -> LogInspection:
     """Look at a directory whose lock the caller holds.
 
     Raises PathError, LogCorruptError or RecoveryError, each one sentence.
     """
-    identity = identity_in(paths)
+    identity = require_identity(paths)
     if not identity.votes:
         raise RecoveryError(
             f"{identity.node_id} in {paths.data} has no vote and keeps no log; recover on a voter, "
             "or restore a saved snapshot."
         )
-    disk = Untouched(paths.log)
+    disk = OverlayDisk(paths.log)
     _, found = Storage.recover(disk, identity.incarnation, identity.node_id)
     state, at_ms = found.state, None
     for entry in found.entries:
@@ -308,10 +315,10 @@ def survey(paths: NodePaths) -> Found:
         except CommandError as error:
             raise RecoveryError(f"Entry {entry.index} in {paths.log}: {error}") from error
         at_ms = entry.at_ms or None
-    return Found(paths.data, identity, state, found.hard_state.term, at_ms)
+    return LogInspection(paths.data, identity, state, found.hard_state.term, at_ms)
 
 
-def identity_in(paths: NodePaths) -> Identity:
+def require_identity(paths: NodePaths) -> Identity:
     """Who lives in a directory; raises RecoveryError where nobody does, PathError on damage."""
     identity = read_identity(paths)
     if identity is None:
@@ -319,7 +326,7 @@ def identity_in(paths: NodePaths) -> Identity:
     return identity
 
 
-def refuse_behind(here: Found, others: list[Found]) -> None:
+def require_newest_log(here: LogInspection, others: list[LogInspection]) -> None:
     """Raises RecoveryError, naming the directory, when another voter's log reaches further."""
     for other in others:
         if other.identity.incarnation != here.identity.incarnation:
@@ -327,8 +334,8 @@ def refuse_behind(here: Found, others: list[Found]) -> None:
                 f"{other.data} is of incarnation {other.identity.incarnation}, not of "
                 f"{here.identity.incarnation}; the two cannot be compared."
             )
-    best = max([here, *others], key=lambda each: each.reach)
-    if best.reach > here.reach:
+    best = max([here, *others], key=lambda each: each.last_position)
+    if best.last_position > here.last_position:
         raise RecoveryError(
             f"{best.data} reaches further: entry {best.state.index} of term {best.state.term}, and "
             f"{here.data} only entry {here.state.index} of term {here.state.term}; recover there."
@@ -347,24 +354,28 @@ def read_root(pem: bytes) -> certificates.Authority:
     return root
 
 
-def certify(paths: NodePaths, root: certificates.Authority, now: dt.datetime) -> bool:
+def renew_expired_certificate(
+    paths: NodePaths, root: certificates.Authority, now: dt.datetime
+) -> bool:
     """Give whoever lives in a directory a new certificate if its own is not good any more.
 
     Without one no other node can be asked to renew it. Returns whether there was need. Raises
     PathError, CertificateError or RecoveryError.
     """
-    identity, mine = identity_in(paths), own.read(paths.tls)
+    identity, mine = require_identity(paths), own.read(paths.tls)
     if mine is None or root.certificate != mine.root:
         return False  # `authorize` says what is wrong
-    if all(certificates.is_good(certificate, now) for certificate in mine.chain):
+    if all(certificates.is_valid_at(certificate, now) for certificate in mine.chain):
         return False
     signer = certificates.new_signer(root, identity.node_id, now)
-    new = certificates.issue_node(signer, identity.node_id, mine.key.public_key(), now)
-    own.put(paths.tls / own.CHAIN, certificates.pem_of(new, signer.certificate))
+    new = certificates.issue_certificate(signer, identity.node_id, mine.key.public_key(), now)
+    own.write_private_file(
+        paths.tls / own.CHAIN, certificates.encode_certificates(new, signer.certificate)
+    )
     return True
 
 
-def authorize(
+def authorize_signer(
     paths: NodePaths, root: certificates.Authority, now: dt.datetime
 ) -> tuple[bool, dt.datetime]:
     """Let the voter of a directory sign certificates, whether it runs or not.
@@ -372,7 +383,7 @@ def authorize(
     Returns whether anything changed, and until when it may sign. A right that is still good for a
     third of its life is kept. Raises PathError, CertificateError or RecoveryError.
     """
-    identity, mine = identity_in(paths), own.read(paths.tls)
+    identity, mine = require_identity(paths), own.read(paths.tls)
     if mine is None:
         raise RecoveryError(
             f"The node in {paths.data} is a cluster of its own: nobody can join it."
@@ -381,31 +392,33 @@ def authorize(
         raise RecoveryError(f"{identity.node_id} is no voter, and only voters let others in.")
     if root.certificate != mine.root:
         raise RecoveryError("The root key is that of another cluster.")
-    if mine.signer is not None and not certificates.renewal_due(mine.signer.certificate, now):
+    if mine.signer is not None and not certificates.is_renewal_due(mine.signer.certificate, now):
         return False, mine.signer.certificate.not_valid_after_utc
     signer = certificates.new_signer(root, identity.node_id, now)
     # Without its certificate a signer's key is not looked at: a crash leaves no wrong pair.
     (paths.tls / own.SIGNER).unlink(missing_ok=True)
-    own.put(paths.tls / own.SIGNER_KEY, certificates.key_pem(signer.key))
-    own.put(paths.tls / own.SIGNER, certificates.pem_of(signer.certificate))
+    own.write_private_file(paths.tls / own.SIGNER_KEY, certificates.encode_key(signer.key))
+    own.write_private_file(
+        paths.tls / own.SIGNER, certificates.encode_certificates(signer.certificate)
+    )
     return True, signer.certificate.not_valid_after_utc
 
 
 @dataclass(frozen=True, slots=True)
-class Basis:
+class RecoverySource:
     """What a new incarnation is created from: the state of `old`, and the newest term known of it.
 
     It `is` read from a log or a snapshot; the founding uses its state up.
     """
 
-    how: Literal["operator recover", "operator snapshot restore"]
+    operation: Literal["operator recover", "operator snapshot restore"]
     old: str
     state: ClusterState
     term: int
 
 
 @dataclass(frozen=True, slots=True)
-class Settler:
+class RecoveryTarget:
     """Who founds: the directory's identity, and its credentials unless it is a cluster of its own.
 
     `vouched` tells that the operator showed the root key, `is_new` that nobody lived there before.
@@ -414,25 +427,29 @@ class Settler:
     paths: NodePaths
     identity: Identity
     credentials: own.Credentials | None
-    vouched: bool = False
+    has_root_key: bool = False
     is_new: bool = False
 
 
-def rejoin_for(basis: Basis, settler: Settler, at: Sequence[Place], new: str) -> Rejoin | None:
+def build_rejoin(
+    basis: RecoverySource, settler: RecoveryTarget, at: Sequence[Place], new: str
+) -> RejoinToken | None:
     """Return what other members need to join cluster `new`, or None if there are no others.
 
     Raises `RecoveryError` if the new voter's address is needed but unknown.
     """
     state, node = basis.state, settler.identity.node_id
-    if settler.credentials is None or len(list(state.members.machines())) <= 1:
+    if settler.credentials is None or len(list(state.members.nodes())) <= 1:
         return None
-    root = certificates.pin_of(settler.credentials.root)
-    return Rejoin(new, basis.old, state.term, state.index, root, {node: _places(state, node, at)})
+    root = certificates.root_fingerprint(settler.credentials.root)
+    return RejoinToken(
+        new, basis.old, state.term, state.index, root, {node: _places(state, node, at)}
+    )
 
 
-def found_next(
-    basis: Basis, settler: Settler, at: Sequence[Place], new: str, now_ms: int
-) -> Rejoin | None:
+def recover_cluster(
+    basis: RecoverySource, settler: RecoveryTarget, at: Sequence[Place], new: str, now_ms: int
+) -> RejoinToken | None:
     """Make the directory that of the only voter of incarnation `new`, at one moment or not at all.
 
     `at` is where the others reach it, in place of what the state says. Returns what they need to
@@ -440,10 +457,12 @@ def found_next(
     with nothing changed.
     """
     me, state, credentials = settler.identity, basis.state, settler.credentials
-    rejoin = rejoin_for(basis, settler, at, new)
+    rejoin = build_rejoin(basis, settler, at, new)
     key = None if credentials is None else credentials.subject.fingerprint
-    founder = Founder(me.node_id, me.node_id.rpartition("-")[0] or me.node_id, key, settler.vouched)
-    found_anew(state, founder, basis.old, new, basis.how, now_ms)
+    founder = InitialVoter(
+        me.node_id, me.node_id.rpartition("-")[0] or me.node_id, key, settler.has_root_key
+    )
+    prepare_recovered_state(state, founder, basis.old, new, basis.operation, now_ms)
     if state.members.is_open:
         _revoke_predecessors(state, me.node_id, now_ms)
     # A directory put back from a copy may have counted fewer boots than the cluster has seen.
@@ -452,8 +471,8 @@ def found_next(
     term = max(basis.term, state.term) + 1
     if settler.is_new and credentials is not None:
         own.write(settler.paths.tls, credentials)
-    lay_beside(settler.paths, identity, state, founding_entry(state, founder, term, now_ms))
-    become(settler.paths, identity)
+    stage_log(settler.paths, identity, state, build_initial_entry(state, founder, term, now_ms))
+    switch_cluster(settler.paths, identity)
     return rejoin
 
 
@@ -461,7 +480,7 @@ def _revoke_predecessors(state: ClusterState, node: str, now_ms: int) -> None:
     """Revoke the standalone nodes that `node` replaces. Without credentials, they cannot rejoin."""
     tables = Tables(*(getattr(state, name) for name in Tables._fields))
     position = LogPosition(state.index, now_ms, None, state.voters, node)
-    for row in list(state.members.machines()):
+    for row in list(state.members.nodes()):
         if row.id != node:
             revoke_member(tables, RevokeMember(member=row.id, by=node), position)
 
@@ -477,22 +496,22 @@ def _places(state: ClusterState, node: str, at: Sequence[Place]) -> tuple[Place,
     return places[:8]
 
 
-def may_follow(paths: NodePaths, rejoin: Rejoin, *, losing: bool) -> Identity | None:
+def check_rejoin(paths: NodePaths, rejoin: RejoinToken, *, lose_newer: bool) -> Identity | None:
     """Who lives here, None when it follows already.
 
     Raises PathError, CertificateError or RecoveryError when it cannot, or when its own log reaches
     further than the new incarnation does, unless `losing` allows for that.
     """
-    identity, mine = identity_in(paths), own.read(paths.tls)
-    if mine is None or certificates.pin_of(mine.root) != rejoin.root:
+    identity, mine = require_identity(paths), own.read(paths.tls)
+    if mine is None or certificates.root_fingerprint(mine.root) != rejoin.root:
         raise RecoveryError(f"The node in {paths.data} is not of the cluster that this word is of.")
     if identity.incarnation == rejoin.new:
         return None
     if identity.node_id in rejoin.voters:
         raise RecoveryError(f"The word is of {identity.node_id}'s own recovery; run it elsewhere.")
-    if identity.votes and identity.incarnation == rejoin.old and not losing:
-        here = survey(paths)
-        if here.reach > (rejoin.term, rejoin.index):
+    if identity.votes and identity.incarnation == rejoin.old and not lose_newer:
+        here = inspect_log(paths)
+        if here.last_position > (rejoin.term, rejoin.index):
             raise RecoveryError(
                 f"{paths.data} reaches further, entry {here.state.index} of term "
                 f"{here.state.term}, than the new incarnation, which went on from entry "
@@ -502,9 +521,9 @@ def may_follow(paths: NodePaths, rejoin: Rejoin, *, losing: bool) -> Identity | 
     return identity
 
 
-def follow(paths: NodePaths, identity: Identity, rejoin: Rejoin) -> None:
+def rejoin_cluster(paths: NodePaths, identity: Identity, rejoin: RejoinToken) -> None:
     """Change over; the caller holds the lock. A crash leaves either the old or the new."""
     # Old places stay: should the change be cut short here, the old cluster is still found.
-    seeds = {**seeds_of(paths), **rejoin.voters}
+    seeds = {**load_seeds(paths), **rejoin.voters}
     write_atomically(RealDisk(paths.data), paths.seeds.name, [msgspec.json.encode(seeds)])
-    become(paths, replace(identity, incarnation=rejoin.new, votes=False))
+    switch_cluster(paths, replace(identity, incarnation=rejoin.new, votes=False))

@@ -7,7 +7,7 @@ starting --answers--> answering --silent too long--> hung (killed) --+
 import random
 from dataclasses import dataclass
 
-from ringrift.node.runtime.loops import GOOD_SPELL_S, RestartPolicy
+from ringrift.node.runtime.loops import STABLE_AFTER_S, RestartPolicy
 from ringrift.node.runtime.reporting import signal_name
 
 EXIT_STOPPED = 0
@@ -16,10 +16,10 @@ EXIT_REFUSED = 2
 EXIT_RESTART = 75
 """Exit codes: stopped on request; failed, retry; cannot run until fixed; restart immediately."""
 
-STARTING_S = 120.0
+STARTUP_TIMEOUT_S = 120.0
 """How long a node may take to its first answer; recovering a long log takes its time."""
-SILENT = "silent for too long, and ended by its sentinel"
-SILENT_S = 30.0
+HUNG_EXIT = "silent for too long, and ended by its sentinel"
+LIVENESS_TIMEOUT_S = 30.0
 """How long a node that has answered may be silent before it is taken for hung."""
 
 
@@ -27,7 +27,7 @@ SILENT_S = 30.0
 class Start:
     """Start the node again after `pause_s`."""
 
-    pause_s: float
+    delay_s: float
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,7 +37,7 @@ class Stop:
     code: int
 
 
-class Keeper:
+class RestartTracker:
     """The memory of a sentinel about its node; times are monotonic seconds."""
 
     def __init__(self, policy: RestartPolicy, rng: random.Random) -> None:
@@ -50,7 +50,7 @@ class Keeper:
         self.last_exit: str | None = None
         self.last_restart_at: float | None = None
 
-    def started(self, now: float) -> None:
+    def record_start(self, now: float) -> None:
         """Note that the node was started."""
         if self.last_exit is not None:
             self.restarts += 1
@@ -58,37 +58,37 @@ class Keeper:
         self._started_at, self._silent = now, False
         self._answered_at = None
 
-    def answered(self, now: float) -> None:
+    def record_response(self, now: float) -> None:
         """Note that the node answered."""
         self._answered_at = now
 
     @property
-    def has_answered(self) -> bool:
+    def has_responded(self) -> bool:
         """Whether the node has responded since its latest start."""
         return self._answered_at is not None
 
     def is_hung(self, now: float) -> bool:
         """Whether the running node has been silent for too long."""
-        since, patience_s = self._answered_at, SILENT_S
+        since, patience_s = self._answered_at, LIVENESS_TIMEOUT_S
         if since is None:
-            since, patience_s = self._started_at, STARTING_S
+            since, patience_s = self._started_at, STARTUP_TIMEOUT_S
         self._silent = now - since >= patience_s
         return self._silent
 
-    def ended(self, code: int, now: float, *, stopping: bool) -> Start | Stop:
+    def record_exit(self, code: int, now: float, *, stopping: bool) -> Start | Stop:
         """Decide what follows an exit; `stopping` says that the end was asked for."""
-        self.last_exit = SILENT if self._silent else exit_text(code)
+        self.last_exit = HUNG_EXIT if self._silent else describe_exit_code(code)
         if stopping or code in (EXIT_STOPPED, EXIT_REFUSED):
             return Stop(EXIT_REFUSED if code == EXIT_REFUSED else EXIT_STOPPED)
         if code == EXIT_RESTART:
             self._failures = 0
             return Start(0.0)
-        good = now - self._started_at >= GOOD_SPELL_S and self._answered_at is not None
+        good = now - self._started_at >= STABLE_AFTER_S and self._answered_at is not None
         self._failures = 1 if good else self._failures + 1
-        return Start(self._policy.pause_s(self._failures, self._rng))
+        return Start(self._policy.delay_s(self._failures, self._rng))
 
 
-def exit_text(code: int) -> str:
+def describe_exit_code(code: int) -> str:
     """Say in words how a process ended."""
     if code < 0:
         return f"killed by {signal_name(-code)}"

@@ -20,12 +20,12 @@ from ringrift.node.data.backup.snapshots import Snapshot, SnapshotId, count_game
 from ringrift.node.data.backup.store import BackupError, ObjectLostError
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.lifecycle.recovery import (
-    Basis,
     RecoveryError,
-    Settler,
-    found_next,
-    rejoin_for,
-    survey,
+    RecoverySource,
+    RecoveryTarget,
+    build_rejoin,
+    inspect_log,
+    recover_cluster,
 )
 from ringrift.node.lifecycle.restore_target import (
     Journal,
@@ -39,7 +39,7 @@ from ringrift.node.net import certificates
 from ringrift.node.net import credentials as own
 from ringrift.node.raft.log import LogCorruptError
 from ringrift.node.runtime.directory import Identity, NodePaths, read_identity
-from ringrift.node.state.formats import KNOWN_COPIES
+from ringrift.node.state.formats import REPLICA_TRACKING
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.join import Place, write_rejoin
 
@@ -67,8 +67,8 @@ class RestoreOptions:
 class Plan:
     """A validated restore. Committing it consumes the state in `basis`."""
 
-    basis: Basis
-    settler: Settler
+    source: RecoverySource
+    target: RecoveryTarget
     options: RestoreOptions
     cluster: str
     rejoin: str | None
@@ -76,8 +76,8 @@ class Plan:
     @property
     def root_is_unverified(self) -> bool:
         """Whether a root key is used although the snapshot does not identify its root."""
-        is_used = self.settler.is_new and self.options.root is not None
-        return is_used and not _root_pins(self.basis.state)
+        is_used = self.target.is_new and self.options.root is not None
+        return is_used and not _root_pins(self.source.state)
 
 
 def plan_restore(
@@ -96,8 +96,8 @@ def plan_restore(
         settler = _new_node(paths, snapshot, options, now)
     else:
         settler = _existing_node(paths, identity, snapshot, options.root)
-    basis = Basis("operator snapshot restore", snapshot.incarnation, state, state.term)
-    rejoin = rejoin_for(basis, settler, options.addresses, cluster)
+    basis = RecoverySource("operator snapshot restore", snapshot.incarnation, state, state.term)
+    rejoin = build_rejoin(basis, settler, options.addresses, cluster)
     return Plan(basis, settler, options, cluster, None if rejoin is None else write_rejoin(rejoin))
 
 
@@ -111,7 +111,7 @@ def check_root(snapshot: Snapshot, root: certificates.Authority | None) -> None:
             f"This snapshot of cluster {cluster} is from a standalone node, which has no root "
             "key. Check that it is the right snapshot, and omit --root."
         )
-    if pins and certificates.pin_of(root.certificate) not in pins:
+    if pins and certificates.root_fingerprint(root.certificate) not in pins:
         raise RecoveryError(
             "The root key belongs to another cluster. Pass the file that `ringrift init` wrote "
             f"for cluster {cluster} as --root."
@@ -137,7 +137,7 @@ def state_containing(paths: NodePaths, snapshot: Snapshot, *, exact: bool) -> Cl
         TargetInUseError: Fetching files alone would not restore the snapshot.
     """
     try:
-        found = survey(paths)
+        found = inspect_log(paths)
     except (RecoveryError, LogCorruptError) as error:
         raise TargetInUseError(f"{paths.data} holds a node without a usable Raft log.") from error
     state, wanted, journal = found.state, snapshot.state, committed_restore(paths)
@@ -181,7 +181,7 @@ def restore_files(
     needed = [file.sha256 for file in state.needed_files()]
     for done, sha256 in enumerate(needed, start=1):
         on_progress(done, len(needed))
-        if not blobs.lacking([sha256]):
+        if not blobs.scrub([sha256]):
             continue
         if repository is None:
             failures[sha256] = f"{blobs.path(sha256)} is missing"
@@ -197,23 +197,23 @@ def restore_files(
 
 def commit(plan: Plan, now_ms: int) -> tuple[Journal, Path | None]:
     """Create the new cluster. Returns its journal and where previous files were moved, if any."""
-    paths, state, me = plan.settler.paths, plan.basis.state, plan.settler.identity
+    paths, state, me = plan.target.paths, plan.source.state, plan.target.identity
     needed = {file.sha256 for file in state.needed_files()}
     moved = None
-    if plan.settler.is_new:
+    if plan.target.is_new:
         moved = set_aside(paths, needed if plan.options.replace else None)
-    _reset_holders(state, me.node_id, needed & BlobStore(paths.blobs).names())
+    _reset_holders(state, me.node_id, needed & BlobStore(paths.blobs).hashes())
     row = state.members.rows.get(me.node_id)
     boot = max(me.boot, 0 if row is None else row.boot)
-    journal = Journal(SnapshotId(plan.basis.old, state.index), plan.cluster, boot, plan.rejoin)
+    journal = Journal(SnapshotId(plan.source.old, state.index), plan.cluster, boot, plan.rejoin)
     write_journal(paths, journal)
-    found_next(plan.basis, plan.settler, plan.options.addresses, plan.cluster, now_ms)
+    recover_cluster(plan.source, plan.target, plan.options.addresses, plan.cluster, now_ms)
     return journal, moved
 
 
 def _new_node(
     paths: NodePaths, snapshot: Snapshot, options: RestoreOptions, now: dt.datetime
-) -> Settler:
+) -> RecoveryTarget:
     state, root = snapshot.state, options.root
     if not (options.replace and (paths.identity.exists() or paths.log.exists())):
         check_vacant(paths, options.inputs)
@@ -222,20 +222,23 @@ def _new_node(
             f"Restoring cluster {snapshot.incarnation[:8]} on a new node requires its root key. "
             "Pass the file that `ringrift init` wrote as --root."
         )
-    identity = Identity(options.node, "0" * 32, 0, timing=state.charter.agreed.timing)
-    credentials = None if root is None else own.credentials_by(root, options.node, now)
-    return Settler(paths, identity, credentials, vouched=root is not None, is_new=True)
+    identity = Identity(options.node, "0" * 32, 0, timing=state.charter.current.timing)
+    credentials = None if root is None else own.create_voter_credentials(root, options.node, now)
+    return RecoveryTarget(paths, identity, credentials, has_root_key=root is not None, is_new=True)
 
 
 def _existing_node(
     paths: NodePaths, identity: Identity, snapshot: Snapshot, root: certificates.Authority | None
-) -> Settler:
+) -> RecoveryTarget:
     credentials, journal = own.read(paths.tls), committed_restore(paths)
     belongs = (
         identity.incarnation == snapshot.incarnation
         or identity.node_id in snapshot.state.members.rows
         or (journal is not None and journal.source.cluster == snapshot.incarnation)
-        or (credentials and certificates.pin_of(credentials.root) in _root_pins(snapshot.state))
+        or (
+            credentials
+            and certificates.root_fingerprint(credentials.root) in _root_pins(snapshot.state)
+        )
     )
     if not belongs:
         raise TargetInUseError(
@@ -244,7 +247,7 @@ def _existing_node(
         )
     if root is not None and (credentials is None or credentials.root != root.certificate):
         raise RecoveryError(f"The root key does not match the credentials in {paths.data}.")
-    return Settler(paths, identity, credentials, vouched=root is not None)
+    return RecoveryTarget(paths, identity, credentials, has_root_key=root is not None)
 
 
 def _root_pins(state: ClusterState) -> set[str]:
@@ -253,7 +256,7 @@ def _root_pins(state: ClusterState) -> set[str]:
 
 def _reset_holders(state: ClusterState, node: str, present: set[str]) -> None:
     """Record `node` as the only holder of its files. Members report theirs when they rejoin."""
-    if state.charter.agreed.format < KNOWN_COPIES:
+    if state.charter.current.format < REPLICA_TRACKING:
         return
     shards, models = state.shards.rows, state.models.rows
     for sha256 in present & shards.keys():
@@ -262,5 +265,5 @@ def _reset_holders(state: ClusterState, node: str, present: set[str]) -> None:
         models[sha256] = replace(
             model,
             copies=(node,) if sha256 in present else model.holders,
-            state_copies=(node,) if model.made.state in present else model.state_holders,
+            state_copies=(node,) if model.provenance.state in present else model.state_holders,
         )

@@ -21,17 +21,23 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
-from ringrift.engine.caches import CacheError, with_caches
-from ringrift.node.api.routes import guarded
+from ringrift.engine.caches import CacheError, build_cache_environment
+from ringrift.node.api.routes import build_app
 from ringrift.node.health.resilience import FORMULA, WEIGHTS
 from ringrift.node.lifecycle.environment.installation import run_self_test
-from ringrift.node.lifecycle.options import Options, options_of, parser
-from ringrift.node.lifecycle.restarts import EXIT_FAILED, EXIT_REFUSED, EXIT_STOPPED, Keeper, Stop
+from ringrift.node.lifecycle.options import Options, build_parser, load_options
+from ringrift.node.lifecycle.restarts import (
+    EXIT_FAILED,
+    EXIT_REFUSED,
+    EXIT_STOPPED,
+    RestartTracker,
+    Stop,
+)
 from ringrift.node.net.access import json_response
 from ringrift.node.net.server import BindError, bind_loopback, serve
 from ringrift.node.runtime.clock import AwakeClock, Clock, EventLoopClock
 from ringrift.node.runtime.directory import NodePaths, PathError, make_directory
-from ringrift.node.runtime.limits import raise_open_files
+from ringrift.node.runtime.limits import raise_open_file_limit
 from ringrift.node.runtime.log_files import OUTPUT_LOG, OutputLog
 from ringrift.node.runtime.loops import RestartPolicy
 from ringrift.node.runtime.preflight import SENTINEL_LOG, describe_os_error, require_usable
@@ -43,9 +49,9 @@ from ringrift.processes import PYTHON, existing_cwd
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.views import NodeView, SentinelView, StatusView
 
-MAX_ANSWER_BYTES = 16 << 20
-ASK_EVERY_S = 2.0
-ASK_TIMEOUT_S = 5.0
+MAX_RESPONSE_BYTES = 16 << 20
+PROBE_INTERVAL_S = 2.0
+PROBE_TIMEOUT_S = 5.0
 PROFILE_RETRY_S = 30.0
 """Retry a start this often even with an invalid profile, which newer code may accept."""
 STOP_SLACK_S = 30.0
@@ -80,7 +86,7 @@ async def _exchange(port: int, path: str) -> bytes:
         await stream.send_all(request)
         async for chunk in stream:
             answer += chunk
-            if len(answer) > MAX_ANSWER_BYTES:
+            if len(answer) > MAX_RESPONSE_BYTES:
                 raise ProbeError("the answer is too long")
     return bytes(answer)
 
@@ -103,7 +109,7 @@ def node_environment(own: Mapping[str, str], paths: NodePaths) -> dict[str, str]
     A user without a home has its caches in the data directory.
     """
     threads = dict.fromkeys(("OPENBLAS_NUM_THREADS", "OMP_NUM_THREADS", "MKL_NUM_THREADS"), "1")
-    environment = with_caches(own, paths.cache) | threads
+    environment = build_cache_environment(own, paths.cache) | threads
     if search_path := own.get("PYTHONPATH"):  # Jobs run in other directories.
         entries = (str(existing_cwd() / entry) for entry in search_path.split(os.pathsep) if entry)
         environment["PYTHONPATH"] = os.pathsep.join(entries)
@@ -129,7 +135,7 @@ class Sentinel:
         self._profile_error: str | None = None
         self._answers = False
         self._clock = clock
-        self._keeper = Keeper(RestartPolicy(), random.Random(secrets.randbits(64)))
+        self._keeper = RestartTracker(RestartPolicy(), random.Random(secrets.randbits(64)))
         self._process: trio.Process | None = None
         self._status: StatusView | None = None
         self._stop = trio.Event()
@@ -137,7 +143,7 @@ class Sentinel:
     async def run(self) -> int:
         """Keep the node until a signal, or its own exit, says that it is enough."""
         http = self._options.settings.http
-        app = guarded(
+        app = build_app(
             [Route("/status", self._show_status), Route("/health", self._show_health)],
             http.max_body_bytes,
         )
@@ -156,12 +162,14 @@ class Sentinel:
             profile_was_valid = await self._reload_profile()
             code = await self._one_boot()
             is_restart = self._keeper.restarts > 0
-            decision = self._keeper.ended(code, self._clock.now(), stopping=self._stop.is_set())
+            decision = self._keeper.record_exit(
+                code, self._clock.now(), stopping=self._stop.is_set()
+            )
             log.info("the node ended", how=self._keeper.last_exit, then=str(decision))
             if not isinstance(decision, Stop):
                 if code == EXIT_FAILED and not is_restart and await self._installation_is_broken():
                     return EXIT_REFUSED
-                with trio.move_on_after(decision.pause_s):
+                with trio.move_on_after(decision.delay_s):
                     await self._stop.wait()
             elif code != EXIT_REFUSED or not is_restart:
                 return decision.code
@@ -173,7 +181,7 @@ class Sentinel:
 
     async def _installation_is_broken(self) -> bool:
         """Check whether the installed code explains why the first start failed, and report it."""
-        if self._keeper.has_answered or (error := await run_self_test(self._profile, 1)) is None:
+        if self._keeper.has_responded or (error := await run_self_test(self._profile, 1)) is None:
             return False
         print_error(f"the installed code cannot run ({error}). Reinstall ringrift.")
         return True
@@ -192,20 +200,20 @@ class Sentinel:
         log.error("the node will start when its profile is fixed", reason=self._profile_error)
         with trio.move_on_after(PROFILE_RETRY_S):
             while not self._stop.is_set() and not await self._reload_profile():
-                with trio.move_on_after(ASK_EVERY_S):
+                with trio.move_on_after(PROBE_INTERVAL_S):
                     await self._stop.wait()
 
     async def _rotate_output(self) -> None:
         output = OutputLog(self._options.paths.data / OUTPUT_LOG)
         while True:
             await trio.to_thread.run_sync(output.rotate)
-            await self._clock.sleep(ASK_EVERY_S)
+            await self._clock.sleep(PROBE_INTERVAL_S)
 
     async def _one_boot(self) -> int:
         """Start the node and wait for its end; it never outlives this call."""
         command = [*PYTHON, "-m", "ringrift.node", *self._arguments, "--end-with-stdin"]
         command += ["--after", self._keeper.last_exit] if self._keeper.last_exit else []
-        self._keeper.started(self._clock.now())
+        self._keeper.record_start(self._clock.now())
         try:
             process = await trio.lowlevel.open_process(
                 command,
@@ -255,13 +263,13 @@ class Sentinel:
             if self._process is not None and self._keeper.is_hung(self._clock.now()):
                 log.error("the node is hung and is killed", pid=self._process.pid)
                 self._process.kill()
-            await self._clock.sleep(ASK_EVERY_S)
+            await self._clock.sleep(PROBE_INTERVAL_S)
 
     async def _probe(self) -> None:
         port = self._options.settings.http.port + self._options.port_offset
         answers, status = False, None
         try:
-            body = await get(port, "/status", ASK_TIMEOUT_S)
+            body = await get(port, "/status", PROBE_TIMEOUT_S)
             pid = json_decoder(_Liveness).decode(body).pid
             answers = self._process is not None and pid == self._process.pid
             status = _status_decoder.decode(body) if answers else None
@@ -269,7 +277,7 @@ class Sentinel:
             log.debug("cannot read the node's status", reason=str(error))
         self._answers, self._status = answers, status
         if answers:
-            self._keeper.answered(self._clock.now())
+            self._keeper.record_response(self._clock.now())
 
     async def _show_status(self, request: Request) -> Response:
         return json_response(self.view())
@@ -315,12 +323,14 @@ def main(arguments: Sequence[str]) -> int:
     A reason why it cannot run is one sentence on stderr and exit code 2.
     """
     try:
-        options = options_of(parser("ringrift node").parse_args(arguments), end_with_stdin=False)
+        options = load_options(
+            build_parser("ringrift node").parse_args(arguments), end_with_stdin=False
+        )
         for warning in variable_warnings(os.environ):
             sys.stderr.write(f"Warning: {warning}\n")
         require_usable(options.paths)
         make_directory(options.paths)
-        raise_open_files()
+        raise_open_file_limit()
         with logging_to(options.paths.data / SENTINEL_LOG, options.settings.node.log_level):
             log.info("sentinel starts", pid=os.getpid())
             return trio.run(Sentinel(options, arguments, AwakeClock()).run, clock=EventLoopClock())

@@ -59,7 +59,7 @@ async def step_down(replica: Replica, linked: AbstractSet[str], clock: Clock) ->
     term = replica.term
     with trio.move_on_after(TRANSFER_TIMEOUT_S), suppress(NotLeaderError, ChangeRefusedError):
         for successor in sorted(linked & set(replica.voters)):
-            if await replica.hand_over(successor):
+            if await replica.transfer_leadership(successor):
                 # The successor may need this node's vote to commit its first entry.
                 await _wait_for_term_after(replica, term)
                 break
@@ -69,4 +69,4 @@ async def step_down(replica: Replica, linked: AbstractSet[str], clock: Clock) ->
 
 async def _wait_for_term_after(voter: Voter, term: int) -> None:
     while voter.state.term <= term:
-        await voter.feed(voter.applied_index).more()
+        await voter.feed(voter.applied_index).wait_for_entries()

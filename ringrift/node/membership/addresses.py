@@ -31,12 +31,12 @@ Address = tuple[str, int]
 
 MAX_HINTS = 1_024
 MAX_PER_NODE = 16
-FADES_S = 3_600.0
+HINT_TTL_S = 3_600.0
 """A sighting that is not repeated for so long is forgotten."""
-FORGETS_EVERY_S = 60.0
-FIRST_PAUSE_S = 1.0
-LONGEST_PAUSE_S = 30.0
-LONGEST_GUESS_S = 600.0
+PRUNE_INTERVAL_S = 60.0
+MIN_BACKOFF_S = 1.0
+MAX_BACKOFF_S = 30.0
+MAX_TAILSCALE_BACKOFF_S = 600.0
 """Longest pause for a machine that is only known to be in the same tailnet."""
 
 _K = TypeVar("_K")
@@ -77,7 +77,7 @@ class _Entry:
         return self.worked_at > -math.inf and not self.failures
 
     def keeps(self, now: float) -> bool:
-        return now - self.known_at <= FADES_S
+        return now - self.known_at <= HINT_TTL_S
 
     def worth(self) -> tuple[bool, int, float]:
         """What is worth less is forgotten first when there is too much."""
@@ -91,7 +91,7 @@ class _Entry:
 _Places = dict[Address, _Entry]
 
 
-class HintBook:
+class AddressBook:
     """All hints, by node; `None` stands for whoever it may be."""
 
     def __init__(self) -> None:
@@ -101,7 +101,7 @@ class HintBook:
     def __len__(self) -> int:
         return sum(map(len, self._nodes.values()))
 
-    def note(self, hints: Iterable[Hint], now: float) -> bool:
+    def add(self, hints: Iterable[Hint], now: float) -> bool:
         """Note sightings, which fade; returns whether any tells of a new address."""
         return self._note(hints, now, now)
 
@@ -122,20 +122,20 @@ class HintBook:
         self._forget(now)
         return new
 
-    def worked(self, node: str, address: Address, now: float) -> None:
+    def record_success(self, node: str, address: Address, now: float) -> None:
         """Note that `node` proved to be at an address; say so when a link begins and ends."""
         entry = self._nodes.setdefault(node, {}).setdefault(address, _Entry())
         entry.worked_at, entry.failures, entry.due_at = now, 0, -math.inf
         self._make_room({node}, now)
 
-    def failed(self, node: str | None, address: Address, now: float) -> None:
+    def record_failure(self, node: str | None, address: Address, now: float) -> None:
         """Note that nobody answered there, or (with a `node`) somebody else did."""
         entry = self._nodes.get(node, {}).get(address)
         if entry is not None:
             entry.failures += 1
             guess = entry.seen.keys() <= {"tailscale"}
-            longest = LONGEST_GUESS_S if guess else LONGEST_PAUSE_S
-            entry.due_at = now + min(FIRST_PAUSE_S * 2.0 ** min(entry.failures - 1, 30), longest)
+            longest = MAX_TAILSCALE_BACKOFF_S if guess else MAX_BACKOFF_S
+            entry.due_at = now + min(MIN_BACKOFF_S * 2.0 ** min(entry.failures - 1, 30), longest)
 
     def nodes(self, now: float) -> tuple[str, ...]:
         """The nodes of which an address is known."""
@@ -145,7 +145,7 @@ class HintBook:
         """All addresses of a node in the order in which to try them."""
         return self._ordered(node, lambda entry: entry.keeps(now))
 
-    def strangers(self, now: float) -> tuple[Address, ...]:
+    def unidentified_addresses(self, now: float) -> tuple[Address, ...]:
         """Addresses to be asked now who is there; none where somebody has proven to be.
 
         A claim that a node is there is no proof, so it does not keep anybody from asking.
@@ -182,7 +182,7 @@ class HintBook:
             if node is not None and len(places := self._nodes[node]) > MAX_PER_NODE:
                 for address in _least(places.items(), len(places) - MAX_PER_NODE):
                     del places[address]
-        if len(self) > MAX_HINTS or now - self._forgot_at >= FORGETS_EVERY_S:
+        if len(self) > MAX_HINTS or now - self._forgot_at >= PRUNE_INTERVAL_S:
             self._forget(now)
         if (excess := len(self) - MAX_HINTS) > 0:
             entries = [
@@ -214,7 +214,7 @@ _BRIDGES = ("docker", "br-", "veth", "virbr", "cni", "lxc", "podman")
 """Interfaces with such names lead to containers of this machine, mostly to nowhere from others."""
 
 
-def own_addresses(listen: str) -> tuple[str, ...]:
+def list_local_addresses(listen: str) -> tuple[str, ...]:
     """Say where a node that listens on `listen` can be reached: at most 8, see `ranked`.
 
     That is `listen` itself, unless it means all interfaces: ``0.0.0.0`` every IPv4 address, ``::``
@@ -233,10 +233,12 @@ def own_addresses(listen: str) -> tuple[str, ...]:
         for address in addresses
         if name in up
     ]
-    return ranked(found, only_v4=meant.version == 4)
+    return rank_addresses(found, only_v4=meant.version == 4)
 
 
-def ranked(interfaces: Iterable[tuple[str, str]], *, only_v4: bool = False) -> tuple[str, ...]:
+def rank_addresses(
+    interfaces: Iterable[tuple[str, str]], *, only_v4: bool = False
+) -> tuple[str, ...]:
     """Order (interface, address) pairs: private LAN, Tailscale, public, bridges to containers.
 
     IPv4 comes before IPv6 within each. What no other machine can use (loopback, link-local) and
@@ -271,19 +273,19 @@ _ENTRY = re.compile(r"(?:\[(?P<v6>[^\]]*)\]|(?P<host>[^\[\]:]*))(?::(?P<port>[^:
 _NAME = re.compile(r"(?=.{1,253}$)[A-Za-z0-9_]([A-Za-z0-9_.-]*[A-Za-z0-9_.])?")
 
 
-class StaticError(ValueError):
+class InvalidSeedError(ValueError):
     """An entry that is no place; one sentence that names it and the fix."""
 
 
-def static_hints(entries: Iterable[str], default_port: int) -> tuple[Hint, ...]:
-    """Read entries; without a port they mean `default_port`. Raises `StaticError`."""
+def parse_seeds(entries: Iterable[str], default_port: int) -> tuple[Hint, ...]:
+    """Read entries; without a port they mean `default_port`. Raises `InvalidSeedError`."""
     return tuple(Hint(*_place(entry.strip(), default_port), None, "static") for entry in entries)
 
 
 def _place(entry: str, default_port: int) -> tuple[str, int]:
     found = _ENTRY.fullmatch(entry)
     if found is None:
-        raise StaticError(
+        raise InvalidSeedError(
             f"{entry!r} is no place of a node: write HOST, HOST:PORT or [IPV6]:PORT, "
             "with an IPv6 address in brackets"
         )
@@ -298,9 +300,9 @@ def _host(entry: str, v6: str | None, host: str | None) -> str:
         if host and re.fullmatch(r"[0-9.]+", host):
             return str(ipaddress.IPv4Address(host))
     except ValueError as error:
-        raise StaticError(f"{entry!r} has no valid IP address: {error}; correct it") from error
+        raise InvalidSeedError(f"{entry!r} has no valid IP address: {error}; correct it") from error
     if host is None or not _NAME.fullmatch(host):
-        raise StaticError(
+        raise InvalidSeedError(
             f"{entry!r} has no valid host name: write one of letters, digits, dots and hyphens"
         )
     return host.lower()
@@ -310,17 +312,17 @@ def _port(entry: str, port: str | None, default: int) -> int:
     if port is None:
         return default
     if not re.fullmatch(r"[0-9]{1,5}", port) or not 1 <= int(port) <= 65_535:
-        raise StaticError(f"{entry!r} has no valid port: write a number from 1 to 65535")
+        raise InvalidSeedError(f"{entry!r} has no valid port: write a number from 1 to 65535")
     return int(port)
 
 
-PROGRAMS = ("tailscale", "/Applications/Tailscale.app/Contents/MacOS/Tailscale")
-MAX_BYTES = 4 << 20
+TAILSCALE_PROGRAMS = ("tailscale", "/Applications/Tailscale.app/Contents/MacOS/Tailscale")
+MAX_STATUS_BYTES = 4 << 20
 MAX_MACHINES = 2_000
-EXIT_NODES = ".mullvad.ts.net."
+EXIT_NODE_SUFFIX = ".mullvad.ts.net."
 MAX_TAILNET_ADDRESSES = 2
 """Of one machine; it has one of each kind."""
-ANSWER_S = 10.0
+TAILSCALE_TIMEOUT_S = 10.0
 
 _STATES = {
     "NeedsLogin": "logged out",
@@ -364,13 +366,15 @@ class Tailnet:
     userspace_ips: tuple[str, ...] = ()
 
 
-def read_status(data: bytes, port: int) -> Tailnet:
+def parse_tailscale_status(data: bytes, port: int) -> Tailnet:
     """Read what ``tailscale status --json`` printed; `port` is where nodes accept streams.
 
     Raises `TailscaleError`.
     """
-    if len(data) > MAX_BYTES:
-        raise TailscaleError(f"tailscale printed more than {MAX_BYTES >> 20} MiB as its status")
+    if len(data) > MAX_STATUS_BYTES:
+        raise TailscaleError(
+            f"tailscale printed more than {MAX_STATUS_BYTES >> 20} MiB as its status"
+        )
     try:
         status = json_decoder(_Status).decode(data)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
@@ -381,7 +385,7 @@ def read_status(data: bytes, port: int) -> Tailnet:
     machines = (status.peers or {}).values()
     online = [machine for machine in machines if machine.online]
     # Exit nodes for rent may be many hundreds, and none of them is anybody's node.
-    own = [machine for machine in online if not machine.name.endswith(EXIT_NODES)]
+    own = [machine for machine in online if not machine.name.endswith(EXIT_NODE_SUFFIX)]
     hints = tuple(
         Hint(address, port, None, "tailscale")
         for machine in own[:MAX_MACHINES]
@@ -396,12 +400,14 @@ def read_status(data: bytes, port: int) -> Tailnet:
     return Tailnet(reason, hints, len(machines), len(online), userspace=True, userspace_ips=own_ips)
 
 
-async def ask(port: int, clock: Clock, programs: Sequence[str] = PROGRAMS) -> Tailnet:
+async def query_tailscale(
+    port: int, clock: Clock, programs: Sequence[str] = TAILSCALE_PROGRAMS
+) -> Tailnet:
     """Ask the first of these programs that there is. Raises `TailscaleError`."""
     program = next(filter(None, map(shutil.which, programs)), None)
     if program is None:
         return Tailnet("not installed")
-    with clock.at_most(ANSWER_S):
+    with clock.move_on_after(TAILSCALE_TIMEOUT_S):
         try:
             code, data = await _output((program, "status", "--json"))
         except* OSError as errors:
@@ -410,8 +416,8 @@ async def ask(port: int, clock: Clock, programs: Sequence[str] = PROGRAMS) -> Ta
         # Without its service the program fails, and says so on the other stream.
         if code != 0 and not data:
             return Tailnet("its service is not running")
-        return read_status(data, port)
-    raise TailscaleError(f"{program} did not answer within {ANSWER_S:.0f} s")
+        return parse_tailscale_status(data, port)
+    raise TailscaleError(f"{program} did not answer within {TAILSCALE_TIMEOUT_S:.0f} s")
 
 
 async def _output(command: Sequence[str]) -> tuple[int | None, bytes]:
@@ -430,7 +436,7 @@ async def _output(command: Sequence[str]) -> tuple[int | None, bytes]:
         assert process.stdout is not None
         async for chunk in process.stdout:
             data += chunk
-            if len(data) > MAX_BYTES:
+            if len(data) > MAX_STATUS_BYTES:
                 nursery.cancel_scope.cancel()
     return process.returncode, bytes(data)
 

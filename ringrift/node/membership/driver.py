@@ -9,22 +9,22 @@ from collections import Counter
 from collections.abc import Callable, Iterable
 from dataclasses import asdict
 
-from ringrift.node.membership.member_state import Peer, places_of
-from ringrift.node.membership.swim import Gossip, Sends, Standing
-from ringrift.node.membership.timing import PUBLISH_S, GossipTiming
+from ringrift.node.membership.member_state import Peer, build_peer_table
+from ringrift.node.membership.swim import Gossip, MemberStatus, OutgoingMessages
+from ringrift.node.membership.timing import PUBLISH_INTERVAL_S, GossipTiming
 from ringrift.node.runtime.clock import Clock
-from ringrift.node.runtime.loops import Pulse, Wakeup
+from ringrift.node.runtime.loops import LoopReporter, Wakeup
 from ringrift.node.state.members import Member
-from ringrift.wire.peer import Ack, GossipMessage, Ping, SoftState, Talk
-from ringrift.wire.views import Figure
+from ringrift.wire.peer import Ack, GossipMessage, GossipPacket, Ping, SoftState
+from ringrift.wire.views import MetricValue
 
-LOOK_EVERY_S = 1.0
-HEARTBEAT = Talk(Ping(0), (), ())
+REFRESH_INTERVAL_S = 1.0
+HEARTBEAT = GossipPacket(Ping(0), (), ())
 """Sent to each voter every second. SWIM numbers its probes from 1, so it ignores the reply."""
-HEARTBEAT_REPLY = Talk(Ack(0), (), ())
+HEARTBEAT_REPLY = GossipPacket(Ack(0), (), ())
 
 
-class Gossiping:
+class GossipDriver:
     """Gossip of the node `me` in its life `boot`; `send` queues a message for a linked peer.
 
     `members` gives the member table, and `soft_state` how this node is now.
@@ -58,81 +58,81 @@ class Gossiping:
         elif message != HEARTBEAT_REPLY:
             self._carry(self._core.receive(peer, message, now))
 
-    def heard_s(self) -> dict[str, float]:
+    def last_contact_ages(self) -> dict[str, float]:
         """Return the age in seconds of the last message from each peer."""
         now = self._clock.now()
         return {peer: now - at for peer, at in self._heard_at.items()}
 
-    def linked(self, peer: str) -> None:
+    def on_connected(self, peer: str) -> None:
         """There is a stream to a peer now."""
         self._links.add(peer)
         self._send(peer, HEARTBEAT)
-        self._carry(self._core.linked(peer, self._clock.now()))
+        self._carry(self._core.on_connected(peer, self._clock.now()))
 
-    def lost(self, peer: str) -> None:
+    def on_disconnected(self, peer: str) -> None:
         """The stream to a peer has ended."""
         self._links.discard(peer)
-        self._carry(self._core.lost(peer, self._clock.now()))
+        self._carry(self._core.on_disconnected(peer, self._clock.now()))
 
-    def redial_failed(self, peer: str) -> None:
+    def on_redial_failed(self, peer: str) -> None:
         """A peer whose stream had ended could not be dialled."""
-        self._carry(self._core.redial_failed(peer, self._clock.now()))
+        self._carry(self._core.on_redial_failed(peer, self._clock.now()))
 
-    def look(self) -> None:
+    def refresh_members(self) -> None:
         """The member table may have changed."""
-        table = places_of(self._members())
+        table = build_peer_table(self._members())
         if table != self._table:
             for departed in self._table.keys() - table.keys():
                 self._heard_at.pop(departed, None)
             self._table = table
-            self._carry(self._core.place(table, self._clock.now()))
+            self._carry(self._core.set_members(table, self._clock.now()))
 
-    async def run(self, pulse: Pulse) -> None:
+    async def run(self, pulse: LoopReporter) -> None:
         """Probe, tell and compare until cancelled."""
         looks_at = publishes_at = self._clock.now()
         while True:
             now = self._clock.now()
             if now >= looks_at:
-                looks_at = now + LOOK_EVERY_S
-                self.look()
+                looks_at = now + REFRESH_INTERVAL_S
+                self.refresh_members()
                 self._send_heartbeats()
                 self._report(pulse, now)
             if now >= publishes_at:
-                publishes_at = now + PUBLISH_S
+                publishes_at = now + PUBLISH_INTERVAL_S
                 self._say(self._core.publish(self._soft_state(), now))
             self._say(self._core.tick(now))
             due = min(looks_at, publishes_at, self._core.next_at)
             await self._wakeup.wait(max(0.0, due - self._clock.now()))
 
-    def standings(self) -> dict[str, Standing]:
+    def member_statuses(self) -> dict[str, MemberStatus]:
         """What is believed of every other member."""
-        return self._core.standings(self._clock.now())
+        return self._core.member_statuses(self._clock.now())
 
     def _send_heartbeats(self) -> None:
         for peer in sorted(self._links):
             # After a restart the table can be empty until there is a leader.
-            if peer not in self._table or self._table[peer].votes:
+            if peer not in self._table or self._table[peer].is_voter:
                 self._send(peer, HEARTBEAT)
 
-    def _report(self, pulse: Pulse, now: float) -> None:
-        core, standings = self._core, self._core.standings(now)
+    def _report(self, pulse: LoopReporter, now: float) -> None:
+        core, standings = self._core, self._core.member_statuses(now)
         seen = Counter(standing.status for standing in standings.values())
-        figures: dict[str, Figure] = {**seen, "ill_health": core.health.score}
+        figures: dict[str, MetricValue] = {**seen, "ill_health": core.health.score}
         figures |= asdict(core.counters)
         # Only voters count: any number of workers may be down without a partition.
-        voters = [node for node, peer in self._table.items() if peer.votes]
+        voters = [node for node, peer in self._table.items() if peer.is_voter]
         down = sum(node in standings and standings[node].status == "dead" for node in voters)
         if voters and 2 * down >= len(voters):
             reason = f"partitioned: {down} of {len(voters)} voters are unreachable"
-            pulse.ran(figures, reason, well=False)
+            pulse.report(figures, reason, healthy=False)
         else:
-            pulse.ran(figures, f"{seen['alive']} of {len(standings)} peers are alive")
+            pulse.report(figures, f"{seen['alive']} of {len(standings)} peers are alive")
 
-    def _carry(self, sends: Sends) -> None:
+    def _carry(self, sends: OutgoingMessages) -> None:
         """Say what an event from outside calls for; it may also call for an earlier tick."""
         self._say(sends)
-        self._wakeup.ring()
+        self._wakeup.notify()
 
-    def _say(self, sends: Sends) -> None:
+    def _say(self, sends: OutgoingMessages) -> None:
         for peer, message in sends:
             self._core.counters.dropped += not self._send(peer, message)

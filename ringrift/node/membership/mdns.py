@@ -2,7 +2,7 @@
 
 Anybody on that network may say anything, so all of it is bounded and checked, and what does not fit
 is counted, not believed. The library has threads of its own: `Mdns` blocks, so it is called through
-a `Blocking`, and only `changed` is called by a thread of the library.
+a `BlockingRunner`, and only `changed` is called by a thread of the library.
 """
 
 import ipaddress
@@ -33,17 +33,17 @@ class Announcement:
     """I am `node` of the cluster `incarnation`, run `version` and accept streams at `port`."""
 
     node: str
-    incarnation: str
+    cluster_id: str
     version: str
     port: int
 
     def txt(self) -> dict[str, str]:
         """What the TXT record says; the port is the SRV record's."""
-        return {"incarnation": self.incarnation, "node": self.node, "version": self.version}
+        return {"incarnation": self.cluster_id, "node": self.node, "version": self.version}
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class ServiceRecords:
     """What the records of one announced name said."""
 
     txt: Mapping[bytes, bytes | None]
@@ -51,7 +51,7 @@ class Answer:
     port: int | None
 
 
-def read(answer: Answer) -> tuple[Announcement, tuple[str, ...]] | None:
+def parse_records(answer: ServiceRecords) -> tuple[Announcement, tuple[str, ...]] | None:
     """Return who announces, and at which addresses (at most 8); None when it makes no sense."""
     values: dict[bytes, str] = {}
     for name, pattern in _FIELDS.items():
@@ -86,14 +86,14 @@ class _Heard:
 
 
 @dataclass(slots=True)
-class Neighbourhood:
+class ServiceCache:
     """All that is announced on this network now, by announced name."""
 
     me: Announcement
     _heard: dict[str, _Heard] = field(default_factory=dict[str, _Heard])
     _asked: dict[str, None] = field(default_factory=dict[str, None])
 
-    def changed(self, name: str, *, gone: bool) -> None:
+    def on_change(self, name: str, *, gone: bool) -> None:
         """A name was announced, changed or (`gone`) withdrawn."""
         if gone:
             self._drop(name)
@@ -105,27 +105,27 @@ class Neighbourhood:
             self._heard.setdefault(name, _Heard())
             self._asked[name] = None
 
-    def to_ask(self, at_most: int) -> tuple[str, ...]:
+    def take_queries(self, at_most: int) -> tuple[str, ...]:
         """Take names whose records are to be asked for, the longest waiting first."""
         names = tuple(self._asked)[:at_most]
         for name in names:
             del self._asked[name]
         return names
 
-    def answered(self, name: str, answer: Answer | None) -> None:
+    def record_response(self, name: str, answer: ServiceRecords | None) -> None:
         """Take the records of a name, unless it was withdrawn meanwhile; None: nobody answered."""
         if name in self._heard and answer is not None:
-            who, addresses = read(answer) or (None, ())
+            who, addresses = parse_records(answer) or (None, ())
             self._heard[name] = _Heard(
                 True, who, tuple(Hint(a, who.port, who.node, "mdns") for a in addresses if who)
             )
 
     @property
-    def is_asking(self) -> bool:
+    def has_pending_queries(self) -> bool:
         """Whether there are names to ask for."""
         return bool(self._asked)
 
-    def ask_again(self) -> None:
+    def retry_unresolved(self) -> None:
         """Let the names that nobody answered for be asked for once more."""
         self._asked |= {name: None for name, heard in self._heard.items() if not heard.answered}
 
@@ -135,11 +135,11 @@ class Neighbourhood:
             hint for heard in self._heard.values() if self._is_ours(heard) for hint in heard.hints
         ]
 
-    def figures(self) -> dict[str, int]:
+    def metrics(self) -> dict[str, int]:
         """Counts: other nodes of this cluster, other clusters and their nodes, what is no node."""
         heard = self._heard.values()
-        others = {(h.who.incarnation, h.who.node) for h in heard if h.who and not self._is_ours(h)}
-        others.discard((self.me.incarnation, self.me.node))
+        others = {(h.who.cluster_id, h.who.node) for h in heard if h.who and not self._is_ours(h)}
+        others.discard((self.me.cluster_id, self.me.node))
         return {
             "nodes": len({h.who.node for h in heard if h.who and self._is_ours(h)}),
             "foreign_nodes": len(others),
@@ -150,7 +150,7 @@ class Neighbourhood:
     def _is_ours(self, heard: _Heard) -> bool:
         """Whether another node of this cluster is behind it."""
         who, me = heard.who, self.me
-        return who is not None and who.incarnation == me.incarnation and who.node != me.node
+        return who is not None and who.cluster_id == me.cluster_id and who.node != me.node
 
     def _drop(self, name: str) -> None:
         self._heard.pop(name, None)
@@ -160,7 +160,7 @@ class Neighbourhood:
 SERVICE = "_ringrift._tcp.local."
 MAX_LABEL = 60
 """Characters of a name in DNS (63), less those that tell two of the same name apart."""
-ANSWER_MS = 1_000
+QUERY_TIMEOUT_MS = 1_000
 """How long the records of an announced name are waited for."""
 
 
@@ -190,7 +190,9 @@ class Mdns:
 
         self._z = z
         try:
-            self._zeroconf = z.Zeroconf(multicast_places(interfaces, _own(), sys.platform))
+            self._zeroconf = z.Zeroconf(
+                select_multicast_interfaces(interfaces, _own(), sys.platform)
+            )
         except (OSError, RuntimeError) as error:
             raise MdnsError(
                 f"this machine cannot multicast on {', '.join(interfaces) or 'any interface'}: "
@@ -212,12 +214,14 @@ class Mdns:
             reason = str(error) or type(error).__name__
             raise MdnsError(f"this node cannot be announced: {reason}") from error
 
-    def ask(self, name: str) -> Answer | None:
+    def resolve(self, name: str) -> ServiceRecords | None:
         """Ask for the records of an announced name; None when there is no answer."""
         with suppress(OSError, self._z.Error):
             service = self._z.ServiceInfo(SERVICE, name)
-            if service.request(self._zeroconf, ANSWER_MS):
-                return Answer(service.properties, tuple(service.parsed_addresses()), service.port)
+            if service.request(self._zeroconf, QUERY_TIMEOUT_MS):
+                return ServiceRecords(
+                    service.properties, tuple(service.parsed_addresses()), service.port
+                )
         return None
 
     def close(self) -> None:
@@ -227,11 +231,13 @@ class Mdns:
         self._zeroconf.close()
 
 
-Own = Mapping[str, tuple[int, Sequence[str]]]
+InterfaceTable = Mapping[str, tuple[int, Sequence[str]]]
 """The interfaces of a machine by name: each with its number and its addresses."""
 
 
-def multicast_places(wanted: Sequence[str], own: Own, platform: str) -> list[str | int]:
+def select_multicast_interfaces(
+    wanted: Sequence[str], own: InterfaceTable, platform: str
+) -> list[str | int]:
     """Where to multicast: an interface by its IPv4 addresses, and by its number for IPv6.
 
     `wanted` are names or addresses, none means all interfaces. Raises `MdnsError` for one that is

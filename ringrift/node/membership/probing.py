@@ -9,7 +9,7 @@ import random
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from ringrift.node.membership.member_state import Peers
+from ringrift.node.membership.member_state import Topology
 from ringrift.node.membership.timing import (
     CONFIRMATIONS,
     Counters,
@@ -17,13 +17,13 @@ from ringrift.node.membership.timing import (
     LocalHealth,
     Timers,
 )
-from ringrift.wire.peer import Ack, Nack, Ping, PingFor, Status, Word
+from ringrift.wire.peer import Ack, IndirectPing, Nack, Ping, ProbeMessage, Status
 
-HELPERS = 3
+INDIRECT_PROBES = 3
 """How many are asked to ping for this node."""
-MAX_RELAYS = 256
+MAX_FORWARDED_PINGS = 256
 """Most pings for others under way; beyond, the answer is a `Nack` at once."""
-NACK_SHARE = 0.5
+NACK_TIMEOUT_FRACTION = 0.5
 """After this share of the asker's patience it is told that there was no answer yet."""
 
 
@@ -47,7 +47,7 @@ class _Relay:
     target: str
 
 
-class Probing:
+class FailureDetector:
     """The probes of one node.
 
     `links` are the peers there is a stream to, `speak` says a word to one of them, `believed` is
@@ -64,39 +64,39 @@ class Probing:
         counters: Counters,
         links: set[str],
         *,
-        speak: Callable[[str, Word], None],
-        believed: Callable[[str], Status | None],
-        failed: Callable[[str, bool], None],
+        send: Callable[[str, ProbeMessage], None],
+        get_status: Callable[[str], Status | None],
+        on_failure: Callable[[str, bool], None],
     ) -> None:
         self._timing, self._timers, self._rng = timing, timers, rng
         self._health, self._counters, self._links = health, counters, links
-        self._speak, self._believed, self._failed = speak, believed, failed
-        self._places = Peers("", {})
+        self._speak, self._believed, self._failed = send, get_status, on_failure
+        self._places = Topology("", {})
         self._due: dict[str, float] = {}
         self._numbers = 0
         self._probes: dict[int, _Probe] = {}
         self._of: dict[str, _Probe] = {}
         self._relays: dict[int, _Relay] = {}
 
-    def watch(self, places: Peers) -> None:
+    def set_topology(self, places: Topology) -> None:
         """Observe the members that this node has to, and nobody else."""
         self._places = places
-        for target in [target for target in self._due if target not in places.mine]:
+        for target in [target for target in self._due if target not in places.probe_targets]:
             del self._due[target]
             self._end(target)
-        for target in sorted(places.mine - self._due.keys()):
+        for target in sorted(places.probe_targets - self._due.keys()):
             self._plan(target, self._rng.random() * self._period(target))
 
-    def hasten(self, target: str) -> None:
+    def probe_soon(self, target: str) -> None:
         """Probe a suspect soon, so that in one interval enough observers do to settle it.
 
         The usual probes keep their times: observers that all began anew would all wait together.
         """
-        everyone = len(self._places.observers(target))
-        within = self._timing.probe * max(1.0, everyone / (2 * CONFIRMATIONS))
-        self._timers.after(self._rng.random() * within, self._look_again, target)
+        everyone = len(self._places.probers(target))
+        within = self._timing.probe_interval * max(1.0, everyone / (2 * CONFIRMATIONS))
+        self._timers.call_later(self._rng.random() * within, self._look_again, target)
 
-    def now(self, target: str, *, cut: bool = False) -> None:
+    def probe_now(self, target: str, *, cut: bool = False) -> None:
         """Probe a member at once, in place of a probe that is under way.
 
         `cut` says that the stream to it is gone for good, as far as this node can tell.
@@ -109,20 +109,20 @@ class Probing:
         self._counters.probes += 1
         probe = _Probe(self._numbers, target, cut)
         self._probes[probe.number] = self._of[target] = probe
-        factor = self._health.factor
-        self._timers.after(self._timing.probe * factor, self._give_up, probe)
+        factor = self._health.multiplier
+        self._timers.call_later(self._timing.probe_interval * factor, self._give_up, probe)
         if target in self._links:
             self._speak(target, Ping(probe.number))
-            self._timers.after(self._timing.answer * factor, self._ask_others, probe)
+            self._timers.call_later(self._timing.ping_timeout * factor, self._ask_others, probe)
         else:
             self._ask_others(probe)
 
-    def hear(self, peer: str, word: Word) -> None:
+    def receive(self, peer: str, word: ProbeMessage) -> None:
         """Take in a word of probing."""
         match word:
             case Ping(probe=number):
                 self._speak(peer, Ack(number))
-            case PingFor():
+            case IndirectPing():
                 self._ping_for(peer, word)
             case Ack(probe=number):
                 self._acked(peer, number)
@@ -135,24 +135,24 @@ class Probing:
                         self._give_up(probe)
 
     def _period(self, target: str) -> float:
-        observers = max(1, len(self._places.observers(target)))
+        observers = max(1, len(self._places.probers(target)))
         jitter = 0.75 + 0.5 * self._rng.random()
-        return self._timing.probe * observers * self._health.factor * jitter
+        return self._timing.probe_interval * observers * self._health.multiplier * jitter
 
     def _plan(self, target: str, seconds: float) -> None:
-        self._due[target] = self._timers.lived + seconds
-        self._timers.after(seconds, self._round, target, self._due[target])
+        self._due[target] = self._timers.active_time + seconds
+        self._timers.call_later(seconds, self._round, target, self._due[target])
 
     def _round(self, target: str, planned: float) -> None:
         if self._due.get(target) == planned:
             self._plan(target, self._period(target))
             reachable = target in self._links or self._believed(target) in ("alive", "suspect")
             if target not in self._of and reachable:
-                self.now(target)
+                self.probe_now(target)
 
     def _look_again(self, target: str) -> None:
         if target not in self._of and self._believed(target) == "suspect":
-            self.now(target)
+            self.probe_now(target)
 
     def _end(self, target: str) -> None:
         probe = self._of.pop(target, None)
@@ -164,22 +164,22 @@ class Probing:
             return
         helpers = sorted(
             peer
-            for peer in self._places.observers(probe.target) & self._links
+            for peer in self._places.probers(probe.target) & self._links
             if self._believed(peer) == "alive"
         )
-        chosen = self._rng.sample(helpers, min(HELPERS, len(helpers)))
+        chosen = self._rng.sample(helpers, min(INDIRECT_PROBES, len(helpers)))
         probe.asked, probe.silent = frozenset(chosen), set(chosen)
         self._counters.indirect += bool(chosen)
-        left = (self._timing.probe - self._timing.answer) * self._health.factor
+        left = (self._timing.probe_interval - self._timing.ping_timeout) * self._health.multiplier
         for helper in chosen:
-            self._speak(helper, PingFor(probe.number, probe.target, int(1000 * left)))
+            self._speak(helper, IndirectPing(probe.number, probe.target, int(1000 * left)))
 
     def _give_up(self, probe: _Probe) -> None:
         if self._of.get(probe.target) is not probe:
             return
         self._end(probe.target)
         self._counters.failed += 1
-        self._health.worse(len(probe.silent) if probe.asked else 1)
+        self._health.record_failure(len(probe.silent) if probe.asked else 1)
         self._failed(probe.target, probe.cut and len(probe.silent) < len(probe.asked))
 
     def _acked(self, peer: str, number: int) -> None:
@@ -190,17 +190,17 @@ class Probing:
         probe = self._probes.get(number)
         if probe is not None and (peer == probe.target or peer in probe.asked):
             self._end(probe.target)
-            self._health.better()
+            self._health.record_success()
 
-    def _ping_for(self, asker: str, word: PingFor) -> None:
-        if word.target not in self._links or len(self._relays) >= MAX_RELAYS:
+    def _ping_for(self, asker: str, word: IndirectPing) -> None:
+        if word.target not in self._links or len(self._relays) >= MAX_FORWARDED_PINGS:
             self._speak(asker, Nack(word.probe))
             return
         self._numbers += 1
         self._relays[self._numbers] = _Relay(asker, word.probe, word.target)
         patience = word.patience_ms / 1000
-        self._timers.after(NACK_SHARE * patience, self._nack, self._numbers)
-        self._timers.after(2 * patience, self._relays.pop, self._numbers, None)
+        self._timers.call_later(NACK_TIMEOUT_FRACTION * patience, self._nack, self._numbers)
+        self._timers.call_later(2 * patience, self._relays.pop, self._numbers, None)
         self._speak(word.target, Ping(self._numbers))
 
     def _nack(self, number: int) -> None:

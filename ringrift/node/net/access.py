@@ -1,6 +1,6 @@
 """Decides who may ask what, and how much may be sent; a refusal is one sentence.
 
-`Guard` stands before every route. `Admittance` does at the peers' port: who has no certificate may
+`RequestGuard` stands before every route. `AccessControl` does at the peers' port: who has no certificate may
 ask to join; members may look and have their certificates renewed; machines may get and bring blobs;
 operators may act. The member record is looked up before a request is answered, and every second
 while it is: an answer under way (an event stream, a blob) breaks off when its member is revoked.
@@ -33,18 +33,18 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 from ringrift.node.net.certificates import Subject
 from ringrift.node.runtime.clock import Clock
 from ringrift.node.state import commands as c
-from ringrift.node.state.members import MACHINES
+from ringrift.node.state.members import NODE_ROLES
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.views import ErrorView
 
 T = TypeVar("T")
 LOCAL_HOSTS = frozenset({"127.0.0.1", "localhost"})
-JOIN, RENEW, BLOBS = "/join", "/renew", "/blobs/"
-LOOKING = ("GET", "HEAD")
-MOST_AT_ONCE = 32
+JOIN_PATH, RENEW_PATH, BLOBS_PREFIX = "/join", "/renew", "/blobs/"
+READ_METHODS = ("GET", "HEAD")
+MAX_REQUESTS_PER_MEMBER = 32
 """Requests of one member that are answered at once, event streams among them."""
-LOOK_S = 1.0
-BODY_S = 10.0
+RECHECK_INTERVAL_S = 1.0
+BODY_TIMEOUT_S = 10.0
 """In which the whole body of a request must have come."""
 
 
@@ -64,7 +64,7 @@ def json_response(body: object, status: int = 200) -> Response:
     return Response(msgspec.json.encode(body), status, media_type="application/json")
 
 
-def decoded(decoder: msgspec.json.Decoder[T], body: bytes, what: str) -> T:
+def decode_body(decoder: msgspec.json.Decoder[T], body: bytes, what: str) -> T:
     """Read a body; raises `RequestError`, saying that it is no `what`."""
     try:
         return decoder.decode(body)
@@ -73,7 +73,7 @@ def decoded(decoder: msgspec.json.Decoder[T], body: bytes, what: str) -> T:
         raise RequestError(400, f"the body is no {what}: {reason}") from error
 
 
-class Guard:
+class RequestGuard:
     """Refuses foreign hosts, foreign origins and long bodies before a route sees them.
 
     A page in a browser can send requests to loopback under a name of its own (DNS rebinding) or
@@ -94,7 +94,7 @@ class Guard:
             await self._app(scope, receive, send)
             return
         try:
-            check_head(Headers(scope=scope), self._max_body_bytes, local=self._local)
+            check_headers(Headers(scope=scope), self._max_body_bytes, local=self._local)
         except RequestError as error:
             await error_response(error.status, str(error))(scope, receive, send)
             return
@@ -111,7 +111,7 @@ class Guard:
         await self._app(scope, bounded, send)
 
 
-def check_head(headers: Headers, max_body_bytes: int, *, local: bool) -> None:
+def check_headers(headers: Headers, max_body_bytes: int, *, local: bool) -> None:
     """Raise `RequestError` for a request whose head alone is reason enough to refuse it."""
     host = headers.get("host", "")
     if local and _name_in(f"//{host}") not in LOCAL_HOSTS:
@@ -122,23 +122,25 @@ def check_head(headers: Headers, max_body_bytes: int, *, local: bool) -> None:
     if origin is not None and not (local and _name_in(origin) in LOCAL_HOSTS):
         raise RequestError(403, f"origin {origin[:80]!r} may not ask this node")
     said = headers.get("content-length", "0")
-    if (length := whole(said)) is None:
+    if (length := parse_unsigned(said)) is None:
         raise RequestError(400, f"content-length {said[:20]!r} is no number")
     if length > max_body_bytes:
         raise RequestError(413, _too_long(max_body_bytes))
 
 
-def whole(text: str) -> int | None:
+def parse_unsigned(text: str) -> int | None:
     """The number that some digits of a request are; None for what is none, or beyond all use."""
     return int(text) if text.isascii() and text.isdigit() and len(text) <= 18 else None
 
 
-def one_integer(values: Iterable[str], name: str, *, default: T, low: int, high: int) -> int | T:
+def parse_int_parameter(
+    values: Iterable[str], name: str, *, default: T, low: int, high: int
+) -> int | T:
     """Read a query parameter given at most once; raises `RequestError` naming it."""
     given = list(values)
     if not given:
         return default
-    number = whole(given[0])
+    number = parse_unsigned(given[0])
     if len(given) > 1 or number is None:
         raise RequestError(400, f"{name} must be one number from {low} to {high}")
     if not low <= number <= high:
@@ -160,7 +162,7 @@ def _too_long(max_body_bytes: int) -> str:
     return f"the body is too long; at most {max_body_bytes} bytes are read"
 
 
-def turned_away(state: ClusterState, subject: Subject) -> str | None:
+def check_membership(state: ClusterState, subject: Subject) -> str | None:
     """Why the owner of a certificate is nobody in this cluster, None for a member."""
     row = state.members.rows.get(subject.node)
     if row is None:
@@ -175,11 +177,11 @@ def turned_away(state: ClusterState, subject: Subject) -> str | None:
     return None
 
 
-def refusal(
+def authorize_request(
     state: ClusterState, subject: Subject | None, method: str, path: str
 ) -> RequestError | None:
     """Why a request is not answered, None when it is."""
-    if path == JOIN:
+    if path == JOIN_PATH:
         return None
     if subject is None:
         return RequestError(
@@ -187,24 +189,24 @@ def refusal(
         )
     if state.index == 0:
         return RequestError(503, "this node knows nothing of the cluster yet; ask again soon")
-    away = turned_away(state, subject)
+    away = check_membership(state, subject)
     if away is not None:
         return RequestError(403, away)
     role = state.members.rows[subject.node].role
-    if path.startswith(BLOBS):
-        if role in MACHINES:
+    if path.startswith(BLOBS_PREFIX):
+        if role in NODE_ROLES:
             return None
         return RequestError(403, f"{subject.node} is a {role}, and blobs are for machines")
-    if method in LOOKING or path == RENEW or role == "operator":
+    if method in READ_METHODS or path == RENEW_PATH or role == "operator":
         return None
     return RequestError(403, f"{subject.node} is a {role}, and may look only: operators act")
 
 
-class Admittance:
-    """An app at the peers' port, with the `subject` and `hang_up` of `PeerPort` in its state."""
+class AccessControl:
+    """An app at the peers' port, with the `subject` and `disconnect` of `PeerPort` in its state."""
 
     def __init__(self, app: ASGIApp, state: Callable[[], ClusterState], clock: Clock) -> None:
-        self.under_way: Counter[str] = Counter()
+        self.active_requests: Counter[str] = Counter()
         self._app, self._state, self._clock = app, state, clock
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
@@ -214,28 +216,34 @@ class Admittance:
         subject: Subject | None = scope["state"]["subject"]
         member = "" if subject is None else subject.node
         refused = self._refusal(scope)
-        if refused is None and subject is not None and self.under_way[member] >= MOST_AT_ONCE:
-            refused = RequestError(429, f"{MOST_AT_ONCE} requests of {member} are under way")
+        if (
+            refused is None
+            and subject is not None
+            and self.active_requests[member] >= MAX_REQUESTS_PER_MEMBER
+        ):
+            refused = RequestError(
+                429, f"{MAX_REQUESTS_PER_MEMBER} requests of {member} are under way"
+            )
         if refused is not None:
             await error_response(refused.status, str(refused))(scope, receive, send)
             return
-        self.under_way[member] += 1
+        self.active_requests[member] += 1
         try:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._watch, scope)
                 await self._app(scope, self._in_time(scope, receive), send)
                 nursery.cancel_scope.cancel()
         finally:
-            self.under_way[member] -= 1
-            self.under_way += Counter()  # forgets who has none
+            self.active_requests[member] -= 1
+            self.active_requests += Counter()  # forgets who has none
 
     def _refusal(self, scope: Scope) -> RequestError | None:
         subject: Subject | None = scope["state"]["subject"]
-        return refusal(self._state(), subject, scope["method"], scope["path"])
+        return authorize_request(self._state(), subject, scope["method"], scope["path"])
 
     async def _watch(self, scope: Scope) -> None:
         while self._refusal(scope) is None:
-            await self._clock.sleep(LOOK_S)
+            await self._clock.sleep(RECHECK_INTERVAL_S)
         # What was begun cannot be taken back otherwise, and the server shields what it sends.
         await scope["state"]["hang_up"]()
 
@@ -243,17 +251,19 @@ class Admittance:
         """What is posted is short: it comes within a while, since so few are let in at once."""
         if scope["method"] != "POST":
             return receive
-        until = self._clock.now() + BODY_S
+        until = self._clock.now() + BODY_TIMEOUT_S
 
         async def receive_in_time() -> Message:
-            with self._clock.at_most(until - self._clock.now()):
+            with self._clock.move_on_after(until - self._clock.now()):
                 return await receive()
-            raise RequestError(408, f"the body did not come within {BODY_S:g} s")
+            raise RequestError(408, f"the body did not come within {BODY_TIMEOUT_S:g} s")
 
         return receive_in_time
 
 
-def forbidden(state: ClusterState, peer: str, session: int, command: c.Command) -> str | None:
+def authorize_proposal(
+    state: ClusterState, peer: str, session: int, command: c.Command
+) -> str | None:
     """Why a peer may not propose a command in a session, None when it may."""
     row = state.members.rows.get(peer)
     if row is None or not row.may_connect:

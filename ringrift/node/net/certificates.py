@@ -28,9 +28,9 @@ SCHEME = "ringrift:"
 ROOT_DAYS = 3650
 INTERMEDIATE_DAYS = 730
 NODE_DAYS = 30
-EARLIEST = dt.datetime(2026, 1, 1, tzinfo=dt.UTC)
+EARLIEST_VALID_TIME = dt.datetime(2026, 1, 1, tzinfo=dt.UTC)
 """No cluster is older than this program."""
-BACKDATED = dt.timedelta(hours=24)
+CLOCK_SKEW_ALLOWANCE = dt.timedelta(hours=24)
 """Clocks of the fleet may be wrong by this much."""
 
 PrivateKey = ec.EllipticCurvePrivateKey
@@ -69,12 +69,12 @@ def fingerprint(key: PublicKey) -> str:
     return hashlib.sha256(spki).hexdigest()
 
 
-def found_root(now: dt.datetime) -> Authority:
+def create_root(now: dt.datetime) -> Authority:
     """A new cluster's root. Its key goes to the operator and off-line.
 
     Raises CertificateError under a clock that was never set: the root would have ended already.
     """
-    if now < EARLIEST:
+    if now < EARLIEST_VALID_TIME:
         raise CertificateError(f"This machine's clock says {now:%Y-%m-%d}; set it first.")
     key = new_key()
     name = _name("ringrift root")
@@ -90,8 +90,8 @@ def new_signer(root: Authority, node: str, now: dt.datetime) -> Authority:
     return Authority(key, _as_authority(builder, 0).sign(root.key, hashes.SHA256()))
 
 
-def issue_node(
-    signer: Authority, node: str, key: PublicKey, now: dt.datetime, *, serves: bool = True
+def issue_certificate(
+    signer: Authority, node: str, key: PublicKey, now: dt.datetime, *, server_auth: bool = True
 ) -> x509.Certificate:
     """Bind a member's id to its key for 30 days, but no longer than the signer itself is good.
 
@@ -107,7 +107,7 @@ def issue_node(
     until = min(now + dt.timedelta(days=NODE_DAYS), above.not_valid_after_utc)
     builder = _builder(_name(node), above.subject, key, now, until)
     uses = [ExtendedKeyUsageOID.CLIENT_AUTH]
-    usage = x509.ExtendedKeyUsage([*uses, ExtendedKeyUsageOID.SERVER_AUTH] if serves else uses)
+    usage = x509.ExtendedKeyUsage([*uses, ExtendedKeyUsageOID.SERVER_AUTH] if server_auth else uses)
     names = x509.SubjectAlternativeName([x509.UniformResourceIdentifier(SCHEME + node)])
     return (
         builder.add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
@@ -117,7 +117,7 @@ def issue_node(
     )
 
 
-def subject_of(certificate: x509.Certificate) -> Subject:
+def read_subject(certificate: x509.Certificate) -> Subject:
     """Whom a certificate names; raises CertificateError when it is no node's."""
     try:
         extension = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName)
@@ -130,52 +130,55 @@ def subject_of(certificate: x509.Certificate) -> Subject:
     return Subject(uris[0].removeprefix(SCHEME), fingerprint(key))
 
 
-def is_of_machine(certificate: x509.Certificate) -> bool:
+def is_node_certificate(certificate: x509.Certificate) -> bool:
     """Whether a certificate is good for being a node, and not for asking only."""
     usage = certificate.extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
     return ExtendedKeyUsageOID.SERVER_AUTH in usage
 
 
-def answering(extensions: Mapping[str, Any]) -> Subject | None:
+def read_server_subject(extensions: Mapping[str, Any]) -> Subject | None:
     """Whom the certificate of a server names, by the extensions of an httpx response of it."""
     tls = extensions["network_stream"].get_extra_info("ssl_object")
-    return None if tls is None else subject_in(tls.getpeercert(binary_form=True))
+    return None if tls is None else parse_peer_subject(tls.getpeercert(binary_form=True))
 
 
-def subject_in(der: bytes | None) -> Subject | None:
+def parse_peer_subject(der: bytes | None) -> Subject | None:
     """Whom the certificate (DER) of a TLS peer names; None without one, or when it is no node's."""
     if der is None:
         return None
     try:
-        return subject_of(x509.load_der_x509_certificate(der))
+        return read_subject(x509.load_der_x509_certificate(der))
     except (CertificateError, ValueError):
         return None
 
 
-def is_good(certificate: x509.Certificate, now: dt.datetime) -> bool:
+def is_valid_at(certificate: x509.Certificate, now: dt.datetime) -> bool:
     """Whether a certificate is accepted at this moment."""
     return certificate.not_valid_before_utc <= now <= certificate.not_valid_after_utc
 
 
-def renewal_due(certificate: x509.Certificate, now: dt.datetime) -> bool:
+def is_renewal_due(certificate: x509.Certificate, now: dt.datetime) -> bool:
     """Whether two thirds of a certificate's life are over, or it was made by a clock that was ahead
     and is not good yet."""
-    begin, end = certificate.not_valid_before_utc + BACKDATED, certificate.not_valid_after_utc
-    return now >= begin + (end - begin) * 2 / 3 or not is_good(certificate, now)
+    begin, end = (
+        certificate.not_valid_before_utc + CLOCK_SKEW_ALLOWANCE,
+        certificate.not_valid_after_utc,
+    )
+    return now >= begin + (end - begin) * 2 / 3 or not is_valid_at(certificate, now)
 
 
-def pin_of(root: x509.Certificate) -> str:
+def root_fingerprint(root: x509.Certificate) -> str:
     """sha256 (hex) of the root certificate: what a join token pins."""
     return root.fingerprint(hashes.SHA256()).hex()
 
 
-def request_for(key: PrivateKey, node: str) -> bytes:
+def create_csr(key: PrivateKey, node: str) -> bytes:
     """A signing request (PEM): proof that whoever asks for a certificate holds the key."""
     request = x509.CertificateSigningRequestBuilder().subject_name(_name(node))
     return request.sign(key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM)
 
 
-def requested(pem: bytes) -> PublicKey:
+def verify_csr(pem: bytes) -> PublicKey:
     """The key of a signing request; raises CertificateError when it is damaged or unproven."""
     try:
         request = x509.load_pem_x509_csr(pem)
@@ -188,11 +191,11 @@ def requested(pem: bytes) -> PublicKey:
     return key
 
 
-def pem_of(*certificates: x509.Certificate) -> bytes:
+def encode_certificates(*certificates: x509.Certificate) -> bytes:
     return b"".join(each.public_bytes(serialization.Encoding.PEM) for each in certificates)
 
 
-def key_pem(key: PrivateKey) -> bytes:
+def encode_key(key: PrivateKey) -> bytes:
     """A private key as PEM; write it with mode 0600 only."""
     return key.private_bytes(
         serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
@@ -226,14 +229,14 @@ def tls_context(
     `chain` is the node's own certificate and its intermediate, `key` the node's key, both PEM. A
     server also shakes hands with who has no certificate: whoever wants to join has none yet. It
     speaks both protocols, a client the one that `alpn` names.
-    Names are not looked at here: `subject_of` the peer's certificate must be who was expected.
+    Names are not looked at here: `read_subject` the peer's certificate must be who was expected.
     Blocks for a moment (files), so call it in a thread.
     """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER if server else ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     context.check_hostname = False
     context.verify_mode = ssl.CERT_OPTIONAL if server else ssl.CERT_REQUIRED
-    context.load_verify_locations(cadata=pem_of(root).decode())
+    context.load_verify_locations(cadata=encode_certificates(root).decode())
     context.set_alpn_protocols([ALPN_PEER, ALPN_HTTP] if server else [alpn])
     with tempfile.TemporaryDirectory(prefix="ringrift-") as directory:
         # ssl takes a key from a file only; the directory is this user's, and gone at once.
@@ -257,7 +260,7 @@ def _builder(
         .issuer_name(issuer)
         .public_key(key)
         .serial_number(x509.random_serial_number())
-        .not_valid_before(now - BACKDATED)
+        .not_valid_before(now - CLOCK_SKEW_ALLOWANCE)
         .not_valid_after(until)
     )
 

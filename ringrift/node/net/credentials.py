@@ -20,15 +20,15 @@ import structlog
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature
 
-from ringrift.node.health.clocks import Clocks
+from ringrift.node.health.clocks import ClockSkew
 from ringrift.node.net import certificates
-from ringrift.node.net.access import RENEW, RequestError, turned_away
-from ringrift.node.net.certificates import Subject, answering
+from ringrift.node.net.access import RENEW_PATH, RequestError, check_membership
+from ringrift.node.net.certificates import Subject, read_server_subject
 from ringrift.node.net.mesh import Address
-from ringrift.node.net.tls import Contexts
-from ringrift.node.runtime.clock import Blocking, Clock
-from ringrift.node.runtime.loops import Pulse
-from ringrift.node.state.members import MACHINES, Role
+from ringrift.node.net.tls import TlsContexts
+from ringrift.node.runtime.clock import BlockingRunner, Clock
+from ringrift.node.runtime.loops import LoopReporter
+from ringrift.node.state.members import NODE_ROLES, Role
 from ringrift.node.state.state import ClusterState
 from ringrift.train.base.artifacts import create_directory, fsync_descriptor, fsync_path
 from ringrift.wire.decoding import json_decoder
@@ -39,15 +39,15 @@ from ringrift.wire.views import Advice, ErrorView, FixStep
 
 ROOT, KEY, CHAIN = "root.pem", "node.key", "node.pem"
 SIGNER_KEY, SIGNER = "signer.key", "signer.pem"
-CHECK_S = 30.0
-FIRST_PAUSE_S, LONGEST_PAUSE_S = 2.0, 300.0
+CHECK_INTERVAL_S = 30.0
+MIN_BACKOFF_S, MAX_BACKOFF_S = 2.0, 300.0
 """Between two tries of what does not go well; doubled every time."""
 UNHEALTHY_DAYS = 5.0
-SIGNER_DAYS = 60.0
+SIGNER_WARNING_DAYS = 60.0
 """Before the end of a voter's right to sign, from when on it asks for a new one."""
-MOST_ASKED = 8
-ANSWER_S = 5.0
-MAX_ANSWER_BYTES = 64 * 1024
+MAX_ADDRESSES_TRIED = 8
+RESPONSE_TIMEOUT_S = 5.0
+MAX_RESPONSE_BYTES = 64 * 1024
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,14 +62,14 @@ class Credentials:
     @property
     def subject(self) -> certificates.Subject:
         """Whom the certificate names."""
-        return certificates.subject_of(self.chain[0])
+        return certificates.read_subject(self.chain[0])
 
-    def renewal_due(self, now: dt.datetime) -> bool:
+    def is_renewal_due(self, now: dt.datetime) -> bool:
         """Whether it is time for a new certificate: that of who signed it counts, too."""
-        signers_good = all(certificates.is_good(above, now) for above in self.chain[1:])
-        return certificates.renewal_due(self.chain[0], now) or not signers_good
+        signers_good = all(certificates.is_valid_at(above, now) for above in self.chain[1:])
+        return certificates.is_renewal_due(self.chain[0], now) or not signers_good
 
-    def signs_for_days(self, now: dt.datetime) -> float | None:
+    def signer_days_left(self, now: dt.datetime) -> float | None:
         """For how many days more this node may sign; None if it has no such right."""
         if self.signer is None:
             return None
@@ -80,13 +80,13 @@ class Credentials:
         end = min(certificate.not_valid_after_utc for certificate in self.chain)
         return (end - now) / dt.timedelta(days=1)
 
-    def renewed(self, chain: bytes) -> "Credentials":
+    def with_chain(self, chain: bytes) -> "Credentials":
         """These with a new certificate (PEM, with its chain).
 
         Raises CertificateError when that is not for the same key, or would not be accepted.
         """
         new = certificates.read_certificates(chain)
-        if certificates.subject_of(new[0]) != self.subject:
+        if certificates.read_subject(new[0]) != self.subject:
             raise certificates.CertificateError("The new certificate is somebody else's.")
         try:
             for certificate, issuer in zip(new, [*new[1:], self.root], strict=True):
@@ -97,40 +97,49 @@ class Credentials:
             ) from error
         return replace(self, chain=new)
 
-    def contexts(self) -> Contexts:
+    def contexts(self) -> TlsContexts:
         """What TLS needs; blocks for a moment."""
-        chain, key = certificates.pem_of(*self.chain), certificates.key_pem(self.key)
+        chain, key = (
+            certificates.encode_certificates(*self.chain),
+            certificates.encode_key(self.key),
+        )
         context = partial(certificates.tls_context, root=self.root, chain=chain, key=key)
-        return Contexts(
+        return TlsContexts(
             server=context(server=True),
             client=context(server=False),
             https=context(server=False, alpn=certificates.ALPN_HTTP),
         )
 
 
-def found(node: str, now: dt.datetime) -> tuple[Credentials, certificates.Authority]:
+def create_cluster_credentials(
+    node: str, now: dt.datetime
+) -> tuple[Credentials, certificates.Authority]:
     """The credentials of a new cluster's first voter, and its root, to be kept off-line."""
-    root = certificates.found_root(now)
-    return credentials_by(root, node, now), root
+    root = certificates.create_root(now)
+    return create_voter_credentials(root, node, now), root
 
 
-def credentials_by(root: certificates.Authority, node: str, now: dt.datetime) -> Credentials:
+def create_voter_credentials(
+    root: certificates.Authority, node: str, now: dt.datetime
+) -> Credentials:
     """The credentials of a voter for which whoever has the root key vouches."""
     signer, key = certificates.new_signer(root, node, now), certificates.new_key()
-    certificate = certificates.issue_node(signer, node, key.public_key(), now)
+    certificate = certificates.issue_certificate(signer, node, key.public_key(), now)
     return Credentials(root.certificate, key, [certificate, signer.certificate], signer)
 
 
 def write(directory: Path, credentials: Credentials) -> None:
     """Keep credentials in a directory that only this user may read."""
     create_directory(directory, 0o700)
-    put(directory / KEY, certificates.key_pem(credentials.key))
-    put(directory / ROOT, certificates.pem_of(credentials.root))
+    write_private_file(directory / KEY, certificates.encode_key(credentials.key))
+    write_private_file(directory / ROOT, certificates.encode_certificates(credentials.root))
     if credentials.signer is not None:
-        put(directory / SIGNER_KEY, certificates.key_pem(credentials.signer.key))
-        put(directory / SIGNER, certificates.pem_of(credentials.signer.certificate))
+        write_private_file(directory / SIGNER_KEY, certificates.encode_key(credentials.signer.key))
+        write_private_file(
+            directory / SIGNER, certificates.encode_certificates(credentials.signer.certificate)
+        )
     # Last, since with it the rest is there too.
-    put(directory / CHAIN, certificates.pem_of(*credentials.chain))
+    write_private_file(directory / CHAIN, certificates.encode_certificates(*credentials.chain))
 
 
 def read(directory: Path) -> Credentials | None:
@@ -167,7 +176,7 @@ def _signer(directory: Path) -> certificates.Authority | None:
     )
 
 
-def put(path: Path, data: bytes) -> None:
+def write_private_file(path: Path, data: bytes) -> None:
     """Write a file of mode 0600, whole or not at all, durably."""
     temporary = path.with_name(f"{path.name}.{os.getpid()}.tmp")
     descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
@@ -187,36 +196,36 @@ def _bytes_of(path: Path) -> bytes:
 
 
 @dataclass(frozen=True, slots=True)
-class Signing:
+class CertificateIssuer:
     """What is needed to sign: this node's id and credentials, the time, and if that is right."""
 
     node: str
     credentials: Callable[[], Credentials]
     now: Callable[[], dt.datetime]
-    clocks: Clocks
+    clocks: ClockSkew
 
-    def require(self) -> certificates.Authority:
+    def require_signer(self) -> certificates.Authority:
         """What this node signs with; raises RequestError when it cannot."""
         signer = self.credentials().signer
-        if signer is None or not certificates.is_good(signer.certificate, self.now()):
+        if signer is None or not certificates.is_valid_at(signer.certificate, self.now()):
             raise RequestError(503, f"{self.node} cannot sign certificates; ask another voter")
         if not self.clocks.may_sign():
-            raise RequestError(503, f"{self.node} signs nothing: {self.clocks.trouble()}")
+            raise RequestError(503, f"{self.node} signs nothing: {self.clocks.describe_skew()}")
         return signer
 
-    def chain(self, member: str, key: certificates.PublicKey, role: Role) -> str:
+    def issue_chain(self, member: str, key: certificates.PublicKey, role: Role) -> str:
         """A new certificate of a member with its chain (PEM), good for what its role does."""
-        signer = self.require()
-        certificate = certificates.issue_node(
-            signer, member, key, self.now(), serves=role in MACHINES
+        signer = self.require_signer()
+        certificate = certificates.issue_certificate(
+            signer, member, key, self.now(), server_auth=role in NODE_ROLES
         )
-        return certificates.pem_of(certificate, signer.certificate).decode()
+        return certificates.encode_certificates(certificate, signer.certificate).decode()
 
 
-def key_in(request: str) -> certificates.PublicKey:
+def read_csr_key(request: str) -> certificates.PublicKey:
     """The key that a signing request (PEM) is of; raises RequestError."""
     try:
-        return certificates.requested(request.encode())
+        return certificates.verify_csr(request.encode())
     except certificates.CertificateError as error:
         raise RequestError(400, f"request: {error}") from error
 
@@ -233,7 +242,7 @@ class RenewalError(Exception):
         self.status = status
 
 
-Ask = Callable[[str, Address, str, str, bytes], Awaitable[bytes]]
+PeerRequester = Callable[[str, Address, str, str, bytes], Awaitable[bytes]]
 """`ask(node, address, method, path, body)` at a node's port; raises RenewalError."""
 
 
@@ -245,47 +254,47 @@ REJECTED = Advice(
 )
 
 
-class Holder(Protocol):
+class CredentialHolder(Protocol):
     """Whose credentials they are: the `Peers` of this node."""
 
     credentials: Credentials
-    contexts: Contexts
+    contexts: TlsContexts
 
     @property
-    def clocks(self) -> Clocks: ...
-    def knows(self, subject: Subject, /) -> bool: ...
-    def linked(self) -> frozenset[str]: ...
-    def wanted(self) -> Mapping[str, Sequence[Address]]: ...
+    def clocks(self) -> ClockSkew: ...
+    def is_trusted(self, subject: Subject, /) -> bool: ...
+    def connected_peers(self) -> frozenset[str]: ...
+    def dial_targets(self) -> Mapping[str, Sequence[Address]]: ...
 
 
 @dataclass(slots=True)
-class Renewal:
+class CertificateRenewer:
     """Keeps the credentials of `holder` good, in memory and in `directory`."""
 
-    holder: Holder
+    holder: CredentialHolder
     directory: Path
     state: Callable[[], ClusterState]
-    ask: Ask
+    send_request: PeerRequester
     now: Callable[[], dt.datetime]
     clock: Clock
-    blocking: Blocking
+    blocking: BlockingRunner
     renewed: int = 0
 
-    async def run(self, pulse: Pulse) -> None:
+    async def run(self, pulse: LoopReporter) -> None:
         """Look at both until cancelled."""
-        pause, trouble, away = FIRST_PAUSE_S, "", ""
+        pause, trouble, away = MIN_BACKOFF_S, "", ""
         while True:
             self._report(pulse, trouble, away)
             await self.clock.sleep(pause)
             trouble, away = await self._renew(), await self._turned_away()
-            pause = min(2 * pause, LONGEST_PAUSE_S) if trouble or away else CHECK_S
+            pause = min(2 * pause, MAX_BACKOFF_S) if trouble or away else CHECK_INTERVAL_S
 
-    def _report(self, pulse: Pulse, trouble: str, away: str) -> None:
+    def _report(self, pulse: LoopReporter, trouble: str, away: str) -> None:
         mine, now = self.holder.credentials, self.now()
-        days, signs = mine.days_left(now), mine.signs_for_days(now)
-        clock = self.holder.clocks.trouble()
+        days, signs = mine.days_left(now), mine.signer_days_left(now)
+        clock = self.holder.clocks.describe_skew()
         said = [f"the certificate is good for {days:.1f} days", clock, trouble]
-        ends = signs is not None and signs < SIGNER_DAYS
+        ends = signs is not None and signs < SIGNER_WARNING_DAYS
         unsigned = self.state().members.signers() == [] and self.state().index > 0
         if unsigned:
             said.append(
@@ -297,10 +306,10 @@ class Renewal:
                 f"this voter may let others in for {max(signs or 0, 0):.0f} days more: run "
                 "`ringrift operator authority --root FILE` here, with the cluster's root key"
             )
-        pulse.ran(
+        pulse.report(
             {"days_left": round(days, 2), "renewed": self.renewed},
             away or "; ".join(filter(None, said)),
-            well=days >= UNHEALTHY_DAYS and not (away or ends or clock or unsigned),
+            healthy=days >= UNHEALTHY_DAYS and not (away or ends or clock or unsigned),
             advice=REJECTED if away else None,
         )
 
@@ -309,19 +318,19 @@ class Renewal:
         mine, now, clocks = self.holder.credentials, self.now(), self.holder.clocks
         signs = clocks.may_sign()
         if not signs:  # others still do, and by most clocks it is
-            now -= dt.timedelta(seconds=clocks.ahead_s())
-        if not mine.renewal_due(now):
+            now -= dt.timedelta(seconds=clocks.offset_s())
+        if not mine.is_renewal_due(now):
             return ""
         try:
             # One that a signer gives shortly before its own end would be good for no longer.
-            lasting = signs and (mine.signs_for_days(now) or 0.0) >= certificates.NODE_DAYS
+            lasting = signs and (mine.signer_days_left(now) or 0.0) >= certificates.NODE_DAYS
             try:
                 chain = _own_chain(mine, now) if lasting else await self._ask_for_chain(mine)
             except RenewalError:
                 if mine.signer is None or not signs:
                     raise
                 chain = _own_chain(mine, now)
-            await self._take(mine.renewed(chain))
+            await self._take(mine.with_chain(chain))
         except (RenewalError, certificates.CertificateError, msgspec.DecodeError) as error:
             return f"nobody renews the certificate: {error}"
         except OSError as error:
@@ -329,16 +338,16 @@ class Renewal:
         return ""
 
     async def _ask_for_chain(self, mine: Credentials) -> bytes:
-        request = certificates.request_for(mine.key, mine.subject.node).decode()
+        request = certificates.create_csr(mine.key, mine.subject.node).decode()
         body = msgspec.json.encode(RenewRequest(request))
         voters = self.state().voters
-        answer = await self._ask_around("POST", RENEW, body, lambda node: node in voters)
+        answer = await self._ask_around("POST", RENEW_PATH, body, lambda node: node in voters)
         return json_decoder(RenewReply).decode(answer).chain.encode()
 
     async def _take(self, new: Credentials) -> None:
         contexts = await self.blocking(new.contexts)
-        chain = certificates.pem_of(*new.chain)
-        await self.blocking(lambda: put(self.directory / CHAIN, chain))
+        chain = certificates.encode_certificates(*new.chain)
+        await self.blocking(lambda: write_private_file(self.directory / CHAIN, chain))
         # Streams that are open go on with the old one, which is still good for a while.
         self.holder.credentials, self.holder.contexts = new, contexts
         self.renewed += 1
@@ -347,10 +356,10 @@ class Renewal:
     async def _turned_away(self) -> str:
         """Why no node talks to this one, by the state or by what another says."""
         state = self.state()
-        away = turned_away(state, self.holder.credentials.subject) if state.index else None
+        away = check_membership(state, self.holder.credentials.subject) if state.index else None
         if away is not None:
             return away
-        if self.holder.linked() or not self.holder.wanted():
+        if self.holder.connected_peers() or not self.holder.dial_targets():
             return ""
         try:
             await self._ask_around("GET", "/health", b"", lambda node: True)
@@ -363,11 +372,13 @@ class Renewal:
     ) -> bytes:
         """Ask one node after the other, `first` ones first; raises RenewalError if none answers."""
         me = self.holder.credentials.subject.node
-        known = [(n, at) for n, places in self.holder.wanted().items() for at in places if n != me]
+        known = [
+            (n, at) for n, places in self.holder.dial_targets().items() for at in places if n != me
+        ]
         last = RenewalError("no address of another node is known")
-        for node, at in sorted(known, key=lambda one: not first(one[0]))[:MOST_ASKED]:
+        for node, at in sorted(known, key=lambda one: not first(one[0]))[:MAX_ADDRESSES_TRIED]:
             try:
-                return await self.ask(node, at, method, path, body)
+                return await self.send_request(node, at, method, path, body)
             except RenewalError as error:
                 # What a node says counts for more than that another one cannot be reached.
                 last = error if error.status is not None or last.status is None else last
@@ -377,14 +388,14 @@ class Renewal:
 def _own_chain(mine: Credentials, now: dt.datetime) -> bytes:
     """What a voter that may sign gives itself; raises CertificateError."""
     assert mine.signer is not None
-    certificate = certificates.issue_node(
+    certificate = certificates.issue_certificate(
         mine.signer, mine.subject.node, mine.key.public_key(), now
     )
-    return certificates.pem_of(certificate, mine.signer.certificate)
+    return certificates.encode_certificates(certificate, mine.signer.certificate)
 
 
-async def ask_node(
-    holder: Holder,
+async def send_peer_request(
+    holder: CredentialHolder,
     node: str,
     address: Address,
     method: str,
@@ -398,12 +409,14 @@ async def ask_node(
     transport = AsyncTransport(holder.contexts.https, proxy)
     try:
         async with (
-            httpx.AsyncClient(transport=transport, timeout=ANSWER_S, trust_env=False) as client,
+            httpx.AsyncClient(
+                transport=transport, timeout=RESPONSE_TIMEOUT_S, trust_env=False
+            ) as client,
             client.stream(method, url, content=body, headers=headers) as answer,
         ):
             # Nothing that was asked is a secret; nothing that is answered is looked at before this.
-            subject = answering(answer.extensions)
-            if subject is None or subject.node != node or not holder.knows(subject):
+            subject = read_server_subject(answer.extensions)
+            if subject is None or subject.node != node or not holder.is_trusted(subject):
                 raise RenewalError(f"who answers at {place} is not {node}")
             said = await _body(answer)
     except (httpx.TransportError, httpx.InvalidURL, UnicodeError) as error:
@@ -421,6 +434,6 @@ async def _body(answer: httpx.Response) -> bytes:
     said = b""
     async for part in answer.aiter_raw():
         said += part
-        if len(said) > MAX_ANSWER_BYTES:
+        if len(said) > MAX_RESPONSE_BYTES:
             raise RenewalError("the answer is too long")
     return said

@@ -31,8 +31,8 @@ class DialBacks:
         send, receive = trio.open_memory_channel[p.DialBackResult](1)
         self._pending[link.peer, request] = send
         try:
-            link.say(p.DialBack(request, tuple(addresses)))
-            with self._clock.at_most(RESPONSE_TIMEOUT_S):
+            link.send(p.DialBack(request, tuple(addresses)))
+            with self._clock.move_on_after(RESPONSE_TIMEOUT_S):
                 return await receive.receive()
             return None
         finally:
@@ -62,10 +62,10 @@ class DialBacks:
                 await trio.aclose_forcefully(stream)
 
         try:
-            with self._clock.at_most(DIAL_TIMEOUT_S) as scope:
+            with self._clock.move_on_after(DIAL_TIMEOUT_S) as scope:
                 async with trio.open_nursery() as nursery:
                     for address in request.addresses:
                         nursery.start_soon(dial, address, scope)
         finally:
             self._serving.discard(link.peer)
-        link.say(p.DialBackResult(request.request, reached))
+        link.send(p.DialBackResult(request.request, reached))

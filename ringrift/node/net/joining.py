@@ -18,16 +18,16 @@ from starlette.routing import Route
 
 from ringrift.node.net import certificates
 from ringrift.node.net.access import (
-    JOIN,
-    RENEW,
-    Guard,
+    JOIN_PATH,
+    RENEW_PATH,
     RequestError,
-    decoded,
+    RequestGuard,
+    check_membership,
+    decode_body,
     json_response,
-    turned_away,
 )
-from ringrift.node.net.credentials import Signing, key_in
-from ringrift.node.raft.replica import Proposed, ReplicaError
+from ringrift.node.net.credentials import CertificateIssuer, read_csr_key
+from ringrift.node.raft.replica import CommitResult, ReplicaError
 from ringrift.node.state.commands import AdmitMember, Command
 from ringrift.node.state.results import Refused
 from ringrift.node.state.state import ClusterState
@@ -56,20 +56,20 @@ class JoinHandler:
     Without a barrier, an unknown token is rejected through the Raft log.
     """
 
-    signing: Signing
-    incarnation: str
+    issuer: CertificateIssuer
+    cluster_id: str
     state: Callable[[], ClusterState]
-    propose: Callable[[Command], Awaitable[Proposed]]
+    propose: Callable[[Command], Awaitable[CommitResult]]
     barrier: Callable[[], Awaitable[int]] | None = None
 
     async def admit(self, wish: JoinRequest) -> JoinReply:
         """Admit a member and issue its certificate. Raises `RequestError`."""
         self._require_signer()
-        key = key_in(wish.request)
+        key = read_csr_key(wish.request)
         seen = certificates.fingerprint(key)
         member = f"{wish.name}-{seen[:6]}"
         secret = _token_hash(wish)
-        me = self.signing.node
+        me = self.issuer.node
         command = AdmitMember(by=me, token=secret, member=member, name=wish.name, key=seen)
         try:
             result = await self._check_token(command) or (await self.propose(command)).result
@@ -79,10 +79,10 @@ class JoinHandler:
             log.warning("join rejected", name=wish.name, reason=result.reason)
             raise RequestError(403, result.reason)
         state = self.state()
-        role, timing = state.members.rows[member].role, state.charter.agreed.timing
-        chain = self.signing.chain(member, key, role)
+        role, timing = state.members.rows[member].role, state.charter.current.timing
+        chain = self.issuer.issue_chain(member, key, role)
         log.info("member admitted", member=member, role=role)
-        return JoinReply(member, role, self.incarnation, timing, chain, places_of(state))
+        return JoinReply(member, role, self.cluster_id, timing, chain, voter_addresses(state))
 
     def has_usable_token(self, request: JoinRequest) -> bool:
         """Return whether the local state has the request's token, and it is not used up."""
@@ -99,7 +99,7 @@ class JoinHandler:
         token = self.state().tokens.rows.get(command.token)
         if token is None:
             return Refused("The token is unknown, has expired or was revoked.")
-        if self.signing.now().timestamp() * 1000 >= token.expires_at_ms:
+        if self.issuer.now().timestamp() * 1000 >= token.expires_at_ms:
             return Refused("The token has expired.")
         if token.used is not None and token.used.key != command.key:
             return Refused("The token was used already.")
@@ -108,9 +108,9 @@ class JoinHandler:
     def _require_signer(self) -> None:
         """Raise `RequestError`, naming the voters that can sign, if this node cannot."""
         try:
-            self.signing.require()
+            self.issuer.require_signer()
         except RequestError as error:
-            others = sorted(set(self.state().members.signers() or ()) - {self.signing.node})
+            others = sorted(set(self.state().members.signers() or ()) - {self.issuer.node})
             known = f" ({', '.join(others)})" if others else ""
             raise RequestError(
                 error.status,
@@ -123,7 +123,7 @@ def _token_hash(request: JoinRequest) -> str:
     return hashlib.sha256(bytes.fromhex(request.secret)).hexdigest()
 
 
-def places_of(state: ClusterState) -> dict[str, tuple[Place, ...]]:
+def voter_addresses(state: ClusterState) -> dict[str, tuple[Place, ...]]:
     """Where the voters accept streams, as far as they have said."""
     places: dict[str, tuple[Place, ...]] = {}
     for voter in state.voters:
@@ -133,14 +133,14 @@ def places_of(state: ClusterState) -> dict[str, tuple[Place, ...]]:
     return places
 
 
-class Rate:
+class JoinRateLimiter:
     """At most so many a minute, by the clock that is handed in."""
 
     def __init__(self, now: Callable[[], float]) -> None:
         self._now = now
         self._since, self._count = now(), 0
 
-    def allows(self) -> bool:
+    def try_acquire(self) -> bool:
         """Whether one more is within the rate; counts it."""
         if self._now() - self._since >= 60.0:
             self._since, self._count = self._now(), 0
@@ -150,7 +150,7 @@ class Rate:
 
 def join_route(handler: JoinHandler, now: Callable[[], float]) -> Route:
     """Build the rate-limited route for clients without a certificate."""
-    usable, unusable = Rate(now), Rate(now)
+    usable, unusable = JoinRateLimiter(now), JoinRateLimiter(now)
     busy = "too many join requests; try again in a minute"
     at_work = 0
 
@@ -160,36 +160,36 @@ def join_route(handler: JoinHandler, now: Callable[[], float]) -> Route:
             raise RequestError(429, busy)
         at_work += 1
         try:
-            wish = decoded(_join_decoder, await request.body(), "join request")
-            if not (usable if handler.has_usable_token(wish) else unusable).allows():
+            wish = decode_body(_join_decoder, await request.body(), "join request")
+            if not (usable if handler.has_usable_token(wish) else unusable).try_acquire():
                 raise RequestError(429, busy)
             return json_response(await handler.admit(wish))
         finally:
             at_work -= 1
 
-    short = Middleware(Guard, max_body_bytes=MAX_JOIN_BYTES, local=False)
-    return Route(JOIN, join, methods=["POST"], middleware=[short])
+    short = Middleware(RequestGuard, max_body_bytes=MAX_JOIN_BYTES, local=False)
+    return Route(JOIN_PATH, join, methods=["POST"], middleware=[short])
 
 
 _renew_decoder = json_decoder(RenewRequest)
 credentials_log: structlog.stdlib.BoundLogger = structlog.get_logger("credentials")
 
 
-def renew_route(signing: Signing, state: Callable[[], ClusterState]) -> Route:
-    """Where members ask; behind `Admittance`, so that there is a subject."""
+def renew_route(signing: CertificateIssuer, state: Callable[[], ClusterState]) -> Route:
+    """Where members ask; behind `AccessControl`, so that there is a subject."""
 
     async def renew(request: Request) -> Response:
-        wish = decoded(_renew_decoder, await request.body(), "renewal")
+        wish = decode_body(_renew_decoder, await request.body(), "renewal")
         subject: certificates.Subject = request.state.subject
-        away = turned_away(state(), subject)
+        away = check_membership(state(), subject)
         if away is not None:
             raise RequestError(403, away)
-        signing.require()
-        key = key_in(wish.request)
+        signing.require_signer()
+        key = read_csr_key(wish.request)
         if certificates.fingerprint(key) != subject.fingerprint:
             raise RequestError(403, f"the request is not signed with the key of {subject.node}")
-        chain = signing.chain(subject.node, key, state().members.rows[subject.node].role)
+        chain = signing.issue_chain(subject.node, key, state().members.rows[subject.node].role)
         credentials_log.info("a certificate was renewed", member=subject.node)
         return json_response(RenewReply(chain))
 
-    return Route(RENEW, renew, methods=["POST"])
+    return Route(RENEW_PATH, renew, methods=["POST"])

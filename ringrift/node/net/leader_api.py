@@ -14,13 +14,13 @@ from functools import partial
 import msgspec
 import trio
 
-from ringrift.node.net.access import forbidden
+from ringrift.node.net.access import authorize_proposal
 from ringrift.node.net.link import Link
 from ringrift.node.pipeline.expiry import ClaimKey, LeaseTable
 from ringrift.node.raft.replica import (
+    CommitResult,
     NotLeaderError,
     OutcomeUnknownError,
-    Proposed,
     Replica,
     ReplicaStoppedError,
 )
@@ -30,13 +30,13 @@ from ringrift.node.state.commands import Command, CommandError, decode_command, 
 from ringrift.node.state.results import Result
 from ringrift.wire import peer as p
 
-MAX_AT_WORK = 2_048
+MAX_CONCURRENT_REQUESTS = 2_048
 """Questions answered at once; beyond that askers have to ask again."""
-LOOKS = 20
+LEADER_CHECKS_PER_TIMEOUT = 20
 """How often, while it waits, a question sees whether it is still asked of the right one."""
 
-Question = p.Propose | p.Barrier | p.Renew
-Answer = p.Proposed | p.Decided | p.Renewed | p.NotProposed
+LeaderRequest = p.Propose | p.Barrier | p.Renew
+LeaderResponse = p.Proposed | p.BarrierReply | p.Renewed | p.RequestFailed
 
 _encode_result = msgspec.msgpack.Encoder().encode
 _decode_result = msgspec.msgpack.Decoder[Result](Result).decode
@@ -55,7 +55,7 @@ class LeaderApi:
         voter = self.voter
         return self._leases.renew(voter.term, voter.state, node, claims, self._clock.now())
 
-    def refusal(self, peer: str, session: int, command: Command) -> str | None:
+    def authorize(self, peer: str, session: int, command: Command) -> str | None:
         """Why a peer may not propose a command, None when it may.
 
         Raises NotLeaderError while this voter does not lead, and OutcomeUnknownError while it has
@@ -64,17 +64,17 @@ class LeaderApi:
         self._require_lead()
         if self.voter.state.term < self.voter.term:
             raise OutcomeUnknownError
-        return forbidden(self.voter.state, peer, session, command)
+        return authorize_proposal(self.voter.state, peer, session, command)
 
-    def answer(self, nursery: trio.Nursery, link: Link, question: Question) -> None:
+    def handle_request(self, nursery: trio.Nursery, link: Link, question: LeaderRequest) -> None:
         """Have a peer's question answered on its link, in a task if that takes time."""
         if isinstance(question, p.Renew):
             try:
-                link.say(p.Renewed(question.request, self.renew(link.peer, question.claims)))
+                link.send(p.Renewed(question.request, self.renew(link.peer, question.claims)))
             except NotLeaderError as error:
-                link.say(p.NotProposed(question.request, "not_leader", error.leader_id))
-        elif self._at_work >= MAX_AT_WORK:
-            link.say(p.NotProposed(question.request, "unknown"))
+                link.send(p.RequestFailed(question.request, "not_leader", error.leader_id))
+        elif self._at_work >= MAX_CONCURRENT_REQUESTS:
+            link.send(p.RequestFailed(question.request, "unknown"))
         else:
             self._at_work += 1
             nursery.start_soon(self._answer, link, question)
@@ -83,22 +83,22 @@ class LeaderApi:
         number = question.request
         try:
             if isinstance(question, p.Barrier):
-                link.say(p.Decided(number, await self.voter.read_barrier()))
+                link.send(p.BarrierReply(number, await self.voter.read_barrier()))
             else:
                 done = await self._decide(link.peer, question)
-                link.say(p.Proposed(number, done.index, _encode_result(done.result)))
+                link.send(p.Proposed(number, done.index, _encode_result(done.result)))
         except NotLeaderError as error:
-            link.say(p.NotProposed(number, "not_leader", error.leader_id))
+            link.send(p.RequestFailed(number, "not_leader", error.leader_id))
         except (OutcomeUnknownError, ReplicaStoppedError):
-            link.say(p.NotProposed(number, "unknown"))
+            link.send(p.RequestFailed(number, "unknown"))
         except CommandError as error:
-            link.say(p.NotProposed(number, "refused", None, str(error)[:500]))
+            link.send(p.RequestFailed(number, "refused", None, str(error)[:500]))
         finally:
             self._at_work -= 1
 
-    async def _decide(self, peer: str, asked: p.Propose) -> Proposed:
+    async def _decide(self, peer: str, asked: p.Propose) -> CommitResult:
         command = decode_command(asked.command)
-        refusal = self.refusal(peer, asked.session, command)
+        refusal = self.authorize(peer, asked.session, command)
         if refusal is not None:
             raise CommandError(refusal)
         return await self.voter.commit(asked.session, asked.seq, command)
@@ -114,20 +114,20 @@ class _Open:
 
     peer: str
     ended: trio.Event = field(default_factory=trio.Event)
-    answer: Answer | None = None
+    answer: LeaderResponse | None = None
 
 
-class Asking:
+class PendingRequests:
     """The open questions of this node; `patience_s` is how long one waits for its answer."""
 
-    def __init__(self, clock: Clock, patience_s: float) -> None:
-        self._clock, self._patience_s = clock, patience_s
+    def __init__(self, clock: Clock, timeout_s: float) -> None:
+        self._clock, self._patience_s = clock, timeout_s
         self._open: dict[int, _Open] = {}
         self._asked = 0
 
-    async def ask(
-        self, link: Link, question: Callable[[int], Question], overtaken: Callable[[], bool]
-    ) -> Answer:
+    async def send(
+        self, link: Link, question: Callable[[int], LeaderRequest], overtaken: Callable[[], bool]
+    ) -> LeaderResponse:
         """Say `question(number)` and wait for what answers it, unless it is `overtaken`.
 
         Raises OutcomeUnknownError when no answer comes, and NotLeaderError when the question could
@@ -137,11 +137,11 @@ class Asking:
         number = self._asked
         asked = self._open[number] = _Open(link.peer)
         try:
-            if not link.say(question(number)):
+            if not link.send(question(number)):
                 raise NotLeaderError(None)
             until = self._clock.now() + self._patience_s
             while not asked.ended.is_set() and not overtaken() and self._clock.now() < until:
-                with self._clock.at_most(self._patience_s / LOOKS):
+                with self._clock.move_on_after(self._patience_s / LEADER_CHECKS_PER_TIMEOUT):
                     await asked.ended.wait()
         finally:
             del self._open[number]
@@ -149,24 +149,24 @@ class Asking:
             raise OutcomeUnknownError
         return asked.answer
 
-    def answered(self, peer: str, answer: Answer) -> None:
+    def on_response(self, peer: str, answer: LeaderResponse) -> None:
         """Take an answer; one that nobody waits for (any more), or not of this peer, is dropped."""
         asked = self._open.get(answer.request)
         if asked is not None and asked.peer == peer:
             asked.answer = answer
             asked.ended.set()
 
-    def lost(self, peer: str) -> None:
+    def on_disconnected(self, peer: str) -> None:
         """The link to a peer has ended: it will answer nothing."""
         for asked in self._open.values():
             if asked.peer == peer:
                 asked.ended.set()
 
 
-class Gateway:
+class LeaderClient:
     """A node's way to the leader; `connect` it to the node's replica, which says who that is."""
 
-    def __init__(self, node: str, links: Mapping[str, Link], asking: Asking) -> None:
+    def __init__(self, node: str, links: Mapping[str, Link], asking: PendingRequests) -> None:
         self._node, self._links, self._asking = node, links, asking
         self._replica: Replica | None = None
         self._api: LeaderApi | None = None
@@ -182,8 +182,8 @@ class Gateway:
         """Who leads as far as this node knows."""
         return None if self._replica is None else self._replica.leader_id
 
-    async def commit(self, session: int, seq: int, command: Command) -> Proposed:
-        """See `Commits.commit`; returns once the command is applied here as well."""
+    async def commit(self, session: int, seq: int, command: Command) -> CommitResult:
+        """See `CommandLog.commit`; returns once the command is applied here as well."""
         if (own := self._own()) is not None:
             done = await own.voter.commit(session, seq, command)
         else:
@@ -191,9 +191,9 @@ class Gateway:
             answer = await self._ask(lambda number: p.Propose(number, session, seq, data))
             if not isinstance(answer, p.Proposed):
                 raise OutcomeUnknownError
-            done = Proposed(answer.index, _decode_result(answer.result))
+            done = CommitResult(answer.index, _decode_result(answer.result))
         if self._replica is not None:
-            await self._replica.feed(done.index - 1).more()
+            await self._replica.feed(done.index - 1).wait_for_entries()
         return done
 
     async def barrier(self) -> int:
@@ -201,7 +201,7 @@ class Gateway:
         if (own := self._own()) is not None:
             return await own.voter.read_barrier()
         answer = await self._ask(p.Barrier)
-        if not isinstance(answer, p.Decided):
+        if not isinstance(answer, p.BarrierReply):
             raise OutcomeUnknownError
         return answer.index
 
@@ -224,12 +224,12 @@ class Gateway:
     def _own(self) -> LeaderApi | None:
         return self._api if self.leader_id == self._node else None
 
-    async def _ask(self, question: Callable[[int], Question]) -> Answer:
+    async def _ask(self, question: Callable[[int], LeaderRequest]) -> LeaderResponse:
         link = self._link()
         # One that stopped without hanging up answers nothing; whoever leads now does.
         overtaken = lambda: self.leader_id not in (None, link.peer)  # noqa: E731
-        answer = await self._asking.ask(link, question, overtaken)
-        if not isinstance(answer, p.NotProposed):
+        answer = await self._asking.send(link, question, overtaken)
+        if not isinstance(answer, p.RequestFailed):
             return answer
         match answer.why:
             case "not_leader":

@@ -22,7 +22,7 @@ from ringrift.wire import peer as p
 from ringrift.wire.peer import PeerMessage
 
 MAX_FRAME_BYTES = 1024 * 1024
-INCARNATION_BYTES = 16
+CLUSTER_ID_BYTES = 16
 _LENGTH = struct.Struct(">I")
 
 _encode = msgspec.msgpack.Encoder().encode
@@ -30,21 +30,21 @@ _decode = msgspec.msgpack.Decoder[PeerMessage](PeerMessage).decode
 RECEIVE_BYTES = 64 * 1024
 SEND_BYTES = 256 * 1024
 """About as much is written at once; a more urgent message waits for no more than that."""
-ALIVE_EVERY_S = 5.0
-HEARD_S = 6.0
+KEEPALIVE_INTERVAL_S = 5.0
+RESPONSIVE_WINDOW_S = 6.0
 """Within which a peer that runs has said something."""
-SILENCE_S = 20.0
+IDLE_TIMEOUT_S = 20.0
 """A peer that says nothing for so long is gone, whatever TCP believes."""
-GREETING_S = 10.0
+HELLO_TIMEOUT_S = 10.0
 
 
 class FrameError(ValueError):
     """Bytes that are no frame of this cluster's protocol; one sentence that says why."""
 
 
-def pack(incarnation: bytes, message: PeerMessage) -> bytes:
+def encode_frame(incarnation: bytes, message: PeerMessage) -> bytes:
     body = _encode(message)
-    length = INCARNATION_BYTES + len(body)
+    length = CLUSTER_ID_BYTES + len(body)
     assert length <= MAX_FRAME_BYTES, f"{type(message).__name__} has {len(body)} bytes"
     return _LENGTH.pack(length) + incarnation + body
 
@@ -53,7 +53,7 @@ class FrameReader:
     """Takes bytes as they come and gives the messages in them, in order."""
 
     def __init__(self, incarnation: bytes) -> None:
-        assert len(incarnation) == INCARNATION_BYTES
+        assert len(incarnation) == CLUSTER_ID_BYTES
         self._incarnation = incarnation
         self._buffer = bytearray()
 
@@ -64,7 +64,7 @@ class FrameReader:
         start = 0
         while len(self._buffer) - start >= _LENGTH.size:
             (length,) = _LENGTH.unpack_from(self._buffer, start)
-            if not INCARNATION_BYTES < length <= MAX_FRAME_BYTES:
+            if not CLUSTER_ID_BYTES < length <= MAX_FRAME_BYTES:
                 raise FrameError(f"A frame of {length} bytes; {MAX_FRAME_BYTES} is the most.")
             end = start + _LENGTH.size + length
             if end > len(self._buffer):
@@ -75,11 +75,11 @@ class FrameReader:
         return messages
 
     def _message(self, frame: bytes) -> PeerMessage:
-        if frame[:INCARNATION_BYTES] != self._incarnation:
-            other = frame[:INCARNATION_BYTES].hex()
+        if frame[:CLUSTER_ID_BYTES] != self._incarnation:
+            other = frame[:CLUSTER_ID_BYTES].hex()
             raise FrameError(f"A frame of cluster {other}, not of {self._incarnation.hex()}.")
         try:
-            return _decode(memoryview(frame)[INCARNATION_BYTES:])
+            return _decode(memoryview(frame)[CLUSTER_ID_BYTES:])
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
             # The reason quotes the sender's bytes, which may be anything.
             reason = str(error).encode("unicode_escape").decode()[:300]
@@ -121,8 +121,8 @@ _CONSENSUS, _MEMBERSHIP, _FEED, _REST = range(4)
 _CLASSES: dict[type[p.PeerMessage], int] = {
     p.Consensus: _CONSENSUS,
     p.Gossip: _MEMBERSHIP,
-    p.Fed: _FEED,
-    p.FedSnapshot: _FEED,
+    p.LogBatch: _FEED,
+    p.LogSnapshotChunk: _FEED,
 }
 
 
@@ -152,25 +152,25 @@ class Link:
         return sum(queue.dropped for queue in self._queues)
 
     @property
-    def is_heard(self) -> bool:
+    def is_responsive(self) -> bool:
         """Whether the peer has said something lately."""
-        return self._clock.now() - self._heard < HEARD_S
+        return self._clock.now() - self._heard < RESPONSIVE_WINDOW_S
 
     def supports(self, protocol: int) -> bool:
         """Return whether the peer understands this protocol version."""
         return self.hello is not None and self.hello.format >= protocol
 
-    def say(self, message: p.PeerMessage) -> bool:
+    def send(self, message: p.PeerMessage) -> bool:
         """Queue a message; False, and counted, when its queue is full."""
         queue = self._queues[_CLASSES.get(type(message), _REST)]
         if not queue.has_room:
             queue.dropped += 1
             return False
-        queue.put(pack(self._incarnation, message))
+        queue.put(encode_frame(self._incarnation, message))
         self._bell.set()
         return True
 
-    async def feed_when_room(self, frame: bytes) -> None:
+    async def send_log_frame(self, frame: bytes) -> None:
         """Queue a frame of the feed as soon as there is room; many links may be given the same."""
         queue = self._queues[_FEED]
         while not queue.has_room:
@@ -183,14 +183,14 @@ class Link:
         """End the stream; `run` returns soon."""
         self._scope.cancel()
 
-    async def bury(self) -> None:
+    async def close_stream(self) -> None:
         """Close the stream, in whatever state it is; for whoever made the link."""
         await trio.aclose_forcefully(self._stream)
 
-    async def greet(self, me: p.Hello) -> p.Hello:
+    async def handshake(self, me: p.Hello) -> p.Hello:
         """Exchange greetings; raises LinkError when the peer is not who it is known to be."""
-        with self._clock.at_most(GREETING_S):
-            await self._send(pack(self._incarnation, me))
+        with self._clock.move_on_after(HELLO_TIMEOUT_S):
+            await self._send(encode_frame(self._incarnation, me))
             messages = await self._receive()
             hello = messages.pop(0)
             self._early = messages
@@ -198,12 +198,12 @@ class Link:
                 raise LinkError(f"{self.peer} greets as somebody else.")
             self.hello = hello
             return hello
-        raise LinkError(f"{self.peer} did not greet within {GREETING_S:.0f} s.")
+        raise LinkError(f"{self.peer} did not greet within {HELLO_TIMEOUT_S:.0f} s.")
 
     async def run(self, receive: Callable[[p.PeerMessage], None]) -> None:
         """Carry messages until either side ends it; raises LinkError, saying why, if not `close`.
 
-        `receive` is called with every message but `Alive`, in order, and must not block.
+        `receive` is called with every message but `KeepAlive`, in order, and must not block.
         """
         try:
             with self._scope:
@@ -214,7 +214,7 @@ class Link:
                         receive(message)
                     while True:
                         for message in await self._receive():
-                            if not isinstance(message, p.Alive):
+                            if not isinstance(message, p.KeepAlive):
                                 receive(message)
         except* LinkError as errors:
             raise LinkError(str(errors.exceptions[0])) from None
@@ -239,11 +239,11 @@ class Link:
 
     async def _write(self) -> None:
         while True:
-            with self._clock.at_most(ALIVE_EVERY_S) as quiet:
+            with self._clock.move_on_after(KEEPALIVE_INTERVAL_S) as quiet:
                 await self._bell.wait()
             self._bell = trio.Event()
             if quiet.cancelled_caught:
-                self._queues[_REST].put(pack(self._incarnation, p.Alive()))
+                self._queues[_REST].put(encode_frame(self._incarnation, p.KeepAlive()))
             while data := self._next_bytes():
                 await self._send(data)
                 self._room.unpark_all()
@@ -265,6 +265,6 @@ class Link:
         return b"".join(frames)
 
     async def _watch(self) -> None:
-        while (quiet := self._clock.now() - self._heard) < SILENCE_S:
-            await self._clock.sleep(SILENCE_S - quiet)
-        raise LinkError(f"{self.peer} has been silent for {SILENCE_S:.0f} s.")
+        while (quiet := self._clock.now() - self._heard) < IDLE_TIMEOUT_S:
+            await self._clock.sleep(IDLE_TIMEOUT_S - quiet)
+        raise LinkError(f"{self.peer} has been silent for {IDLE_TIMEOUT_S:.0f} s.")

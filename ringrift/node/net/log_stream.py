@@ -14,7 +14,7 @@ from typing import NamedTuple
 import structlog
 import trio
 
-from ringrift.node.net.link import Link, pack
+from ringrift.node.net.link import Link, encode_frame
 from ringrift.node.raft.observer import FeedError, Observer
 from ringrift.node.raft.replica import FeedBehindError, Replica, ReplicaStoppedError
 from ringrift.node.raft.timing import Timing
@@ -25,27 +25,27 @@ from ringrift.node.state.snapshot import SnapshotError
 from ringrift.wire import peer as p
 from ringrift.wire.raft import Entry
 
-FED_BYTES = 256 * 1024
-PULSE_S = 1.0
+MAX_BATCH_BYTES = 256 * 1024
+HEARTBEAT_INTERVAL_S = 1.0
 """Every observer hears something at least as often."""
-PACE_S = 0.001
+TICK_INTERVAL_PER_OBSERVER_S = 0.001
 """Between two ticks, for every observer: what new entries cost does not grow with observers."""
-SNAPSHOT_KEPT_S = 30.0
+SNAPSHOT_IDLE_TIMEOUT_S = 30.0
 """A snapshot that nobody read for so long is dropped."""
 
 MAX_AGE_S = 1e9
-FIRST_PAUSE_S = 0.1
-LONGEST_PAUSE_S = 10.0
-LEAST_PATIENCE_S = 2.0
+MIN_BACKOFF_S = 0.1
+MAX_BACKOFF_S = 10.0
+MIN_SOURCE_TIMEOUT_S = 2.0
 
 
-class Heading(NamedTuple):
+class StreamHeader(NamedTuple):
     """What an observer is sent besides entries; another `pulse`: it is time to send it again."""
 
     commit: int
     term: int
     leader: str | None
-    pulse: int
+    heartbeat: int
 
 
 class SharedSnapshot:
@@ -63,23 +63,23 @@ class SharedSnapshot:
         """The part of this number, the next new one at most; None after the final one."""
         if number == len(self._frames) and self._next is not None:
             data, self._next = self._next, next(self._chunks, None)
-            part = p.FedSnapshot(self._next is None, data, number)
-            self._frames.append(pack(self._incarnation, part))
+            part = p.LogSnapshotChunk(self._next is None, data, number)
+            self._frames.append(encode_frame(self._incarnation, part))
         return self._frames[number] if number < len(self._frames) else None
 
 
 class LogStream:
-    """Serves `Follow` on the links of a node."""
+    """Serves `Subscribe` on the links of a node."""
 
     def __init__(self, replica: Replica, incarnation: bytes, clock: Clock, timing: Timing) -> None:
         self.replica, self._incarnation, self._clock = replica, incarnation, clock
         # Who heard of a leader believes in it for the voters' patience.
-        self._pulse_s = min(PULSE_S, timing.patience / 3)
+        self._pulse_s = min(HEARTBEAT_INTERVAL_S, timing.leader_timeout / 3)
         self._look_s = self._pulse_s / 4
         self._pulse, self._pulsed_at = 0, clock.now()
         self._tick = trio.lowlevel.ParkingLot()
         self._snapshot: SharedSnapshot | None = None
-        self._packed: tuple[tuple[int, int, Heading], bytes] | None = None
+        self._packed: tuple[tuple[int, int, StreamHeader], bytes] | None = None
         self._subscribers: dict[str, Subscriber] = {}
         self._nursery: trio.Nursery | None = None
 
@@ -90,23 +90,23 @@ class LogStream:
 
     # What comes from links; none of it blocks.
 
-    def asked(self, link: Link, follow: p.Follow) -> None:
+    def subscribe(self, link: Link, follow: p.Subscribe) -> None:
         """Feed the peer of a link on it, from now on."""
         subscriber = self._subscribers.get(link.peer)
         if subscriber is None or subscriber.link is not link:
-            self.lost(link.peer)
+            self.on_disconnected(link.peer)
             subscriber = self._subscribers[link.peer] = Subscriber(self, link)
             if self._nursery is not None:
                 self._nursery.start_soon(subscriber.run)
-        subscriber.asked(follow.after_index)
+        subscriber.restart(follow.after_index)
 
-    def taken(self, link: Link, taken: p.Taken) -> None:
+    def acknowledge(self, link: Link, taken: p.LogAck) -> None:
         """An observer says how far it is."""
         subscriber = self._subscribers.get(link.peer)
         if subscriber is not None and subscriber.link is link:
-            subscriber.taken(taken.messages)
+            subscriber.acknowledge(taken.messages)
 
-    def lost(self, peer: str) -> None:
+    def on_disconnected(self, peer: str) -> None:
         subscriber = self._subscribers.pop(peer, None)
         if subscriber is not None:
             subscriber.stop()
@@ -126,36 +126,36 @@ class LogStream:
 
     async def _keep_time(self) -> None:
         """Wake all who wait, whenever there is something to tell them."""
-        said, index = self.heading(), self.replica.applied_index
+        said, index = self.header(), self.replica.applied_index
         while True:
-            with self._clock.at_most(self._look_s):
-                await self.replica.feed(index).more()
+            with self._clock.move_on_after(self._look_s):
+                await self.replica.feed(index).wait_for_entries()
             now = self._clock.now()
             if now - self._pulsed_at >= self._pulse_s:
                 self._pulse, self._pulsed_at = self._pulse + 1, now
                 self._forget_snapshot(now)
-            heading = self.heading()
+            heading = self.header()
             if heading != said or self.replica.applied_index != index:
                 said, index = heading, self.replica.applied_index
                 self._tick.unpark_all()
-                await self._clock.sleep(PACE_S * len(self._subscribers))
+                await self._clock.sleep(TICK_INTERVAL_PER_OBSERVER_S * len(self._subscribers))
 
     # What subscribers share.
 
-    def heading(self) -> Heading:
+    def header(self) -> StreamHeader:
         """What is to be sent now."""
         replica = self.replica
-        return Heading(replica.commit_index, replica.term, replica.leader_id, self._pulse)
+        return StreamHeader(replica.commit_index, replica.term, replica.leader_id, self._pulse)
 
-    async def tick(self) -> None:
+    async def wait_for_update(self) -> None:
         """Wait until there may be something to tell."""
         await self._tick.park()
 
-    def opening(self, heading: Heading) -> bytes:
+    def opening_frame(self, heading: StreamHeader) -> bytes:
         """The frame that opens an answer."""
         return self._fed((), heading, opening=True)
 
-    def frame(self, after: int, applied: Sequence[Applied], heading: Heading) -> bytes:
+    def frame(self, after: int, applied: Sequence[Applied], heading: StreamHeader) -> bytes:
         """The frame of the entries after an index, possibly none."""
         key = (after, len(applied), heading)
         if self._packed is None or self._packed[0] != key:
@@ -172,19 +172,21 @@ class LogStream:
 
     def _follows_on(self, index: int) -> bool:
         try:
-            self.replica.feed(index).take(1, 1)
+            self.replica.feed(index).read(1, 1)
         except FeedBehindError:
             return False
         return True
 
     def _forget_snapshot(self, now: float) -> None:
-        if self._snapshot is not None and now - self._snapshot.used_at > SNAPSHOT_KEPT_S:
+        if self._snapshot is not None and now - self._snapshot.used_at > SNAPSHOT_IDLE_TIMEOUT_S:
             self._snapshot = None
 
-    def _fed(self, entries: tuple[Entry, ...], heading: Heading, *, opening: bool = False) -> bytes:
+    def _fed(
+        self, entries: tuple[Entry, ...], heading: StreamHeader, *, opening: bool = False
+    ) -> bytes:
         age_ms = int(1000 * min(self.replica.age_s, MAX_AGE_S))
-        fed = p.Fed(entries, heading.commit, heading.term, heading.leader, opening, age_ms)
-        return pack(self._incarnation, fed)
+        fed = p.LogBatch(entries, heading.commit, heading.term, heading.leader, opening, age_ms)
+        return encode_frame(self._incarnation, fed)
 
 
 class Subscriber:
@@ -195,19 +197,19 @@ class Subscriber:
         self.index = 0
         self._stream = stream
         self._wanted: int | None = None
-        self._heading: Heading | None = None
+        self._heading: StreamHeader | None = None
         self._sent = self._taken = 0
         self._part_of, self._part = 0, 0
         self._changed = trio.lowlevel.ParkingLot()
         self._life, self._answering = trio.CancelScope(), trio.CancelScope()
 
-    def asked(self, after_index: int) -> None:
+    def restart(self, after_index: int) -> None:
         """The peer wants what follows an entry, whatever it wanted before."""
         self._wanted = after_index
         self._answering.cancel()
         self._changed.unpark_all()
 
-    def taken(self, messages: int) -> None:
+    def acknowledge(self, messages: int) -> None:
         """The peer has taken in so many messages of this answer."""
         self._taken = max(self._taken, messages)
         self._changed.unpark_all()
@@ -229,14 +231,14 @@ class Subscriber:
 
     async def _answer(self) -> None:
         stream = self._stream
-        self._heading = stream.heading()
-        await self._say(stream.opening(self._heading))
+        self._heading = stream.header()
+        await self._say(stream.opening_frame(self._heading))
         cursor = stream.replica.feed(self.index)
         while True:
             await self._wait_for_credit()
-            heading = stream.heading()
+            heading = stream.header()
             try:
-                applied = cursor.take(p.MAX_FEED_ENTRIES, FED_BYTES)
+                applied = cursor.read(p.MAX_LOG_BATCH_ENTRIES, MAX_BATCH_BYTES)
             except FeedBehindError:
                 await self._send_snapshot()
                 cursor = stream.replica.feed(self.index)
@@ -245,13 +247,13 @@ class Subscriber:
                 await self._say(stream.frame(self.index, applied, heading))
                 self.index, self._heading = cursor.index, heading
             else:
-                await stream.tick()
+                await stream.wait_for_update()
 
     async def _send_snapshot(self) -> None:
         self._part_of = 0
         while (frame := self._next_part()) is not None:
             await self._say(frame)
-            heading = self._stream.heading()
+            heading = self._stream.header()
             if heading != self._heading:
                 await self._say(self._stream.frame(0, (), heading))
                 self._heading = heading
@@ -267,12 +269,12 @@ class Subscriber:
         return snapshot.frame(self._part - 1)
 
     async def _wait_for_credit(self) -> None:
-        while self._sent - self._taken >= p.FEED_AHEAD:
+        while self._sent - self._taken >= p.MAX_UNACKED_MESSAGES:
             await self._changed.park()
 
     async def _say(self, frame: bytes) -> None:
         await self._wait_for_credit()
-        await self.link.feed_when_room(frame)
+        await self.link.send_log_frame(frame)
         self._sent += 1
 
 
@@ -295,46 +297,46 @@ class LogSubscription:
     ) -> None:
         self.source: Link | None = None
         self._observer, self._sources, self._clock = observer, sources, clock
-        self._patience_s = max(LEAST_PATIENCE_S, 3 * timing.patience)
+        self._patience_s = max(MIN_SOURCE_TIMEOUT_S, 3 * timing.leader_timeout)
         self._left_at: dict[str, float] = {}
-        self._heard: deque[p.Fed | p.FedSnapshot] = deque()
+        self._heard: deque[p.LogBatch | p.LogSnapshotChunk] = deque()
         self._lost = False
         self._good_at = 0.0
         self._bell = Wakeup()
 
     # What comes from links; none of it blocks.
 
-    def hear(self, link: Link, message: p.Fed | p.FedSnapshot) -> None:
+    def receive(self, link: Link, message: p.LogBatch | p.LogSnapshotChunk) -> None:
         """Take a message of the feed; one of a source that was left is ignored."""
-        if link is not self.source or not self._observer.hear(message):
+        if link is not self.source or not self._observer.receive(message):
             return
-        if len(self._heard) > 2 * p.FEED_AHEAD:
+        if len(self._heard) > 2 * p.MAX_UNACKED_MESSAGES:
             self._lost = True
         else:
             self._heard.append(message)
-        ahead = isinstance(message, p.Fed) and message.commit >= self._observer.applied_index
+        ahead = isinstance(message, p.LogBatch) and message.commit >= self._observer.applied_index
         if ahead and self._observer.leader_id is not None:
             self._good_at = self._clock.now()
-        self._bell.ring()
+        self._bell.notify()
 
-    def lost(self, peer: str) -> None:
+    def on_disconnected(self, peer: str) -> None:
         if self.source is not None and self.source.peer == peer:
             self._lost = True
-            self._bell.ring()
+            self._bell.notify()
 
-    def look(self) -> None:
+    def refresh_sources(self) -> None:
         """There may be other sources now."""
-        self._bell.ring()
+        self._bell.notify()
 
     # The task.
 
     async def run(self) -> None:
         """Follow until cancelled; raises ReplicaStoppedError once nothing can be followed."""
-        pause = FIRST_PAUSE_S
+        pause = MIN_BACKOFF_S
         while True:
             link = self._next_source()
             if link is None:
-                await self._bell.wait(LONGEST_PAUSE_S)
+                await self._bell.wait(MAX_BACKOFF_S)
                 continue
             began, index = self._clock.now(), self._observer.applied_index
             try:
@@ -345,8 +347,8 @@ class LogSubscription:
                 self.source = None
             now = self._clock.now()
             self._left_at[link.peer] = now
-            went_well = self._observer.applied_index > index or now - began > LONGEST_PAUSE_S
-            pause = FIRST_PAUSE_S if went_well else min(2 * pause, LONGEST_PAUSE_S)
+            went_well = self._observer.applied_index > index or now - began > MAX_BACKOFF_S
+            pause = MIN_BACKOFF_S if went_well else min(2 * pause, MAX_BACKOFF_S)
             await self._clock.sleep(pause)
 
     def _next_source(self) -> Link | None:
@@ -359,23 +361,23 @@ class LogSubscription:
     async def _follow(self, link: Link) -> None:
         """Take what a source says until it is no good; raises FeedError or SnapshotError then."""
         observer = self._observer
-        observer.begin()
+        observer.reset_stream()
         self._heard.clear()
         self.source, self._lost, self._good_at = link, False, self._clock.now()
-        if not link.say(p.Follow(observer.applied_index)):
+        if not link.send(p.Subscribe(observer.applied_index)):
             raise FeedError(f"{link.peer} is not to be asked anything now.")
         taken = credited = 0
         while True:
             message = await self._next(link)
-            await observer.take(message)
-            if isinstance(message, p.FedSnapshot):
+            await observer.apply(message)
+            if isinstance(message, p.LogSnapshotChunk):
                 # What it took here to load is no silence of the source.
                 self._good_at = self._clock.now()
             taken += 1
-            if taken - credited >= p.FEED_AHEAD // 2 and link.say(p.Taken(taken)):
+            if taken - credited >= p.MAX_UNACKED_MESSAGES // 2 and link.send(p.LogAck(taken)):
                 credited = taken
 
-    async def _next(self, link: Link) -> p.Fed | p.FedSnapshot:
+    async def _next(self, link: Link) -> p.LogBatch | p.LogSnapshotChunk:
         while True:
             if self._lost:
                 raise FeedError(f"{link.peer} broke off.")

@@ -21,26 +21,26 @@ import trio
 
 from ringrift.node.membership.addresses import Address
 from ringrift.node.net.link import Link, LinkClosedError, LinkError
-from ringrift.node.runtime.circuits import Circuits, Policy
+from ringrift.node.runtime.circuits import BackoffPolicy, CircuitBreakers
 from ringrift.node.runtime.clock import Clock
 from ringrift.node.runtime.loops import Wakeup
-from ringrift.node.state.members import MAX_ANCHORS, Member
+from ringrift.node.state.members import MAX_RELAYS, Member
 from ringrift.node.state.state import ClusterState
 from ringrift.wire import peer as p
 from ringrift.wire.raft import RaftMessage
 
-VOTERS_WANTED = 2
-PAUSE_S = 0.2
+MIN_VOTER_RELAYS = 2
+REDIAL_DELAY_S = 0.2
 """Before a peer that was reached and lost is dialled again."""
-UNREACHED = Policy(first_s=2 * PAUSE_S, longest_s=(10.0,))
+DIAL_BACKOFF = BackoffPolicy(first_s=2 * REDIAL_DELAY_S, max_delays_s=(10.0,))
 """One that comes back dials, too: it need not wait for a try from here."""
-SHORT_S = 1.0
+MIN_STABLE_LINK_S = 1.0
 """A link that ends sooner does not count as one that was reached and lost."""
-DIAL_S = 10.0
-LOOK_EVERY_S = 5.0
+DIAL_TIMEOUT_S = 10.0
+REFRESH_INTERVAL_S = 5.0
 
 
-def anchors_of(state: ClusterState, me: str, away: AbstractSet[str]) -> tuple[str, ...]:
+def choose_relays(state: ClusterState, me: str, unreachable: AbstractSet[str]) -> tuple[str, ...]:
     """The anchors of node `me`, sorted; `away` are nodes that it could not reach for a while.
 
     Whoever is its anchor stays so as long as it can; new ones are drawn by a hash of both names, so
@@ -51,13 +51,13 @@ def anchors_of(state: ClusterState, me: str, away: AbstractSet[str]) -> tuple[st
 
     def rank(other: Member) -> tuple[bool, bool, str]:
         drawn = hashlib.sha256(f"{me} {other.id}".encode()).hexdigest()
-        return other.id in away, other.id not in current, drawn
+        return other.id in unreachable, other.id not in current, drawn
 
-    able = [each for each in state.members.machines() if each.id != me and each.reach.inbound]
+    able = [each for each in state.members.nodes() if each.id != me and each.reach.inbound]
     ranked = sorted(able, key=rank)
-    voters = [each.id for each in ranked if each.role == "voter"][:VOTERS_WANTED]
+    voters = [each.id for each in ranked if each.role == "voter"][:MIN_VOTER_RELAYS]
     others = [each.id for each in ranked if each.id not in voters]
-    return tuple(sorted([*voters, *others][:MAX_ANCHORS]))
+    return tuple(sorted([*voters, *others][:MAX_RELAYS]))
 
 
 log: structlog.stdlib.BoundLogger = structlog.get_logger("mesh")
@@ -68,7 +68,7 @@ Dial = Callable[[str, Address], Awaitable[trio.abc.Stream]]
 
 
 @dataclass(frozen=True, slots=True)
-class Contacts:
+class ConnectionPolicy:
     """Whom a node has streams to, and how it gets them.
 
     `wanted` says whom to reach and where (at any of several addresses), `admits` why a peer is
@@ -77,10 +77,10 @@ class Contacts:
     """
 
     dial: Dial
-    wanted: Callable[[], Mapping[str, Sequence[Address]]]
-    admits: Callable[[str], str | None]
-    tried: Callable[[str, Address, bool], None] = lambda peer, address, reached: None
-    circuits: Circuits = field(default_factory=Circuits)
+    dial_targets: Callable[[], Mapping[str, Sequence[Address]]]
+    check_peer: Callable[[str], str | None]
+    on_dial: Callable[[str, Address, bool], None] = lambda peer, address, reached: None
+    circuits: CircuitBreakers = field(default_factory=CircuitBreakers)
 
 
 class Mesh:
@@ -95,16 +95,21 @@ class Mesh:
         me: p.Hello,
         incarnation: bytes,
         clock: Clock,
-        contacts: Contacts,
+        contacts: ConnectionPolicy,
         *,
         receive: Callable[[Link, p.PeerMessage], None],
-        found: Callable[[str], None],
-        lost: Callable[[str], None],
+        on_connected: Callable[[str], None],
+        on_disconnected: Callable[[str], None],
     ) -> None:
         self.links: dict[str, Link] = {}
         self.refused = 0
         self._me, self._incarnation, self._clock = me, incarnation, clock
-        self._contacts, self._receive, self._found, self._lost = contacts, receive, found, lost
+        self._contacts, self._receive, self._found, self._lost = (
+            contacts,
+            receive,
+            on_connected,
+            on_disconnected,
+        )
         self._dialling: set[str] = set()
         self._look = Wakeup()
 
@@ -112,24 +117,24 @@ class Mesh:
         """Carry a message of Raft, if there is a link: a `Transport`."""
         link = self.links.get(to)
         if link is not None:
-            link.say(p.Consensus(message))
+            link.send(p.Consensus(message))
 
-    def look(self) -> None:
+    def refresh(self) -> None:
         """Whom this node wants to reach, or may, has changed."""
         for peer, link in list(self.links.items()):
-            if self._contacts.admits(peer) is not None:
+            if self._contacts.check_peer(peer) is not None:
                 link.close()
-        self._look.ring()
+        self._look.notify()
 
     async def run(self) -> None:
         """Keep a link to every peer that is wanted, until cancelled."""
         async with trio.open_nursery() as nursery:
             while True:
-                for peer in self._contacts.wanted():
+                for peer in self._contacts.dial_targets():
                     if peer not in self._dialling and peer != self._me.node:
                         self._dialling.add(peer)
                         nursery.start_soon(self._keep, peer)
-                await self._look.wait(LOOK_EVERY_S)
+                await self._look.wait(REFRESH_INTERVAL_S)
 
     async def accept(self, stream: trio.abc.Stream, peer: str) -> None:
         """Serve a stream that `peer` dialled, until it ends; returns for whatever reason."""
@@ -139,26 +144,28 @@ class Mesh:
         """Dial a peer, at one of its addresses after the other, for as long as it is wanted."""
         tried, circuit = 0, _circuit_name(peer)
         try:
-            while addresses := self._contacts.wanted().get(peer):
-                if peer in self.links or self._contacts.admits(peer) is not None:
+            while addresses := self._contacts.dial_targets().get(peer):
+                if peer in self.links or self._contacts.check_peer(peer) is not None:
                     if peer in self.links:  # whoever dialled
-                        self._contacts.circuits.succeeded(circuit, self._clock.now())
-                    await self._clock.sleep(PAUSE_S)
+                        self._contacts.circuits.record_success(circuit, self._clock.now())
+                    await self._clock.sleep(REDIAL_DELAY_S)
                     continue
                 address = addresses[tried % len(addresses)]
                 stream, reason = await self._dialled(peer, address)
                 # From here on: however long it took to get there, who is shown out comes rarely.
                 began = self._clock.now()
-                self._contacts.tried(peer, address, stream is not None)
+                self._contacts.on_dial(peer, address, stream is not None)
                 tried += stream is None
                 if stream is not None:
                     link = Link(stream, self._incarnation, peer, self._clock, dialled=True)
                     await self._live(link)
-                pause, now = PAUSE_S, self._clock.now()
-                if peer in self.links or (stream is not None and now - began > SHORT_S):
-                    self._contacts.circuits.succeeded(circuit, now)
+                pause, now = REDIAL_DELAY_S, self._clock.now()
+                if peer in self.links or (stream is not None and now - began > MIN_STABLE_LINK_S):
+                    self._contacts.circuits.record_success(circuit, now)
                 else:
-                    pause = self._contacts.circuits.failed(circuit, reason, now, UNREACHED)
+                    pause = self._contacts.circuits.record_failure(
+                        circuit, reason, now, DIAL_BACKOFF
+                    )
                 await self._clock.sleep(pause)
         finally:
             self._dialling.discard(peer)
@@ -166,9 +173,9 @@ class Mesh:
 
     async def _dialled(self, peer: str, address: Address) -> tuple[trio.abc.Stream | None, str]:
         """A stream, or why there is none; one that is had may still be refused."""
-        reason = f"no answer within {DIAL_S:g} s"
+        reason = f"no answer within {DIAL_TIMEOUT_S:g} s"
         try:
-            with self._clock.at_most(DIAL_S):
+            with self._clock.move_on_after(DIAL_TIMEOUT_S):
                 return await self._contacts.dial(peer, address), "it ended the connection at once"
         except LinkError as error:
             reason = str(error)
@@ -178,10 +185,10 @@ class Mesh:
     async def _live(self, link: Link) -> None:
         """Greet, carry and bury one link."""
         try:
-            refusal = self._contacts.admits(link.peer)
+            refusal = self._contacts.check_peer(link.peer)
             if refusal is not None:
                 raise LinkError(refusal)
-            await link.greet(self._me)
+            await link.handshake(self._me)
             self._keep_one(link)
             log.info("linked", peer=link.peer, dialled=link.dialled)
             self._found(link.peer)
@@ -196,15 +203,15 @@ class Mesh:
                 del self.links[link.peer]
                 self._lost(link.peer)
             with trio.CancelScope(shield=True):
-                await link.bury()
+                await link.close_stream()
 
     async def _carry(self, link: Link) -> None:
         """Run a link, and close its circuit breaker once it is stable, whichever side dialed."""
 
         async def close_circuit() -> None:
-            await self._clock.sleep(SHORT_S)
+            await self._clock.sleep(MIN_STABLE_LINK_S)
             if link.peer in self._dialling:
-                self._contacts.circuits.succeeded(_circuit_name(link.peer), self._clock.now())
+                self._contacts.circuits.record_success(_circuit_name(link.peer), self._clock.now())
 
         try:
             async with trio.open_nursery() as nursery:
@@ -235,7 +242,7 @@ def _refuse_copy(link: Link, other: Link) -> None:
     """Raise LinkError when a peer that is linked goes on, and somebody else greets as it."""
     assert link.hello is not None and other.hello is not None
     ours, linked = link.hello.boot, other.hello.boot
-    if ours < linked or (ours > linked and other.is_heard):
+    if ours < linked or (ours > linked and other.is_responsive):
         raise LinkError(
             f"{link.peer} runs already, in its boot {linked}; this is boot {ours}: one of them is "
             "a copy."

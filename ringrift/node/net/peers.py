@@ -14,51 +14,51 @@ import trio
 from starlette.types import ASGIApp
 
 from ringrift import __version__
-from ringrift.node.health.clocks import Clocks
+from ringrift.node.health.clocks import ClockSkew
 from ringrift.node.membership.addresses import (
     MAX_ADDRESSES,
+    AddressBook,
     Hint,
-    HintBook,
-    StaticError,
-    own_addresses,
+    InvalidSeedError,
+    list_local_addresses,
 )
-from ringrift.node.membership.driver import Gossiping
-from ringrift.node.net.access import RequestError, turned_away
-from ringrift.node.net.certificates import Subject, pem_of
+from ringrift.node.membership.driver import GossipDriver
+from ringrift.node.net.access import RequestError, check_membership
+from ringrift.node.net.certificates import Subject, encode_certificates
 from ringrift.node.net.credentials import Credentials
 from ringrift.node.net.dialback import DialBacks
-from ringrift.node.net.joining import places_of
-from ringrift.node.net.leader_api import Asking, Gateway, LeaderApi
+from ringrift.node.net.joining import voter_addresses
+from ringrift.node.net.leader_api import LeaderApi, LeaderClient, PendingRequests
 from ringrift.node.net.link import Link, LinkError
 from ringrift.node.net.log_stream import LogStream, LogSubscription
-from ringrift.node.net.mesh import DIAL_S, Address, Contacts, Mesh, anchors_of
+from ringrift.node.net.mesh import DIAL_TIMEOUT_S, Address, ConnectionPolicy, Mesh, choose_relays
 from ringrift.node.net.server import bind
-from ringrift.node.net.tls import Contexts, PeerPort, TlsDial
+from ringrift.node.net.tls import PeerPort, TlsContexts, TlsDialer
 from ringrift.node.raft.observer import Observer
 from ringrift.node.raft.timing import TIMINGS, Timing
 from ringrift.node.raft.voter import Voter
-from ringrift.node.runtime.circuits import Circuits
+from ringrift.node.runtime.circuits import CircuitBreakers
 from ringrift.node.runtime.clock import Clock
 from ringrift.node.runtime.directory import Identity
-from ringrift.node.runtime.loops import Pulse
+from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.runtime.settings import PeersSettings
 from ringrift.node.state.members import Reach
 from ringrift.node.state.state import ClusterState
 from ringrift.wire import peer as p
 from ringrift.wire.address import parse_address
-from ringrift.wire.join import MAX_PLACES, Place, Token, write_token
+from ringrift.wire.join import MAX_TOKEN_ADDRESSES, Place, Token, write_token
 from ringrift.wire.peer import GossipMessage, Hello
 from ringrift.wire.proxy import Proxy, parse_proxy
 
 PROTOCOL = p.DIAL_BACK_PROTOCOL
 """The newest peer protocol version. Version 2 added clock comparison."""
-SHOW_CLOCK_S = 60.0
+CLOCK_REPORT_INTERVAL_S = 60.0
 FLUSH_S = 0.05
 """Time for queued messages to be sent before an idle node exits."""
-LOOK_S = 1.0
-AWAY_S = 30.0
+POLL_INTERVAL_S = 1.0
+UNREACHABLE_AFTER_S = 30.0
 """For how long a node must not have been reached to count as away."""
-ASKED_AT_ONCE = 8
+MAX_PROBES_PER_POLL = 8
 
 Reachability = Literal["unknown", "reachable", "unreachable"]
 
@@ -72,7 +72,12 @@ class PeerRouter:
     """
 
     def __init__(
-        self, me: p.Hello, incarnation: bytes, clock: Clock, timing: Timing, contacts: Contacts
+        self,
+        me: p.Hello,
+        incarnation: bytes,
+        clock: Clock,
+        timing: Timing,
+        contacts: ConnectionPolicy,
     ) -> None:
         self._incarnation, self._clock, self._timing = incarnation, clock, timing
         self.mesh = Mesh(
@@ -81,31 +86,31 @@ class PeerRouter:
             clock,
             contacts,
             receive=self._receive,
-            found=self._found,
-            lost=self._lost,
+            on_connected=self._found,
+            on_disconnected=self._lost,
         )
         self.send = self.mesh.send
         """Carries a message of Raft: this is the `Transport` of a voter."""
-        self._asking = Asking(clock, 2 * timing.patience)
-        self.gateway = Gateway(me.node, self.mesh.links, self._asking)
+        self._asking = PendingRequests(clock, 2 * timing.leader_timeout)
+        self.leader_client = LeaderClient(me.node, self.mesh.links, self._asking)
         self.dial_backs = DialBacks(contacts.dial, clock)
         self.stopping = False
         self.stopped_peers: set[str] = set()
         """Peers that announced their shutdown and have not reconnected since."""
-        self.unheard = 0
-        self.clocks = Clocks()
+        self.ignored_raft_messages = 0
+        self.clocks = ClockSkew()
         self._shown_at = clock.now()
         self._named: str | None = None
         self._voter: Voter | None = None
         self._leader_api: LeaderApi | None = None
         self.log_stream: LogStream | None = None
         self._subscription: LogSubscription | None = None
-        self._gossip: Gossiping | None = None
+        self._gossip: GossipDriver | None = None
         self._nursery: trio.Nursery | None = None
 
     def connect(self, replica: Voter | Observer, leader_api: LeaderApi | None) -> None:
         """Serve peers from this node's replica; an observer is sent the log by them as well."""
-        self.gateway.connect(replica, leader_api)
+        self.leader_client.connect(replica, leader_api)
         self._leader_api = leader_api
         self.log_stream = LogStream(replica, self._incarnation, self._clock, self._timing)
         if isinstance(replica, Voter):
@@ -119,19 +124,19 @@ class PeerRouter:
 
         self._subscription = LogSubscription(replica, sources, self._clock, self._timing)
 
-    def connect_gossip(self, gossip: Gossiping) -> None:
+    def connect_gossip(self, gossip: GossipDriver) -> None:
         """Let gossip hear what peers say of each other, and what becomes of links."""
         self._gossip = gossip
 
-    def gossip_to(self, peer: str, message: GossipMessage) -> bool:
+    def send_gossip(self, peer: str, message: GossipMessage) -> bool:
         """Carry a message of gossip, if there is a link with room for it."""
         link = self.mesh.links.get(peer)
-        return link is not None and link.say(p.Gossip(message))
+        return link is not None and link.send(p.Gossip(message))
 
     def redial_failed(self, peer: str) -> None:
         """A peer could not be reached."""
         if self._gossip is not None and peer not in self.mesh.links:
-            self._gossip.redial_failed(peer)
+            self._gossip.on_redial_failed(peer)
 
     async def announce_shutdown(self) -> None:
         """Notify current and future peers that this node is shutting down."""
@@ -142,18 +147,18 @@ class PeerRouter:
 
     def _send_stopping(self, link: Link) -> None:
         if self.stopping and link.supports(p.DIAL_BACK_PROTOCOL):
-            link.say(p.Stopping())
+            link.send(p.Stopping())
 
-    def show_clock(self) -> None:
+    def broadcast_clock(self) -> None:
         """Let all peers compare their clocks with this node's once in a while."""
-        if self._clock.now() - self._shown_at >= SHOW_CLOCK_S:
+        if self._clock.now() - self._shown_at >= CLOCK_REPORT_INTERVAL_S:
             self._shown_at = self._clock.now()
             for link in self.mesh.links.values():
                 self._show_clock(link)
 
     def _show_clock(self, link: Link) -> None:
         if link.supports(2):
-            link.say(p.Shown(self._clock.wall_ms()))
+            link.send(p.ClockReport(self._clock.wall_ms()))
 
     async def run(self) -> None:
         """Link, serve and follow until cancelled; raises ReplicaStoppedError with the replica."""
@@ -187,16 +192,16 @@ class PeerRouter:
         self._send_stopping(self.mesh.links[peer])
         self._show_clock(self.mesh.links[peer])
         if self._gossip is not None:
-            self._gossip.linked(peer)
+            self._gossip.on_connected(peer)
         if self._subscription is not None:
-            self._subscription.look()
+            self._subscription.refresh_sources()
 
     def _lost(self, peer: str) -> None:
-        self._asking.lost(peer)
-        self.clocks.lost(peer)
+        self._asking.on_disconnected(peer)
+        self.clocks.forget(peer)
         for part in (self._gossip, self.log_stream, self._subscription):
             if part is not None:
-                part.lost(peer)
+                part.on_disconnected(peer)
 
     def _receive(self, link: Link, message: p.PeerMessage) -> None:
         match message:
@@ -204,9 +209,9 @@ class PeerRouter:
                 if self._voter is not None and self._believes(self._voter, link.peer):
                     self._voter.deliver(link.peer, raft)
                 else:
-                    self.unheard += 1
-            case p.Shown(at_ms=theirs):
-                self.clocks.heard(link.peer, theirs, self._clock.wall_ms())
+                    self.ignored_raft_messages += 1
+            case p.ClockReport(at_ms=theirs):
+                self.clocks.record(link.peer, theirs, self._clock.wall_ms())
             case p.DialBack() if self._nursery is not None:
                 self.dial_backs.serve(self._nursery, link, message)
             case p.DialBackResult():
@@ -215,21 +220,21 @@ class PeerRouter:
                 self.stopped_peers.add(link.peer)
             case p.Propose() | p.Barrier() | p.Renew():
                 if self._leader_api is not None and self._nursery is not None:
-                    self._leader_api.answer(self._nursery, link, message)
+                    self._leader_api.handle_request(self._nursery, link, message)
                 else:
-                    leader = self.gateway.leader_id
-                    link.say(p.NotProposed(message.request, "not_leader", leader))
-            case p.Proposed() | p.Decided() | p.Renewed() | p.NotProposed():
-                named = message.leader if isinstance(message, p.NotProposed) else None
+                    leader = self.leader_client.leader_id
+                    link.send(p.RequestFailed(message.request, "not_leader", leader))
+            case p.Proposed() | p.BarrierReply() | p.Renewed() | p.RequestFailed():
+                named = message.leader if isinstance(message, p.RequestFailed) else None
                 if named and self._voter is not None and self._believes(self._voter, link.peer):
                     self._named = named
-                self._asking.answered(link.peer, message)
-            case p.Follow() if self.log_stream is not None:
-                self.log_stream.asked(link, message)
-            case p.Taken() if self.log_stream is not None:
-                self.log_stream.taken(link, message)
-            case p.Fed() | p.FedSnapshot() if self._subscription is not None:
-                self._subscription.hear(link, message)
+                self._asking.on_response(link.peer, message)
+            case p.Subscribe() if self.log_stream is not None:
+                self.log_stream.subscribe(link, message)
+            case p.LogAck() if self.log_stream is not None:
+                self.log_stream.acknowledge(link, message)
+            case p.LogBatch() | p.LogSnapshotChunk() if self._subscription is not None:
+                self._subscription.receive(link, message)
             case p.Gossip(message=gossip) if self._gossip is not None:
                 self._gossip.receive(link.peer, gossip)
             case _:
@@ -247,18 +252,20 @@ class NodeAddress:
     proxy: Proxy | None = None
 
     @staticmethod
-    def of(settings: PeersSettings, port: int, extra_hosts: Sequence[str] = ()) -> "NodeAddress":
+    def from_settings(
+        settings: PeersSettings, port: int, extra_hosts: Sequence[str] = ()
+    ) -> "NodeAddress":
         """Resolve the settings for a node that listens on `port`. Blocks briefly.
 
         `extra_hosts` are advertised before the interface addresses, unless `peers.advertise` is
-        set. Raises `StaticError` for an invalid address.
+        set. Raises `InvalidSeedError` for an invalid address.
         """
         try:
             addresses = [parse_address(entry, port) for entry in settings.advertise]
         except ValueError as error:
-            raise StaticError(f"peers.advertise: {error}") from error
+            raise InvalidSeedError(f"peers.advertise: {error}") from error
         if not addresses:
-            hosts = dict.fromkeys([*extra_hosts, *own_addresses(settings.listen)])
+            hosts = dict.fromkeys([*extra_hosts, *list_local_addresses(settings.listen)])
             addresses = [Place(host, port) for host in hosts][:MAX_ADDRESSES]
         reach = Reach(addresses=tuple(addresses)) if settings.inbound else Reach(inbound=False)
         auto_detect = settings.inbound == "auto"
@@ -272,17 +279,17 @@ class Peers:
         self,
         identity: Identity,
         credentials: Credentials,
-        contexts: Contexts,
+        contexts: TlsContexts,
         seeds: Mapping[str, Sequence[Place]],
         address: NodeAddress,
         clock: Clock,
-        circuits: Circuits,
+        circuits: CircuitBreakers,
     ) -> None:
         self.credentials, self.address = credentials, address
         self.me = identity.node_id
         configured = "reachable" if address.reach.inbound else "unreachable"
         self.reachability: Reachability = "unknown" if address.auto_detect else configured
-        self.book = HintBook()
+        self.book = AddressBook()
         self._away: dict[str, float] = {}
         self._asked: set[Address] = set()
         self._wanted: dict[str, Sequence[Address]] = {}
@@ -292,7 +299,7 @@ class Peers:
             Hint(at.host, at.port, node, "seeds") for node, places in seeds.items() for at in places
         ]
         self.book.replace("seeds", known, clock.now())
-        self._dial = TlsDial(lambda: self.contexts, self.knows, address.proxy)
+        self._dial = TlsDialer(lambda: self.contexts, self.is_trusted, address.proxy)
         self._votes = identity.votes
         self._replica: Voter | Observer | None = None
         self.router = PeerRouter(
@@ -300,7 +307,9 @@ class Peers:
             bytes.fromhex(identity.incarnation),
             clock,
             TIMINGS[identity.timing],
-            Contacts(self._dial, self.wanted, self.refuses, self._note_try, circuits),
+            ConnectionPolicy(
+                self._dial, self.dial_targets, self.check_peer, self._note_try, circuits
+            ),
         )
 
     def connect(self, replica: Voter | Observer, leader_api: LeaderApi | None) -> None:
@@ -316,7 +325,7 @@ class Peers:
         return self._votes and self._replica is not None and self._replica.leader_id is None
 
     @property
-    def clocks(self) -> Clocks:
+    def clocks(self) -> ClockSkew:
         """How this machine's clock compares with those of its peers."""
         return self.router.clocks
 
@@ -325,23 +334,23 @@ class Peers:
         """The sha256 of the key that this node is known by."""
         return self.credentials.subject.fingerprint
 
-    def linked(self) -> frozenset[str]:
+    def connected_peers(self) -> frozenset[str]:
         """The nodes that this one has a stream to now."""
         return frozenset(self.router.mesh.links)
 
-    def invitation(self, secret: bytes) -> str:
+    def build_join_token(self, secret: bytes) -> str:
         """The token that carries a secret: where to knock, and whom to trust."""
         known = [*self.address.reach.addresses]
-        known += [at for places in places_of(self._state()).values() for at in places]
+        known += [at for places in voter_addresses(self._state()).values() for at in places]
         if not known:
             raise RequestError(409, "no voter has said yet where it accepts connections")
-        distinct = tuple(dict.fromkeys(known))[:MAX_PLACES]
-        root = pem_of(self.credentials.root).decode()
+        distinct = tuple(dict.fromkeys(known))[:MAX_TOKEN_ADDRESSES]
+        root = encode_certificates(self.credentials.root).decode()
         return write_token(Token(self._incarnation, distinct, root, secret))
 
     # Who others are, by the state; the root vouches for them as long as there is none.
 
-    def knows(self, subject: Subject) -> bool:
+    def is_trusted(self, subject: Subject) -> bool:
         """Whether a certificate is that of a member which still belongs here, with its key.
 
         The root vouches for whom the state has no row of while this node knows nothing, or is a
@@ -350,9 +359,9 @@ class Peers:
         state = self._state()
         if subject.node not in state.members.rows:
             return state.index == 0 or self._is_lost()
-        return turned_away(state, subject) is None
+        return check_membership(state, subject) is None
 
-    def refuses(self, peer: str) -> str | None:
+    def check_peer(self, peer: str) -> str | None:
         """Why a node gets no stream, None when it does."""
         state = self._state()
         if state.index == 0:
@@ -363,7 +372,7 @@ class Peers:
 
     # Where they are: hints of all kinds, of which the certificate says what they are worth.
 
-    def wanted(self) -> Mapping[str, Sequence[Address]]:
+    def dial_targets(self) -> Mapping[str, Sequence[Address]]:
         """Whom to keep a stream to, and where, as of the last round: every stream asks for it."""
         return self._wanted
 
@@ -375,7 +384,7 @@ class Peers:
         elif reach.inbound or self.is_voter():
             wanted = {
                 row.id
-                for row in state.members.machines()
+                for row in state.members.nodes()
                 if row.reach.inbound or row.role == "voter" or row.life is None
             }
         else:
@@ -393,7 +402,7 @@ class Peers:
         configured = self.address.reach
         if self.reachability != "unreachable":
             return configured
-        relays = anchors_of(self._state(), self.me, self.away())
+        relays = choose_relays(self._state(), self.me, self.unreachable_peers())
         if not relays:
             return configured
         # Voters keep their addresses: without a quorum, they could not publish them again.
@@ -404,78 +413,80 @@ class Peers:
         """Return a node's advertised and discovered addresses, most recently working first."""
         return self.book.addresses(node, self._clock.now())
 
-    def away(self) -> frozenset[str]:
+    def unreachable_peers(self) -> frozenset[str]:
         """The nodes that could not be reached for a while."""
-        since = self._clock.now() - AWAY_S
+        since = self._clock.now() - UNREACHABLE_AFTER_S
         return frozenset(node for node, at in self._away.items() if at <= since)
 
-    def look(self) -> None:
+    def refresh(self) -> None:
         """There may be news of who is where."""
         self._wanted = self._wish()
-        self.router.mesh.look()
+        self.router.mesh.refresh()
 
     def _note_try(self, peer: str, address: Address, reached: bool) -> None:
         now = self._clock.now()
         if reached:
             self._away.pop(peer, None)
-            self.book.worked(peer, address, now)
+            self.book.record_success(peer, address, now)
         else:
             self._away.setdefault(peer, now)
-            self.book.failed(peer, address, now)
+            self.book.record_failure(peer, address, now)
             self.router.redial_failed(peer)
 
     def _note_members(self) -> None:
         known = [
             Hint(at.host, at.port, row.id, "members")
-            for row in self._state().members.machines()
+            for row in self._state().members.nodes()
             for at in row.reach.addresses
         ]
         self.book.replace("members", known, self._clock.now())
-        for peer in self.linked():
+        for peer in self.connected_peers():
             self._away.pop(peer, None)
 
     async def _ask_stranger(self, address: Address) -> None:
         """Find out who is at an address that nobody has named."""
         try:
-            with self._clock.at_most(DIAL_S):
-                node = await self._dial.who(address)
-                self.book.worked(node, address, self._clock.now())
-                self.look()
+            with self._clock.move_on_after(DIAL_TIMEOUT_S):
+                node = await self._dial.identify(address)
+                self.book.record_success(node, address, self._clock.now())
+                self.refresh()
                 return
         except LinkError as error:
             log.debug("nobody of us is there", reason=str(error))
         finally:
             self._asked.discard(address)
-        self.book.failed(None, address, self._clock.now())
+        self.book.record_failure(None, address, self._clock.now())
 
     # The loops.
 
-    async def run_links(self, pulse: Pulse) -> None:
+    async def run_links(self, pulse: LoopReporter) -> None:
         """Keep streams to the others until cancelled; obey the state when it turns one away."""
         mesh = self.router.mesh
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.router.run)
             while True:
                 self._note_members()
-                for address in self.book.strangers(self._clock.now())[:ASKED_AT_ONCE]:
+                for address in self.book.unidentified_addresses(self._clock.now())[
+                    :MAX_PROBES_PER_POLL
+                ]:
                     if address not in self._asked:
                         self._asked.add(address)
                         nursery.start_soon(self._ask_stranger, address)
-                self.look()
-                self.router.show_clock()
+                self.refresh()
+                self.router.broadcast_clock()
                 wanted = self._wanted.keys()
-                pulse.ran(
+                pulse.report(
                     {
                         "linked": len(mesh.links),
                         "reachable": len(wanted),
                         "refused": mesh.refused,
-                        "unheard": self.router.unheard,
+                        "unheard": self.router.ignored_raft_messages,
                     },
                     f"linked with {len(mesh.links)} of {len(wanted | mesh.links.keys())}",
                 )
-                await self._clock.sleep(LOOK_S)
+                await self._clock.sleep(POLL_INTERVAL_S)
 
-    async def run_port(self, pulse: Pulse, app: ASGIApp) -> None:
+    async def run_port(self, pulse: LoopReporter, app: ASGIApp) -> None:
         """Let peers, newcomers and operators in until cancelled."""
         if not self.address.reach.inbound:
             pulse.ready("others cannot reach this node; it reaches them")
@@ -485,15 +496,15 @@ class Peers:
                 listener,
                 lambda: self.contexts,
                 self._clock,
-                knows=self.knows,
+                is_trusted=self.is_trusted,
                 accept=self.router.mesh.accept,
                 app=app,
             )
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(port.run)
                 while True:
-                    pulse.ran(
-                        {"open": port.open, "shown_out": port.shown_out},
+                    pulse.report(
+                        {"open": port.open, "shown_out": port.rejected},
                         f"open at {Place(self.address.listen, self.address.port)}",
                     )
-                    await self._clock.sleep(LOOK_S)
+                    await self._clock.sleep(POLL_INTERVAL_S)

@@ -8,8 +8,8 @@ import trio
 
 from ringrift.node.net.link import Link
 from ringrift.node.net.peers import NodeAddress, Peers, Reachability
-from ringrift.node.runtime.clock import Blocking, Clock
-from ringrift.node.runtime.loops import Pulse
+from ringrift.node.runtime.clock import BlockingRunner, Clock
+from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.runtime.settings import PeersSettings
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.peer import DIAL_BACK_PROTOCOL
@@ -27,7 +27,7 @@ log: structlog.stdlib.BoundLogger = structlog.get_logger("peers")
 
 def choose_probers(state: ClusterState, me: str, links: Mapping[str, Link]) -> list[Link]:
     """Choose the peers that dial back. Voters are used because workers may share a NAT."""
-    voters = {row.id for row in state.members.machines() if row.role == "voter"} - {me}
+    voters = {row.id for row in state.members.nodes() if row.role == "voter"} - {me}
     return [
         link
         for peer, link in sorted(links.items())
@@ -72,27 +72,29 @@ class ReachabilityMonitor:
         state: Callable[[], ClusterState],
         extra_hosts: Callable[[], Sequence[str]],
         clock: Clock,
-        blocking: Blocking,
+        blocking: BlockingRunner,
     ) -> None:
         self._peers, self._settings, self._state = peers, settings, state
         self._extra_hosts, self._clock, self._blocking = extra_hosts, clock, blocking
         self._detector = ReachabilityDetector()
 
-    async def run(self, pulse: Pulse) -> None:
+    async def run(self, pulse: LoopReporter) -> None:
         """Test periodically until cancelled."""
         pulse.ready(self._describe())
         while True:
             await self._clock.sleep(RETRY_INTERVAL_S)
             await self._refresh_addresses()
             conclusive = self._settings.inbound != "auto" or await self._test()
-            pulse.ran({"status": self._peers.reachability}, self._describe())
+            pulse.report({"status": self._peers.reachability}, self._describe())
             if conclusive:
-                members = sum(1 for _ in self._state().members.machines())
+                members = sum(1 for _ in self._state().members.nodes())
                 await self._clock.sleep(max(MIN_INTERVAL_S, members * INTERVAL_PER_MEMBER_S))
 
     async def _refresh_addresses(self) -> None:
         port, extra = self._peers.address.port, self._extra_hosts()
-        address = await self._blocking(lambda: NodeAddress.of(self._settings, port, extra))
+        address = await self._blocking(
+            lambda: NodeAddress.from_settings(self._settings, port, extra)
+        )
         if address.reach.addresses:  # Keep the previous addresses while the network is down.
             self._peers.address = address
 

@@ -7,7 +7,7 @@ private API, hence the exact version in pyproject.toml and the fuzz test.
 
 It also keeps a connection for the whole of its idle time when its client has left (300 port checks
 would hold 300 files for 75 s), and knows no bound: at the limit of open files a node would stop
-answering. `SafeTCPServer` ends it at once, and a `Crowd` ends those that have been idle longest.
+answering. `SafeTCPServer` ends it at once, and a `ConnectionLimiter` ends those that have been idle longest.
 """
 
 import errno
@@ -28,20 +28,20 @@ from hypercorn.trio.tcp_server import TCPServer
 from hypercorn.typing import ASGIFramework
 from starlette.types import ASGIApp
 
-from ringrift.node.runtime.limits import open_files
-from ringrift.node.runtime.loops import Body, Pulse
+from ringrift.node.runtime.limits import get_open_file_limit
+from ringrift.node.runtime.loops import Body, LoopReporter
 from ringrift.node.runtime.socket_file import SocketFile
 
-CLOSE_S = 1.0
+CLOSE_TIMEOUT_S = 1.0
 BACKLOG = 128
-FILES_A_CONNECTION = 8
+FILE_LIMIT_DIVISOR = 8
 """Of so many files that may be open, one may be a connection of a port: there are other ports, the
 streams of peers, the log and the children."""
 
 log: structlog.stdlib.BoundLogger = structlog.get_logger("http")
 
 
-class Crowd:
+class ConnectionLimiter:
     """The connections of one port: `most` at a time, of which one that is idle gives way."""
 
     def __init__(self, most: int) -> None:
@@ -50,7 +50,7 @@ class Crowd:
         self._idle: dict[object, trio.abc.AsyncResource] = {}
 
     @asynccontextmanager
-    async def admitted(self) -> AsyncGenerator[bool]:
+    async def admit(self) -> AsyncGenerator[bool]:
         """Count a connection while the context lasts; says whether there is room for it."""
         self._open += 1
         try:
@@ -74,12 +74,12 @@ class Crowd:
             self._idle.pop(mark, None)
 
 
-class CrowdConfig(Config):
+class ServerConfig(Config):
     """What the connections of one port share: settings, and the crowd that they are."""
 
     def __init__(self) -> None:
         super().__init__()
-        self.crowd = Crowd(open_files() // FILES_A_CONNECTION)
+        self.limiter = ConnectionLimiter(get_open_file_limit() // FILE_LIMIT_DIVISOR)
 
 
 class SafeTCPServer(TCPServer):
@@ -89,20 +89,20 @@ class SafeTCPServer(TCPServer):
 
     async def run(self) -> None:
         try:
-            async with self._crowd.admitted() as admitted:
+            async with self._crowd.admit() as admitted:
                 if admitted:
                     await super().run()
                 else:
                     await trio.aclose_forcefully(self.stream)
         except* Exception as failures:  # noqa: BLE001 - whatever it is, it stays in here
             log.warning("a connection failed", reason=repr(failures.exceptions[0])[:300])
-            with trio.move_on_after(CLOSE_S, shield=True):
+            with trio.move_on_after(CLOSE_TIMEOUT_S, shield=True):
                 await trio.aclose_forcefully(self.stream)
 
     @property
-    def _crowd(self) -> Crowd:
-        assert isinstance(self.config, CrowdConfig)
-        return self.config.crowd
+    def _crowd(self) -> ConnectionLimiter:
+        assert isinstance(self.config, ServerConfig)
+        return self.config.limiter
 
     async def _read_data(self) -> None:
         await super()._read_data()
@@ -115,9 +115,9 @@ class SafeTCPServer(TCPServer):
                 await super()._idle_timeout()
 
 
-def quiet_config() -> Config:
+def build_server_config() -> Config:
     """hypercorn speaking HTTP/1.1 only, which says nothing of itself and writes no log."""
-    config = CrowdConfig()
+    config = ServerConfig()
     config.alpn_protocols = ["http/1.1"]
     config.include_server_header = False
     config.accesslog = config.errorlog = None
@@ -127,10 +127,10 @@ def quiet_config() -> Config:
 Bind = Callable[[], socket.socket]
 
 
-def serving(app: ASGIApp, bind: Bind, keep_alive_s: float) -> Body:
+def server_loop(app: ASGIApp, bind: Bind, keep_alive_s: float) -> Body:
     """Return a loop that serves `app`, and binds a Unix socket again if its file is removed."""
 
-    async def body(pulse: Pulse) -> None:
+    async def body(pulse: LoopReporter) -> None:
         while True:
             with bind() as listener:
                 is_unix = listener.family == socket.AF_UNIX
@@ -153,7 +153,7 @@ async def serve(
     """Serve `app` on a bound, listening socket until cancelled."""
     # Set here and not at import, so that only a process that serves is touched.
     hypercorn.trio.run.TCPServer = SafeTCPServer  # pyright: ignore[reportPrivateImportUsage]
-    config = quiet_config()
+    config = build_server_config()
     config.keep_alive_timeout = keep_alive_s
     config.graceful_timeout = 1.0
     await hypercorn.trio.run.worker_serve(

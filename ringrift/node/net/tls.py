@@ -18,16 +18,16 @@ from hypercorn.trio.worker_context import WorkerContext
 from hypercorn.typing import ASGIFramework
 from starlette.types import ASGIApp
 
-from ringrift.node.net.certificates import ALPN_PEER, Subject, subject_in
+from ringrift.node.net.certificates import ALPN_PEER, Subject, parse_peer_subject
 from ringrift.node.net.link import LinkError
 from ringrift.node.net.mesh import Address
-from ringrift.node.net.server import SafeTCPServer, quiet_config
+from ringrift.node.net.server import SafeTCPServer, build_server_config
 from ringrift.node.runtime.clock import Clock
 from ringrift.wire.join import Place
 from ringrift.wire.proxy import Proxy
 from ringrift.wire.tunnel import open_stream
 
-HANDSHAKE_S = 10.0
+HANDSHAKE_TIMEOUT_S = 10.0
 MAX_CONNECTIONS = 512
 """Streams that may be open at once, those in their handshake included."""
 
@@ -36,7 +36,7 @@ log: structlog.stdlib.BoundLogger = structlog.get_logger("tls")
 
 
 @dataclass(frozen=True, slots=True)
-class Contexts:
+class TlsContexts:
     """What this node shows and asks for: as a server, as a client of peers, as one of HTTPS.
 
     The last is a context of its own, since httpx writes its protocols into whatever it is given.
@@ -47,12 +47,12 @@ class Contexts:
     https: ssl.SSLContext
 
 
-class TlsDial:
+class TlsDialer:
     """Dials peers; renewed certificates take effect with the next stream."""
 
     def __init__(
         self,
-        contexts: Callable[[], Contexts],
+        contexts: Callable[[], TlsContexts],
         knows: Callable[[Subject], bool],
         proxy: Proxy | None = None,
     ) -> None:
@@ -65,7 +65,7 @@ class TlsDial:
             raise LinkError(f"{Place(*address)} should be {peer}, but is {subject.node}.")
         return stream
 
-    async def who(self, address: Address) -> str:
+    async def identify(self, address: Address) -> str:
         """The node of this cluster at an address; raises LinkError when there is none."""
         stream, subject = await self._open("whoever is there", address)
         await trio.aclose_forcefully(stream)
@@ -107,24 +107,24 @@ class PeerPort:
 
     `accept(stream, peer)` takes those of peers that `knows` their certificate's subject, `app`
     answers HTTP. Everybody else is shown out. The app finds in `request.state` the `subject` of the
-    verified certificate (None without one), and `hang_up`, which ends the connection at once.
+    verified certificate (None without one), and `disconnect`, which ends the connection at once.
     """
 
     def __init__(
         self,
         listener: socket,
-        contexts: Callable[[], Contexts],
+        contexts: Callable[[], TlsContexts],
         clock: Clock,
         *,
-        knows: Callable[[Subject], bool],
+        is_trusted: Callable[[Subject], bool],
         accept: Callable[[trio.abc.Stream, str], Awaitable[None]],
         app: ASGIApp,
     ) -> None:
-        self.open = self.shown_out = 0
+        self.open = self.rejected = 0
         self._listener, self._contexts, self._clock = listener, contexts, clock
-        self._knows, self._accept = knows, accept
+        self._knows, self._accept = is_trusted, accept
         self._app = ASGIWrapper(cast("ASGIFramework", app))
-        self._config = quiet_config()
+        self._config = build_server_config()
 
     async def run(self) -> None:
         listener = trio.SocketListener(trio.socket.from_stdlib_socket(self._listener))
@@ -134,12 +134,12 @@ class PeerPort:
         self.open += 1
         try:
             if self.open > MAX_CONNECTIONS:
-                self.shown_out += 1
+                self.rejected += 1
                 await trio.aclose_forcefully(plain)
                 return
             stream: TlsStream = trio.SSLStream(plain, self._contexts().server, server_side=True)
             if not await self._shake_hands(stream):
-                self.shown_out += 1
+                self.rejected += 1
                 await trio.aclose_forcefully(stream)
                 return
             await self._let_in(stream)
@@ -147,7 +147,7 @@ class PeerPort:
             self.open -= 1
 
     async def _shake_hands(self, stream: TlsStream) -> bool:
-        with self._clock.at_most(HANDSHAKE_S):
+        with self._clock.move_on_after(HANDSHAKE_TIMEOUT_S):
             try:
                 await stream.do_handshake()
             except (trio.BrokenResourceError, OSError) as error:
@@ -163,11 +163,11 @@ class PeerPort:
             await SafeTCPServer(self._app, self._config, WorkerContext(None), state, stream).run()
             return
         if subject is None or not self._knows(subject):
-            self.shown_out += 1
+            self.rejected += 1
             await trio.aclose_forcefully(stream)
             return
         await self._accept(stream, subject.node)
 
 
 def _subject(stream: TlsStream) -> Subject | None:
-    return subject_in(stream.getpeercert(binary_form=True))
+    return parse_peer_subject(stream.getpeercert(binary_form=True))

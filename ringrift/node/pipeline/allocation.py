@@ -12,20 +12,26 @@ from itertools import islice
 from typing import Final
 
 from ringrift.engine.config import Config
-from ringrift.node.pipeline.architectures import architectures
-from ringrift.node.pipeline.feedback import Effects, Known, by_config, feedback, on_shares
-from ringrift.node.pipeline.shared import agreed
-from ringrift.node.pipeline.training import lacks_rows, waits_for
-from ringrift.node.runtime.settings import PipelineSettings, factor_of
+from ringrift.node.pipeline.architectures import summarize_architectures
+from ringrift.node.pipeline.feedback import (
+    EffectTracker,
+    FeedbackInputs,
+    compute_feedback,
+    group_by_config,
+    share_factors,
+)
+from ringrift.node.pipeline.shared import effective_section
+from ringrift.node.pipeline.training import needs_more_samples, required_new_samples
+from ringrift.node.runtime.settings import PipelineSettings, get_config_factor
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import SelfplayWork
-from ringrift.train.feedback.shares import Need, factors, selfplay_shares
+from ringrift.train.feedback.shares import AllocationInputs, factors, selfplay_shares
 from ringrift.wire.views import ArchitectureView, FeedbackView, ModelsView, RatingView, ShareView
 
 HOUR_MS: Final = 3_600_000
-LOOK_MS: Final = 10_000
+REFRESH_INTERVAL_MS: Final = 10_000
 """How long shares hold: what they go by changes slowly, and adding it up takes milliseconds."""
-MOST_SHARDS: Final = 100
+MAX_SHARDS_PER_UPDATE: Final = 100
 """So many of a configuration are read at once: more would hold up the event loop."""
 
 
@@ -38,57 +44,67 @@ class Shares:
     waits for."""
 
     views: Mapping[str, ShareView]
-    lately: Mapping[str, float]
-    seconds: Mapping[str, float]
+    weighted_games: Mapping[str, float]
+    seconds_per_game: Mapping[str, float]
     loops: tuple[FeedbackView, ...] = ()
-    failed: Mapping[str, int] = field(default_factory=dict[str, int])
+    failed_games: Mapping[str, int] = field(default_factory=dict[str, int])
     architectures: tuple[ArchitectureView, ...] = ()
-    due: Mapping[str, int] = field(default_factory=dict[str, int])
+    required_samples: Mapping[str, int] = field(default_factory=dict[str, int])
 
 
-UNKNOWN: Final = Shares({}, {}, {})
+NO_SHARES: Final = Shares({}, {}, {})
 
 
-class Allocation:
+class ShareAllocator:
     """Keeps running totals of what was played, and the shares for a while."""
 
     def __init__(self) -> None:
-        self._played, self._effects = Played(), Effects()
-        self._made_ms, self._shares = -LOOK_MS, UNKNOWN
+        self._played, self._effects = RecentGames(), EffectTracker()
+        self._made_ms, self._shares = -REFRESH_INTERVAL_MS, NO_SHARES
 
-    def now(
-        self, state: ClusterState, own: PipelineSettings, networks: ModelsView | None, now_ms: int
+    def compute(
+        self,
+        state: ClusterState,
+        profile: PipelineSettings,
+        networks: ModelsView | None,
+        now_ms: int,
     ) -> Shares:
         """The share of every active configuration at a time of the wall clock.
 
         `own` is this node's profile, `networks` has the ratings, as far as known.
         """
-        settings = agreed(state, own)
+        settings = effective_section(state, profile)
         active = [config for config in settings.configs if state.configs.is_active(config)]
-        self._played.look(state, active, now_ms, self._shares.seconds)
-        if abs(now_ms - self._made_ms) >= LOOK_MS or set(self._shares.views) != set(active):
+        self._played.update(state, active, now_ms, self._shares.seconds_per_game)
+        if abs(now_ms - self._made_ms) >= REFRESH_INTERVAL_MS or set(self._shares.views) != set(
+            active
+        ):
             models = networks.models if networks else ()
             seconds = _seconds_a_game(state, active)
-            loops = feedback(state, settings, active, Known(by_config(models), seconds, now_ms))
+            loops = compute_feedback(
+                state, settings, active, FeedbackInputs(group_by_config(models), seconds, now_ms)
+            )
             ratings = {model.sha256: model.rating for model in models}
             needs = {
-                config: _need(state, settings, ratings, config, now_ms, on_shares(loops, config))
+                config: _need(
+                    state, settings, ratings, config, now_ms, share_factors(loops, config)
+                )
                 for config in active
             }
             self._made_ms = now_ms
             self._shares = Shares(
                 _views(needs, self._played.games, seconds),
-                self._played.lately,
+                self._played.weighted_games,
                 seconds,
-                self._effects.dated(loops, now_ms),
+                self._effects.add_durations(loops, now_ms),
                 _failed(state, active, now_ms - HOUR_MS),
-                architectures(state, active, ratings, seconds),
-                {config: waits_for(state, config, settings) for config in active},
+                summarize_architectures(state, active, ratings, seconds),
+                {config: required_new_samples(state, config, settings) for config in active},
             )
         return self._shares
 
 
-class Played:
+class RecentGames:
     """The `games` of the last hour by configuration, without those that were imported.
 
     In `lately` are those being played, too, and each counts for less the longer ago it was begun:
@@ -98,11 +114,11 @@ class Played:
 
     def __init__(self) -> None:
         self.games = Counter[str]()
-        self.lately = defaultdict[str, float](float)
+        self.weighted_games = defaultdict[str, float](float)
         self._shards = defaultdict[str, deque[tuple[int, int]]](deque)
         self._read = defaultdict[str, int](int)
 
-    def look(
+    def update(
         self,
         state: ClusterState,
         configs: Iterable[str],
@@ -111,16 +127,16 @@ class Played:
     ) -> None:
         """Count what came since the last look, and forget what is older than an hour; `seconds` is
         how long a game takes, as far as known."""
-        self.lately.clear()
+        self.weighted_games.clear()
         for item in state.work.claimed():
             if isinstance(item.payload, SelfplayWork) and item.claim is not None:
                 fresh = 1 - max(0, now_ms - item.claim.at_ms) / HOUR_MS
-                self.lately[item.config] += item.payload.games * max(0.0, fresh)
+                self.weighted_games[item.config] += item.payload.games * max(0.0, fresh)
         since_ms = now_ms - HOUR_MS
         for config in configs:
             known, read = self._shards[config], self._read[config]
             new: list[tuple[int, int]] = []
-            for shard in islice(state.shards.newest_first(config), MOST_SHARDS):
+            for shard in islice(state.shards.newest_first(config), MAX_SHARDS_PER_UPDATE):
                 if shard.index <= read or shard.at_ms <= since_ms:
                     break
                 self._read[config] = max(self._read[config], shard.index)
@@ -130,7 +146,7 @@ class Played:
             while known and known[0][0] <= since_ms:
                 self.games[config] -= known.popleft()[1]
             a_game_ms = 1000 * seconds.get(config, 0.0)
-            self.lately[config] += sum(
+            self.weighted_games[config] += sum(
                 games * max(0.0, 1 - (now_ms - at_ms + games * a_game_ms) / HOUR_MS)
                 for at_ms, games in known
             )
@@ -143,17 +159,17 @@ def _need(
     config: str,
     now_ms: int,
     loops: Mapping[str, float],
-) -> Need:
+) -> AllocationInputs:
     rating = ratings.get(state.configs.rows[config].champion or "")
     newest = next(state.shards.newest_first(config), None)
-    return Need(
-        games=state.shards.of(config).games,
+    return AllocationInputs(
+        games=state.shards.totals_for(config).games,
         elo=None if rating is None else rating.elo,
         elo_error=None if rating is None else rating.standard_error,
         hours_since_data=None if newest is None else max(0, now_ms - newest.at_ms) / HOUR_MS,
-        training_waits=lacks_rows(state, config, settings),
+        training_waits=needs_more_samples(state, config, settings),
         loops=loops,
-        priority=factor_of(config, settings.priorities),
+        priority=get_config_factor(config, settings.priorities),
     )
 
 
@@ -162,7 +178,7 @@ def _failed(state: ClusterState, configs: Iterable[str], since_ms: int) -> dict[
     return {
         config: sum(
             item.payload.games
-            for item in state.work.alike(config, "selfplay")
+            for item in state.work.matching(config, "selfplay")
             if item.state == "failed" and isinstance(item.payload, SelfplayWork)
             if item.ended_at_ms is not None and item.ended_at_ms > since_ms
         )
@@ -179,7 +195,7 @@ def _seconds_a_game(state: ClusterState, configs: Iterable[str]) -> dict[str, fl
     for config in configs:
         milliseconds = games = 0
         newest = None
-        for item in state.work.alike(config, "selfplay"):
+        for item in state.work.matching(config, "selfplay"):
             if item.outcome is not None and item.claim is not None and item.ended_at_ms is not None:
                 work = item.payload
                 assert isinstance(work, SelfplayWork), work
@@ -194,7 +210,7 @@ def _seconds_a_game(state: ClusterState, configs: Iterable[str]) -> dict[str, fl
 
 
 def _views(
-    needs: Mapping[str, Need], games: Counter[str], seconds: Mapping[str, float]
+    needs: Mapping[str, AllocationInputs], games: Counter[str], seconds: Mapping[str, float]
 ) -> dict[str, ShareView]:
     if not needs:
         return {}
@@ -224,17 +240,17 @@ def _got(
     return {config: part / whole for config, part in spent.items()} if whole else {}
 
 
-ITEM_S = 600.0
+TARGET_ITEM_S = 600.0
 """Where several configurations take turns, an item of selfplay takes no longer: one with games of a
 minute would keep slots for hours, whatever its share."""
-LEAST = 16
+MAX_ITEM_SHRINK = 16
 """An item has this part of the usual games at least. Where each start takes long, the few games of
 short items seem longer yet, and would become fewer and fewer."""
 _SMALL_S, _SMALL_CELLS = 1.0, 61
 """What a game on the smallest board takes where nothing was measured yet."""
 
 
-class Turns:
+class FairShareScheduler:
     """Whose selfplay is queued next, and how much: whoever had least for its share.
 
     What it had are the games that `Played` counts lately, and those that are queued, each for as
@@ -242,18 +258,24 @@ class Turns:
     turn. A game that was never measured counts for longer than others the larger its board.
     """
 
-    def __init__(self, state: ClusterState, shares: Shares, most: int) -> None:
+    def __init__(self, state: ClusterState, shares: Shares, max_games: int) -> None:
         """An item has `most` games, or fewer."""
-        self._most = most
+        self._most = max_games
         # A board with twice the cells has about twice the moves, and each takes twice as long.
-        cells = {config: Config.parse(config).facts.cells for config in shares.views}
-        known = [shares.seconds[config] / cells[config] ** 2 for config in shares.seconds]
+        cells = {config: Config.parse(config).board_spec.cells for config in shares.views}
+        known = [
+            shares.seconds_per_game[config] / cells[config] ** 2
+            for config in shares.seconds_per_game
+        ]
         usual = sum(known) / len(known) if known else _SMALL_S / _SMALL_CELLS**2
         self._seconds = {
-            config: shares.seconds.get(config, usual * cells[config] ** 2) for config in cells
+            config: shares.seconds_per_game.get(config, usual * cells[config] ** 2)
+            for config in cells
         }
         self._wanted = {config: share.wanted for config, share in shares.views.items()}
-        self._had = {c: shares.lately.get(c, 0.0) + shares.failed.get(c, 0) for c in cells}
+        self._had = {
+            c: shares.weighted_games.get(c, 0.0) + shares.failed_games.get(c, 0) for c in cells
+        }
         for item in state.work.pending():
             if isinstance(item.payload, SelfplayWork) and item.config in cells:
                 self._had[item.config] += item.payload.games
@@ -268,7 +290,11 @@ class Turns:
     def _games(self, config: str) -> int:
         if len(self._wanted) == 1:
             return self._most
-        return max(1, self._most // LEAST, min(self._most, int(ITEM_S / self._seconds[config])))
+        return max(
+            1,
+            self._most // MAX_ITEM_SHRINK,
+            min(self._most, int(TARGET_ITEM_S / self._seconds[config])),
+        )
 
     def _served(self, config: str) -> float:
         # With half of the next item, or those with long ones would have more than their share.

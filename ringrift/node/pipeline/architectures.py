@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
-from ringrift.node.pipeline.growth import trunk_of
+from ringrift.node.pipeline.growth import architecture_name
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.views import ArchitectureView, RatingView
 
@@ -16,11 +16,11 @@ class _Sum:
     rating: RatingView | None = None
 
 
-def architectures(
+def summarize_architectures(
     state: ClusterState,
     configs: Iterable[str],
     ratings: Mapping[str, RatingView],
-    seconds_a_game: Mapping[str, float],
+    seconds_per_game: Mapping[str, float],
 ) -> tuple[ArchitectureView, ...]:
     """Each architecture of some configurations, in the order in which they came.
 
@@ -30,10 +30,10 @@ def architectures(
     views: list[ArchitectureView] = []
     for config in configs:
         sums, seen = dict[str | None, _Sum](), 0
-        for model in state.models.of(config):
+        for model in state.models.for_config(config):
             if model.training is None:
                 continue
-            found = sums.setdefault(trunk_of(model), _Sum())
+            found = sums.setdefault(architecture_name(model), _Sum())
             found.networks += 1
             found.games += max(0, model.games_seen - seen)
             found.seconds += model.training.seconds
@@ -42,7 +42,7 @@ def architectures(
             rating = ratings.get(model.sha256)
             if rating is not None and rating.elo is not None:
                 found.rating = rating
-        a_game = seconds_a_game.get(config)
+        a_game = seconds_per_game.get(config)
         views += [
             ArchitectureView(
                 config=config,

@@ -2,7 +2,7 @@
 
 from collections.abc import Set as AbstractSet
 
-from ringrift.node.pipeline.expiry import Since
+from ringrift.node.pipeline.expiry import TimeoutTracker
 from ringrift.node.state.commands import Command, LeaveCluster
 from ringrift.node.state.formats import SAFE_OPERATIONS
 from ringrift.node.state.state import ClusterState
@@ -14,7 +14,7 @@ class MemberExpiry:
     """Tracks how long this leader has seen each ephemeral member absent during its term."""
 
     def __init__(self) -> None:
-        self._absent = Since[tuple[int, str, int]]()
+        self._absent = TimeoutTracker[tuple[int, str, int]]()
 
     def decide(
         self,
@@ -25,11 +25,11 @@ class MemberExpiry:
         now: float,
     ) -> list[Command]:
         """Return a `LeaveCluster` for each ephemeral member absent for `timeout_s`."""
-        if state.charter.agreed.format < SAFE_OPERATIONS:
+        if state.charter.current.format < SAFE_OPERATIONS:
             return []
         absent = {
             (term, row.id, row.boot): timeout_s
-            for row in state.members.machines()
+            for row in state.members.nodes()
             if row.expires and (row.id in unreachable or row.life is None)
         }
         return [

@@ -18,9 +18,9 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from ringrift.engine.config import Config
-from ringrift.node.pipeline.deadlines import match_late_s
-from ringrift.node.pipeline.expiry import timeout_s
-from ringrift.node.pipeline.training import slots_taken
+from ringrift.node.pipeline.deadlines import evaluation_deadline_s
+from ringrift.node.pipeline.expiry import work_timeout_s
+from ringrift.node.pipeline.training import slots_required
 from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings
 from ringrift.node.state.commands import (
     AddWork,
@@ -29,10 +29,10 @@ from ringrift.node.state.commands import (
     Promote,
     Reject,
     SetGenerator,
-    clipped,
+    truncate_reason,
 )
-from ringrift.node.state.formats import MATCHES_IN_PIECES
-from ringrift.node.state.models import Check, ConfigRow, Model, Verdict, in_line
+from ringrift.node.state.formats import PARTIAL_MATCHES
+from ringrift.node.state.models import Check, ConfigRow, Model, Verdict, eligible_models
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import (
     EVALUATION_PRIORITY,
@@ -42,17 +42,23 @@ from ringrift.node.state.work import (
     Kind,
 )
 from ringrift.train.stats import promotion as rules
-from ringrift.train.stats.promotion import HEURISTIC, RANDOM, Look, SequentialTest, promotion_test
+from ringrift.train.stats.promotion import (
+    HEURISTIC,
+    RANDOM,
+    SequentialResult,
+    SequentialTest,
+    promotion_test,
+)
 from ringrift.train.stats.rating import Score
 
 NAME = "evaluation"
-NEARLY = 0.5
+DEADLINE_FRACTION = 0.5
 """The part of the time after which a match is late, and then one begins."""
 # How much longer than a match of fixed length one may take that a test ends.
 _TEST_TIME = 4.0
 
 
-def evaluate(state: ClusterState, settings: PipelineSettings) -> list[Command]:
+def schedule_evaluations(state: ClusterState, settings: PipelineSettings) -> list[Command]:
     """Commands that queue the next matches and leave overtaken candidates undecided."""
     commands: list[Command] = []
     for config in settings.configs:
@@ -80,7 +86,7 @@ def _evaluate(
 def _overtaken(state: ClusterState, model: Model) -> str | None:
     """Why a newer candidate is to be measured in place of this one, None when this one goes on."""
     states = {
-        item.state for item, _ in _matches(state.work.alike(model.config, "evaluation"), model)
+        item.state for item, _ in _matches(state.work.matching(model.config, "evaluation"), model)
     }
     if not model.matches and states <= {"pending"}:
         # Another fit brings another network; nobody imports one a second time.
@@ -88,7 +94,7 @@ def _overtaken(state: ClusterState, model: Model) -> str | None:
     seen = _look(state, model)
     if seen is None or "claimed" in states:
         return None
-    if not rules.may_be_overtaken(seen, _overtaken_before(state, model)):
+    if not rules.can_be_superseded(seen, _overtaken_before(state, model)):
         return None
     return f"while its games did not speak for it: ratio {seen.ratio:.2f} after {seen.games}"
 
@@ -98,7 +104,7 @@ def _overtaken_before(state: ClusterState, model: Model) -> int:
     champion = state.configs.rows[model.config].champion
     tested = [
         other.verdict is not None and other.verdict.decision == "undecided"
-        for other in state.models.of(model.config)
+        for other in state.models.for_config(model.config)
         if other.generation < model.generation and champion in other.matches
     ]
     return sum(takewhile(bool, reversed(tested)))
@@ -107,8 +113,8 @@ def _overtaken_before(state: ClusterState, model: Model) -> int:
 def _next_matches(state: ClusterState, model: Model, settings: PipelineSettings) -> list[Command]:
     """What a candidate is to play next, or its end when a match cannot be had."""
     due, matches = (
-        opponents_due(state, model),
-        _matches(state.work.alike(model.config, "evaluation"), model),
+        remaining_opponents(state, model),
+        _matches(state.work.matching(model.config, "evaluation"), model),
     )
     tried_again = {item.retry_of for item, _ in matches}
     for item, work in matches:
@@ -123,7 +129,7 @@ def _next_matches(state: ClusterState, model: Model, settings: PipelineSettings)
     return [match for opponent in missing for match in _match(state, model, opponent, settings)]
 
 
-def opponents_due(state: ClusterState, model: Model) -> tuple[str, ...]:
+def remaining_opponents(state: ClusterState, model: Model) -> tuple[str, ...]:
     """Whom a candidate must still meet before it is decided on.
 
     Pieces that are played side by side are looked at when the last of them has ended: how soon one
@@ -136,29 +142,31 @@ def opponents_due(state: ClusterState, model: Model) -> tuple[str, ...]:
         test = "continue"
     elif test == "continue" and champion in model.matches and not _in_pieces(state):
         return ()  # a whole match that ended by an easier test than is asked for now
-    due = rules.opponents_due(champion, test)
+    due = rules.required_opponents(champion, test)
     return tuple(name for name in due if name == champion or name not in model.matches)
 
 
-def challenge(state: ClusterState, model: Model) -> SequentialTest:
+def build_champion_test(state: ClusterState, model: Model) -> SequentialTest:
     """The test that a candidate takes against the champion: later ones are tested more strictly."""
     champion = state.configs.rows[model.config].champion
-    earlier = (m for m in state.models.of(model.config) if m.generation < model.generation)
+    earlier = (m for m in state.models.for_config(model.config) if m.generation < model.generation)
     return promotion_test(1 + sum(champion in m.matches for m in earlier))
 
 
-def _look(state: ClusterState, model: Model) -> Look | None:
+def _look(state: ClusterState, model: Model) -> SequentialResult | None:
     """How a candidate's test stands, even before its first game; None without a champion."""
     champion = state.configs.rows[model.config].champion
     if champion is None:
         return None
     played = model.matches.get(champion)
     nothing = (0,) * (Config.parse(model.config).players + 1)
-    return rules.look(nothing if played is None else played.histogram, challenge(state, model))
+    return rules.run_sequential_test(
+        nothing if played is None else played.histogram, build_champion_test(state, model)
+    )
 
 
 def _in_pieces(state: ClusterState) -> bool:
-    return state.charter.agreed.format >= MATCHES_IN_PIECES
+    return state.charter.current.format >= PARTIAL_MATCHES
 
 
 def _matches(items: Iterable[Item], model: Model) -> list[tuple[Item, EvaluationWork]]:
@@ -177,7 +185,7 @@ def _affordable(state: ClusterState, config: str, share: float) -> bool:
     """
     spent: dict[Kind, float] = dict.fromkeys(get_args(Kind), 0.0)
     for kind in spent:
-        for item in state.work.alike(config, kind):
+        for item in state.work.matching(config, kind):
             if item.claim is not None and item.ended_at_ms is not None:
                 seconds = max(0, item.ended_at_ms - item.claim.at_ms) / 1000
                 spent[kind] += seconds * _cores(state, item.claim.node, kind)
@@ -187,12 +195,12 @@ def _affordable(state: ClusterState, config: str, share: float) -> bool:
 def _nearly_late(state: ClusterState, config: str) -> bool:
     """Whether the last match had ended for long when the newest games came, or there was none since
     the first network: then the next begins although matches had their share."""
-    items = state.work.alike(config, "evaluation")
+    items = state.work.matching(config, "evaluation")
     ended = [item.ended_at_ms or 0 for item in items if item.state == "completed"]
-    last_ms = max(ended, default=state.models.of(config)[0].at_ms)
+    last_ms = max(ended, default=state.models.for_config(config)[0].at_ms)
     newest = next(state.shards.newest_first(config), None)
     waited_ms = 0 if newest is None else newest.at_ms - last_ms
-    return waited_ms >= 1000 * NEARLY * match_late_s(state, config)
+    return waited_ms >= 1000 * DEADLINE_FRACTION * evaluation_deadline_s(state, config)
 
 
 def _cores(state: ClusterState, node: str, kind: Kind) -> float:
@@ -201,7 +209,7 @@ def _cores(state: ClusterState, node: str, kind: Kind) -> float:
     if member is None or member.life is None:
         return 1
     able = member.life.abilities
-    return slots_taken(kind, able.slots) * able.cores / able.slots
+    return slots_required(kind, able.slots) * able.cores / able.slots
 
 
 def _give_up(state: ClusterState, model: Model, reason: str) -> list[Command]:
@@ -212,7 +220,7 @@ def _give_up(state: ClusterState, model: Model, reason: str) -> list[Command]:
         decision="undecided",
         against=state.configs.rows[model.config].champion,
         checks=(),
-        reason=clipped(reason),
+        reason=truncate_reason(reason),
     )
     return [*commands, Reject(config=model.config, model=model.sha256, verdict=verdict)]
 
@@ -241,13 +249,13 @@ def _match(
             for piece in _next_pieces(state, model, opponent, settings.evaluation_openings)
         ]
     else:
-        test = challenge(state, model)
-        most = test.last_look(Config.parse(model.config).players)
+        test = build_champion_test(state, model)
+        most = test.max_blocks(Config.parse(model.config).players)
         works, factor = [replace(work, openings=most, error=test.error)], factor * _TEST_TIME
-    return [item_of(model.config, work, settings, factor) for work in works]
+    return [build_evaluation_item(model.config, work, settings, factor) for work in works]
 
 
-def item_of(
+def build_evaluation_item(
     config: str, work: EvaluationWork, settings: PipelineSettings, factor: float
 ) -> AddWork:
     """The item of a match that may take `factor` times as long as one usually does."""
@@ -255,7 +263,7 @@ def item_of(
         config=config,
         priority=EVALUATION_PRIORITY,
         max_attempts=settings.max_attempts,
-        timeout_s=timeout_s("evaluation", config, factor),
+        timeout_s=work_timeout_s("evaluation", config, factor),
         payload=work,
     )
 
@@ -263,29 +271,29 @@ def item_of(
 def _next_pieces(state: ClusterState, model: Model, opponent: str, openings: int) -> list[range]:
     """The openings of the pieces that are played next, side by side: one for each node that plays
     matches, but no more than were played before, as a test may end with any of them."""
-    test, seats = challenge(state, model), Config.parse(model.config).players
+    test, seats = build_champion_test(state, model), Config.parse(model.config).players
     played = model.matches.get(opponent)
     begin = 0 if played is None else sum(played.histogram)
     nodes = sum(
-        row.works and row.life is not None and "evaluation" in row.life.abilities.kinds
-        for row in state.members.machines()
+        row.is_schedulable and row.life is not None and "evaluation" in row.life.abilities.kinds
+        for row in state.members.nodes()
     )
-    pieces = [range(begin, test.piece_end(begin, openings, seats))]
+    pieces = [range(begin, test.chunk_end(begin, openings, seats))]
     while len(pieces) < min(nodes, begin // openings):
         end = pieces[-1].stop
-        if end >= test.last_look(seats):
+        if end >= test.max_blocks(seats):
             break
-        pieces.append(range(end, test.piece_end(end, openings, seats)))
+        pieces.append(range(end, test.chunk_end(end, openings, seats)))
     return pieces
 
 
-def decide(state: ClusterState, settings: PromotionSettings) -> list[Command]:
+def decide_promotions(state: ClusterState, settings: PromotionSettings) -> list[Command]:
     """Promote or reject every undecided candidate that has met all whom it must meet."""
     return [
         _decision(state, model, settings)
         for config in sorted(state.configs.rows)
         for model in state.models.with_verdict(config, None)
-        if not opponents_due(state, model)
+        if not remaining_opponents(state, model)
     ]
 
 
@@ -304,7 +312,7 @@ def _decision(state: ClusterState, model: Model, settings: PromotionSettings) ->
         ),
         has_champion=champion is not None,
         champion_against_heuristic=_score(of_champion.get(HEURISTIC)),
-        test=challenge(state, model),
+        test=build_champion_test(state, model),
     )
     verdict = Verdict(
         decision=judged.decision,
@@ -313,7 +321,7 @@ def _decision(state: ClusterState, model: Model, settings: PromotionSettings) ->
             Check(check.name[:200], check.required[:200], check.actual[:200], check.passed)
             for check in judged.checks
         ),
-        reason=clipped(_reason(judged)),
+        reason=truncate_reason(_reason(judged)),
     )
     if verdict.decision == "promoted":
         return Promote(config=model.config, model=model.sha256, verdict=verdict)
@@ -335,7 +343,9 @@ def _reason(judged: rules.Verdict) -> str:
     return "; ".join(f"{check.name}: {check.actual}, {check.required} asked" for check in checks)
 
 
-def choose_generators(state: ClusterState, away: AbstractSet[str] = frozenset()) -> list[Command]:
+def choose_selfplay_models(
+    state: ClusterState, unreachable: AbstractSet[str] = frozenset()
+) -> list[Command]:
     """Point selfplay of every config at its newest candidate that is not shown worse.
 
     Not shown worse than the champion; before the first champion, than the random player. A
@@ -343,11 +353,11 @@ def choose_generators(state: ClusterState, away: AbstractSet[str] = frozenset())
     without one whoever played before. One whose file only nodes have that are `away` plays nothing.
     """
     commands: list[Command] = []
-    at_hand = state.networks_at_hand(away)
+    at_hand = state.available_models(unreachable)
     for config in sorted(state.configs.rows):
         row = state.configs.rows[config]
-        models = [model for model in state.models.of(config) if model.sha256 in at_hand]
-        chosen = _generator(row, in_line(models, row))
+        models = [model for model in state.models.for_config(config) if model.sha256 in at_hand]
+        chosen = _generator(row, eligible_models(models, row))
         if chosen is not None and chosen.sha256 != row.generator:
             reason = f"generation {chosen.generation} is the newest not shown worse"
             commands.append(SetGenerator(config=config, model=chosen.sha256, reason=reason))
@@ -358,6 +368,6 @@ def _generator(row: ConfigRow, models: list[Model]) -> Model | None:
     # The champion never met itself, so the search ends with it at the latest.
     reference = row.champion or RANDOM
     for model in reversed(models):
-        if rules.may_generate(_score(model.matches.get(reference))):
+        if rules.is_eligible_for_selfplay(_score(model.matches.get(reference))):
             return model
     return None

@@ -12,26 +12,26 @@ from typing import Final
 from msgspec import UNSET
 
 from ringrift.engine.config import Config
-from ringrift.node.pipeline.shared import for_config
+from ringrift.node.pipeline.shared import scale_search_budget
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.shards import Shard
 from ringrift.node.state.state import ClusterState
 from ringrift.train.feedback import clamp
-from ringrift.train.feedback.curriculum import MOST_REUSE, intensity_of, training_plan
-from ringrift.train.feedback.quality import DataMeasures, Gate, data_quality, quality_gate
-from ringrift.train.stats.rating import NORMAL_95, Score, bounds
+from ringrift.train.feedback.curriculum import MAX_REUSE, select_intensity, training_plan
+from ringrift.train.feedback.quality import DataMetrics, Gate, data_quality, quality_gate
+from ringrift.train.stats.rating import NORMAL_95, Score, confidence_interval
 
-FEWEST_GAMES: Final = 500
+MIN_SCORED_GAMES: Final = 500
 """Before so many the score goes by their number more than by what they are."""
-MOST_SHARDS: Final = 100
-LEAST, MOST = 0.5, 1.5
+MAX_SCORED_SHARDS: Final = 100
+MIN_REUSE_FACTOR, MAX_REUSE_FACTOR = 0.5, 1.5
 """Bounds of what the rows that a fit draws are multiplied by."""
 _ORDINARY: Final = 0.75
 """A score that changes nothing: above every gate, below what earns more."""
 
 
 @dataclass(frozen=True, slots=True)
-class Judgement:
+class QualityEstimate:
     """The mean score of measured shards, 0 to 1, and its standard error, None for a single one;
     when the newest of them came, and what the rows that a fit draws are to be multiplied by."""
 
@@ -41,18 +41,18 @@ class Judgement:
     factor: float
 
 
-def judgement(
+def estimate_quality(
     state: ClusterState, config: str, settings: PipelineSettings, due: int
-) -> Judgement | None:
+) -> QualityEstimate | None:
     """What the newest games of a configuration are worth, as many as have the `due` rows that a fit
     waits for; None while nobody knows."""
-    games = state.shards.of(config).games
-    newest = state.shards.newest(config, due)[-MOST_SHARDS:]
-    wanted = for_config(settings, config).full_simulations
+    games = state.shards.totals_for(config).games
+    newest = state.shards.newest(config, due)[-MAX_SCORED_SHARDS:]
+    wanted = scale_search_budget(settings, config).full_simulations
     scores = [
         score for shard in newest if (score := _score(state, shard, games, wanted)) is not None
     ]
-    if not scores or games < FEWEST_GAMES:
+    if not scores or games < MIN_SCORED_GAMES:
         return None
     mean = statistics.fmean(scores)
     error = statistics.stdev(scores) / math.sqrt(len(scores)) if len(scores) > 1 else None
@@ -62,7 +62,7 @@ def judgement(
     last = next(state.models.newest_first(config), None)
     waited_h = None if last is None else max(0, newest[-1].at_ms - last.at_ms) / 3_600_000
     gate = quality_gate(Config.parse(config), shown, games, waited_h)
-    return Judgement(mean, error, newest[-1].at_ms, _factor(shown, gate, settings.max_reuse))
+    return QualityEstimate(mean, error, newest[-1].at_ms, _factor(shown, gate, settings.max_reuse))
 
 
 def _score(state: ClusterState, shard: Shard, games: int, simulations: int) -> float | None:
@@ -71,7 +71,7 @@ def _score(state: ClusterState, shard: Shard, games: int, simulations: int) -> f
     measured = facts.quality
     if measured is UNSET or measured.simulations is None or not facts.decisions:
         return None
-    measures = DataMeasures(
+    measures = DataMetrics(
         games=games,
         budgets=((round(measured.simulations), facts.full_rows),),
         generator_gap=_shown_gap(state, facts.config, facts.source),
@@ -95,7 +95,7 @@ def _shown_gap(state: ClusterState, config: str, source: str) -> float:
     met = None if player is None or champion is None else player.matches.get(champion)
     if met is None:
         return 0.0
-    even, (_, _, high) = Score(met.histogram).even, bounds(met.histogram)
+    even, (_, _, high) = Score(met.histogram).even, confidence_interval(met.histogram)
     if high >= even:
         return 0.0
     return 400 * math.log10(high * (1 - even) / (even * (1 - high)))
@@ -103,10 +103,12 @@ def _shown_gap(state: ClusterState, config: str, source: str) -> float:
 
 def _factor(score: float, gate: Gate, max_reuse: float) -> float:
     """What the rows that a fit draws for each new one are to be multiplied by."""
-    level = intensity_of(score, gate)
-    base = min(MOST_REUSE, max_reuse)
+    level = select_intensity(score, gate)
+    base = min(MAX_REUSE, max_reuse)
     return (
         1.0
         if level is None
-        else clamp(training_plan(level, base_reuse=base).reuse / base, LEAST, MOST)
+        else clamp(
+            training_plan(level, base_reuse=base).reuse / base, MIN_REUSE_FACTOR, MAX_REUSE_FACTOR
+        )
     )

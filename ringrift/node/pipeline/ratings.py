@@ -17,7 +17,13 @@ from ringrift.node.state.models import Model, Status
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import EvaluationOutcome, TrainingOutcome
 from ringrift.train.stats.promotion import HEURISTIC
-from ringrift.train.stats.rating import Match, Score, bounds, fit_ratings, too_uniform
+from ringrift.train.stats.rating import (
+    Match,
+    Score,
+    check_diversity,
+    confidence_interval,
+    fit_ratings,
+)
 from ringrift.wire.views import (
     MatchView,
     ModelsView,
@@ -30,7 +36,7 @@ from ringrift.wire.views import (
 ANCHOR = HEURISTIC
 ANCHOR_ELO = 1200.0
 UNRATED = RatingView(elo=None, standard_error=None, games=0)
-MATCHES_KEPT = 20_000
+MATCH_CACHE_SIZE = 20_000
 """A match does not change, and thousands of networks have a few each: what each says is kept."""
 
 _shown = partial(msgspec.convert, from_attributes=True)
@@ -38,7 +44,7 @@ _shown = partial(msgspec.convert, from_attributes=True)
 
 
 @dataclass(frozen=True, slots=True)
-class Networks:
+class RegistrySnapshot:
     """What a picture of the networks shows, as it was at one moment and will stay.
 
     `models` are oldest first by config, `status` says by sha256 which status each has, `promoted`
@@ -52,18 +58,20 @@ class Networks:
     teachers: dict[str, str]
 
 
-def networks_of(state: ClusterState, promoted: Mapping[str, tuple[int, ...]]) -> Networks:
-    """Take what `models_view` needs from the state, which will have changed when it is used."""
-    models = {config: tuple(state.models.of(config)) for config in state.configs.rows}
+def snapshot_registry(
+    state: ClusterState, promoted: Mapping[str, tuple[int, ...]]
+) -> RegistrySnapshot:
+    """Take what `build_models_view` needs from the state, which will have changed when it is used."""
+    models = {config: tuple(state.models.for_config(config)) for config in state.configs.rows}
     status: dict[str, Status] = {
         model.sha256: state.model_status(model) for known in models.values() for model in known
     }
     rows = state.configs.rows.values()
     teachers = {row.name: str(row.teacher) for row in rows if row.teacher is not UNSET}
-    return Networks(models, status, promoted, teachers)
+    return RegistrySnapshot(models, status, promoted, teachers)
 
 
-def models_view(networks: Networks, now_ms: int, *, rated: bool = True) -> ModelsView:
+def build_models_view(networks: RegistrySnapshot, now_ms: int, *, rated: bool = True) -> ModelsView:
     """Return every network, oldest first within its config, and the baselines they met."""
     views: list[ModelView] = []
     baselines: dict[str, dict[str, RatingView]] = {}
@@ -97,12 +105,12 @@ def _matches(models: tuple[Model, ...]) -> tuple[Match, ...]:
     )
 
 
-@lru_cache(maxsize=MATCHES_KEPT)
+@lru_cache(maxsize=MATCH_CACHE_SIZE)
 def _evidence(player: str, opponent: str, outcome: EvaluationOutcome) -> Match | None:
     """What a match tells of strength: nothing when a player met itself, or its games were alike."""
-    if opponent == player or too_uniform(_score(outcome)) is not None:
+    if opponent == player or check_diversity(_score(outcome)) is not None:
         return None
-    return Match.of_histogram(player, opponent, outcome.histogram)
+    return Match.from_histogram(player, opponent, outcome.histogram)
 
 
 def _score(outcome: EvaluationOutcome) -> Score:
@@ -116,7 +124,7 @@ def _ratings(matches: tuple[Match, ...]) -> dict[str, RatingView]:
 
 
 def _model(
-    networks: Networks, model: Model, ratings: dict[str, RatingView], now_ms: int
+    networks: RegistrySnapshot, model: Model, ratings: dict[str, RatingView], now_ms: int
 ) -> ModelView:
     promoted = networks.promoted.get(model.sha256, ())
     return ModelView(
@@ -150,10 +158,10 @@ def _origin(model: Model) -> str | None:
     return None if came is UNSET else f"imported from {came.source} by {came.by}"
 
 
-@lru_cache(maxsize=MATCHES_KEPT)
+@lru_cache(maxsize=MATCH_CACHE_SIZE)
 def _match(opponent: str, outcome: EvaluationOutcome) -> MatchView:
     histogram = outcome.histogram
-    score, low, high = bounds(histogram)
+    score, low, high = confidence_interval(histogram)
     openings = sum(histogram)
     return MatchView(
         opponent=opponent,

@@ -20,7 +20,7 @@ from ringrift.node.state.commands import (
     RetireShards,
     ScheduleRetirement,
 )
-from ringrift.node.state.formats import KNOWN_COPIES, SAFE_OPERATIONS
+from ringrift.node.state.formats import REPLICA_TRACKING, SAFE_OPERATIONS
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import TrainingWork
 
@@ -38,7 +38,7 @@ def retire(
     state: ClusterState, settings: PipelineSettings, turn: int, now_ms: int
 ) -> list[Command]:
     """Return the removal commands for one configuration, chosen round-robin by `turn`."""
-    if state.charter.agreed.format < KNOWN_COPIES or not state.configs.rows:
+    if state.charter.current.format < REPLICA_TRACKING or not state.configs.rows:
         return []
     config = sorted(state.configs.rows)[turn % len(state.configs.rows)]
     cutoff_ms = now_ms - int(1000 * settings.undo_grace_s)
@@ -72,7 +72,7 @@ def _retire_shards(
     through = 0 if scheduled is UNSET else scheduled.through
     window_grew = bool(window) and window[0].index <= through
     finished = not outside or rows[outside[0]].index > through
-    if (window_grew or finished) and state.charter.agreed.format >= SAFE_OPERATIONS:
+    if (window_grew or finished) and state.charter.current.format >= SAFE_OPERATIONS:
         wanted = rows[outside[-1]].index if len(outside) >= MIN_RETIRED_SHARDS else 0
         if wanted != through:
             return [ScheduleRetirement(config=config, through=wanted)]
@@ -101,7 +101,7 @@ def _surplus_models(state: ClusterState, config: str) -> list[str]:
 
     Former champions are included only if they alone exceed half of the configuration's share.
     """
-    models, share = state.models.of(config), MAX_KEPT_MODELS // len(state.configs.rows)
+    models, share = state.models.for_config(config), MAX_KEPT_MODELS // len(state.configs.rows)
     # Adding a configuration shrinks every share, which alone must not delete any history.
     if len(models) <= share or len(state.models.rows) <= MAX_KEPT_MODELS:
         return []

@@ -4,15 +4,15 @@ from collections.abc import Set as AbstractSet
 
 from msgspec.structs import replace
 
-from ringrift.node.pipeline.allocation import Shares, Turns
-from ringrift.node.pipeline.expiry import timeout_s
-from ringrift.node.pipeline.shared import for_config
-from ringrift.node.pipeline.training import begins_with_lessons
+from ringrift.node.pipeline.allocation import FairShareScheduler, Shares
+from ringrift.node.pipeline.expiry import work_timeout_s
+from ringrift.node.pipeline.shared import scale_search_budget
+from ringrift.node.pipeline.training import needs_warm_start
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.commands import AddWork, Command, SetConfigMode
 from ringrift.node.state.formats import WARM_STARTS
 from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import MAX_PENDING, SELFPLAY_PRIORITY, SelfplayWork, most_live
+from ringrift.node.state.work import MAX_PENDING, SELFPLAY_PRIORITY, SelfplayWork, live_item_limit
 
 QUEUE_RESERVE = 100
 """Places of the work queue that selfplay leaves to other kinds of work."""
@@ -22,10 +22,10 @@ STOP_AT, RESUME_AT = 500, 200
 NAME = "populator"
 
 
-def slots_of(state: ClusterState, dead: AbstractSet[str]) -> int:
+def count_active_slots(state: ClusterState, dead: AbstractSet[str]) -> int:
     """How many items the nodes that are to work, and are not dead, can do at a time: as they said
     of themselves."""
-    lives = [row.life for row in state.members.machines() if row.works and row.id not in dead]
+    lives = [row.life for row in state.members.nodes() if row.is_schedulable and row.id not in dead]
     return sum(life.abilities.slots for life in lives if life and life.abilities.kinds)
 
 
@@ -55,14 +55,14 @@ class Populator:
             for config in configs
             if config not in state.configs.rows
         ]
-        if not any(member.works for member in state.members.rows.values()):
+        if not any(member.is_schedulable for member in state.members.rows.values()):
             return commands
         if state.full or self._holds(state) or (settings.warm_start and _learns_how(state)):
             return commands
         missing = _missing(state, shares, slots * settings.selfplay_pending_per_slot)
         if missing <= 0 or not shares.views:
             return commands
-        turns = Turns(state, shares, settings.selfplay_games_per_item)
+        turns = FairShareScheduler(state, shares, settings.selfplay_games_per_item)
         return commands + [_next(state, *turns.next(), settings) for _ in range(missing)]
 
     def _holds(self, state: ClusterState) -> bool:
@@ -74,15 +74,15 @@ class Populator:
 def _learns_how(state: ClusterState) -> bool:
     """Whether the state is about to know warm starts: all understand its next format. Games that
     were queued before would be played without a teacher until there is a network."""
-    wanted = state.charter.agreed.format + 1
-    return wanted <= WARM_STARTS and not state.members.behind(wanted, state.voters)
+    wanted = state.charter.current.format + 1
+    return wanted <= WARM_STARTS and not state.members.outdated_nodes(wanted, state.voters)
 
 
 def _next(state: ClusterState, config: str, games: int, settings: PipelineSettings) -> AddWork:
     """The next games of a configuration, or those of a teacher as long as it begins with them."""
-    work = selfplay(config, settings)
+    work = build_selfplay_item(config, settings)
     payload = replace(work.payload, games=games)
-    if begins_with_lessons(state, config, settings):
+    if needs_warm_start(state, config, settings):
         payload = replace(payload, teacher=settings.warm_start)
     return replace(work, payload=payload)
 
@@ -90,21 +90,21 @@ def _next(state: ClusterState, config: str, games: int, settings: PipelineSettin
 def _missing(state: ClusterState, shares: Shares, wanted: int) -> int:
     """How many items to queue, as far as there is room."""
     room = min(
-        most_live(state.charter.agreed.format) - QUEUE_RESERVE - state.work.live_count,
+        live_item_limit(state.charter.current.format) - QUEUE_RESERVE - state.work.live_count,
         MAX_PENDING["selfplay"] - state.work.pending_counts["selfplay"],
     )
     waiting = (item for item in state.work.pending() if item.kind == "selfplay")
     return min(room, wanted - sum(item.config in shares.views for item in waiting))
 
 
-def selfplay(config: str, settings: PipelineSettings) -> AddWork:
+def build_selfplay_item(config: str, settings: PipelineSettings) -> AddWork:
     """One item of selfplay as the settings have it."""
-    settings = for_config(settings, config)
+    settings = scale_search_budget(settings, config)
     return AddWork(
         config=config,
         priority=SELFPLAY_PRIORITY,
         max_attempts=settings.max_attempts,
-        timeout_s=timeout_s("selfplay", config, settings.timeout_factor),
+        timeout_s=work_timeout_s("selfplay", config, settings.timeout_factor),
         payload=SelfplayWork(
             games=settings.selfplay_games_per_item,
             parallel_games=settings.parallel_games,

@@ -15,20 +15,20 @@ from typing import Any, TypeVar, cast
 import msgspec
 
 from ringrift.node.runtime.settings import (
-    MOST_SIMULATIONS,
+    MAX_SIMULATIONS,
     PipelineSettings,
     PromotionSettings,
     Settings,
-    factor_of,
+    get_config_factor,
 )
 from ringrift.node.state.commands import Command, ShareSettings
-from ringrift.node.state.formats import KNOWN_COPIES
+from ringrift.node.state.formats import REPLICA_TRACKING
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.decoding import convert
 from ringrift.wire.views import ADOPTED, FROM_PROFILE
 
 S = TypeVar("S", PipelineSettings, PromotionSettings)
-SHARED: dict[str, type[PipelineSettings | PromotionSettings]] = {
+SHARED_SECTIONS: dict[str, type[PipelineSettings | PromotionSettings]] = {
     "pipeline": PipelineSettings,
     "promotion": PromotionSettings,
 }
@@ -37,9 +37,9 @@ READ_AT_START = ("claim_ttl_s", "release_patience_s")
 NAME = "settings"
 
 
-def agreed(state: ClusterState, own: S) -> S:
+def effective_section(state: ClusterState, own: S) -> S:
     """A section of this node's profile, with what the cluster shares in its place."""
-    section = next(name for name, kind in SHARED.items() if isinstance(own, kind))
+    section = next(name for name, kind in SHARED_SECTIONS.items() if isinstance(own, kind))
     given = tuple(
         (name.removeprefix(f"{section}."), row.value)
         for name, row in state.settings.rows.items()
@@ -50,13 +50,15 @@ def agreed(state: ClusterState, own: S) -> S:
 
 def effective_settings(state: ClusterState, profile: Settings) -> Settings:
     """Return this node's profile with all cluster settings applied."""
-    sections = {section: agreed(state, getattr(profile, section)) for section in SHARED}
+    sections = {
+        section: effective_section(state, getattr(profile, section)) for section in SHARED_SECTIONS
+    }
     return msgspec.structs.replace(profile, **sections)
 
 
 def follows_profile(state: ClusterState) -> bool:
     """Whether the cluster has a single machine, so that unset settings follow its profile."""
-    return sum(row.life is not None for row in state.members.machines()) <= 1
+    return sum(row.life is not None for row in state.members.nodes()) <= 1
 
 
 @lru_cache(maxsize=16)
@@ -64,14 +66,14 @@ def _with(own: S, given: tuple[tuple[str, str], ...]) -> S:
     for name, value in given:
         # A later version may share what this node does not know, until it is upgraded.
         with suppress(msgspec.DecodeError, AttributeError):
-            own = changed(own, {name: value})
+            own = with_json_values(own, {name: value})
     return own
 
 
-def for_config(pipeline: PipelineSettings, config: str) -> PipelineSettings:
+def scale_search_budget(pipeline: PipelineSettings, config: str) -> PipelineSettings:
     """The settings with the searches of one configuration."""
     full, cheap = (
-        min(MOST_SIMULATIONS, max(2, round(usual * factor_of(config, pipeline.searches))))
+        min(MAX_SIMULATIONS, max(2, round(usual * get_config_factor(config, pipeline.searches))))
         for usual in (pipeline.full_simulations, pipeline.cheap_simulations)
     )
     return msgspec.structs.replace(
@@ -83,7 +85,7 @@ def for_config(pipeline: PipelineSettings, config: str) -> PipelineSettings:
     )
 
 
-def changed(own: S, values: dict[str, str]) -> S:
+def with_json_values(own: S, values: dict[str, str]) -> S:
     """A section with other values, given as JSON.
 
     Raises msgspec.DecodeError for a value that cannot be, AttributeError for an unknown name.
@@ -100,17 +102,17 @@ def shared_values(settings: Settings) -> tuple[tuple[str, str], ...]:
     """All that a profile says on what a cluster does, as `section.field` and JSON."""
     return tuple(
         (f"{section}.{field}", msgspec.json.encode(getattr(part, field)).decode())
-        for section in SHARED
+        for section in SHARED_SECTIONS
         for part in [getattr(settings, section)]
         for field in part.__struct_fields__
         if field not in READ_AT_START
     )
 
 
-def adopt(state: ClusterState, settings: Settings) -> list[Command]:
+def share_leader_profile(state: ClusterState, settings: Settings) -> list[Command]:
     """Have the cluster go by this leader's profile, where nothing is shared yet, once there is a
     second machine."""
-    if state.charter.agreed.format < KNOWN_COPIES or follows_profile(state):
+    if state.charter.current.format < REPLICA_TRACKING or follows_profile(state):
         return []
     missing = tuple(
         (name, value)

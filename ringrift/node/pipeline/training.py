@@ -7,41 +7,46 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from ringrift.node.pipeline.devices import (
-    can_begin,
-    is_for_cards_only,
-    needs_of_fit,
+    can_start_preset,
+    is_gpu_only,
+    training_requirements,
 )
-from ringrift.node.pipeline.expiry import timeout_s
-from ringrift.node.pipeline.growth import differ, standstill, trunk_of
-from ringrift.node.pipeline.quality import judgement
+from ringrift.node.pipeline.expiry import work_timeout_s
+from ringrift.node.pipeline.growth import architecture_name, architectures_differ, measure_plateau
+from ringrift.node.pipeline.quality import estimate_quality
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.commands import AddWork, Command
 from ringrift.node.state.formats import (
-    CHOSEN_NETWORKS,
-    RELEASED_CARDS,
+    CPU_FALLBACK,
+    PRESET_SELECTION,
     WARM_STARTS,
 )
-from ringrift.node.state.models import MAX_MODELS, ConfigRow, Model, in_line
+from ringrift.node.state.models import MAX_MODELS, ConfigRow, Model, eligible_models
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import TRAINING_PRIORITY, Kind, Needs, TrainingWork
 from ringrift.train.feedback.regression import rollback_reason
-from ringrift.train.stats.window import LESSON_ROWS, fit_cores, rows_due, window_rows
+from ringrift.train.stats.window import (
+    WARM_START_SAMPLES,
+    rows_due,
+    training_core_count,
+    window_rows,
+)
 from ringrift.wire.job import Preset
 from ringrift.wire.presets import TRUNKS
 
-MOST_ROWS = 10_000_000
+MAX_WINDOW_SAMPLES = 10_000_000
 """Rows that a fit draws from at most, however many were played: a job takes no larger number."""
-LEAST_STEPS = 64
+MIN_GPU_STEPS = 64
 """A fit has so many at least: large ones only where there are rows enough."""
-AT_ONCE = 3
+MAX_JOBS_PER_ROUND = 3
 """Fits of one round: each names up to 1,500 shards, and the event loop is not to wait for all."""
 
 
-def trigger(
+def schedule_training(
     state: ClusterState,
     settings: PipelineSettings,
-    away: AbstractSet[str] = frozenset(),
-    resting: AbstractSet[str] = frozenset(),
+    unreachable: AbstractSet[str] = frozenset(),
+    blocked: AbstractSet[str] = frozenset(),
 ) -> list[Command]:
     """One training item for every active config that is due and has none open, a few at a time.
 
@@ -54,48 +59,52 @@ def trigger(
         fit
         for config in settings.configs
         if state.configs.is_active(config) and _due(state, config, settings)
-        for fit in fits(state, state.configs.rows[config], settings, away, resting)
+        for fit in plan_training_job(
+            state, state.configs.rows[config], settings, unreachable, blocked
+        )
     )
-    return list(islice(due, AT_ONCE))
+    return list(islice(due, MAX_JOBS_PER_ROUND))
 
 
-def slots_taken(kind: Kind, slots: int) -> int:
+def slots_required(kind: Kind, slots: int) -> int:
     """How many of a node's compute slots an item of some kind takes: a fit a quarter."""
-    return fit_cores(slots) if kind == "training" else 1
+    return training_core_count(slots) if kind == "training" else 1
 
 
-def new_rows(state: ClusterState, config: str) -> int:
+def count_new_samples(state: ClusterState, config: str) -> int:
     """Full-search rows of a config since the last fit, or since the last try of one."""
     row = state.configs.rows[config]
     tried = [row.rows_fitted]
-    for item in state.work.alike(config, "training"):
+    for item in state.work.matching(config, "training"):
         if item.id < (row.training_reset or 0):
             continue  # That job had another parent or other games.
         if item.state in ("failed", "cancelled") and isinstance(item.payload, TrainingWork):
             tried.append(item.payload.rows_seen)
-    return state.shards.of(config).full_rows - max(tried)
+    return state.shards.totals_for(config).full_rows - max(tried)
 
 
 def _due(state: ClusterState, config: str, settings: PipelineSettings) -> bool:
-    return not state.work.live(config, "training") and not lacks_rows(state, config, settings)
+    return not state.work.live(config, "training") and not needs_more_samples(
+        state, config, settings
+    )
 
 
-def lacks_rows(state: ClusterState, config: str, settings: PipelineSettings) -> bool:
+def needs_more_samples(state: ClusterState, config: str, settings: PipelineSettings) -> bool:
     """Whether the next fit of a config waits for more games."""
-    return new_rows(state, config) < waits_for(state, config, settings)
+    return count_new_samples(state, config) < required_new_samples(state, config, settings)
 
 
-def begins_with_lessons(state: ClusterState, config: str, settings: PipelineSettings) -> bool:
+def needs_warm_start(state: ClusterState, config: str, settings: PipelineSettings) -> bool:
     """Whether a configuration has no network yet and is to learn from a baseline first."""
-    allowed = state.charter.agreed.format >= WARM_STARTS
-    return settings.warm_start != "" and allowed and not state.models.of(config)
+    allowed = state.charter.current.format >= WARM_STARTS
+    return settings.warm_start != "" and allowed and not state.models.for_config(config)
 
 
-def waits_for(state: ClusterState, config: str, settings: PipelineSettings) -> int:
+def required_new_samples(state: ClusterState, config: str, settings: PipelineSettings) -> int:
     """How many new rows the next fit of a config needs."""
-    played = state.shards.of(config).full_rows
-    if played < LESSON_ROWS and begins_with_lessons(state, config, settings):
-        return LESSON_ROWS
+    played = state.shards.totals_for(config).full_rows
+    if played < WARM_START_SAMPLES and needs_warm_start(state, config, settings):
+        return WARM_START_SAMPLES
     return rows_due(
         played,
         share=settings.fit_rows_share,
@@ -113,19 +122,21 @@ def _lineage(
     Earlier versions, and those who import networks, do not say which one they have. Such a network
     is gone on from, and the next one says it.
     """
-    models = [model for model in state.models.of(config) if not model.rolled_back]
+    models = [model for model in state.models.for_config(config) if not model.rolled_back]
     row = state.configs.rows[config]
     recent = [model for model in models if not row.supersedes(model)] or models
-    if state.charter.agreed.format < CHOSEN_NETWORKS or (recent and trunk_of(recent[-1]) is None):
+    if state.charter.current.format < PRESET_SELECTION or (
+        recent and architecture_name(recent[-1]) is None
+    ):
         return models, UNSET
     if wanted := _wanted(state, config, settings, away):
-        alike = [model for model in models if trunk_of(model) == TRUNKS[wanted]]
-        if alike or can_begin(state, config, wanted, away):
+        alike = [model for model in models if architecture_name(model) == TRUNKS[wanted]]
+        if alike or can_start_preset(state, config, wanted, away):
             return alike, wanted
-    current = [model for model in models if not differ(model, recent[-1])]
-    kept = state.networks_at_hand(frozenset())
+    current = [model for model in models if not architectures_differ(model, recent[-1])]
+    kept = state.available_models(frozenset())
     models = current if any(model.sha256 in kept for model in current) else models
-    return models, "scout" if can_begin(state, config, "scout", away) else UNSET
+    return models, "scout" if can_start_preset(state, config, "scout", away) else UNSET
 
 
 def _wanted(
@@ -134,7 +145,7 @@ def _wanted(
     """The architecture to train; None where networks are to stay as they are."""
     if settings.network:
         return settings.network
-    still = standstill(state, config, away) if settings.feedback_growth else None
+    still = measure_plateau(state, config, away) if settings.feedback_growth else None
     return None if still is None else still.larger
 
 
@@ -143,46 +154,46 @@ def _has_a_parent(
 ) -> bool:
     """Whether a fit can go on from one of `models`. It begins anew only if no machine of the
     cluster has any of them, and not because those that have are away."""
-    at_hand, everywhere = state.networks_at_hand(away), state.networks_at_hand(frozenset())
-    models = in_line(models, row)
+    at_hand, everywhere = state.available_models(away), state.available_models(frozenset())
+    models = eligible_models(models, row)
     return any(model.sha256 in at_hand for model in models) or not any(
         model.sha256 in everywhere for model in models
     )
 
 
-def fits(
+def plan_training_job(
     state: ClusterState,
     row: ConfigRow,
     settings: PipelineSettings,
-    away: AbstractSet[str],
-    resting: AbstractSet[str] = frozenset(),
+    unreachable: AbstractSet[str],
+    blocked: AbstractSet[str] = frozenset(),
 ) -> list[AddWork]:
     """The next fit of a configuration; none while its games, or its networks, are on machines that
     are away."""
-    lineage, preset = _lineage(state, row.name, settings, away)
-    if not _has_a_parent(state, lineage, row, away):
+    lineage, preset = _lineage(state, row.name, settings, unreachable)
+    if not _has_a_parent(state, lineage, row, unreachable):
         return []
-    totals = state.shards.of(row.name)
+    totals = state.shards.totals_for(row.name)
     rows = training_window(state, row.name, settings)
     window = state.shards.newest(
-        row.name, rows, lambda shard: state.can_be_had(shard.holders, away)
+        row.name, rows, lambda shard: state.has_reachable_holder(shard.holders, unreachable)
     )
     if not window:
         return []
     failed = _failed(state, row.name)
     parent, rollback = _parent(
-        state, row, lineage, away, may_return=settings.feedback_regression and failed is None
+        state, row, lineage, unreachable, may_return=settings.feedback_regression and failed is None
     )
     begins = parent is None and preset is not UNSET
     # What failed for good may have lacked a file that nobody has any more, or gone astray.
     afresh = parent is not None and (
         (failed is not None and failed.parent == parent.sha256)
-        or not state.can_be_had(parent.state_holders, away)
+        or not state.has_reachable_holder(parent.state_holders, unreachable)
     )
     fit = TrainingWork(
         shards=tuple(shard.facts.sha256 for shard in window),
         parent=None if parent is None else parent.sha256,
-        parent_state=None if parent is None or afresh else parent.made.state,
+        parent_state=None if parent is None or afresh else parent.provenance.state,
         # To a network that begins now all rows are new. What is behind the window is not drawn.
         new_rows=min(rows, totals.full_rows - (0 if begins else row.rows_fitted)),
         games_seen=totals.games,
@@ -194,13 +205,17 @@ def fits(
         rollback=rollback,
         preset=preset if begins else UNSET,
     )
-    longest = timeout_s("training", row.name, settings.timeout_factor)
+    longest = work_timeout_s("training", row.name, settings.timeout_factor)
     # Nor is one that failed for good tried on the same few machines again.
-    needs = Needs() if failed is not None else needs_of_fit(state, parent, away | resting)
-    if state.charter.agreed.format >= RELEASED_CARDS:
-        needs = Needs(gpu=needs.gpu or is_for_cards_only(state, row.name, fit, longest))
+    needs = (
+        Needs()
+        if failed is not None
+        else training_requirements(state, parent, unreachable | blocked)
+    )
+    if state.charter.current.format >= CPU_FALLBACK:
+        needs = Needs(gpu=needs.gpu or is_gpu_only(state, row.name, fit, longest))
     if needs.gpu:
-        rows = int(fit.max_reuse * fit.new_rows) // LEAST_STEPS
+        rows = int(fit.max_reuse * fit.new_rows) // MIN_GPU_STEPS
         largest = max(settings.batch_size, settings.card_batch_size)
         fit = replace(fit, batch_size=min(largest, max(settings.batch_size, rows)))
     work = AddWork(
@@ -218,19 +233,19 @@ def _reuse(state: ClusterState, config: str, settings: PipelineSettings) -> floa
     """How many rows a fit may draw for each new one, by how good the newest games are."""
     if not settings.feedback_quality:
         return settings.max_reuse
-    found = judgement(state, config, settings, waits_for(state, config, settings))
+    found = estimate_quality(state, config, settings, required_new_samples(state, config, settings))
     return settings.max_reuse * (1.0 if found is None else found.factor)
 
 
 def training_window(state: ClusterState, config: str, settings: PipelineSettings) -> int:
     """How far back the fits of a configuration look, in full-search rows."""
-    seen = state.shards.of(config).full_rows
-    return min(window_rows(seen, settings.window_start_rows), MOST_ROWS)
+    seen = state.shards.totals_for(config).full_rows
+    return min(window_rows(seen, settings.window_start_rows), MAX_WINDOW_SAMPLES)
 
 
 def _failed(state: ClusterState, config: str) -> TrainingWork | None:
     """The last fit of a config, if it failed for good."""
-    ended = [item for item in state.work.alike(config, "training") if not item.live]
+    ended = [item for item in state.work.matching(config, "training") if not item.live]
     if not ended or ended[-1].state != "failed" or not isinstance(ended[-1].payload, TrainingWork):
         return None
     return ended[-1].payload
@@ -249,18 +264,18 @@ def _parent(
     The newest, promoted or not: what it learned is not learned twice. Nor does a larger network
     return to a smaller champion.
     """
-    at_hand = state.networks_at_hand(away)
+    at_hand = state.available_models(away)
     here = [model for model in models if model.sha256 in at_hand]
-    newest = next(reversed(in_line(here, row)), None)
+    newest = next(reversed(eligible_models(here, row)), None)
     if newest is None or row.champion is None or row.champion == newest.sha256 or not may_return:
         return newest, None
-    _, reason = since_champion(state, row.champion, newest.at_ms)
+    _, reason = check_regression(state, row.champion, newest.at_ms)
     if reason is None or all(model.sha256 != row.champion for model in here):
         return newest, None
     return state.models.rows[row.champion], reason
 
 
-def since_champion(
+def check_regression(
     state: ClusterState, champion: str, now_ms: int
 ) -> tuple[list[Model], str | None]:
     """The networks that met the champion since it came, or since training last returned to it,
@@ -269,9 +284,11 @@ def since_champion(
     A network whose parent is not the one before it came of such a return.
     """
     first = state.models.rows[champion]
-    models = state.models.of(first.config)
+    models = state.models.for_config(first.config)
     own = [(place, model) for place, model in enumerate(models) if model.imported is UNSET]
-    if own and differ(own[-1][1], first):  # another architecture is given time to catch up
+    if own and architectures_differ(
+        own[-1][1], first
+    ):  # another architecture is given time to catch up
         return [], None
     returned = [
         after

@@ -21,26 +21,26 @@ from ringrift.wire.raft import MAX_VOTERS, Voters
 
 
 @dataclass(frozen=True, slots=True)
-class NameVoters:
+class VoterChange:
     """Let these decide from now on: one more, or one less."""
 
     voters: Voters
 
 
 @dataclass(frozen=True, slots=True)
-class HandOver:
+class LeadershipTransfer:
     """Let another voter lead: this one is to leave."""
 
     to: str
 
 
-def next_change(
+def plan_voter_change(
     state: ClusterState,
     me: str,
     term: int,
     linked: AbstractSet[str],
-    strained: AbstractSet[str] = frozenset(),
-) -> NameVoters | HandOver | None:
+    low_memory: AbstractSet[str] = frozenset(),
+) -> VoterChange | LeadershipTransfer | None:
     """What `me`, who leads in `term` and has streams to `linked`, should change; None when all is
     well.
 
@@ -49,15 +49,15 @@ def next_change(
     moment, hands over before that.
     """
     voters = state.voters
-    transfer = state.charter.agreed.transfer
+    transfer = state.charter.current.transfer
     if transfer is not None and transfer.term == term:
         heirs = [v for v in voters if v != me and v in linked and transfer.to in (None, v)]
         if heirs:
-            return HandOver(heirs[0])
-    spared = [v for v in voters if v in linked and v not in strained]
-    if me in strained and spared:
-        return HandOver(spared[0])
-    eligible = {row.id for row in state.members.machines() if row.role == "voter"}
+            return LeadershipTransfer(heirs[0])
+    spared = [v for v in voters if v in linked and v not in low_memory]
+    if me in low_memory and spared:
+        return LeadershipTransfer(spared[0])
+    eligible = {row.id for row in state.members.nodes() if row.role == "voter"}
     here = linked | {me}
     for voter in voters:
         if voter not in eligible:
@@ -65,13 +65,13 @@ def next_change(
             if not kept or not _is_majority(kept, here):
                 continue
             if voter != me:
-                return NameVoters(kept)
+                return VoterChange(kept)
             successors = [other for other in kept if other in linked and other in eligible]
-            return HandOver(successors[0]) if successors else None
+            return LeadershipTransfer(successors[0]) if successors else None
     waiting = sorted((eligible & here) - set(voters))
     if not waiting or len(voters) == MAX_VOTERS or not _is_majority((*voters, waiting[0]), here):
         return None
-    return NameVoters(tuple(sorted((*voters, waiting[0]))))
+    return VoterChange(tuple(sorted((*voters, waiting[0]))))
 
 
 def _is_majority(voters: Voters, here: AbstractSet[str]) -> bool:
@@ -81,12 +81,12 @@ def _is_majority(voters: Voters, here: AbstractSet[str]) -> bool:
 NAME = "format"
 
 
-def next_format(state: ClusterState, dead: AbstractSet[str]) -> list[RaiseFormat]:
+def plan_format_upgrade(state: ClusterState, dead: AbstractSet[str]) -> list[RaiseFormat]:
     """The command that raises the format by one, unless a voter or a live node is not ready."""
-    wanted = state.charter.agreed.format + 1
+    wanted = state.charter.current.format + 1
     if wanted > formats.NEWEST:
         return []
-    behind = state.members.behind(wanted, state.voters)
+    behind = state.members.outdated_nodes(wanted, state.voters)
     if any(node in state.voters or node not in dead for node in behind):
         return []
     return [RaiseFormat(format=wanted, without=tuple(behind) or UNSET, by=NAME)]

@@ -17,7 +17,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Literal, TypeVar
 
-from ringrift.node.raft.ready import Outbox, Read, Tail
+from ringrift.node.raft.ready import MemoryLog, Outbox, ReadState
 from ringrift.node.raft.timing import Timing
 from ringrift.wire.raft import Append, AppendReply, Entry, SnapshotChunk, TimeoutNow, Voters
 
@@ -35,53 +35,53 @@ class Progress:
     """
 
     next: int
-    heard: float
+    last_contact: float
     match: int = 0
-    learned: int = 0
-    since: int = 0
+    match_round: int = 0
+    min_round: int = 0
     round: int = 0
     state: Literal["probe", "replicate", "snapshot"] = "probe"
-    waiting: bool = False
+    probe_sent: bool = False
     in_flight: deque[int] = field(default_factory=deque[int])
 
     @property
-    def may_send(self) -> bool:
+    def can_send(self) -> bool:
         """Whether another append with entries may leave now."""
         if self.state == "replicate":
             return len(self.in_flight) < MAX_IN_FLIGHT
-        return self.state == "probe" and not self.waiting
+        return self.state == "probe" and not self.probe_sent
 
-    def sent(self, last_index: int) -> None:
+    def record_sent(self, last_index: int) -> None:
         """An append with entries up to `last_index` has left."""
         if self.state == "replicate":
             self.next = last_index + 1
             self.in_flight.append(last_index)
         else:
-            self.waiting = True
+            self.probe_sent = True
 
-    def accepted(self, prev_index: int, index: int, now: int) -> None:
+    def handle_accept(self, prev_index: int, index: int, now: int) -> None:
         """It agrees at `prev_index`, and is durable up to `index`; the newest round is `now`."""
         if self.state == "probe" and prev_index == self.next - 1:
-            self.state, self.waiting = "replicate", False
-        self.matched(index, now)
+            self.state, self.probe_sent = "replicate", False
+        self.update_match(index, now)
         self.next = max(self.next, self.match + 1)
         while self.in_flight and self.in_flight[0] <= index:
             self.in_flight.popleft()
 
-    def matched(self, index: int, now: int) -> None:
+    def update_match(self, index: int, now: int) -> None:
         """It is known to have our log up to `index`, durably."""
         if index > self.match:
-            self.match, self.learned = index, now
+            self.match, self.match_round = index, now
 
-    def has_forgotten(self, prev_index: int, round_number: int) -> bool:
+    def has_lost_entries(self, prev_index: int, round_number: int) -> bool:
         """Whether its refusal says that its disk lost what it had made durable.
 
         Answers may come late, but this one is to a question that we asked when we knew of `match`.
         """
-        asked_since = round_number > self.learned
+        asked_since = round_number > self.match_round
         return self.state != "snapshot" and prev_index <= self.match and asked_since
 
-    def refused(self, prev_index: int, agreement: int) -> bool:
+    def handle_reject(self, prev_index: int, agreement: int) -> bool:
         """It disagrees at `prev_index`, and agrees at `agreement` at the most; whether it is news.
 
         Answers may come late or twice: what was matched stays so.
@@ -90,19 +90,19 @@ class Progress:
             return False
         if self.state == "probe" and prev_index != self.next - 1:
             return False
-        self.probe(max(self.match, min(agreement, prev_index - 1)) + 1)
+        self.become_probe(max(self.match, min(agreement, prev_index - 1)) + 1)
         return True
 
-    def probe(self, next_index: int) -> None:
-        self.state, self.waiting, self.next = "probe", False, next_index
+    def become_probe(self, next_index: int) -> None:
+        self.state, self.probe_sent, self.next = "probe", False, next_index
         self.in_flight.clear()
 
-    def await_snapshot(self) -> None:
-        self.state, self.waiting = "snapshot", False
+    def become_snapshot(self) -> None:
+        self.state, self.probe_sent = "snapshot", False
         self.in_flight.clear()
 
 
-class Reads:
+class ReadIndexQueue:
     """Reads `waiting` for a round to begin, and those `flying` in one."""
 
     def __init__(self) -> None:
@@ -112,74 +112,77 @@ class Reads:
         self._index = 0
 
     @property
-    def want_round(self) -> bool:
+    def needs_round(self) -> bool:
         return bool(self._waiting) and not self._flying
 
     @property
-    def flying(self) -> bool:
+    def in_flight(self) -> bool:
         """Whether a round is on its way."""
         return bool(self._flying)
 
-    def ask(self, token: int) -> None:
+    def add(self, token: int) -> None:
         self._waiting.append(token)
 
-    def begin(self, round_number: int, commit: int) -> None:
+    def start_round(self, round_number: int, commit: int) -> None:
         """All that wait fly with a round that begins now."""
         assert not self._flying
         self._flying, self._waiting = self._waiting, []
         self._round, self._index = round_number, commit
 
-    def proven(self, round_number: int) -> list[Read]:
+    def confirm(self, round_number: int) -> list[ReadState]:
         """The reads that a majority's answers to a round, or a later one, settle."""
         if not self._flying or round_number < self._round:
             return []
-        answered = [Read(token, self._index) for token in self._flying]
+        answered = [ReadState(token, self._index) for token in self._flying]
         self._flying = []
         return answered
 
-    def lost(self) -> list[Read]:
+    def fail_all(self) -> list[ReadState]:
         """Every read unanswered, for the end of a leadership."""
-        return [Read(token, None) for token in (*self._flying, *self._waiting)]
+        return [ReadState(token, None) for token in (*self._flying, *self._waiting)]
 
 
-WINDOW = 4
+MAX_CHUNKS_IN_FLIGHT = 4
 """Most parts that may be unacknowledged at once."""
 
 
-class Outgoing:
+class SnapshotSender:
     """A transfer of `parts` parts to one follower; it has failed when nothing moves for long."""
 
     def __init__(self, index: int, parts: int, timing: Timing, now: float) -> None:
-        self.index, self.parts = index, parts
+        self.index, self.chunk_count = index, parts
         self._timing = timing
         self._acknowledged = self._sent = self._wanted = 0
         self._moved = self._sent_at = now
 
     @property
     def done(self) -> bool:
-        return self._acknowledged == self.parts
+        return self._acknowledged == self.chunk_count
 
-    def failed(self, now: float) -> bool:
+    def has_timed_out(self, now: float) -> bool:
         """Whether the follower has been silent for longer than an installation may take."""
         return now - self._moved > 10 * self._timing.election
 
-    def due(self, now: float) -> range:
+    def take_due_chunks(self, now: float) -> range:
         """The parts to send now; they count as sent."""
         if now >= self.next_retry():
             # A follower that lost what it had wants less than it once acknowledged.
             self._sent = self._acknowledged = self._wanted
-        first, self._sent = self._sent, min(self.parts, self._acknowledged + WINDOW)
+        first, self._sent = (
+            self._sent,
+            min(self.chunk_count, self._acknowledged + MAX_CHUNKS_IN_FLIGHT),
+        )
         if first < self._sent:
             self._sent_at = now
         return range(first, max(first, self._sent))
 
     def next_retry(self) -> float:
         """When `due` has something new even if nothing is acknowledged."""
-        return self._sent_at + self._timing.retry
+        return self._sent_at + self._timing.chunk_retry_interval
 
-    def acknowledged(self, number: int, now: float) -> None:
+    def handle_ack(self, number: int, now: float) -> None:
         """The follower wants part `number` next."""
-        if number > self.parts:
+        if number > self.chunk_count:
             return
         self._wanted = number
         if number > self._acknowledged:
@@ -189,7 +192,7 @@ class Outgoing:
 
 
 @dataclass(frozen=True, slots=True)
-class Taken:
+class ChunkAction:
     """What to do with a part: `first` begins a snapshot anew, `store` keeps it, `last` ends it.
 
     `acknowledge` is the next part wanted, or None: the last one waits for `installed`.
@@ -201,7 +204,7 @@ class Taken:
     acknowledge: int | None = None
 
 
-class Incoming:
+class SnapshotReceiver:
     """The snapshot that this follower is receiving, if any."""
 
     def __init__(self) -> None:
@@ -210,48 +213,48 @@ class Incoming:
         self._installing = False
         self._installed: tuple[str, int, int] | None = None
 
-    def busy(self, decided: int) -> bool:
+    def is_busy(self, decided: int) -> bool:
         """Whether a snapshot is being installed, or coming in and ahead of what is decided here.
 
         One that is not was overtaken by appends, and its leader need not ever finish it.
         """
         return self._installing or (self._from is not None and self._from[2] > decided)
 
-    def take(self, sender: str, chunk: SnapshotChunk) -> Taken:
+    def receive(self, sender: str, chunk: SnapshotChunk) -> ChunkAction:
         """Judge a part that came from the leader of its term."""
         transfer = (sender, chunk.term, chunk.index)
         if transfer == self._installed:
-            return Taken(acknowledge=self._wanted)
+            return ChunkAction(acknowledge=self._wanted)
         if self._installing:
-            return Taken()
+            return ChunkAction()
         first = transfer != self._from
         if first:
             if chunk.number != 0:
-                return Taken(acknowledge=0)
+                return ChunkAction(acknowledge=0)
             self._from, self._wanted = transfer, 0
         if chunk.number != self._wanted:
-            return Taken(acknowledge=self._wanted)
+            return ChunkAction(acknowledge=self._wanted)
         self._wanted += 1
         self._installing = chunk.final
         acknowledge = None if chunk.final else self._wanted
-        return Taken(first, store=True, last=chunk.final, acknowledge=acknowledge)
+        return ChunkAction(first, store=True, last=chunk.final, acknowledge=acknowledge)
 
-    def installed(self) -> int:
+    def mark_installed(self) -> int:
         """The last part's snapshot is in use, or is not needed; returns what to acknowledge."""
         self._installed, self._from, self._installing = self._from, None, False
         return self._wanted
 
-    def failed(self) -> None:
+    def abort(self) -> None:
         """What came is damaged: it is wanted from the beginning again."""
         self._from, self._installing = None, False
 
 
 @dataclass(frozen=True, slots=True)
-class Handover:
+class PendingTransfer:
     """Leadership is on its way to a voter; given up at `until`."""
 
     to: str
-    until: float
+    deadline: float
 
 
 def quorum(voters: Voters) -> int:
@@ -259,7 +262,7 @@ def quorum(voters: Voters) -> int:
     return len(voters) // 2 + 1
 
 
-class Leading:
+class LeaderState:
     """One node's leadership of one term; it ends with the object.
 
     `first_index` is the term's first entry: only once it is decided does the leader know what was
@@ -267,24 +270,24 @@ class Leading:
     """
 
     def __init__(
-        self, node: str, term: int, tail: Tail, out: Outbox, timing: Timing, now: float
+        self, node: str, term: int, tail: MemoryLog, out: Outbox, timing: Timing, now: float
     ) -> None:
         self.node, self.term = node, term
         self.first_index = tail.last_index + 1
         self.peers: dict[str, Progress] = {}
-        self.handover: Handover | None = None
+        self.pending_transfer: PendingTransfer | None = None
         self.next_heartbeat = now + timing.heartbeat
         self._tail, self._out, self._timing = tail, out, timing
-        self._reads = Reads()
+        self._reads = ReadIndexQueue()
         self._round = 0
-        self.meet(now)
+        self.track_new_voters(now)
 
     @property
-    def settled(self) -> bool:
+    def has_committed_in_term(self) -> bool:
         """Whether an entry of this term is decided."""
         return self._tail.commit >= self.first_index
 
-    def meet(self, now: float) -> None:
+    def track_new_voters(self, now: float) -> None:
         """Follow a change of voters: replicate to every one of them from now on.
 
         One that was removed is served until its removal is decided, so that it may learn of it.
@@ -293,7 +296,7 @@ class Leading:
             if voter != self.node and voter not in self.peers:
                 self.peers[voter] = Progress(self._tail.last_index + 1, now)
 
-    def part(self) -> None:
+    def drop_removed_voters(self) -> None:
         """Forget those whose removal is decided."""
         for peer in [peer for peer in self.peers if peer not in self._tail.voters]:
             del self.peers[peer]
@@ -307,7 +310,7 @@ class Leading:
 
     def _replicate_to(self, peer: str) -> None:
         progress = self.peers[peer]
-        while progress.may_send and progress.next <= self._tail.last_index:
+        while progress.can_send and progress.next <= self._tail.last_index:
             if not self._append_to(peer, progress):
                 return
 
@@ -317,30 +320,30 @@ class Leading:
         if prev_term is None:
             self._send_snapshot(peer, progress)
             return False
-        entries = self._tail.batch(progress.next - 1)
+        entries = self._tail.next_batch(progress.next - 1)
         self._say(peer, progress.next - 1, prev_term, entries)
         if entries:
-            progress.sent(entries[-1].index)
+            progress.record_sent(entries[-1].index)
         else:
-            progress.waiting = True
+            progress.probe_sent = True
         return True
 
     def _send_snapshot(self, peer: str, progress: Progress) -> None:
-        progress.await_snapshot()
-        self._out.snapshot_to(peer)
+        progress.become_snapshot()
+        self._out.request_snapshot(peer)
 
     def _say(
         self, peer: str, prev_index: int, prev_term: int, entries: tuple[Entry, ...] = ()
     ) -> None:
         message = Append(self.term, prev_index, prev_term, self._tail.commit, self._round, entries)
-        self._out.say(peer, message)
+        self._out.send(peer, message)
 
-    def beat(self, now: float) -> None:
+    def broadcast_heartbeat(self, now: float) -> None:
         """Let every follower hear of us; this also finds what was lost."""
         self.next_heartbeat = now + self._timing.heartbeat
         self._round += 1
         for peer, progress in self.peers.items():
-            untried = progress.state == "probe" and progress.may_send
+            untried = progress.state == "probe" and progress.can_send
             if not untried or not self._append_to(peer, progress):
                 self._ping(peer, progress)
         self._begin_reads()
@@ -357,7 +360,7 @@ class Leading:
         # Nothing is known to agree here; the beginning of all logs always does.
         self._say(peer, 0, 0)
 
-    def announce_commit(self) -> None:
+    def broadcast_commit(self) -> None:
         """Tell those who have everything how much of it is decided."""
         for peer, progress in self.peers.items():
             if progress.state == "replicate" and progress.next > self._tail.last_index:
@@ -365,46 +368,46 @@ class Leading:
 
     # Answers.
 
-    def answered(self, peer: str, reply: AppendReply, now: float) -> None:
+    def handle_append_reply(self, peer: str, reply: AppendReply, now: float) -> None:
         """Take a follower's answer of this term."""
         progress = self.peers.get(peer)
-        if progress is None or reply.round < progress.since:
+        if progress is None or reply.round < progress.min_round:
             return
-        progress.heard = now
+        progress.last_contact = now
         progress.round = max(progress.round, reply.round)
         if reply.accepted:
-            progress.accepted(reply.prev_index, reply.index, self._round)
+            progress.handle_accept(reply.prev_index, reply.index, self._round)
         else:
-            agreement, _ = self._tail.agreement(reply.index, reply.hint_term)
-            if progress.has_forgotten(reply.prev_index, reply.round):
+            agreement, _ = self._tail.find_conflict_by_term(reply.index, reply.hint_term)
+            if progress.has_lost_entries(reply.prev_index, reply.round):
                 self._round += 1
                 after = min(agreement, reply.prev_index - 1) + 1
-                self.peers[peer] = Progress(after, now, since=self._round)
+                self.peers[peer] = Progress(after, now, min_round=self._round)
             else:
-                progress.refused(reply.prev_index, agreement)
+                progress.handle_reject(reply.prev_index, agreement)
         self._settle_reads()
-        self.prove_reads()
+        self.maybe_start_read_round()
         self._hand_over_when_level()
         self._replicate_to(peer)
 
-    def snapshot_ended(self, peer: str, index: int | None) -> None:
+    def report_snapshot(self, peer: str, index: int | None) -> None:
         """A follower has the snapshot up to an index, or (None) its transfer failed."""
         progress = self.peers.get(peer)
         if progress is None or progress.state != "snapshot":
             return
-        progress.matched(index or 0, self._round)
-        progress.probe(progress.match + 1)
+        progress.update_match(index or 0, self._round)
+        progress.become_probe(progress.match + 1)
         if index is not None:
             self._replicate_to(peer)
 
-    def decided(self, durable: int) -> int:
+    def quorum_match_index(self, durable: int) -> int:
         """The newest entry that a majority of the voters has durably."""
         return self._reached(durable, lambda follower: follower.match)
 
-    def hears_majority(self, now: float) -> bool:
+    def is_quorum_active(self, now: float) -> bool:
         """Whether most voters, we among them, were heard of within the leader's patience."""
-        heard = self._reached(now, lambda follower: follower.heard)
-        return heard >= now - self._timing.patience
+        heard = self._reached(now, lambda follower: follower.last_contact)
+        return heard >= now - self._timing.leader_timeout
 
     def _reached(self, ours: N, theirs: Callable[[Progress], N]) -> N:
         """What a majority of the voters has reached, each by its own count."""
@@ -414,50 +417,50 @@ class Leading:
 
     # Reads.
 
-    def read(self, token: int) -> None:
+    def read_index(self, token: int) -> None:
         """Have a read proven; the answer is in a later `Ready`."""
-        self._reads.ask(token)
-        self.prove_reads()
+        self._reads.add(token)
+        self.maybe_start_read_round()
 
-    def prove_reads(self) -> None:
+    def maybe_start_read_round(self) -> None:
         """Begin a round for the reads that wait, unless one is on its way or it is too early."""
-        if self.settled and self._reads.want_round:
+        if self.has_committed_in_term and self._reads.needs_round:
             self._round += 1
             for peer, progress in self.peers.items():
                 self._ping(peer, progress)
             self._begin_reads()
 
-    def lost(self) -> None:
+    def fail_pending_reads(self) -> None:
         """Leadership ends: no read can be proven any more."""
-        for read in self._reads.lost():
-            self._out.read(read)
+        for read in self._reads.fail_all():
+            self._out.add_read_state(read)
 
     def _begin_reads(self) -> None:
-        if self.settled and self._reads.want_round:
-            self._reads.begin(self._round, self._tail.commit)
+        if self.has_committed_in_term and self._reads.needs_round:
+            self._reads.start_round(self._round, self._tail.commit)
         self._settle_reads()
 
     def _settle_reads(self) -> None:
-        if self._reads.flying:
+        if self._reads.in_flight:
             answered = self._reached(self._round, lambda follower: follower.round)
-            for read in self._reads.proven(answered):
-                self._out.read(read)
+            for read in self._reads.confirm(answered):
+                self._out.add_read_state(read)
 
     # Handing over.
 
-    def hand_over(self, to: str, now: float) -> None:
+    def transfer_leadership(self, to: str, now: float) -> None:
         """Give leadership to a voter: no proposals until it campaigns, or we give it up."""
-        self.handover = Handover(to, now + self._timing.election)
+        self.pending_transfer = PendingTransfer(to, now + self._timing.election)
         self._hand_over_when_level()
 
     def _hand_over_when_level(self) -> None:
-        if self.handover is None:
+        if self.pending_transfer is None:
             return
-        progress = self.peers.get(self.handover.to)
+        progress = self.peers.get(self.pending_transfer.to)
         if progress is not None and progress.match == self._tail.last_index:
-            self._out.say(self.handover.to, TimeoutNow(self.term))
+            self._out.send(self.pending_transfer.to, TimeoutNow(self.term))
 
-    def best_peer(self) -> str:
+    def choose_successor(self) -> str:
         """The other voter with most of the log; the smallest id among equals. There must be one."""
         others = [voter for voter in self._tail.voters if voter != self.node]
         return max(others, key=lambda peer: self.peers[peer].match)

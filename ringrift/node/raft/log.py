@@ -51,7 +51,7 @@ _decode_payload = msgpack_decoder(_Payload).decode
 class SegmentHeader:
     """What a segment says of itself; `previous` is the checksum of the record before its first."""
 
-    incarnation: bytes
+    cluster_id: bytes
     first_index: int
     previous: int
     version: int = FORMAT
@@ -70,7 +70,7 @@ class Record:
 
 def pack_header(header: SegmentHeader) -> bytes:
     body = _HEADER.pack(
-        _SEGMENT_MAGIC, header.version, header.incarnation, header.first_index, header.previous
+        _SEGMENT_MAGIC, header.version, header.cluster_id, header.first_index, header.previous
     )
     return body + _CHECKSUM.pack(zlib.crc32(body))
 
@@ -115,7 +115,7 @@ def read_record(data: bytes, offset: int) -> Record | None:
     return Record(entry, synced, previous, checksum, start + length)
 
 
-def newest_synced(data: bytes, offset: int) -> int:
+def find_max_synced_index(data: bytes, offset: int) -> int:
     """The highest `synced` of any intact record at or after `offset`, 0 when there is none."""
     newest = 0
     place = data.find(RECORD_MAGIC, offset)
@@ -127,8 +127,8 @@ def newest_synced(data: bytes, offset: int) -> int:
     return newest
 
 
-SUFFIX = ".log"
-REMEDY = "restore the directory from a copy or found a new one"
+SEGMENT_SUFFIX = ".log"
+CORRUPTION_ADVICE = "restore the directory from a copy or found a new one"
 SEGMENT_BYTES = 4 * 1024 * 1024
 
 
@@ -151,7 +151,7 @@ class Log:
     """Entries `first_index` … `last_index`; empty when first = last + 1."""
 
     disk: Disk
-    incarnation: bytes
+    cluster_id: bytes
     segment_bytes: int = SEGMENT_BYTES
     last_index: int = 0
     synced_index: int = 0
@@ -192,12 +192,12 @@ class Log:
         of another incarnation, or when it ends before `sealed`.
         """
         log = Log(disk, incarnation, segment_bytes)
-        names = [name for name in disk.names() if name.endswith(SUFFIX)]
+        names = [name for name in disk.names() if name.endswith(SEGMENT_SUFFIX)]
         torn = [log._scan(name, name == names[-1], cut_after) for name in names]
         if log.last_index < sealed:
             raise LogCorruptError(
                 f"The log ends at entry {log.last_index}, but entry {sealed} was acknowledged; "
-                f"{REMEDY}."
+                f"{CORRUPTION_ADVICE}."
             )
         if torn and torn[-1]:
             log._cut(names[-1])
@@ -282,7 +282,7 @@ class Log:
         while self._terms[-1][0] > after_index:
             self._terms.pop()
 
-    def restart(self, index: int, term: int) -> None:
+    def reset(self, index: int, term: int) -> None:
         """Forget everything, durably; the next entry follows a snapshot of (`index`, `term`)."""
         while self._segments:
             self._remove(self._segments.pop())
@@ -290,13 +290,13 @@ class Log:
         self._terms = [(index, term)]
         self._checksum = 0
 
-    def begin_after(self, index: int, term: int) -> None:
+    def set_base_term(self, index: int, term: int) -> None:
         """Learn the term of the entry before the first, which nothing in the log tells."""
         assert index == self.first_index - 1, (index, self.first_index)
         if len(self._terms) > 1 and self._terms[1][1] < term:
             raise LogCorruptError(
                 f"Entry {index + 1} of the log is of term {self._terms[1][1]}, but the snapshot "
-                f"before it of term {term}; {REMEDY}."
+                f"before it of term {term}; {CORRUPTION_ADVICE}."
             )
         self._terms[0] = (index, term)
 
@@ -311,8 +311,8 @@ class Log:
 
     def _begin(self, first_index: int) -> _Segment:
         # The header is durable before any record follows it, so a torn header has no records.
-        name = f"{first_index:020d}{SUFFIX}"
-        header = pack_header(SegmentHeader(self.incarnation, first_index, self._checksum))
+        name = f"{first_index:020d}{SEGMENT_SUFFIX}"
+        header = pack_header(SegmentHeader(self.cluster_id, first_index, self._checksum))
         try:
             self.disk.append(name, header)
         except DiskFullError:
@@ -347,7 +347,7 @@ class Log:
         record = read_record(data, offset)
         if record is None:
             raise LogCorruptError(
-                f"{segment.name} changed under the node at byte {offset}; {REMEDY}."
+                f"{segment.name} changed under the node at byte {offset}; {CORRUPTION_ADVICE}."
             )
         return record
 
@@ -358,7 +358,7 @@ class Log:
         if header is None:
             if newest and len(data) <= HEADER_BYTES:
                 return True
-            raise LogCorruptError(f"The header of {name} is damaged; {REMEDY}.")
+            raise LogCorruptError(f"The header of {name} is damaged; {CORRUPTION_ADVICE}.")
         self._link(name, header)
         segment = _Segment(name, header.first_index, HEADER_BYTES, self.last_index)
         self._segments.append(segment)
@@ -367,10 +367,12 @@ class Log:
             if record is None or not self._follows(record):
                 lost = self.last_index + 1
                 forgotten = cut_after is not None and lost > cut_after
-                if not newest or (newest_synced(data, segment.size) >= lost and not forgotten):
+                if not newest or (
+                    find_max_synced_index(data, segment.size) >= lost and not forgotten
+                ):
                     raise LogCorruptError(
                         f"Entry {lost} at byte {segment.size} of {name} is damaged and was "
-                        f"acknowledged; {REMEDY}."
+                        f"acknowledged; {CORRUPTION_ADVICE}."
                     )
                 return True
             self.last_index, self._checksum = record.entry.index, record.checksum
@@ -386,17 +388,21 @@ class Log:
                 f"{name} has format {header.version}, this version reads {FORMAT}; "
                 "run the version that wrote it."
             )
-        if header.incarnation != self.incarnation:
+        if header.cluster_id != self.cluster_id:
             raise LogCorruptError(
-                f"{name} is of cluster {header.incarnation.hex()}, not of this one; {REMEDY}."
+                f"{name} is of cluster {header.cluster_id.hex()}, not of this one; {CORRUPTION_ADVICE}."
             )
-        if name != f"{header.first_index:020d}{SUFFIX}":
-            raise LogCorruptError(f"{name} begins with entry {header.first_index}; {REMEDY}.")
+        if name != f"{header.first_index:020d}{SEGMENT_SUFFIX}":
+            raise LogCorruptError(
+                f"{name} begins with entry {header.first_index}; {CORRUPTION_ADVICE}."
+            )
         if not self._segments:
             self.last_index = header.first_index - 1
             self._terms = [(self.last_index, 0)]
         elif (header.first_index, header.previous) != (self.last_index + 1, self._checksum):
-            raise LogCorruptError(f"{name} does not follow entry {self.last_index}; {REMEDY}.")
+            raise LogCorruptError(
+                f"{name} does not follow entry {self.last_index}; {CORRUPTION_ADVICE}."
+            )
         self._checksum = header.previous
 
     def _follows(self, record: Record) -> bool:

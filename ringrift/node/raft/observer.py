@@ -11,22 +11,22 @@ from dataclasses import dataclass, field
 import trio
 
 from ringrift.node.raft.replica import (
-    RecentEntries,
-    Remains,
+    DiscardedRows,
+    EntryCursor,
+    EntryWindow,
     Replica,
     ReplicaError,
     ReplicaStoppedError,
-    Window,
 )
 from ringrift.node.runtime.clock import Clock
 from ringrift.node.state.commands import CommandError
 from ringrift.node.state.results import Applied
 from ringrift.node.state.snapshot import Loader, SnapshotError
 from ringrift.node.state.state import ClusterState
-from ringrift.wire.peer import Fed, FedSnapshot
+from ringrift.wire.peer import LogBatch, LogSnapshotChunk
 from ringrift.wire.raft import Entry, Voters
 
-TURN_ENTRIES = 32
+APPLY_BATCH_ENTRIES = 32
 """Entries applied between two checkpoints."""
 
 
@@ -35,14 +35,14 @@ class FeedError(ReplicaError):
 
 
 @dataclass(frozen=True, slots=True)
-class Turn:
+class AppliedBatch:
     """What one turn did; `restored` tells that `Copy.state` is another one."""
 
     applied: list[Applied] = field(default_factory=list[Applied])
     restored: bool = False
 
 
-class Copy:
+class ObserverCore:
     """The state as fed by one source at a time; `begin` with each, then `hear` and `take`.
 
     Any source will do at any moment: what is known already is skipped, and an entry is taken only
@@ -52,7 +52,7 @@ class Copy:
     def __init__(self, incarnation: str) -> None:
         self.state = ClusterState()
         self.leader: str | None = None
-        self.heard = -math.inf
+        self.last_contact = -math.inf
         self._incarnation = incarnation
         self._commit = self._term = 0
         self._listening = False
@@ -69,23 +69,23 @@ class Copy:
         """The term that the source is in; never below that of the last entry."""
         return max(self._term, self.state.term)
 
-    def begin(self) -> None:
+    def reset_stream(self) -> None:
         """A source is being asked for what follows `state.index`; nothing counts before its
         opening."""
         self._listening, self._loader = False, None
 
-    def hear(self, message: Fed | FedSnapshot, now: float) -> bool:
+    def receive(self, message: LogBatch | LogSnapshotChunk, now: float) -> bool:
         """Note at once what the source knows; whether the message is one to `take`, in order."""
-        if isinstance(message, Fed):
+        if isinstance(message, LogBatch):
             self._listening |= message.opening
             if self._listening:
                 self._commit, self._term = max(self._commit, message.commit), message.term
                 # A node that is behind this one cannot know who leads now.
                 self.leader = message.leader if message.term >= self.state.term else None
-                self.heard = now - message.age_ms / 1000
+                self.last_contact = now - message.age_ms / 1000
         return self._listening
 
-    def take(self, message: Fed | FedSnapshot) -> Iterator[Turn]:
+    def apply(self, message: LogBatch | LogSnapshotChunk) -> Iterator[AppliedBatch]:
         """Take over what a message brings, turn by turn.
 
         Raises FeedError or SnapshotError when it cannot be followed: `begin` with another source
@@ -93,18 +93,18 @@ class Copy:
         decided cannot be followed any more. The state is sound in any case.
         """
         try:
-            if isinstance(message, FedSnapshot):
+            if isinstance(message, LogSnapshotChunk):
                 yield from self._load(message)
             else:
                 if message.opening:
                     self._loader = None
                 yield from self._apply(message)
         except (FeedError, SnapshotError):
-            self.begin()
+            self.reset_stream()
             raise
 
-    def _apply(self, message: Fed) -> Iterator[Turn]:
-        turn = Turn()
+    def _apply(self, message: LogBatch) -> Iterator[AppliedBatch]:
+        turn = AppliedBatch()
         before: int | None = None
         for entry in message.entries:
             try:
@@ -116,9 +116,9 @@ class Copy:
             except (FeedError, CommandError):
                 yield turn
                 raise
-            if len(turn.applied) == TURN_ENTRIES:
+            if len(turn.applied) == APPLY_BATCH_ENTRIES:
                 yield turn
-                turn = Turn()
+                turn = AppliedBatch()
         yield turn
 
     def _follow(self, entry: Entry) -> Applied:
@@ -129,34 +129,34 @@ class Copy:
             raise FeedError(f"Entry {entry.index} is of term {entry.term}, before {term}.")
         return self.state.apply(entry)
 
-    def _load(self, part: FedSnapshot) -> Iterator[Turn]:
+    def _load(self, part: LogSnapshotChunk) -> Iterator[AppliedBatch]:
         if part.number == 0:
             self._loader, self._parts = Loader(self._incarnation), 0
         if self._loader is None or part.number != self._parts:
             raise FeedError(f"Part {part.number} of a snapshot came out of order.")
         self._loader.feed(part.data)
         self._parts += 1
-        yield Turn()
+        yield AppliedBatch()
         if not part.final:
             return
         loader, self._loader = self._loader, None
-        state = ClusterState.restored(loader)
+        state = ClusterState.from_snapshot(loader)
         if state.index > self.state.index:
-            replaced, self.state = Remains(self.state), state
-            yield Turn(restored=True)
+            replaced, self.state = DiscardedRows(self.state), state
+            yield AppliedBatch(restored=True)
             while replaced:
-                replaced.shrink()
-                yield Turn()
+                replaced.free_batch()
+                yield AppliedBatch()
 
 
 class Observer(Replica):
     """A `Replica` without a vote. `begin`, `hear` and `take` are for whoever follows a source."""
 
-    def __init__(self, incarnation: str, clock: Clock, patience_s: float) -> None:
+    def __init__(self, cluster_id: str, clock: Clock, leader_timeout_s: float) -> None:
         """`patience_s` is how long a voter bears to hear nothing of its leader."""
-        self._incarnation, self._clock, self._patience_s = incarnation, clock, patience_s
-        self._copy = Copy(incarnation)
-        self._window = Window(0)
+        self._incarnation, self._clock, self._patience_s = cluster_id, clock, leader_timeout_s
+        self._copy = ObserverCore(cluster_id)
+        self._window = EntryWindow(0)
         self._failed = trio.Event()
         self._failure: CommandError | None = None
 
@@ -192,30 +192,30 @@ class Observer(Replica):
     @property
     def age_s(self) -> float:
         """Seconds since what a voter said last came here; infinite before it ever did."""
-        return self._clock.now() - self._copy.heard
+        return self._clock.now() - self._copy.last_contact
 
-    def feed(self, after_index: int) -> RecentEntries:
+    def feed(self, after_index: int) -> EntryCursor:
         """See `Replica.feed`; after a start the window reaches back to where the first source was
         asked to begin."""
-        return RecentEntries(self._window, after_index)
+        return EntryCursor(self._window, after_index)
 
     def snapshot(self) -> Iterator[bytes]:
         return self._copy.state.snapshot(self._incarnation)
 
     # What comes from a source.
 
-    def begin(self) -> None:
-        self._copy.begin()
+    def reset_stream(self) -> None:
+        self._copy.reset_stream()
 
-    def hear(self, message: Fed | FedSnapshot) -> bool:
-        return self._copy.hear(message, self._clock.now())
+    def receive(self, message: LogBatch | LogSnapshotChunk) -> bool:
+        return self._copy.receive(message, self._clock.now())
 
-    async def take(self, message: Fed | FedSnapshot) -> None:
+    async def apply(self, message: LogBatch | LogSnapshotChunk) -> None:
         """See `Copy.take`; raises ReplicaStoppedError when nothing can be followed any more."""
         try:
-            for turn in self._copy.take(message):
+            for turn in self._copy.apply(message):
                 if turn.restored:
-                    self._window.restart(self._copy.state.index)
+                    self._window.reset(self._copy.state.index)
                 for applied in turn.applied:
                     self._window.add(applied)
                 await trio.lowlevel.checkpoint()

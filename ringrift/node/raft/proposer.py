@@ -6,10 +6,10 @@ from dataclasses import dataclass, field
 import trio
 
 from ringrift.node.raft.replica import (
-    Commits,
+    CommandLog,
+    CommitResult,
     NotLeaderError,
     OutcomeUnknownError,
-    Proposed,
     ReplicaError,
 )
 from ringrift.node.runtime.clock import Clock
@@ -18,7 +18,7 @@ from ringrift.node.state.commands import Command, OpenSession
 from ringrift.node.state.results import SessionLost, SessionOpened
 from ringrift.wire.raft import NO_SESSION
 
-RETRY_S = 0.05
+RETRY_INTERVAL_S = 0.05
 """Between two tries; an election of the fastest profile takes some six of them."""
 
 
@@ -41,13 +41,13 @@ class Proposer:
     expires. It keeps within the numbers that the state remembers of a session.
     """
 
-    def __init__(self, log: Commits, clock: Clock, owner: str, boot: int) -> None:
+    def __init__(self, log: CommandLog, clock: Clock, owner: str, boot: int) -> None:
         self._log, self._clock = log, clock
         self._opens = OpenSession(owner=owner, boot=boot)
         self._session: _Session | None = None
         self._opening = trio.Lock()
 
-    async def propose(self, command: Command) -> Proposed:
+    async def propose(self, command: Command) -> CommitResult:
         """Have a command decided, however long there is no leader.
 
         Raises CommandError, ReplicaStoppedError and SessionLostError.
@@ -73,7 +73,7 @@ class Proposer:
                 self._session = _Session(opened.session)
             return self._session
 
-    async def _commit_in(self, session: _Session, command: Command) -> Proposed:
+    async def _commit_in(self, session: _Session, command: Command) -> CommitResult:
         while session.outstanding and session.last + 1 - min(session.outstanding) >= WINDOW:
             await session.room.park()
         session.last += 1
@@ -85,9 +85,9 @@ class Proposer:
             session.outstanding.discard(seq)
             session.room.unpark_all()
 
-    async def _commit(self, session: int, seq: int, command: Command) -> Proposed:
+    async def _commit(self, session: int, seq: int, command: Command) -> CommitResult:
         while True:
             try:
                 return await self._log.commit(session, seq, command)
             except (NotLeaderError, OutcomeUnknownError):
-                await self._clock.sleep(RETRY_S)
+                await self._clock.sleep(RETRY_INTERVAL_S)

@@ -31,7 +31,7 @@ class HardState:
 
 
 @dataclass(frozen=True, slots=True)
-class Origin:
+class SnapshotMetadata:
     """Where a log begins: the entry just before its first, and the voters as of then."""
 
     index: int = 0
@@ -48,7 +48,7 @@ class Envelope:
 
 
 @dataclass(frozen=True, slots=True)
-class Read:
+class ReadState:
     """Everything decided before the read `token` was asked for is at or below `index`.
 
     `index` is None when leadership was lost before that could be shown: ask the new leader.
@@ -73,28 +73,28 @@ class Ready:
 
     number: int
     hard_state: HardState | None = None
-    restart: Origin | None = None
+    reset_to: SnapshotMetadata | None = None
     truncate_after: int | None = None
     entries: tuple[Entry, ...] = ()
     send: tuple[Envelope, ...] = ()
     send_durable: tuple[Envelope, ...] = ()
     apply: tuple[Entry, ...] = ()
-    reads: tuple[Read, ...] = ()
+    reads: tuple[ReadState, ...] = ()
     snapshots_to: tuple[str, ...] = ()
-    transfers: tuple[tuple[str, SnapshotChunk | SnapshotAck], ...] = ()
+    snapshot_messages: tuple[tuple[str, SnapshotChunk | SnapshotAck], ...] = ()
 
     @property
-    def writes(self) -> bool:
+    def has_writes(self) -> bool:
         """Whether there is anything to make durable."""
         return bool(
-            self.hard_state or self.restart or self.truncate_after is not None or self.entries
+            self.hard_state or self.reset_to or self.truncate_after is not None or self.entries
         )
 
 
-class Tail:
+class MemoryLog:
     """Entries `first_index` … `last_index`; `commit` of them are decided, `applied` handed out."""
 
-    def __init__(self, origin: Origin, entries: Sequence[Entry] = ()) -> None:
+    def __init__(self, origin: SnapshotMetadata, entries: Sequence[Entry] = ()) -> None:
         self.origin = origin
         self.commit = self.applied = origin.index
         self._entries: list[Entry] = []
@@ -128,7 +128,7 @@ class Tail:
         """The entry that named them, or that of the origin."""
         return self._named[-1][0] if self._named else self.origin.index
 
-    def may_lead(self, node: str) -> bool:
+    def can_campaign(self, node: str) -> bool:
         """Whether a node is a voter, or was one before a change that is not known to be decided.
 
         A log with its owner's removal may be newer than all others (thesis, 4.2.2): unless the
@@ -146,12 +146,12 @@ class Tail:
         place = index - self.first_index
         return self._entries[place].term if 0 <= place < len(self._entries) else None
 
-    def between(self, after: int, through: int) -> tuple[Entry, ...]:
+    def entries_between(self, after: int, through: int) -> tuple[Entry, ...]:
         """The entries after one index up to another, both within the log."""
         start = self.first_index
         return tuple(self._entries[after + 1 - start : through + 1 - start])
 
-    def batch(self, after: int) -> tuple[Entry, ...]:
+    def next_batch(self, after: int) -> tuple[Entry, ...]:
         """As many entries after an index as fit into one append."""
         size = 0
         start = after + 1 - self.first_index
@@ -161,7 +161,7 @@ class Tail:
                 return tuple(self._entries[start : place + 1])
         return tuple(self._entries[start : start + MAX_APPEND_ENTRIES])
 
-    def agreement(self, index: int, term: int) -> tuple[int, int]:
+    def find_conflict_by_term(self, index: int, term: int) -> tuple[int, int]:
         """The newest (index, term) here, at or below `index`, whose term is at most `term`.
 
         A log that differs from ours at `index`, of `term` there, cannot agree with it above this.
@@ -200,9 +200,9 @@ class Tail:
         while self._named and self._named[0][0] <= through:
             voters = self._named.pop(0)[1]
         del self._entries[: through + 1 - self.first_index]
-        self.origin = Origin(through, term, voters)
+        self.origin = SnapshotMetadata(through, term, voters)
 
-    def restart(self, origin: Origin) -> None:
+    def reset(self, origin: SnapshotMetadata) -> None:
         """Forget everything; the log begins after a snapshot."""
         assert origin.index > self.commit, (origin, self.commit)
         self.origin = origin
@@ -242,22 +242,22 @@ class Outbox:
     def hard_state_is_durable(self) -> bool:
         return self._next.hard_state is None and self._hard_number <= self._synced
 
-    def stalled(self, now: float, patience: float) -> bool:
+    def is_stalled(self, now: float, patience: float) -> bool:
         """Whether the disk has not answered for longer than `patience`."""
         return bool(self._marks) and now - self._marks[0].since > patience
 
-    def say(self, to: str, message: RaftMessage) -> None:
+    def send(self, to: str, message: RaftMessage) -> None:
         """Send at once, or as soon as term and vote are durable."""
         if self.hard_state_is_durable:
             self._next.send += (Envelope(to, message),)
         else:
             self._next.send_durable += (Envelope(to, message),)
 
-    def say_once_written(self, to: str, message: RaftMessage) -> None:
+    def send_when_durable(self, to: str, message: RaftMessage) -> None:
         """Send when everything asked for up to now is durable."""
         self._next.send_durable += (Envelope(to, message),)
 
-    def vote(self, hard_state: HardState) -> None:
+    def set_hard_state(self, hard_state: HardState) -> None:
         self._next.hard_state = hard_state
 
     def append(self, entries: Sequence[Entry]) -> None:
@@ -274,25 +274,25 @@ class Outbox:
             mark.last_index = min(mark.last_index, after)
         self.durable = min(self.durable, after)
 
-    def restart(self, origin: Origin) -> None:
+    def reset(self, origin: SnapshotMetadata) -> None:
         """Begin the log anew after a snapshot, which is durable already."""
         self._next.entries = ()
         self._next.truncate_after = None
-        self._next.restart = origin
+        self._next.reset_to = origin
         for mark in self._marks:
             mark.last_index = origin.index
         self.durable = origin.index
 
-    def read(self, read: Read) -> None:
+    def add_read_state(self, read: ReadState) -> None:
         self._next.reads += (read,)
 
-    def snapshot_to(self, peer: str) -> None:
+    def request_snapshot(self, peer: str) -> None:
         self._next.snapshots_to += (peer,)
 
-    def transfer(self, sender: str, message: SnapshotChunk | SnapshotAck) -> None:
-        self._next.transfers += ((sender, message),)
+    def add_snapshot_message(self, sender: str, message: SnapshotChunk | SnapshotAck) -> None:
+        self._next.snapshot_messages += ((sender, message),)
 
-    def take(self, apply: tuple[Entry, ...], last_index: int, now: float) -> Ready | None:
+    def take_ready(self, apply: tuple[Entry, ...], last_index: int, now: float) -> Ready | None:
         """All that was asked for, with the entries to apply; None when there is nothing."""
         ready = self._next
         ready.apply = apply
@@ -301,11 +301,11 @@ class Outbox:
         self._next = Ready(ready.number + 1)
         if ready.hard_state is not None:
             self._hard_number = ready.number
-        if ready.writes:
+        if ready.has_writes:
             self._marks.append(_Mark(ready.number, last_index, now))
         return ready
 
-    def synced(self, number: int) -> None:
+    def mark_durable(self, number: int) -> None:
         """All writes up to that `Ready` are durable."""
         assert number >= self._synced, (number, self._synced)
         self._synced = number
@@ -314,14 +314,14 @@ class Outbox:
 
 
 @dataclass(frozen=True, slots=True)
-class Write:
+class WriteLog:
     """Make the writes of a `Ready` durable."""
 
     ready: Ready
 
 
 @dataclass(frozen=True, slots=True)
-class Store:
+class StoreChunk:
     """Keep part `number` of a snapshot that ends at entry `index`; the `final` one makes it whole.
 
     `received` tells a leader's snapshot from our own.
@@ -335,7 +335,7 @@ class Store:
 
 
 @dataclass(frozen=True, slots=True)
-class Fetch:
+class FetchChunk:
     """Read part `number` of a stored snapshot, for a follower."""
 
     index: int
@@ -344,29 +344,29 @@ class Fetch:
 
 
 @dataclass(frozen=True, slots=True)
-class Compact:
+class CompactLog:
     """Forget the log up to `through`, as far as the stored snapshots allow."""
 
     through: int
 
 
-Chore = Write | Store | Fetch | Compact
+DiskTask = WriteLog | StoreChunk | FetchChunk | CompactLog
 
 
 @dataclass(frozen=True, slots=True)
-class Fetched:
+class FetchedChunk:
     """A part that was read; None when that snapshot is no longer kept."""
 
-    fetch: Fetch
+    fetch: FetchChunk
     data: bytes | None
 
 
 @dataclass(frozen=True, slots=True)
-class Full:
+class StoreFailed:
     """A part of a snapshot found no room on the disk; what there is of it is gone."""
 
-    store: Store
+    store: StoreChunk
 
 
-Outcome = Write | Store | Compact | Fetched | Full
+DiskResult = WriteLog | StoreChunk | CompactLog | FetchedChunk | StoreFailed
 """A chore stands for itself when it is done."""

@@ -17,7 +17,7 @@ from ringrift.node.state.state import ClusterState
 
 
 @dataclass(frozen=True, slots=True)
-class Proposed:
+class CommitResult:
     """The index at which the command (first) took effect, and its result."""
 
     index: int
@@ -64,10 +64,10 @@ class FeedBehindError(ReplicaError):
         self.oldest = oldest
 
 
-class Commits(Protocol):
+class CommandLog(Protocol):
     """A log, near or far, that takes commands."""
 
-    async def commit(self, session: int, seq: int, command: Command) -> Proposed:
+    async def commit(self, session: int, seq: int, command: Command) -> CommitResult:
         """Have a command decided; returns once it is durable on a quorum and applied here.
 
         `session` 0 and `seq` 0 are for `OpenSession` only. At most 64 sequence numbers of a session
@@ -115,14 +115,14 @@ class Replica(Protocol):
         """Seconds since a voter said what is known here of the leader: none at a voter."""
         return 0.0
 
-    async def foreseen(self) -> ClusterState:
+    async def speculative_state(self) -> ClusterState:
         """The state if all that a log here holds were decided: a guess, for what does no harm.
 
         Before it hears of a leader a voter knows of nothing newer than its snapshot that it is.
         """
         return self.state
 
-    def feed(self, after_index: int) -> "RecentEntries":
+    def feed(self, after_index: int) -> "EntryCursor":
         """Every applied entry after `after_index`, in order, for ever.
 
         A feed is a cursor into a bounded window that all feeds share: a slow reader holds up nobody
@@ -141,11 +141,11 @@ class Replica(Protocol):
         ...
 
 
-TURN_ROWS = 4_000
+FREE_BATCH_ROWS = 4_000
 """Rows let go in one turn: some 2 ms."""
 
 
-class Remains:
+class DiscardedRows:
     """The rows of a state that a snapshot replaced, let go of in turns; false when nothing is left.
 
     To free 94,000 rows at once keeps a core, and so the event loop, for up to 60 ms. The rows are
@@ -160,15 +160,15 @@ class Remains:
     def __bool__(self) -> bool:
         return bool(self._rows)
 
-    def shrink(self) -> None:
-        del self._rows[-TURN_ROWS:]
+    def free_batch(self) -> None:
+        del self._rows[-FREE_BATCH_ROWS:]
 
 
-WINDOW_ENTRIES = 4_096
-WINDOW_BYTES = 8 * 1024 * 1024
+MAX_WINDOW_ENTRIES = 4_096
+MAX_WINDOW_BYTES = 8 * 1024 * 1024
 
 
-class Window:
+class EntryWindow:
     """The entries after `oldest`, as far as they have been applied."""
 
     def __init__(self, after_index: int) -> None:
@@ -189,11 +189,11 @@ class Window:
         self._applied.append(applied)
         self._bytes += len(applied.entry.command)
         self.newest = applied.index
-        while len(self._applied) > WINDOW_ENTRIES or self._bytes > WINDOW_BYTES:
+        while len(self._applied) > MAX_WINDOW_ENTRIES or self._bytes > MAX_WINDOW_BYTES:
             self._bytes -= len(self._applied.popleft().entry.command)
         self._waiting.unpark_all()
 
-    def restart(self, index: int) -> None:
+    def reset(self, index: int) -> None:
         """Begin anew after a snapshot; readers from before it are behind."""
         self._applied.clear()
         self._bytes = 0
@@ -205,14 +205,14 @@ class Window:
         self._closed = True
         self._waiting.unpark_all()
 
-    async def more(self, index: int) -> None:
+    async def wait_for_entries(self, index: int) -> None:
         """Wait until there is an entry after `index`; raises ReplicaStoppedError when there never
         will be one."""
         while index >= self.newest:
             self._refuse_if_closed()
             await self._waiting.park()
 
-    def take(self, index: int, entries: int, size: int) -> list[Applied]:
+    def read(self, index: int, entries: int, size: int) -> list[Applied]:
         """What is at hand after `index`: at most `entries`, the last of which is the one with
         which their commands reach `size` bytes."""
         if index >= self.newest:
@@ -235,10 +235,10 @@ class Window:
             raise ReplicaStoppedError("The replica has stopped; the feed ends.")
 
 
-class RecentEntries:
+class EntryCursor:
     """A cursor: every applied entry after an index, in order. It moves on as they are taken."""
 
-    def __init__(self, window: Window, after_index: int) -> None:
+    def __init__(self, window: EntryWindow, after_index: int) -> None:
         self._window = window
         self.index = after_index
         """The entry that was taken last."""
@@ -248,15 +248,15 @@ class RecentEntries:
 
     async def __anext__(self) -> Applied:
         await trio.lowlevel.checkpoint()
-        await self._window.more(self.index)
-        return self.take(1, 1)[0]
+        await self._window.wait_for_entries(self.index)
+        return self.read(1, 1)[0]
 
-    async def more(self) -> None:
+    async def wait_for_entries(self) -> None:
         """Wait until there is something to take, or raise ReplicaStoppedError; the place stays."""
-        await self._window.more(self.index)
+        await self._window.wait_for_entries(self.index)
 
-    def take(self, entries: int, size: int) -> list[Applied]:
-        """See `Window.take`. Raises what iterating does."""
-        taken = self._window.take(self.index, entries, size)
+    def read(self, entries: int, size: int) -> list[Applied]:
+        """See `EntryWindow.take`. Raises what iterating does."""
+        taken = self._window.read(self.index, entries, size)
         self.index += len(taken)
         return taken

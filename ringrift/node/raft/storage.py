@@ -25,23 +25,23 @@ import msgspec
 from msgspec.structs import replace
 
 from ringrift.node.raft.log import (
+    CORRUPTION_ADVICE,
     HEADER_BYTES,
-    REMEDY,
     SEGMENT_BYTES,
-    SUFFIX,
+    SEGMENT_SUFFIX,
     Log,
     LogCorruptError,
     read_record,
 )
-from ringrift.node.raft.ready import HardState, Origin, Ready
-from ringrift.node.runtime.disk import TEMPORARY, Disk, DiskFullError, write_atomically
+from ringrift.node.raft.ready import HardState, Ready, SnapshotMetadata
+from ringrift.node.runtime.disk import TEMP_SUFFIX, Disk, DiskFullError, write_atomically
 from ringrift.node.state.commands import ChangeVoters, encode_command
 from ringrift.node.state.snapshot import MAX_CHUNK_BYTES, Loader, SnapshotError
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.decoding import msgpack_decoder
 from ringrift.wire.raft import MAX_VOTERS, NO_SESSION, Entry, Voters
 
-NAME = "vote"
+VOTE_FILE = "vote"
 FORMAT = 1
 
 
@@ -68,16 +68,18 @@ class Vote(msgspec.Struct, frozen=True, kw_only=True):
 
 def read_vote(disk: Disk) -> Vote | None:
     """The vote of this directory, None when there is none; raises LogCorruptError on damage."""
-    if NAME not in disk.names():
+    if VOTE_FILE not in disk.names():
         return None
-    data = disk.read(NAME)
+    data = disk.read(VOTE_FILE)
     body = data[4:]
     if zlib.crc32(body) != int.from_bytes(data[:4], "big"):
-        raise LogCorruptError(f"The vote file is damaged; {REMEDY}.")
+        raise LogCorruptError(f"The vote file is damaged; {CORRUPTION_ADVICE}.")
     try:
         vote = msgpack_decoder(Vote).decode(body)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
-        raise LogCorruptError(f"The vote file cannot be read: {error}; {REMEDY}.") from error
+        raise LogCorruptError(
+            f"The vote file cannot be read: {error}; {CORRUPTION_ADVICE}."
+        ) from error
     if vote.format != FORMAT:
         raise LogCorruptError(
             f"The vote file has format {vote.format}, this version reads {FORMAT}; "
@@ -89,26 +91,28 @@ def read_vote(disk: Disk) -> Vote | None:
 def write_vote(disk: Disk, vote: Vote) -> None:
     """Replace the vote, durably and atomically."""
     body = msgspec.msgpack.encode(vote)
-    write_atomically(disk, NAME, [zlib.crc32(body).to_bytes(4, "big") + body])
+    write_atomically(disk, VOTE_FILE, [zlib.crc32(body).to_bytes(4, "big") + body])
 
 
-SNAPSHOT = ".snap"
-KEPT = 2
+SNAPSHOT_SUFFIX = ".snap"
+RETAINED_SNAPSHOTS = 2
 """Snapshots, and the log from the older one on: if the newest file rots, it can be removed, and the
 node starts from the one before it."""
 
 
-def stored_snapshots(disk: Disk) -> list[int]:
+def list_snapshots(disk: Disk) -> list[int]:
     """Indexes of the snapshots on disk, oldest first."""
-    return [int(n.removesuffix(SNAPSHOT)) for n in disk.names() if n.endswith(SNAPSHOT)]
+    return [
+        int(n.removesuffix(SNAPSHOT_SUFFIX)) for n in disk.names() if n.endswith(SNAPSHOT_SUFFIX)
+    ]
 
 
 def snapshot_name(index: int) -> str:
     """The file of the snapshot that ends at `index`."""
-    return f"{index:020d}{SNAPSHOT}"
+    return f"{index:020d}{SNAPSHOT_SUFFIX}"
 
 
-class Draft:
+class SnapshotWriter:
     """A snapshot that is being written: `add` every chunk in order, then `commit`.
 
     After a DiskFullError it can only be dropped.
@@ -119,8 +123,8 @@ class Draft:
         self.index = index
         self.chunks = 0
         self._disk = disk
-        self._name = snapshot_name(index) + TEMPORARY
-        self.drop()
+        self._name = snapshot_name(index) + TEMP_SUFFIX
+        self.discard()
 
     def add(self, chunk: bytes) -> None:
         self._disk.append(self._name, len(chunk).to_bytes(4, "big") + chunk)
@@ -129,26 +133,26 @@ class Draft:
     def commit(self) -> None:
         """Make the snapshot durable under its name, then remove all but the newest two."""
         self._disk.fsync(self._name)
-        self._disk.rename(self._name, self._name.removesuffix(TEMPORARY))
+        self._disk.rename(self._name, self._name.removesuffix(TEMP_SUFFIX))
         self._disk.fsync_dir()
-        for index in stored_snapshots(self._disk)[:-KEPT]:
+        for index in list_snapshots(self._disk)[:-RETAINED_SNAPSHOTS]:
             self._disk.remove(snapshot_name(index))
         self._disk.fsync_dir()
 
-    def drop(self) -> None:
+    def discard(self) -> None:
         if self._name in self._disk.names():
             self._disk.remove(self._name)
 
 
 @dataclass(slots=True)
-class Reader:
+class SnapshotReader:
     """Chunks of a stored snapshot by number, each found in one step once its predecessor was."""
 
     disk: Disk
     index: int
     _offsets: list[int] = field(default_factory=lambda: [0])
 
-    def chunk(self, number: int) -> tuple[bytes, bool]:
+    def read_chunk(self, number: int) -> tuple[bytes, bool]:
         """Chunk `number` (from 0) and whether it is the last.
 
         Raises SnapshotError when the file is damaged, or ends before.
@@ -176,22 +180,22 @@ class Reader:
         return SnapshotError(f"Snapshot {snapshot_name(self.index)} is {how} at byte {offset}.")
 
 
-def snapshot_chunks(disk: Disk, index: int) -> Iterator[bytes]:
+def read_snapshot_chunks(disk: Disk, index: int) -> Iterator[bytes]:
     """The chunks of a stored snapshot; raises SnapshotError when the file is cut short."""
-    reader, number, final = Reader(disk, index), 0, False
+    reader, number, final = SnapshotReader(disk, index), 0, False
     while not final:
-        chunk, final = reader.chunk(number)
+        chunk, final = reader.read_chunk(number)
         number += 1
         yield chunk
 
 
-FOUNDING_TERM = 1
-STEP_ENTRIES = 512
+BOOTSTRAP_TERM = 1
+RECOVERY_BATCH_ENTRIES = 512
 """Entries that one step of a recovery reads."""
 
 
 @dataclass(frozen=True, slots=True)
-class Recovered:
+class RecoveredState:
     """What a directory holds: `state` ends at `origin`, and `entries` follow it.
 
     `parts` is how many chunks the snapshot at `origin` has, 0 without one. `torn` says that a crash
@@ -199,8 +203,8 @@ class Recovered:
     """
 
     hard_state: HardState
-    origin: Origin
-    parts: int
+    origin: SnapshotMetadata
+    chunk_count: int
     state: ClusterState
     entries: list[Entry]
     torn: bool
@@ -214,21 +218,21 @@ class Storage:
         self._disk = disk
         self._vote = vote
         self._log = log
-        self._draft: Draft | None = None
-        self._readers: dict[int, Reader] = {}
+        self._draft: SnapshotWriter | None = None
+        self._readers: dict[int, SnapshotReader] = {}
 
     @staticmethod
     def recover(
         disk: Disk, incarnation: str, node_id: str, segment_bytes: int = SEGMENT_BYTES
-    ) -> "tuple[Storage, Recovered]":
+    ) -> "tuple[Storage, RecoveredState]":
         """`recovery` in one go."""
-        return next(filter(None, recovery(disk, incarnation, node_id, segment_bytes)))
+        return next(filter(None, recover_in_steps(disk, incarnation, node_id, segment_bytes)))
 
     def write(self, ready: Ready) -> None:
         """Write a batch; its entries are durable after `sync`, all else is on return."""
         self._promise(ready)
-        if ready.restart is not None:
-            self._log.restart(ready.restart.index, ready.restart.term)
+        if ready.reset_to is not None:
+            self._log.reset(ready.reset_to.index, ready.reset_to.term)
         if ready.truncate_after is not None and ready.truncate_after < self._log.last_index:
             self._log.truncate(ready.truncate_after)
         if self._vote.cutting:
@@ -244,7 +248,7 @@ class Storage:
         """Note, at a clean end, how far the log is durable: damage to its end is then no tear."""
         self._put(replace(self._vote, sealed=self._log.synced_index))
 
-    def store(self, index: int, number: int, chunk: bytes, *, final: bool) -> bool:
+    def store_chunk(self, index: int, number: int, chunk: bytes, *, final: bool) -> bool:
         """Keep chunk `number` of a snapshot that ends at `index`, of one's own or a received one.
 
         Chunk 0 begins it, and whatever else was unfinished is given up; the final one makes it
@@ -255,7 +259,7 @@ class Storage:
         """
         if number == 0:
             self._give_up()
-            self._draft = Draft(self._disk, index)
+            self._draft = SnapshotWriter(self._disk, index)
         draft = self._draft
         if draft is None or (draft.index, draft.chunks) != (index, number):
             return False
@@ -271,38 +275,38 @@ class Storage:
             self._readers.pop(index, None)
         return True
 
-    def chunk(self, index: int, number: int) -> bytes | None:
+    def read_chunk(self, index: int, number: int) -> bytes | None:
         """Chunk `number` (from 0) of a stored snapshot, None when it is no longer stored.
 
         Raises SnapshotError when there is no such chunk, or the snapshot is damaged.
         """
-        kept = stored_snapshots(self._disk)
+        kept = list_snapshots(self._disk)
         if index not in kept:
             return None
         if index not in self._readers:
             self._readers = {i: r for i, r in self._readers.items() if i in kept}
-            self._readers[index] = Reader(self._disk, index)
-        return self._readers[index].chunk(number)[0]
+            self._readers[index] = SnapshotReader(self._disk, index)
+        return self._readers[index].read_chunk(number)[0]
 
     def compact(self, through: int) -> None:
         """Forget the log up to `through`, but nothing that is needed behind the older snapshot.
 
         With only one snapshot nothing goes: should it rot, there is no other to start from.
         """
-        taken = stored_snapshots(self._disk)
-        if len(taken) >= KEPT:
-            self._log.compact(min(taken[-KEPT], through))
+        taken = list_snapshots(self._disk)
+        if len(taken) >= RETAINED_SNAPSHOTS:
+            self._log.compact(min(taken[-RETAINED_SNAPSHOTS], through))
 
     def _give_up(self) -> None:
         if self._draft is not None:
-            self._draft.drop()
+            self._draft.discard()
             self._draft = None
 
     def _promise(self, ready: Ready) -> None:
         """Make durable, before the log changes, the vote and how much of the log will remain."""
         kept = self._log.synced_index
-        if ready.restart is not None:
-            kept = min(kept, ready.restart.index)
+        if ready.reset_to is not None:
+            kept = min(kept, ready.reset_to.index)
         cutting = ready.truncate_after is not None and ready.truncate_after < kept
         if ready.truncate_after is not None:
             kept = min(kept, ready.truncate_after)
@@ -320,7 +324,7 @@ class Storage:
             self._vote = vote
 
 
-def forget(disk: Disk) -> None:
+def delete_log_and_snapshots(disk: Disk) -> None:
     """Drop the log and the snapshots of a member that has no vote any more, if there are any.
 
     Others named voters without it, so nothing that was decided is only here. What it promised
@@ -328,8 +332,8 @@ def forget(disk: Disk) -> None:
     LogCorruptError when the vote file is damaged.
     """
     vote = read_vote(disk)
-    segments = sorted(name for name in disk.names() if name.endswith(SUFFIX))
-    taken = [snapshot_name(index) for index in stored_snapshots(disk)]
+    segments = sorted(name for name in disk.names() if name.endswith(SEGMENT_SUFFIX))
+    taken = [snapshot_name(index) for index in list_snapshots(disk)]
     if vote is None or not segments + taken:
         return
     write_vote(disk, replace(vote, sealed=0, cutting=False))
@@ -339,9 +343,9 @@ def forget(disk: Disk) -> None:
         disk.fsync_dir()
 
 
-def recovery(
+def recover_in_steps(
     disk: Disk, incarnation: str, node_id: str, segment_bytes: int = SEGMENT_BYTES
-) -> Iterator[tuple[Storage, Recovered] | None]:
+) -> Iterator[tuple[Storage, RecoveredState] | None]:
     """Read a directory in bounded steps, so that the caller can pass a checkpoint in between.
 
     The last step gives what was found. What a crash left unfinished is put in order. Raises
@@ -350,9 +354,9 @@ def recovery(
     """
     vote = _own_vote(disk, incarnation, node_id)
     for name in disk.names():
-        if name.endswith(TEMPORARY):
+        if name.endswith(TEMP_SUFFIX):
             disk.remove(name)
-    taken = stored_snapshots(disk)
+    taken = list_snapshots(disk)
     log = Log.recover(
         disk,
         bytes.fromhex(incarnation),
@@ -366,11 +370,11 @@ def recovery(
     if taken:
         loader = Loader(incarnation)
         try:
-            for chunk in snapshot_chunks(disk, taken[-1]):
+            for chunk in read_snapshot_chunks(disk, taken[-1]):
                 loader.feed(chunk)
                 parts += 1
                 yield None
-            state = ClusterState.restored(loader)
+            state = ClusterState.from_snapshot(loader)
             if state.index != taken[-1]:
                 name = snapshot_name(taken[-1])
                 raise SnapshotError(f"Snapshot {name} ends at entry {state.index}.")
@@ -380,23 +384,25 @@ def recovery(
     entries: list[Entry] = []
     for entry in log.entries(state.index):
         entries.append(entry)
-        if len(entries) % STEP_ENTRIES == 0:
+        if len(entries) % RECOVERY_BATCH_ENTRIES == 0:
             yield None
-    origin = Origin(state.index, state.term, state.voters)
-    recovered = Recovered(vote.hard_state, origin, parts, state, entries, log.torn)
+    origin = SnapshotMetadata(state.index, state.term, state.voters)
+    recovered = RecoveredState(vote.hard_state, origin, parts, state, entries, log.torn)
     yield Storage(disk, vote, log), recovered
 
 
 def _own_vote(disk: Disk, incarnation: str, node_id: str) -> Vote:
     vote = read_vote(disk)
     if vote is None:
-        raise LogCorruptError(f"The directory has no vote file; {REMEDY}.")
+        raise LogCorruptError(f"The directory has no vote file; {CORRUPTION_ADVICE}.")
     if vote.incarnation != incarnation:
         raise LogCorruptError(
-            f"The directory is of cluster {vote.incarnation}, not of {incarnation}; {REMEDY}."
+            f"The directory is of cluster {vote.incarnation}, not of {incarnation}; {CORRUPTION_ADVICE}."
         )
     if vote.node != node_id:
-        raise LogCorruptError(f"The directory is of node {vote.node}, not of {node_id}; {REMEDY}.")
+        raise LogCorruptError(
+            f"The directory is of node {vote.node}, not of {node_id}; {CORRUPTION_ADVICE}."
+        )
     return vote
 
 
@@ -408,7 +414,7 @@ def _unreadable(error: str, taken: list[int], log: Log) -> LogCorruptError:
             f"{error.removesuffix('.')}; remove {snapshot_name(newest)} to start from "
             f"{snapshot_name(older[0])} and the log."
         )
-    return LogCorruptError(f"{error.removesuffix('.')}; {REMEDY}.")
+    return LogCorruptError(f"{error.removesuffix('.')}; {CORRUPTION_ADVICE}.")
 
 
 def _join(disk: Disk, vote: Vote, state: ClusterState, log: Log) -> Vote:
@@ -418,15 +424,15 @@ def _join(disk: Disk, vote: Vote, state: ClusterState, log: Log) -> Vote:
     """
     if vote.term < log.last_term:
         raise LogCorruptError(
-            f"The vote file is of term {vote.term}, but the log of term {log.last_term}; {REMEDY}."
+            f"The vote file is of term {vote.term}, but the log of term {log.last_term}; {CORRUPTION_ADVICE}."
         )
     if log.first_index > state.index + 1:
         raise LogCorruptError(
             f"The log begins at entry {log.first_index}, but the snapshot ends at "
-            f"{state.index}; {REMEDY}."
+            f"{state.index}; {CORRUPTION_ADVICE}."
         )
     if log.first_index == state.index + 1:
-        log.begin_after(state.index, state.term)
+        log.set_base_term(state.index, state.term)
     restart = log.term_at(state.index) != state.term
     put = replace(vote, cutting=False)
     if restart:
@@ -436,47 +442,49 @@ def _join(disk: Disk, vote: Vote, state: ClusterState, log: Log) -> Vote:
     if put != vote:
         write_vote(disk, put)
     if restart:
-        log.restart(state.index, state.term)
+        log.reset(state.index, state.term)
     return put
 
 
-def founded(disk: Disk) -> bool:
+def is_bootstrapped(disk: Disk) -> bool:
     """Whether a member lives in the directory; not so where a crash cut its founding short."""
     vote = read_vote(disk)
     if vote is None:
-        return any(not name.endswith(TEMPORARY) for name in disk.names())
-    new = (vote.term, vote.voted_for, vote.sealed) == (FOUNDING_TERM, None, 1)
+        return any(not name.endswith(TEMP_SUFFIX) for name in disk.names())
+    new = (vote.term, vote.voted_for, vote.sealed) == (BOOTSTRAP_TERM, None, 1)
     return not new or _has_entry_1(disk)
 
 
-def found(disk: Disk, incarnation: str, node_id: str, voters: Voters) -> None:
+def bootstrap_storage(disk: Disk, incarnation: str, node_id: str, voters: Voters) -> None:
     """Found a cluster in a directory where nobody lives: entry 1 names its voters.
 
     Every voter's entry 1 is the same, so that each may found its own directory.
     """
-    assert not founded(disk)
+    assert not is_bootstrapped(disk)
     assert node_id in voters and list(voters) == sorted(set(voters)), voters
     assert len(voters) <= MAX_VOTERS, voters
     for name in disk.names():
-        if name.endswith(SUFFIX):
+        if name.endswith(SEGMENT_SUFFIX):
             disk.remove(name)
     # The vote goes first and claims the entry: without the entry the founding is seen to be cut
     # short, while an entry without a vote could be that of a member that lost its vote.
-    vote = Vote(incarnation=incarnation, node=node_id, term=FOUNDING_TERM, voted_for=None, sealed=1)
+    vote = Vote(
+        incarnation=incarnation, node=node_id, term=BOOTSTRAP_TERM, voted_for=None, sealed=1
+    )
     write_vote(disk, vote)
     log = Log(disk, bytes.fromhex(incarnation))
     command = encode_command(ChangeVoters())
-    log.append([Entry(1, FOUNDING_TERM, 0, NO_SESSION, 0, command, voters)])
+    log.append([Entry(1, BOOTSTRAP_TERM, 0, NO_SESSION, 0, command, voters)])
     log.sync()
 
 
-def found_empty(disk: Disk, incarnation: str, node_id: str) -> None:
+def bootstrap_empty_storage(disk: Disk, incarnation: str, node_id: str) -> None:
     """Let a node that joins a cluster, and knows nothing yet, live in a directory."""
-    assert not founded(disk)
+    assert not is_bootstrapped(disk)
     vote = Vote(incarnation=incarnation, node=node_id, term=0, voted_for=None, sealed=0)
     write_vote(disk, vote)
 
 
 def _has_entry_1(disk: Disk) -> bool:
-    logs = [name for name in disk.names() if name.endswith(SUFFIX)]
+    logs = [name for name in disk.names() if name.endswith(SEGMENT_SUFFIX)]
     return bool(logs) and read_record(disk.read(logs[0]), HEADER_BYTES) is not None

@@ -22,12 +22,12 @@ class Timing:
         assert 0 < 5 * self.heartbeat <= self.election, self
 
     @property
-    def patience(self) -> float:
+    def leader_timeout(self) -> float:
         """Longest silence of the majority, or of the disk, that a leader bears."""
         return 2 * self.election
 
     @property
-    def retry(self) -> float:
+    def chunk_retry_interval(self) -> float:
         """When a part of a snapshot that was not acknowledged is sent again."""
         return self.election / 2
 

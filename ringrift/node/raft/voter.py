@@ -16,28 +16,44 @@ from typing import Protocol
 import structlog
 import trio
 
-from ringrift.node.raft.core import ChangeRefusedError, Draft
+from ringrift.node.raft.core import ChangeRefusedError, Proposal
 from ringrift.node.raft.log import SEGMENT_BYTES
-from ringrift.node.raft.ready import Chore, Compact, Fetch, Fetched, Full, Outcome, Store, Write
+from ringrift.node.raft.ready import (
+    CompactLog,
+    DiskResult,
+    DiskTask,
+    FetchChunk,
+    FetchedChunk,
+    StoreChunk,
+    StoreFailed,
+    WriteLog,
+)
 from ringrift.node.raft.replica import (
+    CommitResult,
+    EntryCursor,
+    EntryWindow,
     NotLeaderError,
     OutcomeUnknownError,
-    Proposed,
-    RecentEntries,
     Replica,
     ReplicaStoppedError,
-    Window,
 )
-from ringrift.node.raft.storage import Storage, found, founded, recovery
+from ringrift.node.raft.storage import Storage, bootstrap_storage, is_bootstrapped, recover_in_steps
 from ringrift.node.raft.timing import Timing
-from ringrift.node.raft.voter_core import Answer, Barrier, Decided, Step, Upkeep, VoterCore
-from ringrift.node.runtime.clock import Blocking, Clock
+from ringrift.node.raft.voter_core import (
+    ProposalCommitted,
+    ReadBarrier,
+    RequestResult,
+    SnapshotPolicy,
+    Step,
+    VoterCore,
+)
+from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.disk import Disk, DiskFullError
 from ringrift.node.state import formats
 from ringrift.node.state.commands import ChangeVoters, Command, encode_command
 from ringrift.node.state.snapshot import Loader
 from ringrift.node.state.state import ClusterState
-from ringrift.wire.raft import NO_SESSION, Append, RaftMessage, Voters, follows
+from ringrift.wire.raft import NO_SESSION, Append, RaftMessage, Voters, has_contiguous_entries
 
 
 class Transport(Protocol):
@@ -48,7 +64,7 @@ class Transport(Protocol):
         ...
 
 
-class Nowhere:
+class NullTransport:
     """The transport of a voter that is alone."""
 
     def send(self, to: str, message: RaftMessage) -> None:
@@ -60,38 +76,38 @@ class DiskWriter:
 
     def __init__(self, storage: Storage) -> None:
         self._storage = storage
-        self._left: deque[Chore] = deque()
-        self._done: list[Outcome] = []
+        self._left: deque[DiskTask] = deque()
+        self._done: list[DiskResult] = []
 
-    def write(self, chores: Sequence[Chore] = ()) -> None:
+    def write(self, chores: Sequence[DiskTask] = ()) -> None:
         """Do these chores after those that are left; raises DiskFullError, see above."""
         self._left.extend(chores)
         while self._left:
             self._done.append(self._do(self._left[0]))
             self._left.popleft()
 
-    def sync(self) -> list[Outcome]:
+    def sync(self) -> list[DiskResult]:
         """Make durable what was written; returns what is done since the last sync, in order."""
-        if any(isinstance(outcome, Write) for outcome in self._done):
+        if any(isinstance(outcome, WriteLog) for outcome in self._done):
             self._storage.sync()
         done, self._done = self._done, []
         return done
 
-    def _do(self, chore: Chore) -> Outcome:
+    def _do(self, chore: DiskTask) -> DiskResult:
         match chore:
-            case Write(ready=ready):
+            case WriteLog(ready=ready):
                 self._storage.write(ready)
-            case Store(index=index, number=number, data=data, final=final):
-                if not self._storage.store(index, number, data, final=final):
-                    return Full(chore)
-            case Fetch(index=index, number=number):
-                return Fetched(chore, self._storage.chunk(index, number))
-            case Compact(through=through):
+            case StoreChunk(index=index, number=number, data=data, final=final):
+                if not self._storage.store_chunk(index, number, data, final=final):
+                    return StoreFailed(chore)
+            case FetchChunk(index=index, number=number):
+                return FetchedChunk(chore, self._storage.read_chunk(index, number))
+            case CompactLog(through=through):
                 self._storage.compact(through)
         return chore
 
 
-RETRY_FULL_S = 1.0
+DISK_FULL_RETRY_INTERVAL_S = 1.0
 """How often a full disk is tried again."""
 
 log: structlog.stdlib.BoundLogger = structlog.get_logger("voter")
@@ -106,7 +122,7 @@ class Limits:
     batch: int = 256
     inbox: int = 4_096
     segment_bytes: int = SEGMENT_BYTES
-    upkeep: Upkeep = field(default_factory=Upkeep)
+    snapshot_policy: SnapshotPolicy = field(default_factory=SnapshotPolicy)
 
 
 @dataclass(slots=True, eq=False)
@@ -114,9 +130,9 @@ class _Waiting:
     """Somebody who waits for an answer; None: the voter stopped."""
 
     answered: trio.Event = field(default_factory=trio.Event)
-    answer: Answer | Exception | None = None
+    answer: RequestResult | Exception | None = None
 
-    def tell(self, answer: Answer | Exception) -> None:
+    def tell(self, answer: RequestResult | Exception) -> None:
         self.answer = answer
         self.answered.set()
 
@@ -129,7 +145,7 @@ class Voter(Replica):
         host: VoterCore,
         storage: Storage,
         clock: Clock,
-        io: Blocking,
+        io: BlockingRunner,
         transport: Transport,
         timing: Timing,
         limits: Limits,
@@ -137,37 +153,37 @@ class Voter(Replica):
     ) -> None:
         """A voter on what was recovered; see `open`. Operators hear of troubles through `warn`."""
         self.node_id = host.raft.node
-        self.lost_messages = 0
+        self.dropped_messages = 0
         self.disk_is_full = False
         self._host, self._storage = host, storage
         self._clock, self._io, self._transport = clock, io, transport
         self._timing, self._limits, self._warn = timing, limits, warn
-        self._window = Window(host.state.index)
+        self._window = EntryWindow(host.state.index)
         self._runs = self._stopped = False
         self._bell, self._disk_bell = trio.Event(), trio.Event()
         self._room = trio.lowlevel.ParkingLot()
         self._inbox: deque[tuple[str, RaftMessage]] = deque()
-        self._proposals: deque[tuple[int, Draft]] = deque()
+        self._proposals: deque[tuple[int, Proposal]] = deque()
         self._reads: deque[int] = deque()
-        self._changes: deque[tuple[int, Voters, Draft]] = deque()
+        self._changes: deque[tuple[int, Voters, Proposal]] = deque()
         self._handovers: list[int] = []
         self._waiting: dict[int, _Waiting] = {}
         self._tokens = 0
-        self._chores: list[Chore] = []
-        self._outcomes: list[Outcome] = []
+        self._chores: list[DiskTask] = []
+        self._outcomes: list[DiskResult] = []
 
     @staticmethod
     async def open(
         disk: Disk,
         clock: Clock,
-        io: Blocking,
+        io: BlockingRunner,
         rng: random.Random,
         transport: Transport,
         timing: Timing,
         *,
         node_id: str,
-        incarnation: str,
-        founders: Voters = (),
+        cluster_id: str,
+        initial_voters: Voters = (),
         limits: Limits | None = None,
     ) -> "Voter":
         """Recover what `disk` holds; where nobody lives yet, `founders` found the cluster there.
@@ -175,13 +191,15 @@ class Voter(Replica):
         Raises LogCorruptError, with nothing changed, when it is damaged or not this member's.
         """
         limits = limits or Limits()
-        if founders:
-            await io(partial(_found_if_empty, disk, incarnation, node_id, founders))
-        steps = recovery(disk, incarnation, node_id, limits.segment_bytes)
+        if initial_voters:
+            await io(partial(_found_if_empty, disk, cluster_id, node_id, initial_voters))
+        steps = recover_in_steps(disk, cluster_id, node_id, limits.segment_bytes)
         while (done := await io(partial(next, steps))) is None:
             pass
         storage, what = done
-        host = VoterCore(node_id, what, incarnation, timing, limits.upkeep, rng, clock.now())
+        host = VoterCore(
+            node_id, what, cluster_id, timing, limits.snapshot_policy, rng, clock.now()
+        )
         voter = Voter(host, storage, clock, io, transport, timing, limits)
         await voter._carry_out()  # a sole voter's log is decided as it stands
         return voter
@@ -194,7 +212,7 @@ class Voter(Replica):
 
     @property
     def commit_index(self) -> int:
-        return self._host.raft.tail.commit
+        return self._host.raft.log.commit
 
     @property
     def term(self) -> int:
@@ -204,17 +222,17 @@ class Voter(Replica):
     def leader_id(self) -> str | None:
         raft = self._host.raft
         # Who may not campaign never forgets whom it heard last.
-        silent_s = 0.0 if raft.leading else self._clock.now() - raft.heard_leader_at
-        return raft.leader if self._runs and silent_s <= self._timing.patience else None
+        silent_s = 0.0 if raft.leader_state else self._clock.now() - raft.last_leader_contact
+        return raft.leader if self._runs and silent_s <= self._timing.leader_timeout else None
 
     @property
     def voters(self) -> Voters:
         """Those whose majority decides now."""
-        return self._host.raft.tail.voters
+        return self._host.raft.log.voters
 
-    async def commit(self, session: int, seq: int, command: Command) -> Proposed:
-        formats.require(command, self.state.charter.agreed.format)
-        draft = Draft(self._clock.wall_ms(), session, seq, encode_command(command))
+    async def commit(self, session: int, seq: int, command: Command) -> CommitResult:
+        formats.require(command, self.state.charter.current.format)
+        draft = Proposal(self._clock.wall_ms(), session, seq, encode_command(command))
         while len(self._proposals) >= self._limits.queue and not self._stopped:
             await self._room.park()
         token, waiting = self._wait_for()
@@ -230,51 +248,51 @@ class Voter(Replica):
         token, waiting = self._wait_for()
         self._reads.append(token)
         answer = await self._answer(token, waiting)
-        if isinstance(answer, Barrier) and answer.index is not None:
+        if isinstance(answer, ReadBarrier) and answer.index is not None:
             return answer.index
         raise NotLeaderError(self.leader_id)
 
-    async def change_voters(self, voters: Voters) -> Proposed:
+    async def change_voters(self, voters: Voters) -> CommitResult:
         """Have other voters named, one more or one less than now.
 
         Raises what `commit` does, and ChangeRefusedError when it may not happen now.
         """
-        draft = Draft(self._clock.wall_ms(), NO_SESSION, 0, encode_command(ChangeVoters()))
+        draft = Proposal(self._clock.wall_ms(), NO_SESSION, 0, encode_command(ChangeVoters()))
         token, waiting = self._wait_for()
         self._changes.append((token, voters, draft))
         return await self._outcome(token, waiting)
 
-    async def hand_over(self, to: str) -> bool:
+    async def transfer_leadership(self, to: str) -> bool:
         """Give leadership to another voter; whether this node has stopped leading.
 
         Raises NotLeaderError, or ChangeRefusedError when `to` is no other voter.
         """
-        if not self._host.raft.may_propose:
+        if not self._host.raft.can_propose:
             raise NotLeaderError(self.leader_id)
-        self._host.raft.hand_over(to, self._clock.now())
+        self._host.raft.transfer_leadership(to, self._clock.now())
         token, waiting = self._wait_for()
         self._handovers.append(token)
         try:
-            with self._clock.at_most(2 * self._timing.election):
+            with self._clock.move_on_after(2 * self._timing.election):
                 await self._answer(token, waiting)
         except NotLeaderError:
             return True
         return False
 
-    async def foreseen(self) -> ClusterState:
-        tail, loader = self._host.raft.tail, Loader(None)
-        undecided = tail.between(tail.applied, tail.last_index)
+    async def speculative_state(self) -> ClusterState:
+        tail, loader = self._host.raft.log, Loader(None)
+        undecided = tail.entries_between(tail.applied, tail.last_index)
         for part in self.snapshot():
             loader.feed(part)
             await trio.lowlevel.checkpoint()
-        state = ClusterState.restored(loader)
+        state = ClusterState.from_snapshot(loader)
         for entry in undecided:
             state.apply(entry)
             await trio.lowlevel.checkpoint()
         return state
 
-    def feed(self, after_index: int) -> RecentEntries:
-        return RecentEntries(self._window, after_index)
+    def feed(self, after_index: int) -> EntryCursor:
+        return EntryCursor(self._window, after_index)
 
     def snapshot(self) -> Iterator[bytes]:
         return self._host.snapshot()
@@ -287,9 +305,9 @@ class Voter(Replica):
         Dropped, and counted, when the inbox is full or the message contradicts itself: Raft's own
         code never sends such, so it is no fault that must end this node.
         """
-        broken = isinstance(message, Append) and not follows(message)
+        broken = isinstance(message, Append) and not has_contiguous_entries(message)
         if broken or len(self._inbox) >= self._limits.inbox:
-            self.lost_messages += 1
+            self.dropped_messages += 1
             return
         self._inbox.append((sender, message))
         self._bell.set()
@@ -308,7 +326,7 @@ class Voter(Replica):
                 while True:
                     self._take_in(self._clock.now())
                     await self._carry_out()
-                    if alone and self._host.raft.knows_all:
+                    if alone and self._host.raft.is_caught_up_leader:
                         alone = False
                         task_status.started()
                     await self._rest()
@@ -335,20 +353,20 @@ class Voter(Replica):
             host.receive(sender, message, now)
         if self._outcomes:
             outcomes, self._outcomes = self._outcomes, []
-            host.performed(outcomes, now)
-        if host.raft.may_propose:
-            count = min(len(self._proposals), limits.batch, host.raft.room)
+            host.handle_disk_results(outcomes, now)
+        if host.raft.can_propose:
+            count = min(len(self._proposals), limits.batch, host.raft.proposal_capacity)
             if count:
-                host.append([self._proposals.popleft() for _ in range(count)])
+                host.propose([self._proposals.popleft() for _ in range(count)])
                 self._room.unpark_all()
             while self._reads:
-                host.raft.read(self._reads.popleft())
+                host.raft.read_index(self._reads.popleft())
             while self._changes:
                 self._change(*self._changes.popleft(), now)
-        elif host.raft.leading is None:
+        elif host.raft.leader_state is None:
             self._send_away()
 
-    def _change(self, token: int, voters: Voters, draft: Draft, now: float) -> None:
+    def _change(self, token: int, voters: Voters, draft: Proposal, now: float) -> None:
         try:
             self._host.change_voters(token, voters, draft, now)
         except ChangeRefusedError as refused:
@@ -373,25 +391,31 @@ class Voter(Replica):
     def _do(self, step: Step) -> None:
         for envelope in step.send:
             self._transport.send(envelope.to, envelope.message)
-        if step.chores:
-            self._chores += step.chores
+        if step.disk_tasks:
+            self._chores += step.disk_tasks
             self._disk_bell.set()
         if step.restored:
-            self._window.restart(self._host.state.index)
+            self._window.reset(self._host.state.index)
         for applied in step.applied:
             self._window.add(applied)
-        for answer in step.answers:
+        for answer in step.results:
             self._tell(answer.token, answer)
-        for complaint in step.complaints:
+        for complaint in step.warnings:
             self._warn(complaint)
 
     async def _rest(self) -> None:
         """Wait until there is something to take in, or the time has come."""
         raft = self._host.raft
-        handing_over = raft.leading is not None and raft.leading.handover is not None
+        handing_over = (
+            raft.leader_state is not None and raft.leader_state.pending_transfer is not None
+        )
         wishes = self._proposals or self._reads or self._changes
-        if not self._inbox and not self._outcomes and (not wishes or handing_over or raft.room < 1):
-            with self._clock.at_most(self._host.next_tick - self._clock.now()):
+        if (
+            not self._inbox
+            and not self._outcomes
+            and (not wishes or handing_over or raft.proposal_capacity < 1)
+        ):
+            with self._clock.move_on_after(self._host.next_tick - self._clock.now()):
                 await self._bell.wait()
         else:
             await trio.lowlevel.checkpoint()
@@ -408,7 +432,7 @@ class Voter(Replica):
                 if not self.disk_is_full:
                     self._warn("the disk is full; nothing is decided here until it has room")
                 self.disk_is_full = True
-                await self._clock.sleep(RETRY_FULL_S)
+                await self._clock.sleep(DISK_FULL_RETRY_INTERVAL_S)
                 outcomes = await self._io(partial(_perform, performer, []))
             self.disk_is_full = False
             self._outcomes += outcomes
@@ -424,18 +448,18 @@ class Voter(Replica):
         self._bell.set()
         return self._tokens, waiting
 
-    def _tell(self, token: int, answer: Answer | Exception) -> None:
+    def _tell(self, token: int, answer: RequestResult | Exception) -> None:
         waiting = self._waiting.get(token)
         if waiting is not None:
             waiting.tell(answer)
 
-    async def _outcome(self, token: int, waiting: _Waiting) -> Proposed:
+    async def _outcome(self, token: int, waiting: _Waiting) -> CommitResult:
         answer = await self._answer(token, waiting)
-        if isinstance(answer, Decided):
-            return Proposed(answer.index, answer.result)
+        if isinstance(answer, ProposalCommitted):
+            return CommitResult(answer.index, answer.result)
         raise OutcomeUnknownError
 
-    async def _answer(self, token: int, waiting: _Waiting) -> Answer:
+    async def _answer(self, token: int, waiting: _Waiting) -> RequestResult:
         try:
             await waiting.answered.wait()
         finally:
@@ -456,11 +480,11 @@ def _is_cancellation(end: BaseException) -> bool:
 
 
 def _found_if_empty(disk: Disk, incarnation: str, node_id: str, founders: Voters) -> None:
-    if not founded(disk):
-        found(disk, incarnation, node_id, founders)
+    if not is_bootstrapped(disk):
+        bootstrap_storage(disk, incarnation, node_id, founders)
 
 
-def _perform(performer: DiskWriter, chores: list[Chore]) -> list[Outcome] | None:
+def _perform(performer: DiskWriter, chores: list[DiskTask]) -> list[DiskResult] | None:
     """All of it in one call, which no cancellation can cut in half; None while the disk is full."""
     try:
         performer.write(chores)

@@ -11,22 +11,22 @@ from dataclasses import dataclass
 
 from ringrift.wire.views import CircuitState, CircuitView
 
-FAILURES_A_TIER = 5
-FORGOTTEN_AFTER_S = 6 * 3600.0
+FAILURES_PER_TIER = 5
+IDLE_EXPIRY_S = 6 * 3600.0
 """A circuit that nobody has used for so long is not remembered."""
 
 
 @dataclass(frozen=True, slots=True)
-class Policy:
+class BackoffPolicy:
     """For how long a circuit opens at first, and at most: in each tier, the last one for good."""
 
-    longest_s: tuple[float, ...]
+    max_delays_s: tuple[float, ...]
     first_s: float = 1.0
 
-    def pause_s(self, failures: int) -> float:
+    def delay_s(self, failures: int) -> float:
         """The pause after so many failures in a row, from 1."""
         again = failures - 1
-        longest = self.longest_s[min(again // FAILURES_A_TIER, len(self.longest_s) - 1)]
+        longest = self.max_delays_s[min(again // FAILURES_PER_TIER, len(self.max_delays_s) - 1)]
         return min(self.first_s * 2.0 ** min(again, 30), longest)
 
 
@@ -45,7 +45,7 @@ class _Circuit:
         return "open" if now < self.retry_at else "half open"
 
 
-class Circuits:
+class CircuitBreakers:
     """Circuits by name: what is done, and to whom. Times are of a clock that never goes back."""
 
     def __init__(self) -> None:
@@ -56,11 +56,11 @@ class Circuits:
         known = self._known.get(name)
         return "closed" if known is None else known.state(now)
 
-    def succeeded(self, name: str, now: float) -> None:
+    def record_success(self, name: str, now: float) -> None:
         """Close a circuit: what it is about has worked."""
         self._known[name] = _Circuit(since=now)
 
-    def failed(self, name: str, reason: str, now: float, policy: Policy) -> float:
+    def record_failure(self, name: str, reason: str, now: float, policy: BackoffPolicy) -> float:
         """Note a failure; returns for how long it is not to be tried again.
 
         What was begun before the circuit opened, and fails with it, is one failure.
@@ -71,7 +71,7 @@ class Circuits:
         circuit.failures, circuit.reason = circuit.failures + 1, reason
         if circuit.failures == 1:
             circuit.since = now
-        pause_s = policy.pause_s(circuit.failures)
+        pause_s = policy.delay_s(circuit.failures)
         circuit.retry_at = now + pause_s
         return pause_s
 
@@ -83,7 +83,7 @@ class Circuits:
         """How often something has failed in a row."""
         return self._known[name].failures if name in self._known else 0
 
-    def why(self, name: str, now: float) -> str:
+    def describe(self, name: str, now: float) -> str:
         """Why something is not done now, in a few words."""
         circuit = self._known[name]
         many = f"{circuit.failures} times in a row" if circuit.failures > 1 else "once"
@@ -104,7 +104,7 @@ class Circuits:
     def views(self, now: float) -> tuple[CircuitView, ...]:
         """All that are remembered, those that are not closed first."""
         for name, circuit in list(self._known.items()):
-            if now - max(circuit.since, circuit.retry_at or 0.0) > FORGOTTEN_AFTER_S:
+            if now - max(circuit.since, circuit.retry_at or 0.0) > IDLE_EXPIRY_S:
                 del self._known[name]
         shown = [
             CircuitView(

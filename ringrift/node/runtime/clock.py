@@ -9,7 +9,7 @@ import trio
 T = TypeVar("T")
 
 
-class Blocking(Protocol):
+class BlockingRunner(Protocol):
     """Runs a blocking function and returns what it returns; exceptions come through.
 
     A cancelled call still runs to its end, so whatever must be whole belongs in one function.
@@ -18,7 +18,7 @@ class Blocking(Protocol):
     async def __call__(self, function: Callable[[], T], /) -> T: ...
 
 
-class InThreads:
+class ThreadRunner:
     """Runs functions in worker threads, at most `limit` at a time (1: strictly one by one)."""
 
     def __init__(self, limit: int) -> None:
@@ -43,7 +43,7 @@ class Clock(Protocol):
         """Wait; the one way in which a driver lets time pass."""
         ...
 
-    def at_most(self, seconds: float) -> trio.CancelScope:
+    def move_on_after(self, seconds: float) -> trio.CancelScope:
         """A scope that is cancelled when it lasts longer; for waiting for an event or a while."""
         ...
 
@@ -64,7 +64,7 @@ class SystemClock:
     async def sleep(self, seconds: float) -> None:
         await trio.sleep(seconds)
 
-    def at_most(self, seconds: float) -> trio.CancelScope:
+    def move_on_after(self, seconds: float) -> trio.CancelScope:
         return trio.move_on_after(max(0.0, seconds))
 
 
@@ -116,10 +116,10 @@ class MonotonicClock(SystemClock):
 class WorkingClock(SystemClock):
     """For counting work: `now` stands still while the machine sleeps or the process is stopped.
 
-    It goes on by at most `MOST_S` between two questions, so whoever counts by it must ask often.
+    It goes on by at most `MAX_STEP_S` between two questions, so whoever counts by it must ask often.
     """
 
-    MOST_S = 15.0
+    MAX_STEP_S = 15.0
 
     def __init__(self) -> None:
         self._asked = time.monotonic()
@@ -127,6 +127,6 @@ class WorkingClock(SystemClock):
 
     def now(self) -> float:
         asked = time.monotonic()
-        self._counted += min(asked - self._asked, self.MOST_S)
+        self._counted += min(asked - self._asked, self.MAX_STEP_S)
         self._asked = asked
         return self._counted

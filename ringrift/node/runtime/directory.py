@@ -56,9 +56,9 @@ class NodePaths:
 def data_directory(profile: str, given: Path | None) -> Path:
     """Return the data directory: the given one, or the profile's under ~/.local/share/ringrift.
 
-    Raises `PathError` when a Unix socket could not be bound in it, and as `named_directory`.
+    Raises `PathError` when a Unix socket could not be bound in it, and as `resolve_directory`.
     """
-    data = named_directory(profile, given)
+    data = resolve_directory(profile, given)
     length = len(bytes(NodePaths(data).socket))
     if length > MAX_SOCKET_PATH:
         raise PathError(
@@ -68,7 +68,7 @@ def data_directory(profile: str, given: Path | None) -> Path:
     return data
 
 
-def named_directory(profile: str, given: Path | None) -> Path:
+def resolve_directory(profile: str, given: Path | None) -> Path:
     """Return the data directory that is meant, whether it can be used or not.
 
     Raises `PathError` when that is in a home directory which is not known.
@@ -103,7 +103,7 @@ class Identity(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 @contextmanager
-def locked(paths: NodePaths) -> Generator[DirectoryLock]:
+def lock_data_directory(paths: NodePaths) -> Generator[DirectoryLock]:
     """Lock the data directory for the duration of the context, creating it if necessary.
 
     Raises `PathError` if another process holds the lock or the directory cannot be used.
@@ -127,7 +127,7 @@ def make_directory(paths: NodePaths) -> None:
         raise _unusable(paths, error) from error
 
 
-def next_boot(paths: NodePaths, name: str, hex_digits: Callable[[int], str]) -> Identity:
+def start_next_boot(paths: NodePaths, name: str, hex_digits: Callable[[int], str]) -> Identity:
     """Return this node's identity in its next boot, durably; create it in an empty directory.
 
     `hex_digits(n)` gives n random hex digits. Raises `PathError` when identity.json is damaged.
@@ -145,27 +145,27 @@ def write_identity(paths: NodePaths, identity: Identity) -> None:
     write_atomically(RealDisk(paths.data), paths.identity.name, [msgspec.json.encode(identity)])
 
 
-EARLIER_PROFILE = "laptop"
+LEGACY_DEFAULT_PROFILE = "laptop"
 """What a node had that was given no profile, before its directory said which it had."""
 
 
-def keep_profile(paths: NodePaths, profile: str) -> None:
+def save_profile_name(paths: NodePaths, profile: str) -> None:
     """Remember, durably, with which profile a node was started here."""
     named = absolute_profile(profile)
     write_atomically(RealDisk(paths.data), paths.profile.name, [os.fsencode(named)])
 
 
-def kept_profile(paths: NodePaths) -> str | None:
+def read_profile_name(paths: NodePaths) -> str | None:
     """The profile of the node that ran here last; None where none has run yet."""
     with suppress(OSError):
         return os.fsdecode(read_bounded(paths.profile, MAX_FILE_BYTES)).strip()
     try:
         identity = read_identity(paths)
     except PathError:  # somebody lived here; the node itself says what is wrong
-        return EARLIER_PROFILE
+        return LEGACY_DEFAULT_PROFILE
     except OSError:
         return None
-    return EARLIER_PROFILE if identity is not None and identity.boot > 0 else None
+    return LEGACY_DEFAULT_PROFILE if identity is not None and identity.boot > 0 else None
 
 
 def _unusable(paths: NodePaths, error: OSError) -> PathError:

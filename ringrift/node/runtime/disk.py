@@ -14,7 +14,7 @@ from typing import Protocol
 
 from ringrift.train.base.artifacts import create_directory, fsync_descriptor, fsync_path
 
-TEMPORARY = ".tmp"
+TEMP_SUFFIX = ".tmp"
 """Ending of a file that is being written; one found at start is the rest of a crash."""
 
 
@@ -72,7 +72,7 @@ def write_atomically(disk: Disk, name: str, parts: Iterable[bytes]) -> None:
 
     Raises DiskFullError, with the old one in place, when there is no room.
     """
-    temporary = name + TEMPORARY
+    temporary = name + TEMP_SUFFIX
     if temporary in disk.names():
         disk.remove(temporary)
     for part in parts:

@@ -7,7 +7,7 @@ durable.
 import threading
 from pathlib import Path
 
-from ringrift.node.runtime.disk import TEMPORARY, RealDisk
+from ringrift.node.runtime.disk import TEMP_SUFFIX, RealDisk
 from ringrift.node.runtime.lock import is_open_at
 
 
@@ -66,6 +66,6 @@ class GuardedDisk(RealDisk):
             if name not in self._open or self._fenced is not None:
                 self.verify()
             descriptor = super()._descriptor(name)
-            if not name.endswith(TEMPORARY):
+            if not name.endswith(TEMP_SUFFIX):
                 self._expected.add(name)
             return descriptor

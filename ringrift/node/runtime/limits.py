@@ -17,14 +17,14 @@ import psutil
 
 N = TypeVar("N", int, float)
 ROOT = Path("/")
-MOST_FILES = 10_240
+MAX_OPEN_FILES = 10_240
 """More open files are of no use to a node, and macOS allows no more."""
 NO_LIMIT = 1 << 60
 """Version 1 says that a group may have all memory by a number beyond any machine's."""
 
 
 @dataclass(frozen=True, slots=True)
-class Share:
+class ResourceLimits:
     """What this process may use of the machine; None where nobody limits it."""
 
     cores: float | None = None
@@ -51,41 +51,41 @@ def usable_cores() -> int:
         bound = len(os.sched_getaffinity(0))
     else:
         bound = os.cpu_count() or 1
-    allowed = share_of(os.environ).cores
+    allowed = read_resource_limits(os.environ).cores
     return bound if allowed is None else max(1, min(bound, int(allowed)))
 
 
 def usable_memory() -> Memory:
     """The memory of the machine, or of this process's share of it."""
-    machine, allowed = psutil.virtual_memory(), share_of(os.environ)
+    machine, allowed = psutil.virtual_memory(), read_resource_limits(os.environ)
     total = min(machine.total, allowed.memory_bytes or machine.total)
     free = total if allowed.free_bytes is None else allowed.free_bytes
     return Memory(total, min(machine.available, free, total))
 
 
-def raise_open_files() -> None:
+def raise_open_file_limit() -> None:
     """Have this process and its children open as many files as the system lets them."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    wanted = MOST_FILES if hard == resource.RLIM_INFINITY else min(hard, MOST_FILES)
+    wanted = MAX_OPEN_FILES if hard == resource.RLIM_INFINITY else min(hard, MAX_OPEN_FILES)
     if soft != resource.RLIM_INFINITY and soft < wanted:
-        # Where the system refuses, `open_files` goes on saying what there is.
+        # Where the system refuses, `get_open_file_limit` goes on saying what there is.
         with suppress(ValueError, OSError):
             resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
 
 
-def open_files() -> int:
+def get_open_file_limit() -> int:
     """How many files and connections this process may have open at a time."""
     soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-    return MOST_FILES if soft == resource.RLIM_INFINITY else soft
+    return MAX_OPEN_FILES if soft == resource.RLIM_INFINITY else soft
 
 
-def share_of(environment: Mapping[str, str], root: Path = ROOT) -> Share:
+def read_resource_limits(environment: Mapping[str, str], root: Path = ROOT) -> ResourceLimits:
     """The least that any control group, or Slurm, allows this process; files are below `root`."""
     groups = tuple(_groups(root))
     cores = [*map(_cores, groups), _number(environment.get("SLURM_CPUS_ON_NODE"))]
     memory = [_memory(group) for group in groups]
     totals = [*(total for total, _ in memory), _slurm_memory(environment)]
-    return Share(_least(cores), _least(totals), _least(free for _, free in memory))
+    return ResourceLimits(_least(cores), _least(totals), _least(free for _, free in memory))
 
 
 def _groups(root: Path) -> Iterator[Path]:

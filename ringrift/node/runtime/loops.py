@@ -19,12 +19,12 @@ from msgspec.structs import replace
 
 from ringrift.node.runtime.clock import Clock
 from ringrift.node.runtime.settings import NodeSettings
-from ringrift.wire.views import Advice, Figure, LoopState, LoopView
+from ringrift.wire.views import Advice, LoopState, LoopView, MetricValue
 
-GOOD_SPELL_S = 300.0
+STABLE_AFTER_S = 300.0
 """A loop, or a node, that ran this long before it failed counts its failures from zero again."""
-WINDOW = 600
-ALARM_PAUSE_S = 10.0
+LAG_SAMPLES = 600
+ALARM_INTERVAL_S = 10.0
 
 
 class Wakeup:
@@ -33,18 +33,18 @@ class Wakeup:
     def __init__(self) -> None:
         self._rung = trio.Event()
 
-    def ring(self) -> None:
+    def notify(self) -> None:
         """Wake whoever waits, or spare the next one its wait."""
         self._rung.set()
 
-    async def wait(self, at_most_s: float) -> None:
+    async def wait(self, timeout_s: float) -> None:
         """Wait for a ring (also one since the last wait), but not longer than this."""
-        with trio.move_on_after(at_most_s):
+        with trio.move_on_after(timeout_s):
             await self._rung.wait()
         self._rung = trio.Event()
 
 
-Body = Callable[["Pulse"], Awaitable[None]]
+Body = Callable[["LoopReporter"], Awaitable[None]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,19 +68,19 @@ class LoopRecord:
 
     state: LoopState = "starting"
     reason: str = "starting"
-    well: bool = True
+    healthy: bool = True
     advice: Advice | None = None
     runs: int = 0
     failures: int = 0
-    failures_in_a_row: int = 0
+    consecutive_failures: int = 0
     restarts: int = 0
     started_at: float | None = None
     last_run_at: float | None = None
     retry_at: float | None = None
-    figures: dict[str, Figure] = field(default_factory=dict[str, Figure])
+    metrics: dict[str, MetricValue] = field(default_factory=dict[str, MetricValue])
 
 
-class Pulse:
+class LoopReporter:
     """The handle by which the body of a loop reports on itself."""
 
     def __init__(self, record: LoopRecord, clock: Clock, on_ready: Callable[[], None]) -> None:
@@ -94,12 +94,12 @@ class Pulse:
         self._record.reason = reason
         self._on_ready()
 
-    def ran(
+    def report(
         self,
-        figures: Mapping[str, Figure] | None = None,
+        metrics: Mapping[str, MetricValue] | None = None,
         reason: str = "running",
         *,
-        well: bool = True,
+        healthy: bool = True,
         advice: Advice | None = None,
     ) -> None:
         """Report one round, its figures and, in a few words, what it found.
@@ -108,11 +108,11 @@ class Pulse:
         `advice` then tells health reports how to name and fix the failure.
         """
         record = self._record
-        record.well, record.advice = well, None if well else advice
+        record.healthy, record.advice = healthy, None if healthy else advice
         record.runs += 1
         record.last_run_at = self._clock.now()
-        if figures is not None:
-            record.figures.update(figures)
+        if metrics is not None:
+            record.metrics.update(metrics)
         self.ready(reason)
 
 
@@ -127,7 +127,7 @@ class RestartPolicy:
     crash_loop_failures: int = 5
 
     @staticmethod
-    def of(settings: NodeSettings) -> "RestartPolicy":
+    def from_settings(settings: NodeSettings) -> "RestartPolicy":
         """What the profile says."""
         return RestartPolicy(
             first_s=settings.restart_backoff_s,
@@ -136,21 +136,21 @@ class RestartPolicy:
             crash_loop_failures=settings.crash_loop_failures,
         )
 
-    def pause_s(self, failures: int, rng: random.Random) -> float:
+    def delay_s(self, failures: int, rng: random.Random) -> float:
         """Return the pause after the `failures`-th failure in a row (from 1)."""
         # The exponent is bounded so that the power cannot overflow after thousands of failures.
         grown = self.first_s * self.factor ** min(failures - 1, 200)
         return min(grown, self.max_s) * (1 + self.jitter * (2 * rng.random() - 1))
 
 
-def failures_after(record: LoopRecord, now: float) -> int:
+def next_failure_count(record: LoopRecord, now: float) -> int:
     """Return how many failures in a row it is, if the loop fails `now`."""
     started = record.started_at
-    good = record.runs > 0 and started is not None and now - started >= GOOD_SPELL_S
-    return 1 if good else record.failures_in_a_row + 1
+    good = record.runs > 0 and started is not None and now - started >= STABLE_AFTER_S
+    return 1 if good else record.consecutive_failures + 1
 
 
-def health(loop: Loop, record: LoopRecord, now: float) -> tuple[bool | None, str]:
+def check_loop_health(loop: Loop, record: LoopRecord, now: float) -> tuple[bool | None, str]:
     """Judge a loop: healthy or not (None while it starts or when it has ended), and why."""
     if record.state in ("starting", "stopped"):
         return None, record.reason
@@ -165,12 +165,12 @@ def health(loop: Loop, record: LoopRecord, now: float) -> tuple[bool | None, str
                 False,
                 f"no round for {now - since:.0f} s, one is due every {loop.interval_s:g} s",
             )
-    return record.well, record.reason
+    return record.healthy, record.reason
 
 
-def loop_view(loop: Loop, record: LoopRecord, now: float) -> LoopView:
+def build_loop_view(loop: Loop, record: LoopRecord, now: float) -> LoopView:
     """Return what `/status` shows of a loop."""
-    healthy, reason = health(loop, record, now)
+    healthy, reason = check_loop_health(loop, record, now)
     return LoopView(
         name=loop.name,
         state=record.state,
@@ -181,7 +181,7 @@ def loop_view(loop: Loop, record: LoopRecord, now: float) -> LoopView:
         runs=record.runs,
         failures=record.failures,
         restarts=record.restarts,
-        figures=dict(record.figures),
+        figures=dict(record.metrics),
         advice=record.advice,
     )
 
@@ -200,7 +200,7 @@ class LagWatchdog:
         self._interval_s = interval_s
         self._alarm_ms = alarm_ms
         self._on_block = on_block
-        self._lags: deque[float] = deque(maxlen=WINDOW)
+        self._lags: deque[float] = deque(maxlen=LAG_SAMPLES)
         self._blocks = 0
         self._reported_at: float | None = None
 
@@ -211,13 +211,13 @@ class LagWatchdog:
             return None
         return sorted(self._lags)[int(0.99 * (len(self._lags) - 1))]
 
-    async def run(self, pulse: Pulse) -> None:
+    async def run(self, pulse: LoopReporter) -> None:
         """Measure until cancelled."""
         while True:
             before = self._clock.now()
             await self._clock.sleep(self._interval_s)
             self._measured(1000 * max(0.0, self._clock.now() - before - self._interval_s))
-            pulse.ran(
+            pulse.report(
                 {
                     "lag_ms_p99": self.lag_ms,
                     "lag_ms_max": max(self._lags),
@@ -231,7 +231,7 @@ class LagWatchdog:
             return
         self._blocks += 1
         now = self._clock.now()
-        if self._reported_at is None or now - self._reported_at >= ALARM_PAUSE_S:
+        if self._reported_at is None or now - self._reported_at >= ALARM_INTERVAL_S:
             self._reported_at = now
             self._on_block(lag_ms)
 
@@ -275,7 +275,7 @@ class Supervisor:
         return tuple(self._view(loop, now) for loop in self._loops)
 
     def _view(self, loop: Loop, now: float) -> LoopView:
-        view = loop_view(loop, self._records[loop.name], now)
+        view = build_loop_view(loop, self._records[loop.name], now)
         healthy, since = self._seen.get(loop.name, (view.healthy, now))
         since = since if healthy is view.healthy else now
         self._seen[loop.name] = view.healthy, since
@@ -308,7 +308,7 @@ class Supervisor:
         while True:
             record.started_at = self._clock.now()
             try:
-                await loop.body(Pulse(record, self._clock, tell_ready))
+                await loop.body(LoopReporter(record, self._clock, tell_ready))
             except Exception as error:  # noqa: BLE001 - a loop may fail in any way; _failed tells
                 pause_s = self._failed(loop, record, error)
             else:
@@ -317,7 +317,7 @@ class Supervisor:
                 return
             # Whoever waits for this loop is better off started and unhappy than never started.
             tell_ready()
-            with self._clock.at_most(pause_s):
+            with self._clock.move_on_after(pause_s):
                 await self._again.wait()
             record.restarts += 1
             record.state, record.reason = "starting", "starting again"
@@ -325,11 +325,11 @@ class Supervisor:
     def _failed(self, loop: Loop, record: LoopRecord, error: Exception) -> float:
         """Note a failure; return the pause before the next try."""
         now = self._clock.now()
-        reason = describe(error)
-        record.failures_in_a_row = failures_after(record, now)
+        reason = summarize_exception(error)
+        record.consecutive_failures = next_failure_count(record, now)
         record.failures += 1
-        pause_s = self._policy.pause_s(record.failures_in_a_row, self._rng)
-        crash_loop = record.failures_in_a_row >= self._policy.crash_loop_failures
+        pause_s = self._policy.delay_s(record.consecutive_failures, self._rng)
+        crash_loop = record.consecutive_failures >= self._policy.crash_loop_failures
         record.state = "crash-looping" if crash_loop else "backing-off"
         record.reason, record.advice = reason, None
         record.retry_at = now + pause_s
@@ -340,11 +340,11 @@ class Supervisor:
         return pause_s
 
 
-def describe(error: BaseException) -> str:
+def summarize_exception(error: BaseException) -> str:
     """Return an error in one line; of a group, its first member and how many there are."""
     if isinstance(error, BaseExceptionGroup):
         group = cast("BaseExceptionGroup[BaseException]", error)
         first, *others = group.exceptions
-        return describe(first) + (f" (and {len(others)} more)" if others else "")
+        return summarize_exception(first) + (f" (and {len(others)} more)" if others else "")
     text = " ".join(str(error).split())
     return f"{type(error).__name__}: {text}"[:500] if text else type(error).__name__

@@ -19,13 +19,13 @@ import msgspec
 
 from ringrift.bounded import MIB
 from ringrift.engine.config import CONFIGS
-from ringrift.engine.terminal.textfile import as_typed, open_text
+from ringrift.engine.terminal.textfile import normalize_input, open_text
 from ringrift.node.runtime.settings import (
     SECTIONS,
     Section,
     Settings,
     SettingsError,
-    check_together,
+    validate_settings,
 )
 from ringrift.node.runtime.variables import setting_variables
 from ringrift.processes import absolute_path
@@ -36,7 +36,7 @@ MAX_PROFILE_BYTES = MIB
 EXTENDS = "extends"
 
 
-def profiles_directories() -> tuple[Path, ...]:
+def profile_directories() -> tuple[Path, ...]:
     """Return where shipped profiles may lie: inside the wheel, or beside a checkout's package."""
     package = Path(__file__).resolve().parents[2]
     return (package / "profiles", package.parent / "profiles")
@@ -52,9 +52,9 @@ def absolute_profile(profile: str) -> str:
     return str(absolute_path(Path(profile))) if is_path(profile) else profile
 
 
-def shipped_profiles() -> dict[str, Path]:
+def list_builtin_profiles() -> dict[str, Path]:
     """The profiles that come with ringrift, by name."""
-    folders = reversed(profiles_directories())
+    folders = reversed(profile_directories())
     return {path.stem: path for folder in folders for path in sorted(folder.glob("*.toml"))}
 
 
@@ -69,7 +69,7 @@ def profile_path(profile: str) -> Path:
         if not exists:
             raise SettingsError(f"the profile {profile} does not exist; give the path of a file")
         return path
-    found = shipped_profiles()
+    found = list_builtin_profiles()
     if profile not in found:
         known = ", ".join(sorted(found)) or "none at all"
         raise SettingsError(
@@ -95,11 +95,11 @@ def load_settings(profile: str | Path, env: Mapping[str, str]) -> Settings:
         name: _build(SECTIONS[name], name, fields) for name, fields in sections.items()
     }
     settings = Settings(profile=path.stem, **built)
-    check_together(settings, partial(_origin, sections, str(path)))
+    validate_settings(settings, partial(_origin, sections, str(path)))
     return settings
 
 
-def fields_given(profile: str | Path) -> dict[str, str]:
+def read_setting_origins(profile: str | Path) -> dict[str, str]:
     """Where a profile, or one that it extends, sets what, by `section.field`; raises
     `SettingsError`."""
     sections = _read(profile_path(str(profile)))
@@ -110,13 +110,13 @@ def fields_given(profile: str | Path) -> dict[str, str]:
     }
 
 
-def purpose(path: Path) -> str:
+def read_profile_description(path: Path) -> str:
     """What a profile is for: the remark that it begins with."""
     first = path.read_text(encoding="utf-8").partition("\n")[0]
     return first.removeprefix("#").strip() if first.startswith("#") else ""
 
 
-def value_of(section: str, field: str, text: str) -> object:
+def parse_setting_value(section: str, field: str, text: str) -> object:
     """What the text of a field means, as in a variable; raises `SettingsError`."""
     built = _build(SECTIONS[section], section, {field: (text, f"{section}.{field}")})
     return getattr(built, field)
@@ -168,7 +168,7 @@ def _parsed(path: Path, text: str) -> tuple[str, dict[str, object]]:
         try:
             return text, tomllib.loads(text)
         except tomllib.TOMLDecodeError as error:
-            typed = _CAPITAL_TRUTH.sub(lambda match: match[0].lower(), as_typed(text))
+            typed = _CAPITAL_TRUTH.sub(lambda match: match[0].lower(), normalize_input(text))
             try:
                 return typed, tomllib.loads(typed)
             except tomllib.TOMLDecodeError:
@@ -264,7 +264,7 @@ def _build(kind: type[Section], section: str, given: _Given) -> Section:
             elif "matching regex" in reason:
                 reason = (
                     f"{value!r} may only have letters from a to z, digits, '.', '_' and '-', as in "
-                    f"{plain_name(str(value))!r}"
+                    f"{sanitize_name(str(value))!r}"
                 )
             raise SettingsError(f"{where}: [{section}] {field}: {reason}") from error
     return kind(**values)
@@ -293,7 +293,7 @@ def _unknown(value: object, valid: tuple[str, ...]) -> list[str]:
     return [word for word in words if valid and isinstance(word, str) and word not in valid]
 
 
-def plain_name(name: str) -> str:
+def sanitize_name(name: str) -> str:
     """A name for people in signs that ids and commands can have, too: "ünit" becomes "unit".
 
     What has no such letter becomes "-", but never at the start, where it would be an option.
@@ -309,7 +309,7 @@ def _parse_text(hint: object, text: str) -> object:
     """Split text at commas where the field is a list."""
     inner = typing.get_args(hint)[0] if typing.get_origin(hint) is Annotated else hint
     if str not in (inner, *typing.get_args(inner)):  # a path keeps its letters
-        text = as_typed(text)
+        text = normalize_input(text)
     if bool in typing.get_args(inner):
         return {"true": True, "1": True, "false": False, "0": False}.get(text.strip().lower(), text)
     if typing.get_origin(inner) is tuple:

@@ -22,7 +22,7 @@ from ringrift.node.runtime.log_files import LogFileHandler
 from ringrift.wire.text import printable_lines
 
 T = TypeVar("T")
-QUEUE_RECORDS = 10_000
+MAX_QUEUED_RECORDS = 10_000
 
 
 def signal_name(number: int) -> str:
@@ -59,7 +59,7 @@ class Subscription(Generic[T]):
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._bus.leave(self)
+        self._bus.unsubscribe(self)
 
     def __aiter__(self) -> "Subscription[T]":
         return self
@@ -98,7 +98,7 @@ class EventBus(Generic[T]):
         self._subscriptions.append(subscription)
         return subscription
 
-    def leave(self, subscription: Subscription[T]) -> None:
+    def unsubscribe(self, subscription: Subscription[T]) -> None:
         """Forget a reader."""
         self._subscriptions.remove(subscription)
 
@@ -120,7 +120,7 @@ class _DroppingQueueHandler(logging.handlers.QueueHandler):
 
 
 @contextmanager
-def logging_to(path: Path | None, level: str, *, aloud: bool = True) -> Generator[None]:
+def logging_to(path: Path | None, level: str, *, stderr: bool = True) -> Generator[None]:
     """Send all logs of this process to `path`, and `aloud` to stderr, while the context lasts."""
     shared: list[structlog.typing.Processor] = [
         structlog.contextvars.merge_contextvars,
@@ -142,13 +142,13 @@ def logging_to(path: Path | None, level: str, *, aloud: bool = True) -> Generato
             structlog.processors.JSONRenderer(),
         ],
     )
-    sinks: list[logging.Handler] = [logging.StreamHandler(sys.stderr)] if aloud else []
+    sinks: list[logging.Handler] = [logging.StreamHandler(sys.stderr)] if stderr else []
     if path is not None:
         path.parent.mkdir(parents=True, exist_ok=True)
         sinks.append(LogFileHandler(path))
     for sink in sinks:
         sink.setFormatter(formatter)
-    records: queue.Queue[logging.LogRecord] = queue.Queue(QUEUE_RECORDS)
+    records: queue.Queue[logging.LogRecord] = queue.Queue(MAX_QUEUED_RECORDS)
     handler = _DroppingQueueHandler(records)
     listener = logging.handlers.QueueListener(records, *sinks)
     root = logging.getLogger()

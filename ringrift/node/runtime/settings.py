@@ -23,8 +23,8 @@ Seconds = Annotated[float, Meta(gt=0, le=1e7)]
 Percent = Annotated[float, Meta(gt=0, le=100)]
 Share = Annotated[float, Meta(ge=0, le=1)]
 Count = Annotated[int, Meta(ge=1, le=10_000_000)]
-MOST_SIMULATIONS = 4096
-Budget = Annotated[int, Meta(ge=2, le=MOST_SIMULATIONS)]
+MAX_SIMULATIONS = 4096
+Budget = Annotated[int, Meta(ge=2, le=MAX_SIMULATIONS)]
 
 
 class SettingsError(ValueError):
@@ -454,11 +454,11 @@ SECTIONS: dict[str, type[Section]] = {
 }
 
 
-FACTORS = 0.25, 4.0
+FACTOR_RANGE = 0.25, 4.0
 """The least and the most that an operator can multiply a share or a search by."""
 
 
-def factor_of(config: str, words: tuple[str, ...]) -> float:
+def get_config_factor(config: str, words: tuple[str, ...]) -> float:
     """The factor that `priorities` or `searches` give a configuration."""
     for word in words:
         # A later version may allow what this one does not know.
@@ -478,7 +478,7 @@ def _factor(word: str) -> tuple[str, float]:
     known = [each.name for each in CONFIGS]
     if config not in known:
         raise ValueError(f"{config!r} is unknown; valid are {', '.join(known)}")
-    least, most = FACTORS
+    least, most = FACTOR_RANGE
     try:
         number = float(factor)
     except ValueError:
@@ -503,7 +503,7 @@ def _check_peers(peers: PeersSettings, origin: Callable[..., str]) -> None:
         raise SettingsError(f"{origin('peers', 'proxy')}: [peers] proxy: {error}") from error
 
 
-def check_together(settings: Settings, origin: Callable[..., str]) -> None:
+def validate_settings(settings: Settings, origin: Callable[..., str]) -> None:
     """Refuse fields that are right alone and wrong together, each where it was given.
 
     `origin(section, *fields)` says where that is. Raises `SettingsError`.
@@ -555,25 +555,25 @@ _SIGNS = (("gt", ">"), ("ge", "≥"), ("lt", "<"), ("le", "≤"))
 
 
 @dataclass(frozen=True, slots=True)
-class Meaning:
+class FieldDoc:
     """One field: its default as JSON, its bounds ("" where the type says it all), its meaning."""
 
     field: str
     default: str
     bounds: str
-    words: str
+    description: str
 
 
 @cache
-def meanings(kind: type[Section]) -> tuple[Meaning, ...]:
+def describe_fields(kind: type[Section]) -> tuple[FieldDoc, ...]:
     """Every field of a section, in order."""
     hints = get_type_hints(kind, include_extras=True)
     return tuple(
-        Meaning(
+        FieldDoc(
             field=field.name,
             default=msgspec.json.encode(field.default).decode(),
             bounds=_bounds(metas),
-            words=next((meta.description for meta in metas if meta.description), ""),
+            description=next((meta.description for meta in metas if meta.description), ""),
         )
         for field in msgspec.structs.fields(kind)
         for metas in [_metas(hints[field.name])]

@@ -7,7 +7,7 @@ A test compares the committed page with this text, so the page cannot lie.
 
 import sys
 
-from ringrift.node.runtime.settings import SECTIONS, Section, meanings
+from ringrift.node.runtime.settings import SECTIONS, Section, describe_fields
 from ringrift.node.runtime.variables import ENV_PREFIX
 
 HEAD = """# Settings
@@ -24,7 +24,7 @@ are separated by commas.
 """
 
 
-def settings_page() -> str:
+def render_settings_page() -> str:
     """Return the whole page: a table for each section, a line for each field."""
     return HEAD + "".join(_section(name, kind) for name, kind in SECTIONS.items())
 
@@ -36,14 +36,14 @@ def _section(name: str, kind: type[Section]) -> str:
         "| field | default | bounds | meaning | variable |",
         "| --- | --- | --- | --- | --- |",
     ]
-    for field in meanings(kind):
+    for field in describe_fields(kind):
         variable = f"{ENV_PREFIX}{name}_{field.field}".upper()
         lines.append(
-            f"| `{field.field}` | `{field.default}` | {field.bounds} | {field.words} | "
+            f"| `{field.field}` | `{field.default}` | {field.bounds} | {field.description} | "
             f"`{variable}` |"
         )
     return "\n".join(lines) + "\n"
 
 
 if __name__ == "__main__":
-    sys.stdout.write(settings_page())
+    sys.stdout.write(render_settings_page())

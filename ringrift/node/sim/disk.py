@@ -113,7 +113,7 @@ class MemoryDisk:
         self._synced_names = dict(names)
         self._name_changes.clear()
 
-    def flip(self, name: str, position: int, mask: int) -> None:
+    def flip_bits(self, name: str, position: int, mask: int) -> None:
         """Rot one byte of a file, durably."""
         file = self._file(name)
         file.data[position] ^= mask
@@ -161,7 +161,7 @@ def _full() -> DiskFullError:
     return DiskFullError(errno.ENOSPC, "No space left on device")
 
 
-class HeldDisk:
+class DiskHandle:
     """A process's hold on a disk. When the process is to die it first lets go: whatever it still
     does while it ends happens to a copy, and the disk may crash. `before_sync` happens once, just
     before something would have become durable."""
@@ -170,7 +170,7 @@ class HeldDisk:
         self._disk = disk
         self.before_sync: Callable[[], None] | None = None
 
-    def let_go(self) -> None:
+    def detach(self) -> None:
         """From now on nothing reaches the disk."""
         self._disk = copy.deepcopy(self._disk)
 

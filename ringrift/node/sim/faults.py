@@ -11,9 +11,9 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final, Literal, get_args
 
-from ringrift.node.sim.clients import Ask, HandOver
-from ringrift.node.sim.machine import MOMENTS, Machine, Moment, World
-from ringrift.node.sim.network import Link, across
+from ringrift.node.sim.clients import Request, TransferLeadership
+from ringrift.node.sim.machine import WEIGHTED_TRIGGERS, Machine, SimulationContext, Trigger
+from ringrift.node.sim.network import Link, links_between_sides
 
 Kind = Literal[
     "loss",
@@ -34,7 +34,7 @@ Kind = Literal[
     "starved",
 ]
 
-SHARES: Final[dict[Kind, tuple[float, float]]] = {
+FAULT_PROBABILITIES: Final[dict[Kind, tuple[float, float]]] = {
     "loss": (0.35, 0.3),
     "delay": (0.35, 0.3),
     "doubling": (0.4, 0.3),
@@ -73,12 +73,14 @@ class Fault:
     aim: float
 
 
-def draw_plan(rng: random.Random, length: float) -> list[Fault]:
+def generate_fault_plan(rng: random.Random, length: float) -> list[Fault]:
     """The faults of a run's first `length` seconds, by their start."""
-    kinds: list[Kind] = [kind for kind, (share, _) in SHARES.items() if rng.random() < share]
+    kinds: list[Kind] = [
+        kind for kind, (share, _) in FAULT_PROBABILITIES.items() if rng.random() < share
+    ]
     plan: list[Fault] = []
-    for kind in kinds or [rng.choice(list(SHARES))]:
-        if rng.random() < SHARES[kind][1]:
+    for kind in kinds or [rng.choice(list(FAULT_PROBABILITIES))]:
+        if rng.random() < FAULT_PROBABILITIES[kind][1]:
             plan.append(Fault(kind, 0.0, length, rng.random(), rng.random()))
             continue
         every = rng.uniform(4.0, 20.0)
@@ -90,10 +92,10 @@ def draw_plan(rng: random.Random, length: float) -> list[Fault]:
     return sorted(plan, key=lambda fault: fault.start)
 
 
-NOBODY = "nobody"
+INJECTOR_ENDPOINT = "nobody"
 """Who tells leaders to hand over, and wants no answer."""
 
-Blow = Literal[
+TriggerEffect = Literal[
     "it falls",
     "it stalls and falls",
     "the leader falls",
@@ -102,33 +104,39 @@ Blow = Literal[
 ]
 """What follows a moment."""
 
-_ODDS: dict[Blow, float] = {
+_ODDS: dict[TriggerEffect, float] = {
     "it falls": 0.25,
     "it stalls and falls": 0.25,
     "the leader falls": 0.1,
     "all fall": 0.15,
     "it stalls and the leader changes": 0.25,
 }
-_STALLS: tuple[Blow, ...] = ("it stalls and falls", "it stalls and the leader changes")
+_STALLS: tuple[TriggerEffect, ...] = ("it stalls and falls", "it stalls and the leader changes")
 
 
-class Ambush:
+class TriggeredFault:
     """One ambush, until `end`. `slow` stalls a machine's disk until then.
 
     Whoever falls is back soon; how soon, and how soon after the moment, is drawn for all of it.
     """
 
     def __init__(
-        self, moment: Moment, world: World, rng: random.Random, slow: Callable[[Machine], None]
+        self,
+        moment: Trigger,
+        world: SimulationContext,
+        rng: random.Random,
+        slow: Callable[[Machine], None],
     ) -> None:
-        self._moment: Moment = moment
+        self._moment: Trigger = moment
         self._world, self._machines = world, list(world.machines.values())
         self._rng, self._slow, self._over = rng, slow, False
-        self._blow: Blow = rng.choices(get_args(Blow), [_ODDS[blow] for blow in get_args(Blow)])[0]
+        self._blow: TriggerEffect = rng.choices(
+            get_args(TriggerEffect), [_ODDS[blow] for blow in get_args(TriggerEffect)]
+        )[0]
         self._pace = 10.0 ** rng.uniform(-4.0, -1.0)
-        world.network.join(NOBODY, lambda _sender, _message: None)
+        world.network.register(INJECTOR_ENDPOINT, lambda _sender, _message: None)
         for machine in self._machines:
-            machine.at_moment[moment] = partial(self._met, machine)
+            machine.trigger_hooks[moment] = partial(self._met, machine)
 
     def __str__(self) -> str:
         return f"at each {self._moment} {self._blow}"
@@ -137,18 +145,18 @@ class Ambush:
         """Let everybody pass."""
         self._over = True
         for machine in self._machines:
-            machine.at_moment.pop(self._moment, None)
+            machine.trigger_hooks.pop(self._moment, None)
 
     def _met(self, machine: Machine) -> None:
         if self._blow in _STALLS:
             self._slow(machine)
         soon = self._pace * self._rng.uniform(0.1, 3.0)
-        self._world.agenda.after(soon, self._strike, machine)
+        self._world.events.call_later(soon, self._strike, machine)
 
     def _strike(self, machine: Machine) -> None:
         if self._over:
             return
-        leaders = [machine for machine in self._machines if machine.leads]
+        leaders = [machine for machine in self._machines if machine.is_leader]
         match self._blow:
             case "it falls" | "it stalls and falls":
                 self._fell([machine])
@@ -158,53 +166,57 @@ class Ambush:
                 self._fell(self._machines)
             case "it stalls and the leader changes":
                 for leader in leaders:
-                    leader.deliver(NOBODY, Ask(0, HandOver(self._rng.random())))
+                    leader.deliver(
+                        INJECTOR_ENDPOINT, Request(0, TransferLeadership(self._rng.random()))
+                    )
 
     def _fell(self, machines: Sequence[Machine]) -> None:
         for machine in machines:
             machine.stop(power_cut=self._rng.random() < 0.8)
             back = self._pace * 10.0 ** self._rng.uniform(0.0, 2.0)
-            self._world.agenda.after(back, machine.start)
+            self._world.events.call_later(back, machine.start)
 
 
-CALM_DELAY_S = 0.001
+MAX_HEALTHY_DELAY_S = 0.001
 """Longest delay of a message on a quiet network."""
 
 
-class Calamities:
+class FaultInjector:
     """The faults of one run. Of those that overlap on one victim the worst counts.
 
     Partitions cut off clients too; of `clients` some are with each side.
     """
 
-    def __init__(self, clients: Sequence[str], world: World, rng: random.Random) -> None:
+    def __init__(
+        self, clients: Sequence[str], world: SimulationContext, rng: random.Random
+    ) -> None:
         self._machines, self._clients = world.machines, clients
         self._world, self._rng = world, rng
         self._active: dict[Fault, Machine] = {}
         self._slow: dict[Fault, list[Machine]] = {}
-        self._ambushes: dict[Fault, Ambush] = {}
+        self._ambushes: dict[Fault, TriggeredFault] = {}
 
-    def plan(self, faults: list[Fault]) -> None:
+    def schedule(self, faults: list[Fault]) -> None:
         """Have these faults strike when their time comes."""
         for fault in faults:
-            self._world.agenda.at(fault.start, self._strike, fault)
+            self._world.events.call_at(fault.start, self._strike, fault)
 
     def _strike(self, fault: Fault) -> None:
         victim = self._victim(fault)
         self._active[fault] = victim
         whom = _OF_ALL.get(fault.kind, victim.name)
         words = f"{fault.kind} strikes {whom}, strength {fault.strength:.2f}"
-        self._world.trace.event("fault", f"{words}, until {fault.end:.3f}")
+        self._world.trace.add_event("fault", f"{words}, until {fault.end:.3f}")
         self._begin(fault, victim)
-        self._world.agenda.at(fault.end, self._relent, fault)
+        self._world.events.call_at(fault.end, self._relent, fault)
 
     def _relent(self, fault: Fault) -> None:
         victim = self._active.pop(fault)
-        self._world.trace.event("fault", f"{fault.kind} ends")
+        self._world.trace.add_event("fault", f"{fault.kind} ends")
         self._end(fault, victim)
 
     def _victim(self, fault: Fault) -> Machine:
-        leader = next((m for m in self._machines.values() if m.leads), None)
+        leader = next((m for m in self._machines.values() if m.is_leader), None)
         if fault.aim < 0.5 and leader is not None:
             return leader
         return self._rng.choice(list(self._machines.values()))
@@ -219,7 +231,7 @@ class Calamities:
             case "skew":
                 self._skew(victim)
             case "partition":
-                self._cut(fault, across(self._sides(victim)))
+                self._cut(fault, links_between_sides(self._sides(victim)))
             case "one_way":
                 self._cut(fault, self._deaf_links(fault, victim))
             case "crash":
@@ -235,7 +247,7 @@ class Calamities:
             case "broken_sync":
                 victim.disk.fsync_fails = True
             case "jump":
-                victim.clock.jump(10.0 ** (3.0 * strength - 1.0), self._world.agenda.now)
+                victim.clock.jump(10.0 ** (3.0 * strength - 1.0), self._world.events.now)
             case "starved":
                 victim.starved_until = max(victim.starved_until, fault.end)
 
@@ -249,15 +261,15 @@ class Calamities:
             case "skew":
                 self._skew(victim)
             case "partition" | "one_way":
-                self._world.network.mend(fault)
-                self._world.observer.partitioned(self._world.network.is_cut)
+                self._world.network.heal(fault)
+                self._world.monitor.set_partitioned(self._world.network.is_partitioned)
             case "crash" | "power_cut":
-                victim.at_next_write = None
+                victim.on_next_write = None
                 victim.start()
             case "blackout":
-                victim.at_next_write = None
+                victim.on_next_write = None
                 for machine in self._machines.values():
-                    self._world.agenda.after(self._rng.uniform(0.0, 2.0), machine.start)
+                    self._world.events.call_later(self._rng.uniform(0.0, 2.0), machine.start)
             case "ambush":
                 self._ambushes.pop(fault).end()
                 self._set_slowness(self._slow.pop(fault, []))
@@ -279,18 +291,18 @@ class Calamities:
         return max(strengths, default=None)
 
     def _set_weather(self, kind: Kind) -> None:
-        weather, worst = self._world.network.weather, self._worst(kind)
+        weather, worst = self._world.network.conditions, self._worst(kind)
         strength = worst or 0.0
         calm = worst is None
         match kind:
             case "loss":
-                weather.lost = 0.0 if calm else 0.02 + 0.3 * strength**2
+                weather.loss_rate = 0.0 if calm else 0.02 + 0.3 * strength**2
             case "delay":
-                weather.slowest = CALM_DELAY_S if calm else 0.01 + 0.5 * strength**2
+                weather.max_delay = MAX_HEALTHY_DELAY_S if calm else 0.01 + 0.5 * strength**2
             case "doubling":
-                weather.doubled = 0.0 if calm else 0.05 + 0.4 * strength
+                weather.duplicate_rate = 0.0 if calm else 0.05 + 0.4 * strength
             case _:
-                weather.reordered = 0.0 if calm else 0.05 + 0.5 * strength
+                weather.reorder_rate = 0.0 if calm else 0.05 + 0.5 * strength
 
     def _slow_disks(self, fault: Fault, victim: Machine) -> None:
         """Slow one disk, or those of a majority: then a few fast ones may outrun them."""
@@ -307,16 +319,16 @@ class Calamities:
     def _set_slowness(self, changed: list[Machine]) -> None:
         for machine in changed:
             slow = [fault.strength for fault, slowed in self._slow.items() if machine in slowed]
-            machine.slowness = 10.0 ** (1.0 + 2.5 * max(slow)) if slow else 1.0
+            machine.disk_slowdown = 10.0 ** (1.0 + 2.5 * max(slow)) if slow else 1.0
 
     def _skew(self, victim: Machine) -> None:
         worst = self._worst("skew", victim)
         rate = 1.0 if worst is None else 1.0 + (worst - 0.4) * 0.8
-        victim.clock.skew(rate, self._world.agenda.now)
+        victim.clock.skew(rate, self._world.events.now)
 
     def _cut(self, fault: Fault, links: list[Link]) -> None:
         self._world.network.cut(fault, links)
-        self._world.observer.partitioned(self._world.network.is_cut)
+        self._world.monitor.set_partitioned(self._world.network.is_partitioned)
 
     def _sides(self, victim: Machine) -> dict[str, int]:
         """A minority around the victim is cut off, with some of the clients."""
@@ -324,7 +336,7 @@ class Calamities:
         others = [name for name in names if name != victim.name]
         size = self._rng.randint(1, (len(names) - 1) // 2)
         minority = {victim.name, *self._rng.sample(others, size - 1)}
-        self._world.trace.event("fault", f"cut off: {'+'.join(sorted(minority))}")
+        self._world.trace.add_event("fault", f"cut off: {'+'.join(sorted(minority))}")
         sides = {name: int(name in minority) for name in names}
         return sides | {client: int(self._rng.random() < 0.5) for client in self._clients}
 
@@ -346,13 +358,13 @@ class Calamities:
         if fault.strength < 0.2:
             cut()
         else:
-            first.at_next_write = cut
+            first.on_next_write = cut
 
     def _lie_in_wait(self, fault: Fault) -> None:
-        moment = MOMENTS[int(fault.strength * len(MOMENTS))]
+        moment = WEIGHTED_TRIGGERS[int(fault.strength * len(WEIGHTED_TRIGGERS))]
         slow = partial(self._slow_down, fault)
-        self._ambushes[fault] = Ambush(moment, self._world, self._rng, slow)
-        self._world.trace.event("fault", f"ambush: {self._ambushes[fault]}")
+        self._ambushes[fault] = TriggeredFault(moment, self._world, self._rng, slow)
+        self._world.trace.add_event("fault", f"ambush: {self._ambushes[fault]}")
 
 
 _OF_ALL: dict[Kind, str] = {

@@ -11,15 +11,15 @@ from typing import Any
 
 Action = Callable[..., object]
 
-MOST_ACTIONS = 2_000_000
+MAX_ACTIONS = 2_000_000
 """A run that has more to do than this (a usual one has 12,000) is one that talks in circles."""
 
 
-class Agenda:
+class EventQueue:
     """Actions by time (seconds), and in order of entry at equal times."""
 
     def __init__(self) -> None:
-        self.entered = 0
+        self.scheduled_count = 0
         self._now = 0.0
         self._heap: list[tuple[float, int, Action, tuple[Any, ...]]] = []
 
@@ -27,13 +27,13 @@ class Agenda:
     def now(self) -> float:
         return self._now
 
-    def at(self, time: float, action: Action, *arguments: Any) -> None:
+    def call_at(self, time: float, action: Action, *arguments: Any) -> None:
         """Have `action(*arguments)` happen at a time, now at the earliest."""
-        self.entered += 1
-        heapq.heappush(self._heap, (max(time, self.now), self.entered, action, arguments))
+        self.scheduled_count += 1
+        heapq.heappush(self._heap, (max(time, self.now), self.scheduled_count, action, arguments))
 
-    def after(self, seconds: float, action: Action, *arguments: Any) -> None:
-        self.at(self.now + seconds, action, *arguments)
+    def call_later(self, seconds: float, action: Action, *arguments: Any) -> None:
+        self.call_at(self.now + seconds, action, *arguments)
 
     def run(self, until: float) -> None:
         """Let time pass to `until`."""
@@ -44,7 +44,7 @@ class Agenda:
 
     def _act(self) -> None:
         _, number, action, arguments = heapq.heappop(self._heap)
-        assert number < MOST_ACTIONS, f"more than {MOST_ACTIONS} actions"
+        assert number < MAX_ACTIONS, f"more than {MAX_ACTIONS} actions"
         action(*arguments)
 
 
@@ -56,21 +56,21 @@ Link = tuple[str, str]
 
 
 @dataclass(slots=True)
-class Weather:
+class NetworkConditions:
     """Shares of messages that are lost, doubled, or overtaken, and the delay range in seconds."""
 
-    lost: float = 0.0
-    doubled: float = 0.0
-    reordered: float = 0.0
-    fastest: float = 0.0002
-    slowest: float = 0.001
+    loss_rate: float = 0.0
+    duplicate_rate: float = 0.0
+    reorder_rate: float = 0.0
+    min_delay: float = 0.0002
+    max_delay: float = 0.001
 
 
 class Network:
     """Carries messages between endpoints; faults are set on `weather` and by `cut`."""
 
-    def __init__(self, agenda: Agenda, rng: random.Random) -> None:
-        self.weather = Weather()
+    def __init__(self, agenda: EventQueue, rng: random.Random) -> None:
+        self.conditions = NetworkConditions()
         self._agenda, self._rng = agenda, rng
         self._endpoints: dict[str, Deliver] = {}
         self._cuts: dict[object, frozenset[Link]] = {}
@@ -78,10 +78,10 @@ class Network:
         self._newest: dict[Link, float] = {}
 
     @property
-    def is_cut(self) -> bool:
+    def is_partitioned(self) -> bool:
         return bool(self._cut)
 
-    def join(self, name: str, deliver: Deliver) -> None:
+    def register(self, name: str, deliver: Deliver) -> None:
         """Let an endpoint be reached."""
         self._endpoints[name] = deliver
 
@@ -90,30 +90,30 @@ class Network:
         self._cuts[cause] = frozenset(links)
         self._cut = frozenset[Link]().union(*self._cuts.values())
 
-    def mend(self, cause: object) -> None:
+    def heal(self, cause: object) -> None:
         del self._cuts[cause]
         self._cut = frozenset[Link]().union(*self._cuts.values())
 
     def send(self, sender: str, receiver: str, message: object) -> None:
         """Carry a message, or not."""
-        weather, rng = self.weather, self._rng
+        weather, rng = self.conditions, self._rng
         if self._cut and (sender, receiver) in self._cut:
             return
-        if weather.lost and rng.random() < weather.lost:
+        if weather.loss_rate and rng.random() < weather.loss_rate:
             return
         self._carry(sender, receiver, message)
-        if weather.doubled and rng.random() < weather.doubled:
+        if weather.duplicate_rate and rng.random() < weather.duplicate_rate:
             self._carry(sender, receiver, message)
 
-    def drawn(self) -> int:
+    def rng_fingerprint(self) -> int:
         """A number that tells which random numbers every message so far has drawn."""
         return self._rng.getrandbits(64)
 
     def _carry(self, sender: str, receiver: str, message: object) -> None:
-        weather, rng = self.weather, self._rng
-        delay = weather.fastest + (weather.slowest - weather.fastest) * rng.random()
+        weather, rng = self.conditions, self._rng
+        delay = weather.min_delay + (weather.max_delay - weather.min_delay) * rng.random()
         at = self._agenda.now + delay
-        if weather.reordered and rng.random() < weather.reordered:
+        if weather.reorder_rate and rng.random() < weather.reorder_rate:
             at += delay * 10 * rng.random()
         else:
             link = (sender, receiver)
@@ -121,7 +121,7 @@ class Network:
             if at < newest:
                 at = newest
             self._newest[link] = at
-        self._agenda.at(at, self._deliver, sender, receiver, message)
+        self._agenda.call_at(at, self._deliver, sender, receiver, message)
 
     def _deliver(self, sender: str, receiver: str, message: object) -> None:
         # A cut also takes what is on its way.
@@ -129,6 +129,6 @@ class Network:
             self._endpoints[receiver](sender, message)
 
 
-def across(sides: Mapping[str, int]) -> list[Link]:
+def links_between_sides(sides: Mapping[str, int]) -> list[Link]:
     """Every link between endpoints of different sides."""
     return [(a, b) for a, one in sides.items() for b, other in sides.items() if one != other]

@@ -8,19 +8,29 @@ from typing import TypeVar, cast
 import trio
 from msgspec.structs import replace
 
-from ringrift.node.pipeline.expiry import ClaimKey, LeaseTable, Patience
-from ringrift.node.raft.core import ChangeRefusedError, Draft, NotLeadingError
-from ringrift.node.raft.ready import Chore, Write
+from ringrift.node.pipeline.expiry import ClaimKey, LeaseTable, LeaseTimeouts
+from ringrift.node.raft.core import ChangeRefusedError, Proposal, ProposalDroppedError
+from ringrift.node.raft.ready import DiskTask, WriteLog
 from ringrift.node.raft.replica import NotLeaderError, OutcomeUnknownError, ReplicaStoppedError
-from ringrift.node.raft.storage import Recovered, Storage
+from ringrift.node.raft.storage import RecoveredState, Storage
 from ringrift.node.raft.voter import DiskWriter, Limits, Voter
-from ringrift.node.raft.voter_core import Answer, Barrier, Decided, Step
+from ringrift.node.raft.voter_core import ProposalCommitted, ReadBarrier, RequestResult, Step
 from ringrift.node.runtime.disk import DiskFullError
-from ringrift.node.sim.checkers.history import Violation, first_of, unexpected
-from ringrift.node.sim.clients import Ask, Change, HandOver, Propose, Read, Renew, Reply, Told, Wish
-from ringrift.node.sim.disk import HeldDisk
+from ringrift.node.sim.checkers.history import Violation, unwrap_error_group, wrap_unexpected_error
+from ringrift.node.sim.clients import (
+    Propose,
+    Read,
+    Reconfigure,
+    Renew,
+    Reply,
+    Request,
+    RequestBody,
+    Response,
+    TransferLeadership,
+)
+from ringrift.node.sim.disk import DiskHandle
 from ringrift.node.sim.machine import TIMING, Machine, Process
-from ringrift.node.sim.trace import message_words
+from ringrift.node.sim.trace import format_message
 from ringrift.node.state import commands as c
 from ringrift.node.state.results import SessionLost, SessionOpened
 from ringrift.wire.raft import NO_SESSION, RaftMessage
@@ -30,7 +40,7 @@ T = TypeVar("T")
 FASTEST_SYNC_S, SLOWEST_SYNC_S = 0.0003, 0.002
 RETRY_FULL_S = 0.5
 EXPIRY_EVERY_S = 1.0
-PATIENCE = Patience(claim_s=4.0, session_s=12.0, overrun_s=float("inf"), unwanted_s=6.0)
+PATIENCE = LeaseTimeouts(claim_s=4.0, session_s=12.0, overrun_s=float("inf"), unclaimed_s=6.0)
 ROOM = 64
 """It proposes nothing while a leader has room for no more undecided entries than this."""
 
@@ -41,7 +51,7 @@ class VoterProcess(Process):
     While it leads it ends leases and sessions, and frees unwanted work.
     """
 
-    def __init__(self, machine: Machine, found: Recovered) -> None:
+    def __init__(self, machine: Machine, found: RecoveredState) -> None:
         super().__init__(machine, found)
         self._leases = LeaseTable(PATIENCE)
         self._opening = False
@@ -53,31 +63,31 @@ class VoterProcess(Process):
         self._opening, self._session = False, None
 
     @abstractmethod
-    def append(self, draft: Draft, reply: Reply) -> None:
+    def append(self, draft: Proposal, reply: Reply) -> None:
         """Propose a command; `reply` is told what becomes of it. May raise NotLeadingError."""
 
     def _renew(self, node: str, claims: Sequence[ClaimKey]) -> None:
         """Take a node's renewal of its claims, if this node leads."""
-        if self.host.raft.leading is not None:
-            self.world.observer.renewed(self.name, claims)
+        if self.core.raft.leader_state is not None:
+            self.world.monitor.on_renew(self.name, claims)
             now = self.machine.now()
-            self._leases.renew(self.host.raft.term, self.host.state, node, claims, now)
+            self._leases.renew(self.core.raft.term, self.core.state, node, claims, now)
 
     def _expire(self) -> None:
         """Propose to end what has expired, if this node leads."""
-        if self.host.raft.leading is None or self.host.raft.room < ROOM:
+        if self.core.raft.leader_state is None or self.core.raft.proposal_capacity < ROOM:
             return
         if self._session is not None:
             now = self.machine.now()
-            term, state, leases = self.host.raft.term, self.host.state, self._leases
+            term, state, leases = self.core.raft.term, self.core.state, self._leases
             for command in (
-                *leases.ended_claims(term, state, now),
-                *leases.ended_sessions(term, state, now),
-                *leases.unwanted_work(term, state, now),
+                *leases.expire_claims(term, state, now),
+                *leases.expire_sessions(term, state, now),
+                *leases.relax_constraints(term, state, now),
             ):
                 if isinstance(command, c.ExpireClaim):
                     claim = (command.item, command.claim)
-                    self.world.observer.ends_claim(self.name, claim, PATIENCE.claim_s)
+                    self.world.monitor.on_claim_expiry(self.name, claim, PATIENCE.claim_s)
                 self._seq += 1
                 self._propose(self._session, self._seq, command)
         elif not self._opening:
@@ -86,14 +96,14 @@ class VoterProcess(Process):
 
     def _propose(self, session: int, seq: int, command: c.Command) -> bool:
         """Propose a command; whether it was taken."""
-        draft = Draft(self.machine.wall_ms(), session, seq, c.encode_command(command))
+        draft = Proposal(self.machine.wall_ms(), session, seq, c.encode_command(command))
         try:
             self.append(draft, self._told)
-        except NotLeadingError:  # it hands over
+        except ProposalDroppedError:  # it hands over
             return False
         return True
 
-    def _told(self, told: Told) -> None:
+    def _told(self, told: Response) -> None:
         if isinstance(told.result, SessionOpened):
             self._opening, self._session, self._seq = False, told.result.session, 0
         elif isinstance(told.result, SessionLost) or told.how == "unknown":
@@ -102,10 +112,10 @@ class VoterProcess(Process):
     def _note_room(self, *, found: bool) -> None:
         """Count the times at which the disk has room again, after it had none."""
         if not found and not self._disk_is_full:
-            self.world.trace.event(self.name, "finds its disk full")
-        if found and self._disk_is_full and not self.ended:
-            self.world.observer.tally.full_disk_recoveries += 1
-            self.world.trace.event(self.name, "writes again, for its disk has room")
+            self.world.trace.add_event(self.name, "finds its disk full")
+        if found and self._disk_is_full and not self.stopped:
+            self.world.monitor.coverage.full_disk_recoveries += 1
+            self.world.trace.add_event(self.name, "writes again, for its disk has room")
         self._disk_is_full = not found
 
 
@@ -117,11 +127,11 @@ class CoreProcess(VoterProcess):
     """
 
     def __init__(
-        self, machine: Machine, _disk: HeldDisk, storage: Storage, found: Recovered, /
+        self, machine: Machine, _disk: DiskHandle, storage: Storage, found: RecoveredState, /
     ) -> None:
         super().__init__(machine, found)
         self._writer = DiskWriter(storage)
-        self._chores: list[Chore] = []
+        self._chores: list[DiskTask] = []
         self._disk_is_busy = False
         self._timer_at = float("inf")
         self._asked: dict[int, tuple[int, Reply]] = {}  # wishes not yet answered, by token
@@ -134,10 +144,10 @@ class CoreProcess(VoterProcess):
     def end(self) -> None:
         """Nothing that is still on the agenda happens: see `_when_scheduled`."""
 
-    def append(self, draft: Draft, reply: Reply, op: int = 0) -> None:
-        if self.host.raft.room < 1:
-            raise NotLeadingError
-        self.host.append([(self._token(op, reply), draft)])
+    def append(self, draft: Proposal, reply: Reply, op: int = 0) -> None:
+        if self.core.raft.proposal_capacity < 1:
+            raise ProposalDroppedError
+        self.core.propose([(self._token(op, reply), draft)])
 
     # What reaches it.
 
@@ -145,7 +155,7 @@ class CoreProcess(VoterProcess):
         now = self.machine.now()
         trace = self.world.trace
         match message:
-            case Ask():
+            case Request():
                 self._serve(sender, message.op, message.wish, now)
             case Renew(claims=claims):
                 self._renew(sender, claims)
@@ -153,60 +163,62 @@ class CoreProcess(VoterProcess):
             case _:
                 raft_message = cast(RaftMessage, message)
                 if trace.verbose:
-                    trace.line(self.name, f"<- {sender}  {message_words(raft_message)}")
-                self.host.receive(sender, raft_message, now)
+                    trace.add_detail(self.name, f"<- {sender}  {format_message(raft_message)}")
+                self.core.receive(sender, raft_message, now)
         self._pump(now)
 
-    def _serve(self, client: str, op: int, wish: Wish, now: float) -> None:
+    def _serve(self, client: str, op: int, wish: RequestBody, now: float) -> None:
         """Take a wish; its answer goes to the client over the network."""
         reply, wall_ms = partial(self.world.network.send, self.name, client), self.machine.wall_ms()
         try:
             match wish:
                 case Propose():
-                    draft = Draft(wall_ms, wish.session, wish.seq, wish.command)
+                    draft = Proposal(wall_ms, wish.session, wish.seq, wish.command)
                     self.append(draft, reply, op)
                 case Read():
-                    self.host.raft.read(self._token(op, reply))
-                case Change():
-                    draft = Draft(wall_ms, NO_SESSION, 0, wish.command)
-                    self.host.change_voters(self._token(op, reply), wish.voters, draft, now)
-                case HandOver():
-                    others = [voter for voter in self.host.raft.tail.voters if voter != self.name]
+                    self.core.raft.read_index(self._token(op, reply))
+                case Reconfigure():
+                    draft = Proposal(wall_ms, NO_SESSION, 0, wish.command)
+                    self.core.change_voters(self._token(op, reply), wish.voters, draft, now)
+                case TransferLeadership():
+                    others = [voter for voter in self.core.raft.log.voters if voter != self.name]
                     if others:
-                        self.host.raft.hand_over(others[int(wish.choice * len(others))], now)
-                    reply(Told(op, self.boot, "done"))
-        except NotLeadingError:
-            reply(Told(op, self.boot, "elsewhere", leader=self.host.raft.leader))
+                        self.core.raft.transfer_leadership(
+                            others[int(wish.choice * len(others))], now
+                        )
+                    reply(Response(op, self.boot, "done"))
+        except ProposalDroppedError:
+            reply(Response(op, self.boot, "elsewhere", leader=self.core.raft.leader))
         except ChangeRefusedError as refusal:
             if self.world.trace.verbose:
-                self.world.trace.line(self.name, f"refuses wish {op} of {client}: {refusal}")
-            reply(Told(op, self.boot, "refused"))
+                self.world.trace.add_detail(self.name, f"refuses wish {op} of {client}: {refusal}")
+            reply(Response(op, self.boot, "refused"))
 
     def _token(self, op: int, reply: Reply) -> int:
         self._tokens += 1
         self._asked[self._tokens] = (op, reply)
         return self._tokens
 
-    def _answer(self, answer: Answer) -> None:
+    def _answer(self, answer: RequestResult) -> None:
         """Tell whoever asked for it."""
         op, reply = self._asked.pop(answer.token)
-        told = Told(op, self.boot, "unknown")
+        told = Response(op, self.boot, "unknown")
         match answer:
-            case Decided():
+            case ProposalCommitted():
                 told = replace(told, how="done", index=answer.index, result=answer.result)
-            case Barrier(index=int()):
+            case ReadBarrier(index=int()):
                 # What the client reads is the state of now, which holds that and may hold more.
-                told = replace(told, how="done", index=self.host.state.index)
+                told = replace(told, how="done", index=self.core.state.index)
             case _:
                 pass
         reply(told)
 
     def _tick(self) -> None:
-        if self.world.agenda.now < self._timer_at:
+        if self.world.events.now < self._timer_at:
             return  # the host wanted to act earlier meanwhile, and did
         self._timer_at = float("inf")
         now = self.machine.now()
-        self.host.tick(now)
+        self.core.tick(now)
         self._pump(now)
 
     def _control(self) -> None:
@@ -215,14 +227,14 @@ class CoreProcess(VoterProcess):
         self._pump(self.machine.now())
 
     def _later(self, seconds: float, action: Callable[[], None]) -> None:
-        self.world.agenda.after(seconds, self._when_scheduled, action)
+        self.world.events.call_later(seconds, self._when_scheduled, action)
 
     def _when_scheduled(self, action: Callable[[], None]) -> None:
         """Act, unless this process has ended; not before a starved process is scheduled again."""
-        if self.ended:
+        if self.stopped:
             return
-        if self.world.agenda.now < self.machine.starved_until:
-            self.world.agenda.at(self.machine.starved_until, self._when_scheduled, action)
+        if self.world.events.now < self.machine.starved_until:
+            self.world.events.call_at(self.machine.starved_until, self._when_scheduled, action)
         else:
             action()
 
@@ -240,10 +252,10 @@ class CoreProcess(VoterProcess):
             self.machine.fail()
             return
         machine = self.machine
-        took = machine.rng.uniform(FASTEST_SYNC_S, SLOWEST_SYNC_S) * machine.slowness
-        if machine.at_next_write is not None:
-            self.world.agenda.after(took * machine.rng.random(), machine.at_next_write)
-            machine.at_next_write = None
+        took = machine.rng.uniform(FASTEST_SYNC_S, SLOWEST_SYNC_S) * machine.disk_slowdown
+        if machine.on_next_write is not None:
+            self.world.events.call_later(took * machine.rng.random(), machine.on_next_write)
+            machine.on_next_write = None
         self._later(took, self._sync)
 
     def _sync(self) -> None:
@@ -252,43 +264,45 @@ class CoreProcess(VoterProcess):
         except OSError:
             self.machine.fail()
             return
-        if any(isinstance(outcome, Write) for outcome in outcomes):
+        if any(isinstance(outcome, WriteLog) for outcome in outcomes):
             self._note_room(found=True)
         self._disk_is_busy = False
         now = self.machine.now()
-        self.host.performed(outcomes, now)
+        self.core.handle_disk_results(outcomes, now)
         self._pump(now)
 
     # Doing what the host says.
 
     def _pump(self, now: float) -> None:
         """Do all that the host wants by now, and come back when it wants to act by itself."""
-        host = self.host
-        self.watch()
+        host = self.core
+        self.report_raft_changes()
         while (step := host.step(now)) is not None:
-            self.watch()
+            self.report_raft_changes()
             self._do(step)
         if self._chores and not self._disk_is_busy:
             self._disk_is_busy = True
             self._write()
-        if self.ended:
+        if self.stopped:
             return
-        agenda = self.world.agenda
+        agenda = self.world.events
         # Rounding may put the deadline just before itself: let time pass, or it never would.
-        when = max(self.machine.clock.when(host.next_tick, agenda.now), agenda.now + 1e-6)
+        when = max(
+            self.machine.clock.to_virtual_time(host.next_tick, agenda.now), agenda.now + 1e-6
+        )
         if when < self._timer_at:
             self._timer_at = when
-            agenda.at(when, self._when_scheduled, self._tick)
+            agenda.call_at(when, self._when_scheduled, self._tick)
 
     def _do(self, step: Step) -> None:
         network = self.world.network
-        self.saw(step)
+        self.report_step(step)
         for envelope in step.send:
             network.send(self.name, envelope.to, envelope.message)
-        for answer in step.answers:
+        for answer in step.results:
             self._answer(answer)
-        self._chores += step.chores
-        self.carried_out(step)
+        self._chores += step.disk_tasks
+        self.fire_triggers(step)
 
 
 class MachineClock:
@@ -306,13 +320,13 @@ class MachineClock:
     async def sleep(self, seconds: float) -> None:
         await trio.sleep(self._true(seconds))
 
-    def at_most(self, seconds: float) -> trio.CancelScope:
+    def move_on_after(self, seconds: float) -> trio.CancelScope:
         return trio.move_on_after(self._true(seconds))
 
     def _true(self, seconds: float) -> float:
-        now = self._machine.world.agenda.now
+        now = self._machine.world.events.now
         # Rounding may put a deadline just before itself: let time pass, or it never would.
-        return max(self._machine.clock.when(self.now() + seconds, now) - now, 1e-6)
+        return max(self._machine.clock.to_virtual_time(self.now() + seconds, now) - now, 1e-6)
 
 
 class DriverProcess(VoterProcess):
@@ -322,34 +336,34 @@ class DriverProcess(VoterProcess):
         self,
         nursery: trio.Nursery,
         machine: Machine,
-        disk: HeldDisk,
+        disk: DiskHandle,
         storage: Storage,
-        found: Recovered,
+        found: RecoveredState,
         /,
     ) -> None:
         super().__init__(machine, found)
         self._nursery, self._disk, self._scope = nursery, disk, trio.CancelScope()
-        self._step = self.host.step
+        self._step = self.core.step
         # The driver asks its core for steps; whoever watches looks at each of them on its way.
-        self.host.step = self._watched_step
+        self.core.step = self._watched_step
         self.voter = Voter(
-            self.host,
+            self.core,
             storage,
             MachineClock(machine),
             self._in_time,
             self,
             TIMING,
-            Limits(upkeep=machine.upkeep),
+            Limits(snapshot_policy=machine.snapshot_policy),
             warn=lambda _: None,  # `saw` tells of all that a voter complains about
         )
 
     def start(self) -> None:
         self._nursery.start_soon(self._live)
-        self.world.agenda.after(EXPIRY_EVERY_S, self._control)
+        self.world.events.call_later(EXPIRY_EVERY_S, self._control)
 
     def receive(self, sender: str, message: object) -> None:
         match message:
-            case Ask():
+            case Request():
                 self._nursery.start_soon(self._serve, sender, message)
             case Renew(claims=claims):
                 self._renew(sender, claims)
@@ -357,26 +371,26 @@ class DriverProcess(VoterProcess):
                 self.voter.deliver(sender, cast(RaftMessage, message))
 
     def end(self) -> None:
-        self._disk.let_go()
+        self._disk.detach()
         self._scope.cancel()
 
     # What the driver is handed.
 
     def send(self, to: str, message: RaftMessage) -> None:
         """Carry a message: the `Transport` of this voter."""
-        if not self.ended:
+        if not self.stopped:
             self.world.network.send(self.name, to, message)
 
     async def _in_time(self, function: Callable[[], T], /) -> T:
-        """Do something with the disk: the `Blocking` of this voter, which takes some time."""
+        """Do something with the disk: the `BlockingRunner` of this voter, which takes some time."""
         machine = self.machine
-        took = machine.rng.uniform(FASTEST_SYNC_S, SLOWEST_SYNC_S) * machine.slowness
+        took = machine.rng.uniform(FASTEST_SYNC_S, SLOWEST_SYNC_S) * machine.disk_slowdown
         await trio.sleep(took / 2)
-        starved_s = machine.starved_until - self.world.agenda.now
+        starved_s = machine.starved_until - self.world.events.now
         if starved_s > 0.0:
             await trio.sleep(starved_s)
-        if not self.ended:
-            self._disk.before_sync, machine.at_next_write = machine.at_next_write, None
+        if not self.stopped:
+            self._disk.before_sync, machine.on_next_write = machine.on_next_write, None
         done = function()
         self._note_room(found=done is not None)
         await trio.sleep(took / 2)
@@ -389,64 +403,64 @@ class DriverProcess(VoterProcess):
             try:
                 await self.voter.run()
             except* OSError:
-                if not self.ended:
+                if not self.stopped:
                     self.machine.fail()
             except* Violation:
                 raise
             except* Exception as errors:  # noqa: BLE001 - whatever ends a node is a finding
-                error = first_of(errors)
-                raise unexpected(error, self.name, self.world.agenda.now) from error
+                error = unwrap_error_group(errors)
+                raise wrap_unexpected_error(error, self.name, self.world.events.now) from error
 
     def _watched_step(self, now: float) -> Step | None:
-        if self.ended:
+        if self.stopped:
             return self._step(now)
-        self.watch()
+        self.report_raft_changes()
         step = self._step(now)
-        self.watch()
+        self.report_raft_changes()
         if step is not None:
-            self.saw(step)
-            self.carried_out(step)
+            self.report_step(step)
+            self.fire_triggers(step)
         return step
 
     def _control(self) -> None:
-        if not self.ended:
-            self.world.agenda.after(EXPIRY_EVERY_S, self._control)
+        if not self.stopped:
+            self.world.events.call_later(EXPIRY_EVERY_S, self._control)
             self._expire()
 
-    async def _serve(self, client: str, ask: Ask) -> None:
+    async def _serve(self, client: str, ask: Request) -> None:
         told = await self._answer_to(ask.op, ask.wish)
-        if not self.ended:
+        if not self.stopped:
             self.world.network.send(self.name, client, told)
 
-    def append(self, draft: Draft, reply: Reply) -> None:
+    def append(self, draft: Proposal, reply: Reply) -> None:
         async def ask() -> None:
             told = await self._answer_to(0, Propose(draft.session, draft.seq, draft.command))
-            if not self.ended:
+            if not self.stopped:
                 reply(told)
 
         self._nursery.start_soon(ask)
 
-    async def _answer_to(self, op: int, wish: Wish) -> Told:
+    async def _answer_to(self, op: int, wish: RequestBody) -> Response:
         try:
             match wish:
                 case Propose():
                     command = c.decode_command(wish.command)
                     done = await self.voter.commit(wish.session, wish.seq, command)
-                    return Told(op, self.boot, "done", done.index, done.result)
-                case Change():
+                    return Response(op, self.boot, "done", done.index, done.result)
+                case Reconfigure():
                     done = await self.voter.change_voters(wish.voters)
-                    return Told(op, self.boot, "done", done.index, done.result)
+                    return Response(op, self.boot, "done", done.index, done.result)
                 case Read():
                     await self.voter.read_barrier()
-                    return Told(op, self.boot, "done", self.voter.applied_index)
-                case HandOver():
+                    return Response(op, self.boot, "done", self.voter.applied_index)
+                case TransferLeadership():
                     others = [name for name in self.voter.voters if name != self.name]
                     if others:
-                        await self.voter.hand_over(others[int(wish.choice * len(others))])
-                    return Told(op, self.boot, "done")
+                        await self.voter.transfer_leadership(others[int(wish.choice * len(others))])
+                    return Response(op, self.boot, "done")
         except NotLeaderError as error:
-            return Told(op, self.boot, "elsewhere", leader=error.leader_id)
+            return Response(op, self.boot, "elsewhere", leader=error.leader_id)
         except ChangeRefusedError:
-            return Told(op, self.boot, "refused")
+            return Response(op, self.boot, "refused")
         except (OutcomeUnknownError, ReplicaStoppedError):
-            return Told(op, self.boot, "unknown")
+            return Response(op, self.boot, "unknown")

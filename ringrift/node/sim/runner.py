@@ -23,11 +23,11 @@ import trio
 import trio._core._run as run
 from trio.testing import MockClock
 
-from ringrift.node.sim.checkers.history import first_of
-from ringrift.node.sim.checkers.monitor import Tally, floors, report
-from ringrift.node.sim.network import Action, Agenda
+from ringrift.node.sim.checkers.history import unwrap_error_group
+from ringrift.node.sim.checkers.monitor import CoverageCounts, find_coverage_gaps, format_coverage
+from ringrift.node.sim.network import Action, EventQueue
 from ringrift.node.sim.process import CoreProcess, DriverProcess
-from ringrift.node.sim.simulation import CALM_S, LENGTH_S, Outcome, Story, Tier
+from ringrift.node.sim.simulation import FAULT_FREE_S, RUN_DURATION_S, SeedResult, Simulation, Tier
 from ringrift.node.sim.trace import Detail
 from ringrift.processes import safe_spawning
 
@@ -47,8 +47,8 @@ def _deterministic(rng: random.Random) -> Generator[None]:
         run._r, run._ALLOW_DETERMINISTIC_SCHEDULING = before  # pyright: ignore[reportPrivateUsage]
 
 
-class TrioAgenda(Agenda):
-    """An agenda whose time is trio's; actions happen while `pass_time` waits."""
+class TrioEventQueue(EventQueue):
+    """An agenda whose time is trio's; actions happen while `run_async` waits."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -60,11 +60,11 @@ class TrioAgenda(Agenda):
         return trio.current_time() - self._began
 
     def at(self, time: float, action: Action, *arguments: Any) -> None:
-        super().at(time, action, *arguments)
-        if self._heap[0][1] == self.entered:
+        super().call_at(time, action, *arguments)
+        if self._heap[0][1] == self.scheduled_count:
             self._earlier.set()
 
-    async def pass_time(self, until: float) -> None:
+    async def run_async(self, until: float) -> None:
         """Let time pass to `until`."""
         while True:
             while self._heap and self._heap[0][0] <= self.now:
@@ -77,7 +77,7 @@ class TrioAgenda(Agenda):
                 await self._earlier.wait()
 
 
-def play_one(tier: Tier, seed: int, size: int, detail: Detail = "none") -> Outcome:
+def run_seed(tier: Tier, seed: int, size: int, detail: Detail = "none") -> SeedResult:
     """Play one seed with `size` machines in a tier."""
     if tier == "core":
         return _play_core(seed, size, detail)
@@ -85,52 +85,54 @@ def play_one(tier: Tier, seed: int, size: int, detail: Detail = "none") -> Outco
         return trio.run(_play_driven, seed, size, detail, clock=MockClock(autojump_threshold=0))
 
 
-def _play_core(seed: int, size: int, detail: Detail) -> Outcome:
-    agenda, error = Agenda(), None
-    story = Story("core", seed, size, detail, agenda, CoreProcess)
+def _play_core(seed: int, size: int, detail: Detail) -> SeedResult:
+    agenda, error = EventQueue(), None
+    story = Simulation("core", seed, size, detail, agenda, CoreProcess)
     try:
-        story.begin()
-        agenda.run(LENGTH_S - CALM_S)
+        story.start()
+        agenda.run(RUN_DURATION_S - FAULT_FREE_S)
         story.heal()
-        agenda.run(LENGTH_S)
-        story.end()
+        agenda.run(RUN_DURATION_S)
+        story.finish()
     except Exception as raised:  # noqa: BLE001 - what ends a node is a finding of the seed
         error = raised
-    return story.outcome(error)
+    return story.build_result(error)
 
 
-async def _play_driven(seed: int, size: int, detail: Detail) -> Outcome:
-    agenda = TrioAgenda()
+async def _play_driven(seed: int, size: int, detail: Detail) -> SeedResult:
+    agenda = TrioEventQueue()
     error: Exception | None = None
-    story: Story | None = None
+    story: Simulation | None = None
     try:
         async with trio.open_nursery() as nursery:
-            story = Story("driver", seed, size, detail, agenda, partial(DriverProcess, nursery))
-            story.begin()
-            await agenda.pass_time(LENGTH_S - CALM_S)
+            story = Simulation(
+                "driver", seed, size, detail, agenda, partial(DriverProcess, nursery)
+            )
+            story.start()
+            await agenda.run_async(RUN_DURATION_S - FAULT_FREE_S)
             story.heal()
-            await agenda.pass_time(LENGTH_S)
-            story.end()
+            await agenda.run_async(RUN_DURATION_S)
+            story.finish()
             nursery.cancel_scope.cancel()
     except Exception as raised:  # noqa: BLE001 - what ends a node is a finding of the seed
-        error = first_of(raised)
+        error = unwrap_error_group(raised)
     assert story is not None
-    return story.outcome(error)
+    return story.build_result(error)
 
 
-FEWEST_FOR_FLOORS = 20
+MIN_SEEDS_FOR_COVERAGE = 20
 """With fewer seeds than this, chance decides whether a floor is reached."""
 
 
 @dataclass(frozen=True, slots=True)
-class Played:
+class TimedResult:
     """A seed's outcome, and the processor seconds that it took."""
 
-    outcome: Outcome
+    outcome: SeedResult
     cpu_s: float
 
 
-def play(tier: Tier, seeds: Sequence[int], size: int, jobs: int) -> Iterator[Played]:
+def run_seeds(tier: Tier, seeds: Sequence[int], size: int, jobs: int) -> Iterator[TimedResult]:
     """Play seeds with `size` machines each in `jobs` processes; outcomes come in their order.
 
     Raises BrokenProcessPool when one of the processes is killed.
@@ -158,39 +160,45 @@ def _end_with_parent() -> None:
     os._exit(1)  # the pool waits for tasks that nobody sends any more
 
 
-def _play(task: tuple[Tier, int, int]) -> Played:
+def _play(task: tuple[Tier, int, int]) -> TimedResult:
     began = time.process_time()
-    outcome = play_one(*task)
-    return Played(outcome, time.process_time() - began)
+    outcome = run_seed(*task)
+    return TimedResult(outcome, time.process_time() - began)
 
 
 @dataclass(slots=True)
 class Summary:
     """What the seeds that have been `add`ed add up to."""
 
-    tallies: list[Tally] = field(default_factory=list[Tally])
-    broken: list[Outcome] = field(default_factory=list[Outcome])
+    coverage: list[CoverageCounts] = field(default_factory=list[CoverageCounts])
+    failures: list[SeedResult] = field(default_factory=list[SeedResult])
     cpu_s: float = 0.0
 
-    def add(self, played: Played) -> None:
-        self.tallies.append(played.outcome.tally)
+    def add(self, played: TimedResult) -> None:
+        self.coverage.append(played.outcome.coverage)
         self.cpu_s += played.cpu_s
         if played.outcome.violation is not None:
-            self.broken.append(played.outcome)
+            self.failures.append(played.outcome)
 
     @property
-    def pace(self) -> float:
+    def speedup(self) -> float:
         """Virtual seconds for each second of one core."""
-        return len(self.tallies) * LENGTH_S / self.cpu_s if self.cpu_s else 0.0
+        return len(self.coverage) * RUN_DURATION_S / self.cpu_s if self.cpu_s else 0.0
 
-    def missing(self) -> list[str]:
+    def coverage_gaps(self) -> list[str]:
         """A sentence for each count that is below its floor; none while the seeds are too few."""
-        return floors(self.tallies) if len(self.tallies) >= FEWEST_FOR_FLOORS else []
+        return (
+            find_coverage_gaps(self.coverage)
+            if len(self.coverage) >= MIN_SEEDS_FOR_COVERAGE
+            else []
+        )
 
     def totals(self) -> dict[str, int]:
         """The sum of each count."""
-        return {f.name: sum(getattr(t, f.name) for t in self.tallies) for f in fields(Tally)}
+        return {
+            f.name: sum(getattr(t, f.name) for t in self.coverage) for f in fields(CoverageCounts)
+        }
 
-    def counts(self) -> list[str]:
+    def format_counts(self) -> list[str]:
         """A line for each count."""
-        return report(self.tallies)
+        return format_coverage(self.coverage)

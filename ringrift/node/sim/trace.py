@@ -13,7 +13,7 @@ from ringrift.wire import raft
 from ringrift.wire.raft import Entry, RaftMessage
 
 
-def message_words(message: RaftMessage) -> str:
+def format_message(message: RaftMessage) -> str:
     """One message, without who sends it to whom."""
     match message:
         case raft.RequestVote():
@@ -27,7 +27,7 @@ def message_words(message: RaftMessage) -> str:
         case raft.Append():
             return (
                 f"Append term {message.term} prev {message.prev_index}/{message.prev_term} "
-                f"{entries_words(message.entries)}commit {message.commit} round {message.round}"
+                f"{format_entry_range(message.entries)}commit {message.commit} round {message.round}"
             )
         case raft.AppendReply():
             said = f"has all up to {message.index}"
@@ -48,7 +48,7 @@ def message_words(message: RaftMessage) -> str:
             return f"TimeoutNow term {message.term}"
 
 
-def entries_words(entries: Sequence[Entry]) -> str:
+def format_entry_range(entries: Sequence[Entry]) -> str:
     """A run of entries with a space behind it, nothing for none."""
     if not entries:
         return ""
@@ -58,7 +58,7 @@ def entries_words(entries: Sequence[Entry]) -> str:
     return f"entries {first.index}/{first.term}..{last.index}/{last.term} "
 
 
-def vote_words(hard_state: HardState) -> str:
+def format_hard_state(hard_state: HardState) -> str:
     vote = f" vote {hard_state.voted_for}" if hard_state.voted_for else ""
     return f"term {hard_state.term}{vote}"
 
@@ -82,14 +82,14 @@ class Trace:
         self.checksum = 0
         self._now = now
 
-    def event(self, who: str, what: str) -> None:
+    def add_event(self, who: str, what: str) -> None:
         """Tell of something that decides the course of the run."""
         line = self._line(who, what)
         self.checksum = zlib.crc32(line.encode(), self.checksum)
         if self.plain:
             self.lines.append(line)
 
-    def line(self, who: str, what: str) -> None:
+    def add_detail(self, who: str, what: str) -> None:
         """Tell of something that follows from what was told."""
         self.lines.append(self._line(who, what))
 
@@ -97,7 +97,7 @@ class Trace:
         return f"{self._now():10.5f}  {who:<8}  {what}"
 
 
-def entry_words(entry: Entry) -> str:
+def format_entry(entry: Entry) -> str:
     """An entry as `index/term Command`, with the session and number that it was asked under."""
     command = decode_command(entry.command)
     words = f"{entry.index}/{entry.term} {type(command).__name__}"
@@ -106,9 +106,9 @@ def entry_words(entry: Entry) -> str:
     return f"{words} ({entry.session}, {entry.seq})" if entry.session else words
 
 
-def run_words(entries: tuple[Entry, ...]) -> str:
+def summarize_entries(entries: tuple[Entry, ...]) -> str:
     """Entries in one run: what the first ones say, and up to where they go."""
-    said = ", ".join(entry_words(entry) for entry in entries[:3])
+    said = ", ".join(format_entry(entry) for entry in entries[:3])
     if len(entries) <= 3:
         return said
     return f"{said}, … {entries[-1].index}/{entries[-1].term}"

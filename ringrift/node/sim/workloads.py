@@ -5,8 +5,15 @@ from collections.abc import Callable
 from hashlib import sha256
 
 from ringrift.node.pipeline.expiry import ClaimKey
-from ringrift.node.sim.clients import Change, HandOver, Propose, Read, Told, Wish
-from ringrift.node.sim.machine import World
+from ringrift.node.sim.clients import (
+    Propose,
+    Read,
+    Reconfigure,
+    RequestBody,
+    Response,
+    TransferLeadership,
+)
+from ringrift.node.sim.machine import SimulationContext
 from ringrift.node.state import commands as c
 from ringrift.node.state import formats
 from ringrift.node.state.members import Abilities, Boot
@@ -50,7 +57,7 @@ class Worker:
             return self._rng.uniform(14.0, 25.0)
         return self._rng.expovariate(1.0 / self._pace)
 
-    def next_wish(self) -> Wish | None:
+    def next_wish(self) -> RequestBody | None:
         rng, self._speaks_late = self._rng, False
         if self._session is None:
             opened = c.OpenSession(owner=self.name, boot=self._boot)
@@ -69,7 +76,7 @@ class Worker:
         self._seq += 1
         return Propose(self._session, self._seq, c.encode_command(command))
 
-    def told(self, told: Told) -> None:
+    def told(self, told: Response) -> None:
         match told.result:
             case SessionOpened(session=session):
                 self._session, self._seq = session, 0
@@ -171,10 +178,10 @@ class Reader:
     def pause(self) -> float:
         return self._rng.expovariate(1.0 / self._pace)
 
-    def next_wish(self) -> Wish:
+    def next_wish(self) -> RequestBody:
         return Read()
 
-    def told(self, told: Told) -> None:
+    def told(self, told: Response) -> None:
         pass
 
 
@@ -185,7 +192,11 @@ class Operator:
     """
 
     def __init__(
-        self, rng: random.Random, world: World, voters: Callable[[], Voters], pace: float
+        self,
+        rng: random.Random,
+        world: SimulationContext,
+        voters: Callable[[], Voters],
+        pace: float,
     ) -> None:
         self._rng, self._world, self._voters, self._pace = rng, world, voters, pace
         self._hands_over, self._restless = False, rng.uniform(0.1, 0.7)
@@ -193,14 +204,16 @@ class Operator:
     def pause(self) -> float:
         if self._hands_over and self._rng.random() < 0.6:
             return 0.0
-        pace = min(self._pace, TROUBLED_PACE_S) if self._world.network.is_cut else self._pace
+        pace = (
+            min(self._pace, TROUBLED_PACE_S) if self._world.network.is_partitioned else self._pace
+        )
         return self._rng.expovariate(1.0 / pace)
 
-    def next_wish(self) -> Wish | None:
+    def next_wish(self) -> RequestBody | None:
         rng, voters = self._rng, self._voters()
         self._hands_over = rng.random() < self._restless
         if self._hands_over:
-            return HandOver(rng.random())
+            return TransferLeadership(rng.random())
         others = [node for node in self._world.machines if node not in voters]
         changed = set(voters)
         if others and (len(voters) <= FEWEST_VOTERS or rng.random() < 0.6):
@@ -209,9 +222,9 @@ class Operator:
             changed.remove(rng.choice(voters))
         else:
             return None
-        return Change(tuple(sorted(changed)), c.encode_command(c.ChangeVoters()))
+        return Reconfigure(tuple(sorted(changed)), c.encode_command(c.ChangeVoters()))
 
-    def told(self, told: Told) -> None:
+    def told(self, told: Response) -> None:
         pass
 
 

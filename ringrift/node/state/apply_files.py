@@ -31,7 +31,7 @@ def register_shard(tables: Tables, command: c.RegisterShard, place: LogPosition)
         )
     if facts.config not in tables.configs.rows:
         return Effect(Refused.of("unknown_config", config=facts.config))
-    late = tables.work.refusal(command.item, command.claim) is not None
+    late = tables.work.validate_claim(command.item, command.claim) is not None
     kept = tables.shards.register(
         Shard(
             facts=facts,
@@ -43,9 +43,9 @@ def register_shard(tables: Tables, command: c.RegisterShard, place: LogPosition)
         )
     )
     work = None if item is None or isinstance(kept.result, Refused) else item.payload
-    if isinstance(work, SelfplayWork) and work.lessons_of is not None:
+    if isinstance(work, SelfplayWork) and work.active_teacher is not None:
         row = tables.configs.rows[facts.config]
-        tables.configs.rows[facts.config] = replace(row, teacher=work.lessons_of)
+        tables.configs.rows[facts.config] = replace(row, teacher=work.active_teacher)
     return kept
 
 
@@ -55,24 +55,24 @@ def import_games(tables: Tables, command: c.ImportGames, place: LogPosition) -> 
         if tables.shards.rows[facts.sha256].dropped:
             return Effect(Refused.of("games_were_dropped", run=facts.run_id))
         return Effect(Refused.of("games_already_imported", config=config))
-    if command.written_ms < tables.shards.remembered_since_ms(config):
+    if command.written_ms < tables.shards.dedup_horizon_ms(config):
         return Effect(Refused.of("games_too_old", config=config))
     kept = register_shard(tables, c.RegisterShard(item=0, claim=0, shard=facts), place)
     if isinstance(kept.result, Refused):
         return kept
-    if tables.charter.agreed.format >= SAFE_OPERATIONS:
+    if tables.charter.current.format >= SAFE_OPERATIONS:
         shard = tables.shards.rows[facts.sha256]
         tables.shards.rows[facts.sha256] = replace(
             shard, copies=shard.holders, imported_from=command.source
         )
-    total = tables.shards.of(config).games
+    total = tables.shards.totals_for(config).games
     event = GamesImported(
         config=config, shard=facts.sha256, games=facts.games, total=total, source=command.source
     )
     return Effect(Done.of("games_imported", games=facts.games, config=config), (event,))
 
 
-def import_network(tables: Tables, command: c.ImportNetwork, place: LogPosition) -> Effect:
+def import_model(tables: Tables, command: c.ImportNetwork, place: LogPosition) -> Effect:
     config, models = command.config, tables.models
     row, known = tables.configs.rows.get(config), models.rows.get(command.model)
     if row is None:
@@ -142,7 +142,7 @@ def drop_games(tables: Tables, command: c.DropGames, place: LogPosition) -> Effe
     trained = [shard.facts for sha256, shard in shards.items() if sha256 not in untrained]
     for shard in shards.values():
         tables.shards.drop(shard, place.at_ms)
-    row, totals = tables.configs.rows[config], tables.shards.of(config)
+    row, totals = tables.configs.rows[config], tables.shards.totals_for(config)
     games_fitted = row.games_fitted - sum(facts.games for facts in trained)
     rows_fitted = row.rows_fitted - sum(facts.full_rows for facts in trained)
     tables.configs.rows[config] = replace(
@@ -185,7 +185,7 @@ def _select(
 
 def _untrained_shards(tables: Tables, config: str) -> set[str]:
     """Return the shards that arrived after the last completed training job was queued."""
-    games = tables.shards.of(config).games - tables.configs.rows[config].games_fitted
+    games = tables.shards.totals_for(config).games - tables.configs.rows[config].games_fitted
     untrained: set[str] = set()
     for shard in tables.shards.newest_first(config):
         if games <= 0:
@@ -219,14 +219,14 @@ def retire_shards(tables: Tables, command: c.RetireShards, place: LogPosition) -
 def retire_models(tables: Tables, command: c.RetireModels, place: LogPosition) -> Effect:
     playing, _ = models_in_use(tables)
     old = set(command.models).difference(model.sha256 for model in playing)
-    gone = sum(tables.models.leave(sha256) for sha256 in sorted(old))
+    gone = sum(tables.models.remove(sha256) for sha256 in sorted(old))
     return Effect(Done.of("models_retired", count=gone))
 
 
 def report_files(tables: Tables, command: c.ReportFiles, place: LogPosition) -> Effect:
     node = command.node
     member = tables.members.rows.get(node)
-    if member is None or not member.machine:
+    if member is None or not member.is_node:
         return Effect(Refused.of("not_a_node", node=node))
     for sha256 in command.has:
         _note(tables, sha256, node, has=True)
@@ -246,7 +246,7 @@ def _note(tables: Tables, sha256: str, node: str, *, has: bool) -> None:
         tables.models.rows[sha256] = replace(
             model, copies=holders, state_copies=model.state_holders
         )
-    elif (trained := tables.models.with_state(sha256)) is not None:
+    elif (trained := tables.models.find_by_optimizer_state(sha256)) is not None:
         holders = _changed(tables, trained.state_holders, node, has)
         tables.models.rows[trained.sha256] = replace(
             trained, copies=trained.holders, state_copies=holders
@@ -255,8 +255,8 @@ def _note(tables: Tables, sha256: str, node: str, *, has: bool) -> None:
 
 def _changed(tables: Tables, holders: Iterable[str], node: str, has: bool) -> tuple[str, ...]:
     others = {holder for holder in holders if holder != node}
-    if has and tables.charter.agreed.format >= SAFE_OPERATIONS:
+    if has and tables.charter.current.format >= SAFE_OPERATIONS:
         # Otherwise departed workers accumulate. A node that returns reports its files again.
         members = tables.members.rows
-        others = {other for other in others if other in members and members[other].machine}
+        others = {other for other in others if other in members and members[other].is_node}
     return tuple(sorted({*others, node} if has else others))

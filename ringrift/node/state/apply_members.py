@@ -8,11 +8,11 @@ from msgspec import UNSET
 
 from ringrift.node.state import commands as c
 from ringrift.node.state import formats
-from ringrift.node.state.members import MACHINES, Member, Role, has_left
+from ringrift.node.state.members import NODE_ROLES, Member, Role, departed_refusal
 from ringrift.node.state.queue import Failure
 from ringrift.node.state.results import Done, Effect, Refused
 from ringrift.node.state.tables import LogPosition, Tables
-from ringrift.node.state.tokens import Token, Used
+from ringrift.node.state.tokens import Token, TokenUse
 from ringrift.wire.events import (
     AnyEvent,
     MemberExpired,
@@ -21,7 +21,7 @@ from ringrift.wire.events import (
 )
 
 
-def blank(tables: Tables, command: c.NoOp, place: LogPosition) -> Effect:
+def no_op(tables: Tables, command: c.NoOp, place: LogPosition) -> Effect:
     return Effect(Done.of("no_op"))
 
 
@@ -45,7 +45,7 @@ def expire_session(tables: Tables, command: c.ExpireSession, place: LogPosition)
 
 def join_member(tables: Tables, command: c.JoinMember, place: LogPosition) -> Effect:
     node, life = command.node, command.life
-    wanted = tables.charter.agreed.format
+    wanted = tables.charter.current.format
     if life.supports < wanted:
         return Effect(Refused.of("format_unsupported", format=wanted, node=node))
     effect = tables.members.join(node, command.name, command.key, life, place.at_ms)
@@ -60,7 +60,7 @@ def _give_back(
 ) -> tuple[AnyEvent, ...]:
     """Return a node's claims unhurt: all, or those of its lives before one."""
     events: list[AnyEvent] = []
-    for item in list(tables.work.of(node)):
+    for item in list(tables.work.claimed_by(node)):
         assert item.claim is not None
         if before_boot is None or item.claim.boot < before_boot:
             failure = Failure(reason, counts=False)
@@ -93,7 +93,7 @@ def admit_member(tables: Tables, command: c.AdmitMember, place: LogPosition) -> 
         return Effect(Refused.of("token_invalid"))
     row = tables.members.rows.get(member)
     known = row is not None and row.key == key and row.revoked is None
-    if known and (token.reusable or token.used == Used(member, key)):
+    if known and (token.reusable or token.used == TokenUse(member, key)):
         return Effect(Done.of("member_admitted", member=member, role=token.role))
     if token.used is not None:
         return Effect(Refused.of("token_used"))
@@ -117,13 +117,13 @@ def revoke_member(tables: Tables, command: c.RevokeMember, place: LogPosition) -
         return Effect(Refused.of("unknown_member", member=member))
     if row.revoked is not None:
         return Effect(Done.of("member_already_revoked", member=member))
-    if member in place.deciding:
+    if member in place.current_voters:
         return Effect(Refused.of("voter_not_revocable", member=member))
     refused = _last_of_its_role(tables, row)
     if refused is not None:
         return Effect(refused)
     effect = tables.members.revoke(member, place.index)
-    tables.sessions.end_of(member)
+    tables.sessions.close_all(member)
     released = _release_all_work(tables, member, f"{member} was revoked", place)
     return Effect(effect.result, (*effect.events, *released))
 
@@ -131,7 +131,7 @@ def revoke_member(tables: Tables, command: c.RevokeMember, place: LogPosition) -
 def leave_cluster(tables: Tables, command: c.LeaveCluster, place: LogPosition) -> Effect:
     node = command.node
     row = tables.members.rows.get(node)
-    if row is None or not row.expires or node in place.deciding:
+    if row is None or not row.expires or node in place.current_voters:
         return Effect(Refused.of("not_ephemeral", node=node))
     if row.boot != command.boot:
         return Effect(Refused.of("node_restarted_since", node=node, boot=command.boot))
@@ -147,7 +147,7 @@ def _release_all_work(
     """Requeue a node's claims, and open the work that targets it to all nodes."""
     returned = _give_back(tables, node, None, reason, place)
     targeted = [item.id for item in tables.work.pending() if item.target == node]
-    return (*returned, *(event for item in targeted for event in tables.work.widen(item).events))
+    return (*returned, *(event for item in targeted for event in tables.work.relax(item).events))
 
 
 def change_role(tables: Tables, command: c.ChangeRole, place: LogPosition) -> Effect:
@@ -156,10 +156,10 @@ def change_role(tables: Tables, command: c.ChangeRole, place: LogPosition) -> Ef
     if row is None or row.revoked is not None:
         return Effect(Refused.of("member_inactive", member=member))
     if row.left is not None:
-        return Effect(has_left(member))
+        return Effect(departed_refusal(member))
     if row.role == role:
         return Effect(Done.of("role_unchanged", member=member, role=role))
-    if (row.role in MACHINES) != (role in MACHINES):
+    if (row.role in NODE_ROLES) != (role in NODE_ROLES):
         return Effect(
             Refused.of("role_change_invalid", member=member, role=row.role, new_role=role)
         )
@@ -170,7 +170,7 @@ def change_role(tables: Tables, command: c.ChangeRole, place: LogPosition) -> Ef
 def _last_of_its_role(tables: Tables, row: Member) -> Refused | None:
     """Why a member must keep its role, None when the cluster can do without."""
     last: tuple[Role, ...] = ("voter", "operator")
-    if row.role in last and tables.members.active(row.role) == 1:
+    if row.role in last and tables.members.count_active(row.role) == 1:
         return Refused.of("last_of_role", member=row.id, role=row.role)
     return None
 
@@ -180,23 +180,25 @@ def set_timing(tables: Tables, command: c.SetTiming, place: LogPosition) -> Effe
 
 
 def share_settings(tables: Tables, command: c.ShareSettings, place: LogPosition) -> Effect:
-    return tables.settings.give(command.values, command.by, place.index, place.at_ms)
+    return tables.settings.update(command.values, command.by, place.index, place.at_ms)
 
 
 def transfer_leadership(
     tables: Tables, command: c.TransferLeadership, place: LogPosition
 ) -> Effect:
-    if len(place.deciding) < 2:
+    if len(place.current_voters) < 2:
         return Effect(Refused.of("no_other_voter"))
-    if command.to is not None and command.to not in place.deciding:
-        return Effect(Refused.of("not_a_voter", node=command.to, voters=", ".join(place.deciding)))
+    if command.to is not None and command.to not in place.current_voters:
+        return Effect(
+            Refused.of("not_a_voter", node=command.to, voters=", ".join(place.current_voters))
+        )
     return tables.charter.transfer(command.term, command.to)
 
 
 def raise_format(tables: Tables, command: c.RaiseFormat, place: LogPosition) -> Effect:
     """Raises FormatError, with nothing changed, when it is agreed on but this version cannot."""
-    left = set(command.without or ()) - set(place.deciding)
-    behind = tables.members.behind(command.format, place.deciding)
+    left = set(command.without or ()) - set(place.current_voters)
+    behind = tables.members.outdated_nodes(command.format, place.current_voters)
     late = [node for node in behind if node not in left]
     if late:
         return Effect(Refused.of("nodes_outdated", nodes=", ".join(late[:5])))

@@ -9,7 +9,7 @@ from ringrift.node.state.formats import SAFE_OPERATIONS
 from ringrift.node.state.messages import Message
 from ringrift.node.state.models import Model, Verdict
 from ringrift.node.state.results import Done, Effect, Refused
-from ringrift.node.state.tables import LogPosition, Tables, no_model, unusable_model
+from ringrift.node.state.tables import LogPosition, Tables, validate_model, validate_usable_model
 from ringrift.node.state.work import EvaluationWork, Item, SelfplayWork, TrainingWork
 from ringrift.wire.events import (
     AnyEvent,
@@ -24,7 +24,7 @@ MAX_FORMER_CHAMPIONS = 32
 
 
 def set_generator(tables: Tables, command: c.SetGenerator, place: LogPosition) -> Effect:
-    refused = unusable_model(tables, command.config, command.model)
+    refused = validate_usable_model(tables, command.config, command.model)
     if refused is not None:
         return Effect(refused)
     row = tables.configs.rows[command.config]
@@ -47,10 +47,10 @@ def promote(tables: Tables, command: c.Promote, place: LogPosition) -> Effect:
     verdict = command.verdict
     if verdict.decision != "promoted" or verdict.against != row.champion:
         return Effect(Refused.of("verdict_outdated", model=command.model[:12]))
-    model = tables.models.decide(command.model, verdict)
+    model = tables.models.set_verdict(command.model, verdict)
     _replace_champion(tables, command.config, command.model)
     # Newer models do not descend from an imported champion, so they would hide it from training.
-    restarts = model.imported is not UNSET and tables.charter.agreed.format >= SAFE_OPERATIONS
+    restarts = model.imported is not UNSET and tables.charter.current.format >= SAFE_OPERATIONS
     restarted = _restart_lineage(tables, model, place) if restarts else ()
     event = ModelPromoted(config=command.config, model=command.model, reason=str(verdict.reason))
     return Effect(
@@ -65,7 +65,7 @@ def reject(tables: Tables, command: c.Reject, place: LogPosition) -> Effect:
         return Effect(refused)
     if command.verdict.decision == "promoted":
         return Effect(Refused.of("verdict_not_a_rejection", model=command.model[:12]))
-    tables.models.decide(command.model, command.verdict)
+    tables.models.set_verdict(command.model, command.verdict)
     event = PromotionRejected(
         config=command.config, model=command.model, reason=str(command.verdict.reason)
     )
@@ -80,7 +80,7 @@ def set_champion(tables: Tables, command: c.SetChampion, place: LogPosition) -> 
     row = tables.configs.rows.get(config)
     if row is None:
         return Effect(Refused.of("unknown_config", config=config))
-    refused = None if model is None else no_model(tables, config, model)
+    refused = None if model is None else validate_model(tables, config, model)
     if refused is not None:
         return Effect(refused)
     if row.champion == model:
@@ -97,7 +97,7 @@ def set_champion(tables: Tables, command: c.SetChampion, place: LogPosition) -> 
     champion = tables.models.rows[model]
     if champion.verdict is None or champion.rolled_back:
         verdict = Verdict(decision="promoted", against=row.champion, checks=(), reason=reason)
-        tables.models.decide(model, verdict)
+        tables.models.set_verdict(model, verdict)
     event = ModelPromoted(config=config, model=model, reason=reason)
     restarted = _restart_lineage(tables, champion, place) if command.restart_lineage else ()
     return Effect(Done.of("model_promoted", model=model[:12], config=config), (event, *restarted))
@@ -113,10 +113,12 @@ def roll_back(tables: Tables, command: c.RollBack, place: LogPosition) -> Effect
     stored = tables.charter.store(
         Message.of("rollback_reason", model=champion[:12], reason=command.reason)
     )
-    stored, reason = c.clipped(stored) if isinstance(stored, str) else stored, str(stored)
+    stored, reason = c.truncate_reason(stored) if isinstance(stored, str) else stored, str(stored)
     rejected = _rejected_by_rollback(tables, tables.models.rows[champion], previous)
     for sha256 in sorted(rejected):
-        tables.models.decide(sha256, Verdict("rejected", restored, (), stored, rolled_back=True))
+        tables.models.set_verdict(
+            sha256, Verdict("rejected", restored, (), stored, rolled_back=True)
+        )
 
     former = [sha256 for sha256 in row.former_champions or () if sha256 not in rejected]
     while former and former.pop() != restored:
@@ -149,7 +151,7 @@ def _rejected_by_rollback(tables: Tables, champion: Model, previous: Model | Non
     """Return the champion and its descendants, except the lineage of the restored champion."""
     restored_generation = 0 if previous is None else previous.generation
     rejected = {champion.sha256}
-    for model in tables.models.of(champion.config):
+    for model in tables.models.for_config(champion.config):
         if model.parent in rejected and model.generation > restored_generation:
             rejected.add(model.sha256)
     # When a former champion was promoted a second time, its first promotion remains valid.
@@ -176,7 +178,7 @@ def _replace_champion(tables: Tables, config: str, model: str | None) -> None:
     """Set the champion, and remember the previous champion for a rollback."""
     row = tables.configs.rows[config]
     former = row.former_champions
-    if row.champion is not None and tables.charter.agreed.format >= SAFE_OPERATIONS:
+    if row.champion is not None and tables.charter.current.format >= SAFE_OPERATIONS:
         former = (*(former or ()), row.champion)[-MAX_FORMER_CHAMPIONS:]
     tables.configs.rows[config] = replace(row, champion=model, former_champions=former)
 
@@ -196,7 +198,7 @@ def _restart_lineage(tables: Tables, champion: Model, place: LogPosition) -> tup
 
 
 def _undecidable(tables: Tables, config: str, sha256: str) -> Refused | None:
-    refused = no_model(tables, config, sha256)
+    refused = validate_model(tables, config, sha256)
     if refused is not None:
         return refused
     if tables.models.rows[sha256].verdict is not None:

@@ -12,7 +12,7 @@ from ringrift.node.state.messages import Message
 from ringrift.node.state.models import MAX_MODELS, Model
 from ringrift.node.state.queue import Failure
 from ringrift.node.state.results import Claimed, Done, Effect, Refused
-from ringrift.node.state.tables import LogPosition, Tables, no_model, unusable_model
+from ringrift.node.state.tables import LogPosition, Tables, validate_model, validate_usable_model
 from ringrift.node.state.work import (
     Claim,
     EvaluationOutcome,
@@ -25,11 +25,11 @@ from ringrift.node.state.work import (
     SelfplayWork,
     TrainingOutcome,
     TrainingWork,
-    most_live,
+    live_item_limit,
 )
 from ringrift.wire.events import TrainingRolledBack, WorkClaimed
 
-ONE_AT_A_TIME: tuple[Kind, ...] = ("training", "evaluation")
+EXCLUSIVE_KINDS: tuple[Kind, ...] = ("training", "evaluation")
 """Kinds of which a node does one of a configuration at a time, so that others take their share."""
 
 Rejection = Literal[
@@ -58,40 +58,40 @@ class Claimant:
     kinds: tuple[Kind, ...]
     busy: set[tuple[str, Kind]] = field(default_factory=set)
 
-    def took(self, item: Item) -> None:
+    def record_claim(self, item: Item) -> None:
         """The node has this item."""
-        if item.kind in ONE_AT_A_TIME:
+        if item.kind in EXCLUSIVE_KINDS:
             self.busy.add((item.config, item.kind))
 
 
-def claimant(tables: Tables, member: Member, kinds: tuple[Kind, ...]) -> Claimant:
+def build_claimant(tables: Tables, member: Member, kinds: tuple[Kind, ...]) -> Claimant:
     """A member as one that asks for these kinds."""
     asking = Claimant(member, kinds)
-    for item in tables.work.of(member.id):
-        asking.took(item)
+    for item in tables.work.claimed_by(member.id):
+        asking.record_claim(item)
     return asking
 
 
 def claim_work(tables: Tables, command: c.ClaimWork, place: LogPosition) -> Effect:
     node = command.node
     member = tables.members.rows.get(node)
-    if member is None or not member.machine or member.boot != command.boot:
+    if member is None or not member.is_node or member.boot != command.boot:
         return Effect(Refused.of("boot_not_current", node=node, boot=command.boot))
-    if not member.works:
+    if not member.is_schedulable:
         return Effect(Refused.of("node_not_active", node=node, mode=member.mode))
-    asking = claimant(tables, member, command.kinds)
+    asking = build_claimant(tables, member, command.kinds)
     claim = Claim(place.index, node, command.boot, place.at_ms)
     granted: list[int] = []
     events: list[WorkClaimed] = []
     rejections: dict[str, int] = {}
     for item in list(tables.work.pending()):
-        reason = rejection(tables, asking, item)
+        reason = find_rejection(tables, asking, item)
         if reason is None and len(granted) >= command.slots:
             reason = "slots"
         if reason is not None:
             rejections[reason] = rejections.get(reason, 0) + 1
             continue
-        asking.took(_granted(tables, item, claim))
+        asking.record_claim(_granted(tables, item, claim))
         granted.append(item.id)
         event = WorkClaimed(
             item=item.id, kind=item.kind, config=item.config, node=node, claim=place.index
@@ -107,7 +107,7 @@ def _granted(tables: Tables, item: Item, claim: Claim) -> Item:
     return tables.work.grant(item, claim)
 
 
-def rejection(tables: Tables, asking: Claimant, item: Item) -> Rejection | None:
+def find_rejection(tables: Tables, asking: Claimant, item: Item) -> Rejection | None:
     """Why a node may not have a pending item, None when it may."""
     if item.kind not in asking.kinds:
         return "kind"
@@ -115,7 +115,7 @@ def rejection(tables: Tables, asking: Claimant, item: Item) -> Rejection | None:
     if lacking is not None:
         return lacking
     node = asking.member.id
-    if item.kind in ONE_AT_A_TIME and (item.config, item.kind) in asking.busy:
+    if item.kind in EXCLUSIVE_KINDS and (item.config, item.kind) in asking.busy:
         return "same"
     if node in item.excluded and _another_can(tables, item):
         return "excluded"
@@ -138,7 +138,7 @@ def _lacking(member: Member, item: Item) -> Literal["unable", "gpu", "memory"] |
 
 def _another_can(tables: Tables, item: Item) -> bool:
     return any(
-        row.works and row.id not in item.excluded and _lacking(row, item) is None
+        row.is_schedulable and row.id not in item.excluded and _lacking(row, item) is None
         for row in tables.members.rows.values()
     )
 
@@ -171,7 +171,7 @@ def add_work(tables: Tables, command: c.AddWork, place: LogPosition) -> Effect:
             waits_for=tuple(item for item in sorted({*command.depends_on}) if rows[item].live),
             target=command.target,
         ),
-        most_live(tables.charter.agreed.format),
+        live_item_limit(tables.charter.current.format),
     )
     match command.payload:
         case TrainingWork(parent=str() as parent, rollback=str() as reason):
@@ -191,7 +191,7 @@ def _unreachable(tables: Tables, command: c.AddWork) -> Refused | None:
             return Refused.of("dependency_unsuccessful", item=other, state=row.state)
     if command.target is not None:
         member = tables.members.rows.get(command.target)
-        if member is None or not member.machine:
+        if member is None or not member.is_node:
             return Refused.of("unknown_target", node=command.target)
     return None
 
@@ -222,7 +222,7 @@ def retry_work(tables: Tables, command: c.RetryWork, place: LogPosition) -> Effe
             excluded=(),
             retry_of=row.id,
         ),
-        most_live(tables.charter.agreed.format),
+        live_item_limit(tables.charter.current.format),
     )
 
 
@@ -230,7 +230,7 @@ def _unfounded(tables: Tables, config: str, payload: Payload) -> Refused | None:
     """Why work makes no sense in this state, or None when it does."""
     match payload:
         case SelfplayWork(weights=weights):
-            return None if weights is None else no_model(tables, config, weights)
+            return None if weights is None else validate_model(tables, config, weights)
         case TrainingWork(shards=shards, parent=parent):
             for open_item in tables.work.live(config, "training"):
                 return Refused.of("training_in_progress", config=config, item=open_item.id)
@@ -238,11 +238,11 @@ def _unfounded(tables: Tables, config: str, payload: Payload) -> Refused | None:
                 row = tables.shards.rows.get(shard)
                 if row is None or row.dropped or row.facts.config != config:
                     return Refused.of("unknown_shard", config=config, shard=shard[:12])
-            return None if parent is None else unusable_model(tables, config, parent)
+            return None if parent is None else validate_usable_model(tables, config, parent)
         case EvaluationWork(candidate=candidate, opponent=opponent) as work:
-            refused = no_model(tables, config, candidate)
+            refused = validate_model(tables, config, candidate)
             if refused is None and len(opponent) == SHA256_LENGTH:
-                refused = no_model(tables, config, opponent)
+                refused = validate_model(tables, config, opponent)
             return refused or _played_already(tables, config, work)
 
 
@@ -277,7 +277,7 @@ def complete_work(tables: Tables, command: c.CompleteWork, place: LogPosition) -
         and item.claim.index == command.claim
     ):
         return Effect(Done.of("item_completed", kind=item.kind, item=item.id))
-    refused = tables.work.refusal(command.item, command.claim)
+    refused = tables.work.validate_claim(command.item, command.claim)
     if refused is not None or item is None:
         return Effect(refused or Refused.of("unknown_item", item=command.item))
     return _complete(tables, item, command.outcome, place)
@@ -294,7 +294,7 @@ def _complete(tables: Tables, item: Item, outcome: Outcome, place: LogPosition) 
             if len(outcome.histogram) != seats + 1 or not sum(outcome.histogram):
                 return Effect(Refused.of("histogram_invalid", bins=seats + 1))
             done = tables.work.complete(item, place.at_ms, None)
-            recorded = tables.models.record(
+            recorded = tables.models.record_match(
                 work.candidate, work.opponent, outcome, piece=work.first_opening is not UNSET
             )
             return Effect(done.result, done.events + recorded)
@@ -308,7 +308,7 @@ def _publish(
     assert item.claim is not None, item
     if len(tables.models.rows) >= MAX_MODELS:
         return Effect(Refused.of("too_many_models", limit=MAX_MODELS))
-    totals = tables.shards.of(item.config)
+    totals = tables.shards.totals_for(item.config)
     row = replace(
         tables.configs.rows[item.config],
         # Some of what it saw may have been lost meanwhile.
@@ -345,14 +345,14 @@ def _publish(
 def _end_claim(
     tables: Tables, item: int, claim: int, failure: Failure, place: LogPosition
 ) -> Effect:
-    refused = tables.work.refusal(item, claim)
+    refused = tables.work.validate_claim(item, claim)
     if refused is not None:
         return Effect(refused)
     return tables.work.release(tables.work.rows[item], place.at_ms, failure)
 
 
 def return_work(tables: Tables, command: c.ReturnWork, place: LogPosition) -> Effect:
-    failure = Failure(command.reason, counts=False, left=command.left)
+    failure = Failure(command.reason, counts=False, checkpoint=command.left)
     return _end_claim(tables, command.item, command.claim, failure, place)
 
 
@@ -378,7 +378,7 @@ def reap_claim(tables: Tables, command: c.ReapClaim, place: LogPosition) -> Effe
 
 
 def release_work(tables: Tables, command: c.ReleaseWork, place: LogPosition) -> Effect:
-    return tables.work.widen(command.item, without_card=command.card is True)
+    return tables.work.relax(command.item, allow_cpu=command.card is True)
 
 
 def evict_work(tables: Tables, command: c.EvictWork, place: LogPosition) -> Effect:

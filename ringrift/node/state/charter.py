@@ -33,7 +33,7 @@ class Transfer(msgspec.Struct, frozen=True, array_like=True, gc=False):
     to: str | None
 
 
-class Agreed(msgspec.Struct, frozen=True, kw_only=True, gc=False):
+class ClusterParameters(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """What all nodes go by."""
 
     timing: Timing = "local"
@@ -45,27 +45,27 @@ class Charter:
     """One row, once anything was decided."""
 
     def __init__(self) -> None:
-        self.rows: Table[str, Agreed] = Table("charter")
+        self.rows: Table[str, ClusterParameters] = Table("charter")
 
     @property
-    def agreed(self) -> Agreed:
-        return self.rows.get(_KEY, Agreed())
+    def current(self) -> ClusterParameters:
+        return self.rows.get(_KEY, ClusterParameters())
 
     def store(self, text: Text) -> Text:
         """Return the representation of a message that the active state format stores."""
-        if isinstance(text, Message) and self.agreed.format < formats.RESULT_CODES:
+        if isinstance(text, Message) and self.current.format < formats.RESULT_CODES:
             return legacy_messages.render(text)
         return text
 
     def set_timing(self, timing: Timing) -> Effect:
-        if self.agreed.timing == timing:
+        if self.current.timing == timing:
             return Effect(Done.of("timing_unchanged", timing=timing))
-        self.rows[_KEY] = msgspec.structs.replace(self.agreed, timing=timing)
+        self.rows[_KEY] = msgspec.structs.replace(self.current, timing=timing)
         return Effect(Done.of("timing_changed", timing=timing), (TimingChanged(timing=timing),))
 
     def transfer(self, term: int, to: str | None) -> Effect:
         """Have the leader of a term hand over; nothing happens when another term has begun."""
-        self.rows[_KEY] = msgspec.structs.replace(self.agreed, transfer=Transfer(term, to))
+        self.rows[_KEY] = msgspec.structs.replace(self.current, transfer=Transfer(term, to))
         event = TransferRequested(term=term, to=to or "another voter")
         if to is None:
             return Effect(Done.of("election_requested", term=term), (event,))
@@ -73,15 +73,15 @@ class Charter:
 
     def raise_format(self, wanted: int) -> Effect:
         """Raise the format; the caller has made sure that all who must support it do."""
-        if wanted <= self.agreed.format:
-            return Effect(Refused.of("format_unchanged", format=self.agreed.format))
-        self.rows[_KEY] = msgspec.structs.replace(self.agreed, format=wanted)
+        if wanted <= self.current.format:
+            return Effect(Refused.of("format_unchanged", format=self.current.format))
+        self.rows[_KEY] = msgspec.structs.replace(self.current, format=wanted)
         return Effect(Done.of("format_raised", format=wanted), (FormatRaised(format=wanted),))
 
     def check(self) -> None:
         """Assert that the one row is understood."""
         assert set(self.rows) <= {_KEY}, self.rows
-        assert 1 <= self.agreed.format <= formats.NEWEST, self.agreed
+        assert 1 <= self.current.format <= formats.NEWEST, self.current
 
 
 class SettingChange(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -118,14 +118,14 @@ class SharedSettings:
         self._charter = charter
         self.rows: Table[str, SharedSetting] = Table("settings")
 
-    def give(self, values: Iterable[tuple[str, str]], by: str, index: int, at_ms: int) -> Effect:
+    def update(self, values: Iterable[tuple[str, str]], by: str, index: int, at_ms: int) -> Effect:
         """Have all leaders go by these values from now on."""
         changed = [(name, value) for name, value in values if self.value(name) != value]
         if len({*self.rows, *(name for name, _ in changed)}) > MAX_SETTINGS:
             return Effect(Refused.of("too_many_settings", limit=MAX_SETTINGS))
         if not changed:
             return Effect(Done.of("settings_unchanged"))
-        coded = self._charter.agreed.format >= formats.RESULT_CODES
+        coded = self._charter.current.format >= formats.RESULT_CODES
         for name, value in changed:
             row = SharedSetting(value, self.value(name), by, index)
             if coded:
@@ -152,7 +152,7 @@ MAX_SESSIONS = 2_000
 """Most sessions open at once."""
 
 
-class Kept(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class CachedResult(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The first run of sequence number `seq`: its log index and result."""
 
     seq: int
@@ -172,7 +172,7 @@ class Session(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     boot: int
     last_index: int
     floor: int = 0
-    kept: tuple[Kept, ...] = ()
+    kept: tuple[CachedResult, ...] = ()
 
 
 class Sessions:
@@ -200,12 +200,12 @@ class Sessions:
         del self.rows[session]
         return Effect(Done.of("session_expired", session=session))
 
-    def end_of(self, owner: str) -> None:
+    def close_all(self, owner: str) -> None:
         """End every session of an owner."""
         for session in [row.id for row in self.rows.values() if row.owner == owner]:
             del self.rows[session]
 
-    def earlier(self, session: int, seq: int) -> Kept | SessionLost | None:
+    def lookup(self, session: int, seq: int) -> CachedResult | SessionLost | None:
         """The first run of (session, seq), why it may not run, or None when it is to run now."""
         row = self.rows.get(session)
         if row is None:
@@ -217,12 +217,12 @@ class Sessions:
             )
         return kept
 
-    def keep(self, session: int, seq: int, index: int, result: Result) -> None:
+    def cache_result(self, session: int, seq: int, index: int, result: Result) -> None:
         """Remember the result of a first run; nothing when the command ended its own session."""
         row = self.rows.get(session)
         if row is None:
             return
-        kept = tuple(sorted((*row.kept, Kept(seq, index, result)), key=lambda it: it.seq))
+        kept = tuple(sorted((*row.kept, CachedResult(seq, index, result)), key=lambda it: it.seq))
         floor = row.floor
         if len(kept) > WINDOW:
             floor, kept = kept[0].seq, kept[1:]
@@ -230,7 +230,7 @@ class Sessions:
         self.rows[session] = msgspec.structs.replace(row, kept=kept, floor=floor, last_index=index)
 
 
-def check(row: Session, index: int) -> None:
+def check_session(row: Session, index: int) -> None:
     """Assert what must hold of a session in a state as of entry `index`."""
     numbers = [kept.seq for kept in row.kept]
     assert row.last_index <= index and len(numbers) <= WINDOW, row
@@ -267,9 +267,9 @@ class Audit:
         action = line.action[:MAX_TEXT]
         result = line.result[:MAX_TEXT] if isinstance(line.result, str) else line.result
         self.rows[index] = msgspec.structs.replace(line, action=action, result=result)
-        self.entered(index)
+        self.index_row(index)
 
-    def entered(self, index: int) -> None:
+    def index_row(self, index: int) -> None:
         """Take note of a row that came in, each with a higher index than the one before."""
         assert not self._order or index > self._order[-1], index
         self._order.append(index)

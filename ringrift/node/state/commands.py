@@ -576,7 +576,7 @@ def decode_command(data: bytes) -> Command:
         raise CommandError(f"A command cannot be read: {error}.") from error
 
 
-def actor_of(command: Command) -> Actor | None:
+def audit_actor(command: Command) -> Actor | None:
     """Who asked for what leaves a line in the audit; None for all that runs by itself."""
     match command:
         case Operation(by=by) | AddWork(by=by) | ChangeVoters(by=by):
@@ -585,7 +585,7 @@ def actor_of(command: Command) -> Actor | None:
             return None
 
 
-def described(command: Command) -> str:
+def describe_command(command: Command) -> str:
     """A command as one line: its name and what it says that is not usual, hashes cut short."""
     fields = [
         f"{field.name}={_short(value)}"
@@ -604,7 +604,7 @@ def _short(value: object) -> str:
     return text[:12] if len(text) == 64 else text
 
 
-def clipped(text: str) -> Reason:
+def truncate_reason(text: str) -> Reason:
     """`text` cut to what a `reason` may hold, on one line."""
     line = " ".join(text.split())
     return line if len(line) <= 500 else line[:499] + "…"

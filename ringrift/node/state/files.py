@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Literal, NamedTuple
 
-from ringrift.node.state.models import Model, is_in_line
+from ringrift.node.state.models import Model, is_trusted
 from ringrift.node.state.tables import Tables
 from ringrift.node.state.work import EvaluationWork, TrainingWork
 
@@ -26,14 +26,14 @@ class NeededFile(NamedTuple):
     holders: tuple[str, ...]
 
 
-def needed(tables: Tables) -> Iterator[NeededFile]:
+def iter_needed_files(tables: Tables) -> Iterator[NeededFile]:
     """Every file that work may still read, those that are hardest to replace first."""
     playing, going_on = models_in_use(tables)
     for model in playing:
         yield NeededFile(model.sha256, "network", model.holders)
     for model in going_on:
-        if model.made.state is not None:
-            yield NeededFile(model.made.state, "optimiser", model.state_holders)
+        if model.provenance.state is not None:
+            yield NeededFile(model.provenance.state, "optimiser", model.state_holders)
     for shard in list(tables.shards.rows.values()):
         yield NeededFile(shard.facts.sha256, "shard", shard.holders)
 
@@ -45,8 +45,10 @@ def models_in_use(tables: Tables) -> tuple[list[Model], list[Model]]:
     for name, row in tables.configs.rows.items():
         champions = tables.models.with_verdict(name, "promoted")
         undecided = tables.models.with_verdict(name, None)
-        newest = (m for m in tables.models.newest_first(name) if is_in_line(m, row.champion))
-        spare = list(islice(newest, SPARE_PARENTS)) or tables.models.of(name)[-SPARE_PARENTS:]
+        newest = (m for m in tables.models.newest_first(name) if is_trusted(m, row.champion))
+        spare = (
+            list(islice(newest, SPARE_PARENTS)) or tables.models.for_config(name)[-SPARE_PARENTS:]
+        )
         kept = [*undecided, *spare, *champions[-1:]]
         going_on |= dict.fromkeys(model.sha256 for model in kept)
         going_on |= {} if row.champion is None else {row.champion: None}

@@ -49,47 +49,47 @@ class Operation(CommandBase, frozen=True):
     by: Actor
 
 
-MATCHES_IN_PIECES = 2
+PARTIAL_MATCHES = 2
 """The format from which on a match may be played, and recorded, piece by piece."""
 
 LOST_FILES = 2
 """The format from which on a shard leaves the index when nobody has its file any more."""
 
-KNOWN_COPIES = 3
+REPLICA_TRACKING = 3
 """The format from which on the state says who has which files and who can sign, old shards leave
 the index, and 5,000 items may be live."""
 
 IMPORTS = 4
 """The format from which on games and networks may be imported."""
 
-TOLD_HINDRANCES = 4
+GOSSIPED_BLOCKERS = 4
 """The format from which on nodes tell the others which work they may not claim, and why."""
 
-ONE_CIRCUIT = 4
+SINGLE_CIRCUIT_RESET = 4
 """The format from which on a single circuit of a node may be reset."""
 
-RELEASED_CARDS = 5
+CPU_FALLBACK = 5
 """The format from which on work may be released from needing a graphics card."""
 
-MEASURED_GAMES = 6
+SHARD_QUALITY = 6
 """The format from which on the state says what the games of a shard are worth to learn from."""
 
-NAMED_NETWORKS = 6
+ARCHITECTURE_NAMES = 6
 """The format from which on the state says which architecture a network has."""
 
 WARM_STARTS = 6
 """The format from which on a configuration may begin with games of a baseline."""
 
-CHOSEN_NETWORKS = 7
+PRESET_SELECTION = 7
 """The format from which on a fit may say with which architecture it begins."""
 
-TOLD_ENDS = 8
+EXIT_REASONS = 8
 """The format from which on a node says how the life before ended."""
 
-TOLD_CIRCUITS = 8
+GOSSIPED_CIRCUITS = 8
 """The format from which on nodes tell the others how many of their circuits are open."""
 
-OUTLOOKS = 9
+LOOKAHEAD_MODELS = 9
 """The format from which on a fit may begin `scout`: all nodes can load networks with an outlook."""
 
 SAFE_OPERATIONS = 10
@@ -102,30 +102,30 @@ NEWEST = 11
 """The newest format that this version understands."""
 
 SINCE: dict[str, int] = {
-    "EvaluationWork.first_opening": MATCHES_IN_PIECES,
+    "EvaluationWork.first_opening": PARTIAL_MATCHES,
     "ForgetShards": LOST_FILES,
-    "ReleaseWork.card": RELEASED_CARDS,
-    "ShardFacts.quality": MEASURED_GAMES,
-    "TrainingOutcome.architecture": NAMED_NETWORKS,
-    "TrainingWork.preset": CHOSEN_NETWORKS,
+    "ReleaseWork.card": CPU_FALLBACK,
+    "ShardFacts.quality": SHARD_QUALITY,
+    "TrainingOutcome.architecture": ARCHITECTURE_NAMES,
+    "TrainingWork.preset": PRESET_SELECTION,
     "SelfplayWork.teacher": WARM_STARTS,
     "ConfigRow.teacher": WARM_STARTS,
-    "ResetCircuits.circuit": ONE_CIRCUIT,
+    "ResetCircuits.circuit": SINGLE_CIRCUIT_RESET,
     "ImportGames": IMPORTS,
     "ImportNetwork": IMPORTS,
-    "ImportNetwork.outlook": OUTLOOKS,
+    "ImportNetwork.outlook": LOOKAHEAD_MODELS,
     "Model.imported": IMPORTS,
-    "Boot.after": TOLD_ENDS,
-    "Boot.signs": KNOWN_COPIES,
-    "Boot.ephemeral": KNOWN_COPIES,
-    "ReportFiles": KNOWN_COPIES,
-    "ReturnWork.left": KNOWN_COPIES,
-    "RetireShards": KNOWN_COPIES,
-    "RetireModels": KNOWN_COPIES,
-    "SetChampion": KNOWN_COPIES,
-    "ShareSettings": KNOWN_COPIES,
-    "retired": KNOWN_COPIES,
-    "settings": KNOWN_COPIES,
+    "Boot.after": EXIT_REASONS,
+    "Boot.signs": REPLICA_TRACKING,
+    "Boot.ephemeral": REPLICA_TRACKING,
+    "ReportFiles": REPLICA_TRACKING,
+    "ReturnWork.left": REPLICA_TRACKING,
+    "RetireShards": REPLICA_TRACKING,
+    "RetireModels": REPLICA_TRACKING,
+    "SetChampion": REPLICA_TRACKING,
+    "ShareSettings": REPLICA_TRACKING,
+    "retired": REPLICA_TRACKING,
+    "settings": REPLICA_TRACKING,
     "Boot.instance": SAFE_OPERATIONS,
     "Boot.data": SAFE_OPERATIONS,
     "Boot.port_offset": SAFE_OPERATIONS,

@@ -32,12 +32,12 @@ from ringrift.wire.join import Place, Role
 
 MAX_MEMBERS = 1_000
 """Most members of one cluster."""
-MAX_ANCHORS = 3
+MAX_RELAYS = 3
 """Most nodes that one without inbound connections is reached through."""
 
 Mode = Literal["active", "draining"]
 
-MACHINES: tuple[Role, ...] = ("node", "voter")
+NODE_ROLES: tuple[Role, ...] = ("node", "voter")
 
 _Id = Annotated[str, msgspec.Meta(min_length=1, max_length=64)]
 
@@ -50,10 +50,10 @@ class Reach(msgspec.Struct, frozen=True, forbid_unknown_fields=True, gc=False):
 
     inbound: bool = True
     addresses: Annotated[tuple[Place, ...], msgspec.Meta(max_length=8)] = ()
-    anchors: Annotated[tuple[_Id, ...], msgspec.Meta(max_length=MAX_ANCHORS)] = ()
+    anchors: Annotated[tuple[_Id, ...], msgspec.Meta(max_length=MAX_RELAYS)] = ()
 
 
-NOWHERE = Reach(inbound=False)
+NO_REACH = Reach(inbound=False)
 
 
 class Abilities(msgspec.Struct, frozen=True, forbid_unknown_fields=True, gc=False):
@@ -131,28 +131,28 @@ class Member(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=F
     @property
     def reach(self) -> Reach:
         """How it is reached in its newest life; before the first nobody reaches it."""
-        return NOWHERE if self.life is None else self.life.reach
+        return NO_REACH if self.life is None else self.life.reach
 
     @property
-    def machine(self) -> bool:
+    def is_node(self) -> bool:
         """Whether it is a node that belongs to the cluster."""
         return self.may_connect and self.left is None
 
     @property
     def may_connect(self) -> bool:
         """Whether it is a node with a valid key, even if it has left the cluster."""
-        return self.role in MACHINES and self.revoked is None
+        return self.role in NODE_ROLES and self.revoked is None
 
     @property
     def expires(self) -> bool:
         """Whether it is an ephemeral non-voter, which leaves when it stops or stays unreachable."""
         declared = self.life is not None and self.life.ephemeral is True
-        return self.machine and self.role == "node" and (self.ephemeral or declared)
+        return self.is_node and self.role == "node" and (self.ephemeral or declared)
 
     @property
-    def works(self) -> bool:
+    def is_schedulable(self) -> bool:
         """Whether it may be given work."""
-        return self.machine and self.life is not None and self.mode == "active"
+        return self.is_node and self.life is not None and self.mode == "active"
 
 
 class Members:
@@ -166,24 +166,24 @@ class Members:
         """Whether whoever joins is taken, since nobody is known by a key."""
         return all(row.key is None for row in self.rows.values())
 
-    def machines(self) -> Iterator[Member]:
+    def nodes(self) -> Iterator[Member]:
         """Nodes that belong to the cluster, in no order that counts."""
-        return (row for row in self.rows.values() if row.machine)
+        return (row for row in self.rows.values() if row.is_node)
 
-    def behind(self, wanted: int, voters: Iterable[str]) -> list[str]:
+    def outdated_nodes(self, wanted: int, voters: Iterable[str]) -> list[str]:
         """Who does not understand a format of the state: by what nodes said in their newest lives.
 
         One that never started holds no state, unless it is a voter.
         """
-        supports = {row.id: row.life.supports for row in self.machines() if row.life}
+        supports = {row.id: row.life.supports for row in self.nodes() if row.life}
         return [node for node in sorted({*supports, *voters}) if supports.get(node, 0) < wanted]
 
     def signers(self) -> list[str] | None:
         """The nodes that can sign certificates; None while not all have said whether they can."""
-        signs = {row.id: row.life.signs for row in self.machines() if row.life is not None}
+        signs = {row.id: row.life.signs for row in self.nodes() if row.life is not None}
         return None if UNSET in signs.values() else [node for node in signs if signs[node]]
 
-    def active(self, role: Role) -> int:
+    def count_active(self, role: Role) -> int:
         """How many have a role and are not revoked."""
         return sum(row.role == role and row.revoked is None for row in self.rows.values())
 
@@ -237,13 +237,13 @@ class Members:
             return Refused.of("relays_invalid", node=node)
         for anchor in reach.anchors:
             row = self.rows.get(anchor)
-            if row is None or not (row.machine and row.reach.inbound):
+            if row is None or not (row.is_node and row.reach.inbound):
                 return Refused.of("relay_unreachable", relay=anchor)
         return None
 
     def _too_few_voters(self, node: str, reach: Reach) -> Refused | None:
         """A node behind anchors must hear of the quorum through more than one of it, if it can."""
-        voters = {r.id for r in self.machines() if r.role == "voter" and r.reach.inbound} - {node}
+        voters = {r.id for r in self.nodes() if r.role == "voter" and r.reach.inbound} - {node}
         wanted = min(2, len(voters), len(reach.anchors))
         if len(voters.intersection(reach.anchors)) >= wanted:
             return None
@@ -340,7 +340,7 @@ class Members:
         assert len(self.rows) <= MAX_MEMBERS
         assert (row.life is None) == (row.joined_at_ms is None), row
         assert row.mode == "draining" or row.deadline_s is None, row
-        if row.machine and row.life is not None:
+        if row.is_node and row.life is not None:
             assert self._may_not_anchor(row.id, row.life.reach) is None, row
 
     def _machine(self, node: str) -> Member | Refused:
@@ -348,8 +348,8 @@ class Members:
         if row is None:
             return Refused.of("unknown_node", node=node)
         if row.left is not None:
-            return has_left(node)
-        if not row.machine:
+            return departed_refusal(node)
+        if not row.is_node:
             return _not_a_node(row)
         return row
 
@@ -379,7 +379,7 @@ class Members:
                 self.rows[row.id] = replace(row, life=replace(row.life, reach=reach))
 
 
-def has_left(node: str) -> Refused:
+def departed_refusal(node: str) -> Refused:
     """Return the refusal of a command that needs a departed node."""
     return Refused.of("node_departed", node=node)
 

@@ -96,7 +96,7 @@ class Model(msgspec.Struct, frozen=True, kw_only=True, gc=False, array_like=True
     imported: Imported | UnsetType = UNSET
 
     @property
-    def made(self) -> TrainingOutcome | Imported:
+    def provenance(self) -> TrainingOutcome | Imported:
         """What names the file of its optimiser, and the length of its own."""
         if self.imported is not UNSET:
             return self.imported
@@ -124,18 +124,18 @@ class Model(msgspec.Struct, frozen=True, kw_only=True, gc=False, array_like=True
         return (self.maker,) if self.state_copies is UNSET else self.state_copies
 
 
-def in_line(models: list[Model], row: "ConfigRow") -> list[Model]:
+def eligible_models(models: list[Model], row: "ConfigRow") -> list[Model]:
     """Return the models that are eligible as self-play model and training parent.
 
     Superseded models, and imported models that were never promoted, are eligible only if no other
     model is. Rolled-back models never are.
     """
-    trusted = [model for model in models if is_in_line(model, row.champion)]
+    trusted = [model for model in models if is_trusted(model, row.champion)]
     current = [model for model in trusted if not row.supersedes(model)]
     return current or trusted or [model for model in models if not model.rolled_back]
 
 
-def is_in_line(model: Model, champion: str | None) -> bool:
+def is_trusted(model: Model, champion: str | None) -> bool:
     """Whether a model was trained in this cluster or promoted, and has not been rolled back."""
     trusted = model.imported is UNSET or model.promoted or model.sha256 == champion
     return trusted and not model.rolled_back
@@ -150,7 +150,7 @@ class Models:
         self._by_verdict: dict[tuple[str, Decision | None], list[tuple[int, str]]] = {}
         self._of_state: dict[str, str] = {}
 
-    def of(self, config: str) -> list[Model]:
+    def for_config(self, config: str) -> list[Model]:
         """The models of a configuration, oldest generation first."""
         return [self.rows[sha256] for _, sha256 in self._by_config.get(config, ())]
 
@@ -178,24 +178,24 @@ class Models:
         earlier = promoted[: promoted.index(champion)]
         return earlier[-1] if earlier else None
 
-    def with_state(self, sha256: str) -> Model | None:
+    def find_by_optimizer_state(self, sha256: str) -> Model | None:
         """The model whose fit left this file of its optimiser."""
         return self.rows.get(self._of_state.get(sha256, ""))
 
-    def entered(self, model: Model) -> None:
+    def index_row(self, model: Model) -> None:
         """Take note of a row that came in."""
         for order in self._orders(model):
             insort(order, (model.generation, model.sha256))
-        if model.made.state is not None:
-            self._of_state[model.made.state] = model.sha256
+        if model.provenance.state is not None:
+            self._of_state[model.provenance.state] = model.sha256
 
     def publish(self, model: Model) -> tuple[AnyEvent, ...]:
         """Enter a new network; the caller has made sure that it is new and that there is room."""
         assert model.sha256 not in self.rows and len(self.rows) < MAX_MODELS
         self.rows[model.sha256] = model
-        self.entered(model)
+        self.index_row(model)
         config, sha256, generation = model.config, model.sha256, model.generation
-        match model.made:
+        match model.provenance:
             case TrainingOutcome(rows=rows):
                 event = ModelPublished(
                     config=config, model=sha256, generation=generation, rows=rows
@@ -206,19 +206,19 @@ class Models:
                 )
         return (event,)
 
-    def leave(self, sha256: str) -> bool:
+    def remove(self, sha256: str) -> bool:
         """Take a model out that was decided on; returns whether it was there."""
         model = self.rows.get(sha256)
         if model is None or model.verdict is None:
             return False
         for order in self._orders(model):
             order.remove((model.generation, sha256))
-        if model.made.state is not None:
-            self._of_state.pop(model.made.state, None)
+        if model.provenance.state is not None:
+            self._of_state.pop(model.provenance.state, None)
         del self.rows[sha256]
         return True
 
-    def record(
+    def record_match(
         self, sha256: str, opponent: str, outcome: EvaluationOutcome, *, piece: bool = False
     ) -> tuple[AnyEvent, ...]:
         """Enter a match; the first one against an opponent counts, but every piece of one."""
@@ -241,7 +241,7 @@ class Models:
             ),
         )
 
-    def decide(self, sha256: str, verdict: Verdict) -> Model:
+    def set_verdict(self, sha256: str, verdict: Verdict) -> Model:
         """Record a model's verdict, replacing any earlier verdict."""
         model = self.rows[sha256]
         self._orders(model)[1].remove((model.generation, sha256))

@@ -21,9 +21,9 @@ from ringrift.node.state.messages import Message, Text
 from ringrift.node.state.results import Done, Effect, Queued, Refused
 from ringrift.node.state.table import Table
 from ringrift.node.state.work import (
-    MANY_LIVE_ITEMS,
     MAX_EXCLUDED,
     MAX_ITEMS,
+    MAX_LIVE_ITEMS_V3,
     MAX_PENDING,
     Claim,
     Item,
@@ -43,7 +43,7 @@ from ringrift.wire.events import (
 K = TypeVar("K", int, str, tuple[str, Kind])
 
 
-class Listing:
+class LiveIndex:
     """Ids of pending items by priority, of claimed ones by node, and who waits for whom."""
 
     def __init__(self) -> None:
@@ -65,15 +65,15 @@ class Listing:
         """Claimed items, the oldest first."""
         return sorted(item for items in self._claimed.values() for item in items)
 
-    def of(self, node: str) -> list[int]:
+    def claimed_by(self, node: str) -> list[int]:
         """Items claimed by a node, the oldest first."""
         return sorted(self._claimed.get(node, ()))
 
-    def waiting_for(self, item: int) -> list[int]:
+    def dependents(self, item: int) -> list[int]:
         """Items that wait for one, the oldest first."""
         return sorted(self._waiting.get(item, ()))
 
-    def enter(self, item: Item) -> None:
+    def add(self, item: Item) -> None:
         """List an item where it belongs now; an ended one nowhere."""
         if item.state == "pending":
             insort(self._pending, (-item.priority, item.id))
@@ -85,7 +85,7 @@ class Listing:
             self._claimed.setdefault(item.claim.node, {})[item.id] = None
             self._claims += 1
 
-    def leave(self, item: Item) -> None:
+    def remove(self, item: Item) -> None:
         """Take an item from where `enter` put it."""
         if item.state == "pending":
             key = (-item.priority, item.id)
@@ -102,9 +102,9 @@ class Listing:
 
     def check(self, rows: Mapping[int, Item]) -> None:
         """Assert that every listed item stands where a new listing would put it."""
-        again = Listing()
+        again = LiveIndex()
         for item in sorted([*self.pending(), *self.claimed()]):
-            again.enter(rows[item])
+            again.add(rows[item])
         assert again._pending == self._pending and again._claims == self._claims
         assert again.kinds == self.kinds
         assert {node: set(items) for node, items in again._claimed.items()} == {
@@ -129,7 +129,7 @@ class Failure(NamedTuple):
 
     reason: Text
     counts: bool
-    left: str | UnsetType = UNSET
+    checkpoint: str | UnsetType = UNSET
 
 
 class WorkQueue:
@@ -138,7 +138,7 @@ class WorkQueue:
     def __init__(self, store: Callable[[Text], Text]) -> None:
         self._store = store
         self.rows: Table[int, Item] = Table("work")
-        self._live = Listing()
+        self._live = LiveIndex()
         self._alike: dict[tuple[str, Kind], dict[int, None]] = {}
 
     def pending(self) -> Iterator[Item]:
@@ -149,17 +149,17 @@ class WorkQueue:
         """Claimed items, oldest id first."""
         return (self.rows[item] for item in self._live.claimed())
 
-    def of(self, node: str) -> Iterator[Item]:
+    def claimed_by(self, node: str) -> Iterator[Item]:
         """Items claimed by a node, oldest id first."""
-        return (self.rows[item] for item in self._live.of(node))
+        return (self.rows[item] for item in self._live.claimed_by(node))
 
-    def alike(self, config: str, kind: Kind) -> Iterator[Item]:
+    def matching(self, config: str, kind: Kind) -> Iterator[Item]:
         """Items of a configuration and kind, ended ones too, oldest id first."""
         return (self.rows[item] for item in self._alike.get((config, kind), ()))
 
     def live(self, config: str, kind: Kind) -> list[Item]:
         """Pending, then claimed items of a configuration and kind."""
-        items = [item for item in self.alike(config, kind) if item.live]
+        items = [item for item in self.matching(config, kind) if item.live]
         waiting = [item for item in items if item.state == "pending"]
         claimed = [item for item in items if item.state == "claimed"]
         return [*sorted(waiting, key=lambda item: -item.priority), *claimed]
@@ -200,7 +200,7 @@ class WorkQueue:
         self._put(granted)
         return granted
 
-    def refusal(self, item: int, claim: int) -> Refused | None:
+    def validate_claim(self, item: int, claim: int) -> Refused | None:
         """Why (item, claim) may not act now, or None when it is the one live claim."""
         row = self.rows.get(item)
         if row is None:
@@ -215,7 +215,7 @@ class WorkQueue:
         """End a claimed item well. Outcomes that live in another table are not kept here."""
         assert item.state == "claimed" and item.claim is not None, item
         self._put(replace(item, state="completed", ended_at_ms=at_ms, outcome=outcome, error=None))
-        for waiting in self._live.waiting_for(item.id):
+        for waiting in self._live.dependents(item.id):
             row = self.rows[waiting]
             left = tuple(other for other in row.waits_for if other != item.id)
             self._put(replace(row, waits_for=left))
@@ -228,7 +228,7 @@ class WorkQueue:
         """Take a claim away: back to pending, or failed for good when no attempt is left."""
         assert item.state == "claimed" and item.claim is not None, item
         if not failure.counts:
-            left = item.left if failure.left is UNSET else failure.left
+            left = item.left if failure.checkpoint is UNSET else failure.checkpoint
             back = replace(item, state="pending", claim=None, attempts=item.attempts - 1, left=left)
         else:
             failed_it = (*(n for n in item.excluded if n != item.claim.node), item.claim.node)
@@ -266,15 +266,15 @@ class WorkQueue:
         ids = sorted(item.id for item in items)
         return tuple(event for item in ids for event in self.cancel(item, at_ms).events)
 
-    def widen(self, item: int, *, without_card: bool = False) -> Effect:
-        """Let any node that can do a pending item have it, also `without_card` if it needs one."""
+    def relax(self, item: int, *, allow_cpu: bool = False) -> Effect:
+        """Let any node that can do a pending item have it, also `allow_cpu` if it needs one."""
         row = self.rows.get(item)
         if row is None:
             return Effect(_unknown(item))
         if row.state != "pending":
             return Effect(Refused.of("item_not_pending", item=item, state=row.state))
         wide = replace(row, target=None, excluded=())
-        if without_card and row.needs.gpu:
+        if allow_cpu and row.needs.gpu:
             wide = replace(wide, needs=replace(row.needs, gpu=False))
         if wide == row:
             return Effect(Done.of("item_already_unrestricted", kind=row.kind, item=item))
@@ -304,7 +304,7 @@ class WorkQueue:
                 reason = Message.of("dependency_cancelled", item=cause)
             else:
                 reason = Message.of("dependency_failed", item=cause)
-            for waiting in self._live.waiting_for(cause):
+            for waiting in self._live.dependents(cause):
                 events.append(self._end_badly(self.rows[waiting], at_ms, reason))
                 causes.append(waiting)
         return tuple(events)
@@ -315,10 +315,10 @@ class WorkQueue:
         )
         return WorkFailed(item=item.id, kind=item.kind, config=item.config, reason=str(reason))
 
-    def entered(self, item: Item) -> None:
+    def index_row(self, item: Item) -> None:
         """Take note of a row that came in."""
         self._alike.setdefault((item.config, item.kind), {})[item.id] = None
-        self._live.enter(item)
+        self._live.add(item)
 
     def check_row(self, item: Item) -> None:
         """Assert what must hold of an item, and of those with lower ids that it names."""
@@ -339,15 +339,15 @@ class WorkQueue:
         listed = {item: alike for alike, items in self._alike.items() for item in items}
         assert listed == {item: (row.config, row.kind) for item, row in self.rows.items()}
         assert self.live_count == sum(item.live for item in self.rows.values())
-        assert self.live_count <= MANY_LIVE_ITEMS and len(self.rows) <= MAX_ITEMS
+        assert self.live_count <= MAX_LIVE_ITEMS_V3 and len(self.rows) <= MAX_ITEMS
 
     def _put(self, item: Item) -> None:
         before = self.rows.get(item.id)
         if before is not None:
             assert before.live, f"item {item.id} has ended and may not change"
-            self._live.leave(before)
+            self._live.remove(before)
         self.rows[item.id] = item
-        self.entered(item)
+        self.index_row(item)
 
 
 def _unknown(item: int) -> Refused:

@@ -91,7 +91,7 @@ class ShardKept(msgspec.Struct, frozen=True, tag="shard_kept", tag_field="is", g
 Result = Done | Refused | SessionLost | SessionOpened | Queued | Claimed | ShardKept
 
 
-def message_of(result: Result) -> Text:
+def result_message(result: Result) -> Text:
     """Return the message for the result of an operator's command."""
     if isinstance(result, Queued):
         return Message.of("item_queued", item=result.item)

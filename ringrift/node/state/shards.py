@@ -111,7 +111,7 @@ class Totals(msgspec.Struct, frozen=True, gc=False, array_like=True):
             bytes=self.bytes + times * shard.bytes,
         )
 
-    def with_all(self, other: "Totals") -> "Totals":
+    def merge(self, other: "Totals") -> "Totals":
         """The sums of both."""
         return Totals(*map(add, astuple(self), astuple(other)))
 
@@ -150,7 +150,7 @@ class Shards:
         # number, because there are 87,000 of them.
         self._ended: dict[bytes, int] = {}
 
-    def of(self, config: str) -> Totals:
+    def totals_for(self, config: str) -> Totals:
         """Totals of a configuration, zeros when it has no shard."""
         return self.totals.get(config, Totals())
 
@@ -184,7 +184,7 @@ class Shards:
                 rows += shard.facts.full_rows
         return chosen[::-1]
 
-    def remembered_since_ms(self, config: str) -> int:
+    def dedup_horizon_ms(self, config: str) -> int:
         """Shards of a config that were written before may have been counted and forgotten; 0: none
         was."""
         rows = [row for row in self.retired.values() if row.config == config]
@@ -218,7 +218,7 @@ class Shards:
                 Refused.of("games_already_counted", first=first, last=last, run=facts.run_id[:12])
             )
         self.rows[facts.sha256] = shard
-        self.entered(shard)
+        self.index_row(shard)
         total = self.totals[facts.config] = self._counted[facts.config]
         event = ShardRegistered(
             config=facts.config, shard=facts.sha256, games=facts.games, total=total.games
@@ -246,13 +246,13 @@ class Shards:
             imported_from=shard.imported_from or None,
             dropped_at_ms=at_ms,
         )
-        self.entered(dropped)
+        self.index_row(dropped)
 
     def undrop(self, shard: Shard) -> None:
         """Return a dropped shard to its original position."""
         self._leave(shard)
         restored = self.rows[shard.facts.sha256] = replace(shard, dropped_at_ms=UNSET)
-        self.entered(restored)
+        self.index_row(restored)
         self.totals[shard.facts.config] = self._counted[shard.facts.config]
 
     def purge(self, shard: Shard) -> None:
@@ -292,9 +292,9 @@ class Shards:
         """Whether a game of a run is among those retired, as far as remembered."""
         return game < self._end_of(_key(run_id))
 
-    def entered_retired(self, index: int, row: Retired) -> None:
+    def index_retired_row(self, index: int, row: Retired) -> None:
         """Take note of a row of retired shards that came in, in the order of the entries."""
-        self._counted[row.config] = self._counted.get(row.config, Totals()).with_all(row.totals)
+        self._counted[row.config] = self._counted.get(row.config, Totals()).merge(row.totals)
         self._remember(index, row.runs)
 
     def _remember(self, index: int, runs: bytes) -> None:
@@ -319,7 +319,7 @@ class Shards:
                 row = self.retired[heir]
                 self.retired[heir] = replace(
                     row,
-                    totals=oldest.totals.with_all(row.totals),
+                    totals=oldest.totals.merge(row.totals),
                     forgotten_ms=max(oldest.at_ms, oldest.forgotten_ms, row.forgotten_ms),
                 )
                 del self.retired[index]
@@ -330,10 +330,10 @@ class Shards:
         total = Totals()
         for row in self.retired.values():
             if row.config == config:
-                total = total.with_all(row.totals)
+                total = total.merge(row.totals)
         return total
 
-    def entered(self, shard: Shard) -> None:
+    def index_row(self, shard: Shard) -> None:
         """Take note of a row that came in: its games, and what it adds to the sums."""
         facts = shard.facts
         own = (facts.first_game, facts.first_game + facts.games, facts.sha256)

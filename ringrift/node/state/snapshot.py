@@ -18,11 +18,11 @@ import msgspec
 
 from ringrift.node.state import formats
 from ringrift.node.state import tables as checks
-from ringrift.node.state.charter import Agreed, AuditLine, Session, SharedSetting
+from ringrift.node.state.charter import AuditLine, ClusterParameters, Session, SharedSetting
 from ringrift.node.state.members import Member
 from ringrift.node.state.models import ConfigRow, Model
 from ringrift.node.state.shards import Retired, Shard, Totals
-from ringrift.node.state.table import Table, print_of, row_bytes
+from ringrift.node.state.table import Table, encode_row, fingerprint_row
 from ringrift.node.state.tables import Tables
 from ringrift.node.state.tokens import Token
 from ringrift.node.state.work import Item
@@ -34,7 +34,7 @@ _ROWS_BYTES = 64 * 1024
 """A chunk is closed when its rows reach this; with the longest row it still fits."""
 
 _ROW_TYPES: dict[str, Any] = {
-    "charter": tuple[str, Agreed],
+    "charter": tuple[str, ClusterParameters],
     "members": tuple[str, Member],
     "tokens": tuple[str, Token],
     "sessions": tuple[int, Session],
@@ -55,7 +55,7 @@ class SnapshotError(ValueError):
 
 
 @dataclass(frozen=True, slots=True)
-class Moment:
+class RaftPosition:
     """The last entry in a state, and the voters as of then: what the tables do not say."""
 
     index: int
@@ -96,15 +96,15 @@ _row_decoders = {name: msgpack_decoder(kind) for name, kind in _ROW_TYPES.items(
 
 _encoder = msgspec.msgpack.Encoder()
 
-Picture = dict[str, Mapping[Any, Any]]
+TableCopies = dict[str, Mapping[Any, Any]]
 
 
-def picture(tables: Tables) -> Picture:
+def copy_tables(tables: Tables) -> TableCopies:
     """Every table by name, as it is now: shallow copies of dictionaries of frozen rows."""
-    return {name: dict(table) for name, table in rows_of(tables).items()}
+    return {name: dict(table) for name, table in tables_by_name(tables).items()}
 
 
-def rows_of(tables: Tables) -> dict[str, Table[Any, Any]]:
+def tables_by_name(tables: Tables) -> dict[str, Table[Any, Any]]:
     """The rows of every table by its name, in the order of a snapshot."""
     every = (
         tables.charter.rows,
@@ -123,13 +123,13 @@ def rows_of(tables: Tables) -> dict[str, Table[Any, Any]]:
     return {table.name: table for table in every}
 
 
-def digest_of(tables: Tables, moment: Moment) -> str:
+def compute_digest(tables: Tables, moment: RaftPosition) -> str:
     """sha256 (hex) of the whole state; equal on every replica at the same index."""
-    totals = {name: table.total() for name, table in rows_of(tables).items()}
-    return _digest(tables.charter.agreed.format, totals, moment)
+    totals = {name: table.total() for name, table in tables_by_name(tables).items()}
+    return _digest(tables.charter.current.format, totals, moment)
 
 
-def _digest(agreed: int, totals: Mapping[str, int], moment: Moment) -> str:
+def _digest(agreed: int, totals: Mapping[str, int], moment: RaftPosition) -> str:
     sums = [
         total.to_bytes(32, "big")
         for name, total in totals.items()
@@ -140,7 +140,7 @@ def _digest(agreed: int, totals: Mapping[str, int], moment: Moment) -> str:
 
 
 def dump(
-    copied: Picture, agreed: int, incarnation: str, moment: Moment, digest: str
+    copied: TableCopies, agreed: int, incarnation: str, moment: RaftPosition, digest: str
 ) -> Iterator[bytes]:
     """The chunks of tables copied at `moment`, with the state's format and digest of then."""
     yield _sealed(Head(agreed, incarnation, moment.index, moment.term, moment.voters))
@@ -149,7 +149,7 @@ def dump(
         size = 0
         rows: list[msgspec.Raw] = []
         for key in sorted(kept):
-            row = row_bytes(key, kept[key])
+            row = encode_row(key, kept[key])
             if rows and size + len(row) > _ROWS_BYTES:
                 yield _sealed(Rows(table, rows))
                 chunks, size, rows = chunks + 1, 0, []
@@ -175,14 +175,14 @@ class Loader:
     SnapshotError on the first thing that is wrong, and FormatError for a later version's snapshot.
     """
 
-    def __init__(self, incarnation: str | None) -> None:
+    def __init__(self, cluster_id: str | None) -> None:
         """For the snapshot of one incarnation; None takes any, and the head says which."""
-        self._incarnation = incarnation
+        self._incarnation = cluster_id
         self._head: Head | None = None
         self._tail: Tail | None = None
         self._chunks = 0
         self._tables = Tables.empty()
-        self._rows = rows_of(self._tables)
+        self._rows = tables_by_name(self._tables)
         self._totals = dict.fromkeys(self._rows, 0)
         self._place = 0
 
@@ -226,13 +226,13 @@ class Loader:
 
     def _end(self, tail: Tail) -> None:
         assert self._head is not None
-        moment = Moment(self._head.index, self._head.term, self._head.voters)
+        moment = RaftPosition(self._head.index, self._head.term, self._head.voters)
         digest = _digest(self._head.format, self._totals, moment)
         if tail.chunks != self._chunks or tail.digest != digest:
             raise SnapshotError("The snapshot's chunks do not add up to its digest.")
         try:
-            assert self._tables.charter.agreed.format == self._head.format
-            checks.at_end(self._tables, self._head.index)
+            assert self._tables.charter.current.format == self._head.format
+            checks.check_tables(self._tables, self._head.index)
         except AssertionError as error:
             raise SnapshotError("The snapshot contradicts itself.") from error
         self._tail = tail
@@ -251,7 +251,7 @@ class Loader:
                 if key in table:
                     raise KeyError(key)
                 table[key] = row
-                written = print_of(name, memoryview(raw))
+                written = fingerprint_row(name, memoryview(raw))
                 self._totals[name] = (self._totals[name] + written.hashed) % (1 << 256)
                 self._entered(key, row)
         except KeyError as error:
@@ -264,15 +264,15 @@ class Loader:
     def _entered(self, key: int | str, row: object) -> None:
         match row:
             case Item():
-                self._tables.work.entered(row)
+                self._tables.work.index_row(row)
             case Model():
-                self._tables.models.entered(row)
+                self._tables.models.index_row(row)
             case Shard():
-                self._tables.shards.entered(row)
+                self._tables.shards.index_row(row)
             case Retired() if isinstance(key, int):
-                self._tables.shards.entered_retired(key, row)
+                self._tables.shards.index_retired_row(key, row)
             case AuditLine() if isinstance(key, int):
-                self._tables.audit.entered(key)
+                self._tables.audit.index_row(key)
             case _:
                 pass
-        checks.row(self._tables, row)
+        checks.check_row(self._tables, row)

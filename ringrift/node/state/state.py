@@ -36,10 +36,10 @@ from msgspec.structs import replace
 from ringrift.node.state import apply_files, apply_members, apply_models, apply_work, files
 from ringrift.node.state import commands as c
 from ringrift.node.state import tables as checks
-from ringrift.node.state.apply_work import Rejection, claimant, rejection
-from ringrift.node.state.charter import AuditLine, Kept
+from ringrift.node.state.apply_work import Rejection, build_claimant, find_rejection
+from ringrift.node.state.charter import AuditLine, CachedResult
 from ringrift.node.state.files import NeededFile
-from ringrift.node.state.formats import KNOWN_COPIES
+from ringrift.node.state.formats import REPLICA_TRACKING
 from ringrift.node.state.models import Model, Status
 from ringrift.node.state.results import (
     Applied,
@@ -48,16 +48,23 @@ from ringrift.node.state.results import (
     Refused,
     Result,
     SessionLost,
-    message_of,
+    result_message,
 )
-from ringrift.node.state.snapshot import Loader, Moment, digest_of, dump, picture, rows_of
+from ringrift.node.state.snapshot import (
+    Loader,
+    RaftPosition,
+    compute_digest,
+    copy_tables,
+    dump,
+    tables_by_name,
+)
 from ringrift.node.state.table import Table
 from ringrift.node.state.tables import LogPosition, Tables
 from ringrift.node.state.work import Item, Kind
 from ringrift.wire.raft import NO_SESSION, Entry, Voters
 
 TRANSITIONS: dict[type[c.Command], Callable[[Tables, Any, LogPosition], Effect]] = {
-    c.NoOp: apply_members.blank,
+    c.NoOp: apply_members.no_op,
     c.ChangeVoters: apply_members.change_voters,
     c.OpenSession: apply_members.open_session,
     c.ExpireSession: apply_members.expire_session,
@@ -96,7 +103,7 @@ TRANSITIONS: dict[type[c.Command], Callable[[Tables, Any, LogPosition], Effect]]
     c.Reject: apply_models.reject,
     c.SetChampion: apply_models.set_champion,
     c.ImportGames: apply_files.import_games,
-    c.ImportNetwork: apply_files.import_network,
+    c.ImportNetwork: apply_files.import_model,
     c.LeaveCluster: apply_members.leave_cluster,
     c.RollBack: apply_models.roll_back,
     c.DropGames: apply_files.drop_games,
@@ -112,7 +119,7 @@ RESERVE_BYTES = 4 * 1024 * 1024
 
 MARK_EVERY = 1_000
 """Nodes compare their digests at every so many entries, to notice a copy that differs."""
-MARKS_KEPT = 64
+MAX_MARKS = 64
 """Of a load that decides 6,000 entries a second, these are the last ten seconds."""
 
 _GROWING = (
@@ -160,15 +167,15 @@ class ClusterState:
             self.voters = entry.voters
         if self.index % MARK_EVERY == 0:
             self.marks[self.index] = self.digest()
-            self.marks.pop(self.index - MARKS_KEPT * MARK_EVERY, None)
+            self.marks.pop(self.index - MAX_MARKS * MARK_EVERY, None)
         return Applied(entry, first_index, effect.result, effect.events)
 
-    def _earlier(self, entry: Entry, command: c.Command) -> Kept | None:
+    def _earlier(self, entry: Entry, command: c.Command) -> CachedResult | None:
         """The answer to an entry that must not run: it ran before, or its session is gone."""
         if _needs_no_session(entry, command):
             return None
-        kept = self.sessions.earlier(entry.session, entry.seq)
-        return Kept(entry.seq, entry.index, kept) if isinstance(kept, SessionLost) else kept
+        kept = self.sessions.lookup(entry.session, entry.seq)
+        return CachedResult(entry.seq, entry.index, kept) if isinstance(kept, SessionLost) else kept
 
     def _run(self, entry: Entry, command: c.Command) -> Effect:
         session = self.sessions.rows.get(entry.session)
@@ -181,19 +188,19 @@ class ClusterState:
             else Effect(refused)
         )
         effect = Effect(self._stored(effect.result), effect.events)
-        actor = c.actor_of(command)
+        actor = c.audit_actor(command)
         if actor is not None:
-            outcome = self.charter.store(message_of(effect.result))
+            outcome = self.charter.store(result_message(effect.result))
             line = AuditLine(
                 entry.at_ms,
                 actor,
-                c.described(command),
+                c.describe_command(command),
                 outcome,
                 isinstance(effect.result, Refused),
             )
             self.audit.record(entry.index, line)
         if not _needs_no_session(entry, command):
-            self.sessions.keep(entry.session, entry.seq, entry.index, effect.result)
+            self.sessions.cache_result(entry.session, entry.seq, entry.index, effect.result)
         return effect
 
     def _stored(self, result: Result) -> Result:
@@ -204,7 +211,7 @@ class ClusterState:
 
     def _turned_away(self, command: c.Command) -> Refused | None:
         """Why a command does not run whatever it is about: who asks, or no room is left."""
-        row = self.members.rows.get(c.actor_of(command) or "")
+        row = self.members.rows.get(c.audit_actor(command) or "")
         if row is not None and row.revoked is not None:
             return Refused.of("caller_revoked", member=row.id)
         if row is not None and row.role == "viewer":
@@ -215,7 +222,7 @@ class ClusterState:
 
     def tables(self) -> dict[str, Table[Any, Any]]:
         """The rows of every table by its name."""
-        return rows_of(self._tables)
+        return tables_by_name(self._tables)
 
     @property
     def size_bytes(self) -> int:
@@ -229,24 +236,24 @@ class ClusterState:
 
     def digest(self) -> str:
         """sha256 (hex) over the canonical encoding of every table, from sums that they keep."""
-        return digest_of(self._tables, self._moment())
+        return compute_digest(self._tables, self._moment())
 
-    def snapshot(self, incarnation: str) -> Iterator[bytes]:
+    def snapshot(self, cluster_id: str) -> Iterator[bytes]:
         """The state as of this call in chunks (see `snapshot.py`), encoded as they are taken."""
         # Rows are frozen, so shallow copies stay as they are now.
-        copied = picture(self._tables)
-        return dump(copied, self.charter.agreed.format, incarnation, self._moment(), self.digest())
+        copied = copy_tables(self._tables)
+        return dump(copied, self.charter.current.format, cluster_id, self._moment(), self.digest())
 
     @staticmethod
-    def restored(loader: Loader) -> "ClusterState":
+    def from_snapshot(loader: Loader) -> "ClusterState":
         """The state of a snapshot whose chunks the loader was fed; raises SnapshotError."""
         head, tables = loader.finish()
         state = ClusterState(tables)
         state.index, state.term, state.voters = head.index, head.term, head.voters
         return state
 
-    def _moment(self) -> Moment:
-        return Moment(self.index, self.term, self.voters)
+    def _moment(self) -> RaftPosition:
+        return RaftPosition(self.index, self.term, self.voters)
 
     def check(self) -> None:
         """Assert what must hold between and inside the tables; costs a pass over the rows.
@@ -255,66 +262,68 @@ class ClusterState:
         """
         for table in self.tables().values():
             for row in table.values():
-                checks.row(self._tables, row)
-        checks.at_end(self._tables, self.index)
+                checks.check_row(self._tables, row)
+        checks.check_tables(self._tables, self.index)
 
     def claimable(self, node: str, kinds: Iterable[Kind]) -> tuple[Kind, ...]:
         """The kinds of these of which a claim by a node would bring something now."""
         kinds, member = tuple(kinds), self.members.rows.get(node)
-        if member is None or not member.works:
+        if member is None or not member.is_schedulable:
             return ()
-        asking, found = claimant(self._tables, member, kinds), set[Kind]()
+        asking, found = build_claimant(self._tables, member, kinds), set[Kind]()
         for item in self.work.pending():
-            if item.kind not in found and rejection(self._tables, asking, item) is None:
+            if item.kind not in found and find_rejection(self._tables, asking, item) is None:
                 found.add(item.kind)
                 if len(found) == len(kinds):
                     break
         return tuple(kind for kind in kinds if kind in found)
 
-    def why_not(self, node: str, item: Item) -> Rejection | None:
+    def claim_rejection(self, node: str, item: Item) -> Rejection | None:
         """Why a node could not claim a pending item now; None when it could, given a slot."""
         member = self.members.rows[node]
-        return rejection(self._tables, claimant(self._tables, member, (item.kind,)), item)
+        return find_rejection(
+            self._tables, build_claimant(self._tables, member, (item.kind,)), item
+        )
 
     def node_mode(self, node: str) -> Literal["active", "draining", "drained"]:
         """What is wanted of a node, and whether a drain is done: no live claim is its own."""
         member = self.members.rows[node]
         if member.mode == "active":
             return "active"
-        busy = any(True for _ in self.work.of(node))
+        busy = any(True for _ in self.work.claimed_by(node))
         return "draining" if busy else "drained"
 
-    def is_known(self, agreed: int) -> bool:
+    def all_nodes_support(self, agreed: int) -> bool:
         """Whether a format was agreed on, and all nodes read what is told from it on: one that was
         away when it was raised must still be able to hear that it was."""
-        raised = self.charter.agreed.format >= agreed
-        return raised and not self.members.behind(agreed, self.voters)
+        raised = self.charter.current.format >= agreed
+        return raised and not self.members.outdated_nodes(agreed, self.voters)
 
     def needed_files(self) -> Iterator[NeededFile]:
         """The files that work may still read, and who has each."""
-        return files.needed(self._tables)
+        return files.iter_needed_files(self._tables)
 
-    def networks_at_hand(self, away: AbstractSet[str]) -> AbstractSet[str]:
+    def available_models(self, away: AbstractSet[str]) -> AbstractSet[str]:
         """The networks that are kept, and can be had although some nodes are `away`."""
-        if self.charter.agreed.format < KNOWN_COPIES:
+        if self.charter.current.format < REPLICA_TRACKING:
             return self.models.rows.keys()
         if self._at_hand[0] != self.index:
             self._at_hand = (self.index, {})
         known, key = self._at_hand[1], frozenset(away)
         if key not in known:
             kept, _ = files.models_in_use(self._tables)
-            known[key] = {it.sha256 for it in kept if self.can_be_had(it.holders, away)}
+            known[key] = {it.sha256 for it in kept if self.has_reachable_holder(it.holders, away)}
         return known[key]
 
-    def can_be_had(self, holders: Iterable[str], away: AbstractSet[str]) -> bool:
+    def has_reachable_holder(self, holders: Iterable[str], away: AbstractSet[str]) -> bool:
         """Whether one of those who have a file belongs to the cluster and is not `away`.
 
         Before format 3 not all who have one have said so, and nothing is held to be lost.
         """
-        if self.charter.agreed.format < KNOWN_COPIES:
+        if self.charter.current.format < REPLICA_TRACKING:
             return True
         rows = self.members.rows
-        return any(h not in away and h in rows and rows[h].machine for h in holders)
+        return any(h not in away and h in rows and rows[h].is_node for h in holders)
 
     def model_status(self, model: Model) -> Status:
         """How a model stands now; champion before generator when it is both.

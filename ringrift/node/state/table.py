@@ -16,22 +16,22 @@ K = TypeVar("K", int, str)
 V = TypeVar("V")
 
 
-class Print(NamedTuple):
+class RowFingerprint(NamedTuple):
     """What an encoded row adds to its table's sums."""
 
     hashed: int
     bytes: int
 
 
-def row_bytes(key: int | str, row: object) -> bytes:
+def encode_row(key: int | str, row: object) -> bytes:
     """The canonical encoding of a row with its key."""
     return formats.encode((key, row))
 
 
-def print_of(table: str, row: bytes | memoryview) -> Print:
+def fingerprint_row(table: str, row: bytes | memoryview) -> RowFingerprint:
     """The sha256 of an encoded row of a table, as a number, and the row's length."""
     hashed = hashlib.sha256(table.encode() + b"\0" + bytes(row)).digest()
-    return Print(int.from_bytes(hashed, "big"), len(row))
+    return RowFingerprint(int.from_bytes(hashed, "big"), len(row))
 
 
 class Table(dict[K, V], Generic[K, V]):
@@ -47,7 +47,7 @@ class Table(dict[K, V], Generic[K, V]):
         self._sum = 0
 
     def __setitem__(self, key: K, row: V) -> None:
-        entered = print_of(self.name, row_bytes(key, row))
+        entered = fingerprint_row(self.name, encode_row(key, row))
         self._leave(key)
         super().__setitem__(key, row)
         self._hashes[key], self._lengths[key] = entered
@@ -58,7 +58,7 @@ class Table(dict[K, V], Generic[K, V]):
         super().__delitem__(key)
         self._leave(key)
 
-    def bytes_of(self, key: K) -> int:
+    def row_size(self, key: K) -> int:
         """The encoded length of a row."""
         return self._lengths[key]
 

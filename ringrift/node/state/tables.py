@@ -62,11 +62,11 @@ class LogPosition:
     index: int
     at_ms: int
     voters: Voters | None
-    deciding: Voters
+    current_voters: Voters
     owner: str
 
 
-def no_model(tables: Tables, config: str, sha256: str) -> Refused | None:
+def validate_model(tables: Tables, config: str, sha256: str) -> Refused | None:
     """Why a configuration has no such model, None when it has."""
     model = tables.models.rows.get(sha256)
     if model is None or model.config != config:
@@ -74,15 +74,15 @@ def no_model(tables: Tables, config: str, sha256: str) -> Refused | None:
     return None
 
 
-def unusable_model(tables: Tables, config: str, sha256: str) -> Refused | None:
+def validate_usable_model(tables: Tables, config: str, sha256: str) -> Refused | None:
     """Return why a model cannot be the self-play model or training parent, or None if it can."""
-    refused = no_model(tables, config, sha256)
+    refused = validate_model(tables, config, sha256)
     if refused is None and tables.models.rows[sha256].rolled_back:
         return Refused.of("model_rolled_back", model=sha256[:12])
     return refused
 
 
-def row(tables: Tables, entered: object) -> None:
+def check_row(tables: Tables, entered: object) -> None:
     """Check a row of a large table that is in it."""
     match entered:
         case Shard():
@@ -105,13 +105,13 @@ def _item(tables: Tables, row: Item) -> None:
     if row.state == "claimed":
         assert row.claim is not None, row
         member = tables.members.rows.get(row.claim.node)
-        assert member is not None and member.machine and member.boot == row.claim.boot, row
+        assert member is not None and member.is_node and member.boot == row.claim.boot, row
     if row.state == "pending" and row.target is not None:
         target = tables.members.rows.get(row.target)
-        assert target is not None and target.machine, row
+        assert target is not None and target.is_node, row
 
 
-def at_end(tables: Tables, index: int) -> None:
+def check_tables(tables: Tables, index: int) -> None:
     """Check the small tables, the indexes, and the sums, in a state as of entry `index`."""
     tables.charter.check()
     for member in tables.members.rows.values():
@@ -119,7 +119,7 @@ def at_end(tables: Tables, index: int) -> None:
     assert len(tables.tokens.rows) <= MAX_TOKENS
     assert len(tables.sessions.rows) <= charter.MAX_SESSIONS
     for session in tables.sessions.rows.values():
-        charter.check(session, index)
+        charter.check_session(session, index)
     tables.shards.check_totals()
     for config in tables.configs.rows.values():
         _config(tables, config)
@@ -131,4 +131,4 @@ def _config(tables: Tables, row: ConfigRow) -> None:
     for sha256 in (row.generator, row.champion):
         model = None if sha256 is None else tables.models.rows.get(sha256)
         assert sha256 is None or (model is not None and model.config == row.name), row
-    assert row.games_fitted <= tables.shards.of(row.name).games, row
+    assert row.games_fitted <= tables.shards.totals_for(row.name).games, row

@@ -16,7 +16,7 @@ MAX_TOKENS = 1_000
 """Most tokens kept at once."""
 
 
-class Used(msgspec.Struct, frozen=True, gc=False):
+class TokenUse(msgspec.Struct, frozen=True, gc=False):
     """Who came in by a token, with which key."""
 
     member: str
@@ -33,7 +33,7 @@ class Token(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     member: str | None
     created_at_ms: int
     lifetime_s: int
-    used: Used | None = None
+    used: TokenUse | None = None
     uses: int | UnsetType = UNSET
     ephemeral: bool | UnsetType = UNSET
 
@@ -67,7 +67,7 @@ class Tokens:
         row = self.rows[token]
         assert row.used is None, row
         if row.uses is UNSET:
-            self.rows[token] = msgspec.structs.replace(row, used=Used(member, key))
+            self.rows[token] = msgspec.structs.replace(row, used=TokenUse(member, key))
         else:
             self.rows[token] = msgspec.structs.replace(row, uses=row.uses + 1)
 

@@ -11,9 +11,9 @@ from typing import Annotated, Literal
 import msgspec
 from msgspec import UNSET, UnsetType
 
-from ringrift.node.state.formats import KNOWN_COPIES
+from ringrift.node.state.formats import REPLICA_TRACKING
 from ringrift.node.state.messages import Text
-from ringrift.train.stats.rating import histogram_of
+from ringrift.train.stats.rating import build_histogram
 from ringrift.wire.job import (
     ConfigName,
     EvaluationDone,
@@ -31,7 +31,7 @@ WorkState = Literal["pending", "claimed", "completed", "failed", "cancelled"]
 Opponent = Annotated[str, msgspec.Meta(min_length=1, max_length=64)]
 Count = Annotated[int, msgspec.Meta(ge=0, le=2**53)]
 
-MAX_LIVE_ITEMS, MANY_LIVE_ITEMS = 1_000, 5_000
+MAX_LIVE_ITEMS, MAX_LIVE_ITEMS_V3 = 1_000, 5_000
 """Most items pending or claimed at once, before format 3 of the state and from then on: a node has
 an item for each slot, so this bounds the slots that work."""
 MAX_PENDING: dict[Kind, int] = {"selfplay": 100, "training": 50, "evaluation": 50}
@@ -47,9 +47,9 @@ MAX_EXCLUDED = 8
 """Most nodes that an item remembers to have failed it; the newest are kept."""
 
 
-def most_live(agreed: int) -> int:
+def live_item_limit(agreed: int) -> int:
     """How many items may be pending or claimed in a state of that format."""
-    return MAX_LIVE_ITEMS if agreed < KNOWN_COPIES else MANY_LIVE_ITEMS
+    return MAX_LIVE_ITEMS if agreed < REPLICA_TRACKING else MAX_LIVE_ITEMS_V3
 
 
 TRAINING_PRIORITY = 100
@@ -84,7 +84,7 @@ class SelfplayWork(
     teacher: Teacher | UnsetType = UNSET
 
     @property
-    def lessons_of(self) -> Teacher | None:
+    def active_teacher(self) -> Teacher | None:
         """Who plays because there is no network yet; None where a network plays, trained or not."""
         return None if self.teacher is UNSET or self.weights is not None else self.teacher
 
@@ -157,7 +157,7 @@ class SelfplayOutcome(
     seconds: float
 
     @staticmethod
-    def of(done: SelfplayDone) -> "SelfplayOutcome":
+    def from_result(done: SelfplayDone) -> "SelfplayOutcome":
         return SelfplayOutcome(done.games, done.decisions, done.seconds)
 
 
@@ -187,7 +187,7 @@ class TrainingOutcome(
     architecture: Annotated[str, msgspec.Meta(max_length=64)] | UnsetType = UNSET
 
     @staticmethod
-    def of(done: TrainingDone) -> "TrainingOutcome":
+    def from_result(done: TrainingDone) -> "TrainingOutcome":
         return TrainingOutcome(
             model=done.sha256,
             bytes=done.bytes,
@@ -221,10 +221,10 @@ class EvaluationOutcome(
     early: bool = False
 
     @staticmethod
-    def of(done: EvaluationDone) -> "EvaluationOutcome":
+    def from_result(done: EvaluationDone) -> "EvaluationOutcome":
         """Raises ValueError when a block has more wins than rotations."""
         return EvaluationOutcome(
-            histogram_of(done.blocks, done.rotations),
+            build_histogram(done.blocks, done.rotations),
             done.distinct_openings,
             done.distinct_games,
             done.seconds,
@@ -299,7 +299,7 @@ class Item(msgspec.Struct, frozen=True, kw_only=True, gc=False, array_like=True)
 
     @property
     def kind(self) -> Kind:
-        return kind_of(self.payload)
+        return payload_kind(self.payload)
 
     @property
     def live(self) -> bool:
@@ -314,6 +314,6 @@ _KINDS: dict[type[Payload], Kind] = {
 }
 
 
-def kind_of(payload: Payload) -> Kind:
+def payload_kind(payload: Payload) -> Kind:
     """The kind of work a payload asks for."""
     return _KINDS[type(payload)]

@@ -27,19 +27,19 @@ class Slots:
         return self.total - self.busy
 
 
-CHILD_BYTES = 1_000_000_000
+JOB_MEMORY_BYTES = 1_000_000_000
 """The memory that a compute child takes, about."""
 
 
-def slots_for(cores: int, wanted: int, threads: int, memory_bytes: int) -> Slots:
+def plan_slots(cores: int, requested: int, threads: int, memory_bytes: int) -> Slots:
     """Divide `cores` into slots of `threads`; `wanted` 0 means as many as memory allows.
 
     At least one slot of one thread, so that a single core still works.
     """
     threads = min(threads, cores)
     most = max(1, cores // threads)
-    wanted = wanted or max(1, memory_bytes // CHILD_BYTES)
-    return Slots(total=min(wanted, most), threads=threads)
+    requested = requested or max(1, memory_bytes // JOB_MEMORY_BYTES)
+    return Slots(total=min(requested, most), threads=threads)
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,11 +54,11 @@ class Admission:
     draining: bool = False
 
 
-def admission(
+def decide_admission(
     kinds: tuple[Kind, ...],
     *,
     active: bool,
-    hands_in: bool,
+    stop_jobs: bool,
     tier: Tier | None,
     disk_free_bytes: int | None,
     disk_floor_bytes: int,
@@ -72,7 +72,7 @@ def admission(
     if quarantine:
         return Admission((), f"quarantine: {quarantine}")
     if not active:
-        return Admission((), "draining", draining=hands_in)
+        return Admission((), "draining", draining=stop_jobs)
     if disk_free_bytes is not None and disk_free_bytes < disk_floor_bytes:
         free = f"{disk_free_bytes / 1e9:.1f} GB free, {disk_floor_bytes / 1e9:.1f} GB needed"
         return Admission((), f"disk: {free}")
@@ -84,8 +84,8 @@ def admission(
     return Admission(kinds)
 
 
-def choice(
-    circuits: Mapping[Kind, CircuitState], lately: AbstractSet[Kind]
+def choose_kinds(
+    circuits: Mapping[Kind, CircuitState], recently_started: AbstractSet[Kind]
 ) -> tuple[tuple[Kind, ...], bool]:
     """Of the kinds of work that wait, choose those to claim now, and say whether a single item.
 
@@ -95,7 +95,7 @@ def choice(
     """
     closed: tuple[Kind, ...] = tuple(kind for kind, state in circuits.items() if state == "closed")
     tried: tuple[Kind, ...] = tuple(
-        k for k, state in circuits.items() if state == "half open" and k not in lately
+        k for k, state in circuits.items() if state == "half open" and k not in recently_started
     )
     if "training" in closed + tried:
         return ("training",), True  # by itself: a fit may take more than one slot
@@ -104,7 +104,7 @@ def choice(
     return closed or tried, not closed
 
 
-def hindered(kinds: tuple[Kind, ...], admitted: Admission) -> dict[str, str]:
+def blocked_kinds(kinds: tuple[Kind, ...], admitted: Admission) -> dict[str, str]:
     """Return each kind of work that a node of these `kinds` may not claim now, with the reason."""
     return {
         kind: admitted.reason if kind in kinds else "this node does none of it (worker.kinds)"

@@ -8,12 +8,12 @@ from pathlib import Path
 
 import trio
 
-END_S = 5.0
-TOLD_BYTES = 4096
+STOP_TIMEOUT_S = 5.0
+MAX_STDERR_LINE_BYTES = 4096
 
 
 @asynccontextmanager
-async def helper(
+async def open_helper(
     command: Sequence[str],
     directory: Path,
     *,
@@ -39,7 +39,7 @@ async def helper(
     finally:
         with trio.CancelScope(shield=True):
             await process.stdin.aclose()
-            with trio.move_on_after(END_S):
+            with trio.move_on_after(STOP_TIMEOUT_S):
                 await process.wait()
             if process.returncode is None:
                 process.kill()
@@ -48,8 +48,8 @@ async def helper(
             await process.stderr.aclose()
 
 
-async def last_words(
-    process: trio.Process, heard: Callable[[str], object] = lambda _line: None
+async def wait_for_exit(
+    process: trio.Process, on_stderr: Callable[[str], object] = lambda _line: None
 ) -> str:
     """Wait until a helper ends by itself; return how, with the last line of its stderr.
 
@@ -57,13 +57,13 @@ async def last_words(
     """
     assert process.stderr is not None
     partial, last = b"", ""
-    while more := await process.stderr.receive_some(TOLD_BYTES):
+    while more := await process.stderr.receive_some(MAX_STDERR_LINE_BYTES):
         *lines, partial = (partial + bytes(more)).split(b"\n")
-        partial = partial[-TOLD_BYTES:]
+        partial = partial[-MAX_STDERR_LINE_BYTES:]
         for line in lines:
             if text := line.decode(errors="replace").strip():
-                last = text[-TOLD_BYTES:]
-                heard(last)
+                last = text[-MAX_STDERR_LINE_BYTES:]
+                on_stderr(last)
     await process.wait()
     last = partial.decode(errors="replace").strip() or last
     return f"it ended with exit code {process.returncode}{last and f': {last}'}"

@@ -13,10 +13,10 @@ import structlog
 import trio
 
 from ringrift.node.net.server import bind_unix
-from ringrift.node.runtime.loops import Pulse
+from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.runtime.socket_file import SocketFile
-from ringrift.node.worker.devices import VISIBLE
-from ringrift.node.worker.helpers import helper, last_words
+from ringrift.node.worker.devices import VISIBLE_DEVICES_VARIABLE
+from ringrift.node.worker.helpers import open_helper, wait_for_exit
 from ringrift.processes import PYTHON
 from ringrift.train.inference.serving import socket_name
 
@@ -26,17 +26,17 @@ COMMAND: Final = (*PYTHON, "-m", "ringrift.train.inference.serving", "cuda")
 log: structlog.stdlib.BoundLogger = structlog.get_logger("evaluator")
 
 
-class CardError(RuntimeError):
+class InferenceServerExitError(RuntimeError):
     """The evaluator process of a card failed, in one sentence; selfplay judges by itself then."""
 
 
-class CardEvaluator:
+class InferenceServerLauncher:
     """The evaluator process of one card, for the jobs below `directory`."""
 
-    def __init__(self, directory: Path, card: str, command: Sequence[str] = COMMAND) -> None:
-        self._directory, self._card, self._command = directory, card, command
+    def __init__(self, directory: Path, gpu: str, command: Sequence[str] = COMMAND) -> None:
+        self._directory, self._card, self._command = directory, gpu, command
 
-    async def run(self, pulse: Pulse) -> None:
+    async def run(self, pulse: LoopReporter) -> None:
         """Keep it, while it is asked for, until cancelled."""
         path = self._directory / socket_name(self._card)
         while True:
@@ -50,9 +50,9 @@ class CardEvaluator:
                     with suppress(FileNotFoundError):
                         path.unlink()
 
-    async def _wait_for_client(self, listener: int, file: SocketFile, pulse: Pulse) -> bool:
+    async def _wait_for_client(self, listener: int, file: SocketFile, pulse: LoopReporter) -> bool:
         """Return True when a client connects, or False if the socket file was removed."""
-        pulse.ran({"pid": None}, "nobody plays on this card")
+        pulse.report({"pid": None}, "nobody plays on this card")
         connected = False
         async with trio.open_nursery() as nursery:
             nursery.start_soon(file.cancel_when_lost, nursery.cancel_scope)
@@ -61,14 +61,14 @@ class CardEvaluator:
             nursery.cancel_scope.cancel()
         return connected
 
-    async def _serve(self, listener: int, pulse: Pulse) -> None:
-        async with helper(
+    async def _serve(self, listener: int, pulse: LoopReporter) -> None:
+        async with open_helper(
             (*self._command, str(listener)),
             self._directory,
             files=[listener],
-            variables={VISIBLE: self._card},
+            variables={VISIBLE_DEVICES_VARIABLE: self._card},
         ) as process:
-            pulse.ran({"pid": process.pid}, "judges positions for selfplay")
-            ended = await last_words(process, lambda line: log.warning(line, card=self._card))
+            pulse.report({"pid": process.pid}, "judges positions for selfplay")
+            ended = await wait_for_exit(process, lambda line: log.warning(line, card=self._card))
         if process.returncode:
-            raise CardError(ended)
+            raise InferenceServerExitError(ended)

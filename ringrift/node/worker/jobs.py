@@ -12,7 +12,7 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from ringrift.node.data.blobs import BlobError, BlobStore
-from ringrift.node.state.formats import MEASURED_GAMES, NAMED_NETWORKS
+from ringrift.node.state.formats import ARCHITECTURE_NAMES, SHARD_QUALITY
 from ringrift.node.state.shards import ShardFacts
 from ringrift.node.state.work import (
     EvaluationOutcome,
@@ -25,7 +25,7 @@ from ringrift.node.state.work import (
     TrainingOutcome,
     TrainingWork,
 )
-from ringrift.train.base.header import architecture_in
+from ringrift.train.base.header import read_architecture
 from ringrift.train.data.shards import read_quality
 from ringrift.wire.job import (
     EvaluationDone,
@@ -47,7 +47,7 @@ class JobError(ValueError):
     """An item that cannot be worked on here, or a result that cannot be true; one sentence."""
 
 
-def needed(item: Item) -> tuple[str, ...]:
+def input_files(item: Item) -> tuple[str, ...]:
     """The blobs that the child of an item reads, each once; what an earlier one left comes last."""
     match item.payload:
         case SelfplayWork(weights=weights):
@@ -86,7 +86,7 @@ def job_for(
                 games=work.games,
                 out_dir=str(out_dir),
                 weights=None if work.weights is None else _blob(blobs, work.weights),
-                teacher=work.lessons_of,
+                teacher=work.active_teacher,
                 threads=threads,
                 parallel_games=work.parallel_games,
                 games_per_shard=work.games_per_shard,
@@ -197,16 +197,16 @@ def shard_facts(job: SelfplayJob, line: ShardWritten) -> ShardFacts:
 
 def measured(facts: ShardFacts, path: Path, agreed: int) -> ShardFacts:
     """What the log is to know, with what the shard's file says, if the format has room for it."""
-    if agreed < MEASURED_GAMES:
+    if agreed < SHARD_QUALITY:
         return facts
     return replace(facts, quality=read_quality(path) or UNSET)
 
 
 def named(outcome: Outcome, out: Path, agreed: int) -> Outcome:
     """An outcome, with the architecture of the network that lies in `out`, likewise."""
-    if not isinstance(outcome, TrainingOutcome) or agreed < NAMED_NETWORKS:
+    if not isinstance(outcome, TrainingOutcome) or agreed < ARCHITECTURE_NAMES:
         return outcome
-    found = architecture_in(out / f"{outcome.model}.safetensors")
+    found = read_architecture(out / f"{outcome.model}.safetensors")
     return replace(outcome, architecture=found or UNSET)
 
 
@@ -229,16 +229,16 @@ def outcome_of(
                     f"{job.games} games were asked for, the child says {result.games}, "
                     f"its shards hold {games_kept}"
                 )
-            return SelfplayOutcome.of(result)
+            return SelfplayOutcome.from_result(result)
         case TrainingJob(), TrainingDone():
             if result.rows < 1:
                 raise JobError("the child trained on no rows")
             if not result.parameters_changed and job.learning_rate > 0:
                 raise JobError("the child changed no parameter although the learning rate is not 0")
-            return TrainingOutcome.of(result)
+            return TrainingOutcome.from_result(result)
         case EvaluationJob(), EvaluationDone():
             _check_match(job, result)
-            return EvaluationOutcome.of(result)
+            return EvaluationOutcome.from_result(result)
         case _:
             made = "nothing" if result is None else type(result).__name__
             raise JobError(f"the child answered a {type(job).__name__} with {made}")

@@ -17,37 +17,37 @@ import structlog
 import trio
 
 from ringrift.node.data.blobs import BlobError
-from ringrift.node.pipeline.selfplay import selfplay
+from ringrift.node.pipeline.selfplay import build_selfplay_item
 from ringrift.node.raft.replica import Replica
-from ringrift.node.runtime.circuits import Circuits, Policy
-from ringrift.node.runtime.clock import AwakeClock, Blocking, Clock
-from ringrift.node.runtime.loops import Pulse
+from ringrift.node.runtime.circuits import BackoffPolicy, CircuitBreakers
+from ringrift.node.runtime.clock import AwakeClock, BlockingRunner, Clock
+from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.runtime.settings import PipelineSettings, WorkerSettings
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import SelfplayWork
 from ringrift.node.worker.admission import Admission, Slots
 from ringrift.node.worker.jobs import JobError, job_for
-from ringrift.node.worker.process import Child, ChildLimits
+from ringrift.node.worker.process import JobProcess, ProcessLimits
 from ringrift.node.worker.workspace import (
-    NOBODY,
+    OFFLINE_ITEM,
     ClaimDirectory,
-    Leftovers,
-    Workplace,
-    place_of,
-    places,
+    JobRecovery,
+    Workspace,
+    claim_directory,
+    list_claim_directories,
 )
 from ringrift.wire.job import Failed, JobLine
 
-PAUSE_S = 1.0
-FAILED = Policy(first_s=30.0, longest_s=(60.0, 300.0, 900.0, 3600.0))
-CHILD_S = 3_600
+POLL_INTERVAL_S = 1.0
+OFFLINE_BACKOFF = BackoffPolicy(first_s=30.0, max_delays_s=(60.0, 300.0, 900.0, 3600.0))
+JOB_TIMEOUT_S = 3_600
 
-Choices = list[tuple[str, SelfplayWork]]
+OfflineWork = list[tuple[str, SelfplayWork]]
 log: structlog.stdlib.BoundLogger = structlog.get_logger("autonomy")
 
 
-def why_not(
-    leaderless_s: float, admitted: Admission, kept_bytes: int, settings: WorkerSettings
+def find_blocker(
+    leaderless_s: float, admitted: Admission, pending_bytes: int, settings: WorkerSettings
 ) -> str | None:
     """Why a node plays nothing by itself now, in a few words; None when it should."""
     if leaderless_s < settings.autonomy_after_s:
@@ -56,12 +56,14 @@ def why_not(
         return admitted.reason or "this node does no selfplay"
     if leaderless_s > settings.autonomy_after_s + settings.autonomy_for_s:
         return f"no leader for {leaderless_s / 3600:.0f} h: enough was played"
-    if kept_bytes >= settings.autonomy_bytes:
-        return f"{kept_bytes / 1e9:.1f} GB wait to be registered: enough was played"
+    if pending_bytes >= settings.autonomy_bytes:
+        return f"{pending_bytes / 1e9:.1f} GB wait to be registered: enough was played"
     return None
 
 
-def choices(state: ClusterState, node: str, settings: PipelineSettings) -> Choices | str:
+def plan_offline_work(
+    state: ClusterState, node: str, settings: PipelineSettings
+) -> OfflineWork | str:
     """What a node could play by what it knows: every active configuration by its generator.
 
     In a few words why nothing, if that is nothing.
@@ -69,11 +71,11 @@ def choices(state: ClusterState, node: str, settings: PipelineSettings) -> Choic
     row = state.members.rows.get(node)
     if row is None:
         return "nobody leads, and this node knows neither members nor generators: it cannot play"
-    if not row.works:
+    if not row.is_schedulable:
         return "draining" if row.mode == "draining" else "this node is no member that works"
-    played: Choices = []
+    played: OfflineWork = []
     for name, config in state.configs.rows.items():
-        work = selfplay(name, settings).payload
+        work = build_selfplay_item(name, settings).payload
         if config.mode == "active" and isinstance(work, SelfplayWork):
             played.append((name, msgspec.structs.replace(work, weights=config.generator)))
     return played or "no configuration is active"
@@ -84,34 +86,34 @@ class OfflineSelfplay:
 
     def __init__(
         self,
-        workplace: Workplace,
+        workspace: Workspace,
         replica: Replica,
         admit: Callable[[], Admission],
         slots: Slots,
-        leftovers: Leftovers,
+        recovery: JobRecovery,
         worker: WorkerSettings,
         pipeline: PipelineSettings,
         clock: Clock,
-        blocking: Blocking,
-        circuits: Circuits,
+        blocking: BlockingRunner,
+        circuits: CircuitBreakers,
     ) -> None:
-        self._place, self._replica, self._admit, self._slots = workplace, replica, admit, slots
-        self._leftovers, self._worker, self._pipeline = leftovers, worker, pipeline
+        self._place, self._replica, self._admit, self._slots = workspace, replica, admit, slots
+        self._leftovers, self._worker, self._pipeline = recovery, worker, pipeline
         self._clock, self._blocking, self._circuits = clock, blocking, circuits
-        self._children: dict[int, Child | None] = {}
+        self._children: dict[int, JobProcess | None] = {}
         self._started = 0
-        self._known: tuple[int, Choices | str] = (-1, "")
+        self._known: tuple[int, OfflineWork | str] = (-1, "")
         self._hands_over = False
         self._recovered = 0
 
-    async def run(self, pulse: Pulse) -> None:
+    async def run(self, pulse: LoopReporter) -> None:
         """Watch for a leader, and play as long as there is none, until cancelled."""
         pulse.ready("ending what an earlier life left running")
         awake = AwakeClock()
         led_at = awake.now()
         for place in await self._blocking(self._own_places):
             self._started = max(self._started, place.claim)
-            await self._leftovers.end_child(place)
+            await self._leftovers.stop_orphan(place)
         async with trio.open_nursery() as nursery:
             while True:
                 now = awake.now()
@@ -122,14 +124,14 @@ class OfflineSelfplay:
                         self._hands_over = True
                         nursery.start_soon(self._hand_over, self._started)
                 kept = await self._blocking(self._kept_bytes) if now > led_at else 0
-                against = why_not(now - led_at, self._admit(), kept, self._worker)
+                against = find_blocker(now - led_at, self._admit(), kept, self._worker)
                 able = against or await self._able()
                 if isinstance(able, str):
                     reason = able
                     for child in filter(None, self._children.values()):
                         child.stop()
                 elif (state := self._circuits.state("selfplay", self._clock.now())) == "open":
-                    failure = self._circuits.why("selfplay", self._clock.now())
+                    failure = self._circuits.describe("selfplay", self._clock.now())
                     reason = f"nobody leads, and {failure}"
                 else:
                     reason = f"nobody leads: playing on ({', '.join(config for config, _ in able)})"
@@ -140,14 +142,14 @@ class OfflineSelfplay:
                     "kept_bytes": kept,
                     "recovered": self._recovered,
                 }
-                pulse.ran(figures, reason)
-                await self._clock.sleep(PAUSE_S)
+                pulse.report(figures, reason)
+                await self._clock.sleep(POLL_INTERVAL_S)
 
-    async def _able(self) -> Choices | str:
+    async def _able(self) -> OfflineWork | str:
         """What can be played with what is here, or why nothing."""
         if self._known[0] != (index := self._replica.applied_index):
-            state = await self._replica.foreseen()
-            self._known = index, choices(state, self._place.node_id, self._pipeline)
+            state = await self._replica.speculative_state()
+            self._known = index, plan_offline_work(state, self._place.node_id, self._pipeline)
         if isinstance(able := self._known[1], str):
             return able
         has = self._place.blobs.has
@@ -156,7 +158,7 @@ class OfflineSelfplay:
         )
         return here or "nobody leads, and the weights of no generator are here: it cannot play"
 
-    def _fill(self, nursery: trio.Nursery, able: Choices, most: int) -> None:
+    def _fill(self, nursery: trio.Nursery, able: OfflineWork, most: int) -> None:
         for config, work in islice(cycle(able), most):
             if self._slots.free == 0:
                 break
@@ -166,37 +168,39 @@ class OfflineSelfplay:
             nursery.start_soon(self._play, self._started, config, work)
 
     async def _play(self, number: int, config: str, work: SelfplayWork) -> None:
-        place = place_of(self._place.directory, NOBODY, number)
-        limits = ChildLimits(
+        place = claim_directory(self._place.directory, OFFLINE_ITEM, number)
+        limits = ProcessLimits(
             silence_s=self._worker.heartbeat_timeout_s,
-            run_s=CHILD_S,
+            run_s=JOB_TIMEOUT_S,
             grace_s=self._worker.stop_grace_s,
         )
 
         async def on_start(pid: int) -> None:
-            await self._blocking(lambda: place.note_child(pid))
+            await self._blocking(lambda: place.record_process(pid))
 
         async def on_line(_: JobLine) -> None:
             """What it made is counted by its files."""
 
         try:
             run_id, threads = self._place.run_id(None), self._slots.threads
-            blobs, kept = self._place.blobs, self._place.kept
+            blobs, kept = self._place.blobs, self._place.cache_directory
             if work.weights is not None:  # Discard corrupt weights; `job_for` then reports them.
-                await self._blocking(partial(blobs.lacking, [work.weights]))
+                await self._blocking(partial(blobs.scrub, [work.weights]))
             job = await self._blocking(
                 lambda: job_for(config, work, blobs, run_id, place.out, kept, threads)
             )
-            await self._blocking(place.make)
-            child = Child(self._place.command, job, place.directory, limits, AwakeClock())
+            await self._blocking(place.create)
+            child = JobProcess(self._place.command, job, place.directory, limits, AwakeClock())
             self._children[number] = child
-            with self._place.devices.given(job) as device:
+            with self._place.devices.allocate(job) as device:
                 end = await child.run(on_start, on_line, device)
             if isinstance(end, Failed):
                 raise JobError(end.reason)
-            self._circuits.succeeded("selfplay", self._clock.now())
+            self._circuits.record_success("selfplay", self._clock.now())
         except (BlobError, JobError) as error:
-            self._circuits.failed("selfplay", str(error), self._clock.now(), FAILED)
+            self._circuits.record_failure(
+                "selfplay", str(error), self._clock.now(), OFFLINE_BACKOFF
+            )
             log.warning("playing by itself failed", config=config, reason=str(error))
         finally:
             del self._children[number]
@@ -215,7 +219,11 @@ class OfflineSelfplay:
     # What follows blocks.
 
     def _own_places(self) -> list[ClaimDirectory]:
-        return [place for place in places(self._place.directory) if place.item == NOBODY]
+        return [
+            place
+            for place in list_claim_directories(self._place.directory)
+            if place.item == OFFLINE_ITEM
+        ]
 
     def _kept_bytes(self) -> int:
         return sum(path.stat().st_size for place in self._own_places() for path in place.shards())

@@ -4,7 +4,7 @@
             --stop()--> SIGTERM --grace--> SIGKILL, then judged the same way
             --silence, run too long, nonsense on stdout--> the same, and failed for that reason
 
-Whatever happens, the process is gone when `Child.run` returns, and the reason names what its stderr
+Whatever happens, the process is gone when `JobProcess.run` returns, and the reason names what its stderr
 said last. The child's stdin stays open as long as we live: its end tells it that we do not.
 """
 
@@ -22,7 +22,7 @@ import trio
 
 from ringrift.node.runtime.clock import Clock
 from ringrift.node.runtime.reporting import signal_name
-from ringrift.node.worker.devices import VISIBLE
+from ringrift.node.worker.devices import VISIBLE_DEVICES_VARIABLE
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.job import Failed, Finished, JobLine, JobSpec
 
@@ -59,14 +59,14 @@ def _decode(line: bytes) -> JobLine:
 
 
 STDERR_TAIL_BYTES = 4_096
-DRAIN_S = 2.0
+DRAIN_TIMEOUT_S = 2.0
 """How long to go on reading after the child's end; only a grandchild could keep the pipe open."""
-ASK_CLOCK_S = 10.0
+CLOCK_POLL_INTERVAL_S = 10.0
 """How long to wait at one time: a clock that counts work must be asked more often than that."""
 
 
 @dataclass(frozen=True, slots=True)
-class ChildLimits:
+class ProcessLimits:
     """When a child has been silent, or running, for too long, and how long it may take to stop."""
 
     silence_s: float
@@ -74,7 +74,7 @@ class ChildLimits:
     grace_s: float
 
 
-class Child:
+class JobProcess:
     """A child to be run once: `run` it, and `stop` it from elsewhere to have it hand in early."""
 
     def __init__(
@@ -82,7 +82,7 @@ class Child:
         command: Sequence[str],
         spec: JobSpec,
         directory: Path,
-        limits: ChildLimits,
+        limits: ProcessLimits,
         clock: Clock,
     ) -> None:
         self._command, self._spec, self._directory = command, spec, directory
@@ -90,18 +90,18 @@ class Child:
         self._stop = trio.Event()
         self._fault: str | None = None
         self._process: trio.Process | None = None
-        self.last_word: Finished | Failed | None = None
+        self.final_line: Finished | Failed | None = None
         """What it said itself; None as long as it has not, and for ever when it died."""
         self._heeding = False
         self._stderr = b""
-        self.on_gone: Callable[[], object] = lambda: None
+        self.on_exit: Callable[[], object] = lambda: None
         """Called when the process has ended; what it said last may still wait to be heard."""
 
     def stop(self) -> None:
         """Ask the child to hand in what it has and end; it is killed if it takes too long."""
         self._stop.set()
 
-    def give_up(self, reason: str) -> None:
+    def abort(self, reason: str) -> None:
         """End the child as one that failed for this reason, whatever it says."""
         self._fault = self._fault or reason
         self._stop.set()
@@ -131,7 +131,7 @@ class Child:
             stderr=subprocess.PIPE,
             cwd=self._directory,
             process_group=0,
-            env=None if device is None else {**os.environ, VISIBLE: device},
+            env=None if device is None else {**os.environ, VISIBLE_DEVICES_VARIABLE: device},
         )
         self._process = process
         try:
@@ -157,11 +157,11 @@ class Child:
                 heard_all = trio.Event()
                 hearing.start_soon(self._hear, process, on_line, heard_all)
                 await process.wait()
-                self.on_gone()
+                self.on_exit()
                 # What it said is all heard out, however long each line takes; what a grandchild
                 # that holds the pipe may still say is not.
                 while not heard_all.is_set():
-                    with trio.move_on_after(DRAIN_S):
+                    with trio.move_on_after(DRAIN_TIMEOUT_S):
                         await heard_all.wait()
                     if not self._heeding:
                         break
@@ -184,22 +184,22 @@ class Child:
         heard_at = self._clock.now()
         while True:
             patience_s = self._limits.silence_s - (self._clock.now() - heard_at)
-            data = await self._receive(process, max(0.0, min(patience_s, ASK_CLOCK_S)))
+            data = await self._receive(process, max(0.0, min(patience_s, CLOCK_POLL_INTERVAL_S)))
             if data is None:
                 if self._clock.now() - heard_at < self._limits.silence_s:
                     continue  # by a clock that stands still while we were stopped
-                self.give_up(f"the child said nothing for {self._limits.silence_s:g} s")
+                self.abort(f"the child said nothing for {self._limits.silence_s:g} s")
                 break
             if not data:
                 break
             try:
                 lines = reader.feed(data)
             except LineError as error:
-                self.give_up(str(error))
+                self.abort(str(error))
                 break
             for line in lines:
                 if isinstance(line, Finished | Failed):
-                    self.last_word = line
+                    self.final_line = line
                 self._heeding = True
                 await on_line(line)
                 self._heeding = False
@@ -219,7 +219,7 @@ class Child:
         run_s = self._limits.run_s
         with trio.move_on_after(run_s):
             await trio.sleep_forever()
-        self.give_up(f"the child ran for more than {run_s:g} s")
+        self.abort(f"the child ran for more than {run_s:g} s")
 
     async def _keep_stderr(self, process: trio.Process) -> None:
         assert process.stderr is not None
@@ -237,7 +237,7 @@ class Child:
         _signal_group(process, signal.SIGKILL)
 
     def _judge(self, returncode: int | None) -> Finished | Failed:
-        said = self.last_word
+        said = self.final_line
         if isinstance(said, Finished) and returncode == 0 and self._fault is None:
             return said
         if isinstance(said, Failed):

@@ -18,13 +18,13 @@ import trio
 from msgspec import UNSET, UnsetType
 
 from ringrift.node.data.blobs import BlobError
-from ringrift.node.pipeline.expiry import BATCH, ClaimKey
-from ringrift.node.pipeline.training import slots_taken
-from ringrift.node.raft.replica import NotLeaderError, OutcomeUnknownError, Proposed, Replica
-from ringrift.node.runtime.circuits import Circuits, Policy
-from ringrift.node.runtime.clock import AwakeClock, Blocking, Clock
+from ringrift.node.pipeline.expiry import EVICTION_BATCH_SIZE, ClaimKey
+from ringrift.node.pipeline.training import slots_required
+from ringrift.node.raft.replica import CommitResult, NotLeaderError, OutcomeUnknownError, Replica
+from ringrift.node.runtime.circuits import BackoffPolicy, CircuitBreakers
+from ringrift.node.runtime.clock import AwakeClock, BlockingRunner, Clock
 from ringrift.node.runtime.limits import usable_memory
-from ringrift.node.runtime.loops import Body, Pulse, Wakeup
+from ringrift.node.runtime.loops import Body, LoopReporter, Wakeup
 from ringrift.node.runtime.settings import WorkerSettings
 from ringrift.node.state.commands import (
     ClaimWork,
@@ -35,35 +35,35 @@ from ringrift.node.state.commands import (
     ForgetShards,
     RegisterShard,
     ReturnWork,
-    clipped,
     encode_command,
+    truncate_reason,
 )
-from ringrift.node.state.formats import KNOWN_COPIES, LOST_FILES
+from ringrift.node.state.formats import LOST_FILES, REPLICA_TRACKING
 from ringrift.node.state.results import Claimed, Refused
 from ringrift.node.state.work import Item, Kind, Payload, SelfplayWork, TrainingWork
-from ringrift.node.worker.admission import Admission, Slots, choice
+from ringrift.node.worker.admission import Admission, Slots, choose_kinds
 from ringrift.node.worker.jobs import (
     JobError,
     checkpoint_of,
+    input_files,
     job_for,
     made_by,
     measured,
     named,
-    needed,
     outcome_of,
     shard_facts,
     without,
 )
-from ringrift.node.worker.process import Child, ChildLimits
+from ringrift.node.worker.process import JobProcess, ProcessLimits
 from ringrift.node.worker.workspace import (
     BlobLostError,
     ClaimDirectory,
     Fetch,
-    Leftovers,
-    Supplies,
-    Workplace,
-    nothing_else,
-    place_of,
+    InputDownload,
+    JobRecovery,
+    Workspace,
+    claim_directory,
+    fetch_without_peers,
 )
 from ringrift.wire.job import (
     Failed,
@@ -75,7 +75,7 @@ from ringrift.wire.job import (
     ShardWritten,
     TrainingDone,
 )
-from ringrift.wire.views import CircuitState, Figure, ProgressView
+from ringrift.wire.views import CircuitState, MetricValue, ProgressView
 
 EMPTY_CLAIM_PAUSE_S = 5.0
 """Pause after a claim that brought nothing, so that misses do not fill the log."""
@@ -83,32 +83,32 @@ EMPTY_CLAIM_PAUSE_S = 5.0
 RELEASE_PAUSE_S = 2.0
 """Pause after releasing a job because its environment changed."""
 
-REGISTER_S = 20.0
+REGISTER_TIMEOUT_S = 20.0
 """How long a child waits for its shard to be registered, before it goes on regardless."""
 
-UNLED_S, LOOK_S = 5.0, 0.1
+NO_LEADER_TIMEOUT_S, POLL_INTERVAL_S = 5.0, 0.1
 """How long a worker that closes waits for somebody to lead, and how often one that waits looks."""
 
-MOST_THREADS = 256
+MAX_THREADS = 256
 """Threads of one child, as `wire.job` bounds them."""
 
-MOST_CLAIMED = 256
+MAX_CLAIMED_ITEMS = 256
 """Items of one claim, as `ClaimWork` bounds it; a larger machine asks again."""
 
 PLAYING_TIME = 0.9
 """The part of its longest run after which selfplay hands in by itself."""
 
-PATIENCE_S = 10.0
+PREEMPTION_DELAY_S = 10.0
 """For each other node, how long work waits for a free slot before selfplay makes room for it."""
 
-FAILING = Policy(longest_s=(60.0, 300.0, 900.0, 3600.0))
+JOB_BACKOFF = BackoffPolicy(max_delays_s=(60.0, 300.0, 900.0, 3600.0))
 """After a child that failed, before the next claim of its kind."""
-TRIED_S = 300.0
+TRIAL_TIMEOUT_S = 300.0
 """How long the single item of a kind that failed before is waited for; some take hours."""
-SICK_AFTER = 3
+UNHEALTHY_THRESHOLD = 3
 """Children that failed in a row before the worker says that it is not well."""
 
-Propose = Callable[[Command], Awaitable[Proposed]]
+Propose = Callable[[Command], Awaitable[CommitResult]]
 log: structlog.stdlib.BoundLogger = structlog.get_logger("worker")
 
 
@@ -122,8 +122,8 @@ class Running:
     item: Item
     slots: int
     since: float
-    supplies: Supplies | None = None
-    child: Child | None = None
+    supplies: InputDownload | None = None
+    child: JobProcess | None = None
     progress: Progress | None = None
     progress_at: float = 0.0
     games_kept: int = 0
@@ -153,30 +153,30 @@ class Worker:
 
     def __init__(
         self,
-        workplace: Workplace,
+        workspace: Workspace,
         replica: Replica,
         propose: Propose,
         admit: Callable[[], Admission],
         slots: Slots,
         settings: WorkerSettings,
         clock: Clock,
-        blocking: Blocking,
-        circuits: Circuits,
+        blocking: BlockingRunner,
+        circuits: CircuitBreakers,
         wakeup: Wakeup,
         *,
-        fetch: Fetch = nothing_else,
+        fetch: Fetch = fetch_without_peers,
     ) -> None:
-        self._place, self._replica, self._propose = workplace, replica, propose
+        self._place, self._replica, self._propose = workspace, replica, propose
         self._admit, self.slots, self._settings, self._fetch = admit, slots, settings, fetch
         self._clock, self._blocking, self._wakeup = clock, blocking, wakeup
         self._circuits, self._awake = circuits, AwakeClock()
-        self.leftovers = Leftovers(
-            workplace,
+        self.recovery = JobRecovery(
+            workspace,
             settings,
             clock,
             blocking,
             propose,
-            lambda config: replica.state.shards.remembered_since_ms(config),
+            lambda config: replica.state.shards.dedup_horizon_ms(config),
         )
         self._running: dict[tuple[int, int], Running] = {}
         self._counts: Counter[str] = Counter()
@@ -201,17 +201,17 @@ class Worker:
             if (said := running.progress) is not None
         }
 
-    def trouble(self, *kinds: Kind) -> str:
+    def failure_reason(self, *kinds: Kind) -> str:
         """Why children of one of these kinds fail one after the other; empty while they do not."""
         now = self._clock.now()
-        sick = (kind for kind in kinds if self._circuits.failures(kind) >= SICK_AFTER)
-        return next((self._circuits.why(kind, now) for kind in sick), "")
+        sick = (kind for kind in kinds if self._circuits.failures(kind) >= UNHEALTHY_THRESHOLD)
+        return next((self._circuits.describe(kind, now) for kind in sick), "")
 
     def claims(self) -> tuple[tuple[int, int], ...]:
         """The (item, claim) pairs that are being worked on: what the leases are renewed for."""
         return tuple(self._running)
 
-    def hand_in(self, reason: str) -> None:
+    def stop_jobs(self, reason: str) -> None:
         """Have every child hand in what it has."""
         for running in self._running.values():
             running.stop(reason)
@@ -224,38 +224,38 @@ class Worker:
         self._closing = reason
         led_at = self._clock.now()
         while self._running or self.slots.busy:
-            self.hand_in(reason)
+            self.stop_jobs(reason)
             if self._replica.leader_id is not None:
                 led_at = self._clock.now()
-            elif self.slots.busy == 0 and self._clock.now() - led_at >= UNLED_S:
+            elif self.slots.busy == 0 and self._clock.now() - led_at >= NO_LEADER_TIMEOUT_S:
                 log.warning("nobody leads: the next life hands in", claims=len(self._running))
                 break
-            await self._clock.sleep(LOOK_S)
+            await self._clock.sleep(POLL_INTERVAL_S)
 
-    async def run(self, pulse: Pulse) -> None:
+    async def run(self, pulse: LoopReporter) -> None:
         """Work until cancelled; then every child is killed (`close` is the gentle way)."""
         while (blocker := await self._place.check_environment()) is not None:
             await self._give_back_orphans()
-            pulse.ran(self._figures(), blocker)
+            pulse.report(self._figures(), blocker)
             await self._clock.sleep(RELEASE_PAUSE_S)
-        self._counts["recovered"] += await self.leftovers.clear()
+        self._counts["recovered"] += await self.recovery.recover_all()
         async with trio.open_nursery() as nursery:
             while True:
                 await self._give_back_orphans()
                 self._stop_what_is_over()
                 reason = await self._claim(nursery)
-                trouble = self.trouble(*get_args(Kind))
-                pulse.ran(self._figures(), trouble or reason, well=not trouble)
+                trouble = self.failure_reason(*get_args(Kind))
+                pulse.report(self._figures(), trouble or reason, healthy=not trouble)
                 await self._wakeup.wait(self._settings.claim_interval_s)
 
-    def _figures(self) -> dict[str, Figure]:
+    def _figures(self) -> dict[str, MetricValue]:
         rejected = {f"rejected: {reason}": count for reason, count in self._rejections.items()}
         return {"slots": self.slots.total, "busy": self.slots.busy, **self._counts, **rejected}
 
     def _mine(self) -> dict[tuple[int, int], Item]:
         return {
             (item.id, item.claim.index): item
-            for item in self._replica.state.work.of(self._place.node_id)
+            for item in self._replica.state.work.claimed_by(self._place.node_id)
             if item.claim is not None
         }
 
@@ -299,11 +299,13 @@ class Worker:
             kind: self._circuits.state(kind, now) for kind in claimable
         }
         lately: set[Kind] = {
-            it.item.kind for it in self._running.values() if self._awake.now() - it.since < TRIED_S
+            it.item.kind
+            for it in self._running.values()
+            if self._awake.now() - it.since < TRIAL_TIMEOUT_S
         }
-        kinds, single = choice(states, lately)
+        kinds, single = choose_kinds(states, lately)
         if claimable and not kinds:
-            return self._circuits.why(claimable[0], now)
+            return self._circuits.describe(claimable[0], now)
         # A slot whose child is gone is not given away while its claim may still turn out to fail.
         room = min(self.slots.free, self.slots.total - len(self._running))
         if room <= 0 and set(kinds) - {"selfplay"}:
@@ -318,7 +320,7 @@ class Worker:
                     node=self._place.node_id,
                     boot=self._place.boot,
                     kinds=kinds,
-                    slots=1 if single else min(room, MOST_CLAIMED),
+                    slots=1 if single else min(room, MAX_CLAIMED_ITEMS),
                 )
             )
         ).result
@@ -340,11 +342,13 @@ class Worker:
         it, later the more nodes there are, since a slot of one of them will be free soon."""
         if self._waiting_since is None:
             self._waiting_since = now
-        machines = self._replica.state.members.machines()
-        others = sum(row.works and bool(row.life and row.life.abilities.kinds) for row in machines)
+        machines = self._replica.state.members.nodes()
+        others = sum(
+            row.is_schedulable and bool(row.life and row.life.abilities.kinds) for row in machines
+        )
         others -= 1
         leaving = any(running.stop_reason is not None for running in self._running.values())
-        if not leaving and now - self._waiting_since >= PATIENCE_S * others:
+        if not leaving and now - self._waiting_since >= PREEMPTION_DELAY_S * others:
             for running in [it for it in self._running.values() if it.plays][:1]:
                 running.stop("other work needs its core", enough=True)
 
@@ -353,7 +357,7 @@ class Worker:
         item, total = self._replica.state.work.rows[number], self.slots.total
         here = [running for running in self._running.values() if running.slots]
         others = sum(running.slots for running in here if running.item.kind != "selfplay")
-        slots = min(slots_taken(item.kind, total), total - others)
+        slots = min(slots_required(item.kind, total), total - others)
         self.slots.busy += slots
         leaving = sum(running.stop_reason is not None for running in here)
         playing = [running for running in here if running.plays]
@@ -362,7 +366,7 @@ class Worker:
         return Running(item, slots, self._awake.now())
 
     async def _work(self, key: tuple[int, int], running: Running) -> None:
-        place = place_of(self._place.directory, *key)
+        place = claim_directory(self._place.directory, *key)
         try:
             try:
                 command = await self._attempt(place, running)
@@ -373,25 +377,25 @@ class Worker:
                 log.warning("handing in was refused", item=key[0], reason=result.reason)
             verb = {CompleteWork: "completed", ReturnWork: "returned", FailWork: "failed"}
             self._counts[verb[type(command)]] += 1
-            self.note_end(running.item.kind, command)
+            self.record_result(running.item.kind, command)
             # A child that was killed may have finished a shard without a word.
-            recovered = await self.leftovers.recover(place)
+            recovered = await self.recovery.recover(place)
             self._counts["recovered"] += recovered  # `+= await` would lose what others add
             await self._blocking(place.remove)
         finally:
             del self._running[key]
-            self._wakeup.ring()
+            self._wakeup.notify()
 
     def _leave_slots(self, running: Running) -> None:
         self.slots.busy -= running.slots
         running.slots = 0
 
-    def note_end(self, kind: Kind, command: CompleteWork | ReturnWork | FailWork) -> None:
+    def record_result(self, kind: Kind, command: CompleteWork | ReturnWork | FailWork) -> None:
         """Make room between children that fail: one that cannot even start fails in no time."""
         if isinstance(command, CompleteWork):
-            self._circuits.succeeded(kind, self._clock.now())
+            self._circuits.record_success(kind, self._clock.now())
         elif isinstance(command, FailWork):
-            self._circuits.failed(kind, command.reason, self._clock.now(), FAILING)
+            self._circuits.record_failure(kind, command.reason, self._clock.now(), JOB_BACKOFF)
 
     async def _attempt(
         self, place: ClaimDirectory, running: Running
@@ -411,7 +415,7 @@ class Worker:
                     return command
         log.warning("released a job without counting an attempt", item=place.item, reason=reason)
         self._not_before = self._clock.now() + RELEASE_PAUSE_S
-        return ReturnWork(item=place.item, claim=place.claim, reason=clipped(reason))
+        return ReturnWork(item=place.item, claim=place.claim, reason=truncate_reason(reason))
 
     async def _external_cause(self, place: ClaimDirectory, running: Running) -> str | None:
         """Return the change on this machine that explains a job's failure, if there is one."""
@@ -421,7 +425,7 @@ class Worker:
             return "the job's work directory was deleted"
         # This also discards corrupt inputs, so the next claim fetches them again.
         with suppress(BlobError):
-            if lost := await self._blocking(partial(self._place.blobs.lacking, running.inputs)):
+            if lost := await self._blocking(partial(self._place.blobs.scrub, running.inputs)):
                 return f"input file {lost[0][:12]} was deleted or corrupted while the job ran"
         return None
 
@@ -431,14 +435,14 @@ class Worker:
         """Run a claim's child to its end; return how the claim is to end."""
         item = running.item
         run_id = self._place.run_id(item)
-        threads = min(running.slots * self.slots.threads, MOST_THREADS)
+        threads = min(running.slots * self.slots.threads, MAX_THREADS)
         try:
             payload = await self._supply(item, running)
             if running.supplies is not None and running.stop_reason is not None:
-                reason = clipped(running.stop_reason)
+                reason = truncate_reason(running.stop_reason)
                 return ReturnWork(item=place.item, claim=place.claim, reason=reason)
             unavailable = () if running.supplies is None else running.supplies.failures
-            running.inputs = tuple(file for file in needed(item) if file not in unavailable)
+            running.inputs = tuple(file for file in input_files(item) if file not in unavailable)
             job = await self._blocking(
                 lambda: job_for(
                     item.config,
@@ -446,41 +450,45 @@ class Worker:
                     self._place.blobs,
                     run_id,
                     place.out,
-                    self._place.kept,
+                    self._place.cache_directory,
                     threads,
                     usable_memory().free_bytes,
                     item.left,
                 )
             )
         except (BlobError, JobError) as error:
-            return FailWork(item=place.item, claim=place.claim, reason=clipped(str(error)))
-        await self._blocking(place.make)
-        limits = ChildLimits(
+            return FailWork(item=place.item, claim=place.claim, reason=truncate_reason(str(error)))
+        await self._blocking(place.create)
+        limits = ProcessLimits(
             silence_s=self._settings.heartbeat_timeout_s,
             run_s=item.timeout_s,
             grace_s=self._settings.stop_grace_s,
         )
         while self.slots.free < 0 and running.stop_reason is None:
-            await self._clock.sleep(LOOK_S)  # until selfplay has left the slots of this fit
-        child = Child(self._place.command, job, place.directory, limits, self._awake)
-        running.child, child.on_gone = child, partial(self._leave_slots, running)
+            await self._clock.sleep(
+                POLL_INTERVAL_S
+            )  # until selfplay has left the slots of this fit
+        child = JobProcess(self._place.command, job, place.directory, limits, self._awake)
+        running.child, child.on_exit = child, partial(self._leave_slots, running)
         if running.stop_reason is not None:
             child.stop()
 
         async def on_start(pid: int) -> None:
-            await self._blocking(lambda: place.note_child(pid))
+            await self._blocking(lambda: place.record_process(pid))
 
         async def on_line(line: JobLine) -> None:
             try:
                 await self._heard(line, job, place, running)
             except (BlobError, JobError) as error:
-                child.give_up(str(error))
+                child.abort(str(error))
 
-        with self._place.devices.given(job) as device:
-            end = self._place.devices.judged(device, await child.run(on_start, on_line, device))
-        self._place.ended()
+        with self._place.devices.allocate(job) as device:
+            end = self._place.devices.record_result(
+                device, await child.run(on_start, on_line, device)
+            )
+        self._place.on_job_exit()
         if running.owes_shards:
-            running.games_kept += await self.leftovers.recover(place)
+            running.games_kept += await self.recovery.recover(place)
         return await self._settle(end, job, place, running)
 
     async def _supply(self, item: Item, running: Running) -> Payload:
@@ -492,7 +500,7 @@ class Worker:
         payload, blobs = item.payload, self._place.blobs
         training = payload if isinstance(payload, TrainingWork) else None
         spare = () if training is None else (*training.shards, training.parent_state, item.left)
-        missing = await self._blocking(lambda: blobs.lacking(needed(item)))
+        missing = await self._blocking(lambda: blobs.scrub(input_files(item)))
         if not missing:
             return payload
 
@@ -500,9 +508,9 @@ class Worker:
             running.progress = Progress(done, total, "files fetched", None)
             running.progress_at = self._clock.now()
 
-        supplies = running.supplies = Supplies(self._fetch, missing, on_progress, spare)
+        supplies = running.supplies = InputDownload(self._fetch, missing, on_progress, spare)
         if running.stop_reason is None:
-            await supplies.gather()
+            await supplies.run()
         failures = supplies.failures
         if training is None or not failures:
             return payload
@@ -514,14 +522,16 @@ class Worker:
 
     async def _forget(self, lost: list[str]) -> None:
         """Take shards that nobody has out of the index."""
-        if self._replica.state.charter.agreed.format >= LOST_FILES:
-            for batch in range(0, len(lost), BATCH):
-                await self._propose(ForgetShards(shards=tuple(lost[batch : batch + BATCH])))
+        if self._replica.state.charter.current.format >= LOST_FILES:
+            for batch in range(0, len(lost), EVICTION_BATCH_SIZE):
+                await self._propose(
+                    ForgetShards(shards=tuple(lost[batch : batch + EVICTION_BATCH_SIZE]))
+                )
 
     async def _heard(
         self, line: JobLine, job: JobSpec, place: ClaimDirectory, running: Running
     ) -> None:
-        self._place.heard(running.item, line)
+        self._place.on_job_line(running.item, line)
         if isinstance(line, Progress):
             running.progress, running.progress_at = line, self._clock.now()
         if not isinstance(line, ShardWritten):
@@ -532,13 +542,13 @@ class Worker:
         path = Path(line.path)
         if path.parent != place.out:
             raise JobError(f"a shard was written to {path.parent}, not to the claim's directory")
-        agreed = self._replica.state.charter.agreed.format
+        agreed = self._replica.state.charter.current.format
         facts = await self._blocking(partial(measured, facts, path, agreed))
         command = RegisterShard(item=place.item, claim=place.claim, shard=facts)
         _check_bounds(command)
-        await self._blocking(lambda: self._place.blobs.take(path, line.sha256, line.bytes))
+        await self._blocking(lambda: self._place.blobs.add(path, line.sha256, line.bytes))
         result = None
-        with self._clock.at_most(REGISTER_S):
+        with self._clock.move_on_after(REGISTER_TIMEOUT_S):
             await self._place.publish(line.sha256)
             result = (await self._propose(command)).result
         if result is None:
@@ -550,7 +560,7 @@ class Worker:
         # The log knows of it: from here on the store's own name is enough.
         await self._blocking(partial(path.unlink, missing_ok=True))
         running.games_kept += line.games
-        self._circuits.succeeded("selfplay", self._clock.now())
+        self._circuits.record_success("selfplay", self._clock.now())
         self._counts["shards"] += 1
         self._counts["games"] += line.games
 
@@ -564,40 +574,40 @@ class Worker:
             shortened = running.enough and running.games_kept > 0
             if isinstance(end, Finished) and (shortened or not end.partial):
                 outcome = outcome_of(job, end.result, running.games_kept, shortened=shortened)
-                agreed = self._replica.state.charter.agreed.format
+                agreed = self._replica.state.charter.current.format
                 outcome = await self._blocking(partial(named, outcome, place.out, agreed))
                 completed = CompleteWork(item=item, claim=claim, outcome=outcome)
                 _check_bounds(completed)
                 if isinstance(end.result, TrainingDone):
                     for made in made_by(end.result):
                         source = place.out / Path(made.path).name
-                        take = partial(self._place.blobs.take, source, made.sha256, made.bytes)
+                        take = partial(self._place.blobs.add, source, made.sha256, made.bytes)
                         await self._blocking(take)
                         await self._place.publish(made.sha256)
                 return completed
             if stopped is not None:
-                reason = clipped(stopped)
+                reason = truncate_reason(stopped)
                 return ReturnWork(item=item, claim=claim, reason=reason, left=await self._left(job))
             reason = end.reason if isinstance(end, Failed) else "the child stopped unasked"
         except (BlobError, JobError) as error:
             reason = str(error)
-        return FailWork(item=item, claim=claim, reason=clipped(reason))
+        return FailWork(item=item, claim=claim, reason=truncate_reason(reason))
 
     async def _left(self, job: JobSpec) -> str | UnsetType:
         """Store what a fit left, so that another node can go on with it; UNSET without any."""
         state, me = self._replica.state, self._place.node_id
-        others = any(row.works and row.id != me for row in state.members.machines())
-        if not others or state.charter.agreed.format < KNOWN_COPIES:
+        others = any(row.is_schedulable and row.id != me for row in state.members.nodes())
+        if not others or state.charter.current.format < REPLICA_TRACKING:
             return UNSET
         try:
             found = await self._blocking(lambda: checkpoint_of(job))
             if found is None:
                 return UNSET
-            await self._blocking(lambda: self._place.blobs.take(Path(found.path), *found[1:]))
+            await self._blocking(lambda: self._place.blobs.add(Path(found.path), *found[1:]))
         except (BlobError, OSError) as error:
             log.warning("a fit will begin anew: its checkpoint cannot be kept", reason=str(error))
             return UNSET
-        with self._clock.at_most(REGISTER_S):
+        with self._clock.move_on_after(REGISTER_TIMEOUT_S):
             await self._place.publish(found.sha256)
         return found.sha256
 
@@ -610,10 +620,10 @@ def _check_bounds(command: RegisterShard | CompleteWork) -> None:
         raise JobError(f"what the child says cannot be true: {error}") from error
 
 
-RETRY_S = 1.0
+RETRY_INTERVAL_S = 1.0
 
 
-def renewing(
+def make_renewal_loop(
     worker: Worker,
     renew: Callable[[tuple[ClaimKey, ...]], Awaitable[tuple[ClaimKey, ...]]],
     clock: Clock,
@@ -625,7 +635,7 @@ def renewing(
     no younger.
     """
 
-    async def body(pulse: Pulse) -> None:
+    async def body(pulse: LoopReporter) -> None:
         heard_at = clock.now()
         while True:
             said_at, claims = clock.now(), worker.claims()
@@ -633,12 +643,12 @@ def renewing(
                 stale = await renew(claims)
             except (NotLeaderError, OutcomeUnknownError) as error:
                 if claims and clock.now() - heard_at > ttl_s:
-                    worker.hand_in(f"no leader has heard of this claim for {ttl_s:g} s")
-                pulse.ran({"claims": len(claims)}, str(error), well=not claims)
-                await clock.sleep(RETRY_S)
+                    worker.stop_jobs(f"no leader has heard of this claim for {ttl_s:g} s")
+                pulse.report({"claims": len(claims)}, str(error), healthy=not claims)
+                await clock.sleep(RETRY_INTERVAL_S)
                 continue
             heard_at = said_at
-            pulse.ran({"claims": len(claims), "lost": len(stale)})
+            pulse.report({"claims": len(claims), "lost": len(stale)})
             await clock.sleep(ttl_s / 3)
 
     return body

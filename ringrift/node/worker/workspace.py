@@ -23,8 +23,8 @@ import structlog
 import trio
 
 from ringrift.node.data.blobs import BlobError, BlobStore
-from ringrift.node.raft.replica import Proposed
-from ringrift.node.runtime.clock import Blocking, Clock
+from ringrift.node.raft.replica import CommitResult
+from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.loops import Loop
 from ringrift.node.runtime.settings import WorkerSettings
 from ringrift.node.state.commands import Command, RegisterShard
@@ -32,8 +32,8 @@ from ringrift.node.state.formats import encode
 from ringrift.node.state.results import Refused
 from ringrift.node.state.shards import ShardFacts
 from ringrift.node.state.work import Item
-from ringrift.node.worker.devices import Devices
-from ringrift.node.worker.inference_server import CardEvaluator
+from ringrift.node.worker.devices import GpuAllocator
+from ringrift.node.worker.inference_server import InferenceServerLauncher
 from ringrift.train.base.artifacts import create_directory
 from ringrift.train.data.shards import RecordError, read_shard
 from ringrift.wire.decoding import json_decoder, msgpack_decoder
@@ -43,7 +43,7 @@ Fetch = Callable[[str], Awaitable[object]]
 """Has the blob of this sha256 on this node, or raises `BlobError`."""
 
 
-async def fetched_from_here(sha256: str) -> None:
+async def publish_locally(sha256: str) -> None:
     """How a node that others can reach publishes a blob: it lies where they fetch it."""
 
 
@@ -55,12 +55,12 @@ class BlobLostError(BlobError):
     """A file that nobody has any more."""
 
 
-async def nothing_else(sha256: str) -> None:
+async def fetch_without_peers(sha256: str) -> None:
     """The `Fetch` of a node that has nobody to ask."""
     raise BlobLostError(f"the file {sha256} is not on this node, and no other node is known")
 
 
-class Supplies:
+class InputDownload:
     """Files on their way here; `on_progress` is told how many have come, of how many.
 
     `failures` says why one could not be had. A fit can do without some of its `spare` files, and
@@ -72,10 +72,10 @@ class Supplies:
         fetch: Fetch,
         missing: Sequence[str],
         on_progress: Callable[[int, int], None],
-        spare: Container[object] = (),
+        optional: Container[object] = (),
     ) -> None:
         self._fetch, self._missing, self._on_progress = fetch, missing, on_progress
-        self._spare, self._done = spare, 0
+        self._spare, self._done = optional, 0
         self.failures: dict[str, BlobError] = {}
         self._scope = trio.CancelScope()
 
@@ -83,7 +83,7 @@ class Supplies:
         """Fetch no more; `gather` returns."""
         self._scope.cancel()
 
-    async def gather(self) -> None:
+    async def run(self) -> None:
         """Fetch all at once (the fetcher bounds how many really are). Raises `BlobError`."""
 
         async def bring(sha256: str) -> None:
@@ -107,15 +107,15 @@ class Supplies:
                 raise error
 
 
-CHILD_FILE = "child.json"
-OUT, KEPT = "out", "kept"
-SAME_START_S = 1.5
+PROCESS_FILE = "child.json"
+OUTPUT_DIRECTORY, CACHE_DIRECTORY = "out", "kept"
+START_TIME_TOLERANCE_S = 1.5
 """Linux rounds the moment of the boot to a second, either way."""
-NOBODY = 0
+OFFLINE_ITEM = 0
 """The item, and the claim, of games that nobody asked for: those of `OfflineSelfplay`."""
 
 
-class ChildRecord(msgspec.Struct, frozen=True):
+class ProcessRecord(msgspec.Struct, frozen=True):
     """Which process works here. A pid alone could be another's after a while.
 
     `started` counts seconds from the boot of the machine, because the time of day may be set. (Once
@@ -125,15 +125,17 @@ class ChildRecord(msgspec.Struct, frozen=True):
     pid: int
     started: float
 
-    def runs(self) -> bool:
+    def is_running(self) -> bool:
         """Whether it still runs. Raises psutil.NoSuchProcess when nobody has its pid."""
         process = psutil.Process(self.pid)
         at = process.create_time()
         apart = min(abs(at - psutil.boot_time() - self.started), abs(at - self.started))
-        return apart <= SAME_START_S and process.status() != psutil.STATUS_ZOMBIE
+        return apart <= START_TIME_TOLERANCE_S and process.status() != psutil.STATUS_ZOMBIE
 
 
-def run_ids(incarnation: str, fresh: Callable[[], str]) -> Callable[[Item | None], str]:
+def make_run_id_factory(
+    cluster_id: str, random_id: Callable[[], str]
+) -> Callable[[Item | None], str]:
     """How a cluster names runs: selfplay by `fresh` digits, since no two games may have one name.
 
     A fit or match that is taken up after a kill has its own name again, and so goes on from its
@@ -142,15 +144,15 @@ def run_ids(incarnation: str, fresh: Callable[[], str]) -> Callable[[Item | None
 
     def run_id(item: Item | None) -> str:
         if item is None or item.kind == "selfplay":
-            return fresh()
-        named = f"{incarnation} {item.id} {item.attempts}"
+            return random_id()
+        named = f"{cluster_id} {item.id} {item.attempts}"
         return hashlib.sha256(named.encode()).hexdigest()[:32]
 
     return run_id
 
 
 @dataclass(frozen=True, slots=True)
-class Workplace:
+class Workspace:
     """Who works, where, and with what.
 
     `devices` are the graphics cards of this machine.
@@ -166,24 +168,24 @@ class Workplace:
     command: tuple[str, ...]
     blobs: BlobStore
     run_id: Callable[[Item | None], str]
-    publish: Callable[[str], Awaitable[None]] = fetched_from_here
-    heard: Callable[[Item, JobLine], object] = lambda _item, _line: None
-    ended: Callable[[], object] = lambda: None
-    devices: Devices = field(default_factory=lambda: Devices(()))
+    publish: Callable[[str], Awaitable[None]] = publish_locally
+    on_job_line: Callable[[Item, JobLine], object] = lambda _item, _line: None
+    on_job_exit: Callable[[], object] = lambda: None
+    devices: GpuAllocator = field(default_factory=lambda: GpuAllocator(()))
     check_environment: Callable[[], Awaitable[str | None]] = _no_fault
 
-    def evaluators(self) -> list[Loop]:
+    def inference_loops(self) -> list[Loop]:
         """What has the positions of each graphics card judged by one process."""
         # By their ids some cards have longer names than gossip takes.
         return [
-            Loop(f"evaluator-{number}", CardEvaluator(self.directory, card).run)
+            Loop(f"evaluator-{number}", InferenceServerLauncher(self.directory, card).run)
             for number, card in enumerate(self.devices.names)
         ]
 
     @property
-    def kept(self) -> Path:
+    def cache_directory(self) -> Path:
         """What children leave for the next ones (`jobs.job_for`); they can do without."""
-        return self.directory / KEPT
+        return self.directory / CACHE_DIRECTORY
 
 
 @dataclass(frozen=True, slots=True)
@@ -197,36 +199,36 @@ class ClaimDirectory:
     @property
     def out(self) -> Path:
         """Where the child writes."""
-        return self.directory / OUT
+        return self.directory / OUTPUT_DIRECTORY
 
-    def make(self) -> None:
+    def create(self) -> None:
         """Create the directory, empty."""
         self.remove()
         create_directory(self.out)
-        (self.directory / CHILD_FILE).touch()
+        (self.directory / PROCESS_FILE).touch()
 
     def remove(self) -> None:
         """Delete the directory and all in it."""
         with suppress(FileNotFoundError):
             shutil.rmtree(self.directory)
 
-    def note_child(self, pid: int) -> None:
+    def record_process(self, pid: int) -> None:
         """Record the child, so that a later life can tell it from a stranger."""
         with suppress(psutil.NoSuchProcess, FileNotFoundError):
             started = psutil.Process(pid).create_time() - psutil.boot_time()
-            record = ChildRecord(pid, started)
-            (self.directory / CHILD_FILE).write_bytes(msgspec.json.encode(record))
+            record = ProcessRecord(pid, started)
+            (self.directory / PROCESS_FILE).write_bytes(msgspec.json.encode(record))
 
     def was_deleted(self) -> bool:
         """Return whether the directory was deleted after `make`, even if the job recreated it."""
-        return not (self.directory / CHILD_FILE).exists()
+        return not (self.directory / PROCESS_FILE).exists()
 
-    def signal_child(self, number: signal.Signals) -> bool:
+    def signal_process(self, number: signal.Signals) -> bool:
         """Signal the recorded child if it still runs; return whether it does."""
         try:
-            content = (self.directory / CHILD_FILE).read_bytes()
-            record = json_decoder(ChildRecord).decode(content)
-            if not record.runs():
+            content = (self.directory / PROCESS_FILE).read_bytes()
+            record = json_decoder(ProcessRecord).decode(content)
+            if not record.is_running():
                 return False
             os.killpg(record.pid, number)
         except (FileNotFoundError, msgspec.DecodeError, psutil.NoSuchProcess, ProcessLookupError):
@@ -240,12 +242,12 @@ class ClaimDirectory:
         return sorted(self.out.glob("*.shard"), key=lambda path: path.stat().st_mtime_ns)
 
 
-def place_of(work: Path, item: int, claim: int) -> ClaimDirectory:
+def claim_directory(work: Path, item: int, claim: int) -> ClaimDirectory:
     """Return the place of a claim, whether it exists or not."""
     return ClaimDirectory(item, claim, work / f"{item}-{claim}")
 
 
-def places(work: Path) -> Iterator[ClaimDirectory]:
+def list_claim_directories(work: Path) -> Iterator[ClaimDirectory]:
     """Yield every place there is; what is not named like one is left alone."""
     if not work.is_dir():
         return
@@ -255,7 +257,7 @@ def places(work: Path) -> Iterator[ClaimDirectory]:
             yield ClaimDirectory(int(item), int(claim), directory)
 
 
-def read_facts(path: Path) -> ShardFacts:
+def read_shard_facts(path: Path) -> ShardFacts:
     """Read a shard whole and describe it as its maker would have. Raises `RecordError`."""
     sha256 = path.stem
     header, games = read_shard(path, sha256)
@@ -278,12 +280,12 @@ def read_facts(path: Path) -> ShardFacts:
         raise RecordError(f"shard {path} says what cannot be true: {error}") from error
 
 
-POLL_S = 0.1
+POLL_INTERVAL_S = 0.1
 
 log: structlog.stdlib.BoundLogger = structlog.get_logger("worker")
 
 
-class Leftovers:
+class JobRecovery:
     """Clears the work directory before the first claim of a life, and after a child that died.
 
     Shards that were written before `remembered_since_ms(config)` are not handed in: they may have
@@ -292,25 +294,25 @@ class Leftovers:
 
     def __init__(
         self,
-        home: Workplace,
+        workspace: Workspace,
         settings: WorkerSettings,
         clock: Clock,
-        blocking: Blocking,
-        propose: Callable[[Command], Awaitable[Proposed]],
+        blocking: BlockingRunner,
+        propose: Callable[[Command], Awaitable[CommitResult]],
         remembered_since_ms: Callable[[str], int] = lambda config: 0,
     ) -> None:
-        self._home, self._settings, self._propose = home, settings, propose
+        self._home, self._settings, self._propose = workspace, settings, propose
         self._clock, self._blocking = clock, blocking
         self._remembered_since_ms = remembered_since_ms
 
-    async def clear(self) -> int:
+    async def recover_all(self) -> int:
         """End what runs, register what was made, remove the rest; return the games recovered.
 
         What was played without a leader is left to `OfflineSelfplay`, which may be playing now.
         """
         games = 0
         for place in await self._blocking(self._claimed):
-            await self.end_child(place)
+            await self.stop_orphan(place)
             games += await self.recover(place)
             await self._blocking(place.remove)
         return games
@@ -323,24 +325,28 @@ class Leftovers:
         return games
 
     def _claimed(self) -> list[ClaimDirectory]:
-        return [place for place in places(self._home.directory) if place.item != NOBODY]
+        return [
+            place
+            for place in list_claim_directories(self._home.directory)
+            if place.item != OFFLINE_ITEM
+        ]
 
-    async def end_child(self, place: ClaimDirectory) -> None:
+    async def stop_orphan(self, place: ClaimDirectory) -> None:
         """End the child of an earlier life that still runs at a place."""
-        if not await self._blocking(lambda: place.signal_child(signal.SIGTERM)):
+        if not await self._blocking(lambda: place.signal_process(signal.SIGTERM)):
             return
         log.warning("a child of an earlier life still runs", item=place.item)
         deadline = self._clock.now() + self._settings.stop_grace_s
         while self._clock.now() < deadline:
-            await self._clock.sleep(POLL_S)
+            await self._clock.sleep(POLL_INTERVAL_S)
             # SIGCONT changes nothing in a running child: this only asks whether it is there.
-            if not await self._blocking(lambda: place.signal_child(signal.SIGCONT)):
+            if not await self._blocking(lambda: place.signal_process(signal.SIGCONT)):
                 return
-        await self._blocking(lambda: place.signal_child(signal.SIGKILL))
+        await self._blocking(lambda: place.signal_process(signal.SIGKILL))
 
     async def _register(self, place: ClaimDirectory, path: Path) -> int:
         try:
-            facts = await self._blocking(lambda: read_facts(path))
+            facts = await self._blocking(lambda: read_shard_facts(path))
         except RecordError as error:
             log.error("a shard left behind is damaged", reason=str(error))
             return 0
@@ -349,7 +355,7 @@ class Leftovers:
             log.warning("a shard left behind is too old to be handed in", shard=path.stem)
             await self._blocking(path.unlink)
             return 0
-        await self._blocking(lambda: self._home.blobs.take(path, facts.sha256, facts.bytes))
+        await self._blocking(lambda: self._home.blobs.add(path, facts.sha256, facts.bytes))
         await self._home.publish(facts.sha256)
         command = RegisterShard(item=place.item, claim=place.claim, shard=facts)
         result = (await self._propose(command)).result

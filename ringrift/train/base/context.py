@@ -8,7 +8,7 @@ from ringrift.wire.job import JobLine, Progress
 
 
 @dataclass(frozen=True, slots=True)
-class World:
+class JobContext:
     """`clock` gives monotonic seconds, `emit` sends the parent a line, `stopping` asks to end."""
 
     clock: Callable[[], float]
@@ -16,7 +16,7 @@ class World:
     stopping: Callable[[], bool]
 
 
-class Stop:
+class StopFlag:
     """Remembers that a job was asked to end, also by a signal.
 
     `threading.Event` takes a lock, for which a second signal would wait for ever within the handler
@@ -33,17 +33,17 @@ class Stop:
         return self._asked
 
 
-INTERVAL_S = 1.0
+PROGRESS_INTERVAL_S = 1.0
 
 
-class Pace:
+class ProgressReporter:
     """Turns counters that only grow into `Progress` lines with their rates.
 
     Rates count from the first reading, not from the start: until then kernels may have been
     compiled, which says nothing about speed.
     """
 
-    def __init__(self, world: World, *, unit: str, total: int) -> None:
+    def __init__(self, world: JobContext, *, unit: str, total: int) -> None:
         self._world = world
         self._unit = unit
         self._total = total
@@ -52,7 +52,7 @@ class Pace:
         self._first: dict[str, int] = {}
         self._first_done = 0
 
-    def tell(self, done: int, counters: dict[str, int]) -> None:
+    def report(self, done: int, counters: dict[str, int]) -> None:
         """Emit a line if it is time for one: `done` of the total, each counter as `<name>_per_s`.
 
         A rate is None, or missing from the figures, while there is nothing to divide by.
@@ -60,7 +60,7 @@ class Pace:
         now = self._world.clock()
         if self._since is None:
             self._since, self._first, self._first_done = now, counters, done
-        if now - self._told < INTERVAL_S:
+        if now - self._told < PROGRESS_INTERVAL_S:
             return
         self._told = now
         seconds = now - self._since
@@ -76,7 +76,7 @@ class Pace:
         )
 
 
-def seed_of(*parts: str | int) -> int:
+def derive_seed(*parts: str | int) -> int:
     """64 bits that depend on every part and on their order."""
     text = "\0".join(str(part) for part in parts)
     return int.from_bytes(hashlib.blake2b(text.encode(), digest_size=8).digest(), "big")

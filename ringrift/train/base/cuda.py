@@ -16,17 +16,17 @@ import torch
 from numpy.typing import NDArray
 from torch import Tensor
 
-SIZES = (64, 128, 256, 512, 768, 1024, 1536, 2048)
+GRAPH_BATCH_SIZES = (64, 128, 256, 512, 768, 1024, 1536, 2048)
 """Of a batch of more than 64 at most half is filling. Larger ones are launched layer by layer."""
 _WARM_RUNS = 3
 _LOG = logging.getLogger(__name__)
 
 Forward = Callable[[Tensor], tuple[Tensor, Tensor]]
-Repeat = Callable[[], tuple[Tensor, Tensor]]
+Replay = Callable[[], tuple[Tensor, Tensor]]
 """Computes the recorded batch anew from what its input holds now, into the same memory."""
 
 
-def can_compute() -> bool:
+def is_gpu_usable() -> bool:
     """Whether torch can use the card that this process was given, which may be out of order."""
     if not torch.cuda.is_available():
         return False
@@ -37,7 +37,7 @@ def can_compute() -> bool:
     return True
 
 
-def record(forward: Forward, given: Tensor) -> Repeat:
+def capture_graph(forward: Forward, given: Tensor) -> Replay:
     """Record what `forward` does with `given`."""
     aside = torch.cuda.Stream()
     aside.wait_stream(torch.cuda.current_stream())
@@ -56,7 +56,7 @@ def record(forward: Forward, given: Tensor) -> Repeat:
     return repeat
 
 
-def pin(memory: NDArray[np.float32]) -> Callable[[], None]:
+def pin_memory(memory: NDArray[np.float32]) -> Callable[[], None]:
     """Let cards copy from this memory while the processor goes on, until what it returns is called.
 
     Copied by one core first, positions would take longer than to be judged.
@@ -74,17 +74,17 @@ def pin(memory: NDArray[np.float32]) -> Callable[[], None]:
     return release
 
 
-class Recorded:
+class GraphedForward:
     """Answers like `forward`, by a batch of the next larger size that was recorded once."""
 
     def __init__(
         self,
         forward: Forward,
-        record: Callable[[Forward, Tensor], Repeat] = record,
-        sizes: Sequence[int] = SIZES,
+        record: Callable[[Forward, Tensor], Replay] = capture_graph,
+        sizes: Sequence[int] = GRAPH_BATCH_SIZES,
     ) -> None:
         self._forward, self._record, self._sizes = forward, record, sizes
-        self._known: dict[int, tuple[Tensor, Repeat]] = {}
+        self._known: dict[int, tuple[Tensor, Replay]] = {}
 
     def __call__(self, planes: Tensor) -> tuple[Tensor, Tensor]:
         rows = len(planes)

@@ -51,7 +51,7 @@ class _Sizes(msgspec.Struct, frozen=True):
     outlook: bool = False
 
 
-def architecture_in(path: Path) -> str | None:
+def read_architecture(path: Path) -> str | None:
     """The trunk of a network in words, as docs/networks.md lists presets: "4 × 48".
 
     None when the file is none of ours, or cannot be read.
@@ -66,7 +66,7 @@ def architecture_in(path: Path) -> str | None:
     return ", ".join(parts)
 
 
-def has_outlook(path: Path) -> bool:
+def has_lookahead(path: Path) -> bool:
     """Whether a file says that its network has an outlook."""
     sizes = _sizes_in(path)
     return sizes is not None and sizes.outlook

@@ -9,14 +9,18 @@ from torch import Tensor
 
 from ringrift.engine.config import Config
 from ringrift.engine.kernels import new_scratch
-from ringrift.engine.kernels.encoding import Images, image_work, write_images
+from ringrift.engine.kernels.encoding import (
+    AugmentedBatch,
+    new_augmentation_scratch,
+    write_augmented_batch,
+)
 from ringrift.engine.kernels.symmetry import symmetries_for
 from ringrift.engine.state import tables_for
 from ringrift.train.data.dataset import Dataset, DatasetError, rank_shares, surprise_weights
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Choices:
+class PolicyTargets:
     """A policy target: `rows` int64[R] of the batch have one, over K policy indices at most.
 
     `actions` int64[R, K] is padded where `legal` bool[R, K] is False, and `policy` float32[R, K],
@@ -29,8 +33,8 @@ class Choices:
     policy: Tensor
     weight: Tensor
 
-    def to(self, device: torch.device) -> "Choices":
-        return Choices(*(getattr(self, field.name).to(device) for field in fields(self)))
+    def to(self, device: torch.device) -> "PolicyTargets":
+        return PolicyTargets(*(getattr(self, field.name).to(device) for field in fields(self)))
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -43,7 +47,7 @@ class Batch:
     """
 
     planes: Tensor
-    policy: Choices
+    policy: PolicyTargets
     wins: Tensor
     ranks: Tensor
     owner: Tensor
@@ -57,7 +61,7 @@ class Batch:
         return Batch(*(getattr(self, field.name).to(device) for field in fields(self)))
 
 
-class Batches:
+class BatchBuilder:
     """Makes batches of one dataset; holds the work arrays that this needs."""
 
     def __init__(self, dataset: Dataset) -> None:
@@ -66,7 +70,7 @@ class Batches:
         self._tables = tables_for(config)
         self._symmetries = symmetries_for(config)
         self._scratch = new_scratch(self._tables)
-        self._work = image_work(self._tables)
+        self._work = new_augmentation_scratch(self._tables)
         self._game = dataset.game
         self._ranks = rank_shares(dataset.ranking)
         self._weight = np.zeros(dataset.rows, np.float32)
@@ -77,7 +81,7 @@ class Batches:
         """How many symmetries the board has; the first is the identity."""
         return len(self._symmetries.exact)
 
-    def of(
+    def build(
         self, rows: NDArray[np.int64], root_share: float, symmetry: NDArray[np.int64] | None = None
     ) -> Batch:
         """The batch of `rows`, each under its `symmetry` (None: as recorded).
@@ -89,7 +93,7 @@ class Batches:
         used = np.zeros(len(rows), np.int64) if symmetry is None else symmetry.copy()
         images, policy = self._choices(rows, used)
         game = self._game[rows]
-        seats = (d.seat_of(rows)[:, None] + np.arange(t.players)) % t.players
+        seats = (d.seats_to_move(rows)[:, None] + np.arange(t.players)) % t.players
         ranks = np.take_along_axis(self._ranks[game], seats[:, :, None], axis=1)
         later = np.take_along_axis(d.later[rows], seats, axis=1)
         won = np.take_along_axis(d.ranking[game] == 1, seats, axis=1)
@@ -104,17 +108,17 @@ class Batches:
 
     def _choices(
         self, rows: NDArray[np.int64], symmetry: NDArray[np.int64]
-    ) -> tuple[Images, Choices]:
+    ) -> tuple[AugmentedBatch, PolicyTargets]:
         d, t = self.dataset, self._tables
         starts, sizes = d.offsets[rows], d.offsets[rows + 1] - d.offsets[rows]
         most = int(sizes.max(initial=1))
-        images = Images(
+        images = AugmentedBatch(
             np.empty((len(rows), t.planes, t.height, t.width), np.float32),
             np.zeros((len(rows), most), np.int32),
             np.zeros(len(rows), np.int32),
         )
         listed = d.full[rows]
-        write_images(
+        write_augmented_batch(
             t, self._symmetries, d.states[rows], listed, symmetry, images, self._work, self._scratch
         )
         if not np.array_equal(images.counts, sizes):
@@ -126,7 +130,7 @@ class Batches:
         policy = np.where(legal, policy, 0).astype(np.float32)
         policy /= policy.sum(axis=1, keepdims=True)
         actions = images.actions[at].astype(np.int64)
-        return images, Choices(
+        return images, PolicyTargets(
             torch.as_tensor(at),
             torch.as_tensor(actions),
             torch.as_tensor(legal),

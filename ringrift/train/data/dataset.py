@@ -48,10 +48,10 @@ HORIZON_TURNS = 2
 # This share of the weight of policy targets goes by surprise.
 SURPRISE_SHARE = 0.5
 # A surprise counts as at most this many times the mean one.
-MOST_SURPRISE = 8.0
+MAX_SURPRISE_RATIO = 8.0
 
 
-def chances_of(utilities: NDArray[np.float32]) -> NDArray[np.float32]:
+def win_probabilities(utilities: NDArray[np.float32]) -> NDArray[np.float32]:
     """Chances to win [..., players], sum 1, that utilities in [0, 1] of all seats stand for.
 
     With two players they are the same. With n >= 3 a utility u also holds the expected rank, as
@@ -67,7 +67,7 @@ def chances_of(utilities: NDArray[np.float32]) -> NDArray[np.float32]:
     return (chances / chances.sum(axis=-1, keepdims=True)).astype(np.float32)
 
 
-def later_chances(
+def n_step_value_targets(
     turns: NDArray[np.int64], chances: NDArray[np.float32], outcome: NDArray[np.float32]
 ) -> NDArray[np.float32]:
     """What each of a game's decisions learns from the search some turns later: [rows, players].
@@ -92,7 +92,7 @@ def surprise_weights(surprise: NDArray[np.float32]) -> NDArray[np.float32]:
     mean = known.mean() if len(known) else 0.0
     if mean <= 0:
         return np.ones_like(surprise)
-    excess = np.minimum(surprise / mean, MOST_SURPRISE)
+    excess = np.minimum(surprise / mean, MAX_SURPRISE_RATIO)
     excess = np.where(np.isnan(excess), 1.0, excess / np.nanmean(excess))
     return (1 - SURPRISE_SHARE + SURPRISE_SHARE * excess).astype(np.float32)
 
@@ -124,7 +124,7 @@ class Dataset:
     Per decision: `states` int16[N, state_size]; `policy` float16[M] cut by `offsets` int64[N+1],
     the improved policy of each choice in the engine's order, for rows that are `full` bool[N] and
     none else; `later` float32[N, players], the chances to win that search gave a few turns later
-    (`later_chances`); `surprise` float32[N], KL(policy || prior) in nats; `simulations`
+    (`n_step_value_targets`); `surprise` float32[N], KL(policy || prior) in nats; `simulations`
     int32[N].
 
     Per game: `starts` int64[G+1], its first row; `owner` int8[G, cells], who holds each cell in the
@@ -164,11 +164,11 @@ class Dataset:
         """Decisions with a policy target."""
         return int(self.full.sum())
 
-    def seat_of(self, rows: NDArray[np.int64]) -> NDArray[np.int64]:
+    def seats_to_move(self, rows: NDArray[np.int64]) -> NDArray[np.int64]:
         """The seat to act at each of `rows`."""
         return self.states[rows, SEAT].astype(np.int64)
 
-    def turn_of(self, rows: NDArray[np.int64]) -> NDArray[np.int64]:
+    def turn_numbers(self, rows: NDArray[np.int64]) -> NDArray[np.int64]:
         """The turn of the game at each of `rows`, from 1, each seat's turns counted."""
         return self.states[rows, TURN].astype(np.int64)
 
@@ -188,13 +188,13 @@ GAME_FIELDS = ("owner", "eliminations", "ranking", "turns", "holdout", "source")
 FIELDS = (*ROW_FIELDS, "offsets", "policy", "starts", *GAME_FIELDS)
 
 
-def is_held_out(run_id: str, number: int) -> bool:
+def is_validation_game(run_id: str, number: int) -> bool:
     """Whether a game is kept from learning: the same answer in every fit, for 1 game in 20."""
     digest = sha256(f"{run_id} {number}".encode()).digest()
     return int.from_bytes(digest[:8], "little") < HOLDOUT_SHARE * 2**64
 
 
-def newest(data: Dataset, games: int) -> Dataset:
+def take_newest_games(data: Dataset, games: int) -> Dataset:
     first = data.games - games
     row = int(data.starts[first])
     choice = data.offsets[row]
@@ -209,7 +209,7 @@ def newest(data: Dataset, games: int) -> Dataset:
     )
 
 
-def join(parts: Sequence[Dataset]) -> Dataset:
+def concatenate_datasets(parts: Sequence[Dataset]) -> Dataset:
     """One dataset of several of the same config, in the order given; at least one."""
     rows = np.cumsum([0] + [part.rows for part in parts])
     choices = np.cumsum([0] + [len(part.policy) for part in parts])
@@ -241,7 +241,7 @@ def export_path(directory: Path, shard: LocalFile) -> Path:
     return directory / f"{shard.sha256}.rows.npz"
 
 
-def exported(
+def load_or_export(
     directory: Path, config: Config, shard: LocalFile, note: Callable[[str], None]
 ) -> tuple[Dataset, str]:
     """The rows of a shard and the sha256 of their arrays, from its export or made now.
@@ -258,7 +258,7 @@ def exported(
     header, games = read_shard(Path(shard.path), shard.sha256)
     if header.config != config.name:
         raise DatasetError(f"{shard.path} holds games of {header.config}, not {config.name}.")
-    rows = rows_of(config, header, games)
+    rows = build_dataset(config, header, games)
     digest = _digest(rows)
     about = json.dumps(_stamp(config, shard.sha256) | {"rows": rows.rows, "sha256": digest})
     arrays = {name: getattr(rows, name) for name in FIELDS}
@@ -294,14 +294,14 @@ def read_export(path: Path, config: Config, shard_sha256: str) -> tuple[Dataset,
     return rows, about["sha256"]
 
 
-def rows_of(config: Config, header: ShardHeader, games: Sequence[GameRecord]) -> Dataset:
+def build_dataset(config: Config, header: ShardHeader, games: Sequence[GameRecord]) -> Dataset:
     """Replay games to their decisions; raises RecordError when one does not fit its own moves."""
     replayer = Replayer(tables_for(config))
     parts = [
         _game_rows(tables_for(config), header, game, replayer.decisions(game, swap=header.swap))
         for game in games
     ]
-    return join(parts)
+    return concatenate_datasets(parts)
 
 
 def _stamp(config: Config, shard_sha256: str) -> dict[str, Any]:
@@ -326,7 +326,7 @@ def _game_rows(
     states, final = decisions.states, decisions.final
     full = np.array([row.full for row in game.rows], dtype=np.bool_)
     values = np.array([row.root_value for row in game.rows], dtype=np.float32)
-    searched = chances_of(values.reshape(count, players))
+    searched = win_probabilities(values.reshape(count, players))
     outcome = (np.arange(players) == game.winner).astype(np.float32)
     policies = [_policy(game, decisions, i) for i in range(count)]
     sizes = [len(policy) for policy in policies]
@@ -336,7 +336,7 @@ def _game_rows(
         offsets=np.concatenate([[0], np.cumsum(sizes)]).astype(np.int64),
         policy=np.concatenate([np.zeros(0, np.float16), *policies]),
         full=full,
-        later=later_chances(states[:, TURN].astype(np.int64), searched, outcome),
+        later=n_step_value_targets(states[:, TURN].astype(np.int64), searched, outcome),
         surprise=np.array([row.surprise for row in game.rows], dtype=np.float32),
         simulations=np.array([row.simulations for row in game.rows], dtype=np.int32),
         starts=np.array([0, count], dtype=np.int64),
@@ -344,7 +344,7 @@ def _game_rows(
         eliminations=(final[None, ELIM : ELIM + players] / tables.threshold).astype(np.float32),
         ranking=np.array([game.ranking], dtype=np.int8),
         turns=np.array([final[TURN]], dtype=np.int32),
-        holdout=np.array([is_held_out(header.run_id, game.number)]),
+        holdout=np.array([is_validation_game(header.run_id, game.number)]),
         source=np.array([header.source.encode()], dtype="S64"),
     )
 
@@ -372,19 +372,19 @@ def _owners(tables: Tables, final: Row) -> NDArray[np.int8]:
     return np.where((content == EMPTY) | (content < COLLAPSED), 0, owner).astype(np.int8)
 
 
-ROOM = 1.25
+CAPACITY_FACTOR = 1.25
 """Games of a window may be so much longer than its newest ones before an array has to be moved."""
 
 
 @dataclass(frozen=True, slots=True)
-class Combined:
+class TrainingWindow:
     """A dataset and the sha256 that names its games: equal for equal games of equal shards."""
 
     dataset: Dataset
     sha256: str
 
 
-def combine(
+def load_training_window(
     directory: Path,
     config: Config,
     shards: Sequence[LocalFile],
@@ -394,7 +394,7 @@ def combine(
     progress: Callable[[int, int], None],
     stop: Callable[[], bool],
     note: Callable[[str], None],
-) -> Combined | None:
+) -> TrainingWindow | None:
     """Whole games of `shards` (oldest first) with the newest `window_rows` full-search rows.
 
     At least one game, and at most `most_bytes` in all, which a `note` says where it cuts the
@@ -408,14 +408,14 @@ def combine(
     for shard in reversed(shards):
         if stop():
             return None
-        whole, digest = exported(directory, config, shard, note)
+        whole, digest = load_or_export(directory, config, shard, note)
         games = _fitting(whole, window_rows - rows, at_least=0 if window else 1)
         size += whole.states.nbytes + whole.policy.nbytes
         if window and size > most_bytes:
             note(f"The window is cut at {rows} full-search rows: more do not fit in memory.")
             break
         if games:
-            part = newest(whole, games)
+            part = take_newest_games(whole, games)
             window = window or _Window(part, window_rows)
             window.put_before(part)
             name.update(f"\n{digest} {games}".encode())
@@ -425,7 +425,7 @@ def combine(
             break
     if window is None or not rows:
         raise DatasetError("shards hold no full-search decision to learn from; play more games.")
-    return Combined(window.dataset(), name.hexdigest())
+    return TrainingWindow(window.dataset(), name.hexdigest())
 
 
 class _Window:
@@ -437,7 +437,7 @@ class _Window:
     """
 
     def __init__(self, like: Dataset, rows: int) -> None:
-        times = 1 + ROOM * rows / max(1, like.full_rows)
+        times = 1 + CAPACITY_FACTOR * rows / max(1, like.full_rows)
         self._config = like.config
         self._arrays: dict[str, NDArray[Any]] = {}
         self._begin: dict[str, int] = {}
@@ -477,7 +477,7 @@ class _Window:
         return Dataset(config=self._config, **fields)
 
 
-def forget_exports(directory: Path, shards: Sequence[LocalFile]) -> None:
+def prune_exports(directory: Path, shards: Sequence[LocalFile]) -> None:
     """Delete the exports in `directory` of all shards but these; another fit makes them anew."""
     kept = {export_path(directory, shard) for shard in shards}
     for path in directory.glob("*.rows.npz"):

@@ -16,7 +16,7 @@ from multiprocessing.sharedctypes import RawArray
 from pathlib import Path
 
 from ringrift.engine.config import Config
-from ringrift.train.data.dataset import exported, has_export
+from ringrift.train.data.dataset import has_export, load_or_export
 from ringrift.wire.job import Weights as LocalFile
 
 _LOOK_S = 0.5
@@ -81,5 +81,7 @@ def _export(
             return
         # Who reads the rows next is told what is wrong.
         with suppress(ValueError, OSError):
-            exported(directory, config, shard, lambda sentence: print(sentence, file=sys.stderr))
+            load_or_export(
+                directory, config, shard, lambda sentence: print(sentence, file=sys.stderr)
+            )
         done[place] += 1

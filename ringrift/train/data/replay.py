@@ -15,14 +15,14 @@ from ringrift.engine.kernels import (
     choose,
     legal_moves,
     new_scratch,
-    part_of,
+    next_choice_for_move,
     ranking,
     settle,
 )
 from ringrift.engine.kernels.encoding import write_actions
-from ringrift.engine.moves import REGION, kind_of
+from ringrift.engine.moves import REGION, move_kind
 from ringrift.engine.notation import format_move
-from ringrift.engine.rng import Rng, below
+from ringrift.engine.rng import Rng, randbelow
 from ringrift.engine.state import PART, TURN, WINNER, Moves, Row, Tables, new_state
 from ringrift.train.data.shards import GameRecord, RecordError
 
@@ -35,7 +35,7 @@ class Referee:
         self._scratch = new_scratch(tables)
         self._legal = np.zeros(tables.max_moves, dtype=np.int64)
 
-    def settle(self, state: Row) -> tuple[Moves, list[int]]:
+    def apply_forced_moves(self, state: Row) -> tuple[Moves, list[int]]:
         """Apply forced steps to `state`: (choices of the decision reached, the moves played).
 
         There are at least two choices, or none when the game is over.
@@ -50,10 +50,10 @@ class Referee:
     def play(self, state: Row, choice: int) -> tuple[Moves, list[int]]:
         """Take a choice, then settle: (choices of the next decision, all moves played)."""
         move = choose(self.tables, state, choice, self._scratch)
-        legal, forced = self.settle(state)
+        legal, forced = self.apply_forced_moves(state)
         return legal, forced if move == INCOMPLETE else [move, *forced]
 
-    def legal(self, state: Row) -> Moves:
+    def legal_moves(self, state: Row) -> Moves:
         """Every legal move of a state of which no part of a move is chosen."""
         return self._legal[: legal_moves(self.tables, state, self._legal, self._scratch)].copy()
 
@@ -63,7 +63,7 @@ class Referee:
         ranking(self.tables, final, ranks)
         return tuple(ranks.tolist())
 
-    def texts(self, start: Row, moves: list[int]) -> tuple[tuple[str, ...], Row]:
+    def format_moves(self, start: Row, moves: list[int]) -> tuple[tuple[str, ...], Row]:
         """Canonical texts of `moves` played from `start`, and the position after them."""
         state = start.copy()
         texts: list[str] = []
@@ -73,7 +73,7 @@ class Referee:
         return tuple(texts), state
 
 
-def winner_of(state: Row) -> int:
+def winning_seat(state: Row) -> int:
     """The 0-based seat that won; -1 while the game runs."""
     return int(state[WINNER])
 
@@ -82,9 +82,9 @@ def play_random_turns(
     referee: Referee, state: Row, turns: int, rng: Rng
 ) -> tuple[Moves, list[int]]:
     """Play `turns` random turns on `state`: (choices of the decision reached, all moves)."""
-    legal, moves = referee.settle(state)
+    legal, moves = referee.apply_forced_moves(state)
     while len(legal) > 0 and state[TURN] <= turns:
-        legal, played = referee.play(state, int(legal[below(rng, len(legal))]))
+        legal, played = referee.play(state, int(legal[randbelow(rng, len(legal))]))
         moves.extend(played)
     return legal, moves
 
@@ -134,7 +134,7 @@ class Replayer:
                     write_actions(t, state, self._legal, n, actions[-1])
             if state[PART] == 0:
                 move = self._find(game.number, game.moves[at], at, state)
-            if choose(t, state, part_of(t, state, move), self._scratch) == INCOMPLETE:
+            if choose(t, state, next_choice_for_move(t, state, move), self._scratch) == INCOMPLETE:
                 part += 1
             else:
                 at, part = at + 1, 0
@@ -171,6 +171,6 @@ class Replayer:
         text = self._texts.get(code)
         if text is None:
             text = format_move(self._tables, state, code, self._scratch)
-            if kind_of(code) != REGION:  # whose text depends on the position besides the code
+            if move_kind(code) != REGION:  # whose text depends on the position besides the code
                 self._texts[code] = text
         return text

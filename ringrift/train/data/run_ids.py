@@ -13,7 +13,7 @@ from ringrift.wire.job import SelfplayJob
 _PREFIX_DIGITS = 16  # the cluster remembers retired runs by this prefix
 
 
-def family_of(run_id: str) -> str:
+def run_family(run_id: str) -> str:
     """Return the part of a run ID that all runs with the same seed share."""
     return run_id[_PREFIX_DIGITS:]
 
@@ -27,7 +27,7 @@ def derive_run_id(run: SelfplayJob | ShardHeader, variant: int = 0) -> str:
         model = run.source
     else:
         model = "untrained" if run.weights is None else run.weights.sha256
-    family = family_of(run.run_id)
+    family = run_family(run.run_id)
     key = (
         f"{family} {run.config} {model} {run.full_simulations} {run.full_considered} "
         f"{run.cheap_simulations} {run.cheap_considered} {run.full_fraction} {variant}"

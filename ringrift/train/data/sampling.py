@@ -60,7 +60,7 @@ class WeightingError(ValueError):
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Facts:
+class SampleFeatures:
     """What is known of N rows; None is unknown.
 
     `progress`: turn of the game / turns it had, in [0, 1]. `phase`: as in `engine.state`. `source`:
@@ -79,11 +79,11 @@ class Facts:
     stored: Array | None = None
 
 
-Known = Callable[[str], NDArray[Any]]
+FeatureLookup = Callable[[str], NDArray[Any]]
 """Looks a fact up by name; raises WeightingError where it is unknown."""
 
 
-def strategy_weights(strategy: str, facts: Facts) -> Array:
+def strategy_weights(strategy: str, facts: SampleFeatures) -> Array:
     """[N] weights of a strategy by name; raises WeightingError naming what is missing."""
     if strategy not in STRATEGIES:
         known = ", ".join(STRATEGIES)
@@ -125,7 +125,7 @@ def _strength(elo: NDArray[Any]) -> NDArray[Any]:
     return np.clip((elo - 400) / 1600, 0, 1)
 
 
-_FACTORS: dict[str, Callable[[Known], NDArray[Any]]] = {
+_FACTORS: dict[str, Callable[[FeatureLookup], NDArray[Any]]] = {
     "late": lambda fact: 0.5 + 0.5 * fact("progress"),
     "phase": lambda fact: _PHASES[fact("phase")],
     "source": lambda fact: _trusted(fact("source")),
@@ -153,7 +153,7 @@ STRATEGIES: dict[str, tuple[str, ...]] = {
 }
 
 
-def facts_of(data: Dataset) -> Facts:
+def extract_features(data: Dataset) -> SampleFeatures:
     """The facts that a dataset knows of its rows; quality, Elo and stored weights are not there."""
     rows = np.arange(data.rows)
     phase = data.states[:, PHASE].astype(np.int64)
@@ -161,9 +161,9 @@ def facts_of(data: Dataset) -> Facts:
     chained = np.append(phase[1:] == CHAIN_CAPTURE, False) & (np.append(game[1:], -1) == game)
     # Weights and the untrained network played with search; other names are baselines'.
     searched = [len(name) == 64 or name == b"untrained" for name in data.source.tolist()]
-    return Facts(
+    return SampleFeatures(
         rows=data.rows,
-        progress=(data.turn_of(rows) / data.turns[game]).astype(np.float32),
+        progress=(data.turn_numbers(rows) / data.turns[game]).astype(np.float32),
         phase=phase,
         source=np.where(searched, "high", "base")[game],
         chain_start=chained & (phase != CHAIN_CAPTURE),

@@ -236,7 +236,7 @@ class _Measured(msgspec.Struct, frozen=True, array_like=True):
     quality: ShardQuality | None = None
 
 
-def quality_of(games: Sequence[GameRecord]) -> ShardQuality:
+def measure_quality(games: Sequence[GameRecord]) -> ShardQuality:
     """Measure what finished games are worth to those who learn from them."""
     searched = (row for game in games for row in game.rows if row.full and row.simulations)
     full = [row for row in searched if len(row.policy) > 1]
@@ -278,7 +278,9 @@ def write_shard(directory: Path, header: ShardHeader, games: Sequence[GameRecord
     the disk does not take them; then no part of the shard is left.
     """
     _check_games(header, games)
-    body = _Body(header, tuple(pack_as(_PackedGame, game) for game in games), quality_of(games))
+    body = _Body(
+        header, tuple(pack_as(_PackedGame, game) for game in games), measure_quality(games)
+    )
     content = seal("shard", VERSION, msgspec.msgpack.encode(body))
     try:
         file = write_artifact(directory, "shard", lambda out: out.write(content))

@@ -17,7 +17,7 @@ class FeedbackError(ValueError):
     """A measurement that cannot be: one sentence that names it and its range."""
 
 
-def require(name: str, value: float | None, low: float, high: float = math.inf) -> None:
+def require_in_range(name: str, value: float | None, low: float, high: float = math.inf) -> None:
     """Refuse a known `value` outside low..high, and NaN."""
     if value is not None and not low <= value <= high:
         raise FeedbackError(f"{name} is {value}; it must be from {low:g} to {high:g}.")

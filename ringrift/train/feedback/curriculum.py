@@ -13,61 +13,63 @@ from dataclasses import dataclass
 from typing import Literal
 
 from ringrift.engine.config import Config
-from ringrift.train.feedback import FeedbackError, clamp, require
+from ringrift.train.feedback import FeedbackError, clamp, require_in_range
 from ringrift.train.feedback.quality import Gate
 
-LOWEST = 0.3
-HIGHEST = 3.0
+MIN_WEIGHT = 0.3
+MAX_WEIGHT = 3.0
 _ESCALATES_AFTER = 3
 
 
 @dataclass(frozen=True, slots=True)
-class Standing:
+class CurriculumState:
     """A config's weight before failures are counted, and its failed promotions in a row."""
 
     weight: float = 1.0
     failures: int = 0
 
     def __post_init__(self) -> None:
-        require("weight", self.weight, LOWEST, HIGHEST)
-        require("failures", self.failures, 0)
+        require_in_range("weight", self.weight, MIN_WEIGHT, MAX_WEIGHT)
+        require_in_range("failures", self.failures, 0)
 
     @property
     def multiplier(self) -> float:
         """What selfplay shares are multiplied by, .3 to 3."""
-        return clamp(self.weight * min(2.5, 1 + 0.2 * self.failures), LOWEST, HIGHEST)
+        return clamp(self.weight * min(2.5, 1 + 0.2 * self.failures), MIN_WEIGHT, MAX_WEIGHT)
 
     @property
-    def escalates(self) -> bool:
+    def needs_attention(self) -> bool:
         """Whether failing has lasted so long that somebody should look."""
         return self.failures >= _ESCALATES_AFTER
 
 
-def after_regression(standing: Standing, elo_drop: float) -> Standing:
+def after_regression(standing: CurriculumState, elo_drop: float) -> CurriculumState:
     """`elo_drop` is positive and shown to be one (`regression.severity`)."""
-    require("elo_drop", elo_drop, 0)
+    require_in_range("elo_drop", elo_drop, 0)
     factor = 0.70 - 0.30 * min(elo_drop, 150) / 150
-    return Standing(clamp(standing.weight * factor, LOWEST, HIGHEST), standing.failures)
+    return CurriculumState(
+        clamp(standing.weight * factor, MIN_WEIGHT, MAX_WEIGHT), standing.failures
+    )
 
 
-def after_promotion(standing: Standing) -> Standing:
+def after_promotion(standing: CurriculumState) -> CurriculumState:
     """A candidate of the config became champion."""
-    return Standing(clamp(standing.weight + 0.1, LOWEST, HIGHEST), 0)
+    return CurriculumState(clamp(standing.weight + 0.1, MIN_WEIGHT, MAX_WEIGHT), 0)
 
 
-def after_failure(standing: Standing) -> Standing:
+def after_failure(standing: CurriculumState) -> CurriculumState:
     """A candidate was rejected; "undecided" is no failure."""
-    return Standing(standing.weight, standing.failures + 1)
+    return CurriculumState(standing.weight, standing.failures + 1)
 
 
-def mastered(wins: int, games: int) -> bool | None:
+def is_mastered(wins: int, games: int) -> bool | None:
     """Whether an opponent teaches no more; None until 20 games tell."""
     if not 0 <= wins <= games:
         raise FeedbackError(f"wins is {wins}; it must be from 0 to the {games} games.")
     return wins / games >= 0.85 if games >= 20 else None
 
 
-def propagation(source: Config, target: Config, elo_lead: float | None) -> float | None:
+def transfer_share(source: Config, target: Config, elo_lead: float | None) -> float | None:
     """The share of `source`'s progress that is worth trying on `target`.
 
     `elo_lead` is Elo(source) - Elo(target); None is returned when it decides and is unknown.
@@ -78,27 +80,29 @@ def propagation(source: Config, target: Config, elo_lead: float | None) -> float
         return 0.60
     if source.players != target.players:
         return 0.0
-    if source.facts.is_hex == target.facts.is_hex:
+    if source.board_spec.is_hex == target.board_spec.is_hex:
         return 0.80
     if elo_lead is None:
         return None
     return 0.40 if elo_lead >= 50 else 0.0
 
 
-def after_propagation(standing: Standing, share: float) -> Standing:
+def after_propagation(standing: CurriculumState, share: float) -> CurriculumState:
     """Another config made progress, of which `share` (`propagation`) concerns this one."""
-    require("share", share, 0, 1)
-    return Standing(clamp(standing.weight * (1 + 0.2 * share), LOWEST, HIGHEST), standing.failures)
+    require_in_range("share", share, 0, 1)
+    return CurriculumState(
+        clamp(standing.weight * (1 + 0.2 * share), MIN_WEIGHT, MAX_WEIGHT), standing.failures
+    )
 
 
 _MOST = 2.0
 _MOST_BY_STALL = 1.5
 
 
-def trouble_boost(anomalies: int, stalled_fits: int) -> float:
+def required_exploration_boost(anomalies: int, stalled_fits: int) -> float:
     """The boost that `anomalies` in a row and `stalled_fits` in a row ask for."""
-    require("anomalies", anomalies, 0)
-    require("stalled_fits", stalled_fits, 0)
+    require_in_range("anomalies", anomalies, 0)
+    require_in_range("stalled_fits", stalled_fits, 0)
     # Twenty-five stalled fits are beyond the limit; the power of more could overflow.
     stall = min(_MOST_BY_STALL, 1.1 ** (min(stalled_fits, 25) / 5))
     return max(stall, min(_MOST, 1 + 0.15 * anomalies))
@@ -106,8 +110,8 @@ def trouble_boost(anomalies: int, stalled_fits: int) -> float:
 
 def next_boost(boost: float, asked: float, velocity: float | None) -> float:
     """The boost after a fit: it decays with `velocity` (None: holds), not below what is `asked`."""
-    require("boost", boost, 1, _MOST)
-    require("asked", asked, 1, _MOST)
+    require_in_range("boost", boost, 1, _MOST)
+    require_in_range("asked", asked, 1, _MOST)
     factor = 1.0
     if velocity is not None and velocity > 2:
         factor = 0.98
@@ -121,7 +125,7 @@ def next_boost(boost: float, asked: float, velocity: float | None) -> float:
 Intensity = Literal["intensive", "hot_path", "high", "accelerated", "normal", "reduced", "paused"]
 Trend = Literal["accelerating", "stable", "decelerating", "plateauing"]
 
-MOST_REUSE = 4.0
+MAX_REUSE = 4.0
 _PLANS: dict[Intensity, tuple[float, int, float]] = {
     "intensive": (2.0, 512, 1.1),
     "hot_path": (1.5, 1024, 1.2),
@@ -134,7 +138,7 @@ _PLANS: dict[Intensity, tuple[float, int, float]] = {
 
 
 @dataclass(frozen=True, slots=True)
-class Plan:
+class TrainingPlan:
     """Rows drawn a new row, the factor of the configured learning rate, rows a step."""
 
     reuse: float
@@ -142,9 +146,9 @@ class Plan:
     batch: int
 
 
-def intensity_of(score: float | None, gate: Gate) -> Intensity | None:
+def select_intensity(score: float | None, gate: Gate) -> Intensity | None:
     """What data of quality `score` behind `gate` earn; None while the quality is unknown."""
-    require("score", score, 0, 1)
+    require_in_range("score", score, 0, 1)
     if score is None or gate == "unknown":
         return None
     if gate != "open":
@@ -162,12 +166,12 @@ def training_plan(
     base_reuse: float,
     velocity: float | None = None,
     trend: Trend | None = None,
-) -> Plan:
+) -> TrainingPlan:
     """The plan for `intensity` where "normal" draws `base_reuse` rows a new row.
 
     `velocity` is in Elo/h; unknown (None), like an unknown trend, it amplifies nothing.
     """
-    require("base_reuse", base_reuse, 0, MOST_REUSE)
+    require_in_range("base_reuse", base_reuse, 0, MAX_REUSE)
     factor, batch, rate = _PLANS[intensity]
     reuse = base_reuse * factor
     if velocity is not None:
@@ -185,8 +189,8 @@ def training_plan(
         reuse *= 1.15
     elif trend == "decelerating":
         rate *= 0.95
-    return Plan(
-        reuse=clamp(reuse, 0, MOST_REUSE),
+    return TrainingPlan(
+        reuse=clamp(reuse, 0, MAX_REUSE),
         rate=clamp(rate, 0.3, 2.5),
         batch=int(clamp(batch, 128, 2048)),
     )

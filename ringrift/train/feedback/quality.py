@@ -9,7 +9,7 @@ from dataclasses import dataclass, fields
 from typing import Literal
 
 from ringrift.engine.config import Config
-from ringrift.train.feedback import clamp, require
+from ringrift.train.feedback import clamp, require_in_range
 
 _HALF_LIFE_H = 4.0
 _GAMES_TO_HALF = 100
@@ -20,7 +20,7 @@ _GATE_OF_BOARD = {"square8": 0.02, "square19": 0.05, "hexagonal": 0.08}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class DataMeasures:
+class DataMetrics:
     """What was measured of a config's newest data; None where nobody measured.
 
     `budgets` are (simulations, rows) of full-search rows, `generator_gap` is in Elo, `age_h` in
@@ -38,14 +38,14 @@ class DataMeasures:
     age_h: float | None
 
     def __post_init__(self) -> None:
-        require("games", self.games, 0)
-        require("age_h", self.age_h, 0)
-        require("generator_gap", self.generator_gap, -math.inf)
+        require_in_range("games", self.games, 0)
+        require_in_range("age_h", self.age_h, 0)
+        require_in_range("generator_gap", self.generator_gap, -math.inf)
         for name in ("target_entropy", "truncated", "duplicates", "parity_checked"):
-            require(name, getattr(self, name), 0, 1)
+            require_in_range(name, getattr(self, name), 0, 1)
         for simulations, rows in self.budgets or ():
-            require("simulations of budgets", simulations, 0)
-            require("rows of budgets", rows, 0)
+            require_in_range("simulations of budgets", simulations, 0)
+            require_in_range("rows of budgets", rows, 0)
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,12 +59,12 @@ class Quality:
 Gate = Literal["open", "relaxed", "closed", "unknown"]
 
 
-def data_quality(measures: DataMeasures, wanted_simulations: int) -> Quality:
+def data_quality(measures: DataMetrics, wanted_simulations: int) -> Quality:
     """Judge data whose full searches were meant to have `wanted_simulations`.
 
     Budgets without a single row count as missing.
     """
-    require("wanted_simulations", wanted_simulations, 1)
+    require_in_range("wanted_simulations", wanted_simulations, 1)
     m = measures
     missing = tuple(f.name for f in fields(m) if getattr(m, f.name) is None)
     rows = sum(count for _, count in m.budgets or ())
@@ -100,7 +100,7 @@ def quality_gate(
     "relaxed": below the requirement but at least .40, for a config with under 5,000 games or none
     trained for more than 4 h (None: never). An unknown score is "unknown", which opens nothing.
     """
-    require("score", score, 0, 1)
+    require_in_range("score", score, 0, 1)
     if score is None:
         return "unknown"
     if score >= required_quality(config):

@@ -15,8 +15,8 @@ from dataclasses import dataclass
 from enum import IntEnum
 from itertools import takewhile
 
-from ringrift.train.feedback import require
-from ringrift.train.stats.rating import NORMAL_95, Histogram, Score, bounds
+from ringrift.train.feedback import require_in_range
+from ringrift.train.stats.rating import NORMAL_95, Histogram, Score, confidence_interval
 
 # From where on a drop is minor, moderate, severe, critical; .05 is 35 Elo, which is not minor.
 _ELO_LEVELS = (20.0, 35.0, 50.0, 75.0)
@@ -43,13 +43,13 @@ class Drop:
     error: float
 
     def __post_init__(self) -> None:
-        require("error of a drop", self.error, 0)
-        require("size of a drop", self.size, -float("inf"))
+        require_in_range("error of a drop", self.error, 0)
+        require_in_range("size of a drop", self.size, -float("inf"))
 
 
-def severity(elo: Drop | None, win_rate: Drop | None, games: int) -> Severity | None:
+def classify_regression(elo: Drop | None, win_rate: Drop | None, games: int) -> Severity | None:
     """The level before escalation; None (unknown) with under 50 games or neither drop measured."""
-    require("games", games, 0)
+    require_in_range("games", games, 0)
     if games < _FEWEST_GAMES or (elo is None and win_rate is None):
         return None
     return max(_level(elo, _ELO_LEVELS), _level(win_rate, _WIN_RATE_LEVELS))
@@ -69,9 +69,9 @@ class Escalation:
     act: bool
 
 
-def escalated(severity: Severity, consecutive: int) -> Escalation:
+def escalate_severity(severity: Severity, consecutive: int) -> Escalation:
     """`consecutive` regressions in a row, this one included; no regression stays none."""
-    require("consecutive", consecutive, 0)
+    require_in_range("consecutive", consecutive, 0)
     if severity == Severity.NONE:
         return Escalation(severity, act=False)
     level = Severity(min(Severity.CRITICAL, severity + (consecutive >= 2)))
@@ -87,9 +87,9 @@ class Response:
     tier_change: int
 
 
-def response(severity: Severity, consecutive: int, elo_drop: float | None) -> Response:
+def plan_response(severity: Severity, consecutive: int, elo_drop: float | None) -> Response:
     """The answer to a regression that is the `consecutive`-th in a row; none needs none."""
-    require("consecutive", consecutive, 0)
+    require_in_range("consecutive", consecutive, 0)
     if severity == Severity.NONE:
         return Response(1.0, 0, 0)
     level = severity - 1
@@ -99,7 +99,7 @@ def response(severity: Severity, consecutive: int, elo_drop: float | None) -> Re
     return Response(min(2.0, boost), int(min(2000, games)), tier)
 
 
-def rollback_refusals(
+def rollback_blockers(
     severity: Severity, consecutive: int, games: int, rolled_back_at: tuple[float, ...], now: float
 ) -> tuple[str, ...]:
     """Every reason not to go back to the champion now; empty means do it.
@@ -118,7 +118,7 @@ def rollback_refusals(
     return tuple(reason for passed, reason in checks if not passed)
 
 
-_ROW = 3  # networks, as `rollback_refusals` asks for
+_ROW = 3  # networks, as `rollback_blockers` asks for
 
 
 def rollback_reason(
@@ -133,8 +133,8 @@ def rollback_reason(
     games = sum(Score(histogram).games for histogram in matches[:_ROW])
     regressions = list(takewhile(bool, (_severity(histogram, games) for histogram in matches)))
     newest, consecutive = regressions[0] if regressions else None, len(regressions)
-    level = escalated(newest or Severity.NONE, consecutive).severity
-    if rollback_refusals(level, consecutive, games, rolled_back_at, now):
+    level = escalate_severity(newest or Severity.NONE, consecutive).severity
+    if rollback_blockers(level, consecutive, games, rolled_back_at, now):
         return None
     return (
         f"{consecutive} networks in a row are worse than the champion, the newest of them "
@@ -143,6 +143,6 @@ def rollback_reason(
 
 
 def _severity(histogram: Histogram, games: int) -> Severity | None:
-    share, _, high = bounds(histogram)
+    share, _, high = confidence_interval(histogram)
     drop = Drop(Score(histogram).even - share, (high - share) / NORMAL_95)
-    return severity(None, drop, games)
+    return classify_regression(None, drop, games)

@@ -10,20 +10,20 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from ringrift.engine.config import Config
-from ringrift.train.feedback import FeedbackError, clamp, require
-from ringrift.train.feedback.curriculum import HIGHEST, LOWEST, Intensity
+from ringrift.train.feedback import FeedbackError, clamp, require_in_range
+from ringrift.train.feedback.curriculum import MAX_WEIGHT, MIN_WEIGHT, Intensity
 from ringrift.train.stats.rating import Pace
 
-FLOOR = 1 / 50
+MIN_SHARE = 1 / 50
 RESERVE = 0.40
 UNDER_SERVED = 3000
 GOAL_ELO = 1900.0
-MOST = 50.0
+MAX_SCORE = 50.0
 """Most that a score can be before the priority that an operator gives."""
 _TIERS = ((20, 20.0), (100, 10.0), (500, 5.0), (3000, 2.5), (5000, 1.5))
 _BOARD_TARGET = {"hex8": 1.0, "square8": 1.2, "square19": 2.0, "hexagonal": 2.5}
 _PLAYERS_TARGET = {2: 1.0, 3: 1.5, 4: 2.5}
-PACES: dict[Pace, float] = {
+PACE_FACTORS: dict[Pace, float] = {
     "unknown": 1.0,
     "stalled": 0.5,
     "plateau": 0.75,
@@ -43,7 +43,7 @@ _INTENSITY_BUDGET: dict[Intensity, float] = {
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Need:
+class AllocationInputs:
     """A config's measured situation; None where unknown. `loops` are the factors that loops of
     feedback ask for, by their names, `priority` is that of an operator.
 
@@ -63,16 +63,16 @@ class Need:
     exploration: float = 1.0
 
     def __post_init__(self) -> None:
-        require("games", self.games, 0)
-        require("elo", self.elo, -math.inf)
-        require("elo_error", self.elo_error, 0)
-        require("hours_since_data", self.hours_since_data, 0)
-        require("velocity", self.velocity, -math.inf)
-        require("priority", self.priority, 0.25, 4)
-        require("curriculum", self.curriculum, 0.3, 3)
-        require("exploration", self.exploration, 1, 2)
+        require_in_range("games", self.games, 0)
+        require_in_range("elo", self.elo, -math.inf)
+        require_in_range("elo_error", self.elo_error, 0)
+        require_in_range("hours_since_data", self.hours_since_data, 0)
+        require_in_range("velocity", self.velocity, -math.inf)
+        require_in_range("priority", self.priority, 0.25, 4)
+        require_in_range("curriculum", self.curriculum, 0.3, 3)
+        require_in_range("exploration", self.exploration, 1, 2)
         for name, factor in self.loops.items():
-            require(name, factor, LOWEST, HIGHEST)
+            require_in_range(name, factor, MIN_WEIGHT, MAX_WEIGHT)
 
 
 def target_games(config: Config, elo: float | None) -> int | None:
@@ -91,7 +91,7 @@ def information_value(elo: float | None, error: float | None) -> float | None:
     return (0.4 * min(1.0, error / 300) + 0.3 * gap) / 0.7
 
 
-def weakness(elo: float | None, error: float | None) -> float:
+def weakness_factor(elo: float | None, error: float | None) -> float:
     """What a config counts by its strength: twice as much for every 200 Elo less, .25 to 4; 1 at
     1500 and while that is unknown, and the nearer to 1 the less certain it is."""
     if elo is None or error is None:
@@ -100,12 +100,12 @@ def weakness(elo: float | None, error: float | None) -> float:
     return 2 ** clamp(certain * (1500 - elo) / 200, -2, 2)
 
 
-def starvation(games: int) -> float:
+def starvation_factor(games: int) -> float:
     """The tier's multiplier: 20 for the starved, 1 from 5,000 games on."""
     return next((factor for below, factor in _TIERS if games < below), 1.0)
 
 
-def factors(config: Config, need: Need) -> dict[str, float]:
+def factors(config: Config, need: AllocationInputs) -> dict[str, float]:
     """By what a config's score is multiplied, each with its name; 1 where nothing is known."""
     target = target_games(config, need.elo)
     left = 1.0 if target is None else clamp(1 - need.games / max(1, target), 0, 1)
@@ -114,9 +114,9 @@ def factors(config: Config, need: Need) -> dict[str, float]:
     speed = 1 - math.exp(-max(0.0, need.velocity or 0.0) / 1.39)
     given = {"speed": 1 + speed / 4, "plan": need.curriculum * need.exploration}
     return {
-        "few games": starvation(need.games),
+        "few games": starvation_factor(need.games),
         "games to go": 0.25 + 0.75 * left,
-        "strength": weakness(need.elo, need.elo_error),
+        "strength": weakness_factor(need.elo, need.elo_error),
         "old games": 1 + 0.5 * stale,
         "fit waits": 1.25 if need.training_waits else 1.0,
         "priority": need.priority,
@@ -125,31 +125,31 @@ def factors(config: Config, need: Need) -> dict[str, float]:
     }
 
 
-def score(config: Config, need: Need) -> float:
+def score(config: Config, need: AllocationInputs) -> float:
     """How much `config` should play; comparable between configs, above 0 and up to 50, or to 200 by
     its priority: that counts in full, however large the rest is."""
     needed = math.prod(factors(config, need).values()) / need.priority
-    return need.priority * min(MOST, needed)
+    return need.priority * min(MAX_SCORE, needed)
 
 
-def selfplay_shares(needs: Mapping[Config, Need]) -> dict[Config, float]:
+def selfplay_shares(needs: Mapping[Config, AllocationInputs]) -> dict[Config, float]:
     """Each config's share of selfplay; they sum to 1 and none lies below 1/50.
 
     Raises FeedbackError for no or more than 49 configs.
     """
     n = len(needs)
-    if not 0 < n < 1 / FLOOR:
+    if not 0 < n < 1 / MIN_SHARE:
         raise FeedbackError(f"needs holds {n} configs; selfplay is shared by 1 to 49.")
     scores = {config: score(config, need) for config, need in needs.items()}
     hungry = [config for config, need in needs.items() if need.games < UNDER_SERVED]
     rest = [config for config in needs if config not in hungry]
     whole = sum(scores.values())
     wanted = sum(scores[c] for c in hungry) / whole
-    free = 1 - n * FLOOR
+    free = 1 - n * MIN_SHARE
     if hungry and rest:
-        wanted = max(wanted, (RESERVE - len(hungry) * FLOOR) / free)
+        wanted = max(wanted, (RESERVE - len(hungry) * MIN_SHARE) / free)
     shares = _divided(scores, hungry, wanted * free) | _divided(scores, rest, (1 - wanted) * free)
-    return {config: FLOOR + shares[config] for config in needs}
+    return {config: MIN_SHARE + shares[config] for config in needs}
 
 
 def _divided(
@@ -162,7 +162,7 @@ def _divided(
 
 def allocate(shares: Mapping[Config, float], games: int) -> dict[Config, int]:
     """`games` in whole games by largest remainder: the sum is exact, ties go to the first named."""
-    require("games", games, 0)
+    require_in_range("games", games, 0)
     counts = {config: int(share * games) for config, share in shares.items()}
     left = games - sum(counts.values())
     by_remainder = sorted(shares, key=lambda config: counts[config] - shares[config] * games)
@@ -178,7 +178,7 @@ def search_budget(config: Config, games: int, elo: float | None, intensity: Inte
     2,000; an unrated config has not earned more than 200. Intensity multiplies, more than two
     seats × .8; large boards at most 800, and 400 under 1,000 games.
     """
-    require("games", games, 0)
+    require_in_range("games", games, 0)
     bootstrap = games < 1000
     if bootstrap or elo is None:
         simulations = 64 if games < 100 else 150 if games < 500 else 200

@@ -26,7 +26,7 @@ from msgspec.structs import asdict
 from numpy.typing import NDArray
 
 from ringrift.bounded import read_bounded
-from ringrift.engine.rng import Rng, below, seed_rng, uniform
+from ringrift.engine.rng import Rng, randbelow, seed_rng, uniform
 from ringrift.engine.state import PART, SEAT, TURN, Moves, Row, Tables, new_state
 from ringrift.train.base.artifacts import (
     MAX_SEALED_BYTES,
@@ -36,8 +36,8 @@ from ringrift.train.base.artifacts import (
     unseal,
     write_file,
 )
-from ringrift.train.base.context import seed_of
-from ringrift.train.data.replay import Referee, Replayer, play_random_turns, winner_of
+from ringrift.train.base.context import derive_seed
+from ringrift.train.data.replay import Referee, Replayer, play_random_turns, winning_seat
 from ringrift.train.data.shards import (
     DecisionRow,
     GameRecord,
@@ -47,7 +47,7 @@ from ringrift.train.data.shards import (
     unpack_rows,
 )
 from ringrift.train.games.player import Player, Position, baseline
-from ringrift.train.search.search import Budget, Decision, Evaluates, Search
+from ringrift.train.search.search import Budget, Decision, Search, SearchEvaluator
 from ringrift.wire.decoding import msgpack_decoder
 
 VERSION: Final = 1
@@ -66,7 +66,7 @@ class Opponent(msgspec.Struct, frozen=True, array_like=True):
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Unfinished:
+class UnfinishedGame:
     """A game up to its last whole move, and what its future depends on.
 
     `seed` is what its generator began from, `rng` the state of the generator at that point; the
@@ -99,7 +99,7 @@ class _Body(msgspec.Struct, frozen=True, array_like=True):
     games: tuple[_PackedGame, ...]
 
 
-def write_carry(path: Path, config: str, games: Sequence[Unfinished]) -> None:
+def write_carry(path: Path, config: str, games: Sequence[UnfinishedGame]) -> None:
     """Replace the file at `path` by these games of `config`, whole or not at all.
 
     Raises CarryError when the disk does not take them.
@@ -115,7 +115,7 @@ def write_carry(path: Path, config: str, games: Sequence[Unfinished]) -> None:
         ) from error
 
 
-def read_carry(path: Path, config: str) -> list[Unfinished]:
+def read_carry(path: Path, config: str) -> list[UnfinishedGame]:
     """The games in the file at `path`.
 
     Raises CarryError when it is damaged, of another config, or holds games that cannot be.
@@ -142,11 +142,11 @@ def remove_carry(path: Path) -> None:
     fsync_path(path.parent)
 
 
-def _unpack(packed: _PackedGame, players: int) -> Unfinished:
+def _unpack(packed: _PackedGame, players: int) -> UnfinishedGame:
     rows = unpack_rows(packed.rows, players)
     check_rows(rows, steps=len(packed.moves), players=players, models=len(packed.models))
     fields: dict[str, Any] = {**asdict(packed), "rows": rows}
-    return Unfinished(**fields)
+    return UnfinishedGame(**fields)
 
 
 # What the rows of cheap searches hold instead of a policy.
@@ -164,7 +164,7 @@ class Budgets:
 
 
 @dataclass(frozen=True, slots=True)
-class Variety:
+class ExplorationSettings:
     """What makes games differ from each other; the defaults are those of `SelfplayJob`.
 
     A share `random_openings` of the games opens with 1 to `opening_turns` random turns of each
@@ -185,7 +185,7 @@ class Variety:
         """With how many random turns, of all seats together, the next game opens."""
         if uniform(rng) >= self.random_openings:
             return 0
-        return (1 + below(rng, self.opening_turns)) * players
+        return (1 + randbelow(rng, self.opening_turns)) * players
 
 
 @dataclass(slots=True)
@@ -205,7 +205,7 @@ class _Game:
     before: tuple[int, int, int] = (0, 0, 0)
 
 
-class Generation:
+class GameBatch:
     """Plays `games` games, up to `slots` at once; a finished game's slot is refilled at once.
 
     Games are numbered from 0 as they finish. Those taken up from earlier runs come first and count
@@ -218,9 +218,9 @@ class Generation:
     def __init__(
         self,
         tables: Tables,
-        evaluator: Evaluates,
+        evaluator: SearchEvaluator,
         budgets: Budgets,
-        variety: Variety,
+        variety: ExplorationSettings,
         *,
         run_id: str,
         source: str,
@@ -265,7 +265,7 @@ class Generation:
         return len(self._carried)
 
     @property
-    def over(self) -> bool:
+    def is_finished(self) -> bool:
         """Whether every game has been handed out."""
         return self._to_start == 0 and all(game is None for game in self._running)
 
@@ -285,7 +285,7 @@ class Generation:
                 self._running[slot] = None
         return finished
 
-    def take_up(self, games: Sequence[Unfinished]) -> None:
+    def resume_games(self, games: Sequence[UnfinishedGame]) -> None:
         """Play these games on before any is opened.
 
         Raises CarryError, and takes up none, when one does not follow the rules.
@@ -293,7 +293,7 @@ class Generation:
         replayer = Replayer(self._tables)
         self._carried.extend([self._revived(replayer, game) for game in games])
 
-    def unfinished(self) -> list[Unfinished]:
+    def unfinished(self) -> list[UnfinishedGame]:
         """Every game that is not over, as of its last whole move; searches under way are not kept.
 
         They stay here too: take them when no further step follows.
@@ -305,7 +305,7 @@ class Generation:
         while self._to_start > 0:
             self._to_start -= 1
             game = self._carried.popleft() if self._carried else self._open()
-            if winner_of(game.state) < 0:
+            if winning_seat(game.state) < 0:
                 self._running[slot] = game
                 self._begin_search(slot, game)
                 return
@@ -313,13 +313,13 @@ class Generation:
 
     def _open(self) -> _Game:
         variety, players = self._variety, self._tables.players
-        seed = seed_of(self._run_id, self._opened)
+        seed = derive_seed(self._run_id, self._opened)
         rng = seed_rng(seed)
         state = new_state(self._tables)
         turns = variety.random_turns(players, rng)
         opponent = None
         if variety.opponent is not None and uniform(rng) < variety.opponent_share:
-            opponent = Opponent(below(rng, players), variety.opponent)
+            opponent = Opponent(randbelow(rng, players), variety.opponent)
         choices, moves = play_random_turns(self._referee, state, turns, rng)
         game = _Game(self._opened, seed, rng, state, moves, turns, opponent)
         self._opened += 1
@@ -356,7 +356,7 @@ class Generation:
             return len(choices) > 0
         player = self._baselines[game.opponent.name]
         while len(choices) > 0 and game.state[SEAT] == game.opponent.seat:
-            legal = self._referee.legal(game.state)
+            legal = self._referee.legal_moves(game.state)
             [move] = player.choose([Position(game.state, legal, game.rng)])
             _index(game.models, game.opponent.name)
             choices, played = self._referee.play(game.state, move)
@@ -364,14 +364,14 @@ class Generation:
         return len(choices) > 0
 
     def _record(self, game: _Game) -> GameRecord:
-        texts, final = self._referee.texts(new_state(self._tables), game.moves)
+        texts, final = self._referee.format_moves(new_state(self._tables), game.moves)
         if not np.array_equal(final, game.state):
             raise AssertionError(f"game {game.opened} does not replay to its own final position.")
         number, self._finished = self._finished, self._finished + 1
         return GameRecord(
             number=number,
             moves=texts,
-            winner=winner_of(final),
+            winner=winning_seat(final),
             ranking=self._referee.ranking(final),
             rows=tuple(game.rows),
             opened=game.opened,
@@ -379,11 +379,11 @@ class Generation:
             opening_turns=game.opening_turns,
         )
 
-    def _unfinished(self, game: _Game) -> Unfinished:
+    def _unfinished(self, game: _Game) -> UnfinishedGame:
         rng, rows, models = game.before
-        return Unfinished(
+        return UnfinishedGame(
             opened=game.opened,
-            moves=self._referee.texts(new_state(self._tables), game.moves)[0],
+            moves=self._referee.format_moves(new_state(self._tables), game.moves)[0],
             rows=tuple(game.rows[:rows]),
             models=tuple(game.models[:models]),
             opening_turns=game.opening_turns,
@@ -392,7 +392,7 @@ class Generation:
             rng=rng,
         )
 
-    def _revived(self, replayer: Replayer, carried: Unfinished) -> _Game:
+    def _revived(self, replayer: Replayer, carried: UnfinishedGame) -> _Game:
         opponent = carried.opponent
         try:
             state, moves = replayer.position(carried.moves)
@@ -400,7 +400,7 @@ class Generation:
                 self._baselines[opponent.name] = baseline(opponent.name, self._tables)
         except ValueError as error:
             raise CarryError(f"game {carried.opened}: {error}") from error
-        choices, forced = self._referee.settle(state)
+        choices, forced = self._referee.apply_forced_moves(state)
         if len(choices) == 0 or forced:
             raise CarryError(f"game {carried.opened} does not stand at a decision.")
         if opponent is not None and state[SEAT] == opponent.seat:

@@ -23,23 +23,23 @@ from ringrift.engine.config import Config
 from ringrift.engine.kernels import canonical_hash, new_scratch, position_hash
 from ringrift.engine.kernels.encoding import write_batch
 from ringrift.engine.kernels.symmetry import symmetries_for
-from ringrift.engine.notation import board_of
-from ringrift.engine.rng import Rng, below, seed_rng
+from ringrift.engine.notation import get_board_name
+from ringrift.engine.rng import Rng, randbelow, seed_rng
 from ringrift.engine.state import SEAT, Moves, Row, Tables, new_state, tables_for
-from ringrift.train.base.context import Pace, World, seed_of
-from ringrift.train.data.replay import Referee, play_random_turns, winner_of
+from ringrift.train.base.context import JobContext, ProgressReporter, derive_seed
+from ringrift.train.data.replay import Referee, play_random_turns, winning_seat
 from ringrift.train.games.player import NetworkPlayer, Player, Position, baseline, match_player
 from ringrift.train.inference.evaluator import Device, load_evaluator
-from ringrift.train.search.search import Evaluates
+from ringrift.train.search.search import SearchEvaluator
 from ringrift.train.search.tree import WIN_SHARE
-from ringrift.train.stats.promotion import SequentialTest, first_end
-from ringrift.train.stats.rating import Histogram, Score, histogram_of, too_uniform
+from ringrift.train.stats.promotion import SequentialTest, find_stopping_point
+from ringrift.train.stats.rating import Histogram, Score, build_histogram, check_diversity
 from ringrift.wire.job import EvaluationDone, EvaluationJob, Finished, Weights
 
-Judge = Callable[[Sequence[Row]], NDArray[np.float32]]
+ValueFunction = Callable[[Sequence[Row]], NDArray[np.float32]]
 """Utilities [B, players] of decisions, relative to their movers."""
 
-LARGEST_EDGE = 0.3
+MAX_OPENING_IMBALANCE = 0.3
 """How far from even any seat's utility may lie, by the judge, for an opening to be kept."""
 
 _MOST_TURNS = 3
@@ -62,7 +62,7 @@ class Opening:
     key: int
 
 
-def judge_by(tables: Tables, evaluator: Evaluates) -> Judge:
+def make_value_function(tables: Tables, evaluator: SearchEvaluator) -> ValueFunction:
     """The judgement of a network (the champion's), without search."""
 
     scratch = new_scratch(tables)
@@ -82,7 +82,7 @@ def even_utility(players: int) -> float:
 
 
 def random_openings(
-    tables: Tables, seed: int, count: int, *, first: int = 0, judge: Judge | None = None
+    tables: Tables, seed: int, count: int, *, first: int = 0, judge: ValueFunction | None = None
 ) -> list[Opening]:
     """Openings `first` to `first + count - 1` of `seed`: 1-3 random full turns per seat.
 
@@ -98,17 +98,22 @@ def random_openings(
     return found[first:]
 
 
-def _openings(tables: Tables, seed: int, judge: Judge | None, limit: int) -> Iterator[Opening]:
+def _openings(
+    tables: Tables, seed: int, judge: ValueFunction | None, limit: int
+) -> Iterator[Opening]:
     referee = Referee(tables)
-    symmetries, spare = symmetries_for(Config(board_of(tables), tables.players)), new_state(tables)
+    symmetries, spare = (
+        symmetries_for(Config(get_board_name(tables), tables.players)),
+        new_state(tables),
+    )
     seen: set[int] = set()
     for begin in numbers(0, _JUDGED_AT_ONCE):
         if begin >= limit:
             return
         fresh: list[Opening] = []
         for attempt in range(begin, begin + _JUDGED_AT_ONCE):
-            rng, start = seed_rng(seed_of(seed, "opening", attempt)), new_state(tables)
-            turns = (1 + below(rng, _MOST_TURNS)) * tables.players
+            rng, start = seed_rng(derive_seed(seed, "opening", attempt)), new_state(tables)
+            turns = (1 + randbelow(rng, _MOST_TURNS)) * tables.players
             if len(play_random_turns(referee, start, turns, rng)[0]) == 0:
                 continue  # the game ended within them
             key = int(canonical_hash(tables, symmetries, start, spare))
@@ -118,9 +123,9 @@ def _openings(tables: Tables, seed: int, judge: Judge | None, limit: int) -> Ite
         yield from fresh if judge is None or not fresh else _even(fresh, judge, tables.players)
 
 
-def _even(openings: list[Opening], judge: Judge, players: int) -> list[Opening]:
+def _even(openings: list[Opening], judge: ValueFunction, players: int) -> list[Opening]:
     edges = np.abs(judge([opening.start for opening in openings]) - even_utility(players))
-    kept = edges.max(axis=1) <= LARGEST_EDGE
+    kept = edges.max(axis=1) <= MAX_OPENING_IMBALANCE
     return [opening for opening, even in zip(openings, kept.tolist(), strict=True) if even]
 
 
@@ -146,7 +151,7 @@ class Match:
 
     @property
     def histogram(self) -> Histogram:
-        return histogram_of(self.blocks, self.rotations)
+        return build_histogram(self.blocks, self.rotations)
 
     @property
     def distinct_openings(self) -> int:
@@ -164,9 +169,9 @@ class Match:
     @property
     def invalid(self) -> str | None:
         """Why the match says nothing, if too many of its games are alike."""
-        return too_uniform(self.score)
+        return check_diversity(self.score)
 
-    def cut(self, blocks: int) -> "Match":
+    def truncate(self, blocks: int) -> "Match":
         return replace(
             self,
             blocks=self.blocks[:blocks],
@@ -175,7 +180,7 @@ class Match:
         )
 
 
-def joined(parts: Sequence[Match]) -> Match:
+def merge_matches(parts: Sequence[Match]) -> Match:
     """One match of consecutive parts. Raises ValueError when there are none or one is missing."""
     if not parts:
         raise ValueError("a match must have at least one part.")
@@ -210,7 +215,7 @@ def play_match(
     seed: int,
     openings: int,
     first_opening: int = 0,
-    judge: Judge | None = None,
+    judge: ValueFunction | None = None,
     stopping: Callable[[], bool],
     progress: Callable[[int, int], None],
 ) -> Match | None:
@@ -229,8 +234,8 @@ def play_match(
     for i, opening in enumerate(starts):
         for seat in range(tables.players):
             state = opening.start.copy()
-            legal, _ = referee.settle(state)
-            rng = seed_rng(seed_of(seed, "game", first_opening + i, seat))
+            legal, _ = referee.apply_forced_moves(state)
+            rng = seed_rng(derive_seed(seed, "game", first_opening + i, seat))
             running.append(_Game(i, seat, state, legal, rng))
     total = len(running)
     decisions = 0
@@ -241,7 +246,7 @@ def play_match(
         _play_round(referee, running, lone, others)
         for game in running:
             if len(game.legal) == 0:
-                wins[game.opening] += winner_of(game.state) == game.seat
+                wins[game.opening] += winning_seat(game.state) == game.seat
                 finals[game.opening][game.seat] = int(position_hash(tables, game.state))
         running = [game for game in running if len(game.legal) > 0]
         progress(total - len(running), decisions)
@@ -257,17 +262,21 @@ def _play_round(referee: Referee, games: list[_Game], lone: Player, others: Play
     own = [game for game in games if game.state[SEAT] == game.seat]
     rest = [game for game in games if game.state[SEAT] != game.seat]
     for player, due in ((lone, own), (others, rest)):
-        positions = [Position(game.state, referee.legal(game.state), game.rng) for game in due]
+        positions = [
+            Position(game.state, referee.legal_moves(game.state), game.rng) for game in due
+        ]
         moves = player.choose(positions)
         for game, move in zip(due, moves, strict=True):
             game.legal, _ = referee.play(game.state, move)
 
 
-Networks = Callable[[Weights, int], Evaluates]
+EvaluatorLoader = Callable[[Weights, int], SearchEvaluator]
 """A network by its weights, for so many positions at once."""
 
 
-def run_evaluation(job: EvaluationJob, world: World, networks: Networks | None = None) -> Finished:
+def run_evaluation(
+    job: EvaluationJob, world: JobContext, networks: EvaluatorLoader | None = None
+) -> Finished:
     """Play the match; partial and without result when asked to stop before its end.
 
     Without `networks` this process judges their positions.
@@ -302,7 +311,7 @@ def run_evaluation(job: EvaluationJob, world: World, networks: Networks | None =
 class _Arena:
     """Plays parts of the match of one job, and reports how far it is."""
 
-    def __init__(self, job: EvaluationJob, world: World, networks: Networks) -> None:
+    def __init__(self, job: EvaluationJob, world: JobContext, networks: EvaluatorLoader) -> None:
         self.tables = tables_for(Config.parse(job.config))
         self._job, self._world, self._judged_by = job, world, networks
         self._networks: list[NetworkPlayer] = []
@@ -316,9 +325,11 @@ class _Arena:
         self._others: Player = candidate if job.reverse else opponent
         # On the processor, by itself: all who play pieces of a match are to keep the same openings.
         self._judge = (
-            None if job.judge is None else judge_by(self.tables, _loaded(job, job.judge, "cpu"))
+            None
+            if job.judge is None
+            else make_value_function(self.tables, _loaded(job, job.judge, "cpu"))
         )
-        self._pace = Pace(world, unit="games", total=job.openings * self.tables.players)
+        self._pace = ProgressReporter(world, unit="games", total=job.openings * self.tables.players)
         self._games = self._decisions = 0
 
     def part(self, first: int, openings: int) -> Match | None:
@@ -332,13 +343,13 @@ class _Arena:
                 "decisions": self._decisions + decisions,
                 "evaluations": sum(player.evaluations for player in self._networks),
             }
-            self._pace.tell(self._games + games, counters)
+            self._pace.report(self._games + games, counters)
 
         match = play_match(
             self.tables,
             self._lone,
             self._others,
-            seed=seed_of(self._job.seed or self._job.run_id, "match"),
+            seed=derive_seed(self._job.seed or self._job.run_id, "match"),
             openings=openings,
             first_opening=self._job.first_opening + first,
             judge=self._judge,
@@ -357,7 +368,7 @@ class _Arena:
         return player
 
 
-def _loaded(job: EvaluationJob, who: Weights, device: Device) -> Evaluates:
+def _loaded(job: EvaluationJob, who: Weights, device: Device) -> SearchEvaluator:
     config, place = Config.parse(job.config), Path(who.path)
     return load_evaluator(config, place, seed=0, sha256=who.sha256, device=device)
 
@@ -365,7 +376,7 @@ def _loaded(job: EvaluationJob, who: Weights, device: Device) -> Evaluates:
 def _until_shown(arena: _Arena, most: int, test: SequentialTest) -> tuple[Match | None, str]:
     """Play on until the test has ended or `most` openings are played: (match, how it stands)."""
     seats = arena.tables.players
-    most = min(most, test.last_look(seats))
+    most = min(most, test.max_blocks(seats))
     parts: list[Match] = []
     played, verdict = 0, "continue"
     while verdict == "continue" and played < most:
@@ -374,8 +385,8 @@ def _until_shown(arena: _Arena, most: int, test: SequentialTest) -> tuple[Match 
             return None, verdict
         parts.append(part)
         played += len(part.blocks)
-        counted, seen = first_end(joined(parts).blocks, seats, test)
+        counted, seen = find_stopping_point(merge_matches(parts).blocks, seats, test)
         verdict = seen.verdict
         if verdict != "continue":
-            return replace(joined(parts).cut(counted), early=True), verdict
-    return replace(joined(parts), early=True), verdict
+            return replace(merge_matches(parts).truncate(counted), early=True), verdict
+    return replace(merge_matches(parts), early=True), verdict

@@ -13,8 +13,8 @@ from ringrift.engine.kernels.encoding import write_actions
 from ringrift.engine.rng import Rng
 from ringrift.engine.state import Moves, Row, Tables
 from ringrift.train.search import kernels, rollouts
-from ringrift.train.search.search import Budget, Evaluates, Search
-from ringrift.train.search.tree import new_forest, new_work, with_room
+from ringrift.train.search.search import Budget, Search, SearchEvaluator
+from ringrift.train.search.tree import grow_edge_arrays, new_forest, new_search_scratch
 
 # Like a baseline of the engine: its simulations, then the version of everything that it does.
 ROLLOUTS_NAME = "rollouts-64-1"
@@ -65,7 +65,9 @@ def _in_parts(
 class SearchPlayer:
     """A network that searches without noise, so it plays a position always alike."""
 
-    def __init__(self, tables: Tables, evaluator: Evaluates, budget: Budget, *, slots: int) -> None:
+    def __init__(
+        self, tables: Tables, evaluator: SearchEvaluator, budget: Budget, *, slots: int
+    ) -> None:
         self._search = Search(tables, evaluator, slots=slots, simulations=budget.simulations)
         self._budget = budget
 
@@ -88,7 +90,7 @@ class SearchPlayer:
 class PolicyPlayer:
     """A network that does not search: the choice its policy likes best."""
 
-    def __init__(self, tables: Tables, evaluator: Evaluates, *, slots: int) -> None:
+    def __init__(self, tables: Tables, evaluator: SearchEvaluator, *, slots: int) -> None:
         self._tables = tables
         self._evaluator = evaluator
         self._scratch = new_scratch(tables)
@@ -122,7 +124,7 @@ class RolloutPlayer:
         self._tables = tables
         self._simulations = simulations
         self._forest = new_forest(tables, slots=1, simulations=simulations, c_scale=0.0)
-        self._work = new_work(tables, simulations)
+        self._work = new_search_scratch(tables, simulations)
 
     def choose(self, positions: Sequence[Position]) -> list[int]:
         return [self._one(p) for p in positions]
@@ -130,9 +132,9 @@ class RolloutPlayer:
     def _one(self, p: Position) -> int:
         root = (self._tables, self._work, 0, p.state, self._simulations, False, False, p.rng)
         while (wanted := kernels.begin(self._forest, *root)) > self._forest.move.shape[1]:
-            self._forest = with_room(self._forest, wanted)
+            self._forest = grow_edge_arrays(self._forest, wanted)
         while (wanted := rollouts.simulate(self._forest, self._tables, self._work, p.rng)) > 0:
-            self._forest = with_room(self._forest, wanted)
+            self._forest = grow_edge_arrays(self._forest, wanted)
         return int(self._forest.move[0, rollouts.most_visited(self._forest)])
 
 
@@ -157,7 +159,7 @@ def match_settings(simulations: int) -> dict[str, int]:
 
 
 def match_player(
-    tables: Tables, evaluator: Evaluates, simulations: int, *, slots: int
+    tables: Tables, evaluator: SearchEvaluator, simulations: int, *, slots: int
 ) -> NetworkPlayer:
     """How a network plays a match with so many simulations; ValueError as in `match_budget`."""
     budget = match_budget(simulations)

@@ -13,20 +13,20 @@ from typing import Protocol
 
 from ringrift.engine.config import Config
 from ringrift.engine.state import tables_for
-from ringrift.train.base.context import Pace, World
+from ringrift.train.base.context import JobContext, ProgressReporter
 from ringrift.train.data.shards import GameRecord, ShardHeader, write_shard
 from ringrift.train.games.batch import (
     Budgets,
     CarryError,
-    Generation,
-    Variety,
+    ExplorationSettings,
+    GameBatch,
     read_carry,
     remove_carry,
     write_carry,
 )
-from ringrift.train.games.warm_start import Lessons
-from ringrift.train.inference.serving.client import EvaluatorLostError
-from ringrift.train.search.search import Budget, Evaluates
+from ringrift.train.games.warm_start import WarmStartGames
+from ringrift.train.inference.serving.client import ServerLostError
+from ringrift.train.search.search import Budget, SearchEvaluator
 from ringrift.wire.job import ENDLESS_GAMES, Finished, SelfplayDone, SelfplayJob, ShardWritten
 
 _LOG = logging.getLogger(__name__)
@@ -34,7 +34,7 @@ _UNTRAINED = "untrained"
 
 
 @dataclass(slots=True)
-class ShardCutter:
+class ShardBuffer:
     """Keeps finished games until those of a whole shard are there."""
 
     per_shard: int
@@ -43,15 +43,15 @@ class ShardCutter:
     def add(self, game: GameRecord) -> list[GameRecord]:
         """The games of the shard that `game` completes; empty if none."""
         self._waiting.append(game)
-        return self.rest() if len(self._waiting) >= self.per_shard else []
+        return self.flush() if len(self._waiting) >= self.per_shard else []
 
-    def rest(self) -> list[GameRecord]:
+    def flush(self) -> list[GameRecord]:
         """All games still kept, which are consecutive; it keeps none of them any more."""
         games, self._waiting = self._waiting, []
         return games
 
 
-def run_selfplay(job: SelfplayJob, evaluator: Evaluates, world: World) -> Finished:
+def run_selfplay(job: SelfplayJob, evaluator: SearchEvaluator, world: JobContext) -> Finished:
     """Play the games of `job` and write them as shards, each reported by a `ShardWritten` line.
 
     A game depends on the run that opened it and its number there, on the job's switches and on the
@@ -64,9 +64,9 @@ def run_selfplay(job: SelfplayJob, evaluator: Evaluates, world: World) -> Finish
     )
     seed = job.seed or job.run_id
     if job.teacher is not None:
-        lessons = Lessons(tables, job.teacher, _variety(job), run_id=seed, games=games)
+        lessons = WarmStartGames(tables, job.teacher, _variety(job), run_id=seed, games=games)
         return _play(job, lessons, world, lambda: 0)
-    play = Generation(
+    play = GameBatch(
         tables,
         evaluator,
         Budgets(
@@ -96,21 +96,23 @@ class _Plays(Protocol):
     @property
     def evaluations(self) -> int: ...
     @property
-    def over(self) -> bool: ...
+    def is_finished(self) -> bool: ...
     def step(self) -> list[GameRecord]: ...
 
 
-def _play(job: SelfplayJob, play: _Plays, world: World, hand_on: Callable[[], int]) -> Finished:
+def _play(
+    job: SelfplayJob, play: _Plays, world: JobContext, hand_on: Callable[[], int]
+) -> Finished:
     """Write games as they finish; `hand_on` keeps the others in the end, and counts them."""
     started = world.clock()
-    cutter = ShardCutter(job.games_per_shard)
-    pace = Pace(world, unit="games", total=job.games)
+    cutter = ShardBuffer(job.games_per_shard)
+    pace = ProgressReporter(world, unit="games", total=job.games)
     done, decisions = 0, 0
     lost = None
-    while not (over := play.over or done >= job.games) and not world.stopping():
+    while not (over := play.is_finished or done >= job.games) and not world.stopping():
         try:
             finished = play.step()
-        except EvaluatorLostError as error:
+        except ServerLostError as error:
             lost = error
             break
         for game in finished:
@@ -119,8 +121,8 @@ def _play(job: SelfplayJob, play: _Plays, world: World, hand_on: Callable[[], in
             shard = cutter.add(game)
             if shard:
                 world.emit(_write(job, shard))
-        pace.tell(done, {"decisions": play.decisions, "evaluations": play.evaluations})
-    rest = cutter.rest()
+        pace.report(done, {"decisions": play.decisions, "evaluations": play.evaluations})
+    rest = cutter.flush()
     if rest:
         world.emit(_write(job, rest))
     carried = hand_on()
@@ -132,14 +134,14 @@ def _play(job: SelfplayJob, play: _Plays, world: World, hand_on: Callable[[], in
     return Finished(result=result, partial=not over)
 
 
-def _take_up(path: Path, config: str, play: Generation) -> None:
+def _take_up(path: Path, config: str, play: GameBatch) -> None:
     try:
         # Whoever renames it has it, so that no two runs play the same games on.
         taken = path.replace(path.with_name(path.name + ".taken"))
     except FileNotFoundError:
         return
     try:
-        play.take_up(read_carry(taken, config))
+        play.resume_games(read_carry(taken, config))
     except CarryError as error:
         aside = taken.replace(path.with_name(path.name + ".damaged"))
         _LOG.warning("Unfinished games are set aside as %s: %s", aside, error)
@@ -147,7 +149,7 @@ def _take_up(path: Path, config: str, play: Generation) -> None:
     remove_carry(taken)
 
 
-def _hand_on(job: SelfplayJob, play: Generation) -> int:
+def _hand_on(job: SelfplayJob, play: GameBatch) -> int:
     # How many unfinished games the carry file now holds.
     if job.carry is None:
         return 0
@@ -168,13 +170,13 @@ def _source(job: SelfplayJob) -> str:
     return _UNTRAINED if job.weights is None else job.weights.sha256
 
 
-def _variety(job: SelfplayJob) -> Variety:
+def _variety(job: SelfplayJob) -> ExplorationSettings:
     if (job.opponent is None) != (job.opponent_share == 0):
         raise ValueError(
             f"opponent is {job.opponent!r} and opponent_share {job.opponent_share:g}; "
             "give a baseline and a share above 0, or neither."
         )
-    return Variety(
+    return ExplorationSettings(
         random_openings=job.random_openings,
         opening_turns=job.opening_turns,
         sampled_turns=job.sampled_turns,

@@ -9,17 +9,17 @@ from dataclasses import dataclass, field
 import numpy as np
 from numpy.typing import NDArray
 
-from ringrift.engine.kernels import part_of
+from ringrift.engine.kernels import next_choice_for_move
 from ringrift.engine.kernels.encoding import write_actions
 from ringrift.engine.rng import Rng, seed_rng
 from ringrift.engine.state import PART, Moves, Row, Tables, new_state
-from ringrift.train.base.context import seed_of
-from ringrift.train.data.replay import Referee, play_random_turns, winner_of
+from ringrift.train.base.context import derive_seed
+from ringrift.train.data.replay import Referee, play_random_turns, winning_seat
 from ringrift.train.data.shards import DecisionRow, GameRecord
-from ringrift.train.games.batch import Variety
+from ringrift.train.games.batch import ExplorationSettings
 from ringrift.train.games.player import Position, baseline
 
-Lesson = tuple[int, int, NDArray[np.int32], int]
+TeacherDecision = tuple[int, int, NDArray[np.int32], int]
 """Step and part of a decision, the policy indices of its choices, and which was chosen."""
 
 
@@ -30,10 +30,10 @@ class _Game:
     opening_turns: int
     choices: Moves
     moves: list[int]
-    lessons: list[Lesson] = field(default_factory=list[Lesson])
+    lessons: list[TeacherDecision] = field(default_factory=list[TeacherDecision])
 
 
-class Lessons:
+class WarmStartGames:
     """Plays `games` games one after the other, a move each step: on large boards a game takes
     minutes, and who is to stop cannot wait for its end.
 
@@ -41,7 +41,7 @@ class Lessons:
     """
 
     def __init__(
-        self, tables: Tables, teacher: str, variety: Variety, *, run_id: str, games: int
+        self, tables: Tables, teacher: str, variety: ExplorationSettings, *, run_id: str, games: int
     ) -> None:
         """Raises EngineError when `teacher` is no baseline."""
         self._tables, self._variety = tables, variety
@@ -54,7 +54,7 @@ class Lessons:
         """No network judges anything here."""
 
     @property
-    def over(self) -> bool:
+    def is_finished(self) -> bool:
         return self._played >= self._games
 
     def step(self) -> list[GameRecord]:
@@ -69,7 +69,7 @@ class Lessons:
 
     def _open(self) -> _Game:
         t = self._tables
-        rng, state = seed_rng(seed_of(self._run_id, self._played)), new_state(t)
+        rng, state = seed_rng(derive_seed(self._run_id, self._played)), new_state(t)
         turns = self._variety.random_turns(t.players, rng)
         choices, moves = play_random_turns(self._referee, state, turns, rng)
         return _Game(rng, state, turns, choices, moves)
@@ -77,12 +77,12 @@ class Lessons:
     def _play_move(self, game: _Game) -> None:
         """Play what the teacher chooses, part by part."""
         t, referee, state = self._tables, self._referee, game.state
-        [move] = self._player.choose([Position(state, referee.legal(state), game.rng)])
+        [move] = self._player.choose([Position(state, referee.legal_moves(state), game.rng)])
         part = 0
         while part == 0 or state[PART] != 0:
             actions = np.zeros(len(game.choices), np.int32)
             write_actions(t, state, game.choices, len(game.choices), actions)
-            chosen = int(np.flatnonzero(game.choices == part_of(t, state, move))[0])
+            chosen = int(np.flatnonzero(game.choices == next_choice_for_move(t, state, move))[0])
             game.lessons.append((len(game.moves), part, actions, chosen))
             game.choices, played = referee.play(state, int(game.choices[chosen]))
             game.moves.extend(played)
@@ -91,12 +91,12 @@ class Lessons:
 
     def _record(self, game: _Game) -> GameRecord:
         t, number = self._tables, self._played
-        winner, value = winner_of(game.state), np.zeros(t.players, np.float32)
+        winner, value = winning_seat(game.state), np.zeros(t.players, np.float32)
         value[winner] = 1.0
         self._played = number + 1
         return GameRecord(
             number=number,
-            moves=self._referee.texts(new_state(t), game.moves)[0],
+            moves=self._referee.format_moves(new_state(t), game.moves)[0],
             winner=winner,
             ranking=self._referee.ranking(game.state),
             rows=tuple(_row(lesson, value) for lesson in game.lessons),
@@ -106,7 +106,7 @@ class Lessons:
         )
 
 
-def _row(lesson: Lesson, value: NDArray[np.float32]) -> DecisionRow:
+def _row(lesson: TeacherDecision, value: NDArray[np.float32]) -> DecisionRow:
     step, part, actions, chosen = lesson
     visits = np.zeros(len(actions), np.int32)
     visits[chosen] = 1

@@ -9,21 +9,21 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from ringrift.engine.config import Config
-from ringrift.train.base.cuda import can_compute
-from ringrift.train.base.gpus import CardError, without_cuda
-from ringrift.train.base.header import has_outlook
+from ringrift.train.base.cuda import is_gpu_usable
+from ringrift.train.base.gpus import GpuError, format_cuda_unavailable
+from ringrift.train.base.header import has_lookahead
 from ringrift.train.inference.evaluator import Evaluator, load_evaluator
 from ringrift.train.inference.serving import socket_name
-from ringrift.train.inference.serving.client import NotServedError, SharedEvaluator
+from ringrift.train.inference.serving.client import ServerUnavailableError, SharedEvaluator
 from ringrift.train.inference.serving.memory import GROUPS, Hello
 from ringrift.wire.job import Weights
 
-Judge = Callable[[Weights | None, int, int], Evaluator | SharedEvaluator]
+EvaluatorFactory = Callable[[Weights | None, int, int], Evaluator | SharedEvaluator]
 """A network by its weights, or the untrained one of a seed, for so many games at once."""
 
 
 @contextmanager
-def judges(config: str) -> Generator[Judge]:
+def open_inference_backend(config: str) -> Generator[EvaluatorFactory]:
     """Give a job its networks, and leave the evaluator process in the end."""
     with ExitStack() as left:
 
@@ -45,7 +45,7 @@ def _on_card(config: str, weights: Weights | None, seed: int, games: int) -> Sha
     """
     card = os.environ.get("CUDA_VISIBLE_DEVICES")
     # One process would compute the outlooks of all jobs.
-    if not card or (weights is not None and has_outlook(Path(weights.path))):
+    if not card or (weights is not None and has_lookahead(Path(weights.path))):
         return None
     if weights is not None:
         weights = replace(weights, path=str(Path(weights.path).absolute()))
@@ -53,8 +53,8 @@ def _on_card(config: str, weights: Weights | None, seed: int, games: int) -> Sha
         return SharedEvaluator(
             Path("..", socket_name(card)), Hello(config, -(-games // GROUPS), weights, seed)
         )
-    except NotServedError as error:
-        if not can_compute():
-            raise CardError(without_cuda(card)) from error
+    except ServerUnavailableError as error:
+        if not is_gpu_usable():
+            raise GpuError(format_cuda_unavailable(card)) from error
         print(f"This job judges positions itself: {error}", file=sys.stderr)
         return None

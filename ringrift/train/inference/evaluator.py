@@ -20,9 +20,9 @@ from numpy.typing import NDArray
 from torch import Tensor
 
 from ringrift.engine.config import Config
-from ringrift.train.base.cuda import Recorded
+from ringrift.train.base.cuda import GraphedForward
 from ringrift.train.network import Network, Outputs, initial_network
-from ringrift.train.network.folding import can_pack, folded, packed
+from ringrift.train.network.folding import can_pack, fold_batch_norm, pack_weights
 from ringrift.train.network.fused import FusedNetwork, can_fuse
 from ringrift.train.network.weights import load_weights
 from ringrift.train.search.tree import WIN_SHARE
@@ -48,7 +48,7 @@ class DeviceError(ValueError):
     """A device that this machine or this build of torch does not have."""
 
 
-def device_for(name: Device) -> torch.device:
+def resolve_device(name: Device) -> torch.device:
     """The device of that name; "auto" takes CUDA, else MPS, else the CPU.
 
     Raises DeviceError when it is not there: a run asked to use a GPU must not crawl on without.
@@ -61,7 +61,7 @@ def device_for(name: Device) -> torch.device:
     return torch.device(name)
 
 
-def rounds_fast(device: torch.device) -> bool:
+def has_native_bfloat16(device: torch.device) -> bool:
     """Whether this device computes in bfloat16 natively; elsewhere rounding costs time."""
     if device.type == "cuda":
         return torch.cuda.is_bf16_supported(including_emulation=False)
@@ -82,7 +82,7 @@ def is_out_of_memory(error: RuntimeError) -> bool:
 Forward = Callable[[Tensor], tuple[Tensor, Tensor]]
 
 
-class FittingBatches:
+class BatchSplitter:
     """Hands a batch to `forward` whole, or in parts once its memory was too small for it.
 
     Each time it was, the largest part halves, with a line in the log, and stays so.
@@ -94,9 +94,9 @@ class FittingBatches:
 
     def __call__(self, planes: Tensor) -> tuple[Tensor, Tensor]:
         """`forward(planes)`. Raises what torch does if not even one position fits."""
-        return self.in_parts(len(planes), lambda part: self._forward(planes[part]))
+        return self.run_in_chunks(len(planes), lambda part: self._forward(planes[part]))
 
-    def in_parts(
+    def run_in_chunks(
         self, rows: int, forward: Callable[[slice], tuple[Tensor, Tensor]]
     ) -> tuple[Tensor, Tensor]:
         """The same of another `forward`, which is told the part of `rows` positions to judge."""
@@ -137,12 +137,14 @@ class Evaluator:
                 "so use one with scalars=0."
             )
         # An outlook is the processor's work, and more than all that a card could take from it.
-        place = device_for("cpu" if device == "auto" and network.architecture.outlook else device)
+        place = resolve_device(
+            "cpu" if device == "auto" and network.architecture.outlook else device
+        )
         self._judge = _chosen(network, place, precision)
-        self._fitting = FittingBatches(self._judge)
+        self._fitting = BatchSplitter(self._judge)
 
     @property
-    def one_by_one(self) -> bool:
+    def is_fused(self) -> bool:
         """Whether it judges a few positions at a time, however many it is handed."""
         return isinstance(self._judge, _FusedJudge)
 
@@ -189,7 +191,7 @@ class Evaluator:
                 places = wanted[(wanted >= first) & (wanted < last)] - first
             return logits.take(places.to(logits.device, non_blocking=True)), values
 
-        return _fetched(*self._fitting.in_parts(rows, forward))
+        return _fetched(*self._fitting.run_in_chunks(rows, forward))
 
 
 def _rows(given: Sequence[Tensor], part: slice) -> list[Tensor]:
@@ -228,7 +230,7 @@ class _Judge:
         self._network = network.to(device)
         # What goes by way of the processor cannot be recorded.
         recorded = device.type == "cuda" and network.outlook is None
-        self._forward = Recorded(self._outputs) if recorded else self._outputs
+        self._forward = GraphedForward(self._outputs) if recorded else self._outputs
 
     def __call__(self, planes: Tensor) -> tuple[Tensor, Tensor]:
         if self.device.type == "cuda":
@@ -307,23 +309,23 @@ def _chosen(network: Network, device: torch.device, precision: Precision) -> _Ju
     """Whatever judges fastest here, within the precision asked for."""
     fuses = device.type == "cpu" and precision != "bfloat16" and can_fuse(network.architecture)
     if fuses and network.architecture.outlook:  # noise does not say how long an outlook takes
-        return _FusedJudge(folded(network))
+        return _FusedJudge(fold_batch_norm(network))
     judge = _by_torch(network, device, precision)
     if not fuses or torch.get_num_threads() > 1:
         return judge
-    fused = _FusedJudge(folded(network))
+    fused = _FusedJudge(fold_batch_norm(network))
     as_searched = partial(fused, wanted=np.arange(_CHECK_BATCH * _USUAL_CHOICES))
     return judge if _faster(judge, as_searched, _noise(network), _MUCH) else fused
 
 
 def _by_torch(network: Network, device: torch.device, precision: Precision) -> _Judge:
     """The network, rounded where that is asked for or worth it; MPS stays exact."""
-    exact = _Judge(folded(network), torch.float32, device)
-    if precision == "float32" or (precision == "auto" and not rounds_fast(device)):
+    exact = _Judge(fold_batch_norm(network), torch.float32, device)
+    if precision == "float32" or (precision == "auto" and not has_native_bfloat16(device)):
         return exact
-    rounded = folded(network, torch.bfloat16)
+    rounded = fold_batch_norm(network, torch.bfloat16)
     if device.type == "cpu" and can_pack():
-        rounded = packed(rounded)
+        rounded = pack_weights(rounded)
     judge = _Judge(rounded, torch.bfloat16, device)
     return judge if precision == "bfloat16" or _worth_rounding(network, exact, judge) else exact
 

@@ -12,7 +12,7 @@ from ringrift.train.network.architecture import (
     ArchitectureError,
     architecture_for,
 )
-from ringrift.train.network.layers import Board, board_of
+from ringrift.train.network.layers import Board, build_board
 from ringrift.train.network.network import Network, Outputs, initial_network
 
 __all__ = [
@@ -23,6 +23,6 @@ __all__ = [
     "Network",
     "Outputs",
     "architecture_for",
-    "board_of",
+    "build_board",
     "initial_network",
 ]

@@ -13,7 +13,7 @@ from msgspec import Meta
 from ringrift.engine.config import BOARDS, Config
 from ringrift.engine.state import tables_for
 from ringrift.wire.decoding import convert
-from ringrift.wire.presets import OUTLOOK_BOARDS
+from ringrift.wire.presets import LOOKAHEAD_BOARDS
 
 Preset = Mapping[str, int | float]
 
@@ -56,7 +56,7 @@ PRESETS: Mapping[str, Preset] = {
     },
 }
 
-OUTLOOK_BOARD_BY_SIDE = {BOARDS[board].side: board for board in OUTLOOK_BOARDS}
+LOOKAHEAD_BOARD_BY_SIDE = {BOARDS[board].side: board for board in LOOKAHEAD_BOARDS}
 
 Size = Annotated[int, Meta(ge=1, le=2048)]
 # 0 switches a part off.
@@ -100,9 +100,9 @@ class Architecture(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     def __post_init__(self) -> None:
         if self.stem % 2 == 0:
             raise ArchitectureError(f"stem is {self.stem}; filters need an odd width.")
-        if self.outlook and self.height not in OUTLOOK_BOARD_BY_SIDE:
+        if self.outlook and self.height not in LOOKAHEAD_BOARD_BY_SIDE:
             raise ArchitectureError(
-                f"outlook is only for {' and '.join(OUTLOOK_BOARDS)}; on larger boards use a "
+                f"outlook is only for {' and '.join(LOOKAHEAD_BOARDS)}; on larger boards use a "
                 "preset without it, such as tiny."
             )
         if self.squeeze > self.channels:

@@ -19,7 +19,7 @@ from ringrift.train.network.layers import (
     GridFilter,
     HexFilter,
     from_grid,
-    surroundings,
+    gather_neighbours,
     to_grid,
 )
 from ringrift.train.network.network import Network
@@ -38,7 +38,7 @@ class FoldedConvolution(nn.Module):
         return _ended(out, residual, self.relu)
 
 
-class FoldedProduct(nn.Module):
+class FoldedLinear(nn.Module):
     """Any other `BoardConvolution`, as one product with a bias."""
 
     near: Tensor | None
@@ -53,11 +53,11 @@ class FoldedProduct(nn.Module):
         self.product = cast(nn.Linear, cast(Any, fuse_linear_bn_eval)(product, unit.norm))
 
     def forward(self, x: Tensor, residual: Tensor | None = None) -> Tensor:
-        read = x if self.near is None else surroundings(x, self.near)
+        read = x if self.near is None else gather_neighbours(x, self.near)
         return _ended(self.product(read), residual, self.relu)
 
 
-def folded(network: Network, dtype: torch.dtype = torch.float32) -> Network:
+def fold_batch_norm(network: Network, dtype: torch.dtype = torch.float32) -> Network:
     """A copy of `network` in channels_last and `dtype`, for inference on the CPU or after `.to`."""
     out = copy.deepcopy(network).eval().requires_grad_(False)
     for parent in list(out.modules()):
@@ -71,7 +71,7 @@ def folded(network: Network, dtype: torch.dtype = torch.float32) -> Network:
 def _folded(unit: BoardConvolution) -> nn.Module:
     if isinstance(unit.filter, GridFilter):
         return FoldedConvolution(unit, unit.filter)
-    return FoldedProduct(unit, unit.filter)
+    return FoldedLinear(unit, unit.filter)
 
 
 def _ended(out: Tensor, residual: Tensor | None, relu: bool) -> Tensor:
@@ -115,10 +115,10 @@ class PackedConvolution(nn.Module):
         return from_grid(out)
 
 
-class PackedProduct(nn.Module):
+class PackedLinear(nn.Module):
     """Answers as the folded product that it is made of, but for rounding."""
 
-    def __init__(self, folded: FoldedProduct, cells: int) -> None:
+    def __init__(self, folded: FoldedLinear, cells: int) -> None:
         super().__init__()
         self._near, self._relu, self._bias = folded.near, folded.relu, folded.product.bias
         weight, rows = folded.product.weight, _USUAL_BATCH * cells
@@ -126,7 +126,7 @@ class PackedProduct(nn.Module):
 
     def forward(self, x: Tensor, residual: Tensor | None = None) -> Tensor:
         multiply = _operators()._linear_pointwise
-        read = x if self._near is None else surroundings(x, self._near)
+        read = x if self._near is None else gather_neighbours(x, self._near)
         if residual is None:
             after = "relu" if self._relu else "none"
             return multiply(read, self._weight, self._bias, after, [], "")
@@ -134,14 +134,14 @@ class PackedProduct(nn.Module):
         return functional.relu_(out) if self._relu else out
 
 
-def packed(network: Network) -> Network:
+def pack_weights(network: Network) -> Network:
     """A folded bfloat16 network with its filters packed, in place; only where `can_pack`."""
     for parent in list(network.modules()):
         for name, child in parent.named_children():
             if isinstance(child, FoldedConvolution):
                 setattr(parent, name, PackedConvolution(child))
-            elif isinstance(child, FoldedProduct):
-                setattr(parent, name, PackedProduct(child, network.cells))
+            elif isinstance(child, FoldedLinear):
+                setattr(parent, name, PackedLinear(child, network.cells))
     return network
 
 

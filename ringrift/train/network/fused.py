@@ -16,23 +16,28 @@ from torch import Tensor, nn
 
 from ringrift.engine.jit import copy, kernel
 from ringrift.train.network.architecture import Architecture
-from ringrift.train.network.folding import FoldedConvolution, FoldedProduct
+from ringrift.train.network.folding import FoldedConvolution, FoldedLinear
 from ringrift.train.network.layers import ResidualBlock
-from ringrift.train.network.lookahead import new_lookout, write_outlooks
+from ringrift.train.network.lookahead import new_lookahead_scratch, write_lookahead_features
 from ringrift.train.network.network import Network, Outputs
 from ringrift.train.network.tile import (
-    MOST_LANES,
+    MAX_LANES,
     add_dot,
     add_scaled,
-    aligned,
-    empty,
-    in_strips,
+    aligned_copy,
+    aligned_empty,
     multiply,
+    select_tile,
+    split_into_strips,
     sum_rows,
-    tile_for,
 )
 from ringrift.train.network.vectors import Floats, Integers, Tile
-from ringrift.train.network.winograd import POINTS, filter_patches, patches_of, weights_at_points
+from ringrift.train.network.winograd import (
+    POINTS,
+    build_patches,
+    convolve_patches,
+    transform_weights,
+)
 
 _RELU, _LINEAR = 0.0, -np.inf
 """The floors of filters."""
@@ -44,7 +49,7 @@ _MOST_WEIGHTS = 1 << 24
 
 
 class _Filter(NamedTuple):
-    """Weights `in_strips` for each of Winograd's points, or for one where a cell reads only itself;
+    """Weights `split_into_strips` for each of Winograd's points, or for one where a cell reads only itself;
     and biases, padded as they are."""
 
     weight: Floats
@@ -78,7 +83,7 @@ class _Layers(NamedTuple):
 
 
 class _Room(NamedTuple):
-    """What a few positions hold between layers, and what `filter_patches` needs of the board.
+    """What a few positions hold between layers, and what `convolve_patches` needs of the board.
 
     Here and in all features the last cell stands for what is off the board, and stays 0.
     """
@@ -93,7 +98,7 @@ def can_fuse(a: Architecture) -> bool:
     """Whether a network is small, has filters and squeeze-excite alone, and a vector of planes."""
     plain = not (a.pooling_every or a.attention or a.scalars) and a.stem <= 3
     weights = 2 * a.blocks * POINTS * a.channels**2
-    return plain and 0 < weights <= _MOST_WEIGHTS and a.planes >= MOST_LANES
+    return plain and 0 < weights <= _MOST_WEIGHTS and a.planes >= MAX_LANES
 
 
 class FusedNetwork:
@@ -102,11 +107,13 @@ class FusedNetwork:
     def __init__(self, folded: Network) -> None:
         a = self._architecture = folded.architecture
         assert can_fuse(a), a
-        self._tile = tile_for(a.channels)
+        self._tile = select_tile(a.channels)
         self._places = np.arange(folded.cells) if folded.places is None else folded.places.numpy()
         self._layers = layers = _layers_of(folded, self._tile)
         self._policy = _policy_of(folded, self._places, layers.stem.bias.size)
-        self._look = None if folded.outlook is None else new_lookout(folded.outlook.config)
+        self._look = (
+            None if folded.outlook is None else new_lookahead_scratch(folded.outlook.config)
+        )
         self._alone = Lock()
         self._room = _room_for(layers, np.stack(np.divmod(self._places, a.width), axis=1))
 
@@ -119,7 +126,7 @@ class FusedNetwork:
         assert planes.shape[1:] == (a.planes, a.height, a.width), planes.shape
         given = np.ascontiguousarray(planes.numpy().reshape(batch, a.planes, -1))
         rows, x = (
-            empty(batch, len(self._places) + 1, width)
+            aligned_empty(batch, len(self._places) + 1, width)
             for width in (layers.stem.weight.shape[2], layers.stem.bias.size)
         )
         rows[:, -1] = x[:, -1] = 0
@@ -127,7 +134,7 @@ class FusedNetwork:
         _by_cell(given, self._places, rows)
         with self._alone:
             if self._look is not None:
-                write_outlooks(self._look, rows)
+                write_lookahead_features(self._look, rows)
             _evaluate(layers, self._tile, rows, self._room, x, seats)
         logits = np.empty((batch, len(self._policy.terms)), np.float32)
         wanted = np.arange(logits.size) if wanted is None else wanted
@@ -192,7 +199,7 @@ def _filter(
 ) -> None:
     """Write to `out` what a filter makes of each position of x."""
     if len(weight) == POINTS:
-        filter_patches(tile, room.patches, room.at_points, x, weight, out, bias, floor)
+        convolve_patches(tile, room.patches, room.at_points, x, weight, out, bias, floor)
     else:
         for position in range(len(x)):
             multiply(tile, x[position, :-1], weight[0], out[position], bias, floor)
@@ -245,15 +252,15 @@ def _product(x: Floats, weight: Floats, bias: Floats, floor: float) -> Floats:
 
 
 def _room_for(layers: _Layers, xy: Integers) -> _Room:
-    patches, channels = patches_of(xy), layers.stem.bias.size
+    patches, channels = build_patches(xy), layers.stem.bias.size
     positions = -(-_PATCHES_AT_ONCE // len(patches))
     inner, value = (
-        aligned(np.zeros((positions, len(xy) + 1, width)))
+        aligned_copy(np.zeros((positions, len(xy) + 1, width)))
         for width in (channels, layers.value.bias.size)
     )
     points, _, planes, _ = layers.stem.weight.shape
-    widest = max(channels, planes + -planes % MOST_LANES) if points == POINTS else channels
-    at_points = aligned(np.zeros((positions * len(patches), POINTS + 1, widest)))
+    widest = max(channels, planes + -planes % MAX_LANES) if points == POINTS else channels
+    at_points = aligned_copy(np.zeros((positions * len(patches), POINTS + 1, widest)))
     return _Room(inner, value, patches, at_points)
 
 
@@ -268,7 +275,7 @@ def _layers_of(network: Network, tile: Tile) -> _Layers:
     squeezes = [block.squeeze for block in blocks if block.squeeze is not None]
     return _Layers(
         stem=stem,
-        blocks=_Filter(aligned(np.stack(weights)), np.stack(biases)),
+        blocks=_Filter(aligned_copy(np.stack(weights)), np.stack(biases)),
         down=_stacked([each.down for each in squeezes], (len(blocks), channels, 0)),
         up=_stacked([each.up for each in squeezes], (len(blocks), 0, channels)),
         value=valued,
@@ -287,7 +294,7 @@ def _policy_of(network: Network, places: Integers, width: int) -> _Policy:
         terms = terms.reshape(1, -1)
     else:
         terms = network.outlook.terms.numpy()
-    weight = aligned(np.pad(head.weight.numpy(), ((0, 0), (0, width - a.channels))))
+    weight = aligned_copy(np.pad(head.weight.numpy(), ((0, 0), (0, width - a.channels))))
     pairs = np.stack(np.divmod(terms.T, outputs), axis=2)
     return _Policy(weight, head.bias.numpy(), np.ascontiguousarray(pairs, np.int32))
 
@@ -297,7 +304,7 @@ def _read(unit: nn.Module) -> tuple[Floats, Floats]:
     if isinstance(unit, FoldedConvolution):
         weight, bias = unit.convolution.weight, cast(Tensor, unit.convolution.bias)
         return weight.permute(2, 3, 1, 0).numpy(), bias.numpy()
-    assert isinstance(unit, FoldedProduct), unit
+    assert isinstance(unit, FoldedLinear), unit
     weight, bias = unit.product.weight.T.numpy(), unit.product.bias.numpy()
     if unit.near is None:
         return weight[None, None], bias
@@ -308,8 +315,8 @@ def _read(unit: nn.Module) -> tuple[Floats, Floats]:
 
 def _tiled(unit: nn.Module, tile: Tile) -> _Filter:
     weight, bias = _read(unit)
-    by_point = weight[0] if len(weight) == 1 else weights_at_points(weight)
-    return _Filter(in_strips(by_point, tile), in_strips(bias[None], tile).ravel())
+    by_point = weight[0] if len(weight) == 1 else transform_weights(weight)
+    return _Filter(split_into_strips(by_point, tile), split_into_strips(bias[None], tile).ravel())
 
 
 def _plain(layers: Sequence[nn.Linear]) -> _Product:

@@ -15,7 +15,7 @@ from torch.nn import functional
 
 from ringrift.engine.state import Tables
 from ringrift.train.network.architecture import Architecture
-from ringrift.train.network.lookahead import outlook_size
+from ringrift.train.network.lookahead import lookahead_size
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -37,11 +37,11 @@ class Board:
         return len(self.xy)
 
     @property
-    def places(self) -> Tensor:
+    def grid_indices(self) -> Tensor:
         """int64[cells]: where each cell lies on the flat grid."""
         return self.xy[:, 0] * self.width + self.xy[:, 1]
 
-    def around(self, size: int) -> Tensor:
+    def neighbour_indices(self, size: int) -> Tensor:
         """int64[cells, K] the cells within (size - 1) / 2 steps of each on a hexagonal board.
 
         `cells` stands for what is off the board. Place k is the mirror image of place K - 1 - k:
@@ -57,12 +57,12 @@ class Board:
         return torch.stack([grid[rows + x, columns + y] for x, y in offsets], dim=1)
 
 
-def board_of(tables: Tables) -> Board:
+def build_board(tables: Tables) -> Board:
     xy = torch.as_tensor(tables.xy.astype("int64")) + tables.radius
     return Board(tables.height, tables.width, bool(tables.is_hex), xy)
 
 
-def surroundings(x: Tensor, near: Tensor) -> Tensor:
+def gather_neighbours(x: Tensor, near: Tensor) -> Tensor:
     """`[B, cells, K C]`: what lies around each cell by `near` int64[cells, K], 0 off the board."""
     batch, cells, channels = x.shape
     # The cell after the last stands for what is off the board.
@@ -79,19 +79,19 @@ class _Filtered(torch.autograd.Function):
     @staticmethod
     def forward(ctx: FunctionCtx, x: Tensor, weight: Tensor, near: Tensor) -> Tensor:
         ctx.save_for_backward(x, weight, near)
-        return functional.linear(surroundings(x, near), weight)
+        return functional.linear(gather_neighbours(x, near), weight)
 
     @staticmethod
     def backward(ctx: Any, *grads: Tensor) -> tuple[Tensor | None, Tensor, None]:
         x, weight, near = cast(tuple[Tensor, Tensor, Tensor], ctx.saved_tensors)
         grad = grads[0]
         outputs, size = len(weight), near.shape[1]
-        to_weight = grad.flatten(0, 1).T @ surroundings(x, near).flatten(0, 1)
+        to_weight = grad.flatten(0, 1).T @ gather_neighbours(x, near).flatten(0, 1)
         if not ctx.needs_input_grad[0]:
             return None, to_weight, None
         # By `Board.around`'s symmetry a cell gets its gradient from its own surroundings.
         mirrored = weight.reshape(outputs, size, -1).flip(1).permute(2, 1, 0).flatten(1)
-        return functional.linear(surroundings(grad, near), mirrored), to_weight, None
+        return functional.linear(gather_neighbours(grad, near), mirrored), to_weight, None
 
 
 class HexFilter(nn.Module):
@@ -105,7 +105,7 @@ class HexFilter(nn.Module):
 
     def __init__(self, inputs: int, outputs: int, size: int, board: Board) -> None:
         super().__init__()
-        near = board.around(size)
+        near = board.neighbour_indices(size)
         self.register_buffer("near", near, persistent=False)
         self.product = nn.Linear(near.shape[1] * inputs, outputs, bias=False)
 
@@ -293,7 +293,7 @@ class Trunk(nn.Module):
 
     def __init__(self, a: Architecture, board: Board) -> None:
         super().__init__()
-        inputs = a.planes + (outlook_size(a.players) if a.outlook else 0)
+        inputs = a.planes + (lookahead_size(a.players) if a.outlook else 0)
         self.stem = BoardConvolution(inputs, a.channels, a.stem, board)
         self.film = Film(a.scalars, a.channels) if a.scalars else None
         self.blocks = nn.ModuleList(

@@ -39,7 +39,7 @@ from ringrift.engine.state import (
     tables_for,
 )
 from ringrift.train.network import turns
-from ringrift.train.network.turns import GAINS, HELD, START, Turn, count, keep_most
+from ringrift.train.network.turns import GAINS, HELD, START, Turn, merge_max, popcount
 from ringrift.train.network.vectors import Floats, Integers
 
 PLACE_ONE, PLACE_TWO, LEAVE, LAND = range(4)
@@ -54,12 +54,12 @@ _CONTROLS, _HEIGHT, _CAP, _BURIED, _HEIR, _MARKER, _WALL, _HAND, _ELIMINATED = r
 _MUST, _OWES_RING, _OWES_CAP = 1, 2, 3
 
 
-def outlook_size(players: int) -> int:
+def lookahead_size(players: int) -> int:
     """How many numbers the outlook has for a cell."""
     return _FIRST_SEAT + _OF_A_SEAT * players
 
 
-class Lookout(NamedTuple):
+class LookaheadScratch(NamedTuple):
     """What one thread needs to write outlooks of one configuration."""
 
     tables: Tables
@@ -69,47 +69,50 @@ class Lookout(NamedTuple):
     declined: Integers  # [GAINS]
 
 
-def new_lookout(config: Config) -> Lookout:
+def new_lookahead_scratch(config: Config) -> LookaheadScratch:
     """Room for the outlooks of a board of up to `turns.MOST_CELLS`."""
     t = tables_for(config)
     gains = np.zeros((KINDS, t.cells, GAINS), np.int64)
-    return Lookout(t, turns.new_turn(config), gains, *np.zeros((2, GAINS), np.int64))
+    return LookaheadScratch(t, turns.new_turn(config), gains, *np.zeros((2, GAINS), np.int64))
 
 
 @kernel
-def write_outlooks(look: Lookout, rows: Floats) -> None:
+def write_lookahead_features(look: LookaheadScratch, rows: Floats) -> None:
     """Write the outlook of each cell behind its planes, in `rows` [B, cells, planes + outlook]."""
     for position in range(len(rows)):
         _write_outlook(look, rows[position])
 
 
 @kernel
-def _write_outlook(look: Lookout, rows: Floats) -> None:
+def _write_outlook(look: LookaheadScratch, rows: Floats) -> None:
     t, turn = look.tables, look.turn
     _read_board(t, turn, rows)
     _try_choices(look, rows)
     start, first = turn.steps[START], t.planes
-    even = turns.EVEN + count(start[HELD])
-    own, other = turns.pockets(turn, start[turns.WALLS] | turn.markers[0]), 0
+    even = turns.LEAD_OFFSET + popcount(start[HELD])
+    own, other = turns.find_enclosed_cells(turn, start[turns.WALLS] | turn.markers[0]), 0
     for seat in range(1, t.players):
-        even -= count(start[HELD + seat])
-        other |= turns.pockets(turn, start[turns.WALLS] | turn.markers[seat])
+        even -= popcount(start[HELD + seat])
+        other |= turns.find_enclosed_cells(turn, start[turns.WALLS] | turn.markers[seat])
     for cell in range(t.cells):
         out = rows[cell, first:]
         for i in range(CUT_OFF):
             out[i] = 0
         for kind in range(KINDS):
             if look.gains[kind, cell, turns.POSSIBLE]:
-                keep_most(look.gains[kind, cell], look.best)
+                merge_max(look.gains[kind, cell], look.best)
                 _write_gains(look.gains[kind, cell], even, out[kind * GAINS :])
         out[CUT_OFF], out[CUT_OFF + 1] = own >> cell & 1, other >> cell & 1
-    keep_most(look.declined, look.best)
+    merge_max(look.declined, look.best)
     _write_gains(look.best, even, rows[0, first + BEST :])
     _write_gains(look.declined, even, rows[0, first + DECLINED :])
     for seat in range(t.players):
-        out, stacks = rows[0, first + _FIRST_SEAT + _OF_A_SEAT * seat :], count(start[HELD + seat])
+        out, stacks = (
+            rows[0, first + _FIRST_SEAT + _OF_A_SEAT * seat :],
+            popcount(start[HELD + seat]),
+        )
         out[0], out[1], out[2] = stacks / 4, stacks == 0, stacks == 1
-        out[3], out[4] = count(turn.markers[seat]) / 8, turn.rings[seat] / 8
+        out[3], out[4] = popcount(turn.markers[seat]) / 8, turn.rings[seat] / 8
         out[5] = rows[0, SEAT_PLANES * seat + _HAND] == 0
     shared = rows[0, first + BEST :]
     for cell in range(1, t.cells):
@@ -177,14 +180,14 @@ def _read_stack(turn: Turn, planes: Floats, cell: int, holder: int) -> None:
 
 @kernel
 def _put_under(turn: Turn, cell: int, seat: int, rings: int) -> None:
-    for _ in range(min(rings, turns.MOST_RINGS - turn.heights[cell])):
+    for _ in range(min(rings, turns.MAX_RINGS - turn.heights[cell])):
         turn.piles[cell] |= seat << 2 * turn.heights[cell]
         turn.heights[cell] += 1
         turn.rings[seat] += 1
 
 
 @kernel
-def _try_choices(look: Lookout, rows: Floats) -> None:
+def _try_choices(look: LookaheadScratch, rows: Floats) -> None:
     """Find the gains of every choice of the phase, and of declining."""
     t, turn, gains = look.tables, look.turn, look.gains
     start, phases = turn.steps[START], rows[0, SEAT_PLANES * t.players :]
@@ -203,18 +206,20 @@ def _try_choices(look: Lookout, rows: Floats) -> None:
         if phases[PHASE_PLANES + _OWES_CAP] > 0:
             start[turns.ELIMINATED] = turns.largest_cap(turn, START, start[HELD])
         turn.claims.fill(0)
-        turns.end_at(turn, START)
-        keep_most(turn.end, look.declined)
+        turns.score_turn_end(turn, START)
+        merge_max(turn.end, look.declined)
         if phases[CAPTURE] == 0:
             for cell in range(t.cells):
-                keep_most(turn.claims[cell], gains[LEAVE, cell])
+                merge_max(turn.claims[cell], gains[LEAVE, cell])
             return
     movers = start[HELD] & must if must else start[HELD]
     for cell in range(t.cells):
         if movers & turn.bit[cell]:
-            turns.follow(turn, cell, int64(0), moves, turns.YES, gains[LEAVE, cell], gains[LAND])
+            turns.explore_stack(
+                turn, cell, int64(0), moves, turns.YES, gains[LEAVE, cell], gains[LAND]
+            )
             if places:
-                keep_most(gains[LEAVE, cell], look.declined)
+                merge_max(gains[LEAVE, cell], look.declined)
     if places:
         _try_placements(turn, _whole(rows[0, _HAND], t.rings), gains)
 
@@ -229,17 +234,19 @@ def _try_placements(turn: Turn, hand: int, gains: Integers) -> None:
     start = turn.steps[START]
     sharp = start[HELD] == 0
     for seat in range(1, len(turn.markers)):
-        sharp |= turn.rings[seat] > 0 and count(start[HELD + seat]) <= 1
+        sharp |= turn.rings[seat] > 0 and popcount(start[HELD + seat]) <= 1
     taken = start[turns.WALLS] | start[turns.OWN_MARKERS] | start[turns.OTHER_MARKERS]
     for cell in range(len(turn.bit)):
         if taken & turn.bit[cell] == 0:
             is_new = turn.heights[cell] == 0
             for kind in range(min(hand, 2 if sharp and is_new else 1)):
                 deep = sharp or not is_new
-                turns.follow(turn, cell, kind + 1, turns.YES, deep, gains[kind, cell], gains[LAND])
+                turns.explore_stack(
+                    turn, cell, kind + 1, turns.YES, deep, gains[kind, cell], gains[LAND]
+                )
 
 
-class Outlook(nn.Module):
+class Lookahead(nn.Module):
     """Puts the outlook behind the planes of each cell, and makes logits of what cells say.
 
     The outlook of a move lies where it starts and where it lands, so its logit is the sum of an
@@ -274,8 +281,8 @@ class Outlook(nn.Module):
         if planes.shape[1:] != (t.cells, t.planes):  # the kernel would write beyond them
             raise ValueError(f"planes are not those of {self.config.name}; use `write_planes`.")
         rows = planes.detach().float().cpu().contiguous()
-        rows = functional.pad(rows, (0, outlook_size(t.players)))
-        write_outlooks(new_lookout(self.config), rows.numpy())
+        rows = functional.pad(rows, (0, lookahead_size(t.players)))
+        write_lookahead_features(new_lookahead_scratch(self.config), rows.numpy())
         return rows.to(planes)
 
     def logits(self, said: Tensor) -> Tensor:

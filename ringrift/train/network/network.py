@@ -8,7 +8,7 @@ from torch import Tensor, nn
 from ringrift.engine.config import Config
 from ringrift.engine.state import tables_for
 from ringrift.train.network.architecture import (
-    OUTLOOK_BOARD_BY_SIDE,
+    LOOKAHEAD_BOARD_BY_SIDE,
     Architecture,
     ArchitectureError,
     architecture_for,
@@ -21,10 +21,10 @@ from ringrift.train.network.layers import (
     Film,
     Trunk,
     ValueHead,
-    board_of,
+    build_board,
     from_grid,
 )
-from ringrift.train.network.lookahead import Outlook
+from ringrift.train.network.lookahead import Lookahead
 
 _SMALL = 0.1
 
@@ -55,11 +55,11 @@ class Network(nn.Module):
         a = self.architecture = architecture
         self.cells = board.cells
         # Of each cell on the grid; None where the grid has no others.
-        places = board.places if board.cells < board.height * board.width else None
+        places = board.grid_indices if board.cells < board.height * board.width else None
         self.register_buffer("places", places, persistent=False)
         self.trunk = Trunk(a, board)
         self.outlook = (
-            Outlook(Config(OUTLOOK_BOARD_BY_SIDE[a.height], a.players)) if a.outlook else None
+            Lookahead(Config(LOOKAHEAD_BOARD_BY_SIDE[a.height], a.players)) if a.outlook else None
         )
         outputs = a.policy_planes if self.outlook is None else self.outlook.outputs
         self.policy = nn.Linear(a.channels, outputs)
@@ -114,7 +114,7 @@ def initial_network(
     Raises ArchitectureError as `architecture_for`, which takes the same changes.
     """
     architecture = architecture_for(config, preset, **changes)
-    network = Network(architecture, board_of(tables_for(config)))
+    network = Network(architecture, build_board(tables_for(config)))
     generator = torch.Generator().manual_seed(seed % 2**63)
     with torch.no_grad():
         for module in network.modules():

@@ -4,7 +4,7 @@ The engine needs milliseconds to play all turns of a position. Here a set of cel
 and an end costs some dozen nanoseconds. The price is that boards have 64 cells at most, and that
 the answer is an estimate, for a network to weigh and never to decide a game. Left out are:
 recoveries, a second line or claim, what a line's price does to its stack, and whatever comes after
-`MOST_STEPS`.
+`MAX_STEPS`.
 """
 
 from copy import deepcopy
@@ -18,22 +18,22 @@ from ringrift.engine.jit import int64, kernel
 from ringrift.engine.state import tables_for
 from ringrift.train.network.vectors import Integers
 
-MOST_CELLS = 64
-MOST_STEPS = 96
+MAX_CELLS = 64
+MAX_STEPS = 96
 """Moves and captures that are followed from one start: chains of captures can have millions."""
-MOST_RINGS = 29
+MAX_RINGS = 29
 """Of a pile, which is an integer with two bits for the seat of each ring, the top one lowest."""
 
 # What an end of a turn gains: that there is one, the game, eliminated rings, cells of territory,
 # and the lead in stacks, to which `EVEN` is added so that 0 stands for nothing.
 POSSIBLE, WINS, RINGS, TERRITORY, LEAD = range(5)
 GAINS = 5
-EVEN = MOST_CELLS
+LEAD_OFFSET = MAX_CELLS
 
 # A step is the board after a move or capture, as a row of integers. The moving stack is `PILE` on
 # `CELL`, and in none of the sets; `HELD` + seat are the other stacks, the mover being seat 0.
 CELL, PILE, HEIGHT, ELIMINATED, OWN_MARKERS, OTHER_MARKERS, WALLS = range(7)
-BEFORE, TARGET, WAY, FIRST_LANDING, HELD = range(7, 12)
+PARENT, TARGET, PATH, FIRST_LANDING, HELD = range(7, 12)
 _SEATS = 4  # loops of a known length are unrolled
 _STEP = HELD + _SEATS
 
@@ -71,7 +71,7 @@ class Turn(NamedTuple):
 
 
 def new_turn(config: Config) -> Turn:
-    """The geometry of a board of up to `MOST_CELLS`, without a position yet."""
+    """The geometry of a board of up to `MAX_CELLS`, without a position yet."""
     return deepcopy(_unused_turn(config))
 
 
@@ -82,7 +82,7 @@ def _unused_turn(config: Config) -> Turn:
     apart = t.xy[:, None] - t.xy[None]
     corners = np.abs(apart).max(axis=2) <= 1
     sides = corners & (np.abs((apart if t.is_hex else np.abs(apart)).sum(axis=2)) <= 1)
-    near = np.zeros((2, MOST_CELLS), np.int64)
+    near = np.zeros((2, MAX_CELLS), np.int64)
     near[:, : t.cells] = np.stack([sides, corners]) @ bit
     in_byte = np.arange(256)[:, None] >> np.arange(8) & 1
 
@@ -112,7 +112,7 @@ def _unused_turn(config: Config) -> Turn:
         markers=zeros(t.players),
         rings=zeros(_SEATS),
         lacking=zeros(GAINS),
-        steps=zeros(MOST_STEPS, _STEP),
+        steps=zeros(MAX_STEPS, _STEP),
         held=zeros(_SEATS),
         end=zeros(GAINS),
         claims=zeros(t.cells, GAINS),
@@ -127,7 +127,7 @@ def _less_one(cells: int) -> int:
 
 
 @kernel
-def count(cells: int) -> int:
+def popcount(cells: int) -> int:
     """Count the cells of a set; the compiler makes one instruction of it."""
     n = 0
     while cells != 0:
@@ -138,7 +138,7 @@ def count(cells: int) -> int:
 
 @kernel
 def _lowest(cells: int) -> int:
-    return count(~cells & _less_one(cells))
+    return popcount(~cells & _less_one(cells))
 
 
 @kernel
@@ -176,13 +176,13 @@ def _first_area(turn: Turn, inside: int) -> int:
 
 
 @kernel
-def pockets(turn: Turn, walls: int) -> int:
+def find_enclosed_cells(turn: Turn, walls: int) -> int:
     """Find the cells that `walls` cut off from the largest area."""
     rest, largest = turn.board & ~walls, int64(0)
     while rest != 0:
         area = _first_area(turn, rest)
         rest &= ~area
-        if count(area) > count(largest):
+        if popcount(area) > popcount(largest):
             largest = area
     return turn.board & ~walls & ~largest
 
@@ -195,7 +195,7 @@ def _stack_on(turn: Turn, step: int, cell: int) -> tuple[int, int]:
     taken = 0
     while step != START:
         taken += turn.steps[step, TARGET] == cell
-        step = turn.steps[step, BEFORE]
+        step = turn.steps[step, PARENT]
     return turn.piles[cell] >> 2 * taken, turn.heights[cell] - taken
 
 
@@ -213,15 +213,15 @@ def largest_cap(turn: Turn, step: int, stacks: int) -> int:
 @kernel
 def _note(turn: Turn, gains: Integers, rings: int, walls: int) -> None:
     """Raise `gains` to those of an end with these walls, and the held stacks outside them."""
-    territory = count(walls & ~turn.steps[START, WALLS])
-    lead = count(turn.held[0] & ~walls)
+    territory = popcount(walls & ~turn.steps[START, WALLS])
+    lead = popcount(turn.held[0] & ~walls)
     for seat in range(1, _SEATS):
-        lead -= count(turn.held[seat] & ~walls)
+        lead -= popcount(turn.held[seat] & ~walls)
     gains[POSSIBLE] = 1
     gains[WINS] |= rings >= turn.lacking[RINGS] or territory >= turn.lacking[TERRITORY]
     gains[RINGS] = max(gains[RINGS], rings)
     gains[TERRITORY] = max(gains[TERRITORY], territory)
-    gains[LEAD] = max(gains[LEAD], EVEN + lead)
+    gains[LEAD] = max(gains[LEAD], LEAD_OFFSET + lead)
 
 
 @kernel
@@ -248,7 +248,7 @@ def _claim(turn: Turn, step: int, area: int, rings: int, walls: int) -> None:
 def _line(turn: Turn, markers: int) -> int:
     """The cells of all lines among some markers."""
     found, rest = 0, markers
-    while count(rest) >= turn.line:
+    while popcount(rest) >= turn.line:
         cell = _lowest(rest)
         rest &= _less_one(rest)
         for axis in range(turn.lines.shape[1]):
@@ -258,7 +258,7 @@ def _line(turn: Turn, markers: int) -> int:
 
 
 @kernel
-def end_at(turn: Turn, step: int) -> None:
+def score_turn_end(turn: Turn, step: int) -> None:
     """Write to `turn.end` the most that a turn gains whose stack stays where it is at `step`."""
     at = turn.steps[step]
     for seat in range(_SEATS):
@@ -277,7 +277,7 @@ def end_at(turn: Turn, step: int) -> None:
         if seat > 0:
             border = at[OTHER_MARKERS] & turn.markers[seat]
         rest = inside = turn.board & ~walls & ~border
-        if count(walls | border) < turn.corner:
+        if popcount(walls | border) < turn.corner:
             continue
         while rest != 0:
             area = _first_area(turn, rest)
@@ -299,14 +299,14 @@ def _land(turn: Turn, step: int, new: int, cell: int, passed: int, target: int) 
         if left > 1:
             to[HELD + (captured >> 2 & 3)] |= turn.bit[target]
         pile |= (captured & 3) << 2 * height
-        height = min(height + 1, MOST_RINGS)
+        height = min(height + 1, MAX_RINGS)
     paid = int64((own | other) & landing != 0)
     to[CELL], to[PILE], to[HEIGHT] = cell, pile >> 2 * paid, height - paid
     to[ELIMINATED] = at[ELIMINATED] + paid
     to[OWN_MARKERS] = own & ~passed & ~landing | other & passed | turn.bit[at[CELL]]
     to[OTHER_MARKERS] = other & ~passed & ~landing
     to[WALLS] = at[WALLS] | own & passed
-    to[BEFORE], to[TARGET], to[WAY] = step, target, passed | landing
+    to[PARENT], to[TARGET], to[PATH] = step, target, passed | landing
     to[FIRST_LANDING] = cell if step == START else at[FIRST_LANDING]
 
 
@@ -334,7 +334,7 @@ def _go_on(turn: Turn, step: int, steps: int, moves: bool, dull: int) -> int:
                     break
                 target = cell
             elif distance >= height and (target >= 0 or (moves and way & wanted != 0)):
-                if steps < MOST_STEPS:
+                if steps < MAX_STEPS:
                     _land(turn, step, steps, cell, passed, target)
                 steps += 1
                 if way & ~dull == 0:
@@ -344,7 +344,7 @@ def _go_on(turn: Turn, step: int, steps: int, moves: bool, dull: int) -> int:
 
 
 @kernel
-def follow(
+def explore_stack(
     turn: Turn, cell: int, placed: int, moves: bool, deep: bool, best: Integers, landings: Integers
 ) -> None:
     """Follow the stack on `cell`, with `placed` more rings on it, to the ends of its turn.
@@ -362,30 +362,30 @@ def follow(
     # Plain moves that touch no marker and stay in the largest area are taken to gain the same.
     # A line that the marker left behind completes is a wall by then.
     walls = start[WALLS] | _line(turn, start[OWN_MARKERS] | bit)
-    dull = ~pockets(turn, walls | start[OWN_MARKERS] | bit)
+    dull = ~find_enclosed_cells(turn, walls | start[OWN_MARKERS] | bit)
     for seat in range(len(turn.markers)):
         dull &= ~turn.markers[seat] & ~start[HELD + seat]
-        dull &= ~pockets(turn, walls | turn.markers[seat])
+        dull &= ~find_enclosed_cells(turn, walls | turn.markers[seat])
     step, steps = int64(1), _go_on(turn, START, int64(1), moves, 0 if deep else dull)
     has_dull = False
-    while step < min(steps, MOST_STEPS):
+    while step < min(steps, MAX_STEPS):
         at, before = turn.steps[step], steps
         if at[HEIGHT] > 0 and at[PILE] & 3 == 0 and (at[TARGET] >= 0 or deep):
             steps = _go_on(turn, step, steps, NO, dull)
         ends = at[TARGET] < 0 or steps == before
-        if placed > 0 and at[BEFORE] == START and at[WAY] & ~dull == 0:
+        if placed > 0 and at[PARENT] == START and at[PATH] & ~dull == 0:
             ends, has_dull = not has_dull, True
         if ends:
-            end_at(turn, step)
-            keep_most(turn.end, best)
+            score_turn_end(turn, step)
+            merge_max(turn.end, best)
             if placed == 0:
-                keep_most(turn.end, landings[at[FIRST_LANDING]])
+                merge_max(turn.end, landings[at[FIRST_LANDING]])
         step += 1
     start[holder], start[CELL], start[HEIGHT] = held, -1, 0
 
 
 @kernel
-def keep_most(gains: Integers, most: Integers) -> None:
+def merge_max(gains: Integers, most: Integers) -> None:
     """Raise each of `most` to that of `gains`."""
     for gain in range(GAINS):
         most[gain] = max(most[gain], gains[gain])

@@ -33,7 +33,7 @@ _FUSE = ("contract",)  # a product and a sum may become one instruction
 
 
 @dataclass(frozen=True, slots=True)
-class Code:
+class Emitter:
     """The instructions being written, and the size of their `Tile`."""
 
     build: Any
@@ -56,7 +56,7 @@ class Code:
         """The vector of zeros."""
         return Vector(self.build, self.vector_type(None))
 
-    def spread(self, number: Scalar) -> "Vector":
+    def broadcast(self, number: Scalar) -> "Vector":
         """The vector that has this float in every lane."""
         lane = ir.IntType(32)
         number = self.build.fptrunc(number, ir.FloatType())
@@ -98,13 +98,13 @@ class Vector:
         factor = other.value if isinstance(other, Vector) else kind([other] * kind.count)
         return Vector(self.build, self.build.fmul(self.value, factor, flags=_FUSE))
 
-    def at_least(self, floor: "Vector") -> "Vector":
+    def clamp_min(self, floor: "Vector") -> "Vector":
         """The larger one in each lane; what is not a number stays so."""
         below = self.build.fcmp_ordered("<", self.value, floor.value)
         return Vector(self.build, self.build.select(below, floor.value, self.value))
 
 
-class Total:
+class Accumulator:
     """A vector that grows from one round of a loop to the next; LLVM keeps it in a register."""
 
     def __init__(self, first: Vector) -> None:
@@ -113,9 +113,9 @@ class Total:
 
     def add(self, more: Vector) -> None:
         """Add to it."""
-        self._build.store((self.reached() + more).value, self._variable)
+        self._build.store((self.load() + more).value, self._variable)
 
-    def reached(self) -> Vector:
+    def load(self) -> Vector:
         """What it is now."""
         return Vector(self._build, self._build.load(self._variable))
 
@@ -124,7 +124,7 @@ class Total:
 class Array:
     """An argument whose last axis is contiguous, or a part of it. No index is checked."""
 
-    code: Code
+    code: Emitter
     pointer: Any
     shape: list[Scalar]
     strides: list[Scalar]
@@ -164,12 +164,12 @@ class Array:
         return self.code.build.bitcast(self.pointer, self.code.vector_type.as_pointer())
 
 
-def instructions(write: Callable[..., None]) -> Callable[..., None]:
+def simd_intrinsic(write: Callable[..., None]) -> Callable[..., None]:
     """Make of `write(code, *arguments)` what kernels call as `write(tile, *arguments)`."""
 
     def typed(_typing: Any, tile: Any, *kinds: Any) -> Any:
         def generate(context: Any, build: Any, _signature: Any, given: Any) -> Any:
-            code = Code(build, *(part.count for part in tile.types))
+            code = Emitter(build, *(part.count for part in tile.types))
             values = zip(kinds, cgutils.unpack_tuple(build, given[1]), strict=True)
             write(code, *(_argument(context, code, kind, value) for kind, value in values))
             return context.get_dummy_value()
@@ -179,7 +179,7 @@ def instructions(write: Callable[..., None]) -> Callable[..., None]:
     return cast(Any, intrinsic)(typed)
 
 
-def _argument(context: Any, code: Code, kind: Any, value: Any) -> Array | Scalar:
+def _argument(context: Any, code: Emitter, kind: Any, value: Any) -> Array | Scalar:
     if not hasattr(kind, "ndim"):
         return value
     array, index = context.make_array(kind)(context, code.build, value), ir.IntType(64)

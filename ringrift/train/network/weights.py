@@ -26,7 +26,7 @@ from ringrift.train.base.artifacts import (
     write_artifact,
     write_file,
 )
-from ringrift.train.network import Architecture, Network, architecture_for, board_of
+from ringrift.train.network import Architecture, Network, architecture_for, build_board
 from ringrift.wire.decoding import convert, json_decoder
 
 # What planes and policy indices mean; counts up whenever the engine's encoding changes either.
@@ -94,7 +94,7 @@ def load_weights(
         raise WeightsError(f"{path} is not a ringrift weights file ({error}).") from error
     _refuse_mismatch(path, info, config)
     _refuse_oversized(path, info.architecture, tensors)
-    network = Network(info.architecture, board_of(tables_for(config)))
+    network = Network(info.architecture, build_board(tables_for(config)))
     _refuse_tensors(path, tensors, network.state_dict())
     network.load_state_dict(tensors)
     if not all(torch.isfinite(tensor).all() for tensor in tensors.values()):
@@ -152,7 +152,7 @@ class CheckpointError(ValueError):
     """A state or checkpoint that cannot be used: one sentence that names the file."""
 
 
-class StateFacts(msgspec.Struct, frozen=True, kw_only=True):
+class TrainingStateInfo(msgspec.Struct, frozen=True, kw_only=True):
     """A training state: that of the published `weights`, after `rows` of its optimiser."""
 
     config: str
@@ -160,7 +160,7 @@ class StateFacts(msgspec.Struct, frozen=True, kw_only=True):
     rows: int
 
 
-class FitFacts(msgspec.Struct, frozen=True, kw_only=True):
+class CheckpointInfo(msgspec.Struct, frozen=True, kw_only=True):
     """A fit `step` steps in: losses of the steps that count, and what the monitor remembers.
 
     `dataset` names the games that it learns from, "" in checkpoints of earlier versions.
@@ -174,32 +174,32 @@ class FitFacts(msgspec.Struct, frozen=True, kw_only=True):
     dataset: str = ""
 
 
-Facts = TypeVar("Facts", StateFacts, FitFacts)
+Facts = TypeVar("Facts", TrainingStateInfo, CheckpointInfo)
 
 
-def save_state(directory: Path, tensors: dict[str, Tensor], facts: StateFacts) -> Artifact:
+def save_state(directory: Path, tensors: dict[str, Tensor], facts: TrainingStateInfo) -> Artifact:
     """Write `<sha256>.state`."""
     content = _packed(tensors, facts)
     return write_artifact(directory, "state", lambda out: out.write(content))
 
 
-def load_state(path: Path, sha256: str) -> tuple[dict[str, Tensor], StateFacts]:
+def load_state(path: Path, sha256: str) -> tuple[dict[str, Tensor], TrainingStateInfo]:
     """Tensors and facts of a state; raises CheckpointError."""
-    return _read(path, sha256, StateFacts)
+    return _read(path, sha256, TrainingStateInfo)
 
 
-def save_checkpoint(path: Path, tensors: dict[str, Tensor], facts: FitFacts) -> None:
+def save_checkpoint(path: Path, tensors: dict[str, Tensor], facts: CheckpointInfo) -> None:
     """Replace the checkpoint of a fit: after any kill the old or the new one is there, whole."""
     content = _packed(tensors, facts)
     write_file(path, lambda out: out.write(content))
 
 
-def load_checkpoint(path: Path) -> tuple[dict[str, Tensor], FitFacts]:
+def load_checkpoint(path: Path) -> tuple[dict[str, Tensor], CheckpointInfo]:
     """Tensors and facts of a checkpoint that is there; raises CheckpointError."""
-    return _read(path, None, FitFacts)
+    return _read(path, None, CheckpointInfo)
 
 
-def _packed(tensors: dict[str, Tensor], facts: StateFacts | FitFacts) -> bytes:
+def _packed(tensors: dict[str, Tensor], facts: TrainingStateInfo | CheckpointInfo) -> bytes:
     text = np.frombuffer(msgspec.json.encode(facts, order="sorted"), dtype=np.uint8)
     return save(_plain(tensors) | {_FACTS: torch.tensor(text)})
 

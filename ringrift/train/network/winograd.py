@@ -14,13 +14,13 @@ from ringrift.engine.jit import kernel
 from ringrift.train.network.tile import multiply
 from ringrift.train.network.vectors import (
     Array,
-    Code,
+    Emitter,
     Floats,
     Integers,
     Scalar,
     Tile,
     Vector,
-    instructions,
+    simd_intrinsic,
 )
 
 _PATCH, _SIDE = 4, 6
@@ -29,7 +29,7 @@ _A, _B = 5 / 8, 3 / 2
 """The points of an axis are 0, ±A, ±B and infinity. The usual 1 and 2 round more coarsely."""
 
 
-def patches_of(xy: Integers) -> Integers:
+def build_patches(xy: Integers) -> Integers:
     """Cover cells, given by row and column: int64[patches, 6, 6], `len(xy)` off the board."""
     grid = np.full(xy.max(axis=0) + _SIDE, len(xy))
     grid[xy[:, 0] + 1, xy[:, 1] + 1] = np.arange(len(xy))
@@ -41,7 +41,7 @@ def patches_of(xy: Integers) -> Integers:
     return np.stack(patches)
 
 
-def weights_at_points(weight: Floats) -> NDArray[np.float64]:
+def transform_weights(weight: Floats) -> NDArray[np.float64]:
     """Turn a filter [3, 3, inputs, outputs] into [POINTS, inputs, outputs]."""
     points = np.array([0, _A, -_A, _B, -_B])
     apart = (points[:, None] - points + np.eye(len(points))).prod(axis=1)
@@ -83,8 +83,8 @@ def _both_ways(
             write(row, column, value)
 
 
-@instructions
-def _to_points(code: Code, x: Array, patch: Array, values: Array) -> None:
+@simd_intrinsic
+def _to_points(code: Emitter, x: Array, patch: Array, values: Array) -> None:
     """Write values[POINTS, channels] of a patch of x[cells + 1, channels]."""
     cells = [[x[patch[row][column].scalar()] for column in range(_SIDE)] for row in range(_SIDE)]
     with code.loop(x.shape[1], code.lanes) as channel:
@@ -95,24 +95,24 @@ def _to_points(code: Code, x: Array, patch: Array, values: Array) -> None:
         )
 
 
-@instructions
+@simd_intrinsic
 def _to_cells(
-    code: Code, values: Array, patch: Array, out: Array, bias: Array, floor: Scalar
+    code: Emitter, values: Array, patch: Array, out: Array, bias: Array, floor: Scalar
 ) -> None:
     """Write a patch of out[cells + 1, channels], of its products values[POINTS, channels]."""
     inner = range(1, 1 + _PATCH)
     cells = [[out[patch[row][column].scalar()] for column in inner] for row in inner]
     with code.loop(out.shape[1], code.lanes) as channel:
-        more, least = bias[channel].vector(), code.spread(floor)
+        more, least = bias[channel].vector(), code.broadcast(floor)
         _both_ways(
             _cells_of_line,
             lambda row, column: values[_SIDE * row + column][channel].vector(),
-            lambda row, column, y: cells[row][column][channel].store((y + more).at_least(least)),
+            lambda row, column, y: cells[row][column][channel].store((y + more).clamp_min(least)),
         )
 
 
 @kernel
-def filter_patches(
+def convolve_patches(
     tile: Tile,
     patches: Integers,
     values: Floats,

@@ -24,15 +24,15 @@ from typing import NoReturn
 
 from ringrift.train import job
 from ringrift.train.base.process import give_way, keep_memory
-from ringrift.train.runner.launch import NUMBER_BYTES, word
+from ringrift.train.runner.launch import NUMBER_BYTES, encode_message
 
-HANDED = 5
+PASSED_FD_COUNT = 5
 """Stdin, stdout, stderr, the directory, and a pipe that ends with the launcher."""
-LEASH, LINK = 3, 4
+LIVENESS_FD, LAUNCHER_FD = 3, 4
 """What a copy keeps open beside its streams: that pipe, and its way to the launcher."""
-LOOK_S = 1.0
-MOST_FILES = 1024
-MOST_SAID = 1024
+POLL_INTERVAL_S = 1.0
+MAX_OPEN_FILES = 1024
+MAX_REQUEST_BYTES = 1024
 READY = b"ready\n"
 
 
@@ -62,11 +62,11 @@ def _load() -> None:
     torch.set_num_threads(1)
     for name in ("evaluation", "evaluator", "fit", "selfplay"):
         import_module(f"ringrift.train.{name}")
-    while not precompile.compiled(precompile.ALL):
+    while not precompile.is_compiled(precompile.ALL):
         if _ended(0):
             sys.exit(0)
-        time.sleep(LOOK_S)
-    precompile.use_kernels()
+        time.sleep(POLL_INTERVAL_S)
+    precompile.load_kernels()
     gc.collect()
     gc.freeze()  # a collection in a copy would write to, and so copy, every page of these
 
@@ -88,32 +88,32 @@ def _serve(listener: socket.socket) -> None:
         if 0 in ready:
             return
         if woken in ready:
-            os.read(woken, MOST_FILES)
+            os.read(woken, MAX_OPEN_FILES)
             _bury(launchers)
         if listener in ready:
             # Who was killed needs no copy; who gets none, for want of memory or files, hears the
             # end of its connection, and starts a job anew.
             with suppress(OSError), ExitStack() as unless_copied:
                 launcher = unless_copied.enter_context(listener.accept()[0])
-                launcher.settimeout(LOOK_S)
+                launcher.settimeout(POLL_INTERVAL_S)
                 copy = _copy(launcher)
                 launchers[copy] = launcher
                 unless_copied.pop_all()
-                launcher.sendall(word("p", copy))
+                launcher.sendall(encode_message("p", copy))
 
 
 def _bury(launchers: dict[int, socket.socket]) -> None:
     with suppress(ChildProcessError):
         while (ended := os.waitpid(-1, os.WNOHANG))[0]:
             with launchers.pop(ended[0]) as launcher, suppress(OSError):
-                launcher.sendall(word("w", ended[1]))
+                launcher.sendall(encode_message("w", ended[1]))
 
 
 def _copy(launcher: socket.socket) -> int:
     """The process id of a new copy; raises OSError when there can be none."""
-    said, handed, _, _ = socket.recv_fds(launcher, MOST_SAID, HANDED)
+    said, handed, _, _ = socket.recv_fds(launcher, MAX_REQUEST_BYTES, PASSED_FD_COUNT)
     try:
-        if len(handed) < HANDED:
+        if len(handed) < PASSED_FD_COUNT:
             raise ConnectionError("the launcher ended before it had said all")
         copy = os.fork()
         if not copy:
@@ -137,12 +137,12 @@ def _work(launcher: socket.socket, said: bytes, handed: list[int]) -> NoReturn:
         # Up to five the numbers are the template's own: none of those that are still to be copied.
         for own, fd in enumerate([*handed[:3], handed[4], launcher.fileno()]):
             os.dup2(fd, own)
-        os.closerange(LINK + 1, MOST_FILES)
-        threading.Thread(target=_go_with, args=(LEASH,), daemon=True).start()
+        os.closerange(LAUNCHER_FD + 1, MAX_OPEN_FILES)
+        threading.Thread(target=_go_with, args=(LIVENESS_FD,), daemon=True).start()
         status = job.main()
         sys.stdout.flush()
         sys.stderr.flush()
-        os.write(LINK, word("s", status))
+        os.write(LAUNCHER_FD, encode_message("s", status))
     finally:
         os._exit(status)
 

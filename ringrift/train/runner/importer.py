@@ -20,16 +20,16 @@ from ringrift.train.data.shards import RecordError, read_shard
 MOST_HEADER_BYTES = MAX_HEADER_BYTES  # released name
 
 
-class BroughtError(ValueError):
+class ImportFileError(ValueError):
     """A file cannot be imported. The message names the file."""
 
 
-class UnfinishedWorkError(BroughtError):
+class UnfinishedWorkError(ImportFileError):
     """A file holds unfinished games or a training checkpoint."""
 
 
 @dataclass(frozen=True, slots=True)
-class Games:
+class ImportedShard:
     """A shard of finished games, written at some moment."""
 
     path: Path
@@ -38,7 +38,7 @@ class Games:
 
 
 @dataclass(frozen=True, slots=True)
-class Optimiser:
+class ImportedOptimizer:
     """What a fit left beside `network`, for the next one to go on with."""
 
     path: Path
@@ -47,7 +47,7 @@ class Optimiser:
 
 
 @dataclass(frozen=True, slots=True)
-class Network:
+class ImportedModel:
     """A network that can play here; `parent` is the one that it was trained from."""
 
     path: Path
@@ -55,13 +55,13 @@ class Network:
     written_ms: int
     config: str
     parent: str | None
-    optimiser: Optimiser | None = None
+    optimiser: ImportedOptimizer | None = None
 
 
-Found = Games | Network | Optimiser
+ImportedFile = ImportedShard | ImportedModel | ImportedOptimizer
 
 
-def look_into(path: Path) -> Found:
+def inspect_file(path: Path) -> ImportedFile:
     """Identify a file, replay its games or run its model, and describe it.
 
     Optimizer state can only be checked together with its model; see `check_optimizer`.
@@ -83,15 +83,15 @@ def look_into(path: Path) -> Found:
             file.seek(0)
             sha256 = hashlib.file_digest(file, "sha256").hexdigest()
     except OSError as error:
-        raise BroughtError(f"{path} cannot be read ({error.strerror}).") from error
+        raise ImportFileError(f"{path} cannot be read ({error.strerror}).") from error
     except HeaderError as error:
         raise _unrecognized(path, str(error)) from error
     written_ms = max(0, int(1000 * status.st_mtime))
     if header is None:
         _replay(path, sha256)
-        return Games(path, sha256, written_ms)
+        return ImportedShard(path, sha256, written_ms)
     if hash_in_name(path) not in (None, sha256):  # safetensors files have no checksum of their own
-        raise BroughtError(
+        raise ImportFileError(
             f"{path} is damaged: its contents do not match the hash in its name. Use another "
             "copy, or rename the file if you changed it on purpose."
         )
@@ -100,7 +100,7 @@ def look_into(path: Path) -> Found:
     return _model(path, sha256, written_ms, header)
 
 
-def check_optimizer(model: Network) -> None:
+def check_optimizer(model: ImportedModel) -> None:
     """Raise BroughtError if training cannot resume from the model's optimizer state."""
     from ringrift.train.network.weights import (
         CheckpointError,
@@ -119,13 +119,13 @@ def check_optimizer(model: Network) -> None:
             raise ModelCheckError(f"it reports {facts.rows} samples of {facts.config!r}")
         check_optimizer_state(tensors, load_weights(model.path, config, model.sha256)[1], config)
     except (CheckpointError, WeightsError) as error:
-        raise BroughtError(str(error)) from error
+        raise ImportFileError(str(error)) from error
     except ModelCheckError as error:
-        raise BroughtError(f"{state.path} is not usable optimizer state: {error}.") from error
+        raise ImportFileError(f"{state.path} is not usable optimizer state: {error}.") from error
 
 
-def _unrecognized(path: Path, reason: str) -> BroughtError:
-    return BroughtError(f"{path} is not a ringrift shard, model or optimizer state ({reason}).")
+def _unrecognized(path: Path, reason: str) -> ImportFileError:
+    return ImportFileError(f"{path} is not a ringrift shard, model or optimizer state ({reason}).")
 
 
 def _replay(path: Path, sha256: str) -> None:
@@ -133,44 +133,44 @@ def _replay(path: Path, sha256: str) -> None:
     try:
         header, games = read_shard(path, sha256)
     except RecordError as error:
-        raise BroughtError(str(error)) from error
+        raise ImportFileError(str(error)) from error
 
-    from ringrift.train.data.dataset import rows_of  # loads the compiled rules
+    from ringrift.train.data.dataset import build_dataset  # loads the compiled rules
 
     try:
         with np.errstate(all="ignore"):
-            samples = rows_of(Config.parse(header.config), header, games)
+            samples = build_dataset(Config.parse(header.config), header, games)
     except (ValueError, OverflowError) as error:
-        raise BroughtError(f"{path} has games that cannot be replayed: {error}") from error
+        raise ImportFileError(f"{path} has games that cannot be replayed: {error}") from error
     # Surprise is a KL divergence: NaN if unknown, and negative only through rounding.
     bad_surprise = np.isinf(samples.surprise) | (samples.surprise < -1)
     if not np.isfinite(samples.later).all() or (samples.policy < 0).any() or bad_surprise.any():
-        raise BroughtError(
+        raise ImportFileError(
             f"{path} has training targets that are negative or not finite. The model that played "
             "these games may have diverged."
         )
 
 
-def _optimizer(path: Path, sha256: str) -> Optimiser:
+def _optimizer(path: Path, sha256: str) -> ImportedOptimizer:
     from ringrift.train.network.weights import CheckpointError, load_checkpoint, load_state
 
     try:
-        return Optimiser(path, sha256, load_state(path, sha256)[1].weights)
+        return ImportedOptimizer(path, sha256, load_state(path, sha256)[1].weights)
     except CheckpointError as error:
         try:
             load_checkpoint(path)
         except CheckpointError:
-            raise BroughtError(str(error)) from error
+            raise ImportFileError(str(error)) from error
         raise UnfinishedWorkError(
             f"{path} is a training checkpoint. Import the model that the job produced instead."
         ) from error
 
 
-def _model(path: Path, sha256: str, written_ms: int, header: dict[str, Any]) -> Network:
+def _model(path: Path, sha256: str, written_ms: int, header: dict[str, Any]) -> ImportedModel:
     try:
         config = Config.parse(json.loads(header["__metadata__"]["ringrift"])["config"])
     except EngineError as error:
-        raise BroughtError(f"{path} is a model for another game: {error}") from error
+        raise ImportFileError(f"{path} is a model for another game: {error}") from error
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
         raise _unrecognized(path, "no ringrift metadata") from error
 
@@ -180,32 +180,36 @@ def _model(path: Path, sha256: str, written_ms: int, header: dict[str, Any]) -> 
     try:
         info, _ = load_checked(path, config, sha256)
     except WeightsError as error:
-        raise BroughtError(str(error)) from error
+        raise ImportFileError(str(error)) from error
     if info.parent is not None and not re.fullmatch("[0-9a-f]{64}", info.parent):
-        raise BroughtError(f"{path} is damaged: its parent is not a SHA-256 hash.")
-    return Network(path, sha256, written_ms, config.name, info.parent)
+        raise ImportFileError(f"{path} is damaged: its parent is not a SHA-256 hash.")
+    return ImportedModel(path, sha256, written_ms, config.name, info.parent)
 
 
-def arranged(found: Iterable[Found]) -> tuple[list[Games | Network], list[Optimiser]]:
+def order_for_import(
+    found: Iterable[ImportedFile],
+) -> tuple[list[ImportedShard | ImportedModel], list[ImportedOptimizer]]:
     """Files in the order in which they are to come, and optimisers whose network is not there.
 
     Parents come before children, each with its optimiser, and old games before new ones; networks
     first, so that the first fit on these games has one to go on from.
     """
     files = tuple(found)
-    left = {it.network: it for it in files if isinstance(it, Optimiser)}
-    games = sorted((it for it in files if isinstance(it, Games)), key=lambda it: it.written_ms)
+    left = {it.network: it for it in files if isinstance(it, ImportedOptimizer)}
+    games = sorted(
+        (it for it in files if isinstance(it, ImportedShard)), key=lambda it: it.written_ms
+    )
     networks = [
         replace(network, optimiser=left.pop(network.sha256, None))
-        for network in _parents_first(it for it in files if isinstance(it, Network))
+        for network in _parents_first(it for it in files if isinstance(it, ImportedModel))
     ]
     return [*networks, *games], list(left.values())
 
 
-def _parents_first(networks: Iterable[Network]) -> list[Network]:
+def _parents_first(networks: Iterable[ImportedModel]) -> list[ImportedModel]:
     """By age, but none before the one that it was trained from: copies may all be of one age."""
     waiting = {it.sha256: it for it in sorted(networks, key=lambda it: it.written_ms)}
-    order: list[Network] = []
+    order: list[ImportedModel] = []
     while waiting:
         line = [next(iter(waiting.values()))]
         while (parent := waiting.get(line[-1].parent or "")) is not None:

@@ -16,26 +16,26 @@ import socket
 import sys
 
 NUMBER_BYTES = 8
-WORD_BYTES = 1 + NUMBER_BYTES
+MESSAGE_BYTES = 1 + NUMBER_BYTES
 
 
-def word(letter: str, number: int) -> bytes:
+def encode_message(letter: str, number: int) -> bytes:
     """What a template or a copy says."""
     return letter.encode() + number.to_bytes(NUMBER_BYTES, "little")
 
 
-def heard(link: socket.socket) -> tuple[str, int] | None:
+def receive_message(link: socket.socket) -> tuple[str, int] | None:
     """The next word, None when there will be no more."""
     data = b""
-    while len(data) < WORD_BYTES:
-        more = link.recv(WORD_BYTES - len(data))
+    while len(data) < MESSAGE_BYTES:
+        more = link.recv(MESSAGE_BYTES - len(data))
         if not more:
             return None
         data += more
     return data[:1].decode(), int.from_bytes(data[1:], "little")
 
 
-def end(job: int) -> None:
+def terminate_job(job: int) -> None:
     """Ask a job to end; it may have done so, and may be asked twice."""
     try:  # noqa: SIM105 - contextlib would be one more import
         os.kill(job, signal.SIGTERM)
@@ -43,15 +43,15 @@ def end(job: int) -> None:
         pass
 
 
-def follow(link: socket.socket, jobs: list[int], asked: list[int]) -> int | None:
+def wait_for_job(link: socket.socket, jobs: list[int], asked: list[int]) -> int | None:
     """Wait for the copy to be gone; returns its exit status, None when there was no copy."""
     said: dict[str, int] = {}
-    while (next_word := heard(link)) is not None:
+    while (next_word := receive_message(link)) is not None:
         letter, said[letter] = next_word
         if letter == "p":
             jobs.append(said["p"])
             if asked:
-                end(said["p"])
+                terminate_job(said["p"])
     if "w" in said:
         return os.waitstatus_to_exitcode(said["w"])
     return said.get("s", 1 if jobs else None)
@@ -65,7 +65,7 @@ def main(template: str) -> int:
     def pass_on(*_: object) -> None:
         asked.append(1)
         for each in jobs:
-            end(each)
+            terminate_job(each)
 
     code = None
     with socket.socket(socket.AF_UNIX) as link:
@@ -76,7 +76,7 @@ def main(template: str) -> int:
             given = [0, 1, 2, os.open(".", os.O_RDONLY), leash]
             card = os.environ.get("CUDA_VISIBLE_DEVICES", "").encode()
             socket.send_fds(link, [os.getpgrp().to_bytes(NUMBER_BYTES, "little") + card], given)
-            code = follow(link, jobs, asked)
+            code = wait_for_job(link, jobs, asked)
         except OSError:  # nobody listens, or the template ended before there was a copy
             code = 1 if jobs else None
     if code is None and not asked:

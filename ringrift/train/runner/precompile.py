@@ -25,32 +25,37 @@ from ringrift.engine.jit import COMPILER, ENGINE_FOLDER, cache_root, cache_roots
 from ringrift.engine.kernel_cache import warn_unwritable
 from ringrift.engine.kernels import (
     choose,
+    has_real_action,
     list_choices,
     new_scratch,
-    real_action,
     settle,
     write_planes,
 )
-from ringrift.engine.kernels.encoding import Images, image_work, write_batch, write_images
+from ringrift.engine.kernels.encoding import (
+    AugmentedBatch,
+    new_augmentation_scratch,
+    write_augmented_batch,
+    write_batch,
+)
 from ringrift.engine.kernels.symmetry import symmetries_for
 from ringrift.engine.kernels.territory import list_regions
 from ringrift.engine.moves import PLACE, encode
 from ringrift.engine.rng import seed_rng
 from ringrift.engine.state import Tables, new_state, tables_for
-from ringrift.train.base.context import World
-from ringrift.train.base.header import has_outlook
+from ringrift.train.base.context import JobContext
+from ringrift.train.base.header import has_lookahead
 from ringrift.train.data.replay import Replayer
 from ringrift.train.data.shards import GameRecord
-from ringrift.train.games.batch import Budgets, Generation, Variety
+from ringrift.train.games.batch import Budgets, ExplorationSettings, GameBatch
 from ringrift.train.games.match import play_match
 from ringrift.train.games.player import baseline
 from ringrift.train.network import initial_network
-from ringrift.train.network.folding import folded
+from ringrift.train.network.folding import fold_batch_norm
 from ringrift.train.network.fused import FusedNetwork
 from ringrift.train.search import kernels
-from ringrift.train.search.kernels import images_for
+from ringrift.train.search.kernels import build_leaf_symmetries
 from ringrift.train.search.search import Budget
-from ringrift.train.search.tree import new_forest, new_work
+from ringrift.train.search.tree import new_forest, new_search_scratch
 from ringrift.wire.job import COMPILING, EvaluationJob, JobSpec, Progress, SelfplayJob
 
 # One specialisation serves every board, so the smallest game compiles all there is. `tiny` plays
@@ -62,7 +67,7 @@ _in_memory: set[Path] = set()
 """Markers of the parts that this process has loaded. They stay usable if the cache is lost."""
 
 
-def marker(part: str = "rows") -> Path:
+def marker_path(part: str = "rows") -> Path:
     """The file that says that a part, by default the last, is compiled on this machine."""
     train = Path(__file__).parents[1]
     sources = sources_digest(ENGINE_FOLDER, train / "search", train / "network")
@@ -70,34 +75,34 @@ def marker(part: str = "rows") -> Path:
     return cache_root() / f"compiled-{digest[:16]}-{part}"
 
 
-def compiled(parts: Collection[str]) -> bool:
+def is_compiled(parts: Collection[str]) -> bool:
     """Return whether all `parts` are in memory, in the cache or included in the wheel."""
     read_only = cache_roots()[1:]
     return all(
         path in _in_memory
         or any(os.access(root / path.name, os.F_OK) for root in (path.parent, *read_only))
-        for path in map(marker, parts)
+        for path in map(marker_path, parts)
     )
 
 
 def compile_kernels(
-    world: World, wait: Callable[[float], None], parts: Collection[str] | None = None
+    world: JobContext, wait: Callable[[float], None], parts: Collection[str] | None = None
 ) -> None:
     """Return when these parts, or all, are compiled, by this process and others that need them.
 
     Asked to stop, it returns after the part that it is at; the job then stops by itself.
     """
     parts = ALL if parts is None else parts
-    while missing := [part for part in parts if not compiled((part,))]:
+    while missing := [part for part in parts if not is_compiled((part,))]:
         done = len(parts) - len(missing)
         world.emit(Progress(done=done, total=len(parts), unit=COMPILING, rate=None))
         if world.stopping():
             return
-        if not any(_compile(part) for part in missing if compiled(_PARTS[part].after)):
+        if not any(_compile(part) for part in missing if is_compiled(_PARTS[part].after)):
             wait(_WAIT_S)
 
 
-def use_kernels() -> None:
+def load_kernels() -> None:
     """Use every kernel once, so that this process has their machine code."""
     for name in _PARTS:
         _load(name)
@@ -105,12 +110,12 @@ def use_kernels() -> None:
 
 def _load(name: str) -> None:
     _PARTS[name].use(tables_for(_CONFIG))
-    _in_memory.add(marker(name))
+    _in_memory.add(marker_path(name))
 
 
 def _compile(name: str) -> bool:
     """Compile a part. Return False if another process is compiling it or has just finished."""
-    path = marker(name)
+    path = marker_path(name)
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
         with path.with_suffix(".lock").open("w") as lock:
@@ -135,7 +140,7 @@ def _locked(fd: int) -> bool:
     return True
 
 
-class Uniform:
+class UniformEvaluator:
     """An evaluator that knows nothing: enough to walk through every kernel of the search."""
 
     def __init__(self, tables: Tables) -> None:
@@ -152,7 +157,7 @@ class Uniform:
 
 def _lists(t: Tables) -> None:
     row, scratch = new_state(t), new_scratch(t)
-    real_action(t, row, 0, scratch.moves)
+    has_real_action(t, row, 0, scratch.moves)
     list_regions(t, row, scratch.moves, scratch, 1)
 
 
@@ -173,7 +178,7 @@ def _turns(t: Tables) -> None:
 def _network(t: Tables, preset: str = "tiny") -> None:
     planes = np.zeros((1, t.planes, t.height, t.width), dtype=np.float32)
     write_planes(t, new_state(t), planes[0], new_scratch(t))
-    FusedNetwork(folded(initial_network(_CONFIG, 0, preset)))(torch.as_tensor(planes))
+    FusedNetwork(fold_batch_norm(initial_network(_CONFIG, 0, preset)))(torch.as_tensor(planes))
 
 
 class _Search:
@@ -181,12 +186,12 @@ class _Search:
 
     def __init__(self, t: Tables) -> None:
         self.forest = new_forest(t, slots=1, simulations=2, c_scale=1.0)
-        self.work = new_work(t, 2)
+        self.work = new_search_scratch(t, 2)
 
 
 def _descent(t: Tables) -> None:
     search = _Search(t)
-    kernels.walk(search.forest, t, search.work, 0, 0)
+    kernels.select_leaves(search.forest, t, search.work, 0, 0)
 
 
 def _roots(t: Tables) -> None:
@@ -195,22 +200,33 @@ def _roots(t: Tables) -> None:
 
 
 def _leaves(t: Tables) -> None:
-    search, images, slots = _Search(t), images_for(t, symmetric=True), np.zeros(0, dtype=np.int64)
+    search, images, slots = (
+        _Search(t),
+        build_leaf_symmetries(t, symmetric=True),
+        np.zeros(0, dtype=np.int64),
+    )
     planes = np.zeros((0, t.planes, t.height, t.width), dtype=np.float32)
     logits, values = (np.zeros((0, n), dtype=np.float32) for n in (t.actions, t.players))
     kernels.encode(search.forest, t, images, search.work, slots, planes, 0, 0)
-    kernels.list_wanted(search.forest, t, images, search.work, slots, slots)
-    kernels.absorb(search.forest, t, images, search.work, slots, logits, values, 0, 0)
+    kernels.list_legal_logit_indices(search.forest, t, images, search.work, slots, slots)
+    kernels.apply_evaluations(search.forest, t, images, search.work, slots, logits, values, 0, 0)
 
 
 def _games(t: Tables) -> list[GameRecord]:
     budget = Budget(simulations=2, considered=2)
     budgets = Budgets(full=budget, cheap=budget, full_fraction=0.5)
-    play = Generation(
-        t, Uniform(t), budgets, Variety(), run_id="0" * 32, source="uniform", games=1, slots=1
+    play = GameBatch(
+        t,
+        UniformEvaluator(t),
+        budgets,
+        ExplorationSettings(),
+        run_id="0" * 32,
+        source="uniform",
+        games=1,
+        slots=1,
     )
     games: list[GameRecord] = []
-    while not play.over:
+    while not play.is_finished:
         games.extend(play.step())
     return games
 
@@ -231,7 +247,7 @@ def _baselines(t: Tables) -> None:
 def _rows(t: Tables) -> None:
     for game in _games(t):
         Replayer(t).decisions(game, swap=False)
-    images = Images(
+    images = AugmentedBatch(
         np.zeros((1, t.planes, t.height, t.width), dtype=np.float32),
         np.zeros((1, t.max_moves), dtype=np.int32),
         np.zeros(1, dtype=np.int32),
@@ -239,8 +255,8 @@ def _rows(t: Tables) -> None:
     start, scratch = new_state(t), new_scratch(t)
     write_batch(t, start[None], images.planes, scratch)
     listed, symmetry = np.ones(1, dtype=np.bool_), np.zeros(1, dtype=np.int64)
-    symmetries, work = symmetries_for(_CONFIG), image_work(t)
-    write_images(t, symmetries, start[None], listed, symmetry, images, work, scratch)
+    symmetries, work = symmetries_for(_CONFIG), new_augmentation_scratch(t)
+    write_augmented_batch(t, symmetries, start[None], listed, symmetry, images, work, scratch)
 
 
 @dataclass(frozen=True, slots=True)
@@ -272,11 +288,11 @@ SELFPLAY = tuple(part for part in MATCHES if part not in ("baselines", "outlook"
 """What the first games need."""
 
 
-def needed_by(spec: JobSpec) -> tuple[str, ...]:
+def required_kernels(spec: JobSpec) -> tuple[str, ...]:
     """The parts that a job uses; a teacher is a baseline, as in matches."""
     match spec:
         case SelfplayJob(teacher=None, weights=weights):
-            looks = weights is not None and has_outlook(Path(weights.path))
+            looks = weights is not None and has_lookahead(Path(weights.path))
             return (*SELFPLAY, "outlook") if looks else SELFPLAY
         case SelfplayJob() | EvaluationJob():
             return MATCHES
@@ -285,4 +301,4 @@ def needed_by(spec: JobSpec) -> tuple[str, ...]:
 
 
 if __name__ == "__main__":  # `make wheel`
-    compile_kernels(World(time.monotonic, lambda _line: None, lambda: False), time.sleep, ALL)
+    compile_kernels(JobContext(time.monotonic, lambda _line: None, lambda: False), time.sleep, ALL)

@@ -25,16 +25,16 @@ from ringrift.engine.kernels import (
     write_planes,
 )
 from ringrift.engine.kernels.symmetry import Symmetries, symmetries_for
-from ringrift.engine.moves import kind_of
-from ringrift.engine.notation import board_of
-from ringrift.engine.rng import Rng, below, uniform
+from ringrift.engine.moves import move_kind
+from ringrift.engine.notation import get_board_name
+from ringrift.engine.rng import Rng, randbelow, uniform
 from ringrift.engine.state import Row, Tables
 from ringrift.train.search.policy import (
+    edge_visits,
     mixed_value,
     next_edge,
     next_root_edge,
     softmax,
-    visits_of,
     winning_root_edge,
     write_scores,
 )
@@ -44,17 +44,17 @@ from ringrift.train.search.tree import (
     SEARCHING,
     WAITING,
     Forest,
-    Work,
+    SearchScratch,
     absolute_values,
     back_up,
     expand,
-    find,
-    keep,
-    plant,
+    find_node,
+    init_root,
+    reuse_subtree,
 )
 
 
-class Images(NamedTuple):
+class LeafSymmetries(NamedTuple):
     """The symmetries of a board that leaves may be judged under."""
 
     symmetries: Symmetries
@@ -62,23 +62,23 @@ class Images(NamedTuple):
     action: NDArray[np.int32]  # [symmetries, actions] action of an action's image, -1 not yet known
 
 
-def images_for(t: Tables, symmetric: bool) -> Images:
+def build_leaf_symmetries(t: Tables, symmetric: bool) -> LeafSymmetries:
     """All exact symmetries of the board of `t`, or, unless `symmetric`, the identity alone."""
-    symmetries = symmetries_for(Config(board_of(t), t.players))
+    symmetries = symmetries_for(Config(get_board_name(t), t.players))
     used = np.flatnonzero(symmetries.exact) if symmetric else np.zeros(1)
     action = np.full((len(symmetries.exact) if symmetric else 1, t.actions), -1, dtype=np.int32)
-    return Images(symmetries, used.astype(np.int32), action)
+    return LeafSymmetries(symmetries, used.astype(np.int32), action)
 
 
 @kernel
-def turn_leaf(f: Forest, t: Tables, m: Images, w: Work, g: int) -> None:
+def transform_leaf(f: Forest, t: Tables, m: LeafSymmetries, w: SearchScratch, g: int) -> None:
     """Draw the symmetry of the slot's leaf and write the leaf's image under it."""
     f.turned[g] = 0
     if m.used.shape[0] == 1:
         return
     row = f.state[g, f.leaf[g]]
     w.draw[0] = position_hash(t, row) ^ f.salt[g]
-    k = int64(m.used[below(w.draw, m.used.shape[0])])
+    k = int64(m.used[randbelow(w.draw, m.used.shape[0])])
     f.turned[g] = k
     if k > 0:
         transform_row(t, m.symmetries, k, row, f.image[g])
@@ -95,20 +95,24 @@ def _follows_from_index(kind: int) -> bool:
 
 
 @kernel
-def _image_action(f: Forest, t: Tables, m: Images, w: Work, g: int, k: int, edge: int) -> int:
+def _image_action(
+    f: Forest, t: Tables, m: LeafSymmetries, w: SearchScratch, g: int, k: int, edge: int
+) -> int:
     row = f.state[g, f.leaf[g]]
     turned = transform_choice(t, m.symmetries, k, row, f.move[g, edge], w.scratch)
     return action_index(t, f.image[g], turned)
 
 
 @kernel
-def _judged_action(f: Forest, t: Tables, m: Images, w: Work, g: int, edge: int) -> int:
+def _judged_action(
+    f: Forest, t: Tables, m: LeafSymmetries, w: SearchScratch, g: int, edge: int
+) -> int:
     """The action whose logit is the edge's, as the leaf was turned."""
     k = int64(f.turned[g])
     action = int64(f.action[g, edge])
     if k == 0:
         return action
-    if not _follows_from_index(kind_of(f.move[g, edge])):
+    if not _follows_from_index(move_kind(f.move[g, edge])):
         return _image_action(f, t, m, w, g, k, edge)
     known = int64(m.action[k, action])
     if known < 0:
@@ -119,7 +123,7 @@ def _judged_action(f: Forest, t: Tables, m: Images, w: Work, g: int, edge: int) 
 
 @kernel
 def read_logits(
-    f: Forest, t: Tables, m: Images, w: Work, g: int, logits: NDArray[np.float32]
+    f: Forest, t: Tables, m: LeafSymmetries, w: SearchScratch, g: int, logits: NDArray[np.float32]
 ) -> None:
     """Give every choice of the slot's leaf the logit of its image, as the leaf was turned."""
     first = int64(f.first[g, f.leaf[g]])
@@ -128,11 +132,11 @@ def read_logits(
 
 
 @kernel
-def list_wanted(
+def list_legal_logit_indices(
     f: Forest,
     t: Tables,
-    m: Images,
-    w: Work,
+    m: LeafSymmetries,
+    w: SearchScratch,
     slots: NDArray[np.int64],
     wanted: NDArray[np.int64],
 ) -> int:
@@ -154,7 +158,7 @@ def list_wanted(
 def begin(
     f: Forest,
     t: Tables,
-    w: Work,
+    w: SearchScratch,
     g: int,
     state: Row,
     simulations: int,
@@ -168,12 +172,12 @@ def begin(
     evaluations that the slot's last tree holds of what lies below `state` are kept. With `noisy`,
     one Gumbel variate a choice is drawn from `rng`; otherwise `rng` is left alone.
     """
-    kept = find(f, g, state) if reuse else -1
+    kept = find_node(f, g, state) if reuse else -1
     if kept >= 0:
-        keep(f, w, g, kept, f.state.shape[1] - simulations)
+        reuse_subtree(f, w, g, kept, f.state.shape[1] - simulations)
         legal = int64(f.choices[g, 0])
     else:
-        legal = plant(f, t, w, g, state)
+        legal = init_root(f, t, w, g, state)
         if legal > f.move.shape[1]:
             return legal
     for e in range(legal):
@@ -187,7 +191,7 @@ def begin(
 
 
 @kernel
-def _descend(f: Forest, t: Tables, w: Work, g: int) -> int:
+def _descend(f: Forest, t: Tables, w: SearchScratch, g: int) -> int:
     # Simulates until a leaf awaits the network or the budget is spent. Returns edges wanted, or 0.
     node = ROOT
     while f.spent[g] < f.budget[g]:
@@ -211,7 +215,7 @@ def _descend(f: Forest, t: Tables, w: Work, g: int) -> int:
 
 
 @kernel
-def walk(f: Forest, t: Tables, w: Work, low: int, high: int) -> int:
+def select_leaves(f: Forest, t: Tables, w: SearchScratch, low: int, high: int) -> int:
     """Take every searching slot of low..high-1 to its next leaf; returns edges wanted, or 0.
 
     When edges are wanted, make room and call again: slots that wait already are left alone.
@@ -228,8 +232,8 @@ def walk(f: Forest, t: Tables, w: Work, low: int, high: int) -> int:
 def encode(
     f: Forest,
     t: Tables,
-    m: Images,
-    w: Work,
+    m: LeafSymmetries,
+    w: SearchScratch,
     slots: NDArray[np.int64],
     planes: NDArray[np.float32],
     low: int,
@@ -238,17 +242,17 @@ def encode(
     """Write planes[r] of the leaf that slots[r] waits for, for each row r of low..high-1."""
     for r in range(low, high):
         g = slots[r]
-        turn_leaf(f, t, m, w, g)
+        transform_leaf(f, t, m, w, g)
         row = f.image[g] if f.turned[g] > 0 else f.state[g, f.leaf[g]]
         write_planes(t, row, planes[r], w.scratch)
 
 
 @kernel
-def absorb(
+def apply_evaluations(
     f: Forest,
     t: Tables,
-    m: Images,
-    w: Work,
+    m: LeafSymmetries,
+    w: SearchScratch,
     slots: NDArray[np.int64],
     logits: NDArray[np.float32],
     values: NDArray[np.float32],
@@ -279,7 +283,7 @@ def absorb(
 @kernel
 def read_root(
     f: Forest,
-    w: Work,
+    w: SearchScratch,
     g: int,
     policy: NDArray[np.float64],
     visits: NDArray[np.int32],
@@ -295,7 +299,7 @@ def read_root(
     count = int64(f.choices[g, 0])
     softmax(policy, count)
     for e in range(count):
-        visits[e] = visits_of(f, g, e)
+        visits[e] = edge_visits(f, g, e)
     for seat in range(value.shape[0]):
         unvisited = mixed_value(f, g, ROOT, seat)
         value[seat] = 0.0

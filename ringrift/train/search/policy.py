@@ -11,7 +11,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from ringrift.engine.jit import int64, kernel
-from ringrift.train.search.tree import ROOT, Forest, Work
+from ringrift.train.search.tree import ROOT, Forest, SearchScratch
 
 # Visits added before values are trusted over priors; Danihelka et al. 2022, section 5.
 C_VISIT = 50.0
@@ -23,7 +23,7 @@ _TINY = 1e-30
 
 
 @kernel
-def visits_of(f: Forest, g: int, edge: int) -> int:
+def edge_visits(f: Forest, g: int, edge: int) -> int:
     """How often this search went through `edge`; a kept node behind it may be unvisited still."""
     child = f.child[g, edge]
     return int64(f.visits[g, child]) if child >= 0 else 0
@@ -41,7 +41,7 @@ def mixed_value(f: Forest, g: int, node: int, seat: int) -> float:
     weight = 0.0
     weighted = 0.0
     for e in range(first, first + int64(f.choices[g, node])):
-        n = visits_of(f, g, e)
+        n = edge_visits(f, g, e)
         if n > 0:
             p = max(float(f.prior[g, e]), _TINY)
             visits += n
@@ -66,12 +66,12 @@ def write_scores(f: Forest, g: int, node: int, out: NDArray[np.float64]) -> None
     count = int64(f.choices[g, node])
     most = 0
     for i in range(count):
-        most = max(most, visits_of(f, g, first + i))
+        most = max(most, edge_visits(f, g, first + i))
     scale = (C_VISIT + most) * f.c_scale
     unvisited = scale * mixed_value(f, g, node, seat)
     for i in range(count):
         e = first + i
-        n = visits_of(f, g, e)
+        n = edge_visits(f, g, e)
         if n == 0:
             out[i] = f.logit[g, e] + unvisited
             continue
@@ -96,7 +96,7 @@ def softmax(scores: NDArray[np.float64], n: int) -> None:
 
 
 @kernel
-def next_root_edge(f: Forest, w: Work, g: int) -> int:
+def next_root_edge(f: Forest, w: SearchScratch, g: int) -> int:
     """The root edge of the next simulation: the best of those whose turn it is by the schedule.
 
     Once the root is won it is the win, whose turn it always is.
@@ -107,7 +107,7 @@ def next_root_edge(f: Forest, w: Work, g: int) -> int:
     best = -1
     best_score = -np.inf
     for e in range(int64(f.choices[g, 0])):
-        if won or visits_of(f, g, e) == wanted:
+        if won or edge_visits(f, g, e) == wanted:
             score = f.noise[g, e] + w.score[e]
             if score > best_score:
                 best = e
@@ -117,7 +117,7 @@ def next_root_edge(f: Forest, w: Work, g: int) -> int:
 
 
 @kernel
-def rank_of(f: Forest, g: int, edge: int) -> int:
+def proof_rank(f: Forest, g: int, edge: int) -> int:
     """Of a root edge: 2 a proven win, 1 open, 0 a proven loss."""
     child = f.child[g, edge]
     if child < 0 or f.proof[g, child] < 0:
@@ -126,7 +126,7 @@ def rank_of(f: Forest, g: int, edge: int) -> int:
 
 
 @kernel
-def winning_root_edge(f: Forest, w: Work, g: int) -> int:
+def winning_root_edge(f: Forest, w: SearchScratch, g: int) -> int:
     """The edge that sequential halving ends with: the best of the most visited.
 
     A proven win is taken before them, and a proven loss only when nothing else is left.
@@ -135,8 +135,8 @@ def winning_root_edge(f: Forest, w: Work, g: int) -> int:
     best, best_rank, most = 0, -1, 0
     best_score = -np.inf
     for e in range(int64(f.choices[g, 0])):
-        rank = rank_of(f, g, e)
-        n = visits_of(f, g, e)
+        rank = proof_rank(f, g, e)
+        n = edge_visits(f, g, e)
         score = f.noise[g, e] + w.score[e]
         if rank < best_rank or (rank == best_rank and n < most):
             continue
@@ -146,7 +146,7 @@ def winning_root_edge(f: Forest, w: Work, g: int) -> int:
 
 
 @kernel
-def next_edge(f: Forest, w: Work, g: int, node: int) -> int:
+def next_edge(f: Forest, w: SearchScratch, g: int, node: int) -> int:
     """The edge below the root whose visits lag its improved policy most (equation 14)."""
     n = int64(f.choices[g, node])
     write_scores(f, g, node, w.score)
@@ -157,7 +157,7 @@ def next_edge(f: Forest, w: Work, g: int, node: int) -> int:
     best = first
     best_score = -np.inf
     for i in range(n):
-        score = w.score[i] - visits_of(f, g, first + i) * share
+        score = w.score[i] - edge_visits(f, g, first + i) * share
         if score > best_score:
             best = first + i
             best_score = score

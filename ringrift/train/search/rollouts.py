@@ -10,23 +10,23 @@ import numpy as np
 
 from ringrift.engine.jit import copy, int64, kernel
 from ringrift.engine.kernels import choose, ranking, settle
-from ringrift.engine.rng import Rng, below, uniform
+from ringrift.engine.rng import Rng, randbelow, uniform
 from ringrift.engine.state import Tables
-from ringrift.train.search.policy import rank_of, visits_of
-from ringrift.train.search.tree import ROOT, Forest, Work, back_up, expand, write_utilities
+from ringrift.train.search.policy import edge_visits, proof_rank
+from ringrift.train.search.tree import ROOT, Forest, SearchScratch, back_up, expand, write_utilities
 
 # The one slot of its forest, typed like `tree.ROOT`.
 _SLOT = int64(0)
 
 
 @kernel
-def _play_out(f: Forest, t: Tables, w: Work, node: int, rng: Rng) -> None:
+def _play_out(f: Forest, t: Tables, w: SearchScratch, node: int, rng: Rng) -> None:
     """Evaluate a new node of slot 0, whose choices lie in w.legal, by one random game."""
     row = w.scratch.rows[0]
     copy(f.state[0, node], row)
     legal = int64(f.choices[0, node])
     while legal > 0:
-        choose(t, row, w.legal[below(rng, legal)], w.scratch)
+        choose(t, row, w.legal[randbelow(rng, legal)], w.scratch)
         legal = settle(t, row, w.legal, w.scratch.log, w.scratch)[0]
     ranking(t, row, w.ranks)
     write_utilities(w.ranks, f.own[0, node])
@@ -42,7 +42,7 @@ def _next(f: Forest, node: int, rng: Rng) -> int:
     unvisited = 0
     doubt = 2.0 * math.log(max(int64(f.visits[0, node]), 1))
     for e in range(first, first + int64(f.choices[0, node])):
-        n = visits_of(f, _SLOT, e)
+        n = edge_visits(f, _SLOT, e)
         if n == 0:
             unvisited += 1
             if uniform(rng) * unvisited < 1.0:
@@ -55,7 +55,7 @@ def _next(f: Forest, node: int, rng: Rng) -> int:
 
 
 @kernel
-def simulate(f: Forest, t: Tables, w: Work, rng: Rng) -> int:
+def simulate(f: Forest, t: Tables, w: SearchScratch, rng: Rng) -> int:
     """Spend the budget of slot 0; returns edges wanted, or 0 when it is spent or the root proven.
 
     When edges are wanted, make room and call again.
@@ -86,7 +86,7 @@ def most_visited(f: Forest) -> int:
     """The root edge to play: the most visited of the proven wins, or else of those not lost."""
     best = 0
     for e in range(1, int64(f.choices[0, 0])):
-        rank, top = rank_of(f, _SLOT, e), rank_of(f, _SLOT, best)
-        if rank > top or (rank == top and visits_of(f, _SLOT, e) > visits_of(f, _SLOT, best)):
+        rank, top = proof_rank(f, _SLOT, e), proof_rank(f, _SLOT, best)
+        if rank > top or (rank == top and edge_visits(f, _SLOT, e) > edge_visits(f, _SLOT, best)):
             best = e
     return best

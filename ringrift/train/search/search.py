@@ -11,9 +11,17 @@ from numpy.typing import NDArray
 from ringrift.engine.rng import Rng, seed_rng
 from ringrift.engine.state import Row, Tables
 from ringrift.train.search import kernels
-from ringrift.train.search.kernels import images_for
+from ringrift.train.search.kernels import build_leaf_symmetries
 from ringrift.train.search.policy import considered_visits
-from ringrift.train.search.tree import DONE, IDLE, WAITING, Work, new_forest, new_work, with_room
+from ringrift.train.search.tree import (
+    DONE,
+    IDLE,
+    WAITING,
+    SearchScratch,
+    grow_edge_arrays,
+    new_forest,
+    new_search_scratch,
+)
 
 # Weight of values against priors (`policy.write_scores`). Measured on hex8_2p with a young network,
 # 60 openings of two games at 32 simulations: 1.0 scored .617 ± .085 against 0.3 and .583 ± .085
@@ -26,7 +34,7 @@ _SALT_BITS = 0xFFFF_FFFF_FFFF_FFFF
 R = TypeVar("R")
 
 
-class Evaluates(Protocol):
+class SearchEvaluator(Protocol):
     """Whatever judges positions: a network, or a hash in tests."""
 
     def evaluate(
@@ -41,8 +49,8 @@ class Evaluates(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class Desk:
-    """Where a group of slots hands in positions: `planes` as for `Evaluates`, and what is `wanted`.
+class InputBuffer:
+    """Where a group of slots hands in positions: `planes` as for `SearchEvaluator`, and what is `wanted`.
 
     Those are the places of legal choices in the flat logits[B, actions], all of them if None.
     """
@@ -52,11 +60,11 @@ class Desk:
 
 
 @runtime_checkable
-class EvaluatesLater(Evaluates, Protocol):
+class PipelinedEvaluator(SearchEvaluator, Protocol):
     """An evaluator that judges the positions of some slots while others are searched."""
 
     @property
-    def desks(self) -> tuple[Desk, ...]:
+    def desks(self) -> tuple[InputBuffer, ...]:
         """One a group; together they have room for all slots."""
         ...
 
@@ -70,7 +78,7 @@ class EvaluatesLater(Evaluates, Protocol):
 
 
 @runtime_checkable
-class EvaluatesWanted(Evaluates, Protocol):
+class SparseEvaluator(SearchEvaluator, Protocol):
     """An evaluator that can save itself the logits of illegal choices."""
 
     def evaluate_wanted(
@@ -83,12 +91,12 @@ class EvaluatesWanted(Evaluates, Protocol):
 class _AtOnce:
     """Any other evaluator: one group, judged when its answer is needed."""
 
-    def __init__(self, evaluator: Evaluates, tables: Tables, slots: int) -> None:
+    def __init__(self, evaluator: SearchEvaluator, tables: Tables, slots: int) -> None:
         self._evaluator, self._rows, self._wanted = evaluator, 0, 0
         shape = (slots, tables.planes, tables.height, tables.width)
-        picks = isinstance(evaluator, EvaluatesWanted)
+        picks = isinstance(evaluator, SparseEvaluator)
         wanted = np.empty(slots * tables.actions, np.int64) if picks else None
-        self.desks = (Desk(np.zeros(shape, dtype=np.float32), wanted),)
+        self.desks = (InputBuffer(np.zeros(shape, dtype=np.float32), wanted),)
 
     def ask(self, _group: int, rows: int, wanted: int) -> None:
         self._rows, self._wanted = rows, wanted
@@ -97,7 +105,7 @@ class _AtOnce:
         planes, wanted = self.desks[group].planes[: self._rows], self.desks[group].wanted
         if wanted is None:
             return self._evaluator.evaluate(planes)
-        picky = cast(EvaluatesWanted, self._evaluator)
+        picky = cast(SparseEvaluator, self._evaluator)
         return picky.evaluate_wanted(planes, wanted[: self._wanted])
 
 
@@ -142,7 +150,7 @@ class Search:
     def __init__(
         self,
         tables: Tables,
-        evaluator: Evaluates,
+        evaluator: SearchEvaluator,
         *,
         slots: int,
         simulations: int,
@@ -151,7 +159,7 @@ class Search:
         threads: int = 1,
     ) -> None:
         self._tables = tables
-        later = isinstance(evaluator, EvaluatesLater)
+        later = isinstance(evaluator, PipelinedEvaluator)
         self._evaluator = evaluator if later else _AtOnce(evaluator, tables, slots)
         desks = self._evaluator.desks
         self._edges = [slots * i // len(desks) for i in range(len(desks) + 1)]
@@ -160,8 +168,8 @@ class Search:
         self._turn = 0
         self._asked: dict[int, NDArray[np.int64]] = {}  # slots being judged, by group
         self._forest = new_forest(tables, slots=slots, simulations=simulations, c_scale=c_scale)
-        self._images = images_for(tables, symmetric)
-        self._works = [new_work(tables, simulations) for _ in range(threads)]
+        self._images = build_leaf_symmetries(tables, symmetric)
+        self._works = [new_search_scratch(tables, simulations) for _ in range(threads)]
         self._pool = ThreadPoolExecutor(threads) if threads > 1 else None
         self._reusable = np.zeros(slots, dtype=np.bool_)  # slots that have searched before
         self._no_rng = seed_rng(0)
@@ -190,7 +198,7 @@ class Search:
             )
         legal = self._plant(slot, state, budget, rng)
         if legal > f.move.shape[1]:
-            self._forest = f = with_room(f, legal)
+            self._forest = f = grow_edge_arrays(f, legal)
             legal = self._plant(slot, state, budget, rng)
         if legal < 2:
             f.status[slot] = IDLE
@@ -225,11 +233,11 @@ class Search:
         return np.flatnonzero(self._forest.status == DONE).tolist()
 
     def _walk(self, low: int, high: int) -> None:
-        def part(w: Work, start: int, end: int) -> int:
-            return kernels.walk(self._forest, self._tables, w, low + start, low + end)
+        def part(w: SearchScratch, start: int, end: int) -> int:
+            return kernels.select_leaves(self._forest, self._tables, w, low + start, low + end)
 
         while (wanted := max(self._shared(high - low, part))) > 0:
-            self._forest = with_room(self._forest, wanted)
+            self._forest = grow_edge_arrays(self._forest, wanted)
 
     def _ask(self, group: int, slots: NDArray[np.int64]) -> None:
         f, t, m, desk = self._forest, self._tables, self._images, self._evaluator.desks[group]
@@ -239,7 +247,7 @@ class Search:
         )
         wanted = 0
         if desk.wanted is not None:
-            wanted = kernels.list_wanted(f, t, m, self._works[0], slots, desk.wanted)
+            wanted = kernels.list_legal_logit_indices(f, t, m, self._works[0], slots, desk.wanted)
         self._evaluator.ask(group, len(slots), wanted)
         self._asked[group] = slots
 
@@ -252,10 +260,12 @@ class Search:
             slots, logits, values = slots[~left], logits[~left], values[~left]
         self._shared(
             len(slots),
-            lambda w, low, high: kernels.absorb(f, t, m, w, slots, logits, values, low, high),
+            lambda w, low, high: kernels.apply_evaluations(
+                f, t, m, w, slots, logits, values, low, high
+            ),
         )
 
-    def _shared(self, count: int, part: Callable[[Work, int, int], R]) -> list[R]:
+    def _shared(self, count: int, part: Callable[[SearchScratch, int, int], R]) -> list[R]:
         """Call `part` for ranges that make up 0..count-1, one a thread."""
         if self._pool is None:
             return [part(self._works[0], 0, count)]

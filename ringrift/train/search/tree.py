@@ -25,7 +25,7 @@ from numpy.typing import NDArray
 
 from ringrift.engine.jit import copy, int64, kernel
 from ringrift.engine.kernels import action_index, choose, list_choices, ranking, settle
-from ringrift.engine.moves import CAPTURE_NEXT, MOVE, PLACE, field_a, field_b, kind_of
+from ringrift.engine.moves import CAPTURE_NEXT, MOVE, PLACE, field_a, field_b, move_kind
 from ringrift.engine.rng import Rng, seed_rng
 from ringrift.engine.state import (
     PLACE_PLANES,
@@ -91,7 +91,7 @@ class Forest(NamedTuple):
     noise: NDArray[np.float64]  # [G, E] Gumbel, used for the edges of the root only
 
 
-class Work(NamedTuple):
+class SearchScratch(NamedTuple):
     """Work space of the kernels, one a thread; all but `known` is meaningless between calls."""
 
     scratch: Scratch
@@ -109,9 +109,9 @@ def _nodes(simulations: int) -> int:
     return 2 * simulations + 1
 
 
-def new_work(t: Tables, simulations: int) -> Work:
+def new_search_scratch(t: Tables, simulations: int) -> SearchScratch:
     """Work space for forests of `t` whose searches spend up to `simulations`."""
-    return Work(
+    return SearchScratch(
         scratch=new_scratch(t),
         legal=np.zeros(t.max_moves, dtype=np.int64),
         score=np.zeros(t.max_moves),
@@ -161,7 +161,7 @@ def new_forest(t: Tables, *, slots: int, simulations: int, c_scale: float) -> Fo
     )
 
 
-def with_room(f: Forest, edges: int) -> Forest:
+def grow_edge_arrays(f: Forest, edges: int) -> Forest:
     """The same forest with room for at least `edges` edges a slot (doubling, so rarely needed)."""
     have = f.move.shape[1]
     want = max(edges, 2 * have)
@@ -209,7 +209,7 @@ def write_utilities(ranks: Moves, out: NDArray[np.float64]) -> None:
 @kernel
 def _place(cells: int, move: int) -> int:
     """Where in `Work.known` the action of a placement, move or capture stands; -1 for others."""
-    kind = kind_of(move)
+    kind = move_kind(move)
     if kind == PLACE:
         return field_a(move) * (cells + KNOWN_COUNTS) + cells + field_b(move)
     if MOVE <= kind <= CAPTURE_NEXT:
@@ -218,7 +218,9 @@ def _place(cells: int, move: int) -> int:
 
 
 @kernel
-def _write_actions(f: Forest, t: Tables, w: Work, g: int, row: Row, first: int, legal: int) -> None:
+def _write_actions(
+    f: Forest, t: Tables, w: SearchScratch, g: int, row: Row, first: int, legal: int
+) -> None:
     # Placements, moves and captures are nearly all choices, and their index follows from two
     # fields. Looking it up is ten times cheaper than working it out, as long as the loop calls
     # nothing with the tables as arguments: hence the second loop.
@@ -241,7 +243,7 @@ def _write_actions(f: Forest, t: Tables, w: Work, g: int, row: Row, first: int, 
 
 
 @kernel
-def _add_node(f: Forest, t: Tables, w: Work, g: int, parent: int, legal: int) -> None:
+def _add_node(f: Forest, t: Tables, w: SearchScratch, g: int, parent: int, legal: int) -> None:
     # The node's state is in place and its `legal` choices are listed in w.legal.
     node = f.nodes[g]
     row = f.state[g, node]
@@ -267,7 +269,7 @@ def _add_node(f: Forest, t: Tables, w: Work, g: int, parent: int, legal: int) ->
 
 
 @kernel
-def plant(f: Forest, t: Tables, w: Work, g: int, state: Row) -> int:
+def init_root(f: Forest, t: Tables, w: SearchScratch, g: int, state: Row) -> int:
     """Make `state` the root of an otherwise empty tree; returns its number of legal choices.
 
     If that exceeds the slot's edges nothing is done: make room and call again.
@@ -282,7 +284,7 @@ def plant(f: Forest, t: Tables, w: Work, g: int, state: Row) -> int:
 
 
 @kernel
-def expand(f: Forest, t: Tables, w: Work, g: int, node: int, edge: int) -> int:
+def expand(f: Forest, t: Tables, w: SearchScratch, g: int, node: int, edge: int) -> int:
     """Add the node that `edge` of `node` leads to, forced steps taken.
 
     Returns the edges wanted when there is no room for its own (then nothing changed), else 0.
@@ -310,7 +312,7 @@ def _same(a: Row, b: Row) -> bool:
 
 
 @kernel
-def find(f: Forest, g: int, state: Row) -> int:
+def find_node(f: Forest, g: int, state: Row) -> int:
     """The first node of the slot's tree that stands at exactly `state`, or -1."""
     for node in range(int64(f.nodes[g])):
         if _same(f.state[g, node], state):
@@ -346,7 +348,7 @@ def _move_node(f: Forest, g: int, node: int, to: int, parent: int) -> None:
 
 
 @kernel
-def keep(f: Forest, w: Work, g: int, root: int, most: int) -> None:
+def reuse_subtree(f: Forest, w: SearchScratch, g: int, root: int, most: int) -> None:
     """Make node `root` the root and drop all but its subtree, of which the first `most` nodes stay.
 
     What was evaluated stays evaluated; visits, totals and proofs start afresh. The next search

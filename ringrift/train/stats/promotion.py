@@ -1,6 +1,6 @@
 """Decides whether a candidate plays selfplay, and whether it becomes champion.
 
-The selfplay network is the newest candidate *not shown worse* than its reference (`may_generate`).
+The selfplay network is the newest candidate *not shown worse* than its reference (`is_eligible_for_selfplay`).
 The champion is replaced only by a candidate *shown better* that passes every other line of the
 checklist as well (`promotion_verdict`). Better is shown by a match of fixed length that was looked
 at once, or by the sequential test; either has the error it states, a mixture of the two has not.
@@ -23,9 +23,9 @@ from ringrift.train.stats.rating import (
     Histogram,
     Score,
     block_scores,
-    bounds,
-    histogram_of,
-    too_uniform,
+    build_histogram,
+    check_diversity,
+    confidence_interval,
 )
 from ringrift.wire.views import CheckView as Check
 
@@ -73,23 +73,23 @@ class SequentialTest:
         """The log-likelihood ratio down to which a challenger is rejected."""
         return math.log(self.miss / (1 - self.error))
 
-    def next_look(self, blocks: int, seats: int) -> int:
+    def next_analysis(self, blocks: int, seats: int) -> int:
         """How many blocks there must be at the first look after `blocks` have been played.
 
         Never beyond the last look, which is at the maximum length.
         """
         looks = max(0, (blocks - self.first_look) // self.every + 1)
-        return min(self.first_look + looks * self.every, self.last_look(seats))
+        return min(self.first_look + looks * self.every, self.max_blocks(seats))
 
-    def piece_end(self, played: int, openings: int, seats: int) -> int:
+    def chunk_end(self, played: int, openings: int, seats: int) -> int:
         """Where a piece of `openings` or a few more ends that begins after `played` blocks.
 
         At a look, and at the last one where less than such a piece would be left.
         """
-        end, last = self.next_look(played + openings - 1, seats), self.last_look(seats)
+        end, last = self.next_analysis(played + openings - 1, seats), self.max_blocks(seats)
         return end if end + openings <= last else max(last, played + openings)
 
-    def last_look(self, seats: int) -> int:
+    def max_blocks(self, seats: int) -> int:
         """Blocks at the maximum length. Raises ValueError when it comes before the first look."""
         most = self.maximum_games // seats
         if most < self.first_look:
@@ -104,7 +104,7 @@ TestVerdict = Literal["accepted", "rejected", "continue"]
 
 
 @dataclass(frozen=True, slots=True)
-class Look:
+class SequentialResult:
     """How the test stands: `ratio` is accepted from `accepts_at` and rejected from `rejects_at`.
 
     `exhausted`: rejected because the maximum length was reached, not because of the ratio.
@@ -121,10 +121,10 @@ class Look:
 
 def promotion_test(attempt: int) -> SequentialTest:
     """The test for the `attempt`-th candidate, from 1, that meets the same champion."""
-    return SequentialTest(error=shared_error(attempt))
+    return SequentialTest(error=error_budget(attempt))
 
 
-def shared_error(attempt: int, total: float = 0.05) -> float:
+def error_budget(attempt: int, total: float = 0.05) -> float:
     """What the `attempt`-th candidate against one champion gets of the error of all together.
 
     The first .7 of it, the k-th .3 / (k (k - 1)), which add up to 1: in a row of candidates that
@@ -137,7 +137,7 @@ def shared_error(attempt: int, total: float = 0.05) -> float:
     return total * (0.7 if attempt == 1 else 0.3 / (attempt * (attempt - 1)))
 
 
-def share_at(elo: float, seats: int) -> float:
+def expected_win_rate(elo: float, seats: int) -> float:
     """First places per game of a player `elo` above its `seats - 1` equal opponents.
 
     As in `rating`: g / (g + seats - 1) with g = 10**(elo / 400).
@@ -151,7 +151,7 @@ def log_likelihood_ratio(histogram: Histogram, elo: float) -> float:
     match = Score(histogram)
     if match.score is None:
         return 0.0
-    even, better = match.even, share_at(elo, match.rotations)
+    even, better = match.even, expected_win_rate(elo, match.rotations)
     gap = better - even
     variance = block_scores(histogram, _VIRTUAL_BLOCKS)[1]
     return match.openings * gap * (2 * match.score - even - better) / (2 * variance)
@@ -162,26 +162,26 @@ def evaluation_is_due(evaluation_s: float, all_s: float, share: float) -> bool:
     return evaluation_s <= share * all_s
 
 
-MOST_OVERTAKEN = 2
+MAX_SUPERSEDED = 2
 """Candidates in a row whose tests newer ones may cut short; the next is tested to its end."""
 
 
-def may_be_overtaken(seen: Look, overtaken_before: int = 0) -> bool:
+def can_be_superseded(seen: SequentialResult, overtaken_before: int = 0) -> bool:
     """Whether a newer candidate should be tested in place of one whose test stands like this.
 
     It should where the games so far do not speak for it: tests take longer than fits, and a network
     no better than the champion would else keep all newer ones waiting for a thousand games. One
-    whose games do speak for it is tested to the end; so is one after `MOST_OVERTAKEN` others that
+    whose games do speak for it is tested to the end; so is one after `MAX_SUPERSEDED` others that
     were not.
     """
-    return seen.verdict == "continue" and seen.ratio <= 0 and overtaken_before < MOST_OVERTAKEN
+    return seen.verdict == "continue" and seen.ratio <= 0 and overtaken_before < MAX_SUPERSEDED
 
 
-def look(histogram: Histogram, test: SequentialTest) -> Look:
+def run_sequential_test(histogram: Histogram, test: SequentialTest) -> SequentialResult:
     """Judge all blocks played so far; between two looks the answer is always "continue"."""
     match = Score(histogram)
     ratio = log_likelihood_ratio(histogram, test.elo)
-    last = test.last_look(match.rotations)
+    last = test.max_blocks(match.rotations)
     due = (match.openings - test.first_look) % test.every == 0
     ended = match.openings >= last
     verdict, exhausted = "continue", False
@@ -192,7 +192,7 @@ def look(histogram: Histogram, test: SequentialTest) -> Look:
             verdict = "rejected"
         elif ended:
             verdict, exhausted = "rejected", True
-    return Look(
+    return SequentialResult(
         verdict,
         ratio,
         test.accepts_at,
@@ -203,7 +203,9 @@ def look(histogram: Histogram, test: SequentialTest) -> Look:
     )
 
 
-def first_end(wins_per_block: Sequence[int], seats: int, test: SequentialTest) -> tuple[int, Look]:
+def find_stopping_point(
+    wins_per_block: Sequence[int], seats: int, test: SequentialTest
+) -> tuple[int, SequentialResult]:
     """Where the test ends in blocks that were played side by side, in the order of their openings.
 
     Returns how many of them count and the look at these. Those beyond the first look that ends it
@@ -211,11 +213,11 @@ def first_end(wins_per_block: Sequence[int], seats: int, test: SequentialTest) -
     test.
     """
     blocks = 0
-    while (blocks := test.next_look(blocks, seats)) <= len(wins_per_block):
-        seen = look(histogram_of(wins_per_block[:blocks], seats), test)
+    while (blocks := test.next_analysis(blocks, seats)) <= len(wins_per_block):
+        seen = run_sequential_test(build_histogram(wins_per_block[:blocks], seats), test)
         if seen.verdict != "continue":
             return blocks, seen
-    return len(wins_per_block), look(histogram_of(wins_per_block, seats), test)
+    return len(wins_per_block), run_sequential_test(build_histogram(wins_per_block, seats), test)
 
 
 # Names of `ringrift.engine.heuristic`, which would bring numba along; a test holds them together.
@@ -224,7 +226,7 @@ HEURISTIC = "heuristic-2"
 """Baselines of the checklist; ratings are anchored at the second."""
 
 
-def opponents_due(champion: str | None, test: TestVerdict) -> tuple[str, ...]:
+def required_opponents(champion: str | None, test: TestVerdict) -> tuple[str, ...]:
     """Whom a candidate has to meet next, where its test against the champion stands like this.
 
     The champion until the test has ended; then the baselines, unless it lost. Before the first
@@ -259,23 +261,23 @@ class Verdict:
     checks: tuple[Check, ...]
 
 
-def shown_worse(histogram: Histogram | None) -> bool:
+def is_significantly_worse(histogram: Histogram | None) -> bool:
     """Whether the upper 95 % bound lies below the even share; nothing is shown by no match."""
     if histogram is None or not sum(histogram):
         return False
-    return bounds(histogram)[2] < Score(histogram).even
+    return confidence_interval(histogram)[2] < Score(histogram).even
 
 
-def may_generate(reference: Score | None) -> bool:
+def is_eligible_for_selfplay(reference: Score | None) -> bool:
     """Whether a candidate may play selfplay, by its match against the champion, or before the first
     one against random: unless a sound match shows it worse.
 
     One look refuses at most 2.5 % of equal candidates; who is refused how often else:
     `benchmarks/promotion.py`.
     """
-    if reference is None or too_uniform(reference) is not None:
+    if reference is None or check_diversity(reference) is not None:
         return True
-    return not shown_worse(reference.histogram)
+    return not is_significantly_worse(reference.histogram)
 
 
 def promotion_verdict(
@@ -311,7 +313,7 @@ def promotion_verdict(
         if test is None:
             strength.append(_better("champion", champion, seats))
         else:
-            seen = look(champion.histogram if champion else (0,) * (seats + 1), test)
+            seen = run_sequential_test(champion.histogram if champion else (0,) * (seats + 1), test)
             strength.append(_tested(champion, seen))
             running, lost = seen.verdict == "continue", seen.verdict == "rejected"
     mastered = _lower(champion_against_heuristic) > 1 / seats
@@ -333,13 +335,13 @@ def _check_seats(seats: int, *matches: Score | None) -> None:
 
 
 def _lower(match: Score | None) -> float:
-    return bounds(match.histogram)[1] if match is not None and match.games else 0.0
+    return confidence_interval(match.histogram)[1] if match is not None and match.games else 0.0
 
 
 def _shown(match: Score | None) -> str:
     if match is None or not match.games:
         return "not played"
-    score, low, high = bounds(match.histogram)
+    score, low, high = confidence_interval(match.histogram)
     return f"{score:.1%} [{low:.1%}, {high:.1%}] in {match.games} games"
 
 
@@ -353,7 +355,7 @@ def _better(opponent: str, match: Score | None, seats: int) -> Check:
     )
 
 
-def _tested(match: Score | None, seen: Look) -> Check:
+def _tested(match: Score | None, seen: SequentialResult) -> Check:
     end = ", the most it may play" if seen.exhausted else ""
     running = ", not ended" if seen.verdict == "continue" else ""
     return Check(
@@ -368,7 +370,7 @@ def _heuristic(match: Score | None, seats: int, *, required: bool) -> Check:
     name, actual = "not worse than heuristic", _shown(match)
     if not required:
         return Check(name, "reported until the champion is better than it", actual, None)
-    passed = match is not None and match.games > 0 and not shown_worse(match.histogram)
+    passed = match is not None and match.games > 0 and not is_significantly_worse(match.histogram)
     return Check(name, f"upper 95 % bound >= {1 / seats:.1%}", actual, passed)
 
 

@@ -39,7 +39,7 @@ DISTINCT_SHARE = 0.9
 and over is one sample, however often it is counted."""
 
 
-def histogram_of(wins_per_block: Sequence[int], rotations: int) -> Histogram:
+def build_histogram(wins_per_block: Sequence[int], rotations: int) -> Histogram:
     """Count blocks by their wins; raises ValueError if a block won more than its games."""
     counts = [0] * (rotations + 1)
     for wins in wins_per_block:
@@ -97,7 +97,7 @@ class Score:
         return self.wins / self.games if self.games else None
 
 
-def too_uniform(score: Score, share: float = DISTINCT_SHARE) -> str | None:
+def check_diversity(score: Score, share: float = DISTINCT_SHARE) -> str | None:
     """Why a match says nothing: too few of its openings or games differ. None when enough do.
 
     A match whose distinct games nobody counted is not known to be good.
@@ -162,7 +162,7 @@ def student_95(freedom: int) -> float:
     )
 
 
-def bounds(histogram: Histogram) -> tuple[float, float, float]:
+def confidence_interval(histogram: Histogram) -> tuple[float, float, float]:
     """Score with its lower and upper 95 % bound over blocks; raises ValueError without any game.
 
     Wilson's interval (1927), which stays sound at 0 and 100 %, on `effective_games` in place of
@@ -193,7 +193,7 @@ class Match:
 
     `effective` is how many independent games these are worth (None: all of them); see
     `effective_games`. `early`: a test watched the match and could end it, which pushes its
-    score away from even; see `headline_difference`. Raises ValueError on impossible counts.
+    score away from even; see `head_to_head_difference`. Raises ValueError on impossible counts.
     """
 
     a: str
@@ -212,7 +212,7 @@ class Match:
             )
 
     @staticmethod
-    def of_histogram(a: str, b: str, histogram: Histogram, *, early: bool = False) -> "Match":
+    def from_histogram(a: str, b: str, histogram: Histogram, *, early: bool = False) -> "Match":
         """The match of `a` against `b` whose blocks are counted in `histogram`."""
         score = Score(histogram)
         worth = effective_games(histogram)
@@ -301,7 +301,7 @@ def fit_ratings(
     return rated
 
 
-def headline_difference(matches: Sequence[Match], a: str, b: str) -> Difference | None:
+def head_to_head_difference(matches: Sequence[Match], a: str, b: str) -> Difference | None:
     """How far `a` is above `b` by the matches that the two played against each other in full.
 
     Matches that a test could end are left out: they end when the score is far from even. None when

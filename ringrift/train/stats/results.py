@@ -27,11 +27,11 @@ from ringrift.train.stats.rating import (
     Match,
     Rating,
     Score,
-    bounds,
+    build_histogram,
+    check_diversity,
+    confidence_interval,
     fit_ratings,
-    headline_difference,
-    histogram_of,
-    too_uniform,
+    head_to_head_difference,
 )
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.job import EvaluationDone
@@ -135,7 +135,7 @@ class RawMatch(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
             raise ValueError("blocks, openings and finals must have one entry an opening")
         if any(len(games) != seats for games in self.finals):
             raise ValueError(f"finals must have {seats} games an opening")
-        histogram_of(self.blocks, seats)
+        build_histogram(self.blocks, seats)
 
     @property
     def config(self) -> str:
@@ -144,11 +144,11 @@ class RawMatch(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     @property
     def score(self) -> Score:
         distinct_games = len({final for games in self.finals for final in games})
-        histogram = histogram_of(self.blocks, len(self.finals[0]))
+        histogram = build_histogram(self.blocks, len(self.finals[0]))
         return Score(histogram, len(set(self.openings)), distinct_games)
 
 
-class MatchFigures(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class MatchSummary(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """What one raw match says. An `invalid` one, with the reason, is in no rating."""
 
     file: str
@@ -166,10 +166,10 @@ class MatchFigures(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     early: bool
 
 
-RatingFigures = Rating
+RatingSummary = Rating
 
 
-class HeadlineFigures(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class HeadToHeadSummary(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """How far `a` is above `b`, by valid matches of fixed length between the two only."""
 
     a: str
@@ -187,14 +187,14 @@ class Summary(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     anchor: str
     anchor_elo: float
-    matches: tuple[MatchFigures, ...]
+    matches: tuple[MatchSummary, ...]
     ratings: dict[str, dict[str, Rating]]
-    headlines: tuple[HeadlineFigures, ...]
+    headlines: tuple[HeadToHeadSummary, ...]
     version: Literal[1] = 1
 
 
 @dataclass(frozen=True, slots=True)
-class Figure:
+class MetricComparison:
     """One figure by its path in the summary: as stated, and as the raw matches give it."""
 
     path: str
@@ -237,7 +237,7 @@ def raw_match(
     )
 
 
-def require_whole(path: Path) -> None:
+def prepare_for_append(path: Path) -> None:
     """Make the file if it is missing, and end its last line if an editor left that out.
 
     Raises ResultsError if that line is cut off or the file is not UTF-8, OSError if it cannot be
@@ -267,7 +267,7 @@ def _require_record(path: Path, line: bytes) -> None:
 
 def append_raw(path: Path, match: RawMatch) -> None:
     """Add one line durably. Raises ResultsError if the file ends within a line."""
-    require_whole(path)
+    prepare_for_append(path)
     with path.open("ab") as file:
         file.write(msgspec.json.encode(match) + b"\n")
         file.flush()
@@ -331,9 +331,9 @@ def summarise(
     configs: dict[str, list[Match]] = {}
     for _, _, match in raw:
         known = configs.setdefault(match.config, [])
-        if too_uniform(match.score) is None:
+        if check_diversity(match.score) is None:
             known.append(
-                Match.of_histogram(
+                Match.from_histogram(
                     match.lone, match.others, match.score.histogram, early=match.early
                 )
             )
@@ -366,16 +366,16 @@ def _refuse_repeated(raw: Sequence[tuple[str, int, RawMatch]]) -> None:
         seen.append((openings, f"{name}, line {line}"))
 
 
-def compare(stated: Summary, computed: Summary) -> list[Figure]:
+def compare(stated: Summary, computed: Summary) -> list[MetricComparison]:
     """Every figure of either, in the order of the summary; one that is missing counts as None."""
     a, b = dict(_leaves(msgspec.to_builtins(stated))), dict(_leaves(msgspec.to_builtins(computed)))
-    return [Figure(path, a.get(path), b.get(path)) for path in {**a, **b}]
+    return [MetricComparison(path, a.get(path), b.get(path)) for path in {**a, **b}]
 
 
-def _match_figures(file: str, line: int, match: RawMatch) -> MatchFigures:
+def _match_figures(file: str, line: int, match: RawMatch) -> MatchSummary:
     played = match.score
-    score, low, high = bounds(played.histogram)
-    return MatchFigures(
+    score, low, high = confidence_interval(played.histogram)
+    return MatchSummary(
         file,
         line,
         match.lone,
@@ -387,12 +387,12 @@ def _match_figures(file: str, line: int, match: RawMatch) -> MatchFigures:
         high,
         len(set(match.openings)),
         len({final for games in match.finals for final in games}),
-        too_uniform(played),
+        check_diversity(played),
         match.early,
     )
 
 
-def _headlines(matches: Sequence[Match]) -> Iterator[HeadlineFigures]:
+def _headlines(matches: Sequence[Match]) -> Iterator[HeadToHeadSummary]:
     """One for each pair that met, the first to have sat alone first."""
     seen: set[frozenset[str]] = set()
     for match in matches:
@@ -400,9 +400,9 @@ def _headlines(matches: Sequence[Match]) -> Iterator[HeadlineFigures]:
         if pair in seen:
             continue
         seen.add(pair)
-        found = headline_difference(matches, match.a, match.b)
+        found = head_to_head_difference(matches, match.a, match.b)
         if found is not None:
-            yield HeadlineFigures(
+            yield HeadToHeadSummary(
                 match.a,
                 match.b,
                 found.elo,

@@ -10,7 +10,7 @@ GROWTH_SCALE = 0.4
 LAPTOP_START_ROWS = 20_000
 
 
-LESSON_ROWS = 20_000
+WARM_START_SAMPLES = 20_000
 """Decisions of a baseline that the first fit of a warm start waits for."""
 
 
@@ -23,7 +23,7 @@ def rows_due(played: int, *, share: float, first: int, most: int) -> int:
     return min(most, max(first, int(share * played)))
 
 
-def fit_cores(cores: int) -> int:
+def training_core_count(cores: int) -> int:
     """How many of the cores stop playing for a fit; the others play on.
 
     One core was measured to train three quarters as fast as two together at the best of times, and

@@ -28,7 +28,7 @@ _PATIENCE = timedelta(days=7)
 
 
 @dataclass(frozen=True, slots=True)
-class Team:
+class ProcessGroup:
     """This process among `size` that train together, on its `device`.
 
     Each goes through its rows of a step in so many `parts`, or more.
@@ -42,11 +42,11 @@ class Team:
     parts: int = 1
 
     @property
-    def leads(self) -> bool:
+    def is_main(self) -> bool:
         """Whether this process writes the results."""
         return self.rank == 0
 
-    def add(self, tensors: Iterable[Tensor]) -> None:
+    def all_reduce(self, tensors: Iterable[Tensor]) -> None:
         """Replace each tensor by its sum over the team, in one message."""
         if self.size == 1:
             return
@@ -66,37 +66,37 @@ class Team:
         processes.all_reduce(said)
         return bool(said.item() > 0)
 
-    def wait(self) -> None:
+    def barrier(self) -> None:
         """Return when the whole team is here."""
         if self.size > 1:
             processes.barrier()
 
-    def shared(self, given: Mapping[str, NDArray[Any]] | None) -> dict[str, NDArray[Any]]:
+    def share_arrays(self, given: Mapping[str, NDArray[Any]] | None) -> dict[str, NDArray[Any]]:
         """The arrays that the leader has `given`, for all to read; they are in memory once."""
         assert self.folder is not None
         for name, array in (given or {}).items():
             np.save(self.folder / name, array)
-        self.wait()
+        self.barrier()
         files = self.folder.glob("*.npy")
         return {file.stem: np.asarray(np.load(file, mmap_mode="r")) for file in files}
 
 
-def alone() -> Team:
+def single_process_group() -> ProcessGroup:
     """A team of one, on the GPU where there is one."""
-    return Team(0, 1, torch.device("cuda" if torch.cuda.is_available() else "cpu"))
+    return ProcessGroup(0, 1, torch.device("cuda" if torch.cuda.is_available() else "cpu"))
 
 
 @contextmanager
-def team() -> Generator[Team]:
+def torchrun_group() -> Generator[ProcessGroup]:
     """The team that torchrun started this process in; NCCL between GPUs, gloo otherwise."""
     device = _device(int(os.environ["LOCAL_RANK"]))
     processes.init_process_group(_backend(device))
-    yield Team(processes.get_rank(), processes.get_world_size(), device)
+    yield ProcessGroup(processes.get_rank(), processes.get_world_size(), device)
     _part()
 
 
 @contextmanager
-def team_at(folder: Path, rank: int, size: int, parts: int = 1) -> Generator[Team]:
+def local_group(folder: Path, rank: int, size: int, parts: int = 1) -> Generator[ProcessGroup]:
     """The team of `size` processes on this machine that meet in a folder, each with one GPU."""
     device = _device(0)
     store = processes.FileStore(str(folder / "meeting"), size)
@@ -104,7 +104,7 @@ def team_at(folder: Path, rank: int, size: int, parts: int = 1) -> Generator[Tea
     processes.init_process_group(
         _backend(device), store=store, rank=rank, world_size=size, timeout=_PATIENCE
     )
-    yield Team(rank, size, device, folder, parts)
+    yield ProcessGroup(rank, size, device, folder, parts)
     _part()
 
 
@@ -130,7 +130,7 @@ def _part() -> None:
     processes.destroy_process_group()
 
 
-class TeamNorm(nn.BatchNorm2d):
+class GroupBatchNorm(nn.BatchNorm2d):
     """Batch norm whose statistics in training are those of all processes' rows together."""
 
     def forward(self, input: Tensor) -> Tensor:  # noqa: A002  # the name torch gives it
@@ -158,10 +158,10 @@ class TeamNorm(nn.BatchNorm2d):
         self.running_var.lerp_(variance, momentum)
 
 
-def share_norms(network: nn.Module, team: Team) -> None:
+def synchronize_batch_norms(network: nn.Module, team: ProcessGroup) -> None:
     """Let every batch norm of `network` take its statistics from the whole team."""
     if team.size == 1:
         return
     for module in network.modules():
         if type(module) is nn.BatchNorm2d:
-            module.__class__ = TeamNorm
+            module.__class__ = GroupBatchNorm

@@ -24,7 +24,7 @@ from torch.optim.swa_utils import get_ema_multi_avg_fn
 
 from ringrift.train.data.batches import Batch
 from ringrift.train.network import Network, Outputs
-from ringrift.train.training.distributed import Team, share_norms
+from ringrift.train.training.distributed import ProcessGroup, synchronize_batch_norms
 
 _WEIGHT_OF = {
     # As in Silver et al. 2018; these two alone decide how the network plays.
@@ -112,7 +112,7 @@ class LossMonitor:
     steps: int = 0
     spikes: int = 0
 
-    def trouble(self, loss: float) -> str | None:
+    def detect_anomaly(self, loss: float) -> str | None:
         """Take in the loss of the next step; what is wrong with it, None while all is well."""
         if not math.isfinite(loss):
             return "the loss is not finite"
@@ -134,7 +134,7 @@ class LossMonitor:
 
 # The average forgets half of what it was in so many rows, or sooner while training is young.
 AVERAGE_HALF_LIFE_ROWS = 16_000
-YOUNG_HALF_LIFE = 0.05  # of the rows trained so far
+EARLY_HALF_LIFE_FRACTION = 0.05  # of the rows trained so far
 # The rate rises over the first rows of a fresh optimiser, and over so many steps at least; it is
 # constant from then on.
 WARM_UP_ROWS, WARM_UP_STEPS = 2_048, 32
@@ -148,7 +148,7 @@ _MOMENTS = ("exp_avg", "exp_avg_sq")
 
 
 @dataclass(frozen=True, slots=True)
-class Step:
+class StepLosses:
     """What a step saw, of the whole team: per head of `TERMS` its loss summed, and of how
     many; `loss` is what was minimised.
     """
@@ -164,13 +164,13 @@ class Learner:
     `precision` bfloat16 rounds what torch's autocast rounds; weights and losses stay float32.
     """
 
-    def __init__(self, network: Network, team: Team, precision: Precision) -> None:
+    def __init__(self, network: Network, team: ProcessGroup, precision: Precision) -> None:
         self.team = team
         # The stubs of torch know no `to` by memory format.
         moved = cast(Any, network).to(team.device, memory_format=torch.channels_last)
         self.network = cast(Network, moved)
         self.average = copy.deepcopy(self.network).requires_grad_(False).eval()
-        share_norms(self.network, team)
+        synchronize_batch_norms(self.network, team)
         self.optimiser: torch.optim.Optimizer = torch.optim.AdamW(
             self.network.parameters(),
             lr=0.0,
@@ -181,14 +181,14 @@ class Learner:
         self.rows = 0
         self._precision = precision
 
-    def rate(self, peak: float, rows: int, batch_size: int = 0) -> float:
+    def learning_rate(self, peak: float, rows: int, batch_size: int = 0) -> float:
         """Learning rate of the next step of `rows`: constant, after a rise of a fresh optimiser.
 
         All steps but the last of a fit have `batch_size` rows.
         """
         return peak * min(1.0, (self.rows + rows) / max(WARM_UP_ROWS, WARM_UP_STEPS * batch_size))
 
-    def look(self, batches: list[Batch], learning: bool) -> Step:
+    def forward_backward(self, batches: list[Batch], learning: bool) -> StepLosses:
         """Losses of one step's batch, given in one or more parts; if `learning` also gradients.
 
         Without learning, batch norm gathers no statistics either.
@@ -196,7 +196,7 @@ class Learner:
         self.network.train(learning)
         self.optimiser.zero_grad()
         counts = torch.stack([loss_counts(batch) for batch in batches]).sum(0).to(self.team.device)
-        self.team.add([counts])
+        self.team.all_reduce([counts])
         sums = torch.zeros_like(counts)
         present = torch.zeros_like(counts)
         for batch in batches:
@@ -207,11 +207,11 @@ class Learner:
                 torch.autograd.backward(total_loss(part, counts))
             sums += part.detach()
         gradients = [p.grad for p in self.network.parameters() if p.grad is not None]
-        self.team.add([sums, *gradients])
+        self.team.all_reduce([sums, *gradients])
         loss = float(total_loss(sums, counts))
-        return Step(_numbers(sums), _numbers(counts * present), loss)
+        return StepLosses(_numbers(sums), _numbers(counts * present), loss)
 
-    def learn(self, rate: float, rows: int) -> bool:
+    def step(self, rate: float, rows: int) -> bool:
         """Step along the gradients of `look` over `rows`; False if they are not finite."""
         norm = nn.utils.clip_grad_norm_(self.network.parameters(), _LARGEST_GRADIENT)
         if not bool(torch.isfinite(norm)):
@@ -223,7 +223,7 @@ class Learner:
         self._average(rows)
         return True
 
-    def judge(self, batch: Batch) -> NDArray[np.float64]:
+    def validate(self, batch: Batch) -> NDArray[np.float64]:
         """[2, len(TERMS)]: sums and counts of the average's losses, as it would play."""
         with torch.inference_mode(), self._autocast():
             sums, present = loss_sums(self.average(batch.planes, auxiliary=True), batch)
@@ -264,7 +264,7 @@ class Learner:
         self.rows = rows
 
     def _average(self, rows: int) -> None:
-        half_life = min(AVERAGE_HALF_LIFE_ROWS, YOUNG_HALF_LIFE * self.rows)
+        half_life = min(AVERAGE_HALF_LIFE_ROWS, EARLY_HALF_LIFE_FRACTION * self.rows)
         pairs = list(zip(_state(self.average), _state(self.network), strict=True))
         moving = [pair for pair in pairs if pair[0].is_floating_point()]
         means, bare = map(list, zip(*moving, strict=True))

@@ -1,6 +1,6 @@
 """One fit on several graphics cards of this machine: a process for each, heard as one.
 
-A job that was given several cards starts them (`fit_on`), and each does what a job does, as one
+A job that was given several cards starts them (`train_on_gpus`), and each does what a job does, as one
 rank of a team. They end with the job, however that ends. By hand, or over several machines, it is
 `ringrift.train.together`.
 """
@@ -20,30 +20,36 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from ringrift.processes import PYTHON
-from ringrift.train.base.context import World
-from ringrift.train.base.gpus import TOO_SMALL, VISIBLE, CardError, own_cards, without_cuda
+from ringrift.train.base.context import JobContext
+from ringrift.train.base.gpus import (
+    OUT_OF_MEMORY_MESSAGE,
+    VISIBLE_DEVICES_VARIABLE,
+    GpuError,
+    assigned_gpus,
+    format_cuda_unavailable,
+)
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.job import Failed, Finished, Heartbeat, JobLine, Progress, TrainingJob
 
 if TYPE_CHECKING:
-    from ringrift.train.training.distributed import Team
+    from ringrift.train.training.distributed import ProcessGroup
 
-TEAM: Final = "RINGRIFT_TEAM"
-"""Tells a process that `fit_on` starts its rank, how many there are, in how many parts each goes
+PROCESS_GROUP_VARIABLE: Final = "RINGRIFT_TEAM"
+"""Tells a process that `train_on_gpus` starts its rank, how many there are, in how many parts each goes
 through its rows of a step, and the folder they share."""
 COMMAND: Final = (*PYTHON, "-m", "ringrift.train.job")
-LOOK_S = 0.2
+POLL_INTERVAL_S = 0.2
 
 _decoder: msgspec.json.Decoder[JobLine] = json_decoder(JobLine)
 
 
-def in_team() -> bool:
-    """Whether `fit_on` started this process."""
-    return TEAM in os.environ
+def is_group_member() -> bool:
+    """Whether `train_on_gpus` started this process."""
+    return PROCESS_GROUP_VARIABLE in os.environ
 
 
-def fit_on(
-    cards: Sequence[str], job: TrainingJob, world: World, command: Sequence[str] = COMMAND
+def train_on_gpus(
+    cards: Sequence[str], job: TrainingJob, world: JobContext, command: Sequence[str] = COMMAND
 ) -> Finished | Failed:
     """Have one process a card do a fit together; returns its last word when all are gone.
 
@@ -53,7 +59,7 @@ def fit_on(
     parts = 1
     while True:
         end = _fit_on(cards, job, world, command, parts)
-        if isinstance(end, Finished) or TOO_SMALL not in end.reason:
+        if isinstance(end, Finished) or OUT_OF_MEMORY_MESSAGE not in end.reason:
             return end
         parts *= 2
         rows = max(1, job.batch_size // len(cards) // parts)
@@ -61,7 +67,7 @@ def fit_on(
 
 
 def _fit_on(
-    cards: Sequence[str], job: TrainingJob, world: World, command: Sequence[str], parts: int
+    cards: Sequence[str], job: TrainingJob, world: JobContext, command: Sequence[str], parts: int
 ) -> Finished | Failed:
     Path(job.out_dir).mkdir(parents=True, exist_ok=True)
     with TemporaryDirectory(prefix="team-", dir=job.out_dir) as folder, ExitStack() as ending:
@@ -73,7 +79,9 @@ def _fit_on(
                 bufsize=0,
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
-                env=os.environ | _on_loopback() | {VISIBLE: card, TEAM: team},
+                env=os.environ
+                | _on_loopback()
+                | {VISIBLE_DEVICES_VARIABLE: card, PROCESS_GROUP_VARIABLE: team},
             )
             ending.enter_context(process)
             ending.callback(process.kill)
@@ -115,7 +123,9 @@ def _give(process: subprocess.Popen[bytes], data: bytes) -> None:
             rest = rest[os.write(process.stdin.fileno(), rest) :]
 
 
-def _said(ranks: Sequence[subprocess.Popen[bytes]], world: World) -> Iterator[tuple[int, object]]:
+def _said(
+    ranks: Sequence[subprocess.Popen[bytes]], world: JobContext
+) -> Iterator[tuple[int, object]]:
     """Each line of each process with its rank, and in the end the process's exit status."""
     told = False
     with selectors.DefaultSelector() as ears:
@@ -127,7 +137,7 @@ def _said(ranks: Sequence[subprocess.Popen[bytes]], world: World) -> Iterator[tu
                 told = True
                 for process in ranks:
                     process.terminate()
-            ready: list[int] = [key.data for key, _ in ears.select(LOOK_S)]
+            ready: list[int] = [key.data for key, _ in ears.select(POLL_INTERVAL_S)]
             if not ready:
                 continue
             # Where one was killed the others fail for want of it: it is heard first.
@@ -143,20 +153,20 @@ def _said(ranks: Sequence[subprocess.Popen[bytes]], world: World) -> Iterator[tu
 
 
 @contextmanager
-def own_team() -> "Generator[Team]":
-    """The team in which `fit_on` started this process, or one of this process alone.
+def open_process_group() -> "Generator[ProcessGroup]":
+    """The team in which `train_on_gpus` started this process, or one of this process alone.
 
     Raises CardError where it was given a card and cannot use it: a fit that was to have one would
     take days without.
     """
-    from ringrift.train.base.cuda import can_compute
-    from ringrift.train.training.distributed import alone, team_at
+    from ringrift.train.base.cuda import is_gpu_usable
+    from ringrift.train.training.distributed import local_group, single_process_group
 
-    if (cards := own_cards()) and not can_compute():
-        raise CardError(without_cuda(cards[0]))
-    if not in_team():
-        yield alone()
+    if (cards := assigned_gpus()) and not is_gpu_usable():
+        raise GpuError(format_cuda_unavailable(cards[0]))
+    if not is_group_member():
+        yield single_process_group()
         return
-    rank, size, parts, folder = os.environ[TEAM].split(" ", 3)
-    with team_at(Path(folder), int(rank), int(size), int(parts)) as together:
+    rank, size, parts, folder = os.environ[PROCESS_GROUP_VARIABLE].split(" ", 3)
+    with local_group(Path(folder), int(rank), int(size), int(parts)) as together:
         yield together

@@ -19,17 +19,23 @@ from numpy.typing import NDArray
 
 from ringrift.engine.config import Config
 from ringrift.train.base.artifacts import Artifact
-from ringrift.train.base.gpus import TOO_SMALL, CardError
-from ringrift.train.data.batches import Batch, Batches
-from ringrift.train.data.dataset import FIELDS, Combined, Dataset, combine, forget_exports
+from ringrift.train.base.gpus import OUT_OF_MEMORY_MESSAGE, GpuError
+from ringrift.train.data.batches import Batch, BatchBuilder
+from ringrift.train.data.dataset import (
+    FIELDS,
+    Dataset,
+    TrainingWindow,
+    load_training_window,
+    prune_exports,
+)
 from ringrift.train.data.exports import export_missing
-from ringrift.train.data.sampling import draw_rows, facts_of, row_weights, strategy_weights
-from ringrift.train.inference.evaluator import is_out_of_memory, rounds_fast
+from ringrift.train.data.sampling import draw_rows, extract_features, row_weights, strategy_weights
+from ringrift.train.inference.evaluator import has_native_bfloat16, is_out_of_memory
 from ringrift.train.network import initial_network
 from ringrift.train.network.weights import (
     CheckpointError,
-    FitFacts,
-    StateFacts,
+    CheckpointInfo,
+    TrainingStateInfo,
     WeightsInfo,
     load_checkpoint,
     load_state,
@@ -38,14 +44,14 @@ from ringrift.train.network.weights import (
     save_state,
     save_weights,
 )
-from ringrift.train.training.distributed import Team, alone
-from ringrift.train.training.learner import TERMS, Learner, LossMonitor, Step
+from ringrift.train.training.distributed import ProcessGroup, single_process_group
+from ringrift.train.training.learner import TERMS, Learner, LossMonitor, StepLosses
 from ringrift.train.training.validation import ModelCheckError, check_model
 from ringrift.wire.job import Progress, TrainingDone, TrainingJob
 
 # Share of search's later judgement in the value target; the rest is the game's outcome.
 ROOT_VALUE_SHARE = 0.3
-CHECKPOINT_S = 20.0
+CHECKPOINT_INTERVAL_S = 20.0
 _HOLDOUT_ROWS = 4096
 _REPORT_EVERY_S = 1.0
 # Training losses are reported as means over this last part of the steps.
@@ -53,12 +59,12 @@ _REPORTED_SHARE = 0.25
 _POLICY, _WINS = TERMS.index("policy"), TERMS.index("wins")
 
 
-class FitError(ValueError):
+class TrainingError(ValueError):
     """Training that cannot be done or went wrong: one sentence that names the field or the step."""
 
 
 @dataclass(frozen=True, slots=True)
-class Surroundings:
+class TrainingContext:
     """What a fit needs of the world: `report` takes progress, `stop` asks it to end, `note` takes
     a sentence for the log; `clock` gives monotonic seconds.
     """
@@ -67,10 +73,10 @@ class Surroundings:
     stop: Callable[[], bool]
     note: Callable[[str], None] = lambda sentence: print(sentence, file=sys.stderr)
     clock: Callable[[], float] = time.monotonic
-    team: Team = field(default_factory=alone)
+    team: ProcessGroup = field(default_factory=single_process_group)
 
 
-def fit(job: TrainingJob, around: Surroundings) -> TrainingDone | None:
+def train_model(job: TrainingJob, around: TrainingContext) -> TrainingDone | None:
     """Train on the job's window and write `<sha256>.safetensors` and `.state` to `job.out_dir`.
 
     None if `stop` said so before the end (half a fit is no candidate and its rows stay new; where
@@ -82,7 +88,7 @@ def fit(job: TrainingJob, around: Surroundings) -> TrainingDone | None:
     started = around.clock()
     budget = int(job.max_reuse * job.new_rows)
     if budget < 1:
-        raise FitError(f"new_rows is {job.new_rows}; there is nothing new to train on.")
+        raise TrainingError(f"new_rows is {job.new_rows}; there is nothing new to train on.")
     config = Config.parse(job.config)
     learner = _learner(job, config, around.team)
     before = {name: tensor.clone() for name, tensor in learner.average.state_dict().items()}
@@ -92,12 +98,12 @@ def fit(job: TrainingJob, around: Surroundings) -> TrainingDone | None:
     run = _Run(job, learner, window, budget, around)
     if not run.train():
         return None
-    if not around.team.leads:
+    if not around.team.is_main:
         return None
     _refuse_diverged(learner, config)
     held_out = np.flatnonzero(window.dataset.held_out)[-_HOLDOUT_ROWS:]
-    holdout = measure(learner, run.batches, held_out, job.batch_size)
-    candidate, state = _publish(job, learner, budget_of(window.dataset))
+    holdout = compute_validation_losses(learner, run.batches, held_out, job.batch_size)
+    candidate, state = _publish(job, learner, describe_search_budget(window.dataset))
     return TrainingDone(
         path=str(candidate.path),
         sha256=candidate.sha256,
@@ -122,16 +128,16 @@ def fit(job: TrainingJob, around: Surroundings) -> TrainingDone | None:
     )
 
 
-def measure(
-    learner: Learner, batches: Batches, rows: NDArray[np.int64], batch_size: int
+def compute_validation_losses(
+    learner: Learner, batches: BatchBuilder, rows: NDArray[np.int64], batch_size: int
 ) -> tuple[float | None, ...]:
     """Per head the loss of `rows` with the average, against the targets that training has; None
     without rows.
     """
     total = np.zeros((2, len(TERMS)))
     for start in range(0, len(rows), batch_size):
-        part = batches.of(rows[start : start + batch_size], ROOT_VALUE_SHARE)
-        total += learner.judge(part.to(learner.team.device))
+        part = batches.build(rows[start : start + batch_size], ROOT_VALUE_SHARE)
+        total += learner.validate(part.to(learner.team.device))
     return tuple(losses / count if count else None for losses, count in total.T.tolist())
 
 
@@ -142,20 +148,20 @@ class _Run:
         self,
         job: TrainingJob,
         learner: Learner,
-        window: Combined,
+        window: TrainingWindow,
         budget: int,
-        around: Surroundings,
+        around: TrainingContext,
     ) -> None:
         self.job, self._learner, self._around = job, learner, around
-        self.batches = Batches(window.dataset)
+        self.batches = BatchBuilder(window.dataset)
         self._seed = int(job.run_id, 16)
-        strategy = strategy_weights(job.weighting, facts_of(window.dataset))
+        strategy = strategy_weights(job.weighting, extract_features(window.dataset))
         drawn = draw_rows(row_weights(window.dataset, strategy), budget, seed=self._seed)
         # Every process of a team needs a row of the last step, too.
         rest = len(drawn) % job.batch_size
         self.drawn = drawn[: len(drawn) - (rest if rest < around.team.size else 0)]
         if not window.dataset.full[self.drawn].any():
-            raise FitError(
+            raise TrainingError(
                 f"new_rows is {job.new_rows}; the rows drawn for it hold no full search."
             )
         self.steps = -(-len(self.drawn) // job.batch_size)
@@ -181,10 +187,10 @@ class _Run:
                 self._sums.append(seen.sums)
                 self._counts.append(seen.counts)
             now = clock()
-            if team.leads and (now - reported >= _REPORT_EVERY_S or self._next == self.steps):
+            if team.is_main and (now - reported >= _REPORT_EVERY_S or self._next == self.steps):
                 reported = now
                 self._around.report(self._progress(seen, first, now - begun))
-            if now - saved >= CHECKPOINT_S:
+            if now - saved >= CHECKPOINT_INTERVAL_S:
                 saved = now
                 self._save()
         # The parent may be killed before it knows of the candidate, and ask again.
@@ -196,30 +202,32 @@ class _Run:
         total = sum(sums[term] for sums in self._sums)
         return total / max(1.0, sum(counts[term] for counts in self._counts))
 
-    def _step(self, step: int) -> Step:
+    def _step(self, step: int) -> StepLosses:
         job, learner = self.job, self._learner
         rows = self.drawn[step * job.batch_size : (step + 1) * job.batch_size]
         learning = job.learning_rate > 0
         while True:
             try:
-                seen = learner.look(self._batch(step, rows), learning)
+                seen = learner.forward_backward(self._batch(step, rows), learning)
                 break
             except RuntimeError as error:
                 each = len(rows) // learner.team.size
                 if not is_out_of_memory(error) or self._parts >= each:
                     raise
                 if learner.team.size > 1:  # the others wait in the midst of this step
-                    raise CardError(f"{TOO_SMALL} for {each // self._parts} rows") from error
+                    raise GpuError(
+                        f"{OUT_OF_MEMORY_MESSAGE} for {each // self._parts} rows"
+                    ) from error
                 self._parts *= 2
                 self._around.note(
                     f"The GPU's memory is too small: {len(rows) // self._parts} rows at a time."
                 )
-        trouble = self._monitor.trouble(seen.loss)
+        trouble = self._monitor.detect_anomaly(seen.loss)
         if trouble is None and learning:
-            rate = learner.rate(job.learning_rate, len(rows), job.batch_size)
-            trouble = None if learner.learn(rate, len(rows)) else "the gradient is not finite"
+            rate = learner.learning_rate(job.learning_rate, len(rows), job.batch_size)
+            trouble = None if learner.step(rate, len(rows)) else "the gradient is not finite"
         if trouble is not None:
-            raise FitError(
+            raise TrainingError(
                 f"training stopped at step {step}: {trouble}; lower learning_rate or choose "
                 "another parent."
             )
@@ -234,11 +242,11 @@ class _Run:
         # As many as the others make: all wait for each other in each of them.
         parts = max(1, min(self._parts, len(rows) // team.size))
         return [
-            self.batches.of(rows[part], ROOT_VALUE_SHARE, symmetry[part]).to(team.device)
+            self.batches.build(rows[part], ROOT_VALUE_SHARE, symmetry[part]).to(team.device)
             for part in np.array_split(mine, parts)
         ]
 
-    def _progress(self, seen: Step, first: int, seconds: float) -> Progress:
+    def _progress(self, seen: StepLosses, first: int, seconds: float) -> Progress:
         job, drawn = self.job, len(self.drawn)
         done = min(self._next * job.batch_size, drawn)
         figures = {"reuse": done / job.new_rows}
@@ -249,10 +257,10 @@ class _Run:
         return Progress(done, drawn, "rows", rate, figures)
 
     def _save(self) -> None:
-        if self._checkpoint is None or not self._around.team.leads:
+        if self._checkpoint is None or not self._around.team.is_main:
             return
         monitor = self._monitor
-        facts = FitFacts(
+        facts = CheckpointInfo(
             step=self._next,
             rows=self._learner.rows,
             sums=self._sums,
@@ -266,7 +274,7 @@ class _Run:
         """The next step: what this very fit left in its checkpoint is taken up."""
         if self._checkpoint is None:
             return 0
-        if self._around.team.leads:
+        if self._around.team.is_main:
             for other in self._checkpoint.parent.glob("*.checkpoint"):
                 if other != self._checkpoint:
                     other.unlink()  # its fit has ended: this one follows it
@@ -278,7 +286,7 @@ class _Run:
         except (CheckpointError, RuntimeError, KeyError) as error:
             # Half restored, this learner is of no use; from the start the same candidate comes out.
             self._checkpoint.unlink(missing_ok=True)  # another of the team may have been faster
-            raise FitError(
+            raise TrainingError(
                 f"{self._checkpoint} is damaged and was deleted; start again."
             ) from error
         return self._went_on(facts)
@@ -301,16 +309,16 @@ class _Run:
         self._learner.restore(tensors, facts.rows)
         return self._went_on(facts)
 
-    def _went_on(self, facts: FitFacts) -> int:
+    def _went_on(self, facts: CheckpointInfo) -> int:
         self._sums, self._counts = facts.sums, facts.counts
         self._monitor = LossMonitor(*facts.monitor)
         return facts.step
 
 
-def _learner(job: TrainingJob, config: Config, team: Team) -> Learner:
+def _learner(job: TrainingJob, config: Config, team: ProcessGroup) -> Learner:
     precision = job.precision
     if precision == "auto":
-        precision = "bfloat16" if rounds_fast(team.device) else "float32"
+        precision = "bfloat16" if has_native_bfloat16(team.device) else "float32"
     if job.parent is None:
         seed, heads = int(job.run_id, 16), dict.fromkeys(job.heads, True)
         # Search has no scalars to give, and refuses networks that need them.
@@ -322,18 +330,20 @@ def _learner(job: TrainingJob, config: Config, team: Team) -> Learner:
         path = job.parent_state.path
         tensors, facts = load_state(Path(path), job.parent_state.sha256)
         if facts.weights != job.parent.sha256:
-            raise FitError(
+            raise TrainingError(
                 f"parent_state {path} belongs to weights {facts.weights[:12]}, not to parent "
                 f"{job.parent.sha256[:12]}."
             )
         try:
             learner.restore(tensors, facts.rows)
         except (RuntimeError, KeyError) as error:
-            raise FitError(f"parent_state {path} is of another network than parent.") from error
+            raise TrainingError(
+                f"parent_state {path} is of another network than parent."
+            ) from error
     return learner
 
 
-def _window(job: TrainingJob, config: Config, around: Surroundings) -> Combined | None:
+def _window(job: TrainingJob, config: Config, around: TrainingContext) -> TrainingWindow | None:
     directory = Path(job.export_dir or job.out_dir)
 
     def progress(rows: int, window: int) -> None:
@@ -342,40 +352,40 @@ def _window(job: TrainingJob, config: Config, around: Surroundings) -> Combined 
     def exported(done: int, missing: int) -> None:
         around.report(Progress(done, missing, "shards replayed", None))
 
-    if around.team.leads:
+    if around.team.is_main:
         export_missing(directory, config, job.shards, job.threads, exported, around.stop)
-    around.team.wait()
-    window, reads = None, around.team.leads or around.team.folder is None
+    around.team.barrier()
+    window, reads = None, around.team.is_main or around.team.folder is None
     if reads:
-        window = combine(
+        window = load_training_window(
             directory,
             config,
             job.shards,
             window_rows=job.window_rows,
             most_bytes=job.dataset_bytes,
-            progress=progress if around.team.leads else lambda rows, window: None,
+            progress=progress if around.team.is_main else lambda rows, window: None,
             stop=around.stop,
             note=around.note,
         )
     if around.team.any(reads and window is None):
         return None
-    if around.team.leads:
-        forget_exports(directory, job.shards)
+    if around.team.is_main:
+        prune_exports(directory, job.shards)
     return window if around.team.folder is None else _shared(window, config, around.team)
 
 
-def _shared(window: Combined | None, config: Config, team: Team) -> Combined:
+def _shared(window: TrainingWindow | None, config: Config, team: ProcessGroup) -> TrainingWindow:
     """The window that the leader of a team on one machine has read, for each of them."""
     given = None
     if window is not None:
         given = {name: getattr(window.dataset, name) for name in FIELDS}
         given["sha256"] = np.array([window.sha256])
-    arrays = team.shared(given)
+    arrays = team.share_arrays(given)
     sha256 = str(arrays.pop("sha256")[0])
-    return Combined(Dataset(config=config.name, **arrays), sha256)
+    return TrainingWindow(Dataset(config=config.name, **arrays), sha256)
 
 
-def budget_of(data: Dataset) -> str:
+def describe_search_budget(data: Dataset) -> str:
     """How decisions were searched, in the mean: what weights say of what they learned from."""
     searched = {"full": data.simulations[data.full], "cheap": data.simulations[~data.full]}
     return ", ".join(
@@ -390,7 +400,7 @@ def _refuse_diverged(learner: Learner, config: Config) -> None:
     try:
         check_model(learner.average, config)
     except ModelCheckError as error:
-        raise FitError(
+        raise TrainingError(
             f"the model diverged and was not published: {error}. Lower learning_rate or choose "
             "another parent."
         ) from error
@@ -406,11 +416,11 @@ def _publish(job: TrainingJob, learner: Learner, budget: str) -> tuple[Artifact,
     )
     out = Path(job.out_dir)
     candidate = save_weights(out, learner.average, info)
-    facts = StateFacts(config=job.config, weights=candidate.sha256, rows=learner.rows)
+    facts = TrainingStateInfo(config=job.config, weights=candidate.sha256, rows=learner.rows)
     return candidate, save_state(out, learner.tensors(), facts)
 
 
-def _checkpoint_path(job: TrainingJob, window: Combined) -> Path | None:
+def _checkpoint_path(job: TrainingJob, window: TrainingWindow) -> Path | None:
     """Named by everything that the candidate depends on, so that no other fit takes it up."""
     if job.checkpoint_dir is None:
         return None

@@ -18,7 +18,7 @@ from ringrift.engine.rng import seed_rng
 from ringrift.engine.state import TURN, new_state, tables_for
 from ringrift.train.data.replay import Referee, play_random_turns
 from ringrift.train.network import Network, Outputs
-from ringrift.train.network.folding import folded
+from ringrift.train.network.folding import fold_batch_norm
 from ringrift.train.network.fused import FusedNetwork, can_fuse
 from ringrift.train.network.weights import WeightsError, WeightsInfo, load_weights
 
@@ -132,7 +132,7 @@ def _check_finite(tensors: dict[str, Tensor]) -> None:
 def _infer(model: Network, planes: Tensor, fused: bool) -> Iterator[Outputs]:
     channels_last = planes.contiguous(memory_format=torch.channels_last)
     yield model(channels_last, auxiliary=True)
-    for_inference = folded(model)
+    for_inference = fold_batch_norm(model)
     yield for_inference(channels_last)
     if fused and can_fuse(model.architecture):
         yield FusedNetwork(for_inference)(planes)

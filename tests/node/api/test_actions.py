@@ -4,18 +4,26 @@ from typing import get_args
 
 import pytest
 import trio
-from cluster_support import SELFPLAY_DONE, Ledger, able, joins, life, sha, shard
+from cluster_support import (
+    SELFPLAY_DONE,
+    Ledger,
+    join_command,
+    make_abilities,
+    make_boot,
+    sha,
+    shard,
+)
 from msgspec.structs import replace
 from trio.testing import MockClock
 
-from ringrift.node.api.actions import Operators, command_of
+from ringrift.node.api.actions import ActionHandler, build_command
 from ringrift.node.net.access import RequestError
-from ringrift.node.pipeline.selfplay import selfplay
-from ringrift.node.raft.replica import NotLeaderError, Proposed
+from ringrift.node.pipeline.selfplay import build_selfplay_item
+from ringrift.node.raft.replica import CommitResult, NotLeaderError
 from ringrift.node.runtime.settings import Settings
 from ringrift.node.state import commands as c
 from ringrift.node.state.commands import Command
-from ringrift.node.state.formats import IMPORTS, OUTLOOKS, RELEASED_CARDS, WARM_STARTS
+from ringrift.node.state.formats import CPU_FALLBACK, IMPORTS, LOOKAHEAD_MODELS, WARM_STARTS
 from ringrift.node.state.models import Imported
 from ringrift.node.state.work import EvaluationWork, SelfplayWork, TrainingWork
 from ringrift.wire.actions import (
@@ -56,12 +64,12 @@ async def size_of(sha256: str) -> int | None:
     return 5000 if sha256 in (sha(7), sha(8), sha(9)) else None
 
 
-def operators(ledger: Ledger) -> Operators:
-    async def propose(command: Command) -> Proposed:
+def operators(ledger: Ledger) -> ActionHandler:
+    async def propose(command: Command) -> CommitResult:
         result = ledger.do(command)
-        return Proposed(ledger.state.index, result)
+        return CommitResult(ledger.state.index, result)
 
-    return Operators(
+    return ActionHandler(
         lambda: ledger.state,
         propose,
         lambda: (1, "n"),
@@ -79,9 +87,9 @@ def nobody() -> tuple[int, None]:
 
 
 def ledger() -> Ledger:
-    made = Ledger.founded()
+    made = Ledger.bootstrap()
     for node in ("x-1", "x-2"):
-        made.do(joins(node, 1, name="x"))
+        made.do(join_command(node, 1, name="x"))
     return made
 
 
@@ -112,7 +120,7 @@ def ledger() -> Ledger:
     ],
 )
 def test_an_action_becomes_its_command(request_: ActionRequest, command: Command) -> None:
-    assert command_of(request_, ledger().state, "n") == command
+    assert build_command(request_, ledger().state, "n") == command
 
 
 def test_what_an_action_says_its_command_says_in_the_same_words() -> None:
@@ -134,7 +142,7 @@ def test_what_an_action_says_its_command_says_in_the_same_words() -> None:
 )
 def test_what_does_not_exist_is_refused_with_what_does(request_: ActionRequest, words: str) -> None:
     with pytest.raises(RequestError) as caught:
-        command_of(request_, ledger().state, "n")
+        build_command(request_, ledger().state, "n")
     assert caught.value.status == 404
     assert words in str(caught.value)
 
@@ -158,7 +166,7 @@ async def test_the_answer_is_index_and_sentence_and_a_refusal_is_a_conflict() ->
 
 
 async def test_the_first_change_of_a_setting_can_be_undone() -> None:
-    made = Ledger.founded(agreed=4)
+    made = Ledger.bootstrap(state_format=4)
     await operators(made).act(ShareSettings(values=(("pipeline.batch_size", "32"),)))
     row = made.state.settings.rows["pipeline.batch_size"]
     assert (row.value, row.by) == ("32", "n")
@@ -167,11 +175,11 @@ async def test_the_first_change_of_a_setting_can_be_undone() -> None:
 
 
 async def test_without_a_leader_nothing_is_decided_and_it_is_said() -> None:
-    async def propose(command: Command) -> Proposed:
+    async def propose(command: Command) -> CommitResult:
         raise NotLeaderError(None)
 
     with pytest.raises(RequestError) as caught:
-        lost = Operators(
+        lost = ActionHandler(
             lambda: ledger().state, propose, nobody, "n", None, SETTINGS, VirtualClock(), size_of
         )
         await lost.act(RestartNode(node="n"))
@@ -188,11 +196,11 @@ async def test_a_token_is_in_the_reply_and_only_its_hash_in_the_state() -> None:
 
 
 async def test_a_cluster_of_one_says_how_others_could_join() -> None:
-    async def propose(command: Command) -> Proposed:
+    async def propose(command: Command) -> CommitResult:
         raise AssertionError("nothing is to be decided")
 
     with pytest.raises(RequestError, match="ringrift init") as caught:
-        lone = Operators(
+        lone = ActionHandler(
             lambda: ledger().state, propose, nobody, "n", None, SETTINGS, VirtualClock(), size_of
         )
         await lone.act(CreateToken(role="node", lifetime_s=60))
@@ -200,10 +208,10 @@ async def test_a_cluster_of_one_says_how_others_could_join() -> None:
 
 
 async def test_what_a_peer_may_not_is_forbidden() -> None:
-    async def propose(command: Command) -> Proposed:
+    async def propose(command: Command) -> CommitResult:
         raise c.CommandError("CreateToken is for voters; n is a node.")
 
-    node = Operators(
+    node = ActionHandler(
         lambda: ledger().state, propose, nobody, "n", invite, SETTINGS, VirtualClock(), size_of
     )
     with pytest.raises(RequestError, match="for voters") as caught:
@@ -216,7 +224,7 @@ async def test_selfplay_is_queued_as_usual_but_for_what_was_asked() -> None:
     asked = AddSelfplay(config="hex8_2p", games=7, priority=9, node="x-1")
     reply = await operators(made).act(asked)
     item = made.state.work.rows[reply.index]
-    usual = selfplay("hex8_2p", SETTINGS.pipeline)
+    usual = build_selfplay_item("hex8_2p", SETTINGS.pipeline)
     assert (item.payload.games, item.priority, item.target) == (7, 9, "x-1")  # type: ignore[union-attr]
     assert item.timeout_s == usual.timeout_s
     with pytest.raises(RequestError, match="not trained here"):
@@ -224,14 +232,14 @@ async def test_selfplay_is_queued_as_usual_but_for_what_was_asked() -> None:
 
 
 async def test_selfplay_by_hand_has_the_teacher_of_a_warm_start() -> None:
-    made = Ledger.founded(agreed=WARM_STARTS)
+    made = Ledger.bootstrap(state_format=WARM_STARTS)
     subject = operators(made)
     await subject.act(ShareSettings(values=(("pipeline.warm_start", '"heuristic-2"'),)))
     for teacher in ("heuristic-2", None):
         reply = await subject.act(AddSelfplay(config="hex8_2p", games=7))
         work = made.state.work.rows[reply.index].payload
         assert isinstance(work, SelfplayWork)
-        assert (work.games, work.lessons_of) == (7, teacher)
+        assert (work.games, work.active_teacher) == (7, teacher)
         made.publish(1)
 
 
@@ -252,8 +260,8 @@ async def test_a_fit_that_is_not_due_is_queued_on_all_that_there_is() -> None:
 async def test_a_large_fit_may_be_given_to_a_node_without_a_card(
     node: str | None, needs_card: bool
 ) -> None:
-    made = Ledger.founded(agreed=RELEASED_CARDS)
-    said = life(supports=RELEASED_CARDS, abilities=able(gpu="H100"))
+    made = Ledger.bootstrap(state_format=CPU_FALLBACK)
+    said = make_boot(supports=CPU_FALLBACK, abilities=make_abilities(gpu="H100"))
     made.do(c.JoinMember(node="g", name="g", life=said))
     made.register(1)
     large = c.ImportNetwork(
@@ -297,11 +305,11 @@ async def test_a_match_is_queued_of_the_champion_or_of_whom_was_named() -> None:
 async def test_where_nobody_leads_it_is_said_before_the_asker_gives_up(
     autojump_clock: MockClock,
 ) -> None:
-    async def propose(command: Command) -> Proposed:
+    async def propose(command: Command) -> CommitResult:
         await trio.sleep_forever()
         raise AssertionError
 
-    lost = Operators(
+    lost = ActionHandler(
         lambda: ledger().state, propose, nobody, "n", None, SETTINGS, VirtualClock(), size_of
     )
     with pytest.raises(RequestError, match="outcome unknown") as caught:
@@ -315,27 +323,27 @@ class Elections:
     None: it begins none."""
 
     def __init__(self, *winners: str | None) -> None:
-        self.ledger = Ledger.founded()
+        self.ledger = Ledger.bootstrap()
         for node in ("a", "b"):
-            self.ledger.do(joins(node))
+            self.ledger.do(join_command(node))
         named, index = c.encode_command(c.ChangeVoters()), self.ledger.state.index + 1
         self.ledger.state.apply(Entry(index, 1, 0, 0, 0, named, ("a", "b", "n")))
         self.winners = list(winners)
         self.term = 4
         self.leader: str | None = "n"
 
-    async def propose(self, command: Command) -> Proposed:
+    async def propose(self, command: Command) -> CommitResult:
         assert isinstance(command, c.TransferLeadership)
         assert command.term == self.term  # or no leader would take notice
         winner = self.winners.pop(0)
         if winner is not None:
             self.term, self.leader = self.term + 1, winner
-        return Proposed(self.ledger.state.index, self.ledger.do(command))
+        return CommitResult(self.ledger.state.index, self.ledger.do(command))
 
-    def operators(self) -> Operators:
+    def operators(self) -> ActionHandler:
         state, clock = (lambda: self.ledger.state), VirtualClock()
         leading = lambda: (self.term, self.leader)  # noqa: E731
-        return Operators(state, self.propose, leading, "n", None, SETTINGS, clock, size_of)
+        return ActionHandler(state, self.propose, leading, "n", None, SETTINGS, clock, size_of)
 
 
 @pytest.mark.parametrize(
@@ -380,7 +388,7 @@ def games(number: int) -> ImportGames:
 
 
 async def test_what_is_imported_must_be_among_the_files_of_the_node() -> None:
-    made = Ledger.founded(agreed=IMPORTS)
+    made = Ledger.bootstrap(state_format=IMPORTS)
     for missing in (games(6), ImportNetwork("hex8_2p", sha(8), "x", state=sha(6))):
         with pytest.raises(RequestError, match="`ringrift import` puts it there"):
             await operators(made).act(missing)
@@ -394,7 +402,7 @@ async def test_what_is_imported_must_be_among_the_files_of_the_node() -> None:
 
 
 async def test_nothing_is_imported_until_all_nodes_are_upgraded() -> None:
-    made = Ledger.founded(agreed=IMPORTS - 1)
+    made = Ledger.bootstrap(state_format=IMPORTS - 1)
     begun = made.state.index
     with pytest.raises(RequestError, match="needs format"):
         await operators(made).act(games(7))
@@ -404,7 +412,7 @@ async def test_nothing_is_imported_until_all_nodes_are_upgraded() -> None:
 async def test_nor_a_network_that_some_nodes_could_not_load() -> None:
     scout = ImportNetwork("hex8_2p", sha(8), "laptop", outlook=True)
     with pytest.raises(RequestError, match="needs format"):
-        await operators(Ledger.founded(agreed=OUTLOOKS - 1)).act(scout)
-    made = Ledger.founded(agreed=OUTLOOKS)
+        await operators(Ledger.bootstrap(state_format=LOOKAHEAD_MODELS - 1)).act(scout)
+    made = Ledger.bootstrap(state_format=LOOKAHEAD_MODELS)
     await operators(made).act(scout)
     assert sha(8) in made.state.models.rows

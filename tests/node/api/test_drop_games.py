@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from operator_support import PROFILE, perform
 
 from ringrift.node.net.access import RequestError
-from ringrift.node.pipeline.training import fits, new_rows
+from ringrift.node.pipeline.training import count_new_samples, plan_training_job
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import SAFE_OPERATIONS
 from ringrift.wire.actions import DropGames
@@ -14,7 +14,7 @@ from ringrift.wire.actions import DropGames
 
 @pytest.fixture
 def ledger():
-    return Ledger.founded(SAFE_OPERATIONS)
+    return Ledger.bootstrap(SAFE_OPERATIONS)
 
 
 def add_games(ledger):
@@ -24,7 +24,9 @@ def add_games(ledger):
 
 
 def training_shards(ledger):
-    (work,) = fits(ledger.state, ledger.state.configs.rows[CONFIG], PROFILE.pipeline, frozenset())
+    (work,) = plan_training_job(
+        ledger.state, ledger.state.configs.rows[CONFIG], PROFILE.pipeline, frozenset()
+    )
     return [int(sha256, 16) for sha256 in work.payload.shards]
 
 
@@ -67,4 +69,4 @@ def test_training_on_dropped_games_is_cancelled_without_delaying_the_next_job(le
     item = ledger.add(training((sha(1), sha(3)), games=480))
     perform(ledger, DropGames(source="winter"))
     assert ledger.state.work.rows[item].state == "cancelled"
-    assert new_rows(ledger.state, CONFIG) == 320
+    assert count_new_samples(ledger.state, CONFIG) == 320

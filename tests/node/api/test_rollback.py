@@ -4,21 +4,21 @@ import random
 
 import pytest
 from cluster_support import (
+    CLUSTER_ID,
     CONFIG,
-    INCARNATION,
     Ledger,
-    crowned,
+    apply_random_commands,
     sha,
     training,
-    wander,
+    win_promotion,
 )
 from hypothesis import given
 from hypothesis import strategies as st
 from operator_support import PROFILE, perform
 
 from ringrift.node.net.access import RequestError
-from ringrift.node.pipeline.evaluation import choose_generators
-from ringrift.node.pipeline.training import fits
+from ringrift.node.pipeline.evaluation import choose_selfplay_models
+from ringrift.node.pipeline.training import plan_training_job
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import SAFE_OPERATIONS
 from ringrift.node.state.results import Refused
@@ -29,7 +29,7 @@ from ringrift.wire.actions import SetChampion
 
 @pytest.fixture
 def ledger():
-    return Ledger.founded(SAFE_OPERATIONS)
+    return Ledger.bootstrap(SAFE_OPERATIONS)
 
 
 ROLLBACK = SetChampion(config=CONFIG)
@@ -49,10 +49,10 @@ def promote(ledger, *models):
 
 def roles(ledger):
     """Return the champion, self-play model and next training parent."""
-    for command in choose_generators(ledger.state):
+    for command in choose_selfplay_models(ledger.state):
         ledger.do(command)
     row = ledger.state.configs.rows[CONFIG]
-    (work,) = fits(ledger.state, row, PROFILE.pipeline, frozenset())
+    (work,) = plan_training_job(ledger.state, row, PROFILE.pipeline, frozenset())
     return row.champion, row.generator, work.payload.parent
 
 
@@ -62,8 +62,8 @@ def rolled_back(ledger):
 
 def test_rollback_rejects_descendants_and_resets_selfplay_and_training(ledger):
     good, _, bad, child, grandchild = lineage(ledger, 5)
-    crowned(ledger, good)
-    crowned(ledger, bad)
+    win_promotion(ledger, good)
+    win_promotion(ledger, bad)
     assert roles(ledger) == (bad, grandchild, grandchild)
     running = [ledger.add(), ledger.add(training((sha(1),), grandchild))]
     ledger.claim(slots=2)
@@ -94,7 +94,7 @@ def test_rollback_undoes_the_promotion_of_a_former_champion(ledger):
 
 @given(st.lists(st.integers(0, 4), min_size=1, max_size=8), st.integers(0, 4))
 def test_rollback_reverses_any_promotion(earlier, last):
-    ledger = Ledger.founded(SAFE_OPERATIONS)
+    ledger = Ledger.bootstrap(SAFE_OPERATIONS)
     models = lineage(ledger, 5)
     promote(ledger, *(models[index] for index in earlier))
     if last != earlier[-1]:
@@ -119,7 +119,7 @@ def test_imported_champion_replaces_newer_unrelated_models(ledger):
         )
     )
     lineage(ledger, 2)
-    crowned(ledger, sha(5))
+    win_promotion(ledger, sha(5))
     assert roles(ledger) == (sha(5),) * 3
 
 
@@ -142,7 +142,7 @@ def test_ambiguous_or_unknown_prefix_is_rejected(ledger, prefix):
 
 
 def test_rollback_in_a_partly_upgraded_cluster_warns():
-    ledger = Ledger.founded(SAFE_OPERATIONS - 1)
+    ledger = Ledger.bootstrap(SAFE_OPERATIONS - 1)
     first, second = lineage(ledger, 2)
     promote(ledger, first, second)
     assert "Warning" in perform(ledger, ROLLBACK).text
@@ -153,11 +153,11 @@ def test_rollback_in_a_partly_upgraded_cluster_warns():
 def test_random_commands_keep_invariants_across_snapshots(ledger, seed):
     rng = random.Random(seed)
     for _ in range(15):
-        loader = Loader(INCARNATION)
-        for chunk in ledger.state.snapshot(INCARNATION):
+        loader = Loader(CLUSTER_ID)
+        for chunk in ledger.state.snapshot(CLUSTER_ID):
             loader.feed(chunk)
-        copy = ClusterState.restored(loader)
-        wander(ledger, rng, 100)
+        copy = ClusterState.from_snapshot(loader)
+        apply_random_commands(ledger, rng, 100)
         for entry in ledger.entries[-100:]:
             copy.apply(entry)
         assert copy.digest() == ledger.state.digest()

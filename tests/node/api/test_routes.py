@@ -11,7 +11,7 @@ import psutil
 import pytest
 import trio
 
-from ringrift.node.api.routes import acting_route, guarded, looking_routes
+from ringrift.node.api.routes import actions_route, build_app, monitoring_routes
 from ringrift.node.lifecycle.sentinel import ProbeError, get
 from ringrift.node.net import server
 from ringrift.node.net.access import RequestError
@@ -64,10 +64,10 @@ async def serving(socket_path: Path | None = None) -> AsyncIterator[Site]:
     with trio.fail_after(180):
         async with httpx.AsyncClient(base_url=url, transport=transport) as client:
             site = Site(client, port)
-            inside = looking_routes(Fixed(), site.events, site.recent)
+            inside = monitoring_routes(Fixed(), site.events, site.recent)
             if socket_path is not None:
-                inside.append(acting_route(site.act))
-            app = guarded(inside, 1_000)
+                inside.append(actions_route(site.act))
+            app = build_app(inside, 1_000)
 
             async with trio.open_nursery() as nursery:
                 await nursery.start(serve, app, listener, 3_600.0)
@@ -222,7 +222,7 @@ async def test_a_client_that_leaves_takes_its_connection_along() -> None:
 async def test_when_there_are_too_many_the_one_idle_longest_gives_way(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(server, "open_files", lambda: 2 * server.FILES_A_CONNECTION)
+    monkeypatch.setattr(server, "open_files", lambda: 2 * server.FILE_LIMIT_DIVISOR)
     async with serving() as site:
         idle = [await trio.open_tcp_stream("127.0.0.1", site.port) for _ in range(3)]
         await closed(idle[0])
@@ -233,7 +233,7 @@ async def test_when_there_are_too_many_the_one_idle_longest_gives_way(
 
 
 async def test_who_is_being_answered_does_not_give_way(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(server, "open_files", lambda: server.FILES_A_CONNECTION)
+    monkeypatch.setattr(server, "open_files", lambda: server.FILE_LIMIT_DIVISOR)
     async with serving() as site, await trio.open_tcp_stream("127.0.0.1", site.port) as reader:
         await reader.send_all(b"GET /events HTTP/1.1\r\nHost: localhost\r\n\r\n")
         await read_until(reader, b"\r\n\r\n")

@@ -1,13 +1,13 @@
 """Unsetting cluster settings, and rejecting conflicts between them."""
 
 import pytest
-from cluster_support import Ledger, joins
+from cluster_support import Ledger, join_command
 from msgspec.structs import replace
 from operator_support import PROFILE, perform
 
-from ringrift.node.api.settings import settings_view
+from ringrift.node.api.settings import build_settings_view
 from ringrift.node.net.access import RequestError
-from ringrift.node.pipeline.shared import adopt, effective_settings
+from ringrift.node.pipeline.shared import effective_settings, share_leader_profile
 from ringrift.node.runtime.conflicts import find_conflicts
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import SAFE_OPERATIONS
@@ -17,7 +17,7 @@ from ringrift.wire.views import FROM_PROFILE
 
 @pytest.fixture
 def ledger():
-    return Ledger.founded(SAFE_OPERATIONS)
+    return Ledger.bootstrap(SAFE_OPERATIONS)
 
 
 BATCH = "pipeline.batch_size"
@@ -33,7 +33,7 @@ def change(ledger, values, profile=PROFILE):
 
 
 def undo(ledger):
-    (view,) = (it for it in settings_view(ledger.state, PROFILE).settings if it.name == BATCH)
+    (view,) = (it for it in build_settings_view(ledger.state, PROFILE).settings if it.name == BATCH)
     change(ledger, {BATCH: view.undo_value})
 
 
@@ -51,8 +51,8 @@ def test_single_node_follows_its_profile_after_undo(ledger):
 
 def test_unset_settings_do_not_depend_on_which_node_leads(ledger):
     change(ledger, {BATCH: FROM_PROFILE})
-    ledger.do(joins("m", supports=SAFE_OPERATIONS))
-    ledger.do(*adopt(ledger.state, PROFILE))
+    ledger.do(join_command("m", supports=SAFE_OPERATIONS))
+    ledger.do(*share_leader_profile(ledger.state, PROFILE))
     assert batch_size_with_edited_profile(ledger) == 64
     change(ledger, {BATCH: 128})
     change(ledger, {BATCH: FROM_PROFILE})

@@ -1,8 +1,8 @@
 """What the cluster goes by is told with its meaning, its bounds, and who changed it from what."""
 
-from cluster_support import Ledger, joins
+from cluster_support import Ledger, join_command
 
-from ringrift.node.api.settings import settings_view
+from ringrift.node.api.settings import build_settings_view
 from ringrift.node.pipeline import shared
 from ringrift.node.runtime.settings import Settings
 from ringrift.node.state import commands as c
@@ -12,7 +12,9 @@ OWN = Settings(profile="test")
 
 
 def shown(ledger: Ledger, name: str) -> SettingView:
-    return next(each for each in settings_view(ledger.state, OWN).settings if each.name == name)
+    return next(
+        each for each in build_settings_view(ledger.state, OWN).settings if each.name == name
+    )
 
 
 def share(ledger: Ledger, by: str = "n", **values: str) -> None:
@@ -27,7 +29,7 @@ def changes(ledger: Ledger, name: str) -> list[tuple[str, str | None]]:
 
 
 def test_a_setting_says_what_it_means_and_may_be() -> None:
-    size = shown(Ledger.founded(agreed=3), "pipeline.batch_size")
+    size = shown(Ledger.bootstrap(state_format=3), "pipeline.batch_size")
     assert (size.value, size.default, size.before, size.by) == ("64", "64", None, None)
     assert size.bounds == "≥ 1, ≤ 10,000,000"
     assert size.meaning == "rows of one training step"
@@ -35,7 +37,7 @@ def test_a_setting_says_what_it_means_and_may_be() -> None:
 
 
 def test_its_changes_are_told_newest_first_and_nothing_else_is() -> None:
-    ledger = Ledger.founded(agreed=3)
+    ledger = Ledger.bootstrap(state_format=3)
     share(ledger, batch_size="32")
     share(ledger, configs='["hex8_2p","hex8_3p"]', batch_size="32")
     share(ledger, batch_size="128")
@@ -49,9 +51,9 @@ def test_its_changes_are_told_newest_first_and_nothing_else_is() -> None:
 
 
 def test_what_the_audit_has_cut_off_is_not_known_unless_the_next_change_tells() -> None:
-    ledger = Ledger.founded(agreed=3)
-    ledger.do(joins("m", supports=3))
-    (adopted,) = shared.adopt(ledger.state, OWN)
+    ledger = Ledger.bootstrap(state_format=3)
+    ledger.do(join_command("m", supports=3))
+    (adopted,) = shared.share_leader_profile(ledger.state, OWN)
     ledger.do(adopted)
     name = "promotion.minimum_games"  # far behind what a line of the audit holds
     assert changes(ledger, name) == [("settings", "40")]

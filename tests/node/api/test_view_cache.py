@@ -6,15 +6,15 @@ from types import SimpleNamespace
 from typing import TypeVar
 
 import trio
-from single_voter import alone
+from single_voter import open_single_voter
 from trio.testing import MockClock
 
-from ringrift.node.api.cache import LOOK_S, Pictures
+from ringrift.node.api.cache import POLL_INTERVAL_S, ViewCache
 from ringrift.node.api.views import ProcessInfo
-from ringrift.node.health.observed import Observed
+from ringrift.node.health.observed import Observation
 from ringrift.node.raft.proposer import Proposer
 from ringrift.node.rating_tracker import MAX_REFRESH_INTERVAL_S, RatingTracker
-from ringrift.node.runtime.loops import LoopRecord, Pulse
+from ringrift.node.runtime.loops import LoopRecord, LoopReporter
 from ringrift.node.sim.disk import MemoryDisk
 from ringrift.node.state.commands import SetConfigMode
 from ringrift.node.state.state import ClusterState
@@ -35,16 +35,16 @@ async def test_pictures_follow_the_state_and_the_digest_names_its_entry(
     autojump_clock: MockClock,
 ) -> None:
     clock = VirtualClock()
-    replica = await alone(
-        MemoryDisk(random.Random(1)), clock, in_line, node_id="n", incarnation="0" * 32
+    replica = await open_single_voter(
+        MemoryDisk(random.Random(1)), clock, in_line, node_id="n", cluster_id="0" * 32
     )
 
-    def observe() -> Observed:
-        return Observed(
+    def observe() -> Observation:
+        return Observation(
             me="n", now_ms=clock.wall_ms(), uptime_s=0.0, leader_id=replica.leader_id, term=1,
             commit_index=replica.commit_index, applied_index=replica.applied_index,
-            applied_age_s=None, loops=(), here=SoftState(),
-            progress={}, past=Past(),
+            applied_age_s=None, loops=(), local=SoftState(),
+            progress={}, history=Past(),
         )  # fmt: skip
 
     built: list[float] = []
@@ -54,7 +54,7 @@ async def test_pictures_follow_the_state_and_the_digest_names_its_entry(
         built.append(clock.now())
         return function()
 
-    pictures = Pictures(
+    pictures = ViewCache(
         replica,
         WHO,
         observe,
@@ -66,8 +66,8 @@ async def test_pictures_follow_the_state_and_the_digest_names_its_entry(
     assert pictures.status is None
     async with trio.open_nursery() as nursery:
         await nursery.start(replica.run)
-        nursery.start_soon(pictures.ratings.run, Pulse(LoopRecord(), clock, lambda: None))
-        nursery.start_soon(pictures.run, Pulse(LoopRecord(), clock, lambda: None))
+        nursery.start_soon(pictures.ratings.run, LoopReporter(LoopRecord(), clock, lambda: None))
+        nursery.start_soon(pictures.run, LoopReporter(LoopRecord(), clock, lambda: None))
         await trio.sleep(0.2)
         first = pictures.status
         assert first is not None
@@ -95,14 +95,14 @@ async def test_pictures_follow_the_state_and_the_digest_names_its_entry(
 async def test_another_leader_is_shown_at_once(autojump_clock: MockClock) -> None:
     clock, replica = VirtualClock(), SimpleNamespace(state=ClusterState(), leader_id="a")
 
-    def observe() -> Observed:
-        return Observed(
+    def observe() -> Observation:
+        return Observation(
             me="n", now_ms=clock.wall_ms(), uptime_s=0.0, leader_id=replica.leader_id, term=1,
-            commit_index=1, applied_index=1, applied_age_s=None, loops=(), here=SoftState(),
-            progress={}, past=Past(),
+            commit_index=1, applied_index=1, applied_age_s=None, loops=(), local=SoftState(),
+            progress={}, history=Past(),
         )  # fmt: skip
 
-    pictures = Pictures(
+    pictures = ViewCache(
         replica,
         WHO,
         observe,
@@ -112,12 +112,12 @@ async def test_another_leader_is_shown_at_once(autojump_clock: MockClock) -> Non
         lambda _: None,
     )
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(pictures.ratings.run, Pulse(LoopRecord(), clock, lambda: None))
-        nursery.start_soon(pictures.run, Pulse(LoopRecord(), clock, lambda: None))
+        nursery.start_soon(pictures.ratings.run, LoopReporter(LoopRecord(), clock, lambda: None))
+        nursery.start_soon(pictures.run, LoopReporter(LoopRecord(), clock, lambda: None))
         await trio.sleep(7)
         for leader in (None, "b"):
             replica.leader_id = leader
-            await trio.sleep(2 * LOOK_S)
+            await trio.sleep(2 * POLL_INTERVAL_S)
             assert pictures.status is not None
             assert pictures.status.leader_id == leader
         nursery.cancel_scope.cancel()

@@ -4,22 +4,22 @@ import dataclasses
 
 import msgspec
 import pytest
-from cluster_support import CONFIG, SELFPLAY_DONE, Ledger, life, sha, training
+from cluster_support import CONFIG, SELFPLAY_DONE, Ledger, make_boot, sha, training
 from msgspec.structs import replace
 from prometheus_client import generate_latest
 
-from ringrift.cli.up import trained
+from ringrift.cli.up import format_new_model
 from ringrift.node.api.metrics import StatusCollector
-from ringrift.node.api.views import ProcessInfo, node_health, stage_views, status_view
-from ringrift.node.health.observed import Observed
+from ringrift.node.api.views import ProcessInfo, build_stage_views, build_status_view, node_health
+from ringrift.node.health.observed import Observation
 from ringrift.node.health.stages import EXPORT_UNIT
-from ringrift.node.membership.member_state import Kept
-from ringrift.node.pipeline.ratings import Networks, models_view, networks_of
+from ringrift.node.membership.member_state import SoftStateRecord
+from ringrift.node.pipeline.ratings import RegistrySnapshot, build_models_view, snapshot_registry
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import IMPORTS
 from ringrift.tui.screens import summary
 from ringrift.wire.peer import Gpu, SoftState
-from ringrift.wire.views import CardView, LoopView, ProgressView, StatusView
+from ringrift.wire.views import GpuView, LoopView, ProgressView, StatusView
 
 WHO = ProcessInfo("c" * 32, "n", "tester", "1", "laptop", 42)
 
@@ -42,21 +42,21 @@ def loop(name: str, healthy: bool | None, reason: str = "running") -> LoopView:
 def observed(
     progress: dict[tuple[int, int], ProgressView] | None = None,
     loops: tuple[LoopView, ...] = (),
-) -> Observed:
-    return Observed(
+) -> Observation:
+    return Observation(
         me="n", now_ms=10_000, uptime_s=5.0, leader_id="n", term=1, commit_index=9, applied_index=9,
-        applied_age_s=None, loops=loops, here=SoftState(slots=2, slots_busy=1),
-        progress=progress or {}, past=Past(),
+        applied_age_s=None, loops=loops, local=SoftState(slots=2, slots_busy=1),
+        progress=progress or {}, history=Past(),
     )  # fmt: skip
 
 
-def page(ledger: Ledger, seen: Observed | None = None) -> StatusView:
-    models = models_view(networks_of(ledger.state, {}), 10_000)
-    return status_view(ledger.state, models, WHO, seen or observed(), ())
+def page(ledger: Ledger, seen: Observation | None = None) -> StatusView:
+    models = build_models_view(snapshot_registry(ledger.state, {}), 10_000)
+    return build_status_view(ledger.state, models, WHO, seen or observed(), ())
 
 
 def test_a_founded_node_shows_itself_and_nothing_invented() -> None:
-    status = page(Ledger.founded())
+    status = page(Ledger.bootstrap())
     (node,) = status.nodes
     assert (node.id, node.mode, node.alive, node.slots_busy) == ("n", "active", True, 1)
     assert node.memory_percent is None
@@ -67,9 +67,9 @@ def test_a_founded_node_shows_itself_and_nothing_invented() -> None:
 
 
 def test_a_member_is_shown_with_what_would_be_lost_with_it() -> None:
-    ledger = Ledger.founded(agreed=3)
+    ledger = Ledger.bootstrap(state_format=3)
     for node, signs in (("n", True), ("m", False)):
-        said = replace(life(supports=3), signs=signs)
+        said = replace(make_boot(supports=3), signs=signs)
         ledger.do(c.JoinMember(node=node, name=node, life=said))
     seen = dataclasses.replace(observed(), alone={"n": 3, "m": 1})
     told = {member.id: member.warnings for member in page(ledger, seen).members}
@@ -81,7 +81,7 @@ def test_a_member_is_shown_with_what_would_be_lost_with_it() -> None:
 
 
 def test_a_node_is_drained_when_nothing_is_left_on_it_alone() -> None:
-    ledger = Ledger.founded(agreed=3)
+    ledger = Ledger.bootstrap(state_format=3)
     ledger.do(c.SetNodeMode(node="n", mode="draining", by="n"))
     for drained, mode in ((None, "drained"), (frozenset(), "draining"), ({"n"}, "drained")):
         status = page(ledger, dataclasses.replace(observed(), drained=drained))
@@ -89,7 +89,7 @@ def test_a_node_is_drained_when_nothing_is_left_on_it_alone() -> None:
 
 
 def test_work_is_shown_live_first_with_what_its_child_says() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     first, second, third = (ledger.add() for _ in range(3))
     claimed = ledger.claim()
     ledger.do(c.CompleteWork(item=first, claim=claimed.claim, outcome=SELFPLAY_DONE))
@@ -108,7 +108,7 @@ def test_work_is_shown_live_first_with_what_its_child_says() -> None:
 
 
 def test_a_draining_node_is_drained_when_its_last_claim_ended() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     item = ledger.add()
     claim = ledger.claim().claim
     ledger.do(c.SetNodeMode(node="n", mode="draining", by="n"))
@@ -117,13 +117,13 @@ def test_a_draining_node_is_drained_when_its_last_claim_ended() -> None:
     assert page(ledger).nodes[0].mode == "drained"
 
 
-def stages(ledger: Ledger, seen: Observed | None = None) -> dict[str, tuple[str, str]]:
-    views = stage_views(ledger.state, seen or observed())
+def stages(ledger: Ledger, seen: Observation | None = None) -> dict[str, tuple[str, str]]:
+    views = build_stage_views(ledger.state, seen or observed())
     return {view.name: (view.state, view.reason) for view in views}
 
 
 def test_seven_stages_each_with_a_reason() -> None:
-    shown = stages(Ledger.founded())
+    shown = stages(Ledger.bootstrap())
     assert list(shown) == [
         "SELFPLAY",
         "SYNC",
@@ -139,7 +139,7 @@ def test_seven_stages_each_with_a_reason() -> None:
 
 
 def test_what_waits_for_more_than_a_slot_is_blocked_for_that_reason() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     ledger.add()
     full = "disk: 1.0 GB free, 2.0 GB needed"
     seen = dataclasses.replace(observed(), hindered={"selfplay": full, "training": full})
@@ -151,7 +151,7 @@ def test_what_waits_for_more_than_a_slot_is_blocked_for_that_reason() -> None:
 
 
 def test_a_training_child_exports_first_and_fits_then() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     ledger.register(1)
     item = ledger.add(training((sha(1),)))
     claim = ledger.claim().claim
@@ -164,24 +164,28 @@ def test_a_training_child_exports_first_and_fits_then() -> None:
 
 
 def test_stages_say_when_they_last_did_something_if_it_is_known() -> None:
-    ages = {v.name: v.last_done_age_s for v in stage_views(Ledger.founded().state, observed())}
+    ages = {
+        v.name: v.last_done_age_s for v in build_stage_views(Ledger.bootstrap().state, observed())
+    }
     assert ages["SELFPLAY"] == 6.0
     assert ages["PROMOTION"] is None
 
 
 def test_a_paused_config_is_why_nothing_plays() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     ledger.do(c.SetConfigMode(config=CONFIG, mode="paused", by="n"))
     assert stages(ledger)["SELFPLAY"] == ("idle", "every configuration is paused")
 
 
 def test_a_network_says_its_architecture_where_it_is_known() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     ledger.publish(7)
-    (plain,) = networks_of(ledger.state, {}).models[CONFIG]
+    (plain,) = snapshot_registry(ledger.state, {}).models[CONFIG]
     named = replace(plain, training=replace(plain.training, architecture="v3"))
     shown = [
-        models_view(Networks({CONFIG: (model,)}, {plain.sha256: "candidate"}, {}, {}), 10_000)
+        build_models_view(
+            RegistrySnapshot({CONFIG: (model,)}, {plain.sha256: "candidate"}, {}, {}), 10_000
+        )
         for model in (plain, named)
     ]
     assert [view.models[0].training.architecture for view in shown] == [None, "v3"]
@@ -189,28 +193,28 @@ def test_a_network_says_its_architecture_where_it_is_known() -> None:
 
 def test_a_machine_shows_its_cards() -> None:
     """Its own as it sees them; of others what they tell, by the name of one."""
-    ledger = Ledger.founded()
-    said = life(abilities=replace(life().abilities, gpu="NVIDIA H100"))
+    ledger = Ledger.bootstrap()
+    said = make_boot(abilities=replace(make_boot().abilities, gpu="NVIDIA H100"))
     ledger.state.members.rows["m"] = replace(ledger.state.members.rows["n"], id="m", life=said)
-    own = CardView(
+    own = GpuView(
         name="NVIDIA A100 MIG 1g.5gb", busy_percent=None, memory_used_bytes=1, memory_bytes=5,
         work=("training of hex8_2p",),
     )  # fmt: skip
-    other = Kept(1, 1, 0.0, SoftState(gpus=(Gpu(90.0, 7, 80),)))
+    other = SoftStateRecord(1, 1, 0.0, SoftState(gpus=(Gpu(90.0, 7, 80),)))
     seen = dataclasses.replace(observed(), cards=(own,), soft={"m": other})
     here, there = page(ledger, seen).nodes
     assert (here.cards, here.gpus_busy_percent) == ((own,), ())
     assert there.cards == (
-        CardView(name="NVIDIA H100", busy_percent=90.0, memory_used_bytes=7, memory_bytes=80),
+        GpuView(name="NVIDIA H100", busy_percent=90.0, memory_used_bytes=7, memory_bytes=80),
     )
 
 
 def test_models_carry_ratings_with_errors_and_bounds_of_their_matches() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     strong, weak = ledger.publish(7), ledger.publish(8)
     ledger.record(strong, "heuristic-2", 2, 6, 12)
     ledger.record(weak, "heuristic-2", 12, 6, 2)
-    view = models_view(networks_of(ledger.state, {}), 10_000)
+    view = build_models_view(snapshot_registry(ledger.state, {}), 10_000)
     first, second = view.models
     assert (first.sha256, second.sha256) == (strong, weak)
     assert first.rating.elo is not None
@@ -225,29 +229,29 @@ def test_models_carry_ratings_with_errors_and_bounds_of_their_matches() -> None:
 
 
 def test_networks_stay_as_they_were_and_equal_ones_are_the_same() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     strong = ledger.publish(7)
-    before, again = networks_of(ledger.state, {}), networks_of(ledger.state, {})
+    before, again = snapshot_registry(ledger.state, {}), snapshot_registry(ledger.state, {})
     ledger.record(strong, "heuristic-2", 2, 6, 12)
     assert before == again
-    assert before != networks_of(ledger.state, {})
-    (shown,) = models_view(before, 10_000).models
+    assert before != snapshot_registry(ledger.state, {})
+    (shown,) = build_models_view(before, 10_000).models
     assert (shown.matches, shown.rating.elo) == ((), None)
 
 
 def test_a_model_says_how_long_ago_it_became_champion() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     strong = ledger.publish(7)
-    networks = networks_of(ledger.state, {strong: (2_000, 9_000), "gone": (1_000,)})
-    assert networks != networks_of(ledger.state, {})
-    (model,) = models_view(networks, 10_000).models
+    networks = snapshot_registry(ledger.state, {strong: (2_000, 9_000), "gone": (1_000,)})
+    assert networks != snapshot_registry(ledger.state, {})
+    (model,) = build_models_view(networks, 10_000).models
     assert model.promoted_s == (8.0, 1.0)
 
 
 def test_a_model_without_a_match_is_unrated_and_not_zero() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     ledger.publish(7)
-    (model,) = models_view(networks_of(ledger.state, {}), 10_000).models
+    (model,) = build_models_view(snapshot_registry(ledger.state, {}), 10_000).models
     assert (model.rating.elo, model.rating.games, model.verdict) == (None, 0, None)
 
 
@@ -272,7 +276,7 @@ def metrics(status: StatusView | None) -> bytes:
 
 
 def test_metrics_say_what_is_known_and_leave_out_what_is_not() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     ledger.register(1)
     status = page(ledger, observed(loops=(loop("worker", False), loop("http", None))))
     text = metrics(status).decode()
@@ -285,14 +289,14 @@ def test_metrics_say_what_is_known_and_leave_out_what_is_not() -> None:
 
 
 def test_an_imported_network_says_where_it_is_from_and_nothing_of_its_fit() -> None:
-    ledger = Ledger.founded(agreed=IMPORTS)
+    ledger = Ledger.bootstrap(state_format=IMPORTS)
     came = c.ImportNetwork(
         config=CONFIG, model=sha(5), bytes=9, parent=None, state=None, source="gpu-3, last winter",
         by="ada",
     )  # fmt: skip
     ledger.do(came)
-    (model,) = models_view(networks_of(ledger.state, {}), 10_000).models
+    (model,) = build_models_view(snapshot_registry(ledger.state, {}), 10_000).models
     assert model.origin == "imported from gpu-3, last winter by ada"
     assert (model.training, model.games_seen, model.status) == (None, 0, "candidate")
     assert model.origin in summary(model) and "not known" in summary(model)
-    assert model.origin in trained(model)
+    assert model.origin in format_new_model(model)

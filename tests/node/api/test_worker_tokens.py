@@ -1,12 +1,12 @@
 """Reusable join tokens and the ephemeral members that they admit."""
 
 import pytest
-from cluster_support import Ledger, joins, sha
+from cluster_support import Ledger, join_command, sha
 from msgspec.structs import replace
 from operator_support import TOKEN, perform
 
-from ringrift.node.api.tokens import tokens_view
-from ringrift.node.net.access import RequestError, forbidden
+from ringrift.node.api.tokens import build_tokens_view
+from ringrift.node.net.access import RequestError, authorize_proposal
 from ringrift.node.pipeline.departures import MemberExpiry
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import SAFE_OPERATIONS
@@ -16,7 +16,7 @@ from ringrift.wire.actions import CreateToken, RevokeToken
 
 @pytest.fixture
 def ledger():
-    return Ledger.founded(SAFE_OPERATIONS)
+    return Ledger.bootstrap(SAFE_OPERATIONS)
 
 
 WORKER_TOKEN = CreateToken(role="node", lifetime_s=60, reusable=True, ephemeral=True)
@@ -29,15 +29,17 @@ def admit(ledger, number):
 
 
 def start(ledger, number, boot=1):
-    return ledger.do(replace(joins(f"w{number}", boot, supports=SAFE_OPERATIONS), key=sha(number)))
+    return ledger.do(
+        replace(join_command(f"w{number}", boot, supports=SAFE_OPERATIONS), key=sha(number))
+    )
 
 
 def test_reusable_token_admits_workers_until_it_is_revoked(ledger):
     perform(ledger, WORKER_TOKEN)
     assert all(isinstance(admit(ledger, number), Done) for number in (1, 2, 2))
-    (token,) = tokens_view(ledger.state, 0).tokens
+    (token,) = build_tokens_view(ledger.state, 0).tokens
     assert (token.uses, token.reusable) == (2, True)
-    assert not tokens_view(ledger.state, 70_000).tokens
+    assert not build_tokens_view(ledger.state, 70_000).tokens
     ledger.do(c.RevokeMember(member="w2", by="n"))
     assert isinstance(admit(ledger, 2), Refused)
     perform(ledger, RevokeToken(token.id))
@@ -59,8 +61,8 @@ def test_departed_worker_releases_its_work_and_can_return(ledger):
     item = ledger.add(target="w1")
     ledger.claim(node="w1")
     leave = c.LeaveCluster(node="w1", boot=1, by="w1")
-    assert forbidden(ledger.state, "w1", 0, leave) is None
-    assert forbidden(ledger.state, "w1", 0, replace(leave, node="n"))
+    assert authorize_proposal(ledger.state, "w1", 0, leave) is None
+    assert authorize_proposal(ledger.state, "w1", 0, replace(leave, node="n"))
     ledger.do(leave)
     ledger.state.check()
     assert [row.id for row in ledger.state.members.machines()] == ["n"]

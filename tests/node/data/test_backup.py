@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 import trio
-from cluster_support import joins
+from cluster_support import join_command
 
 from ringrift.node.backups import Backups
 from ringrift.node.data.backup.fallback import LOOP_NAME
@@ -18,8 +18,8 @@ from ringrift.node.data.backup.service import BackupService
 from ringrift.node.data.backup.snapshots import SnapshotId
 from ringrift.node.data.backup.store import BackupError
 from ringrift.node.data.blobs import BlobError, BlobStore
-from ringrift.node.data.placement import Wanted, superfluous
-from ringrift.node.runtime.loops import LoopRecord, Pulse
+from ringrift.node.data.placement import RetentionPolicy, select_for_deletion
+from ringrift.node.runtime.loops import LoopRecord, LoopReporter
 from ringrift.node.runtime.settings import Settings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import NEWEST
@@ -160,26 +160,26 @@ def test_file_is_declared_lost_only_if_the_backup_is_reachable(site: Site) -> No
     with pytest.raises(BlobError) as caught:
         trio.run(site.fallback.fetch, sha256)
     assert not isinstance(caught.value, BlobLostError)
-    assert not site.recover().well and site.fallback.pending
+    assert not site.recover().healthy and site.fallback.pending
     disk.replace(site.nas)
     damage(site.stored(sha256), "rot")
     with pytest.raises(BlobLostError):
         trio.run(site.fallback.fetch, sha256)
-    assert site.recover().well and not site.fallback.pending
+    assert site.recover().healthy and not site.fallback.pending
 
 
 def test_node_recovers_a_file_that_another_node_lost(site: Site) -> None:
     champion = site.promote()
     site.back_up()
     site.blobs.remove([champion])
-    site.ledger.do(joins("m", supports=NEWEST))
+    site.ledger.do(join_command("m", supports=NEWEST))
     site.ledger.do(c.ReportFiles(node="m", has=(champion,), lacks=()))
     site.ledger.do(c.ReportFiles(node="n", has=(), lacks=(champion,)))
     site.recover()
     assert not site.blobs.has(champion)
     site.unreachable = {"m"}
     site.recover()
-    assert champion in site.state.networks_at_hand(frozenset({"m"}))
+    assert champion in site.state.available_models(frozenset({"m"}))
     assert is_intact(site.blobs.path(champion))
 
 
@@ -195,9 +195,9 @@ def test_leader_without_a_backup_waits_for_a_live_nodes_recovery(site: Site) -> 
 async def test_service_reports_a_lost_destination_and_resumes(site: Site, autojump_clock) -> None:
     service, record = BackupService(site.writer, 1, str, int), LoopRecord()
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(service.run, Pulse(record, site.clock, lambda: None))
+        nursery.start_soon(service.run, LoopReporter(record, site.clock, lambda: None))
         await trio.sleep(1)
-        assert record.well and record.figures["index"] == site.state.index
+        assert record.healthy and record.metrics["index"] == site.state.index
         disk, sha256 = unmount(site), site.play()
         number = service.request(BackupRequest()).requested
         await trio.sleep(1)
@@ -205,7 +205,7 @@ async def test_service_reports_a_lost_destination_and_resumes(site: Site, autoju
         assert record.advice.kind == "backup_destination_lost"
         disk.replace(site.nas)
         await trio.sleep(30)
-        assert record.well and is_intact(site.stored(sha256))
+        assert record.healthy and is_intact(site.stored(sha256))
         nursery.cancel_scope.cancel()
 
 
@@ -230,9 +230,9 @@ def test_blob_store_works_without_hard_links(site: Site, tmp_path: Path, monkeyp
 
     monkeypatch.setattr(Path, "hardlink_to", no_link)
     monkeypatch.setattr(Path, "replace", rename_within_directory)
-    damage(store.take(source, source.name, FILE_BYTES), "rot")
-    assert is_intact(store.take(source, source.name, FILE_BYTES))
-    nothing = Wanted(set(), set(), 0)
-    assert superfluous(store.files(), nothing, 1e12) == []
+    damage(store.add(source, source.name, FILE_BYTES), "rot")
+    assert is_intact(store.add(source, source.name, FILE_BYTES))
+    nothing = RetentionPolicy(set(), set(), 0)
+    assert select_for_deletion(store.files(), nothing, 1e12) == []
     source.unlink()
-    assert superfluous(store.files(), nothing, 1e12) == [source.name]
+    assert select_for_deletion(store.files(), nothing, 1e12) == [source.name]

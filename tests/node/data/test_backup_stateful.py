@@ -13,30 +13,30 @@ from pathlib import Path
 
 import pytest
 import trio
-from cluster_support import CONFIG, Ledger, joins
+from cluster_support import CONFIG, Ledger, join_command
 from hypothesis import HealthCheck, Phase, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule, run_state_machine_as_test
 from trio.testing import MockClock
 
 from ringrift.node.api.setting_changes import setting_commands
-from ringrift.node.api.settings import settings_view
+from ringrift.node.api.settings import build_settings_view
 from ringrift.node.data.backup.catalog import Catalog
 from ringrift.node.data.backup.receipt import DestinationLostError
 from ringrift.node.data.backup.repository import file_name
 from ringrift.node.data.backup.store import ObjectCorruptError
 from ringrift.node.data.replication import Replication, Retention
-from ringrift.node.lifecycle.recovery import survey
+from ringrift.node.lifecycle.recovery import inspect_log
 from ringrift.node.lifecycle.restore import RestoreOptions, commit, plan_restore, restore_files
 from ringrift.node.pipeline import retirement
-from ringrift.node.pipeline.shared import agreed
+from ringrift.node.pipeline.shared import effective_section
 from ringrift.node.runtime.directory import NodePaths
-from ringrift.node.runtime.loops import LoopRecord, Pulse, Wakeup
+from ringrift.node.runtime.loops import LoopRecord, LoopReporter, Wakeup
 from ringrift.node.runtime.settings import Settings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import NEWEST
 from ringrift.node.state.state import ClusterState
-from ringrift.node.worker.workspace import BlobLostError, Supplies, fetched_from_here
+from ringrift.node.worker.workspace import BlobLostError, InputDownload, publish_locally
 from ringrift.wire.views import FROM_PROFILE
 from tests.node.backup_site import FILE_BYTES, Site, damage, inline, is_intact
 
@@ -53,9 +53,9 @@ class RestoredLedger(Ledger):
     def __init__(self, state: ClusterState, node: str) -> None:
         super().__init__()
         self.state, state.term = state, 1
-        self.enter(0, 0, c.OpenSession(owner=node, boot=1))
+        self.submit(0, 0, c.OpenSession(owner=node, boot=1))
         self.session = state.index
-        self.do(joins(node, supports=NEWEST))
+        self.do(join_command(node, supports=NEWEST))
 
     def apply(self, command: c.Command, session: int = 1):
         return super().apply(command, self.session)
@@ -89,7 +89,7 @@ class BackupMachine(RuleBasedStateMachine):
 
     def needed(self) -> list[str]:
         champion = self.site.state.models.rows[self.champion]
-        return [self.champion, champion.made.state, *sorted(self.shards)]
+        return [self.champion, champion.provenance.state, *sorted(self.shards)]
 
     def copies(self, sha256: str) -> list[Path]:
         return [self.site.blobs.path(sha256), self.disk / file_name(sha256)]
@@ -97,17 +97,17 @@ class BackupMachine(RuleBasedStateMachine):
     def decide(self, *commands: c.Command) -> None:
         """Apply commands, then run the retirement controller until it is idle."""
         site = self.site
-        site.ledger.later_ms = site.clock.wall_ms()
+        site.ledger.clock_offset_ms = site.clock.wall_ms()
         for _ in range(4):
             for command in commands:
                 site.ledger.do(command)
-            pipeline = agreed(site.state, PROFILE.pipeline)
+            pipeline = effective_section(site.state, PROFILE.pipeline)
             commands = retirement.retire(site.state, pipeline, 0, site.clock.wall_ms())
 
     def run_one_round(self, loop) -> None:
         async def main() -> None:
             with trio.move_on_after(1):
-                await loop.run(Pulse(LoopRecord(), self.site.clock, lambda: None))
+                await loop.run(LoopReporter(LoopRecord(), self.site.clock, lambda: None))
 
         trio.run(main, clock=MockClock(autojump_threshold=0))
 
@@ -179,7 +179,7 @@ class BackupMachine(RuleBasedStateMachine):
 
     @rule()
     def undo_setting(self) -> None:
-        shown = settings_view(self.site.state, PROFILE).settings
+        shown = build_settings_view(self.site.state, PROFILE).settings
         self.set_window(next(each.undo_value for each in shown if each.name == WINDOW))
 
     @rule(pick=PICK)
@@ -200,10 +200,10 @@ class BackupMachine(RuleBasedStateMachine):
         self.decide()
         replication = Replication(
             site.node, lambda: site.state, site.blobs, lambda: site.unreachable, set,
-            site.fallback.fetch, fetched_from_here, site.propose, site.clock, inline, 1e9, Wakeup(),
+            site.fallback.fetch, publish_locally, site.propose, site.clock, inline, 1e9, Wakeup(),
         )  # fmt: skip
         self.run_one_round(replication)
-        wanted = replication.wanted([], 0)
+        wanted = replication.retention_policy([], 0)
         self.run_one_round(Retention(site.blobs, lambda: wanted, 60, site.clock, inline))
         site.recover()
         if self.mounted:
@@ -213,10 +213,10 @@ class BackupMachine(RuleBasedStateMachine):
     def start_training(self) -> None:
         """Gather a job's files as the worker does, which forgets shards reported as lost."""
         site, needed = self.site, self.needed()
-        supplies = Supplies(
-            site.fallback.fetch, site.blobs.lacking(needed), lambda *_: None, needed
+        supplies = InputDownload(
+            site.fallback.fetch, site.blobs.scrub(needed), lambda *_: None, needed
         )
-        trio.run(supplies.gather)
+        trio.run(supplies.run)
         assert not self.mounted or supplies.failures.keys() <= self.lost
         for sha256, error in supplies.failures.items():
             if isinstance(error, BlobLostError):
@@ -253,7 +253,7 @@ class BackupMachine(RuleBasedStateMachine):
             self.lost |= wanted - self.backed_up
             site.unreachable.add(site.node)
             site.paths, site.node, site.cluster = paths, node, cluster
-            site.ledger = RestoredLedger(survey(paths).state, node)
+            site.ledger = RestoredLedger(inspect_log(paths).state, node)
             site.restart()
             self.back_up(verify=False)
 

@@ -7,21 +7,28 @@ from pathlib import Path
 from typing import TypeVar
 
 import trio
-from cluster_support import CONFIG, Ledger, able, joins, life, sha
+from cluster_support import CONFIG, Ledger, join_command, make_abilities, make_boot, sha
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 from trio.testing import MockClock
 
 from ringrift.node.data.blobs import BlobError, BlobStore
-from ringrift.node.data.placement import YOUNG_S, Keepers, StoredFile, Survey, Wanted, superfluous
+from ringrift.node.data.placement import (
+    MIN_RETENTION_S,
+    ReplicaPlacement,
+    ReplicaScan,
+    RetentionPolicy,
+    StoredFile,
+    select_for_deletion,
+)
 from ringrift.node.data.replication import Replication, Retention
-from ringrift.node.runtime.loops import LoopRecord, Pulse, Wakeup
+from ringrift.node.runtime.loops import LoopRecord, LoopReporter, Wakeup
 from ringrift.node.state import commands as c
 from ringrift.node.state.members import Reach
 from ringrift.node.state.models import Verdict
-from ringrift.node.worker.workspace import fetched_from_here
-from tests.node.blob_cluster import content, keep
+from ringrift.node.worker.workspace import publish_locally
+from tests.node.blob_cluster import put_blob, random_content
 from tests.node.virtual_clock import VirtualClock
 
 T = TypeVar("T")
@@ -34,31 +41,35 @@ class Fleet:
     """Nodes that each look at the same state and do what it says, without a network."""
 
     def __init__(self, nodes: list[str]) -> None:
-        self.ledger = Ledger.founded(agreed=FORMAT)
+        self.ledger = Ledger.bootstrap(state_format=FORMAT)
         self.disks: dict[str, set[str]] = {"n": set()}
         self.full = set[str]()
         for node in nodes:
             self.join(node)
 
     def join(self, node: str, *, ephemeral: bool = False, reach: Reach | None = None) -> None:
-        said = replace(life(supports=FORMAT, reach=reach), ephemeral=ephemeral)
+        said = replace(make_boot(supports=FORMAT, reach=reach), ephemeral=ephemeral)
         self.ledger.do(c.JoinMember(node=node, name=node, life=said))
         self.disks[node] = set()
 
     def play(self, node: str, number: int) -> None:
         """A shard of this node."""
-        self.ledger.enter(0, 0, c.OpenSession(owner=node, boot=1))
+        self.ledger.submit(0, 0, c.OpenSession(owner=node, boot=1))
         facts = c.ShardFacts(
             sha256=sha(number), bytes=1, config=CONFIG, run_id=f"{number:032x}", first_game=0,
             games=1, decisions=9, full_rows=9, steps=9, source="untrained",
         )  # fmt: skip
-        self.ledger.enter(self.ledger.state.index, 1, c.RegisterShard(item=9, claim=1, shard=facts))
+        self.ledger.submit(
+            self.ledger.state.index, 1, c.RegisterShard(item=9, claim=1, shard=facts)
+        )
         self.disks[node].add(sha(number))
 
-    def look(self, node: str, away: frozenset[str] = NOBODY) -> Survey:
+    def look(self, node: str, away: frozenset[str] = NOBODY) -> ReplicaScan:
         state = self.ledger.state
-        survey = Survey(state, node, self.disks[node], away, Keepers.of(state, away, self.full))
-        survey.look(state.needed_files())
+        survey = ReplicaScan(
+            state, node, self.disks[node], away, ReplicaPlacement.from_state(state, away, self.full)
+        )
+        survey.add_files(state.needed_files())
         return survey
 
     def round(self, away: frozenset[str] = NOBODY) -> int:
@@ -85,7 +96,11 @@ def test_three_nodes_have_two_copies_of_each_file_and_no_more() -> None:
     for number in range(30):
         assert sum(sha(number) in disk for disk in fleet.disks.values()) == 2
     survey = fleet.look("n")
-    assert (survey.files["shard"], survey.few.total(), survey.alone) == (30, 0, {})
+    assert (survey.files["shard"], survey.under_replicated.total(), survey.sole_copies) == (
+        30,
+        0,
+        {},
+    )
 
 
 def test_five_nodes_have_three_copies_and_ephemeral_ones_do_not_count() -> None:
@@ -147,7 +162,7 @@ def test_the_state_hears_of_a_few_holders_only() -> None:
 
 def test_files_go_to_nodes_that_train_first() -> None:
     fleet = Fleet(["a"])
-    said = life(supports=FORMAT, abilities=able(kinds=("selfplay",)))
+    said = make_boot(supports=FORMAT, abilities=make_abilities(kinds=("selfplay",)))
     for node in ("b", "c"):
         fleet.join(node)
         fleet.ledger.do(c.JoinMember(node=node, name=node, life=said))
@@ -161,12 +176,12 @@ def test_a_lost_file_is_said_to_be_lost_and_who_has_the_only_copy() -> None:
     fleet = Fleet(["a", "b"])
     fleet.play("a", 1)
     survey = fleet.look("n")
-    assert (survey.alone, survey.away_now) == ({"a": 1}, {})
+    assert (survey.sole_copies, survey.unavailable) == ({"a": 1}, {})
     away = frozenset({"a"})
     survey = fleet.look("n", away)
-    assert (survey.fetch, survey.away_now) == ([], {"shard": 1})
+    assert (survey.fetch, survey.unavailable) == ([], {"shard": 1})
     fleet.ledger.do(c.RevokeMember(member="a", by="n"))
-    assert fleet.look("n", away).away_now == {}  # nobody can start that machine
+    assert fleet.look("n", away).unavailable == {}  # nobody can start that machine
 
 
 @settings(max_examples=40)
@@ -193,26 +208,26 @@ def test_nothing_is_lost_while_machines_go_one_at_a_time(seed: int) -> None:
         fleet.join(f"new-{step}")
     everywhere = set[str]().union(*fleet.disks.values())
     assert everywhere == {sha(number) for number in range(made)}
-    assert fleet.ledger.state.shards.of(CONFIG).games == made
+    assert fleet.ledger.state.shards.totals_for(CONFIG).games == made
 
 
 def test_of_what_nothing_needs_the_oldest_goes_and_never_the_young() -> None:
     files = [StoredFile(sha(number), 100, 1_000.0 * number) for number in range(10)]
-    now_s = 9_000.0 + YOUNG_S
-    gone = superfluous(files, Wanted({sha(1)}, {sha(8)}, 350), now_s)
+    now_s = 9_000.0 + MIN_RETENTION_S
+    gone = select_for_deletion(files, RetentionPolicy({sha(1)}, {sha(8)}, 350), now_s)
     assert gone == [sha(8), *(sha(number) for number in (5, 4, 3, 2, 0))]
-    assert superfluous(files, Wanted({sha(1)}, NOBODY, 0), 9_000.0) == [
+    assert select_for_deletion(files, RetentionPolicy({sha(1)}, NOBODY, 0), 9_000.0) == [
         sha(number) for number in (5, 4, 3, 2, 0)
     ]
     being_handed_in = [file._replace(names=2) for file in files]
-    assert superfluous(being_handed_in, Wanted(NOBODY, {sha(8)}, 0), now_s) == []
+    assert select_for_deletion(being_handed_in, RetentionPolicy(NOBODY, {sha(8)}, 0), now_s) == []
 
 
 async def test_what_came_after_the_last_look_is_not_worthless(
     tmp_path: Path, autojump_clock: MockClock
 ) -> None:
     """A fit hands in an optimiser between two looks, and the next fit goes on with it."""
-    ledger = Ledger.founded(agreed=FORMAT)
+    ledger = Ledger.bootstrap(state_format=FORMAT)
 
     async def propose(command: c.Command) -> object:
         return ledger.apply(command)
@@ -222,17 +237,17 @@ async def test_what_came_after_the_last_look_is_not_worthless(
 
     here = Replication(
         "n", lambda: ledger.state, BlobStore(tmp_path), lambda: NOBODY, lambda: NOBODY, fetch,
-        fetched_from_here, propose, VirtualClock(), in_line, 1_000, Wakeup(),
+        publish_locally, propose, VirtualClock(), in_line, 1_000, Wakeup(),
     )  # fmt: skip
     for number in range(10, 14):
         model = ledger.publish(number, state=sha(100 + number))
         ledger.do(c.Reject(config=CONFIG, model=model, verdict=REJECTED))
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(here.run, Pulse(LoopRecord(), VirtualClock(), lambda: None))
+        nursery.start_soon(here.run, LoopReporter(LoopRecord(), VirtualClock(), lambda: None))
         await trio.sleep(1)
         ledger.publish(14, state=sha(114))
         await trio.sleep(1)
-        assert here.worthless == {sha(110), sha(111)}
+        assert here.obsolete == {sha(110), sha(111)}
         nursery.cancel_scope.cancel()
 
 
@@ -243,12 +258,12 @@ async def in_line(function: Callable[[], T]) -> T:
 async def test_a_node_copies_tells_and_copies_damaged_files_anew(
     tmp_path: Path, autojump_clock: MockClock
 ) -> None:
-    ledger = Ledger.founded(agreed=FORMAT)
-    ledger.do(joins("m", supports=FORMAT))
-    data = [content(number, 4_000) for number in range(3)]
+    ledger = Ledger.bootstrap(state_format=FORMAT)
+    ledger.do(join_command("m", supports=FORMAT))
+    data = [random_content(number, 4_000) for number in range(3)]
     theirs, mine = BlobStore(tmp_path / "n"), BlobStore(tmp_path / "m")
     for blob in data:
-        sha256 = keep(theirs, blob)
+        sha256 = put_blob(theirs, blob)
         facts = c.ShardFacts(
             sha256=sha256, bytes=len(blob), config=CONFIG, run_id=sha256[:32], first_game=0,
             games=1, decisions=9, full_rows=9, steps=9, source="untrained",
@@ -260,16 +275,16 @@ async def test_a_node_copies_tells_and_copies_damaged_files_anew(
     async def fetch(sha256: str) -> None:
         if not theirs.has(sha256):
             raise BlobError(f"the file {sha256} did not come")
-        keep(mine, theirs.path(sha256).read_bytes())
+        put_blob(mine, theirs.path(sha256).read_bytes())
 
     async def propose(command: c.Command) -> object:
         applied = ledger.apply(command)
-        wakeup.ring()
+        wakeup.notify()
         return applied
 
     here = Replication(
         "m", lambda: ledger.state, mine, lambda: NOBODY, lambda: NOBODY if room else {"m"}, fetch,
-        fetched_from_here, propose, VirtualClock(), in_line, 1_000, wakeup,
+        publish_locally, propose, VirtualClock(), in_line, 1_000, wakeup,
     )  # fmt: skip
     record = LoopRecord()
 
@@ -285,12 +300,12 @@ async def test_a_node_copies_tells_and_copies_damaged_files_anew(
 
     async with trio.open_nursery() as nursery:
         begun = trio.current_time()
-        nursery.start_soon(here.run, Pulse(record, VirtualClock(), lambda: None))
+        nursery.start_soon(here.run, LoopReporter(record, VirtualClock(), lambda: None))
         await until(lambda: copies() == {("m", "n")})
         assert trio.current_time() - begun >= 12_000 / 1_000  # as fast as it may
         await until(lambda: record.reason == "3 files have 2 copies or more")
         victim = min(ledger.state.shards.rows)
-        keep(mine, b"what a failing disk gives back", victim)
+        put_blob(mine, b"what a failing disk gives back", victim)
         await until(lambda: copies() == {("m", "n"), ("n",)})
         await until(lambda: copies() == {("m", "n")})
         assert mine.verify(victim)
@@ -298,10 +313,10 @@ async def test_a_node_copies_tells_and_copies_damaged_files_anew(
         everything = sorted(ledger.state.shards.rows)
         mine.remove(everything)  # as when a disk is not mounted
         await until(lambda: "3 files of this node are gone from" in record.reason)
-        assert not record.well and copies() == {("m", "n")}
+        assert not record.healthy and copies() == {("m", "n")}
         for sha256 in everything:
-            keep(mine, theirs.path(sha256).read_bytes())
-        await until(lambda: record.well)
+            put_blob(mine, theirs.path(sha256).read_bytes())
+        await until(lambda: record.healthy)
         assert copies() == {("m", "n")}
         mine.remove([victim])
         await until(lambda: "fewer than 2 copies: the disks of m are nearly full" in record.reason)
@@ -312,25 +327,25 @@ async def test_files_that_nothing_needs_go_when_the_disk_is_tight(
     tmp_path: Path, autojump_clock: MockClock
 ) -> None:
     store, tight = BlobStore(tmp_path), False
-    blobs = [keep(store, content(number, 1_000)) for number in range(4)]
+    blobs = [put_blob(store, random_content(number, 1_000)) for number in range(4)]
     for blob in blobs:
         os.utime(store.path(blob), (0, 0))
     known = False
 
-    def wanted() -> Wanted | None:
-        return Wanted({blobs[0]}, {blobs[1]}, 0 if tight else 10_000) if known else None
+    def wanted() -> RetentionPolicy | None:
+        return RetentionPolicy({blobs[0]}, {blobs[1]}, 0 if tight else 10_000) if known else None
 
     here = Retention(store, wanted, 60.0, VirtualClock(), in_line)
     record = LoopRecord()
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(here.run, Pulse(record, VirtualClock(), lambda: None))
+        nursery.start_soon(here.run, LoopReporter(record, VirtualClock(), lambda: None))
         await trio.sleep(1)
-        assert store.names() == set(blobs) and "nothing goes" in record.reason
+        assert store.hashes() == set(blobs) and "nothing goes" in record.reason
         known = True
         await trio.sleep(60)
-        assert store.names() == {blobs[0], *blobs[2:]}
+        assert store.hashes() == {blobs[0], *blobs[2:]}
         tight = True
         await trio.sleep(100)
-        assert store.names() == {blobs[0]}
-        assert record.figures["removed"] == 3
+        assert store.hashes() == {blobs[0]}
+        assert record.metrics["removed"] == 3
         nursery.cancel_scope.cancel()

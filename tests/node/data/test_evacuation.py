@@ -15,10 +15,10 @@ from ringrift.node.data.push import upload_targets
 from ringrift.node.data.receipts import UploadReceipts
 from ringrift.node.data.replication import Replication
 from ringrift.node.data.stranded import Stranded, StrandedReporter
-from ringrift.node.runtime.loops import LoopRecord, Pulse, Wakeup
+from ringrift.node.runtime.loops import LoopRecord, LoopReporter, Wakeup
 from ringrift.node.state import commands as c
 from ringrift.node.state.members import Reach
-from tests.node.blob_cluster import keep
+from tests.node.blob_cluster import put_blob
 from tests.node.data.test_blob_replication import Fleet, in_line
 from tests.node.virtual_clock import VirtualClock
 
@@ -38,10 +38,10 @@ class Worker:
         self.shard = self.play(b"games")
 
     def play(self, data: bytes) -> str:
-        sha256 = keep(self.store, data)
+        sha256 = put_blob(self.store, data)
         facts = replace(shard(len(data)), sha256=sha256)
-        self.fleet.ledger.enter(0, 0, c.OpenSession(owner="w", boot=1))
-        self.fleet.ledger.enter(
+        self.fleet.ledger.submit(0, 0, c.OpenSession(owner="w", boot=1))
+        self.fleet.ledger.submit(
             self.state().index, 1, c.RegisterShard(item=9, claim=1, shard=facts)
         )
         return sha256
@@ -95,7 +95,7 @@ class Worker:
             unconfirmed,
         )
         with trio.move_on_after(seconds):
-            await replication.run(Pulse(self.record, self.clock, lambda: None))
+            await replication.run(LoopReporter(self.record, self.clock, lambda: None))
         return replication
 
     def reported(self) -> list[str]:
@@ -107,7 +107,7 @@ class Worker:
 @pytest.fixture
 async def worker(tmp_path: Path, nursery: trio.Nursery) -> Worker:
     worker = Worker(tmp_path)
-    nursery.start_soon(worker.receipts.run, Pulse(LoopRecord(), worker.clock, lambda: None))
+    nursery.start_soon(worker.receipts.run, LoopReporter(LoopRecord(), worker.clock, lambda: None))
     return worker
 
 
@@ -194,7 +194,7 @@ async def test_replica_on_a_node_without_contact_is_not_counted(
     await worker.propose(c.ReportFiles(node="n", has=(worker.shard,)))
     await worker.replicate(1, lambda: {"n": 1.0})
     assert "unknown" in worker.record.reason
-    assert (await worker.replicate(1, lambda: {"n": 60.0})).alone == {"w": 1}
+    assert (await worker.replicate(1, lambda: {"n": 60.0})).sole_copies == {"w": 1}
 
 
 def test_departed_holders_do_not_hide_a_new_replica() -> None:

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
-from replacing import Bounds
+from replacing import ConstantPatcher
 
 from ringrift.node.data.history import History, event_name, open_history
 from ringrift.node.state.results import Applied, Done
@@ -131,7 +131,7 @@ def test_events_are_filtered_before_they_are_limited(history: History) -> None:
     assert history.recent(9, None, "fetch push") == ()
 
 
-def test_what_comes_with_every_item_leaves_first(history: History, bounds: Bounds) -> None:
+def test_what_comes_with_every_item_leaves_first(history: History, bounds: ConstantPatcher) -> None:
     bounds(MAX_EVENTS=2, TRIM_EVERY=1)
     day_ms = 86_400_000
     kept = history.record_local(LoopFailed(loop="fetch", reason="x"), 40 * day_ms)
@@ -193,10 +193,10 @@ def test_damage_in_the_middle_begins_another_file_that_is_filled_again(tmp_path:
     content[4096 * 12 :] = b"x" * (len(content) - 4096 * 12)
     path.write_bytes(content)
     history = open_history(path)
-    assert history.fill() == 399  # it looks whole
-    assert history.mending(lambda: history.record([applied(400)])) == []
+    assert history.begin_replay() == 399  # it looks whole
+    assert history.run_with_recovery(lambda: history.record([applied(400)])) == []
     assert history.is_behind
-    assert history.fill() == 0
+    assert history.begin_replay() == 0
     history.record([applied(i) for i in range(1, 402)])
     assert (history.applied_index, len(history.recent(1_000, None))) == (401, 402)
     history.close()
@@ -218,7 +218,7 @@ def test_without_room_for_another_file_it_goes_on_in_memory(
 
     with monkeypatch.context() as patched:
         patched.setattr(Path, "replace", full)
-        assert history.mending(lambda: history.recent(9, None)) == ()
-    assert history.fill() == 0
+        assert history.run_with_recovery(lambda: history.recent(9, None)) == ()
+    assert history.begin_replay() == 0
     assert [event.index for event in history.record([applied(2)])] == [2, 2]
     history.close()

@@ -12,62 +12,62 @@ from starlette.requests import Request
 from ringrift.node.data import server
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.data.push import Pusher
-from ringrift.node.data.server import BlobIntake
-from ringrift.node.runtime.clock import InThreads, SystemClock
-from tests.node.blob_cluster import Home, Town, content, keep, sha_of
+from ringrift.node.data.server import UploadHandler
+from ringrift.node.runtime.clock import SystemClock, ThreadRunner
+from tests.node.blob_cluster import BlobCluster, BlobNode, put_blob, random_content, sha256_hex
 
 
 @pytest.fixture
-def town(tmp_path: Path) -> Iterator[Town]:
-    made = Town(tmp_path)
+def town(tmp_path: Path) -> Iterator[BlobCluster]:
+    made = BlobCluster(tmp_path)
     yield made
     made.close()
 
 
-def pusher(hidden: Home, *anchors: Home) -> Pusher:
+def pusher(hidden: BlobNode, *anchors: BlobNode) -> Pusher:
     places = [(at.name, (at.address.host, at.address.port)) for at in anchors]
     return Pusher(
         hidden.store,
         lambda: places,
         lambda: hidden.contexts.https,
         SystemClock(),
-        InThreads(4),
+        ThreadRunner(4),
     )
 
 
 async def put(
-    home: Home, to: Home, sha256: str, data: bytes, headers: dict[str, str] | None = None
+    home: BlobNode, to: BlobNode, sha256: str, data: bytes, headers: dict[str, str] | None = None
 ) -> httpx.Response:
     async with httpx.AsyncClient(verify=home.contexts.https, trust_env=False) as client:
         return await client.put(to.url(sha256), content=data, headers=headers)
 
 
-async def test_a_blob_is_sent_whole_and_kept_durably(town: Town) -> None:
-    anchor, hidden = town.build("anchor"), town.build("hidden")
-    sha256 = keep(hidden.store, content(1))
+async def test_a_blob_is_sent_whole_and_kept_durably(town: BlobCluster) -> None:
+    anchor, hidden = town.add_node("anchor"), town.add_node("hidden")
+    sha256 = put_blob(hidden.store, random_content(1))
     async with town.open():
         subject = pusher(hidden, anchor)
         await subject.push(sha256)
-        assert anchor.store.verify(sha256).read_bytes() == content(1)
+        assert anchor.store.verify(sha256).read_bytes() == random_content(1)
         await subject.push(sha256)  # what is there already is taken for sent
-        assert subject.figures() == {"pushed": 2, "refused": 0}
+        assert subject.metrics() == {"pushed": 2, "refused": 0}
 
 
-async def test_the_next_anchor_takes_what_one_cannot(town: Town) -> None:
-    away, anchor, hidden = town.build("away"), town.build("anchor"), town.build("hidden")
-    sha256 = keep(hidden.store, content(2, 1000))
+async def test_the_next_anchor_takes_what_one_cannot(town: BlobCluster) -> None:
+    away, anchor, hidden = town.add_node("away"), town.add_node("anchor"), town.add_node("hidden")
+    sha256 = put_blob(hidden.store, random_content(2, 1000))
     subject = pusher(hidden, away, anchor)
     away.listener.close()
-    town.homes.remove(away)
+    town.nodes.remove(away)
     async with town.open():
         await subject.push(sha256)
         assert anchor.store.has(sha256)
-        assert subject.figures() == {"pushed": 1, "refused": 1}
+        assert subject.metrics() == {"pushed": 1, "refused": 1}
 
 
-async def test_a_blob_is_not_sent_to_another_than_the_anchor(town: Town) -> None:
-    other, anchor, hidden = town.build("other"), town.build("anchor"), town.build("hidden")
-    sha256 = keep(hidden.store, content(4, 1000))
+async def test_a_blob_is_not_sent_to_another_than_the_anchor(town: BlobCluster) -> None:
+    other, anchor, hidden = town.add_node("other"), town.add_node("anchor"), town.add_node("hidden")
+    sha256 = put_blob(hidden.store, random_content(4, 1000))
     wrong = ("anchor", (other.address.host, other.address.port))
     right = ("anchor", (anchor.address.host, anchor.address.port))
     async with town.open():
@@ -76,17 +76,17 @@ async def test_a_blob_is_not_sent_to_another_than_the_anchor(town: Town) -> None
             lambda: [wrong, right],
             lambda: hidden.contexts.https,
             SystemClock(),
-            InThreads(4),
+            ThreadRunner(4),
         )
         await subject.push(sha256)
     assert (other.store.has(sha256), anchor.store.has(sha256)) == (False, True)
-    assert subject.figures() == {"pushed": 1, "refused": 1}
+    assert subject.metrics() == {"pushed": 1, "refused": 1}
 
 
-async def test_what_is_not_as_said_is_refused_and_nothing_stays(town: Town) -> None:
-    anchor, hidden = town.build("anchor"), town.build("hidden")
-    data = content(3, 5000)
-    sha256 = sha_of(data)
+async def test_what_is_not_as_said_is_refused_and_nothing_stays(town: BlobCluster) -> None:
+    anchor, hidden = town.add_node("anchor"), town.add_node("hidden")
+    data = random_content(3, 5000)
+    sha256 = sha256_hex(data)
     async with town.open():
         wrong = await put(hidden, anchor, sha256, data[::-1])
         assert (wrong.status_code, "another sha256" in wrong.text) == (422, True)
@@ -102,8 +102,8 @@ async def test_what_is_not_as_said_is_refused_and_nothing_stays(town: Town) -> N
         assert list((anchor.store.directory / "incoming").glob("*")) == []
 
 
-async def test_a_sender_that_breaks_off_leaves_nothing(town: Town) -> None:
-    anchor, hidden = town.build("anchor"), town.build("hidden")
+async def test_a_sender_that_breaks_off_leaves_nothing(town: BlobCluster) -> None:
+    anchor, hidden = town.add_node("anchor"), town.add_node("hidden")
     sha256 = hashlib.sha256(b"never").hexdigest()
 
     async def breaks_off():  # type: ignore[no-untyped-def]
@@ -125,11 +125,11 @@ async def test_a_sender_that_breaks_off_leaves_nothing(town: Town) -> None:
 
 
 async def test_two_that_send_the_same_blob_at_once_do_not_meet(tmp_path: Path) -> None:
-    intake = BlobIntake(BlobStore(tmp_path), InThreads(4), SystemClock(), 0)
+    intake = UploadHandler(BlobStore(tmp_path), ThreadRunner(4), SystemClock(), 0)
     scope = {
         "type": "http",
         "method": "PUT",
-        "path_params": {"sha256": sha_of(b"games")},
+        "path_params": {"sha256": sha256_hex(b"games")},
         "headers": [(b"content-length", b"5")],
     }
 

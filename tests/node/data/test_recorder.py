@@ -9,8 +9,8 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from ringrift.node.data.history import RATE_SPAN_MS, History, Recorder, open_history
-from ringrift.node.runtime.loops import LoopRecord, Pulse
+from ringrift.node.data.history import MIN_RATE_SPAN_MS, History, Recorder, open_history
+from ringrift.node.runtime.loops import LoopRecord, LoopReporter
 from ringrift.node.runtime.reporting import EventBus
 from ringrift.node.state.results import Applied, Done
 from ringrift.wire.events import ModelPromoted, ShardRegistered
@@ -52,10 +52,10 @@ async def test_the_first_burst_of_children_that_began_together_is_no_rate(
     history = History(tmp_path / "history.sqlite")
     recorder = Recorder(history, log, EventBus(1), EventBus(9), in_line, clock)
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(recorder.run_feed, Pulse(LoopRecord(), clock, lambda: None))
+        nursery.start_soon(recorder.run_feed, LoopReporter(LoopRecord(), clock, lambda: None))
         await trio.sleep(11)
         assert recorder.games_per_s(CONFIG) is None  # 32 games in half a second
-        await trio.sleep(9 + RATE_SPAN_MS / 1000)
+        await trio.sleep(9 + MIN_RATE_SPAN_MS / 1000)
         assert recorder.games_per_s(CONFIG) == pytest.approx(96 / 40)
         nursery.cancel_scope.cancel()
     history.close()
@@ -70,7 +70,7 @@ async def test_a_loop_that_starts_again_counts_no_game_twice(
     recorder = Recorder(history, log, EventBus(1), EventBus(9), in_line, clock)
     for _ in range(3):
         with trio.move_on_after(25):
-            await recorder.run_feed(Pulse(LoopRecord(), clock, lambda: None))
+            await recorder.run_feed(LoopReporter(LoopRecord(), clock, lambda: None))
     assert recorder.games_per_s(CONFIG) == pytest.approx(32 / 65)
     history.close()
 
@@ -83,12 +83,12 @@ async def test_a_history_damaged_under_way_is_filled_again_from_the_log(
     history = History(path)
     recorder = Recorder(history, log, EventBus(1), EventBus(9), in_line, clock)
     with trio.move_on_after(150.5):
-        await recorder.run_feed(Pulse(LoopRecord(), clock, lambda: None))
+        await recorder.run_feed(LoopReporter(LoopRecord(), clock, lambda: None))
     history.close()
     path.write_bytes(path.read_bytes()[: 4096 * 12].ljust(path.stat().st_size, b"x"))
     recorder.history = open_history(path)
     with trio.move_on_after(100):
-        await recorder.run_feed(Pulse(LoopRecord(), clock, lambda: None))
+        await recorder.run_feed(LoopReporter(LoopRecord(), clock, lambda: None))
     events = await recorder.recent(1_000, None)
     assert [event.index for event in events] == list(range(1, 201))
     assert events[0].seq > 150  # who follows them by number goes on
@@ -110,7 +110,7 @@ async def test_damage_that_a_reader_meets_is_mended_though_nothing_happens(
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(follow)
-        nursery.start_soon(recorder.run_feed, Pulse(LoopRecord(), clock, lambda: None))
+        nursery.start_soon(recorder.run_feed, LoopReporter(LoopRecord(), clock, lambda: None))
         await trio.sleep(5)
         with sqlite3.connect(path) as other:
             other.execute("UPDATE events SET text = CAST(x'ff' AS TEXT) WHERE seq = 2")
@@ -142,6 +142,6 @@ async def test_it_is_remembered_when_each_network_became_champion(
     for _ in range(2):
         recorder = Recorder(History(path), log, EventBus(1), EventBus(9), in_line, clock)
         with trio.move_on_after(1):
-            await recorder.run_feed(Pulse(LoopRecord(), clock, lambda: None))
+            await recorder.run_feed(LoopReporter(LoopRecord(), clock, lambda: None))
         assert recorder.promoted == {"a": (100, 300), "b": (200,)}
         recorder.history.close()

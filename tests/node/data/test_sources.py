@@ -2,11 +2,26 @@
 
 import random
 
-from cluster_support import ALL_KINDS, Ledger, able, life, sha, shard, trained, training
+from cluster_support import (
+    ALL_KINDS,
+    Ledger,
+    make_abilities,
+    make_boot,
+    sha,
+    shard,
+    training,
+    training_outcome,
+)
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ringrift.node.data.transfer import LATELY_S, MOST_NOTES, Origin, Sources, origin_of
+from ringrift.node.data.transfer import (
+    FAILURE_TTL_S,
+    MAX_FAILURE_RECORDS,
+    BlobLocation,
+    SourceSelector,
+    locate_blob,
+)
 from ringrift.node.state import commands as c
 from ringrift.node.state.members import Reach
 from ringrift.wire.join import Place
@@ -17,19 +32,19 @@ REACHES = st.sampled_from([AT, AT, AT, Reach(), Reach(inbound=False, addresses=A
 
 
 def ledger_of(reaches: dict[str, Reach], trains: set[str]) -> Ledger:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     for node, reach in reaches.items():
-        abilities = able(kinds=ALL_KINDS if node in trains else ("selfplay",))
-        said = life(abilities=abilities, reach=reach)
+        abilities = make_abilities(kinds=ALL_KINDS if node in trains else ("selfplay",))
+        said = make_boot(abilities=abilities, reach=reach)
         ledger.do(c.JoinMember(node=node, name=node, life=said))
     return ledger
 
 
 def made_by(ledger: Ledger, node: str, number: int = 7) -> str:
     """A shard that a node registered."""
-    ledger.enter(0, 0, c.OpenSession(owner=node, boot=1))
+    ledger.submit(0, 0, c.OpenSession(owner=node, boot=1))
     command = c.RegisterShard(item=4711, claim=1, shard=shard(number))
-    ledger.enter(ledger.state.index, 1, command)
+    ledger.submit(ledger.state.index, 1, command)
     return sha(number)
 
 
@@ -51,11 +66,11 @@ def test_the_order_holds_for_any_town(
 ) -> None:
     ledger = ledger_of(reaches, trains)
     blob = made_by(ledger, maker)
-    sources = Sources("node-0")
+    sources = SourceSelector("node-0")
     for node in failed:
-        sources.failed(node, 100.0)
+        sources.record_failure(node, 100.0)
     for node in lacked:
-        sources.lacked(node, blob, 100.0)
+        sources.record_miss(node, blob, 100.0)
     order = sources.order(ledger.state, blob, 101.0, random.Random(seed))
     asked = [source.id for source in order]
     serves = {node for node, reach in reaches.items() if reach.inbound and reach.addresses}
@@ -68,7 +83,7 @@ def test_the_order_holds_for_any_town(
 
 def test_alike_nodes_are_asked_in_any_order_but_the_same_for_the_same_seed() -> None:
     ledger = ledger_of(dict.fromkeys(NODES, AT), set())
-    sources = Sources("node-0")
+    sources = SourceSelector("node-0")
 
     def order(seed: int) -> tuple[str, ...]:
         found = sources.order(ledger.state, sha(1), 0.0, random.Random(seed))
@@ -81,33 +96,33 @@ def test_alike_nodes_are_asked_in_any_order_but_the_same_for_the_same_seed() -> 
 def test_what_is_noted_of_a_node_passes() -> None:
     ledger = ledger_of(dict.fromkeys(NODES[:3], AT), set())
     blob = made_by(ledger, "node-1")
-    sources = Sources("node-0")
+    sources = SourceSelector("node-0")
 
     def first(sha256: str, now: float) -> str:
         return sources.order(ledger.state, sha256, now, random.Random(1))[0].id
 
-    sources.lacked("node-1", blob, 0.0)
+    sources.record_miss("node-1", blob, 0.0)
     assert first(blob, 1.0) == "node-2"
     assert first(made_by(ledger, "node-1", 8), 1.0) == "node-1"
-    assert first(blob, LATELY_S) == "node-1"
-    for number in range(2 * MOST_NOTES):
-        sources.lacked("node-2", sha(number), LATELY_S)
-    assert first(blob, LATELY_S) == "node-1"
+    assert first(blob, FAILURE_TTL_S) == "node-1"
+    for number in range(2 * MAX_FAILURE_RECORDS):
+        sources.record_miss("node-2", sha(number), FAILURE_TTL_S)
+    assert first(blob, FAILURE_TTL_S) == "node-1"
 
 
 def test_a_revoked_node_is_not_asked() -> None:
     ledger = ledger_of(dict.fromkeys(NODES[:3], AT), set())
     ledger.do(c.RevokeMember(member="node-1", by="n"))
-    order = Sources("node-0").order(ledger.state, sha(1), 0.0, random.Random(1))
+    order = SourceSelector("node-0").order(ledger.state, sha(1), 0.0, random.Random(1))
     assert [source.id for source in order] == ["node-2"]
 
 
 def test_the_origin_of_shards_and_models_is_known_and_of_nothing_else() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     ledger.register(1)
     item = ledger.add(training((sha(1),)))
     claim = ledger.claim().claim
-    ledger.do(c.CompleteWork(item=item, claim=claim, outcome=trained(sha(2))))
-    assert origin_of(ledger.state, sha(1)) == Origin(("n",), 5000)
-    assert origin_of(ledger.state, sha(2)) == Origin(("n",), 1000)
-    assert origin_of(ledger.state, sha(3)) == Origin()
+    ledger.do(c.CompleteWork(item=item, claim=claim, outcome=training_outcome(sha(2))))
+    assert locate_blob(ledger.state, sha(1)) == BlobLocation(("n",), 5000)
+    assert locate_blob(ledger.state, sha(2)) == BlobLocation(("n",), 1000)
+    assert locate_blob(ledger.state, sha(3)) == BlobLocation()

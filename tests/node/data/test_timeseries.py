@@ -12,8 +12,15 @@ from msgspec.structs import replace
 from trio.testing import MockClock
 
 from ringrift.node.data.history import History, Recorder
-from ringrift.node.data.timeseries import LOAD, STEP_MS, STEPS, Day, Means, readings
-from ringrift.node.runtime.loops import LoopRecord, Pulse
+from ringrift.node.data.timeseries import (
+    LOAD,
+    STEP_MS,
+    STEPS,
+    StepAverager,
+    TimeSeries,
+    extract_readings,
+)
+from ringrift.node.runtime.loops import LoopRecord, LoopReporter
 from ringrift.node.runtime.reporting import EventBus
 from tests.node.data.test_recorder import CONFIG, ShardsAt, in_line
 from tests.node.virtual_clock import VirtualClock
@@ -21,7 +28,7 @@ from tests.node.virtual_clock import VirtualClock
 
 @given(st.lists(st.tuples(st.integers(0, 2), st.floats(0, 1)), min_size=1))
 def test_each_step_ends_with_the_mean_of_its_readings(looks: list[tuple[int, float]]) -> None:
-    means, step = Means(), 1
+    means, step = StepAverager(), 1
     expected: dict[int, list[float]] = {}
     found: dict[int, float] = {}
     for later, value in looks:
@@ -38,7 +45,7 @@ def test_who_is_away_or_does_not_say_has_no_load() -> None:
     away = replace(dashboard.NODE, id="away", alive=False)
     silent = replace(dashboard.NODE, id="silent", cpu_percent=None)
     status = replace(dashboard.STATUS, nodes=(dashboard.NODE, away, silent), health=None)
-    assert readings(status) == {f"{LOAD}n-6f3a": 0.96}
+    assert extract_readings(status) == {f"{LOAD}n-6f3a": 0.96}
 
 
 async def test_a_day_shows_games_health_and_loads_and_forgets_older_ones(
@@ -49,10 +56,10 @@ async def test_a_day_shows_games_health_and_loads_and_forgets_older_ones(
     log: Any = ShardsAt(clock, start + 1, start + 2, start + 1.5 * step_s)
     history = History(tmp_path / "history.sqlite")
     recorder = Recorder(history, log, EventBus(1), EventBus(9), in_line, clock)
-    day = Day(lambda: dashboard.STATUS, recorder, clock)
+    day = TimeSeries(lambda: dashboard.STATUS, recorder, clock)
     async with trio.open_nursery() as nursery:
         for loop in (recorder.run_feed, day.run):
-            nursery.start_soon(loop, Pulse(LoopRecord(), clock, lambda: None))
+            nursery.start_soon(loop, LoopReporter(LoopRecord(), clock, lambda: None))
         await trio.sleep(2.5 * step_s)
         view = await day.view()
         assert len(view.games[CONFIG]) == len(view.health) == STEPS

@@ -5,12 +5,12 @@ from typing import Any
 
 import dashboard
 import msgspec
-from cluster_support import life
+from cluster_support import make_boot
 
-from ringrift.node.api.views import ProcessInfo, status_view
-from ringrift.node.health.problems import Problems
+from ringrift.node.api.views import ProcessInfo, build_status_view
+from ringrift.node.health.problems import ProblemTracker
 from ringrift.node.health.reachability import Reachability
-from ringrift.node.pipeline.ratings import models_view, networks_of
+from ringrift.node.pipeline.ratings import build_models_view, snapshot_registry
 from ringrift.node.state import commands as c
 from ringrift.wire.peer import SoftState
 from ringrift.wire.views import StatusView
@@ -36,7 +36,7 @@ class Monitor:
         self.ledger = cluster("a", "b")
         self.kinds, self.levels = set[str](), set[str | None]()
         self._heard_at: dict[str, float] = {}
-        self._reachability, self._problems = Reachability(STEP_S), Problems()
+        self._reachability, self._problems = Reachability(STEP_S), ProblemTracker()
         for node in NODES:
             self.describe(node, data=data_of(node), port_offset=100)
 
@@ -47,7 +47,7 @@ class Monitor:
 
     def reboot(self, node: str) -> None:
         boot = self.ledger.state.members.rows[node].boot + 1
-        self.ledger.do(c.JoinMember(node=node, name=node, life=life(boot=boot, supports=3)))
+        self.ledger.do(c.JoinMember(node=node, name=node, life=make_boot(boot=boot, supports=3)))
 
     def run(
         self,
@@ -69,15 +69,15 @@ class Monitor:
             loops=(dashboard.loop("replica"),),
         )
         who = ProcessInfo("0" * 32, self.me, self.me, "1", "voter", 1, data=data_of(self.me))
-        models, end = models_view(networks_of(state, {}), 0), self.now + seconds
+        models, end = build_models_view(snapshot_registry(state, {}), 0), self.now + seconds
         while True:
             self.now += STEP_S
             self._heard_at |= {node: self.now for node in linked if node not in silent}
             heard_s = {node: self.now - at for node, at in self._heard_at.items()}
             seen = replace(base, heard_s=heard_s, uptime_s=self.now, **fields)
             seen = self._reachability.update(state, seen, self.now)
-            problems = self._problems.now(state, seen, self.now)
-            status = status_view(state, models, who, seen, problems)
+            problems = self._problems.update(state, seen, self.now)
+            status = build_status_view(state, models, who, seen, problems)
             self.kinds.update(problem.kind for problem in problems)
             self.levels.add(status.health.level)
             if self.now >= end:

@@ -10,7 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 import ringrift
-from ringrift.cli.main import parser
+from ringrift.cli.main import build_parser
 from ringrift.node.state.members import Reach
 from ringrift.tui import frame
 from ringrift.wire.fixes import RemoteAccess, resolve_fixes
@@ -47,7 +47,7 @@ def test_every_suggested_command_parses(remote: RemoteAccess | None) -> None:
     steps = {step for source in sources if "FixStep(" in source for step in steps_in(source)}
     assert len(steps) > 15
     problem = ProblemView(kind="any", severity="warning", what="", because="", fix=tuple(steps))
-    status, app = replace(Monitor().run(), problems=(problem,)), parser()
+    status, app = replace(Monitor().run(), problems=(problem,)), build_parser()
     for step in resolve_fixes(status, remote).problems[0].fix:
         arguments = shlex.split(step.shell)[1:]
         app.parse_args(arguments, exit_on_error=False)

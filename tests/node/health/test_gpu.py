@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 import torch
 
-from ringrift.node.health.machine import Card, cards, strain, torch_finds_cards
+from ringrift.node.health.machine import GpuReading, diagnose_host, query_gpus, torch_can_use_gpus
 from ringrift.wire.peer import Gpu
 
 GB = 1_000_000_000
@@ -80,31 +80,31 @@ class Library:
         return 90
 
 
-WELL = Card("NVIDIA H100", 97.0, 5 * GB, 80 * GB, 71, 90, id="GPU-0")
+WELL = GpuReading("NVIDIA H100", 97.0, 5 * GB, 80 * GB, 71, 90, id="GPU-0")
 SECOND = replace(WELL, number=1, id="GPU-1")
 
 
 def test_a_card_is_named_and_measured() -> None:
     library = Library()
-    assert cards(library) == (WELL,)
+    assert query_gpus(library) == (WELL,)
     assert library.open == 0
 
 
 def test_a_card_that_does_not_tell_hides_no_other() -> None:
     """One that fell off the bus has nothing to tell."""
-    assert cards(Library("load", 2)) == (replace(WELL, busy_percent=None), SECOND)
-    assert cards(Library("heat", 2)) == (replace(WELL, heat_c=None), SECOND)
-    assert cards(Library("handle", 2)) == (SECOND,)
-    assert cards(Library("id", 2)) == (replace(WELL, id=""), SECOND)
+    assert query_gpus(Library("load", 2)) == (replace(WELL, busy_percent=None), SECOND)
+    assert query_gpus(Library("heat", 2)) == (replace(WELL, heat_c=None), SECOND)
+    assert query_gpus(Library("handle", 2)) == (SECOND,)
+    assert query_gpus(Library("id", 2)) == (replace(WELL, id=""), SECOND)
 
 
 def test_a_card_that_is_shared_out_is_its_parts() -> None:
-    whole, *parts = cards(Library(count=2, parts=2))
-    assert whole == WELL and whole.now == Gpu(97.0, 5 * GB, 80 * GB)
+    whole, *parts = query_gpus(Library(count=2, parts=2))
+    assert whole == WELL and whole.usage == Gpu(97.0, 5 * GB, 80 * GB)
     assert [part.id for part in parts] == ["MIG-1.25", "MIG-1.5"]
     assert parts[0].name == "NVIDIA H100 MIG 1g.10gb"
     # Its load is not known, so others are told nothing rather than that it has none.
-    assert (parts[0].busy_percent, parts[0].memory_bytes, parts[0].now) == (None, 80 * GB, None)
+    assert (parts[0].busy_percent, parts[0].memory_bytes, parts[0].usage) == (None, 80 * GB, None)
 
 
 @pytest.mark.parametrize(
@@ -112,39 +112,42 @@ def test_a_card_that_is_shared_out_is_its_parts() -> None:
     [("1", True), ("0", False), ("GPU-1", True), ("GPU-", True), ("MIG-1", False)],
 )
 def test_cards_go_by_number_or_by_the_begin_of_their_id(name: str, means: bool) -> None:
-    assert SECOND.goes_by(name) is means
+    assert SECOND.matches(name) is means
 
 
 @pytest.mark.parametrize(
     ("program", "finds"), [("import sys; sys.exit(3)", False), ("", True), ("1 / 0", True)]
 )
 def test_only_a_clear_no_of_pytorch_keeps_cards_idle(program: str, finds: bool) -> None:
-    assert torch_finds_cards(program) is finds
+    assert torch_can_use_gpus(program) is finds
 
 
 def test_pytorch_for_processors_finds_no_card() -> None:
-    assert torch_finds_cards() is torch.cuda.is_available()
+    assert torch_can_use_gpus() is torch.cuda.is_available()
 
 
 def test_a_card_that_is_too_hot_and_too_many_open_files_are_told() -> None:
-    silent = Card("NVIDIA H100")
-    assert strain([silent, WELL], 500, 1024) == ""
-    hot = Card("NVIDIA H100", heat_c=91, slows_at_c=90)
-    assert strain([WELL, hot], 5, 1024) == "NVIDIA H100 is at 91 °C: it slows down from 90 °C on"
-    assert strain([], 500, 1024) == ""
-    assert strain([], 500, 1024, gpu=True).startswith("no NVIDIA card answers")
-    assert strain([WELL], 900, 1024) == "900 files and connections are open, 1,024 may be"
+    silent = GpuReading("NVIDIA H100")
+    assert diagnose_host([silent, WELL], 500, 1024) == ""
+    hot = GpuReading("NVIDIA H100", temperature_c=91, throttle_c=90)
+    assert (
+        diagnose_host([WELL, hot], 5, 1024)
+        == "NVIDIA H100 is at 91 °C: it slows down from 90 °C on"
+    )
+    assert diagnose_host([], 500, 1024) == ""
+    assert diagnose_host([], 500, 1024, gpu=True).startswith("no NVIDIA card answers")
+    assert diagnose_host([WELL], 900, 1024) == "900 files and connections are open, 1,024 may be"
 
 
 def test_a_card_is_full_when_no_other_child_fits() -> None:
     """What counts is the room that is left: five hundredths of a large card are plenty."""
 
-    def with_free(free: int, total: int = 80 * GB) -> Card:
+    def with_free(free: int, total: int = 80 * GB) -> GpuReading:
         return replace(SECOND, memory_used_bytes=total - free, memory_bytes=total)
 
-    assert strain([WELL, with_free(4 * GB)], 5, 1024) == ""
-    assert strain([with_free(GB, 2 * GB)], 5, 1024) == ""
-    assert strain([WELL, with_free(GB // 2)], 5, 1024) == (
+    assert diagnose_host([WELL, with_free(4 * GB)], 5, 1024) == ""
+    assert diagnose_host([with_free(GB, 2 * GB)], 5, 1024) == ""
+    assert diagnose_host([WELL, with_free(GB // 2)], 5, 1024) == (
         "NVIDIA H100 has 0.5 GB of its memory free, too little for another child: end other "
         "programs on it, or set fewer worker.slots"
     )
@@ -153,5 +156,5 @@ def test_a_card_is_full_when_no_other_child_fits() -> None:
 @pytest.mark.parametrize("fails", ["init", "handle"])
 def test_a_driver_that_does_not_answer_is_no_card(fails: str) -> None:
     library = Library(fails)
-    assert cards(library) == ()
+    assert query_gpus(library) == ()
     assert library.open == 0

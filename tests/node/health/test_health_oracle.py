@@ -13,16 +13,16 @@ from cluster_support import (
     SELFPLAY,
     SELFPLAY_DONE,
     Ledger,
-    able,
-    life,
+    make_abilities,
+    make_boot,
     match,
     sha,
-    trained,
     training,
+    training_outcome,
 )
 from msgspec.structs import replace
 
-from ringrift.node.health.problems import Problems
+from ringrift.node.health.problems import ProblemTracker
 from ringrift.node.health.score import cluster_health
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import IMPORTS
@@ -81,7 +81,7 @@ class Town:
     rng: random.Random
     machines: list[Machine]
     ledger: Ledger
-    known: Problems = field(default_factory=Problems)
+    known: ProblemTracker = field(default_factory=ProblemTracker)
     now: float = 0.0
     files: int = 1
     fails: tuple[Kind, ...] = ()
@@ -89,11 +89,13 @@ class Town:
 
     @staticmethod
     def founded(rng: random.Random) -> "Town":
-        ledger = Ledger.founded(agreed=IMPORTS)
+        ledger = Ledger.bootstrap(state_format=IMPORTS)
         ledger.register(1)
         town = Town(rng, machines(rng), ledger)
         for machine in town.machines:
-            said = replace(life(2, supports=IMPORTS), abilities=able(kinds=machine.does))
+            said = replace(
+                make_boot(2, supports=IMPORTS), abilities=make_abilities(kinds=machine.does)
+            )
             ledger.do(c.JoinMember(node=machine.name, name=machine.name, life=said))
         ledger.state.voters = tuple(each.name for each in town.machines if each.votes)
         return town
@@ -122,7 +124,7 @@ class Town:
     def plays(self) -> None:
         """An hour in which games come, if they can."""
         self.now += HOUR_S
-        self.ledger.later_ms = int(1000 * self.now)
+        self.ledger.clock_offset_ms = int(1000 * self.now)
         if self.who_can("selfplay") and "selfplay" not in self.fails and not self.silent:
             self.files += 1
             self.ledger.register(self.files)
@@ -148,7 +150,7 @@ class Town:
         self.files += 1
         outcomes: dict[Kind, Outcome] = {
             "selfplay": SELFPLAY_DONE,
-            "training": trained(sha(500_000 + self.files)),
+            "training": training_outcome(sha(500_000 + self.files)),
             "evaluation": match(0, 10, 10),
         }
         self.ledger.do(c.CompleteWork(item=item, claim=claimed.claim, outcome=outcomes[kind]))
@@ -184,7 +186,7 @@ class Town:
             alive=tuple(machine.name for machine in self.machines if machine.lives),
             now_ms=int(1000 * self.now),
         )
-        found = self.known.now(self.ledger.state, here, self.now)
+        found = self.known.update(self.ledger.state, here, self.now)
         return found, cluster_health(self.ledger.state, here, found)
 
 

@@ -4,15 +4,15 @@ import dataclasses
 
 from cluster_support import CONFIG, Ledger, sha, training
 
-from ringrift.node.health.observed import Observed
-from ringrift.node.health.problems import Problems, joined, problems
+from ringrift.node.health.observed import Observation
+from ringrift.node.health.problems import ProblemTracker, find_problems, merge_by_cause
 from ringrift.node.pipeline.allocation import Shares
 from ringrift.node.state import commands as c
 from ringrift.node.state.models import Verdict
 from ringrift.wire.peer import SoftState
 from ringrift.wire.views import ProblemView
 from tests.node.health.test_problems import cluster, observed
-from tests.node.pipeline.toy_learner import Toy
+from tests.node.pipeline.toy_learner import ToyLearner
 
 FITS, MATCHES = f"{CONFIG} is not trained", f"networks of {CONFIG} are not measured"
 ALL = 10**6
@@ -23,19 +23,22 @@ def paced(every_s: int) -> Ledger:
     """A cluster that made ten networks, one after the other, and has decided on each."""
     ledger = cluster("a", "b")
     for number in range(100, 110):
-        ledger.later_ms += 1000 * every_s
+        ledger.clock_offset_ms += 1000 * every_s
         model = ledger.publish(number, games=ALL)
         verdict = Verdict("rejected", None, (), "not better")
         ledger.do(c.Reject(config=CONFIG, model=model, verdict=verdict))
     return ledger
 
 
-def told(ledger: Ledger, later_s: float, seen: Observed | None = None) -> dict[str, ProblemView]:
+def told(ledger: Ledger, later_s: float, seen: Observation | None = None) -> dict[str, ProblemView]:
     """What is wrong so long after the newest entry, where ten new rows are enough for a fit."""
-    now_ms = int(ledger.later_ms + 1000 * later_s)
-    due = Shares({}, {}, {}, due={CONFIG: 10})
+    now_ms = int(ledger.clock_offset_ms + 1000 * later_s)
+    due = Shares({}, {}, {}, required_samples={CONFIG: 10})
     seen = dataclasses.replace(seen or observed(), now_ms=now_ms, shares=due)
-    return {each.what: each for each in joined(ledger.state, problems(ledger.state, seen, {}))}
+    return {
+        each.what: each
+        for each in merge_by_cause(ledger.state, find_problems(ledger.state, seen, {}))
+    }
 
 
 def test_a_fit_that_is_due_and_not_queued_is_late_by_the_usual_pace() -> None:
@@ -82,7 +85,7 @@ def test_a_match_is_late_by_the_newest_games() -> None:
     ledger.publish(110, games=ALL)
     assert told(ledger, 9_000) == {}  # it may wait for its share, and no games came since
     for minutes, late in ((30, False), (11, True)):
-        ledger.later_ms += 60_000 * minutes
+        ledger.clock_offset_ms += 60_000 * minutes
         ledger.register(minutes)
         assert (MATCHES in told(ledger, 0)) == late
     assert "generation 11 waits for a match" in told(ledger, 0)[MATCHES].because
@@ -101,23 +104,23 @@ def test_a_fit_that_runs_for_longer_than_it_may_is_late() -> None:
     assert f"training #{item} runs on n" in found.so
 
 
-class Watched(Toy):
+class Watched(ToyLearner):
     """The toy learner, whose health is looked at whenever something ended, and a moment later."""
 
-    known, looks = Problems(), 0
+    known, looks = ProblemTracker(), 0
 
     def shares(self) -> Shares:
-        return self.allocation.now(self.ledger.state, self.settings, None, int(1000 * self.now))
+        return self.allocation.compute(self.ledger.state, self.settings, None, int(1000 * self.now))
 
     def lead(self) -> None:
         self.look(0.0)
-        super().lead()
+        super().run_controllers()
         self.look(1.0)
 
     def look(self, later_s: float) -> None:
         now = self.now + later_s
         seen = dataclasses.replace(observed(now_ms=int(1000 * now)), shares=self.shares())
-        assert self.known.now(self.ledger.state, seen, now) == ()
+        assert self.known.update(self.ledger.state, seen, now) == ()
         self.looks += 1
 
 

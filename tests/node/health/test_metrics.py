@@ -5,13 +5,13 @@ from msgspec.structs import replace
 from prometheus_client import generate_latest
 
 from ringrift.node.api.metrics import StatusCollector
-from ringrift.wire.views import CardView, ProblemView
+from ringrift.wire.views import GpuView, ProblemView
 from tests.node.api.test_views import page
 
 
 def test_the_memory_of_each_card_is_told() -> None:
-    status = page(Ledger.founded())
-    cards = (CardView("H100", 90.0, 5, 80), CardView("H100 MIG 1g", None, None, None))
+    status = page(Ledger.bootstrap())
+    cards = (GpuView("H100", 90.0, 5, 80), GpuView("H100 MIG 1g", None, None, None))
     here = replace(status.nodes[0], cards=cards)
     text = generate_latest(StatusCollector(replace(status, nodes=(here,)))).decode()
     lines = [line for line in text.splitlines() if line.startswith("ringrift_gpu_memory")]
@@ -19,7 +19,7 @@ def test_the_memory_of_each_card_is_told() -> None:
 
 
 def samples(*found: ProblemView) -> set[str]:
-    text = generate_latest(StatusCollector(replace(page(Ledger.founded()), problems=found)))
+    text = generate_latest(StatusCollector(replace(page(Ledger.bootstrap()), problems=found)))
     return {line for line in text.decode().splitlines() if line.startswith("ringrift_problems{")}
 
 

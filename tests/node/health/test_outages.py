@@ -201,4 +201,4 @@ def test_cpu_usage_is_unknown_until_time_has_passed() -> None:
 
 def test_truncated_audit_line_ends_at_a_whole_setting() -> None:
     values = [(f"pipeline.setting_{number}", "128") for number in range(20)]
-    assert "128, …" in mark_truncation(told(SharedSettings().give(values, "n", 1).result))
+    assert "128, …" in mark_truncation(told(SharedSettings().update(values, "n", 1).result))

@@ -4,13 +4,13 @@ import dataclasses
 from collections.abc import Mapping
 
 import pytest
-from cluster_support import CONFIG, Ledger, life, sha, training
+from cluster_support import CONFIG, Ledger, make_boot, sha, training
 from msgspec.structs import replace
 
-from ringrift.node.health.observed import Observed
-from ringrift.node.health.problems import Problems, joined, problems
-from ringrift.node.membership.member_state import Kept
-from ringrift.node.membership.swim import Standing
+from ringrift.node.health.observed import Observation
+from ringrift.node.health.problems import ProblemTracker, find_problems, merge_by_cause
+from ringrift.node.membership.member_state import SoftStateRecord
+from ringrift.node.membership.swim import MemberStatus
 from ringrift.node.state import commands as c
 from ringrift.node.state.members import Abilities
 from ringrift.node.state.models import Verdict
@@ -38,33 +38,33 @@ def observed(
     loops: tuple[LoopView, ...] = (),
     alive: tuple[str, ...] = (),
     me: str = "n",
-) -> Observed:
+) -> Observation:
     states = dict(soft or {})
-    return Observed(
+    return Observation(
         me=me, now_ms=now_ms, uptime_s=5.0, leader_id=leader, term=1, commit_index=9,
-        applied_index=9, applied_age_s=None, loops=loops, here=states.pop(me, SoftState()),
-        progress={}, past=Past(), standings={node: Standing("dead", 60.0) for node in away},
+        applied_index=9, applied_age_s=None, loops=loops, local=states.pop(me, SoftState()),
+        progress={}, history=Past(), standings={node: MemberStatus("dead", 60.0) for node in away},
         linked=frozenset(alive),
-        soft={node: Kept(1, 1, 0.0, state) for node, state in states.items()},
+        soft={node: SoftStateRecord(1, 1, 0.0, state) for node, state in states.items()},
     )  # fmt: skip
 
 
 def cluster(*voters: str) -> Ledger:
     """Nodes of which these vote, and "x", which does not."""
-    ledger = Ledger.founded(agreed=3)
+    ledger = Ledger.bootstrap(state_format=3)
     for node in (*voters, "x"):
-        ledger.do(c.JoinMember(node=node, name=node, life=life(supports=3)))
+        ledger.do(c.JoinMember(node=node, name=node, life=make_boot(supports=3)))
         role = "voter" if node in voters else "node"
         ledger.do(c.ChangeRole(member=node, role=role, by="n"))
     ledger.state.voters = tuple(sorted({"n", *voters}))
     return ledger
 
 
-def found_in(ledger: Ledger, seen: Observed, quiet_s: float = 0.0) -> list[ProblemView]:
-    return joined(ledger.state, problems(ledger.state, seen, {CONFIG: quiet_s}))
+def found_in(ledger: Ledger, seen: Observation, quiet_s: float = 0.0) -> list[ProblemView]:
+    return merge_by_cause(ledger.state, find_problems(ledger.state, seen, {CONFIG: quiet_s}))
 
 
-def told(ledger: Ledger, seen: Observed, quiet_s: float = 0.0) -> dict[str, ProblemView]:
+def told(ledger: Ledger, seen: Observation, quiet_s: float = 0.0) -> dict[str, ProblemView]:
     return {problem.kind: problem for problem in found_in(ledger, seen, quiet_s)}
 
 
@@ -100,7 +100,7 @@ def test_the_last_voter_that_may_go_is_a_problem_and_any_other_node_a_warning() 
 
 def test_a_machine_that_may_vanish_is_not_missed() -> None:
     ledger = cluster("a", "b")
-    said = replace(life(supports=3), ephemeral=True)
+    said = replace(make_boot(supports=3), ephemeral=True)
     ledger.do(c.JoinMember(node="spot", name="spot", life=said))
     assert told(ledger, observed(("spot",))) == {}
 
@@ -143,7 +143,7 @@ def test_work_that_no_node_can_do_is_told_with_reasons_counted_over_all() -> Non
     ledger = cluster("a", "b")
     able = Abilities(kinds=("selfplay",), slots=1, cores=1, memory_bytes=1)
     for node in ("n", "x"):
-        said = replace(life(boot=2, supports=3), abilities=able)
+        said = replace(make_boot(boot=2, supports=3), abilities=able)
         ledger.do(c.JoinMember(node=node, name=node, life=said))
     ledger.register(1)
     ledger.do(c.SetNodeMode(node="a", mode="draining", by="n"))
@@ -159,7 +159,7 @@ def test_what_only_a_missing_machine_can_do_is_told_with_it() -> None:
     ledger = cluster("a", "b")
     able = Abilities(kinds=("selfplay",), slots=1, cores=1, memory_bytes=1)
     for node in ("n", "a", "b"):
-        said = replace(life(boot=2, supports=3), abilities=able)
+        said = replace(make_boot(boot=2, supports=3), abilities=able)
         ledger.do(c.JoinMember(node=node, name=node, life=said))
     (found,) = found_in(ledger, observed(("x",)))
     assert (found.severity, found.so) == ("warning", ALONE)
@@ -207,9 +207,9 @@ def test_a_machine_is_taken_at_its_word_on_how_much_room_it_needs() -> None:
 
 
 def test_a_warning_that_lasts_becomes_a_problem() -> None:
-    known, state = Problems(), cluster("a", "b").state
+    known, state = ProblemTracker(), cluster("a", "b").state
     sick = observed(soft={"x": SoftState(sick_loops=("backup",))})
-    found = [known.now(state, sick, now) for now in (0.0, 20.0, 1_000.0, 1_800.0)]
+    found = [known.update(state, sick, now) for now in (0.0, 20.0, 1_000.0, 1_800.0)]
     assert [[each.severity for each in told] for told in found] == [
         [], ["warning"], ["warning"], ["problem"],
     ]  # fmt: skip
@@ -220,7 +220,7 @@ def test_games_are_late_by_their_usual_pace() -> None:
     assert told(ledger, observed(), 7_199.0) == {}
     assert told(ledger, observed(), 7_201.0)["no_games"].so == ""  # no pace is usual yet
     for number in range(1, 11):
-        ledger.later_ms += 60_000
+        ledger.clock_offset_ms += 60_000
         ledger.register(number)
     assert told(ledger, observed(), 599.0) == {}
     found = told(ledger, observed(), 601.0)["no_games"]
@@ -231,24 +231,24 @@ def test_games_are_late_by_their_usual_pace() -> None:
 
 
 def test_games_are_waited_for_only_while_somebody_could_play() -> None:
-    ledger, known = cluster("a", "b"), Problems()
+    ledger, known = cluster("a", "b"), ProblemTracker()
     away, here = observed(("a", "b", "x")), observed()
     ledger.register(1)
     for node in ("n", "a", "b"):
         ledger.do(c.SetNodeMode(node=node, mode="draining", by="n"))
-    assert not any(it.kind == "no_games" for it in known.now(ledger.state, away, 10.0))
-    assert not any(it.kind == "no_games" for it in known.now(ledger.state, away, 90_000.0))
+    assert not any(it.kind == "no_games" for it in known.update(ledger.state, away, 10.0))
+    assert not any(it.kind == "no_games" for it in known.update(ledger.state, away, 90_000.0))
     # From now on "x" could: the night before does not count.
-    assert not any(it.kind == "no_games" for it in known.now(ledger.state, here, 90_001.0))
-    assert any(it.kind == "no_games" for it in known.now(ledger.state, here, 99_999.0))
+    assert not any(it.kind == "no_games" for it in known.update(ledger.state, here, 90_001.0))
+    assert any(it.kind == "no_games" for it in known.update(ledger.state, here, 99_999.0))
 
 
 def test_a_configuration_whose_turn_has_not_come_is_not_late() -> None:
-    ledger, known = cluster("a", "b"), Problems()
+    ledger, known = cluster("a", "b"), ProblemTracker()
     ledger.do(c.SetConfigMode(config="hex8_3p", mode="active", by="n"))
     ledger.add()
-    assert not known.now(ledger.state, observed(), 10.0)
-    (late,) = known.now(ledger.state, observed(), 9_000.0)
+    assert not known.update(ledger.state, observed(), 10.0)
+    (late,) = known.update(ledger.state, observed(), 9_000.0)
     assert (late.kind, late.about) == ("no_games", CONFIG)
 
 
@@ -299,7 +299,7 @@ def test_a_day_in_which_nothing_beat_the_champion_is_told() -> None:
 def test_a_machine_that_did_not_come_back_is_away_after_a_minute() -> None:
     ledger = cluster("a", "b")
     for unheard_s, missed in ((59.0, False), (61.0, True)):
-        seen = dataclasses.replace(observed(), standings={"a": Standing("unknown", unheard_s)})
+        seen = dataclasses.replace(observed(), standings={"a": MemberStatus("unknown", unheard_s)})
         assert ("node_away" in told(ledger, seen)) == missed
 
 
@@ -348,40 +348,40 @@ def test_games_that_no_machine_has_room_for_are_told_with_the_machines() -> None
 
 def test_what_may_pass_is_told_once_it_lasts_and_forgotten_when_it_is_over() -> None:
     state, seen = cluster("a", "b").state, observed(("a",), leader=None)
-    known = Problems()
-    assert known.now(state, seen, 100.0) == ()
-    (found,) = known.now(state, seen, 106.0)
+    known = ProblemTracker()
+    assert known.update(state, seen, 100.0) == ()
+    (found,) = known.update(state, seen, 106.0)
     assert found.since_s == 6.0
-    assert known.now(state, observed(), 107.0) == ()
-    assert known.now(state, seen, 108.0) == ()
+    assert known.update(state, observed(), 107.0) == ()
+    assert known.update(state, seen, 108.0) == ()
 
 
 def test_what_was_wrong_before_an_election_is_told_on_and_at_once_after_it() -> None:
-    ledger, known = cluster("a", "b"), Problems()
+    ledger, known = cluster("a", "b"), ProblemTracker()
     ledger.add()
     for node in ("n", "a", "b", "x"):
         ledger.do(c.SetNodeMode(node=node, mode="draining", by="n"))
     led, unled = observed(), observed(leader=None)
-    assert known.now(ledger.state, led, 0.0) == ()
-    (drained,) = known.now(ledger.state, led, 60.0)
+    assert known.update(ledger.state, led, 0.0) == ()
+    (drained,) = known.update(ledger.state, led, 60.0)
     assert drained.kind == "nobody_can"
-    assert known.now(ledger.state, unled, 61.0) == (drained,)  # an election takes a moment
-    (nobody,) = known.now(ledger.state, unled, 70.0)
+    assert known.update(ledger.state, unled, 61.0) == (drained,)  # an election takes a moment
+    (nobody,) = known.update(ledger.state, unled, 70.0)
     assert nobody.kind == "no_leader"
-    (again,) = known.now(ledger.state, led, 80.0)
+    (again,) = known.update(ledger.state, led, 80.0)
     assert (again.what, again.since_s) == (drained.what, 80.0)
 
 
 def test_time_without_a_leader_counts_neither_for_games_nor_for_what_may_pass() -> None:
-    ledger, known = cluster("a", "b"), Problems()
+    ledger, known = cluster("a", "b"), ProblemTracker()
     soft = {"x": SoftState(sick_loops=("backup",))}
-    known.now(ledger.state, observed(), 0.0)
-    known.now(ledger.state, observed(soft=soft), 100.0)
+    known.update(ledger.state, observed(), 0.0)
+    known.update(ledger.state, observed(soft=soft), 100.0)
     for now in range(101, 9_000, 100):
-        (lost,) = known.now(ledger.state, observed(("a", "b"), soft, leader=None), now)
+        (lost,) = known.update(ledger.state, observed(("a", "b"), soft, leader=None), now)
         assert lost.kind == "quorum_lost"
-    assert known.now(ledger.state, observed(soft=soft), 9_001.0) == ()
-    (fails,) = known.now(ledger.state, observed(soft=soft), 9_020.0)
+    assert known.update(ledger.state, observed(soft=soft), 9_001.0) == ()
+    (fails,) = known.update(ledger.state, observed(soft=soft), 9_020.0)
     assert (fails.kind, fails.since_s) == ("loop_fails", pytest.approx(20.0, abs=2.0))
 
 
@@ -391,52 +391,54 @@ def test_a_leader_that_most_voters_do_not_hear_any_more_decides_nothing() -> Non
 
 
 def test_a_machine_that_vanishes_is_told_without_waiting_for_the_next_look() -> None:
-    state, known = cluster("a", "b").state, Problems()
-    assert known.now(state, observed(), 100.0) == ()
-    (found,) = known.now(state, observed(("a",)), 100.1)
+    state, known = cluster("a", "b").state, ProblemTracker()
+    assert known.update(state, observed(), 100.0) == ()
+    (found,) = known.update(state, observed(("a",)), 100.1)
     assert found.kind == "node_away"
-    assert known.now(state, observed(), 100.2) == ()
+    assert known.update(state, observed(), 100.2) == ()
 
 
 def test_the_gravest_come_first_and_of_these_the_oldest() -> None:
     seen = observed(("a", "x"), {"n": SoftState(disk_free_bytes=1)})
-    seen = dataclasses.replace(seen, standings=dict(seen.standings) | {"a": Standing("dead", 9.0)})
-    known = Problems().now(cluster("a", "b").state, seen, 1.0)
+    seen = dataclasses.replace(
+        seen, standings=dict(seen.standings) | {"a": MemberStatus("dead", 9.0)}
+    )
+    known = ProblemTracker().update(cluster("a", "b").state, seen, 1.0)
     assert [(each.severity, each.about) for each in known] == [
         ("problem", "a"), ("problem", "n"), ("warning", "x"),
     ]  # fmt: skip
 
 
 def test_a_machine_that_comes_and_goes_is_told_until_it_stays_for_an_hour() -> None:
-    state, known = cluster("a", "b").state, Problems()
+    state, known = cluster("a", "b").state, ProblemTracker()
     for minute in (0, 10, 20):
-        told = {each.kind for each in known.now(state, observed(("a",)), 60.0 * minute)}
+        told = {each.kind for each in known.update(state, observed(("a",)), 60.0 * minute)}
         assert told == {"node_away"}
-        known.now(state, observed(), 60.0 * minute + 30)
-    (found,) = known.now(state, observed(), 1_400.0)
+        known.update(state, observed(), 60.0 * minute + 30)
+    (found,) = known.update(state, observed(), 1_400.0)
     assert (found.kind, found.about) == ("node_flaps", "a")
     assert found.because == "it was unreachable 3 times within an hour"
-    assert known.now(state, observed(), 3_700.0) == ()
+    assert known.update(state, observed(), 3_700.0) == ()
 
 
 def test_a_machine_that_comes_and_goes_is_one_problem_while_it_is_away() -> None:
-    state, known = cluster("a", "b").state, Problems()
+    state, known = cluster("a", "b").state, ProblemTracker()
     for minute in range(3):
-        (found,) = known.now(state, observed(("a",)), 60.0 * minute)
-        known.now(state, observed(), 60.0 * minute + 30)
+        (found,) = known.update(state, observed(("a",)), 60.0 * minute)
+        known.update(state, observed(), 60.0 * minute + 30)
     assert found.kind == "node_away" and "a is flapping" in found.so
 
 
 def test_who_was_cut_off_itself_accuses_nobody() -> None:
-    state, known = cluster("a", "b").state, Problems()
+    state, known = cluster("a", "b").state, ProblemTracker()
     for minute in range(0, 50, 10):
-        known.now(state, observed(("a",)), 60.0 * minute)
-        known.now(state, observed(("a", "b"), leader=None), 60.0 * minute + 5)
-        assert known.now(state, observed(), 60.0 * minute + 60) == ()
+        known.update(state, observed(("a",)), 60.0 * minute)
+        known.update(state, observed(("a", "b"), leader=None), 60.0 * minute + 5)
+        assert known.update(state, observed(), 60.0 * minute + 60) == ()
 
 
 def test_a_second_configuration_with_the_same_trouble_hides_nothing() -> None:
-    ledger, known = cluster("a", "b"), Problems()
+    ledger, known = cluster("a", "b"), ProblemTracker()
     for node in ("n", "a", "b", "x"):
         ledger.do(c.SetNodeMode(node=node, mode="draining", by="n"))
     ledger.add()
@@ -444,7 +446,7 @@ def test_a_second_configuration_with_the_same_trouble_hides_nothing() -> None:
         if at == 120:
             ledger.do(c.SetConfigMode(config="square8_2p", mode="active", by="n"))
             ledger.add(config="square8_2p")
-        found = known.now(ledger.state, observed(), float(at))
+        found = known.update(ledger.state, observed(), float(at))
         assert [each.kind for each in found] == ["nobody_can"] * (at >= 60)
     assert found[0].what == f"{CONFIG} and square8_2p get no games"
     assert found[0].since_s == 290.0
@@ -452,9 +454,9 @@ def test_a_second_configuration_with_the_same_trouble_hides_nothing() -> None:
 
 def test_a_machine_that_was_drained_and_then_put_off_is_one_cause() -> None:
     ledger = cluster("a", "b")
-    no_fits = replace(life(supports=3).abilities, kinds=("selfplay",))
+    no_fits = replace(make_boot(supports=3).abilities, kinds=("selfplay",))
     for node in ("n", "a", "b"):
-        said = replace(life(supports=3), abilities=no_fits)
+        said = replace(make_boot(supports=3), abilities=no_fits)
         ledger.do(c.JoinMember(node=node, name=node, life=said))
     ledger.register(1)
     ledger.add(training((sha(1),)))
@@ -464,16 +466,16 @@ def test_a_machine_that_was_drained_and_then_put_off_is_one_cause() -> None:
 
 
 def test_a_disk_at_its_limit_is_one_problem_and_not_many() -> None:
-    state, known = cluster("a", "b").state, Problems()
+    state, known = cluster("a", "b").state, ProblemTracker()
     full = (("selfplay", "disk: 9.9 GB free, 10 GB needed"),)
     for at in range(0, 300, 5):
         soft = {"x": SoftState(hindered=full if at % 10 == 0 else ())}
-        assert [each.kind for each in known.now(state, observed(soft=soft), at)] == ["disk_full"]
-    assert known.now(state, observed(), 400.0) == ()
+        assert [each.kind for each in known.update(state, observed(soft=soft), at)] == ["disk_full"]
+    assert known.update(state, observed(), 400.0) == ()
 
 
 def test_a_moment_in_which_nobody_plays_does_not_bring_games() -> None:
-    ledger, known = cluster("a", "b"), Problems()
+    ledger, known = cluster("a", "b"), ProblemTracker()
     for node in ("n", "a", "b"):
         ledger.do(c.SetNodeMode(node=node, mode="draining", by="n"))
     ledger.add()
@@ -481,40 +483,40 @@ def test_a_moment_in_which_nobody_plays_does_not_bring_games() -> None:
     for at in range(0, 12_000, 60):
         soft = {"x": SoftState(memory_tier="WARNING", hindered=(("selfplay", "memory: WARNING"),))}
         seen = observed(soft=soft if at % 3_000 == 2_940 else {})
-        kinds = {each.kind for each in known.now(ledger.state, seen, float(at))}
+        kinds = {each.kind for each in known.update(ledger.state, seen, float(at))}
         if at >= 11_000 and at % 3_000 != 2_940:
             assert "no_games" in kinds
 
 
 def test_a_short_lag_is_no_problem_and_a_lasting_one_stays_with_its_cause() -> None:
-    state, known = cluster("a", "b").state, Problems()
+    state, known = cluster("a", "b").state, ProblemTracker()
     late = SoftState(loop_lag_ms=500.0)
     for at in range(200):
         seen = observed(soft={"x": late} if 10 <= at < 13 else {})
-        assert known.now(state, seen, float(at)) == ()
+        assert known.update(state, seen, float(at)) == ()
     for at in range(200, 300):
-        known.now(state, observed(soft={"x": late}), float(at))
+        known.update(state, observed(soft={"x": late}), float(at))
     short = SoftState(loop_lag_ms=500.0, memory_tier="WARNING", memory_percent=72.0)
-    (found,) = known.now(state, observed(soft={"x": short}), 300.0)
+    (found,) = known.update(state, observed(soft={"x": short}), 300.0)
     assert found.kind == "memory_short" and "x answers late" in found.so
 
 
 def test_an_election_ends_nothing_that_was_told() -> None:
-    state, known = cluster("a", "b").state, Problems()
+    state, known = cluster("a", "b").state, ProblemTracker()
     for minute in range(3):
-        known.now(state, observed(("x",)), 60.0 * minute)
-        known.now(state, observed(), 60.0 * minute + 30)
-    known.now(state, observed(leader=None), 160.0)
-    (found,) = known.now(state, observed(), 162.0)
+        known.update(state, observed(("x",)), 60.0 * minute)
+        known.update(state, observed(), 60.0 * minute + 30)
+    known.update(state, observed(leader=None), 160.0)
+    (found,) = known.update(state, observed(), 162.0)
     assert found.kind == "node_flaps"
 
 
 def test_a_full_disk_is_not_mended_by_its_machine_going_away() -> None:
-    state, known = cluster("a", "b").state, Problems()
+    state, known = cluster("a", "b").state, ProblemTracker()
     full = {"x": SoftState(hindered=(("selfplay", "disk: 1 GB free, 10 GB needed"),))}
-    known.now(state, observed(soft=full), 0.0)
+    known.update(state, observed(soft=full), 0.0)
     for at in range(10, 900, 10):
-        (found,) = known.now(state, observed(("x",)), float(at))
+        (found,) = known.update(state, observed(("x",)), float(at))
         assert found.kind == "node_away" and "the disk of x is full" in found.so
 
 
@@ -531,37 +533,37 @@ def test_a_drain_is_not_blamed_on_memory() -> None:
 
 
 def test_what_was_wrong_with_a_machine_that_may_vanish_is_over_when_it_does() -> None:
-    ledger, known = cluster("a", "b"), Problems()
-    said = replace(life(supports=3), ephemeral=True)
+    ledger, known = cluster("a", "b"), ProblemTracker()
+    said = replace(make_boot(supports=3), ephemeral=True)
     ledger.do(c.JoinMember(node="spot", name="spot", life=said))
     full = SoftState(hindered=(("selfplay", "disk: 1 GB free, 10 GB needed"),))
-    assert known.now(ledger.state, observed(soft={"spot": full}), 0.0) != ()
-    assert known.now(ledger.state, observed(("spot",)), 100.0) == ()
+    assert known.update(ledger.state, observed(soft={"spot": full}), 0.0) != ()
+    assert known.update(ledger.state, observed(("spot",)), 100.0) == ()
 
 
 def test_games_that_came_end_the_alarm_although_nobody_plays_now() -> None:
-    ledger, known = cluster("a", "b"), Problems()
+    ledger, known = cluster("a", "b"), ProblemTracker()
     for node in ("n", "a", "b"):
         ledger.do(c.SetNodeMode(node=node, mode="draining", by="n"))
     item = ledger.add()
     claimed = ledger.claim(node="x")
     for at in range(0, 8_000, 60):
-        found = known.now(ledger.state, observed(), float(at))
+        found = known.update(ledger.state, observed(), float(at))
     assert [each.kind for each in found] == ["no_games"]
     ledger.register(7, item, claimed.claim)
     short = {"x": SoftState(memory_tier="WARNING", hindered=(("selfplay", "memory: WARNING"),))}
-    found = known.now(ledger.state, observed(soft=short), 8_000.0)
+    found = known.update(ledger.state, observed(soft=short), 8_000.0)
     assert [each.kind for each in found] == ["memory_short"]
 
 
 def test_a_player_that_rests_for_a_moment_ends_no_alarm() -> None:
-    ledger, known = cluster("a", "b"), Problems()
+    ledger, known = cluster("a", "b"), ProblemTracker()
     for node in ("n", "a", "b"):
         ledger.do(c.SetNodeMode(node=node, mode="draining", by="n"))
     ledger.add()
     rests = {"x": SoftState(hindered=(("selfplay", "selfplay failed once"),))}
     for at in range(0, 12_000, 10):
         seen = observed(soft=rests if at % 300 >= 260 else {})
-        kinds = [each.kind for each in known.now(ledger.state, seen, float(at))]
+        kinds = [each.kind for each in known.update(ledger.state, seen, float(at))]
         if at >= 11_000:
             assert kinds == ["no_games"]

@@ -6,15 +6,21 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ringrift.node.health.resilience import TIERS, WEIGHTS, MemoryPressure, level, resilience
+from ringrift.node.health.resilience import (
+    TIERS,
+    WEIGHTS,
+    MemoryPressure,
+    classify_score,
+    compute_resilience,
+)
 
-START = MemoryPressure(marks=(60.0, 70.0, 80.0, 90.0), hysteresis=3.0, samples=3)
+START = MemoryPressure(thresholds=(60.0, 70.0, 80.0, 90.0), hysteresis=3.0, samples=3)
 
 
 def tiers(*percents: float) -> list[str]:
     state, seen = START, []
     for percent in percents:
-        state = state.after(percent)
+        state = state.with_sample(percent)
         seen.append(state.tier)
     return seen
 
@@ -70,21 +76,21 @@ def test_a_tier_is_what_three_measurements_in_a_row_agree_on(percents: list[floa
 
 @given(st.floats(0, 100), st.integers(0, 4))
 def test_a_steady_measurement_settles(percent: float, start: int) -> None:
-    state = MemoryPressure(START.marks, START.hysteresis, START.samples, TIERS[start])
+    state = MemoryPressure(START.thresholds, START.hysteresis, START.samples, TIERS[start])
     for _ in range(START.samples):
-        state = state.after(percent)
-    assert state.after(percent).tier == state.tier
+        state = state.with_sample(percent)
+    assert state.with_sample(percent).tier == state.tier
 
 
 def test_all_well_is_one() -> None:
-    whole = resilience("NORMAL", True, True, (True, True, None))
+    whole = compute_resilience("NORMAL", True, True, (True, True, None))
     assert whole.score == pytest.approx(1.0)
     assert whole.components.keys() == WEIGHTS.keys()
     assert sum(WEIGHTS.values()) == pytest.approx(1.0)
 
 
 def test_the_terms_are_weighed() -> None:
-    judged = resilience("WARNING", False, True, (True, False))
+    judged = compute_resilience("WARNING", False, True, (True, False))
     assert judged.score == pytest.approx(0.30 * 0.5 + 0.30 * 0.3 + 0.25 + 0.15 * 0.5)
 
 
@@ -93,7 +99,7 @@ def test_the_score_is_a_sum_of_hundredths(
     memory: str, leads: bool, quorum: bool, well: int, sick: int
 ) -> None:
     loops = (True,) * well + (False,) * sick + (None,)
-    found = resilience(memory, leads, quorum, loops).score
+    found = compute_resilience(memory, leads, quorum, loops).score
     if not well + sick:
         assert found is None
         return
@@ -103,13 +109,13 @@ def test_the_score_is_a_sum_of_hundredths(
 
 
 def test_a_lost_quorum_is_critical_however_well_all_else_is() -> None:
-    score = resilience("NORMAL", True, False, (True,)).score
+    score = compute_resilience("NORMAL", True, False, (True,)).score
     assert score is not None
-    assert level(score) == "CRITICAL"
+    assert classify_score(score) == "CRITICAL"
 
 
 def test_what_is_not_known_makes_the_score_unknown_and_is_shown_as_unknown() -> None:
-    judged = resilience(None, True, True, (None,))
+    judged = compute_resilience(None, True, True, (None,))
     assert judged.score is None
     assert judged.components == {"memory": None, "coordinator": 1, "quorum": 1, "daemons": None}
 
@@ -119,4 +125,4 @@ def test_what_is_not_known_makes_the_score_unknown_and_is_shown_as_unknown() -> 
     [(0.44, "CRITICAL"), (0.45, "DEGRADED"), (0.65, "WARNING"), (0.85, "HEALTHY")],
 )
 def test_levels_begin_at_their_marks(score: float, name: str) -> None:
-    assert level(score) == name
+    assert classify_score(score) == name

@@ -10,15 +10,15 @@ from bisect import bisect_left
 from collections import Counter
 
 from ringrift.node.health.resilience import MemoryPressure
-from ringrift.node.lifecycle.restarts import Keeper, Start
-from ringrift.node.lifecycle.sentinel import ASK_EVERY_S
-from ringrift.node.runtime.circuits import Circuits
+from ringrift.node.lifecycle.restarts import RestartTracker, Start
+from ringrift.node.lifecycle.sentinel import PROBE_INTERVAL_S
+from ringrift.node.runtime.circuits import CircuitBreakers
 from ringrift.node.runtime.loops import RestartPolicy
 from ringrift.node.runtime.settings import NodeSettings
-from ringrift.node.sim.network import Agenda
+from ringrift.node.sim.network import EventQueue
 from ringrift.node.state.work import Kind
-from ringrift.node.worker.admission import admission, choice
-from ringrift.node.worker.worker import FAILING
+from ringrift.node.worker.admission import choose_kinds, decide_admission
+from ringrift.node.worker.worker import JOB_BACKOFF
 
 KINDS: tuple[Kind, ...] = ("selfplay", "training", "evaluation")
 FAULTS = ("crashes", "dies young", "hangs", "memory", *KINDS)
@@ -28,16 +28,16 @@ RESTARTS_AN_HOUR = 42
 """Fourteen pauses grow to 300 s within 15 minutes; after a life of 300 s they may begin anew."""
 QUEUED_S = 600.0
 """How often there is another fit, and another match, for a machine."""
-HEALED_S = FAILING.longest_s[-1] + LOOK_S + 2 * LONGEST_JOB_S
+HEALED_S = JOB_BACKOFF.max_delays_s[-1] + LOOK_S + 2 * LONGEST_JOB_S
 """The longest pause, then a slot must be free, then the work be done."""
 
 
 class Machine:
     """A node and its sentinel; `faults` are those that befall it now."""
 
-    def __init__(self, agenda: Agenda, rng: random.Random) -> None:
+    def __init__(self, agenda: EventQueue, rng: random.Random) -> None:
         self.agenda, self.rng = agenda, rng
-        self.keeper = Keeper(RestartPolicy(), rng)
+        self.keeper = RestartTracker(RestartPolicy(), rng)
         self.faults, self.starts = Counter[str](), list[float]()
         self.life, self.worked_at = 0, dict[Kind, float]()
         self.start()
@@ -47,53 +47,53 @@ class Machine:
         settings = NodeSettings()
         self.life += 1
         self.runs, self.answers, self.hangs = True, False, False
-        self.circuits, self.children = Circuits(), Counter[Kind]()
+        self.circuits, self.children = CircuitBreakers(), Counter[Kind]()
         self.next_at = dict[Kind, float]()  # what it had is queued again
         self.pressure = MemoryPressure(
             settings.memory_tiers, settings.memory_hysteresis, settings.memory_samples
         )
         self.starts.append(self.agenda.now)
-        self.keeper.started(self.agenda.now)
-        self.agenda.after(self.rng.uniform(2.0, 15.0), self.look, self.life)
+        self.keeper.record_start(self.agenda.now)
+        self.agenda.call_later(self.rng.uniform(2.0, 15.0), self.look, self.life)
         if self.faults["dies young"]:
-            self.agenda.after(self.rng.uniform(0.0, 90.0), self.end, self.life, 1)
+            self.agenda.call_later(self.rng.uniform(0.0, 90.0), self.end, self.life, 1)
 
     def end(self, life: int, code: int) -> None:
         if life == self.life and self.runs:
             self.runs = self.answers = False
-            decision = self.keeper.ended(code, self.agenda.now, stopping=False)
+            decision = self.keeper.record_exit(code, self.agenda.now, stopping=False)
             assert isinstance(decision, Start)
-            self.agenda.after(decision.pause_s, self.start)
+            self.agenda.call_later(decision.delay_s, self.start)
 
     def ask(self) -> None:
         """What its sentinel does over and over."""
         now = self.agenda.now
         if self.answers and not self.hangs:
-            self.keeper.answered(now)
+            self.keeper.record_response(now)
         if self.runs and self.keeper.is_hung(now):
             self.end(self.life, -9)
-        self.agenda.after(ASK_EVERY_S, self.ask)
+        self.agenda.call_later(PROBE_INTERVAL_S, self.ask)
 
     def look(self, life: int) -> None:
         """What its worker does over and over."""
         if life != self.life or not self.runs or self.hangs:
             return
         self.answers = True
-        self.pressure = self.pressure.after(95.0 if self.faults["memory"] else 50.0)
-        may = admission(
-            KINDS, active=True, hands_in=False, tier=self.pressure.tier,
+        self.pressure = self.pressure.with_sample(95.0 if self.faults["memory"] else 50.0)
+        may = decide_admission(
+            KINDS, active=True, stop_jobs=False, tier=self.pressure.tier,
             disk_free_bytes=None, disk_floor_bytes=0,
         )  # fmt: skip
         now = self.agenda.now
         while self.children.total() < SLOTS:
             waiting = [kind for kind in may.kinds if now >= self.next_at.get(kind, 0.0)]
             states = {kind: self.circuits.state(kind, now) for kind in waiting}
-            kinds, _ = choice(states, {kind for kind in KINDS if self.children[kind]})
+            kinds, _ = choose_kinds(states, {kind for kind in KINDS if self.children[kind]})
             if not kinds:
                 assert self.children or "selfplay" not in waiting or states["selfplay"] == "open"
                 break
             self.work(kinds[-1])  # selfplay has the lowest priority
-        self.agenda.after(LOOK_S, self.look, life)
+        self.agenda.call_later(LOOK_S, self.look, life)
 
     def work(self, kind: Kind) -> None:
         self.children[kind] += 1
@@ -101,22 +101,22 @@ class Machine:
             self.next_at[kind] = self.agenda.now + QUEUED_S
         fails = self.faults[kind] > 0
         length_s = self.rng.uniform(*((0.1, 30.0) if fails else (30.0, LONGEST_JOB_S)))
-        self.agenda.after(length_s, self.worked, self.life, kind, fails)
+        self.agenda.call_later(length_s, self.worked, self.life, kind, fails)
 
     def worked(self, life: int, kind: Kind, fails: bool) -> None:
         if life != self.life or not self.runs or self.hangs:
             return
         self.children[kind] -= 1
         if fails:
-            self.circuits.failed(kind, "a fault", self.agenda.now, FAILING)
+            self.circuits.record_failure(kind, "a fault", self.agenda.now, JOB_BACKOFF)
             self.next_at[kind] = self.agenda.now
         else:
-            self.circuits.succeeded(kind, self.agenda.now)
+            self.circuits.record_success(kind, self.agenda.now)
             self.worked_at[kind] = self.agenda.now
 
     def befall(self, fault: str, lasts_s: float) -> None:
         self.faults[fault] += 1
-        self.agenda.after(lasts_s, self.faults.subtract, [fault])
+        self.agenda.call_later(lasts_s, self.faults.subtract, [fault])
         if fault == "hangs":
             self.hangs = self.runs
         elif fault in ("crashes", "dies young"):
@@ -135,14 +135,14 @@ class Machine:
 def play(seed: int) -> tuple[int, float]:
     """The most restarts of a machine in an hour, and how long it took until all played, trained and
     measured again."""
-    rng, agenda = random.Random(seed), Agenda()
+    rng, agenda = random.Random(seed), EventQueue()
     machines = [Machine(agenda, rng) for _ in range(rng.choice((1, 3, 5)))]
     trouble = rng.choice((1, 5, 20))
     for machine in machines:
         for _ in range(rng.randrange(2 * trouble)):
             begins = rng.uniform(0.0, TROUBLE_S)
             lasts_s = min(TROUBLE_S - begins, rng.expovariate(1 / 900))
-            agenda.at(begins, machine.befall, rng.choice(FAULTS), lasts_s)
+            agenda.call_at(begins, machine.befall, rng.choice(FAULTS), lasts_s)
     agenda.run(TROUBLE_S)
     assert not any(machine.faults.total() for machine in machines), seed
     until = TROUBLE_S

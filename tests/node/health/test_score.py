@@ -6,9 +6,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ringrift.node.health.observed import Observed
+from ringrift.node.health.observed import Observation
 from ringrift.node.health.score import cluster_health, node_resilience
-from ringrift.node.membership.member_state import Kept
+from ringrift.node.membership.member_state import SoftStateRecord
 from ringrift.wire.peer import SoftState
 from ringrift.wire.views import CircuitView, LoopView, ProblemView
 from tests.node.health.test_problems import cluster, observed
@@ -16,7 +16,7 @@ from tests.node.health.test_problems import cluster, observed
 WELL = {node: SoftState(sick_loops=()) for node in ("n", "a", "b", "x")}
 
 
-def parts(seen: Observed, *voters: str) -> dict[str, float | None]:
+def parts(seen: Observation, *voters: str) -> dict[str, float | None]:
     health = cluster_health(cluster(*voters).state, seen, ())
     return {part.name: part.value for part in health.parts}
 
@@ -134,7 +134,10 @@ def test_the_circuits_of_all_nodes_that_live_count_once() -> None:
         for state in ("closed", "open")
     )
     said = {"a": (1, 5), "n": (1, 2), "x": (3, 3)}
-    soft = {node: Kept(1, 1, 0.0, SoftState(circuits=counts)) for node, counts in said.items()}
+    soft = {
+        node: SoftStateRecord(1, 1, 0.0, SoftState(circuits=counts))
+        for node, counts in said.items()
+    }
     seen = observed(away=("x",), soft=WELL, alive=("a", "b"))
     seen = replace(seen, soft=dict(seen.soft) | soft, circuits=(closed, opened))
     health = cluster_health(cluster("a", "b").state, seen, ())

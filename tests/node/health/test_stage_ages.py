@@ -33,7 +33,7 @@ def ages(ledger: Ledger, said: dict[tuple[int, int], str]) -> dict[str, dict[str
 
 
 def test_every_stage_of_every_configuration_has_its_own_age() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     ledger.do(c.SetConfigMode(config="hex8_3p", mode="active", by="n"))
     found = ages(ledger, {})
     assert {name: stage.age_s for name, stage in found[CONFIG].items()} == {
@@ -49,7 +49,7 @@ def test_every_stage_of_every_configuration_has_its_own_age() -> None:
 
 
 def test_a_fit_is_busy_with_one_stage_after_the_other() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     ledger.register(1)
     item = ledger.add(training((sha(1),)))
     key = item, ledger.claim().claim
@@ -64,9 +64,9 @@ def test_a_fit_is_busy_with_one_stage_after_the_other() -> None:
 
 
 def test_limits_are_those_by_which_games_are_told_to_be_late() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     assert ages(ledger, {})[CONFIG]["SELFPLAY"].limit_s == 7_200
     for number in range(1, 11):
-        ledger.later_ms += 600_000
+        ledger.clock_offset_ms += 600_000
         ledger.register(number)
     assert 2_399 < ages(ledger, {})[CONFIG]["SELFPLAY"].limit_s < 2_401

@@ -2,8 +2,8 @@
 
 from types import SimpleNamespace
 
-from ringrift.node.health.changes import News
-from ringrift.node.health.problems import Problems
+from ringrift.node.health.changes import StatusChangeDetector
+from ringrift.node.health.problems import ProblemTracker
 from ringrift.wire.events import (
     AnyEvent,
     CircuitClosed,
@@ -26,10 +26,10 @@ def test_what_changed_between_two_looks_is_told_as_events() -> None:
             at=at, leader_id=leader, term=int(at), members=(), nodes=(), problems=found, circuits=()
         )  # type: ignore[return-value]
 
-    news = News()
+    news = StatusChangeDetector()
 
     def tell(status: StatusView) -> list[AnyEvent]:
-        return news.since(status, status.problems or ())
+        return news.detect(status, status.problems or ())
 
     assert tell(look(1.0, "a")) == []
     assert tell(look(2.0, None, "no_leader")) == [
@@ -42,7 +42,7 @@ def test_what_changed_between_two_looks_is_told_as_events() -> None:
 
 
 def test_a_night_with_a_lost_quorum_reads_as_it_was() -> None:
-    state, known, news = cluster("a", "b").state, Problems(), News()
+    state, known, news = cluster("a", "b").state, ProblemTracker(), StatusChangeDetector()
     told = list[tuple[int, str]]()
     for at in range(400):
         away = {"a": at >= 10, "b": 100 <= at < 300}
@@ -52,9 +52,9 @@ def test_a_night_with_a_lost_quorum_reads_as_it_was() -> None:
         seen = observed(names, leader=leader)
         status = SimpleNamespace(
             at=float(at), leader_id=leader, term=1, members=(), nodes=(), circuits=(),
-            problems=known.now(state, seen, float(at)),
+            problems=known.update(state, seen, float(at)),
         )  # fmt: skip
-        told += [(at, event.summary()) for event in news.since(status, known.lasting)]  # type: ignore[arg-type]
+        told += [(at, event.summary()) for event in news.detect(status, known.active)]  # type: ignore[arg-type]
     assert [(at, said.partition(",")[0]) for at, said in told] == [
         (10, "a is unreachable: it does not respond"),
         (100, "no quorum: a and b are unreachable; quorum is 2 of 3 voters"),
@@ -69,10 +69,10 @@ def test_another_pressure_on_the_memory_of_a_node_is_news() -> None:
             at=1.0, leader_id=None, members=(), nodes=(node,), problems=(), circuits=()
         )  # type: ignore[return-value]
 
-    news = News()
-    assert news.since(look("NORMAL"), ()) == news.since(look("NORMAL"), ()) == []
-    assert news.since(look(None), ()) == []
-    (told,) = news.since(look("EMERGENCY"), ())
+    news = StatusChangeDetector()
+    assert news.detect(look("NORMAL"), ()) == news.detect(look("NORMAL"), ()) == []
+    assert news.detect(look(None), ()) == []
+    (told,) = news.detect(look("EMERGENCY"), ())
     assert told.summary() == "memory of a: EMERGENCY, before NORMAL"
 
 
@@ -86,10 +86,10 @@ def test_a_circuit_is_news_once_it_failed_again_and_again_and_when_it_is_closed(
             at=1.0, leader_id=None, members=(), nodes=(), problems=(), circuits=(circuit,)
         )
 
-    news = News()
-    assert news.since(look("open", 2), ()) == []
+    news = StatusChangeDetector()
+    assert news.detect(look("open", 2), ()) == []
     opened = CircuitOpened(circuit="training", failures=3, reason="no memory")
-    assert news.since(look("open", 3), ()) == [opened]
-    assert news.since(look("half open", 3), ()) == news.since(look("open", 4), ()) == []
-    assert news.since(look("closed", 0), ()) == [CircuitClosed(circuit="training")]
-    assert news.since(look("closed", 0), ()) == []
+    assert news.detect(look("open", 3), ()) == [opened]
+    assert news.detect(look("half open", 3), ()) == news.detect(look("open", 4), ()) == []
+    assert news.detect(look("closed", 0), ()) == [CircuitClosed(circuit="training")]
+    assert news.detect(look("closed", 0), ()) == []

@@ -4,13 +4,13 @@ import datetime as dt
 from pathlib import Path
 
 import pytest
-from cluster_support import Ledger, life, sha
+from cluster_support import Ledger, make_boot, sha
 
 from ringrift.node.lifecycle import recovery
 from ringrift.node.net import certificates
 from ringrift.node.net import credentials as own
 from ringrift.node.raft.ready import HardState, Ready
-from ringrift.node.raft.storage import Storage, found_empty
+from ringrift.node.raft.storage import Storage, bootstrap_empty_storage
 from ringrift.node.runtime.directory import Identity, NodePaths, read_identity, write_identity
 from ringrift.node.runtime.disk import RealDisk
 from ringrift.node.state import commands as c
@@ -25,39 +25,39 @@ OLD, NEW, LATER = "ab" * 16, "cd" * 16, "ef" * 16
 NAMES = ("a", "b", "c", "plain")
 
 
-class Town:
+class StoppedCluster:
     """Voters "a", "b", "c", a node "plain", one history; `settle` gives one its directory."""
 
     def __init__(self, root: Path) -> None:
         self.root = root
-        self.founder, self.authority = own.found("a", NOW)
+        self.founder, self.authority = own.create_cluster_credentials("a", NOW)
         signer = self.founder.signer
         assert signer is not None
         self.credentials = {"a": self.founder}
         for name in NAMES[1:]:
             key = certificates.new_key()
-            mine = certificates.issue_node(signer, name, key.public_key(), NOW)
+            mine = certificates.issue_certificate(signer, name, key.public_key(), NOW)
             chain = [mine, signer.certificate]
             self.credentials[name] = own.Credentials(self.founder.root, key, chain)
         self.ledger = Ledger()
-        self.vote("a")
-        self.ledger.enter(0, 0, c.OpenSession(owner="a", boot=1))
+        self.set_voters("a")
+        self.ledger.submit(0, 0, c.OpenSession(owner="a", boot=1))
         self._join("a")
         for name in NAMES[1:]:
             role: Role = "node" if name == "plain" else "voter"
             token, key = sha(ord(name[0])), self.credentials[name].subject.fingerprint
-            self.do(c.CreateToken(by="a", token=token, role=role, lifetime_s=60))
-            self.do(c.AdmitMember(by="a", token=token, member=name, name=name, key=key))
+            self.apply(c.CreateToken(by="a", token=token, role=role, lifetime_s=60))
+            self.apply(c.AdmitMember(by="a", token=token, member=name, name=name, key=key))
             self._join(name)
-        self.vote("a", "b")
-        self.vote("a", "b", "c")
-        self.do(c.TransferLeadership(term=1, to="b", by="a"))
-        self.do(c.CreateToken(by="a", token=sha(1), role="node", lifetime_s=60))
+        self.set_voters("a", "b")
+        self.set_voters("a", "b", "c")
+        self.apply(c.TransferLeadership(term=1, to="b", by="a"))
+        self.apply(c.CreateToken(by="a", token=sha(1), role="node", lifetime_s=60))
 
-    def do(self, command: c.Command) -> Result:
+    def apply(self, command: c.Command) -> Result:
         return self.ledger.do(command, session=2)
 
-    def vote(self, *voters: str) -> None:
+    def set_voters(self, *voters: str) -> None:
         state, command = self.ledger.state, c.encode_command(c.ChangeVoters())
         entry = Entry(state.index + 1, 1, 1_000, 0, 0, command, voters)
         state.apply(entry)
@@ -66,10 +66,10 @@ class Town:
     def _join(self, name: str) -> None:
         reach = Reach(addresses=(Place("127.0.0.1", 9_000 + ord(name[0])),))
         key = self.credentials[name].subject.fingerprint
-        said = life(reach=reach)
-        assert isinstance(self.do(c.JoinMember(node=name, name=name, key=key, life=said)), Done)
+        said = make_boot(reach=reach)
+        assert isinstance(self.apply(c.JoinMember(node=name, name=name, key=key, life=said)), Done)
 
-    def settle(self, name: str, upto: int | None = None, term: int = 3) -> NodePaths:
+    def write_directory(self, name: str, upto: int | None = None, term: int = 3) -> NodePaths:
         """The directory of a node that stopped when it had the first `upto` entries."""
         paths = NodePaths(self.root / name)
         paths.data.mkdir()
@@ -77,7 +77,7 @@ class Town:
         votes = name != "plain"
         if votes:
             disk = RealDisk(paths.log)
-            found_empty(disk, OLD, name)
+            bootstrap_empty_storage(disk, OLD, name)
             storage, _ = Storage.recover(disk, OLD, name)
             entries = tuple(self.ledger.entries[:upto])
             storage.write(Ready(1, HardState(term, "b"), entries=entries))
@@ -88,13 +88,13 @@ class Town:
 
 
 @pytest.fixture(name="town")
-def town_fixture(tmp_path: Path) -> Town:
-    return Town(tmp_path)
+def town_fixture(tmp_path: Path) -> StoppedCluster:
+    return StoppedCluster(tmp_path)
 
 
-def started(paths: NodePaths) -> tuple[Identity, ClusterState | None]:
+def simulate_start(paths: NodePaths) -> tuple[Identity, ClusterState | None]:
     """Who starts in a directory and with which state, as `life` would: None without a vote."""
-    recovery.settle(paths)
+    recovery.finish_cluster_switch(paths)
     identity = read_identity(paths)
     assert identity is not None
     if not identity.votes:

@@ -7,16 +7,19 @@ from pathlib import Path
 
 import pytest
 import trio
-from cluster_support import joins
+from cluster_support import join_command
 from msgspec.structs import replace
 from trio.testing import MockClock
 
-from ringrift.node.health.machine import Card
-from ringrift.node.lifecycle.member import model_of_cards
+from ringrift.node.health.machine import GpuReading
+from ringrift.node.lifecycle.member import find_gpu_model
 from tests.node.test_drivers import joining, site
 from tests.node.test_node_process import DEADLINE_S, PROFILE, Site, games
 
-CARDS = (Card("Tesla T4", number=0, id="GPU-a"), Card("NVIDIA H100", number=1, id="GPU-b"))
+CARDS = (
+    GpuReading("Tesla T4", number=0, id="GPU-a"),
+    GpuReading("NVIDIA H100", number=1, id="GPU-b"),
+)
 
 
 @pytest.mark.parametrize(
@@ -30,14 +33,14 @@ CARDS = (Card("Tesla T4", number=0, id="GPU-a"), Card("NVIDIA H100", number=1, i
     ],
 )
 def test_a_node_has_a_card_where_its_children_can_compute_on_one(
-    found: tuple[Card, ...], chosen: str | None, finds: bool, model: str | None, why: str
+    found: tuple[GpuReading, ...], chosen: str | None, finds: bool, model: str | None, why: str
 ) -> None:
-    assert model_of_cards(found, chosen, lambda: finds) == (model, why)
+    assert find_gpu_model(found, chosen, lambda: finds) == (model, why)
 
 
 def test_pytorch_is_asked_only_where_there_is_a_card() -> None:
     """It takes seconds."""
-    assert model_of_cards((), None, lambda: pytest.fail("it was asked")) == (None, "none answers")
+    assert find_gpu_model((), None, lambda: pytest.fail("it was asked")) == (None, "none answers")
 
 
 async def test_a_node_whose_last_card_failed_says_that_it_has_none(
@@ -47,9 +50,9 @@ async def test_a_node_whose_last_card_failed_says_that_it_has_none(
         works, member = [True], joining(here, 1, [])
         life = member.join.life
         member.join = replace(
-            joins("n"), life=replace(life, abilities=replace(life.abilities, gpu="Tesla T4"))
+            join_command("n"), life=replace(life, abilities=replace(life.abilities, gpu="Tesla T4"))
         )
-        member.has_card = lambda: works[0]
+        member.has_gpu = lambda: works[0]
         nursery.start_soon(member.run, here.pulse)
 
         async def told() -> str | None:

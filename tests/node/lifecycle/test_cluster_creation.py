@@ -10,13 +10,13 @@ from pathlib import Path
 import pytest
 import trio
 
-from ringrift.node.lifecycle.bootstrap import bootstrap, hex_digits
+from ringrift.node.lifecycle.bootstrap import bootstrap, random_hex
 from ringrift.node.lifecycle.convert import convert_standalone, finish_conversion
 from ringrift.node.lifecycle.options import Options
-from ringrift.node.lifecycle.recovery import survey
+from ringrift.node.lifecycle.recovery import inspect_log
 from ringrift.node.net import credentials
 from ringrift.node.runtime.clock import SystemClock
-from ringrift.node.runtime.directory import NodePaths, PathError, next_boot, read_identity
+from ringrift.node.runtime.directory import NodePaths, PathError, read_identity, start_next_boot
 from ringrift.node.runtime.profile import load_settings
 
 RELEASED = Path(__file__).parents[2] / "released" / "laptop"
@@ -36,7 +36,9 @@ def paths(tmp_path) -> NodePaths:
 def start(paths: NodePaths, after: str = ""):
     settings = load_settings("laptop", {"RINGRIFT_PEERS_LISTEN": "127.0.0.1"})
     with ExitStack() as stack:
-        return trio.run(bootstrap, Options(settings, paths, after=after), stack, SystemClock())
+        return trio.run(
+            bootstrap, Options(settings, paths, previous_exit=after), stack, SystemClock()
+        )
 
 
 def convert(paths: NodePaths) -> None:
@@ -66,7 +68,7 @@ def test_partial_loss_is_refused_and_can_be_undone(paths, tmp_path, lost):
 
 def test_interrupted_first_start_resumes_only_manually(tmp_path):
     paths = NodePaths(tmp_path)
-    identity = next_boot(paths, "first", hex_digits)
+    identity = start_next_boot(paths, "first", random_hex)
     with pytest.raises(PathError):
         start(paths, after="killed")
     assert start(paths).replica.state.voters == (identity.node_id,)
@@ -83,7 +85,7 @@ class CrashError(Exception):
 
 
 def test_conversion_survives_a_crash_at_every_sync(paths, tmp_path, monkeypatch):
-    before = survey(paths)
+    before = inspect_log(paths)
     for crash_at in itertools.count():
         copy = NodePaths(shutil.copytree(RELEASED, tmp_path / str(crash_at)))
         syncs = itertools.count()
@@ -102,12 +104,12 @@ def test_conversion_survives_a_crash_at_every_sync(paths, tmp_path, monkeypatch)
             else:
                 break
         if credentials.read(copy.tls) is None:
-            assert survey(copy).state.digest() == before.state.digest()
+            assert inspect_log(copy).state.digest() == before.state.digest()
             convert(copy)
-        state = survey(copy).state
+        state = inspect_log(copy).state
         key = credentials.read(copy.tls).subject.fingerprint
         assert state.members.rows[before.identity.node_id].key == key
-        assert state.charter.agreed.timing == "wan"
+        assert state.charter.current.timing == "wan"
         for table in ("models", "shards", "configs"):
             assert dict(state.tables()[table].items()) == dict(before.state.tables()[table].items())
     assert crash_at > 10

@@ -11,7 +11,7 @@ from trio.testing import MockClock
 from ringrift.node.lifecycle import self_test
 from ringrift.node.lifecycle.environment.installation import Fingerprint, InstallationMonitor
 from ringrift.node.lifecycle.environment.turns import reason_to_wait
-from ringrift.node.runtime.loops import LoopRecord, Pulse
+from ringrift.node.runtime.loops import LoopRecord, LoopReporter
 from ringrift.node.state import formats
 from tests.node.virtual_clock import VirtualClock
 
@@ -51,7 +51,7 @@ async def test_upgrade_waits_for_a_stable_working_installation(
 
     clock, record = VirtualClock(), LoopRecord()
     monitor = InstallationMonitor(lambda: installed, run_test, str, inline, clock)
-    nursery.start_soon(monitor.run, Pulse(record, clock, lambda: None))
+    nursery.start_soon(monitor.run, LoopReporter(record, clock, lambda: None))
     assert await settled() == (None, False)
     for step in range(20):
         installed = f"copying {step}"

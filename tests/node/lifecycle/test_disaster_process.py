@@ -18,9 +18,9 @@ from typing import NamedTuple
 import httpx
 import pytest
 
-from ringrift.cli.main import parser
+from ringrift.cli.main import build_parser
 from ringrift.node.data.blobs import BlobStore
-from ringrift.node.runtime.directory import NodePaths, PathError, locked
+from ringrift.node.runtime.directory import NodePaths, PathError, lock_data_directory
 from ringrift.wire.actions import CreateToken, SetConfigMode
 from ringrift.wire.views import StatusView
 from tests.node.test_cluster_process import SETTINGS
@@ -43,7 +43,7 @@ def called(*arguments: object, typed: str = "") -> Ended:
     with redirect_stdout(out), redirect_stderr(err), pytest.MonkeyPatch.context() as patch:
         patch.setattr(sys, "stdin", io.StringIO(typed))
         try:
-            parser()([str(argument) for argument in arguments])
+            build_parser()([str(argument) for argument in arguments])
         except SystemExit as end:
             code = end.code if isinstance(end.code, int) else 0
     return Ended(code, out.getvalue(), err.getvalue())
@@ -82,7 +82,7 @@ class Machine(Site):
         self._life.close()
         while self.data.exists():
             # A process that is dead already may hold its files until the last thread is.
-            with suppress(PathError), locked(NodePaths(self.data)):
+            with suppress(PathError), lock_data_directory(NodePaths(self.data)):
                 return
             time.sleep(0.02)
 
@@ -239,7 +239,7 @@ def copied(told: list[StatusView]) -> bool:
 
 
 def files_of(machine: Machine) -> set[str]:
-    return BlobStore(machine.data / "blobs").names()
+    return BlobStore(machine.data / "blobs").hashes()
 
 
 def test_a_machine_that_vanishes_with_its_disk_takes_no_file_with_it() -> None:

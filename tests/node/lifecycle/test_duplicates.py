@@ -10,8 +10,8 @@ from msgspec.structs import replace
 from trio.testing import MockClock
 
 from ringrift.node.lifecycle.duplicates import COPIED, DUPLICATE, DuplicateCheck
-from ringrift.node.runtime.directory import NodePaths, next_boot, write_identity
-from ringrift.node.runtime.loops import LoopRecord, Pulse
+from ringrift.node.runtime.directory import NodePaths, start_next_boot, write_identity
+from ringrift.node.runtime.loops import LoopRecord, LoopReporter
 from ringrift.wire.views import Advice
 from tests.node.api.test_view_cache import in_line
 from tests.node.health.monitor import Monitor
@@ -21,7 +21,7 @@ from tests.node.virtual_clock import VirtualClock
 async def diagnose(
     data: Path, *, witness: str | None = None, heard: bool = False, superseded: bool = False
 ) -> Advice | None:
-    state, clock, record = Ledger.founded().state, VirtualClock(), LoopRecord()
+    state, clock, record = Ledger.bootstrap().state, VirtualClock(), LoopRecord()
     boot = state.members.rows["n"].life
     if superseded:
         boot = replace(boot, nonce="f" * 32)
@@ -34,7 +34,7 @@ async def diagnose(
         "n", boot, data, lambda: state, lambda: contacts, find_witness, clock, in_line
     )
     with trio.move_on_after(3):
-        await check.run(Pulse(record, clock, lambda: None))
+        await check.run(LoopReporter(record, clock, lambda: None))
     return record.advice
 
 
@@ -43,7 +43,9 @@ async def test_copy_is_reported_but_rename_is_not(
 ) -> None:
     paths = NodePaths(tmp_path / "original")
     paths.data.mkdir()
-    write_identity(paths, replace(next_boot(paths, "n", lambda count: "0" * count), node_id="n"))
+    write_identity(
+        paths, replace(start_next_boot(paths, "n", lambda count: "0" * count), node_id="n")
+    )
     assert await diagnose(paths.data) is None
     copy = shutil.copytree(paths.data, tmp_path / "copy")
     assert await diagnose(copy) is COPIED

@@ -12,21 +12,21 @@ import httpx
 import msgspec
 import pytest
 import trio
-from single_voter import alone
+from single_voter import open_single_voter
 from trio.testing import MockClock
 
-from ringrift.node.api.routes import guarded
-from ringrift.node.health.clocks import Clocks
+from ringrift.node.api.routes import build_app
+from ringrift.node.health.clocks import ClockSkew
 from ringrift.node.lifecycle.create import (
-    found_cluster,
+    build_join_request,
+    complete_join,
+    create_cluster,
+    load_seeds,
     require_unused,
-    seeds_of,
-    take_place,
-    wish_of,
 )
 from ringrift.node.net import certificates
 from ringrift.node.net import credentials as own
-from ringrift.node.net.credentials import Signing
+from ringrift.node.net.credentials import CertificateIssuer
 from ringrift.node.net.joining import JoinHandler, join_route
 from ringrift.node.raft.proposer import Proposer
 from ringrift.node.raft.storage import Vote, write_vote
@@ -67,11 +67,13 @@ class House:
         credentials = own.read(paths.tls)
         assert credentials is not None
         self.credentials, self.now = credentials, NOW
-        signing = Signing(voter.node_id, lambda: self.credentials, lambda: self.now, Clocks())
+        signing = CertificateIssuer(
+            voter.node_id, lambda: self.credentials, lambda: self.now, ClockSkew()
+        )
         keeper = JoinHandler(signing, "ab" * 16, lambda: voter.state, propose, voter.read_barrier)
         self.clock = VirtualClock()
         transport = httpx.ASGITransport(
-            guarded([join_route(keeper, self.clock.now)], 1 << 20, local=False)
+            build_app([join_route(keeper, self.clock.now)], 1 << 20, local=False)
         )
         self.client = httpx.AsyncClient(transport=transport, base_url="https://voter")
 
@@ -90,11 +92,11 @@ async def house(tmp_path: Path) -> AsyncIterator[House]:
     paths = NodePaths(tmp_path / "first")
     paths.data.mkdir()
     roots: list[bytes] = []
-    identity = found_cluster(paths, "first", "lan", digits, NOW, roots.append)
+    identity = create_cluster(paths, "first", "lan", digits, NOW, roots.append)
     async with trio.open_nursery() as nursery:
-        voter = await alone(
+        voter = await open_single_voter(
             RealDisk(paths.log), CurrentDateClock(), in_line,
-            node_id=identity.node_id, incarnation=identity.incarnation,
+            node_id=identity.node_id, cluster_id=identity.incarnation,
         )  # fmt: skip
         await nursery.start(voter.run)
         propose = Proposer(voter, CurrentDateClock(), identity.node_id, 1).propose
@@ -111,11 +113,11 @@ async def test_a_newcomer_becomes_a_member_with_its_own_key(
     async with house(tmp_path) as here:
         token = await here.token(role)
         paths = NodePaths(tmp_path / "second")
-        wish = wish_of(paths, token, "gpu")
+        wish = build_join_request(paths, token, "gpu")
         answer = await here.ask(msgspec.json.encode(wish))
         assert answer.status_code == 200, answer.text
         reply = msgspec.json.decode(answer.content, type=JoinReply)
-        identity = take_place(paths, token, reply)
+        identity = complete_join(paths, token, reply)
         row = here.voter.state.members.rows[identity.node_id]
         mine = own.read(paths.tls)
         assert mine is not None
@@ -123,13 +125,13 @@ async def test_a_newcomer_becomes_a_member_with_its_own_key(
         assert mine.subject.node == identity.node_id
         assert identity == Identity(identity.node_id, "ab" * 16, 0, votes=role == "voter")
         assert (paths.log / "vote").exists() == (role == "voter")
-        assert seeds_of(paths) == reply.voters
+        assert load_seeds(paths) == reply.voters
         with pytest.raises(PathError, match="already belongs"):
             require_unused(paths)
         # The same key may ask again, for its answer may have been lost; another may not.
         again = await here.ask(msgspec.json.encode(wish))
         assert again.status_code == 200
-        other = wish_of(NodePaths(tmp_path / "third"), token, "gpu")
+        other = build_join_request(NodePaths(tmp_path / "third"), token, "gpu")
         refused = await here.ask(msgspec.json.encode(other))
         assert refused.status_code == 403
         assert len(here.voter.state.members.rows) == 1
@@ -140,7 +142,7 @@ async def test_neither_the_root_key_nor_the_secret_is_kept_anywhere(
 ) -> None:
     async with house(tmp_path) as here:
         token = await here.token()
-        wish = wish_of(NodePaths(tmp_path / "second"), token, "gpu")
+        wish = build_join_request(NodePaths(tmp_path / "second"), token, "gpu")
         assert (await here.ask(msgspec.json.encode(wish))).status_code == 200
         signing = here.paths.tls / own.SIGNER_KEY
         key = here.root[here.root.index(b"-----BEGIN PRIVATE") :]
@@ -184,14 +186,14 @@ async def test_a_guessed_secret_is_refused_and_guessing_is_slow(
 ) -> None:
     async with house(tmp_path) as here:
         token = msgspec.structs.replace(await here.token(), secret=bytes(32))
-        wish = msgspec.json.encode(wish_of(NodePaths(tmp_path / "second"), token, "gpu"))
+        wish = msgspec.json.encode(build_join_request(NodePaths(tmp_path / "second"), token, "gpu"))
         index = here.voter.applied_index
         statuses = [(await here.ask(wish)).status_code for _ in range(70)]
         assert set(statuses[:60]) == {403}
         assert set(statuses[60:]) == {429}
         assert here.voter.applied_index == index
         valid = msgspec.structs.replace(token, secret=SECRET)
-        request = wish_of(NodePaths(tmp_path / "third"), valid, "gpu")
+        request = build_join_request(NodePaths(tmp_path / "third"), valid, "gpu")
         assert (await here.ask(msgspec.json.encode(request))).status_code == 200
         await trio.sleep(61)
         assert (await here.ask(wish)).status_code == 403
@@ -202,7 +204,7 @@ async def test_expired_token_is_permanent_and_missing_signer_is_transient(
     tmp_path: Path, autojump_clock: MockClock
 ) -> None:
     async with house(tmp_path) as here:
-        request = wish_of(NodePaths(tmp_path / "second"), await here.token(), "gpu")
+        request = build_join_request(NodePaths(tmp_path / "second"), await here.token(), "gpu")
         expires_at_ms = here.voter.state.tokens.rows[HASH].expires_at_ms
         here.now = dt.datetime.fromtimestamp(expires_at_ms / 1000 + 1, dt.UTC)
         assert (await here.ask(msgspec.json.encode(request))).status_code == 403
@@ -217,9 +219,9 @@ async def test_an_answer_that_does_not_fit_is_not_taken(
     async with house(tmp_path) as here:
         token = await here.token()
         paths = NodePaths(tmp_path / "second")
-        answer = await here.ask(msgspec.json.encode(wish_of(paths, token, "gpu")))
+        answer = await here.ask(msgspec.json.encode(build_join_request(paths, token, "gpu")))
         reply = msgspec.json.decode(answer.content, type=JoinReply)
-        take = partial(take_place, paths)
+        take = partial(complete_join, paths)
         with pytest.raises(certificates.CertificateError, match="another cluster"):
             take(msgspec.structs.replace(token, incarnation="cd" * 16), reply)
         with pytest.raises(certificates.CertificateError, match="somebody else"):
@@ -227,7 +229,7 @@ async def test_an_answer_that_does_not_fit_is_not_taken(
         assert not paths.identity.exists()
         paths.seeds.write_bytes(b"{")
         with pytest.raises(PathError, match="damaged"):
-            seeds_of(paths)
+            load_seeds(paths)
 
 
 def test_a_founding_that_was_cut_short_is_done_again_and_a_life_is_not_overwritten(
@@ -240,13 +242,13 @@ def test_a_founding_that_was_cut_short_is_done_again_and_a_life_is_not_overwritt
         raise OSError(28, "No space left on device")
 
     with pytest.raises(OSError, match="space"):
-        found_cluster(paths, "first", "lan", digits, NOW, full)
+        create_cluster(paths, "first", "lan", digits, NOW, full)
     assert not paths.identity.exists()
     assert not paths.tls.exists()
-    first = found_cluster(paths, "first", "lan", digits, NOW, lambda root: None)
+    first = create_cluster(paths, "first", "lan", digits, NOW, lambda root: None)
     paths.identity.unlink()
     # The log that was founded is gone on with, whatever ids chance gives now.
-    again = found_cluster(paths, "other", "wan", lambda n: "cd" * (n // 2), NOW, lambda root: None)
+    again = create_cluster(paths, "other", "wan", lambda n: "cd" * (n // 2), NOW, lambda root: None)
     assert (again.node_id, again.incarnation) == (first.node_id, first.incarnation)
     mine = own.read(paths.tls)
     assert mine is not None
@@ -257,4 +259,4 @@ def test_a_founding_that_was_cut_short_is_done_again_and_a_life_is_not_overwritt
     )
     write_vote(RealDisk(paths.log), lived)
     with pytest.raises(PathError, match=r"identity\.json is gone"):
-        found_cluster(paths, "first", "lan", digits, NOW, lambda root: None)
+        create_cluster(paths, "first", "lan", digits, NOW, lambda root: None)

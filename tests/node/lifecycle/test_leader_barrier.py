@@ -6,10 +6,10 @@ from typing import cast
 import pytest
 
 from ringrift.node.net.leader_api import LeaderApi
-from ringrift.node.pipeline.expiry import LeaseTable, Patience
+from ringrift.node.pipeline.expiry import LeaseTable, LeaseTimeouts
 from ringrift.node.raft.replica import NotLeaderError, OutcomeUnknownError
 from ringrift.node.raft.voter import Voter
-from ringrift.node.raft.voter_core import BLANK
+from ringrift.node.raft.voter_core import NOOP_COMMAND
 from ringrift.node.state.commands import OpenSession
 from ringrift.node.state.members import Member
 from ringrift.node.state.state import ClusterState
@@ -30,12 +30,12 @@ class Fresh:
 
     def apply(self, term: int) -> None:
         self.state.members.rows["n"] = Member(id="n", name="n", role="node", key=None)
-        self.state.apply(Entry(self.state.index + 1, term, 0, NO_SESSION, 0, BLANK, None))
+        self.state.apply(Entry(self.state.index + 1, term, 0, NO_SESSION, 0, NOOP_COMMAND, None))
 
 
 def refusal(fresh: Fresh, peer: str) -> str | None:
-    leases = LeaseTable(Patience(30, 600, 60, 300))
-    return LeaderApi(cast(Voter, fresh), leases, VirtualClock()).refusal(peer, 0, OPEN)
+    leases = LeaseTable(LeaseTimeouts(30, 600, 60, 300))
+    return LeaderApi(cast(Voter, fresh), leases, VirtualClock()).authorize(peer, 0, OPEN)
 
 
 def test_a_new_leader_turns_nobody_away_before_it_knows_who_belongs_here() -> None:

@@ -6,19 +6,19 @@ from typing import cast
 
 import pytest
 import trio
-from cluster_support import CONFIG, Ledger, joins
+from cluster_support import CONFIG, Ledger, join_command
 from msgspec.structs import replace
-from replacing import Bounds
+from replacing import ConstantPatcher
 from trio.testing import MockClock
 
 from ringrift.node.lifecycle.role_change import StateDivergence
-from ringrift.node.membership.member_state import Kept
+from ringrift.node.membership.member_state import SoftStateRecord
 from ringrift.node.raft.core import ChangeRefusedError
 from ringrift.node.raft.observer import Observer
 from ringrift.node.raft.voter import Voter
-from ringrift.node.runtime.loops import LoopRecord, Pulse
+from ringrift.node.runtime.loops import LoopRecord, LoopReporter
 from ringrift.node.state import commands as c
-from ringrift.node.state.state import MARK_EVERY, MARKS_KEPT, ClusterState
+from ringrift.node.state.state import MARK_EVERY, MAX_MARKS, ClusterState
 from ringrift.wire.peer import SoftState
 from tests.node.virtual_clock import VirtualClock
 
@@ -29,9 +29,9 @@ def copies(odd: str) -> dict[str, ClusterState]:
     """The copies of three voters at the first mark; a bit of the odd one's was flipped before."""
     made: dict[str, ClusterState] = {}
     for node in NODES:
-        ledger = Ledger.founded()
+        ledger = Ledger.bootstrap()
         for other in NODES[1:]:
-            ledger.do(joins(other))
+            ledger.do(join_command(other))
         ledger.state.voters = NODES
         if node == odd:
             rows = ledger.state.configs.rows
@@ -42,10 +42,10 @@ def copies(odd: str) -> dict[str, ClusterState]:
     return made
 
 
-def soft(states: Mapping[str, ClusterState]) -> Callable[[], Mapping[str, Kept]]:
-    def told() -> Mapping[str, Kept]:
+def soft(states: Mapping[str, ClusterState]) -> Callable[[], Mapping[str, SoftStateRecord]]:
+    def told() -> Mapping[str, SoftStateRecord]:
         return {
-            node: Kept(1, 1, 0.0, SoftState(mark=max(state.marks.items())))
+            node: SoftStateRecord(1, 1, 0.0, SoftState(mark=max(state.marks.items())))
             for node, state in states.items()
         }
 
@@ -62,7 +62,7 @@ class FakeVoter:
     voters: tuple[str, ...] = NODES
     asked: list[str] = field(default_factory=list)
 
-    async def hand_over(self, to: str) -> bool:
+    async def transfer_leadership(self, to: str) -> bool:
         self.asked.append(to)
         if to not in self.heirs:
             raise ChangeRefusedError("It is no other voter.")
@@ -78,7 +78,7 @@ async def judged(
     clock = VirtualClock()
     quarantine = StateDivergence(me, cast(Voter, replica), soft(states), clock)
     with trio.move_on_after(10):
-        await quarantine.run(Pulse(record, clock, lambda: None), anew.append)
+        await quarantine.run(LoopReporter(record, clock, lambda: None), anew.append)
     return quarantine, record, anew
 
 
@@ -86,13 +86,13 @@ async def test_equal_copies_are_said_to_be_equal(autojump_clock: MockClock) -> N
     states = copies(odd="nobody")
     quarantine, record, _ = await judged("n", FakeVoter(states["n"]), states)
     assert (quarantine.reason, record.reason) == ("", "equal with 2 others at entry 1000")
-    assert record.figures == {"entry": 1000, "equal": 2, "odd": 0} and record.well
+    assert record.metrics == {"entry": 1000, "equal": 2, "odd": 0} and record.healthy
 
 
 async def test_the_others_name_the_odd_one_and_go_on(autojump_clock: MockClock) -> None:
     states = copies(odd="w")
     quarantine, record, _ = await judged("n", FakeVoter(states["n"]), states)
-    assert quarantine.reason == "" and not record.well
+    assert quarantine.reason == "" and not record.healthy
     assert record.reason == "not the voters' state: w"
 
 
@@ -104,7 +104,7 @@ async def test_an_odd_voter_gives_up_what_it_leads_and_says_how_it_is_mended(
     voter = FakeVoter(states["n"], heirs)
     quarantine, record, anew = await judged("n", voter, states)
     assert quarantine.reason == "its state is not the voters' at entry 1000"
-    assert "make n a node, and then a voter again" in record.reason and not record.well
+    assert "make n a node, and then a voter again" in record.reason and not record.healthy
     assert voter.leader_id == heirs[0] and anew == []
     assert "n" not in voter.asked
 
@@ -119,11 +119,11 @@ async def test_an_odd_follower_takes_the_voters_state_in_a_new_life(
     assert set(anew) == {"its state is not the voters' at entry 1000"}
 
 
-def test_a_copy_keeps_its_newest_marks_only(bounds: Bounds) -> None:
+def test_a_copy_keeps_its_newest_marks_only(bounds: ConstantPatcher) -> None:
     bounds(MARK_EVERY=10)
-    ledger = Ledger.founded()
-    while ledger.state.index < (MARKS_KEPT + 2) * 10:
+    ledger = Ledger.bootstrap()
+    while ledger.state.index < (MAX_MARKS + 2) * 10:
         ledger.do(c.SetConfigMode(config="square8_2p", mode="active", by="n"))
     marks = ledger.state.marks
-    assert len(marks) == MARKS_KEPT and max(marks) == (MARKS_KEPT + 2) * 10
+    assert len(marks) == MAX_MARKS and max(marks) == (MAX_MARKS + 2) * 10
     assert marks[max(marks)] == ledger.state.digest()

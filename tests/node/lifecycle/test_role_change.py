@@ -7,15 +7,15 @@ from typing import cast
 
 import pytest
 import trio
-from cluster_support import INCARNATION, Ledger, joins
+from cluster_support import CLUSTER_ID, Ledger, join_command
 from trio.testing import MockClock
 
-from ringrift.node.lifecycle.role_change import RoleChange, as_agreed, keep_agreed
+from ringrift.node.lifecycle.role_change import RoleChange, desired_identity, prepare_next_boot
 from ringrift.node.raft import storage
 from ringrift.node.raft.replica import NotLeaderError, Replica
 from ringrift.node.runtime.directory import Identity, NodePaths
 from ringrift.node.runtime.disk import RealDisk
-from ringrift.node.runtime.loops import LoopRecord, Pulse, Wakeup
+from ringrift.node.runtime.loops import LoopRecord, LoopReporter, Wakeup
 from ringrift.node.state import commands as c
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.raft import Entry
@@ -24,34 +24,34 @@ from tests.node.virtual_clock import VirtualClock
 
 @pytest.fixture
 def ledger() -> Ledger:
-    made = Ledger.founded()
-    made.do(joins("m"))
+    made = Ledger.bootstrap()
+    made.do(join_command("m"))
     return made
 
 
 def who(node: str, *, votes: bool) -> Identity:
-    return Identity(node, INCARNATION, 3, votes=votes, timing="lan")
+    return Identity(node, CLUSTER_ID, 3, votes=votes, timing="lan")
 
 
 def test_nothing_changes_as_long_as_nothing_is_agreed(ledger: Ledger) -> None:
     for identity in (who("n", votes=True), who("m", votes=False), who("newcomer", votes=True)):
-        assert as_agreed(identity, ledger.state) == identity
+        assert desired_identity(identity, ledger.state) == identity
 
 
 def test_the_timing_follows_the_charter(ledger: Ledger) -> None:
     ledger.do(c.SetTiming(timing="wan", by="n"))
-    assert as_agreed(who("m", votes=False), ledger.state).timing == "wan"
+    assert desired_identity(who("m", votes=False), ledger.state).timing == "wan"
 
 
 def test_a_vote_comes_with_the_role_and_goes_when_others_decide_without_it(ledger: Ledger) -> None:
     ledger.do(c.ChangeRole(member="m", role="voter", by="n"))
-    assert as_agreed(who("m", votes=False), ledger.state).votes
+    assert desired_identity(who("m", votes=False), ledger.state).votes
     named = c.encode_command(c.ChangeVoters())
     ledger.state.apply(Entry(ledger.state.index + 1, 1, 0, 0, 0, named, ("m", "n")))
     ledger.do(c.ChangeRole(member="m", role="node", by="n"))
-    assert as_agreed(who("m", votes=True), ledger.state).votes
+    assert desired_identity(who("m", votes=True), ledger.state).votes
     ledger.state.apply(Entry(ledger.state.index + 1, 1, 0, 0, 0, named, ("n",)))
-    assert not as_agreed(who("m", votes=True), ledger.state).votes
+    assert not desired_identity(who("m", votes=True), ledger.state).votes
 
 
 @dataclass
@@ -88,7 +88,7 @@ async def begun(
     replica = cast(Replica, Copy(ledger))
     change = RoleChange(identity, replica, barrier, restart, Wakeup(), clock, damage)
     with trio.move_on_after(3600):
-        await change.run(Pulse(record, clock, lambda: None))
+        await change.run(LoopReporter(record, clock, lambda: None))
     return wishes, record
 
 
@@ -155,12 +155,12 @@ async def test_a_node_takes_up_no_vote_that_it_had_once(
 
 def test_a_voter_finds_a_log_to_begin_with_and_keeps_the_one_it_has(tmp_path: Path) -> None:
     paths = NodePaths(tmp_path)
-    keep_agreed(paths, who("m", votes=False))
+    prepare_next_boot(paths, who("m", votes=False))
     assert not paths.log.exists()
-    keep_agreed(paths, who("m", votes=True))
-    assert storage.founded(RealDisk(paths.log))
+    prepare_next_boot(paths, who("m", votes=True))
+    assert storage.is_bootstrapped(RealDisk(paths.log))
     before = sorted(path.read_bytes() for path in paths.log.iterdir())
-    keep_agreed(paths, who("m", votes=True))
+    prepare_next_boot(paths, who("m", votes=True))
     assert sorted(path.read_bytes() for path in paths.log.iterdir()) == before
 
 
@@ -171,5 +171,5 @@ async def test_a_voter_whose_log_is_damaged_says_so_and_how_it_is_mended(
     restarts, record = await begun(
         who("n", votes=True), ledger, lambda: False, "Record 7 is damaged."
     )
-    assert restarts == [] and not record.well
+    assert restarts == [] and not record.healthy
     assert "Record 7 is damaged" in record.reason and "make n a node" in record.reason

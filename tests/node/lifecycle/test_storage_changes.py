@@ -14,7 +14,12 @@ import pytest
 
 from ringrift.node.lifecycle.environment.storage import StorageMonitor
 from ringrift.node.net import certificates, credentials
-from ringrift.node.runtime.directory import NodePaths, PathError, locked, next_boot
+from ringrift.node.runtime.directory import (
+    NodePaths,
+    PathError,
+    lock_data_directory,
+    start_next_boot,
+)
 from ringrift.node.runtime.disk import write_atomically
 from ringrift.node.runtime.guarded_disk import GuardedDisk, LogLostError
 from ringrift.node.runtime.preflight import find_unusable, require_usable
@@ -35,8 +40,8 @@ class Storage:
 @pytest.fixture
 def storage(tmp_path: Path) -> Iterator[Storage]:
     paths = NodePaths(tmp_path / "data")
-    with locked(paths) as lock:
-        next_boot(paths, "node", lambda digits: "a" * digits)
+    with lock_data_directory(paths) as lock:
+        start_next_boot(paths, "node", lambda digits: "a" * digits)
         disk = GuardedDisk(paths.log)
         write_atomically(disk, "vote", [b"vote"])
         disk.append("1.log", b"entry")
@@ -46,7 +51,7 @@ def storage(tmp_path: Path) -> Iterator[Storage]:
 
 async def test_deleted_lock_file_still_excludes_other_nodes(storage: Storage) -> None:
     storage.paths.lock.unlink()
-    with pytest.raises(PathError), locked(storage.paths):
+    with pytest.raises(PathError), lock_data_directory(storage.paths):
         pass
     assert await storage.fault() is None
     with storage.paths.lock.open() as file, pytest.raises(BlockingIOError):
@@ -73,7 +78,7 @@ def test_older_node_with_deleted_lock_file_is_detected(tmp_path: Path) -> None:
         assert holder.stdout is not None
         holder.stdout.readline()
         paths.lock.unlink()
-        with pytest.raises(PathError, match=f"pid {holder.pid}"), locked(paths):
+        with pytest.raises(PathError, match=f"pid {holder.pid}"), lock_data_directory(paths):
             pass
         holder.communicate(b"\n")
 
@@ -112,8 +117,8 @@ async def test_own_compaction_is_not_a_fault(storage: Storage) -> None:
 
 async def test_identity_and_credentials_are_restored(storage: Storage) -> None:
     paths, now = storage.paths, dt.datetime(2026, 1, 1, tzinfo=dt.UTC)
-    root = certificates.found_root(now)
-    credentials.write(paths.tls, credentials.credentials_by(root, "node-aaaaaa", now))
+    root = certificates.create_root(now)
+    credentials.write(paths.tls, credentials.create_voter_credentials(root, "node-aaaaaa", now))
     original = {file: file.read_bytes() for file in (paths.identity, *paths.tls.iterdir())}
     assert await storage.fault() is None
     paths.identity.write_text("garbage")

@@ -6,13 +6,13 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass
 
 import trio
-from cluster_support import life
+from cluster_support import make_boot
 from gossip_support import SOFT, TIMING
 from msgspec.structs import replace
 from trio.testing import MockClock
 
-from ringrift.node.membership.driver import Gossiping
-from ringrift.node.runtime.loops import LoopRecord, Pulse
+from ringrift.node.membership.driver import GossipDriver
+from ringrift.node.runtime.loops import LoopRecord, LoopReporter
 from ringrift.node.state.members import Member, Reach
 from ringrift.wire.peer import GossipMessage
 from tests.node.virtual_clock import VirtualClock
@@ -24,7 +24,7 @@ ANCHORS = ("v1", "v2")
 def member(name: str, *, inbound: bool = True) -> Member:
     reach = Reach() if inbound else Reach(inbound=False, anchors=ANCHORS)
     role = "voter" if name in VOTERS else "node"
-    return Member(id=name, name=name, role=role, life=life(1, reach=reach), joined_at_ms=0)
+    return Member(id=name, name=name, role=role, life=make_boot(1, reach=reach), joined_at_ms=0)
 
 
 @dataclass
@@ -35,7 +35,7 @@ class Street:
     rows: dict[str, Member]
 
     def __post_init__(self) -> None:
-        self.drivers: dict[str, Gossiping] = {}
+        self.drivers: dict[str, GossipDriver] = {}
         self.records = {name: LoopRecord() for name in self.rows}
         self.scopes: dict[str, trio.CancelScope] = {}
         self.streams: set[frozenset[str]] = set()
@@ -49,7 +49,7 @@ class Street:
             self.nursery.start_soon(self._carry, name, to, message)
             return True
 
-        driver = self.drivers[name] = Gossiping(
+        driver = self.drivers[name] = GossipDriver(
             name, 1, TIMING, VirtualClock(), random.Random(name),
             send=send, members=self.rows.values,
             soft_state=lambda: replace(SOFT, loop_lag_ms=int(trio.current_time())),
@@ -58,23 +58,23 @@ class Street:
 
     def link(self, one: str, other: str) -> None:
         self.streams.add(frozenset({one, other}))
-        self.drivers[one].linked(other)
-        self.drivers[other].linked(one)
+        self.drivers[one].on_connected(other)
+        self.drivers[other].on_connected(one)
 
     def kill(self, name: str) -> None:
         self.scopes[name].cancel()
         del self.drivers[name]
         for peer in [p for p in self.drivers if frozenset({name, p}) in self.streams]:
             self.streams.discard(frozenset({name, peer}))
-            self.drivers[peer].lost(name)
-            self.drivers[peer].redial_failed(name)
+            self.drivers[peer].on_disconnected(name)
+            self.drivers[peer].on_redial_failed(name)
 
     def statuses(self, of: str) -> set[str]:
-        return {d.standings()[of].status for name, d in self.drivers.items() if name != of}
+        return {d.member_statuses()[of].status for name, d in self.drivers.items() if name != of}
 
-    async def _live(self, name: str, driver: Gossiping) -> None:
+    async def _live(self, name: str, driver: GossipDriver) -> None:
         with trio.CancelScope() as self.scopes[name]:
-            await driver.run(Pulse(self.records[name], VirtualClock(), lambda: None))
+            await driver.run(LoopReporter(self.records[name], VirtualClock(), lambda: None))
 
     async def _carry(self, sender: str, to: str, message: GossipMessage) -> None:
         await trio.sleep(0.002)
@@ -105,14 +105,14 @@ async def test_nodes_see_each_other_and_how_each_is(autojump_clock: MockClock) -
             assert here.statuses(name) == {"alive"}
         for name, driver in here.drivers.items():
             told = here.records[name]
-            assert (told.well, told.figures["alive"], told.figures["ill_health"]) == (True, 3, 0)
+            assert (told.healthy, told.metrics["alive"], told.metrics["ill_health"]) == (True, 3, 0)
             seen = driver.soft_states()
             assert seen.keys() == here.rows.keys()
             for one in seen.values():
                 said_at = one.state.loop_lag_ms
                 assert said_at is not None
-                assert abs(one.said_at - said_at) < 1.1
-                assert trio.current_time() - one.said_at < 20
+                assert abs(one.published_at - said_at) < 1.1
+                assert trio.current_time() - one.published_at < 20
             assert driver.counters.probes > 50
             assert driver.counters.failed == driver.counters.dropped == 0
 
@@ -126,18 +126,18 @@ async def test_a_killed_node_is_dead_within_five_seconds(autojump_clock: MockClo
         here.kill("far")
         await trio.sleep(5)
         assert here.statuses("far") == {"dead"}
-        assert here.drivers["v1"].standings()["far"].since_s < 5
+        assert here.drivers["v1"].member_statuses()["far"].since_s < 5
 
 
 async def test_a_revoked_member_is_forgotten_at_once(autojump_clock: MockClock) -> None:
     async with street() as here:
         await trio.sleep(20)
         here.rows["far"] = replace(here.rows["far"], revoked=7)
-        here.drivers["v1"].look()
-        assert "far" not in here.drivers["v1"].standings()
+        here.drivers["v1"].refresh_members()
+        assert "far" not in here.drivers["v1"].member_statuses()
         assert "far" not in here.drivers["v1"].soft_states()
         await trio.sleep(1.1)
-        assert all("far" not in d.standings() for n, d in here.drivers.items() if n != "far")
+        assert all("far" not in d.member_statuses() for n, d in here.drivers.items() if n != "far")
 
 
 async def test_messages_without_room_are_counted_and_not_mourned(
@@ -160,8 +160,8 @@ async def test_only_missing_voters_make_a_partition(autojump_clock: MockClock) -
         here.kill("far")
         here.kill("v3")
         await trio.sleep(60)
-        heard_s = here.drivers["v1"].heard_s()
-        assert here.records["v1"].well and heard_s["v2"] < 1.1 < heard_s["v3"]
+        heard_s = here.drivers["v1"].last_contact_ages()
+        assert here.records["v1"].healthy and heard_s["v2"] < 1.1 < heard_s["v3"]
         here.kill("v2")
         await trio.sleep(120)
-        assert not here.records["v1"].well
+        assert not here.records["v1"].healthy

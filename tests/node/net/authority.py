@@ -4,7 +4,7 @@ import datetime as dt
 
 from ringrift.node.net import certificates
 from ringrift.node.net.credentials import Credentials
-from ringrift.node.net.tls import Contexts
+from ringrift.node.net.tls import TlsContexts
 
 NOW = dt.datetime.now(dt.UTC).replace(microsecond=0)
 
@@ -13,13 +13,13 @@ class Certificates:
     """Issues contexts for nodes and remembers whom it knows."""
 
     def __init__(self) -> None:
-        self.root = certificates.found_root(NOW)
+        self.root = certificates.create_root(NOW)
         self.signer = certificates.new_signer(self.root, "v", NOW)
         self.known: set[certificates.Subject] = set()
 
-    def contexts(self, node: str, now: dt.datetime = NOW) -> Contexts:
+    def contexts(self, node: str, now: dt.datetime = NOW) -> TlsContexts:
         key = certificates.new_key()
-        certificate = certificates.issue_node(self.signer, node, key.public_key(), now)
-        self.known.add(certificates.subject_of(certificate))
+        certificate = certificates.issue_certificate(self.signer, node, key.public_key(), now)
+        self.known.add(certificates.read_subject(certificate))
         chain = [certificate, self.signer.certificate]
         return Credentials(self.root.certificate, key, chain).contexts()

@@ -1,10 +1,10 @@
 """Who may ask what at the peers' port, by the member record alone."""
 
 import pytest
-from cluster_support import Ledger, joins
+from cluster_support import Ledger, join_command
 from msgspec.structs import replace
 
-from ringrift.node.net.access import refusal
+from ringrift.node.net.access import authorize_request
 from ringrift.node.net.certificates import Subject
 from ringrift.node.state import commands as c
 from ringrift.node.state.state import ClusterState
@@ -21,8 +21,8 @@ def subject(name: str, of: str | None = None) -> Subject:
 @pytest.fixture
 def state() -> ClusterState:
     ledger = Ledger()
-    ledger.enter(0, 0, c.OpenSession(owner="voter", boot=1))
-    ledger.do(replace(joins("voter"), key=key("voter")))
+    ledger.submit(0, 0, c.OpenSession(owner="voter", boot=1))
+    ledger.do(replace(join_command("voter"), key=key("voter")))
     roles = {"node": "node", "op": "operator", "look": "viewer", "gone": "operator"}
     for name, role in roles.items():
         token = key("token" + name)
@@ -61,10 +61,10 @@ def state() -> ClusterState:
 def test_who_may_ask_what(
     state: ClusterState, who: Subject | None, method: str, path: str, status: int | None
 ) -> None:
-    refused = refusal(state, who, method, path)
+    refused = authorize_request(state, who, method, path)
     assert (None if refused is None else refused.status) == status
 
 
 def test_a_node_without_any_state_lets_nobody_look() -> None:
-    refused = refusal(ClusterState(), subject("op"), "GET", "/status")
+    refused = authorize_request(ClusterState(), subject("op"), "GET", "/status")
     assert refused is not None and refused.status == 503

@@ -11,11 +11,11 @@ import pytest
 import trio
 from hypothesis import given
 from hypothesis import strategies as st
-from replacing import Bounds
+from replacing import ConstantPatcher
 
-from ringrift.node.data.server import first_byte
-from ringrift.node.net.certificates import pem_of
-from tests.node.blob_cluster import Home, Town, content, keep
+from ringrift.node.data.server import parse_range_start
+from ringrift.node.net.certificates import encode_certificates
+from tests.node.blob_cluster import BlobCluster, BlobNode, put_blob, random_content
 from tests.node.net.authority import Certificates
 
 
@@ -25,24 +25,28 @@ async def client(context: ssl.SSLContext) -> AsyncIterator[httpx.AsyncClient]:
         yield one
 
 
-def anonymous(town: Town) -> ssl.SSLContext:
+def anonymous(town: BlobCluster) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
-    context.load_verify_locations(cadata=pem_of(town.certificates.root.certificate).decode())
+    context.load_verify_locations(
+        cadata=encode_certificates(town.certificates.root.certificate).decode()
+    )
     return context
 
 
 @pytest.fixture
-def town(tmp_path: Path) -> Iterator[Town]:
-    town = Town(tmp_path)
+def town(tmp_path: Path) -> Iterator[BlobCluster]:
+    town = BlobCluster(tmp_path)
     yield town
     town.close()
 
 
-async def test_a_member_gets_a_blob_whole_from_a_byte_on_or_only_its_head(town: Town) -> None:
-    maker = town.build("maker")
-    data = content(1)
-    url = maker.url(keep(maker.store, data))
+async def test_a_member_gets_a_blob_whole_from_a_byte_on_or_only_its_head(
+    town: BlobCluster,
+) -> None:
+    maker = town.add_node("maker")
+    data = random_content(1)
+    url = maker.url(put_blob(maker.store, data))
     reader = town.certificates.contexts("reader").https
     async with town.open(), client(reader) as one:
         whole = await one.get(url)
@@ -57,13 +61,13 @@ async def test_a_member_gets_a_blob_whole_from_a_byte_on_or_only_its_head(town: 
         assert beyond.status_code == 416
         # Ranges with an end are of no use here, and may be ignored.
         assert (await one.get(url, headers={"range": "bytes=0-9"})).content == data
-        empty = await one.get(maker.url(keep(maker.store, b"")))
+        empty = await one.get(maker.url(put_blob(maker.store, b"")))
         assert (empty.status_code, empty.content) == (200, b"")
 
 
-async def test_who_is_no_member_gets_nothing(town: Town) -> None:
-    maker = town.build("maker")
-    url = maker.url(keep(maker.store, content(1)))
+async def test_who_is_no_member_gets_nothing(town: BlobCluster) -> None:
+    maker = town.add_node("maker")
+    url = maker.url(put_blob(maker.store, random_content(1)))
     revoked = town.certificates.contexts("revoked").https
     town.certificates.known = {s for s in town.certificates.known if s.node != "revoked"}
     async with town.open():
@@ -78,7 +82,7 @@ async def test_who_is_no_member_gets_nothing(town: Town) -> None:
         async with client(foreign) as one:
             with pytest.raises(httpx.TransportError):
                 await one.get(url)
-        assert maker.door.shown_out == 1
+        assert maker.peer_port.rejected == 1
 
 
 @pytest.mark.parametrize(
@@ -95,8 +99,8 @@ async def test_who_is_no_member_gets_nothing(town: Town) -> None:
         ("", 400),
     ],
 )
-async def test_only_hashes_name_blobs(town: Town, name: str, status: int) -> None:
-    maker = town.build("maker")
+async def test_only_hashes_name_blobs(town: BlobCluster, name: str, status: int) -> None:
+    maker = town.add_node("maker")
     secret = town.directory / "maker" / "node.key"
     secret.parent.mkdir(parents=True, exist_ok=True)
     secret.write_text("secret")
@@ -106,14 +110,14 @@ async def test_only_hashes_name_blobs(town: Town, name: str, status: int) -> Non
     assert "secret" not in answer.text
 
 
-async def test_what_is_no_plain_file_is_not_there(town: Town) -> None:
-    maker = town.build("maker")
+async def test_what_is_no_plain_file_is_not_there(town: BlobCluster) -> None:
+    maker = town.add_node("maker")
     maker.store.path("a" * 64).mkdir(parents=True)
     async with town.open(), client(maker.contexts.https) as one:
         assert (await one.get(maker.url("a" * 64))).status_code == 404
 
 
-async def slow_reader(home: Home, sha256: str) -> trio.SSLStream[trio.SocketStream]:
+async def slow_reader(home: BlobNode, sha256: str) -> trio.SSLStream[trio.SocketStream]:
     """Ask for a blob and read nothing of it."""
     plain = await trio.open_tcp_stream("127.0.0.1", home.address.port)
     stream = trio.SSLStream(plain, home.contexts.https)
@@ -123,12 +127,12 @@ async def slow_reader(home: Home, sha256: str) -> trio.SSLStream[trio.SocketStre
 
 
 async def test_whoever_comes_when_all_are_busy_is_asked_to_come_back(
-    town: Town, bounds: Bounds
+    town: BlobCluster, bounds: ConstantPatcher
 ) -> None:
-    bounds(MOST_TRANSFERS=2)
-    maker = town.build("maker")
-    sha256 = keep(maker.store, content(1, 30_000_000))
-    small = keep(maker.store, b"small")
+    bounds(MAX_DOWNLOADS=2)
+    maker = town.add_node("maker")
+    sha256 = put_blob(maker.store, random_content(1, 30_000_000))
+    small = put_blob(maker.store, b"small")
     async with town.open(), client(maker.contexts.https) as one:
         slow = [await slow_reader(maker, sha256) for _ in range(2)]
         answer = await one.get(maker.url(small))
@@ -143,11 +147,13 @@ async def test_whoever_comes_when_all_are_busy_is_asked_to_come_back(
         await trio.aclose_forcefully(slow[1])
 
 
-async def test_whoever_takes_nothing_is_hung_up_on(town: Town, bounds: Bounds) -> None:
-    bounds(MOST_TRANSFERS=1)
-    bounds(STALLED_S=0.2)
-    maker = town.build("maker")
-    sha256 = keep(maker.store, content(1, 30_000_000))
+async def test_whoever_takes_nothing_is_hung_up_on(
+    town: BlobCluster, bounds: ConstantPatcher
+) -> None:
+    bounds(MAX_DOWNLOADS=1)
+    bounds(STALL_TIMEOUT_S=0.2)
+    maker = town.add_node("maker")
+    sha256 = put_blob(maker.store, random_content(1, 30_000_000))
     async with town.open(), client(maker.contexts.https) as one:
         slow = await slow_reader(maker, sha256)
         while (await one.get(maker.url(sha256))).status_code != 200:
@@ -155,9 +161,9 @@ async def test_whoever_takes_nothing_is_hung_up_on(town: Town, bounds: Bounds) -
         await trio.aclose_forcefully(slow)
 
 
-async def test_whoever_asks_for_a_file_that_shrinks_gets_no_more(town: Town) -> None:
-    maker = town.build("maker")
-    sha256 = keep(maker.store, content(1, 30_000_000))
+async def test_whoever_asks_for_a_file_that_shrinks_gets_no_more(town: BlobCluster) -> None:
+    maker = town.add_node("maker")
+    sha256 = put_blob(maker.store, random_content(1, 30_000_000))
     async with town.open(), client(maker.contexts.https) as one:
         with pytest.raises(httpx.TransportError):
             async with one.stream("GET", maker.url(sha256)) as answer:
@@ -169,9 +175,9 @@ async def test_whoever_asks_for_a_file_that_shrinks_gets_no_more(town: Town) -> 
 
 @given(st.integers(0, 10**17))
 def test_a_range_to_the_end_is_understood(begin: int) -> None:
-    assert first_byte(f"bytes={begin}-") == begin
+    assert parse_range_start(f"bytes={begin}-") == begin
 
 
 @given(st.text() | st.sampled_from([None, "bytes=-5", "bytes=0-5", "bytes=1-,3-", "bytes=٣-"]))
 def test_other_ranges_are_as_if_there_was_none(header: str | None) -> None:
-    assert first_byte(header) is None
+    assert parse_range_start(header) is None

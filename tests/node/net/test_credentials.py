@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from ringrift.node.net import certificates
 from ringrift.node.net import credentials as own
-from ringrift.wire.join import Place, Token, WordError, read_token, write_token
+from ringrift.wire.join import Place, Token, TokenFormatError, read_token, write_token
 
 NOW = dt.datetime.now(dt.UTC).replace(microsecond=0)
 
@@ -17,21 +17,21 @@ NOW = dt.datetime.now(dt.UTC).replace(microsecond=0)
 def test_credentials_are_read_back_and_only_their_owner_may(tmp_path: Path) -> None:
     directory = tmp_path / "tls"
     assert own.read(directory) is None
-    made, root = own.found("v", NOW)
+    made, root = own.create_cluster_credentials("v", NOW)
     own.write(directory, made)
     read = own.read(directory)
     assert read is not None
-    assert read.subject == made.subject == certificates.subject_of(made.chain[0])
+    assert read.subject == made.subject == certificates.read_subject(made.chain[0])
     assert read.signer is not None
     assert made.signer is not None
     assert read.signer.certificate == made.signer.certificate
     assert {oct(path.stat().st_mode & 0o777) for path in directory.iterdir()} == {"0o600"}
     assert oct(directory.stat().st_mode & 0o777) == "0o700"
     # The root's key is nowhere in it.
-    secret = certificates.key_pem(root.key)
+    secret = certificates.encode_key(root.key)
     assert all(secret not in path.read_bytes() for path in directory.iterdir())
-    assert not read.renewal_due(NOW)
-    assert read.renewal_due(NOW + dt.timedelta(days=21))
+    assert not read.is_renewal_due(NOW)
+    assert read.is_renewal_due(NOW + dt.timedelta(days=21))
     read.contexts()
 
 
@@ -40,7 +40,7 @@ def test_credentials_are_read_back_and_only_their_owner_may(tmp_path: Path) -> N
 def test_damaged_credentials_are_refused_with_the_way_out(
     tmp_path: Path, name: str, damage: str
 ) -> None:
-    own.write(tmp_path, own.found("v", NOW)[0])
+    own.write(tmp_path, own.create_cluster_credentials("v", NOW)[0])
     path = tmp_path / name
     if damage == "cut":
         path.write_bytes(path.read_bytes()[:50])
@@ -53,8 +53,8 @@ def test_damaged_credentials_are_refused_with_the_way_out(
 
 
 def test_a_certificate_of_another_key_is_refused(tmp_path: Path) -> None:
-    own.write(tmp_path, own.found("v", NOW)[0])
-    own.put(tmp_path / own.KEY, certificates.key_pem(certificates.new_key()))
+    own.write(tmp_path, own.create_cluster_credentials("v", NOW)[0])
+    own.write_private_file(tmp_path / own.KEY, certificates.encode_key(certificates.new_key()))
     with pytest.raises(certificates.CertificateError, match="another key"):
         own.read(tmp_path)
 
@@ -102,5 +102,5 @@ def test_a_damaged_token_is_refused_in_one_sentence(cut: int, flip: int) -> None
     damaged = list(word[: len(word) - cut % len(word)])
     if damaged:
         damaged[flip % len(damaged)] = "!"
-    with pytest.raises(WordError, match="copy all of it"):
+    with pytest.raises(TokenFormatError, match="copy all of it"):
         read_token("".join(damaged))

@@ -7,9 +7,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from ringrift.node.net.link import MAX_FRAME_BYTES, FrameError, FrameReader, pack
+from ringrift.node.net.link import MAX_FRAME_BYTES, FrameError, FrameReader, encode_frame
 from ringrift.wire import peer as p
-from ringrift.wire.peer import Ping, Talk
+from ringrift.wire.peer import GossipPacket, Ping
 from ringrift.wire.raft import Append, Entry, RequestVote
 
 CLUSTER = bytes(range(16))
@@ -25,21 +25,21 @@ RAFT = st.builds(RequestVote, NUMBERS, NUMBERS, NUMBERS, st.booleans(), st.boole
 )
 MESSAGES = st.one_of(
     st.builds(p.Hello, NAMES, NUMBERS, st.text(max_size=20), NUMBERS),
-    st.just(p.Alive()),
-    st.builds(p.Shown, NUMBERS),
+    st.just(p.KeepAlive()),
+    st.builds(p.ClockReport, NUMBERS),
     st.builds(p.Consensus, RAFT),
-    st.builds(p.Gossip, st.just(Talk(Ping(1), ()))),
+    st.builds(p.Gossip, st.just(GossipPacket(Ping(1), ()))),
     st.builds(p.Propose, NUMBERS, NUMBERS, NUMBERS, st.binary(max_size=300)),
     st.builds(p.Proposed, NUMBERS, NUMBERS, st.binary(max_size=300)),
     st.builds(p.Barrier, NUMBERS),
-    st.builds(p.Decided, NUMBERS, NUMBERS),
-    st.builds(p.NotProposed, NUMBERS, st.sampled_from(["not_leader", "unknown", "refused"])),
+    st.builds(p.BarrierReply, NUMBERS, NUMBERS),
+    st.builds(p.RequestFailed, NUMBERS, st.sampled_from(["not_leader", "unknown", "refused"])),
     st.builds(p.Renew, NUMBERS, CLAIMS),
     st.builds(p.Renewed, NUMBERS, CLAIMS),
-    st.builds(p.Follow, NUMBERS),
-    st.builds(p.Taken, NUMBERS),
+    st.builds(p.Subscribe, NUMBERS),
+    st.builds(p.LogAck, NUMBERS),
     st.builds(
-        p.Fed,
+        p.LogBatch,
         st.lists(ENTRIES, max_size=3).map(tuple),
         NUMBERS,
         NUMBERS,
@@ -47,7 +47,7 @@ MESSAGES = st.one_of(
         st.booleans(),
         NUMBERS,
     ),
-    st.builds(p.FedSnapshot, st.booleans(), st.binary(max_size=300), NUMBERS),
+    st.builds(p.LogSnapshotChunk, st.booleans(), st.binary(max_size=300), NUMBERS),
 )
 
 
@@ -56,7 +56,7 @@ MESSAGES = st.one_of(
 def test_messages_survive_any_cutting_of_the_stream(
     messages: list[p.PeerMessage], cuts: list[int]
 ) -> None:
-    stream = b"".join(pack(CLUSTER, message) for message in messages)
+    stream = b"".join(encode_frame(CLUSTER, message) for message in messages)
     places = sorted({0, len(stream), *(cut for cut in cuts if cut < len(stream))})
     reader = FrameReader(CLUSTER)
     read: list[p.PeerMessage] = []
@@ -68,12 +68,12 @@ def test_messages_survive_any_cutting_of_the_stream(
 def test_a_hundred_thousand_mutated_frames_are_read_or_refused_and_nothing_grows() -> None:
     rng = random.Random(1)
     good = [
-        pack(CLUSTER, message)
+        encode_frame(CLUSTER, message)
         for message in (
             p.Hello("a", 1, "0.1", 1),
             p.Consensus(Append(3, 9, 2, 9, 4, (Entry(10, 3, 0, 7, 1, b"xyz" * 20),))),
             p.Propose(1, 2, 3, b"command"),
-            p.Fed((Entry(1, 1, 0, 0, 0, b"", ("a", "b")),), 1, 1, "a"),
+            p.LogBatch((Entry(1, 1, 0, 0, 0, b"", ("a", "b")),), 1, 1, "a"),
             p.Renew(5, ((1, 2), (3, 4))),
         )
     ]
@@ -99,7 +99,7 @@ def test_a_hundred_thousand_mutated_frames_are_read_or_refused_and_nothing_grows
         ((MAX_FRAME_BYTES + 1).to_bytes(4, "big"), "is the most"),
         (b"\xff\xff\xff\xff", "is the most"),
         (bytes(4), "A frame of 0 bytes"),
-        (pack(bytes(16), p.Barrier(1)), "A frame of cluster 0000"),
+        (encode_frame(bytes(16), p.Barrier(1)), "A frame of cluster 0000"),
         (b"\x00\x00\x00\x12" + CLUSTER + b"\x91\x91", "cannot be read"),
         (b"\x00\x00\x00\x11" + CLUSTER + b"\xc1", "cannot be read"),
         ((16 + 900_000).to_bytes(4, "big") + CLUSTER + b"\x91" * 900_000, "cannot be read"),
@@ -117,8 +117,8 @@ def test_the_longest_messages_fit() -> None:
     )
     for message in (
         p.Consensus(Append(1, 0, 0, 0, 1, entries)),
-        p.FedSnapshot(True, bytes(256 * 1024)),
-        p.Fed(entries, 1, 1, "a"),
+        p.LogSnapshotChunk(True, bytes(256 * 1024)),
+        p.LogBatch(entries, 1, 1, "a"),
         p.Propose(1, 1, 1, bytes(128 * 1024)),
     ):
-        assert FrameReader(CLUSTER).feed(pack(CLUSTER, message)) == [message]
+        assert FrameReader(CLUSTER).feed(encode_frame(CLUSTER, message)) == [message]

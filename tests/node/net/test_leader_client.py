@@ -8,10 +8,10 @@ import trio
 from cluster_support import CONFIG, Ledger
 from trio.testing import MockClock, memory_stream_pair
 
-from ringrift.node.net.leader_api import Asking, Gateway, LeaderApi
+from ringrift.node.net.leader_api import LeaderApi, LeaderClient, PendingRequests
 from ringrift.node.net.link import Link
-from ringrift.node.pipeline.expiry import ClaimKey, LeaseTable, Patience
-from ringrift.node.raft.replica import NotLeaderError, OutcomeUnknownError, Proposed
+from ringrift.node.pipeline.expiry import ClaimKey, LeaseTable, LeaseTimeouts
+from ringrift.node.raft.replica import CommitResult, NotLeaderError, OutcomeUnknownError
 from ringrift.node.state.commands import Command, CommandError, OpenSession, SetConfigMode
 from ringrift.node.state.results import Done
 from ringrift.wire import peer as p
@@ -27,17 +27,17 @@ class Leader:
     term = 1
 
     def __init__(self) -> None:
-        self.state = Ledger.founded().state
+        self.state = Ledger.bootstrap().state
         self.fails: Exception | None = None
         self.slow = 0.0
         self.asked: list[object] = []
 
-    async def commit(self, session: int, seq: int, command: Command) -> Proposed:
+    async def commit(self, session: int, seq: int, command: Command) -> CommitResult:
         self.asked.append((session, seq, command))
         await trio.sleep(self.slow)
         if self.fails is not None:
             raise self.fails
-        return Proposed(7, Done("so it is"))
+        return CommitResult(7, Done("so it is"))
 
     async def read_barrier(self) -> int:
         if self.fails is not None:
@@ -49,7 +49,7 @@ class Api(LeaderApi):
     """Knows no claims of items above 1."""
 
     def __init__(self, leader: Leader) -> None:
-        super().__init__(leader, LeaseTable(Patience(30, 600, 60, 300)), VirtualClock())
+        super().__init__(leader, LeaseTable(LeaseTimeouts(30, 600, 60, 300)), VirtualClock())
 
     def renew(self, node: str, claims: Iterable[ClaimKey]) -> tuple[ClaimKey, ...]:
         if isinstance(self.voter.fails, NotLeaderError):
@@ -67,9 +67,9 @@ class Site:
         clock = VirtualClock()
         self.link = Link(near, bytes(16), "v", clock, dialled=True)
         self.far = Link(far, bytes(16), "n", clock, dialled=False)
-        self.asking = Asking(clock, 5.0)
+        self.asking = PendingRequests(clock, 5.0)
         self.links = {"v": self.link}
-        self.gateway = Gateway("n", self.links, self.asking)
+        self.gateway = LeaderClient("n", self.links, self.asking)
         self.gateway.connect(self, None)
 
     def feed(self, after_index: int) -> "Site":
@@ -87,15 +87,15 @@ async def site() -> AsyncIterator[Site]:
 
         def serve(message: p.PeerMessage) -> None:
             assert isinstance(message, p.Propose | p.Barrier | p.Renew)
-            api.answer(nursery, here.far, message)
+            api.handle_request(nursery, here.far, message)
 
         def hear(message: p.PeerMessage) -> None:
-            assert isinstance(message, p.Proposed | p.Decided | p.Renewed | p.NotProposed)
-            here.asking.answered("v", message)
+            assert isinstance(message, p.Proposed | p.BarrierReply | p.Renewed | p.RequestFailed)
+            here.asking.on_response("v", message)
 
         async with trio.open_nursery() as greeting:
-            greeting.start_soon(here.far.greet, p.Hello("v", 1, "0", 1))
-            await here.link.greet(p.Hello("n", 1, "0", 1))
+            greeting.start_soon(here.far.handshake, p.Hello("v", 1, "0", 1))
+            await here.link.handshake(p.Hello("n", 1, "0", 1))
         nursery.start_soon(here.far.run, serve)
         nursery.start_soon(here.link.run, hear)
         yield here
@@ -104,7 +104,7 @@ async def site() -> AsyncIterator[Site]:
 
 async def test_the_leader_answers(autojump_clock: MockClock) -> None:
     async with site() as here:
-        assert await here.gateway.commit(3, 4, PAUSE) == Proposed(7, Done("so it is"))
+        assert await here.gateway.commit(3, 4, PAUSE) == CommitResult(7, Done("so it is"))
         assert here.leader.asked == [(3, 4, PAUSE)]
         assert await here.gateway.barrier() == 9
         assert await here.gateway.renew(((1, 5), (2, 6))) == ((2, 6),)
@@ -204,10 +204,10 @@ async def test_silence_and_a_lost_link_leave_the_outcome_open(autojump_clock: Mo
         assert trio.current_time() - began == pytest.approx(6.0)
 
 
-async def lose_soon(asking: Asking) -> None:
+async def lose_soon(asking: PendingRequests) -> None:
     await trio.sleep(1.0)
-    asking.lost("x")
-    asking.lost("v")
+    asking.on_disconnected("x")
+    asking.on_disconnected("v")
 
 
 async def test_an_answer_of_another_peer_is_not_taken(autojump_clock: MockClock) -> None:
@@ -217,8 +217,8 @@ async def test_an_answer_of_another_peer_is_not_taken(autojump_clock: MockClock)
 
             async def forge() -> None:
                 await trio.sleep(0.5)
-                here.asking.answered("x", p.Decided(1, 99))
-                here.asking.answered("v", p.Decided(77, 99))
+                here.asking.on_response("x", p.BarrierReply(1, 99))
+                here.asking.on_response("v", p.BarrierReply(77, 99))
 
             nursery.start_soon(forge)
             assert (await here.gateway.commit(3, 4, PAUSE)).index == 7

@@ -7,7 +7,7 @@ import trio
 from trio.testing import MockClock, memory_stream_pair
 
 from ringrift.node.net.link import Link, LinkError
-from ringrift.node.net.mesh import Address, Contacts, Mesh
+from ringrift.node.net.mesh import Address, ConnectionPolicy, Mesh
 from ringrift.wire import peer as p
 from ringrift.wire.raft import TimeoutNow
 from tests.node.virtual_clock import VirtualClock
@@ -34,14 +34,14 @@ class Town:
             p.Hello(name, boot, "0", 1),
             bytes(16),
             VirtualClock(),
-            Contacts(
+            ConnectionPolicy(
                 self._dialler(name),
-                wanted=lambda: {peer: [(peer, 1)] for peer in wanted},
-                admits=lambda peer: f"{peer} is banned" if peer in self.banned else None,
+                dial_targets=lambda: {peer: [(peer, 1)] for peer in wanted},
+                check_peer=lambda peer: f"{peer} is banned" if peer in self.banned else None,
             ),
             receive=receive,
-            found=lambda peer: None,
-            lost=lambda peer: None,
+            on_connected=lambda peer: None,
+            on_disconnected=lambda peer: None,
         )
         self.meshes[name] = mesh
         self.nursery.start_soon(mesh.run)
@@ -121,7 +121,7 @@ async def test_a_new_life_takes_the_place_of_one_that_is_silent(
     near, far = memory_stream_pair()
     dead = Link(near, bytes(16), "b", VirtualClock(), dialled=True)
     town.nursery.start_soon(town.meshes["b"].accept, far, "a")
-    await dead.greet(p.Hello("a", 1, "0", 1))
+    await dead.handshake(p.Hello("a", 1, "0", 1))
     await trio.sleep(1)
     assert town.linked() == {"b-a"}
     town.add("a", "b", boot=2)
@@ -150,7 +150,7 @@ async def test_who_is_refused_is_cut_off_and_kept_out(
     b = town.add("b")
     await trio.sleep(1)
     town.banned.add("a")
-    b.look()
+    b.refresh()
     await trio.sleep(1)
     assert town.linked() == set()
     await trio.sleep(30)

@@ -15,19 +15,19 @@ import pytest
 import structlog
 import trio
 from hypercorn.config import Config
-from replacing import Bounds
+from replacing import ConstantPatcher
 from structlog.testing import LogCapture
 
 from ringrift.client import Remote
 from ringrift.node.net import certificates as pki
-from ringrift.node.net.link import MAX_FRAME_BYTES, pack
+from ringrift.node.net.link import MAX_FRAME_BYTES, encode_frame
 from ringrift.node.state import commands as c
 from ringrift.wire import peer as p
 from ringrift.wire.actions import CreateToken, SetConfigMode, SetNodeMode
 from ringrift.wire.join import JoinRequest, RenewRequest
 from ringrift.wire.raft import Append, RequestVote, TimeoutNow
 from tests.node.net.authority import NOW, Certificates
-from tests.node.net.peer_server import MAX_BODY, Gatehouse, Guest, gatehouse
+from tests.node.net.peer_server import MAX_BODY, ClientIdentity, PeerServer, run_peer_server
 
 PAUSE = msgspec.json.encode(SetConfigMode(config="hex8_2p", mode="paused"))
 LOOKING = ("/status", "/health", "/models", "/events", "/events/recent", "/metrics")
@@ -52,9 +52,9 @@ def log() -> object:
 
 
 @asynccontextmanager
-async def unmoved(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> AsyncIterator[Gatehouse]:
+async def unmoved(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> AsyncIterator[PeerServer]:
     """A house in which nothing may change while the test is at its door."""
-    async with gatehouse(tmp_path) as here:
+    async with run_peer_server(tmp_path) as here:
         members = {
             name: await here.admit(name, role)  # type: ignore[arg-type]
             for name, role in {"op": "operator", "look": "viewer", "gpu": "node"}.items()
@@ -63,7 +63,7 @@ async def unmoved(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> AsyncIt
         here.members = members  # type: ignore[attr-defined]
         index, digest = here.voter.applied_index, here.voter.state.digest()
         yield here
-        await here.quiet()
+        await here.wait_until_idle()
         assert (here.voter.applied_index, here.voter.state.digest()) == (index, digest)
     said = capsys.readouterr()
     assert "Traceback" not in said.out + said.err
@@ -101,27 +101,30 @@ async def test_a_foreign_or_expired_certificate_does_not_get_past_the_handshake(
         foreign = Certificates().contexts("op").https
         foreign.verify_mode = ssl.CERT_NONE
         # The key is the member's, but its certificate ended ten days ago.
-        gpu: Guest = here.members["gpu"]  # type: ignore[attr-defined]
+        gpu: ClientIdentity = here.members["gpu"]  # type: ignore[attr-defined]
         assert here.credentials.signer is not None
-        old = pki.issue_node(
+        old = pki.issue_certificate(
             here.credentials.signer, "gpu", gpu.key.public_key(), NOW - dt.timedelta(days=40)
         )
-        chain = pki.pem_of(old, here.credentials.signer.certificate)
-        expired = Guest("gpu", gpu.key, chain, gpu.root).context()
+        chain = pki.encode_certificates(old, here.credentials.signer.certificate)
+        expired = ClientIdentity("gpu", gpu.key, chain, gpu.root).context()
         for context in (foreign, expired):
             async with httpx.AsyncClient(verify=context, base_url=here.url) as one:
                 for path in ("/status", "/join"):
                     with pytest.raises(httpx.TransportError):
                         await one.get(path)
-        await here.quiet()
-        assert here.door.figures["shown_out"] == 4
+        await here.wait_until_idle()
+        assert here.port_pulse.figures["shown_out"] == 4
 
 
 async def test_who_was_never_let_in_or_has_another_key_is_told_so(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], log: LogCapture
 ) -> None:
     async with unmoved(tmp_path, capsys) as here:
-        for guest, words in ((here.guest("new"), "no member"), (here.guest("op"), "another key")):
+        for guest, words in (
+            (here.issue_identity("new"), "no member"),
+            (here.issue_identity("op"), "another key"),
+        ):
             async with here.client(guest) as one:
                 for answer in (await one.get("/status"), await one.post("/actions", content=PAUSE)):
                     assert answer.status_code == 403
@@ -148,7 +151,7 @@ async def test_only_operators_act_and_the_audit_names_them(
                 put = await one.put("/blobs/" + "0" * 64, content=b"wrong")
                 assert put.status_code == (422 if name == "gpu" else 403)
                 assert (await one.get("/snapshot")).status_code == 404
-    async with gatehouse(tmp_path / "other") as here:
+    async with run_peer_server(tmp_path / "other") as here:
         op = await here.admit("op", "operator")
         await here.propose(c.SetConfigMode(config="hex8_2p", mode="active", by=here.voter.node_id))
         async with here.client(op) as one:
@@ -207,9 +210,9 @@ async def test_a_body_that_never_comes_does_not_hold_the_door(
     tmp_path: Path,
     capsys: pytest.CaptureFixture[str],
     log: LogCapture,
-    bounds: Bounds,
+    bounds: ConstantPatcher,
 ) -> None:
-    bounds(BODY_S=0.3)
+    bounds(BODY_TIMEOUT_S=0.3)
     async with unmoved(tmp_path, capsys) as here:
         for who, path in ((None, "/join"), (here.members["op"], "/actions")):  # type: ignore[attr-defined]
             stream = await here.stream(who, pki.ALPN_HTTP)
@@ -265,10 +268,10 @@ async def test_tokens_let_one_key_in_once_and_not_after_their_time(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], log: LogCapture
 ) -> None:
     def wish(secret: bytes, key: pki.PrivateKey, name: str = "gpu-9") -> bytes:
-        request = pki.request_for(key, name).decode()
+        request = pki.create_csr(key, name).decode()
         return msgspec.json.encode(JoinRequest(secret.hex(), request, name))
 
-    async with gatehouse(tmp_path) as here, here.client(None) as one:
+    async with run_peer_server(tmp_path) as here, here.client(None) as one:
         key, other = pki.new_key(), pki.new_key()
         secret, late = await here.token(), await here.token()
         digest = hashlib.sha256(late).hexdigest()
@@ -294,20 +297,20 @@ def said() -> list[bytes]:
     expire = c.encode_command(c.ExpireClaim(item=1, claim=1))
     forged = c.encode_command(c.RevokeMember(member="op", by="op"))
     messages: list[p.PeerMessage] = [
-        p.Alive(),
-        p.Follow(0),
-        p.Taken(3),
+        p.KeepAlive(),
+        p.Subscribe(0),
+        p.LogAck(3),
         p.Barrier(1),
         p.Renew(2, ((1, 2), (3, 4))),
         p.Propose(3, 0, 0, expire),
         p.Propose(4, 0, 0, forged),
-        p.NotProposed(5, "not_leader", "gpu"),
+        p.RequestFailed(5, "not_leader", "gpu"),
         p.Consensus(TimeoutNow(1)),
         p.Consensus(RequestVote(99, 99, 99, False, True)),
         p.Consensus(Append(1, 0, 0, 0, 1)),
         p.Consensus(Append(99, 0, 0, 99, 1)),
     ]
-    return [pack(bytes.fromhex("ab" * 16), message) for message in messages]
+    return [encode_frame(bytes.fromhex("ab" * 16), message) for message in messages]
 
 
 async def test_frames_of_every_wrong_kind_end_their_stream_only(
@@ -325,7 +328,7 @@ async def test_frames_of_every_wrong_kind_end_their_stream_only(
             case 1:
                 frames.append((2**32 - 1).to_bytes(4, "big") + cluster)
             case 2:
-                frames.append(pack(bytes(16), p.Alive()))
+                frames.append(encode_frame(bytes(16), p.KeepAlive()))
             case 3:
                 frames[-1] = frames[-1][: rng.randrange(len(frames[-1]))]
             case _:
@@ -336,7 +339,7 @@ async def test_frames_of_every_wrong_kind_end_their_stream_only(
         return b"".join(frames)
 
     async with unmoved(tmp_path, capsys) as here:
-        gpu: Guest = here.members["gpu"]  # type: ignore[attr-defined]
+        gpu: ClientIdentity = here.members["gpu"]  # type: ignore[attr-defined]
         context = gpu.context(pki.ALPN_PEER)
 
         async def misbehave(count: int) -> None:
@@ -344,7 +347,9 @@ async def test_frames_of_every_wrong_kind_end_their_stream_only(
                 plain = await trio.open_tcp_stream("127.0.0.1", here.port)
                 stream = trio.SSLStream(plain, context)
                 # Some never greet, and some greet as somebody else.
-                hello = pack(cluster, p.Hello("gpu" if number % 8 else "op", number + 1, "0", 1))
+                hello = encode_frame(
+                    cluster, p.Hello("gpu" if number % 8 else "op", number + 1, "0", 1)
+                )
                 try:
                     await stream.do_handshake()
                     await stream.send_all((hello if number % 5 else b"") + damaged())
@@ -358,19 +363,19 @@ async def test_frames_of_every_wrong_kind_end_their_stream_only(
         async with trio.open_nursery() as nursery:
             for _ in range(8):
                 nursery.start_soon(misbehave, 50)
-        await here.quiet()
+        await here.wait_until_idle()
         assert here.voter.term == term
         assert here.voter.leader_id == here.voter.node_id
         stream = here.peers.router.log_stream
         assert stream is not None and stream.observers == {}
-        assert here.peers.router.unheard > 0
+        assert here.peers.router.ignored_raft_messages > 0
 
 
 async def test_a_revoked_member_is_cut_off_everywhere_within_seconds(
     tmp_path: Path, log: LogCapture
 ) -> None:
     cluster = bytes.fromhex("ab" * 16)
-    async with gatehouse(tmp_path) as here:
+    async with run_peer_server(tmp_path) as here:
         viewer, gpu = await here.admit("look", "viewer"), await here.admit("gpu", "node")
         data = random.Random(1).randbytes(30_000_000)
         sha256 = hashlib.sha256(data).hexdigest()
@@ -379,8 +384,10 @@ async def test_a_revoked_member_is_cut_off_everywhere_within_seconds(
         path.write_bytes(data)
 
         peer = await here.stream(gpu, pki.ALPN_PEER)
-        await peer.send_all(pack(cluster, p.Hello("gpu", 1, "0", 1)) + pack(cluster, p.Follow(0)))
-        while "gpu" not in here.peers.linked():
+        await peer.send_all(
+            encode_frame(cluster, p.Hello("gpu", 1, "0", 1)) + encode_frame(cluster, p.Subscribe(0))
+        )
+        while "gpu" not in here.peers.connected_peers():
             await trio.sleep(0.01)
         blob, events = [await here.stream(gpu, pki.ALPN_HTTP) for _ in range(2)]
         await blob.send_all(f"GET /blobs/{sha256} HTTP/1.1\r\nHost: x\r\n\r\n".encode())
@@ -411,18 +418,18 @@ async def test_a_revoked_member_is_cut_off_everywhere_within_seconds(
                     for path in ("/status", "/events", f"/blobs/{sha256}"):
                         answer = await one.get(path)
                         assert (answer.status_code, "revoked" in answer.text) == (403, True)
-                    request = pki.request_for(guest.key, guest.id).decode()
+                    request = pki.create_csr(guest.key, guest.id).decode()
                     renewal = msgspec.json.encode(RenewRequest(request))
                     assert (await one.post("/renew", content=renewal)).status_code == 403
         print(f"cut off after {took:.2f} s")
         # The blob that nobody reads is taken away as well: no connection stays.
-        await here.quiet()
+        await here.wait_until_idle()
         for stream in (peer, blob, events, seen):
             await trio.aclose_forcefully(stream)
 
 
 async def test_a_demoted_operator_acts_no_more(tmp_path: Path, log: LogCapture) -> None:
-    async with gatehouse(tmp_path) as here:
+    async with run_peer_server(tmp_path) as here:
         op = await here.admit("op", "operator")
         await here.admit("op2", "operator")
         await here.propose(c.SetConfigMode(config="hex8_2p", mode="active", by=here.voter.node_id))
@@ -438,7 +445,7 @@ async def test_one_member_cannot_take_all_answers(
     tmp_path: Path,
     capsys: pytest.CaptureFixture[str],
     log: LogCapture,
-    bounds: Bounds,
+    bounds: ConstantPatcher,
 ) -> None:
     bounds(MOST_AT_ONCE=3)
     async with unmoved(tmp_path, capsys) as here:
@@ -460,9 +467,14 @@ async def test_one_member_cannot_take_all_answers(
 async def test_a_persons_certificate_does_not_pass_for_a_nodes(tmp_path: Path) -> None:
     certificates = Certificates()
     key = pki.new_key()
-    person = pki.issue_node(certificates.signer, "op", key.public_key(), NOW, serves=False)
-    chain, root = pki.pem_of(person, certificates.signer.certificate), certificates.root.certificate
-    server = pki.tls_context(server=True, root=root, chain=chain, key=pki.key_pem(key))
+    person = pki.issue_certificate(
+        certificates.signer, "op", key.public_key(), NOW, server_auth=False
+    )
+    chain, root = (
+        pki.encode_certificates(person, certificates.signer.certificate),
+        certificates.root.certificate,
+    )
+    server = pki.tls_context(server=True, root=root, chain=chain, key=pki.encode_key(key))
     client = certificates.contexts("gpu").https
 
     async def shake_hands(stream: trio.SSLStream[trio.SocketStream]) -> None:
@@ -479,5 +491,5 @@ async def test_a_persons_certificate_does_not_pass_for_a_nodes(tmp_path: Path) -
             async with httpx.AsyncClient(verify=client) as one:
                 with pytest.raises(httpx.ConnectError) as caught:
                     await one.get(f"https://127.0.0.1:{port}/")
-            assert "purpose" in str(Remote("https://x", tmp_path).why(caught.value))
+            assert "purpose" in str(Remote("https://x", tmp_path).explain_tls_error(caught.value))
             nursery.cancel_scope.cancel()

@@ -6,14 +6,14 @@ from contextlib import asynccontextmanager
 from typing import TypeVar
 
 import trio
-from cluster_support import CONFIG, INCARNATION, SELFPLAY
+from cluster_support import CLUSTER_ID, CONFIG, SELFPLAY
 from trio.testing import MockClock, memory_stream_pair
 
 from ringrift.node.net.leader_api import LeaderApi
 from ringrift.node.net.link import LinkError
-from ringrift.node.net.mesh import Address, Contacts
+from ringrift.node.net.mesh import Address, ConnectionPolicy
 from ringrift.node.net.peers import PeerRouter
-from ringrift.node.pipeline.expiry import ClaimKey, LeaseTable, Patience
+from ringrift.node.pipeline.expiry import ClaimKey, LeaseTable, LeaseTimeouts
 from ringrift.node.raft.observer import Observer
 from ringrift.node.raft.proposer import Proposer
 from ringrift.node.raft.replica import Replica
@@ -40,7 +40,7 @@ class Api(LeaderApi):
     """Lets anybody propose anything; leases are nobody's here."""
 
     def __init__(self, voter: Voter) -> None:
-        super().__init__(voter, LeaseTable(Patience(30, 600, 60, 300)), VirtualClock())
+        super().__init__(voter, LeaseTable(LeaseTimeouts(30, 600, 60, 300)), VirtualClock())
 
     def refusal(self, peer: str, session: int, command: c.Command) -> str | None:
         return None
@@ -65,13 +65,13 @@ class Town:
         self.lives[name] = self.lives.get(name, 0) + 1
         board = self.boards[name] = PeerRouter(
             p.Hello(name, self.lives.get(name, 1), "0", 1),
-            bytes.fromhex(INCARNATION),
+            bytes.fromhex(CLUSTER_ID),
             VirtualClock(),
             TIMING,
-            Contacts(
+            ConnectionPolicy(
                 self._dialler(name),
-                wanted=lambda: {voter: [(voter, 1)] for voter in VOTERS},
-                admits=lambda peer: None,
+                dial_targets=lambda: {voter: [(voter, 1)] for voter in VOTERS},
+                check_peer=lambda peer: None,
             ),
         )
         replica: Voter | Observer
@@ -79,11 +79,11 @@ class Town:
             rng = random.Random(f"{name} {trio.current_time()}")
             replica = await Voter.open(
                 self.disks[name], VirtualClock(), inline, rng, board, TIMING,
-                node_id=name, incarnation=INCARNATION, founders=VOTERS,
+                node_id=name, cluster_id=CLUSTER_ID, initial_voters=VOTERS,
             )  # fmt: skip
             board.connect(replica, Api(replica))
         else:
-            replica = Observer(INCARNATION, VirtualClock(), TIMING.patience)
+            replica = Observer(CLUSTER_ID, VirtualClock(), TIMING.leader_timeout)
             board.connect(replica, None)
         self.replicas[name] = replica
         scope = self.scopes[name] = trio.CancelScope()
@@ -128,7 +128,7 @@ class Town:
                 await trio.sleep(0.05)
 
     def session(self, name: str, boot: int) -> Proposer:
-        return Proposer(self.boards[name].gateway, VirtualClock(), "n", boot)
+        return Proposer(self.boards[name].leader_client, VirtualClock(), "n", boot)
 
     async def settle(self) -> None:
         with trio.fail_after(180):
@@ -161,8 +161,8 @@ async def test_every_node_holds_the_state_and_may_have_things_decided(
         await here.settle()
         for replica in here.replicas.values():
             assert sorted(replica.state.work.rows) == added
-        assert await here.boards["gpu-1"].gateway.barrier() >= added[-1]
-        assert await here.boards["gpu-2"].gateway.renew(((1, 2),)) == ((1, 2),)
+        assert await here.boards["gpu-1"].leader_client.barrier() >= added[-1]
+        assert await here.boards["gpu-2"].leader_client.renew(((1, 2),)) == ((1, 2),)
 
 
 async def test_a_follower_goes_on_when_leaders_fall(autojump_clock: MockClock) -> None:
@@ -204,7 +204,7 @@ async def test_who_has_no_vote_is_not_believed_about_raft(autojump_clock: MockCl
         await trio.sleep(5)
         assert {here.replicas[name].term for name in VOTERS} == terms
         assert await here.leader() == leader
-        assert [here.boards[name].unheard for name in VOTERS] == [3, 3, 3]
+        assert [here.boards[name].ignored_raft_messages for name in VOTERS] == [3, 3, 3]
 
 
 async def test_a_voter_that_was_away_hears_a_new_one_once_another_voter_names_it(
@@ -215,9 +215,9 @@ async def test_a_voter_that_was_away_hears_a_new_one_once_another_voter_names_it
         await here.settle()
         board = here.boards["a"]
         for teller, unheard in (("gpu-2", 1), ("b", 1)):
-            said = p.NotProposed(10**6, "not_leader", "gpu-1")
-            here.boards[teller].mesh.links["a"].say(said)
+            said = p.RequestFailed(10**6, "not_leader", "gpu-1")
+            here.boards[teller].mesh.links["a"].send(said)
             await trio.sleep(1)
             here.boards["gpu-1"].send("a", Append(0, 0, 0, 0, 1))  # of a term that is long over
             await trio.sleep(1)
-            assert board.unheard == unheard
+            assert board.ignored_raft_messages == unheard

@@ -15,16 +15,16 @@ import trio
 from ringrift.client import tls_context
 from ringrift.node.data.fetch import Fetcher
 from ringrift.node.data.push import Pusher
-from ringrift.node.data.transfer import Sources
-from ringrift.node.net.credentials import ask_node
-from ringrift.node.net.tls import TlsDial
-from ringrift.node.runtime.clock import InThreads, SystemClock
+from ringrift.node.data.transfer import SourceSelector
+from ringrift.node.net.credentials import send_peer_request
+from ringrift.node.net.tls import TlsDialer
+from ringrift.node.runtime.clock import SystemClock, ThreadRunner
 from ringrift.node.runtime.profile import load_settings
 from ringrift.node.runtime.settings import SettingsError
 from ringrift.wire.proxy import ProxyError, parse_proxy
 from ringrift.wire.tunnel import AsyncTransport, Transport
 from tests.cli.in_process import ringrift
-from tests.node.blob_cluster import Town, content, keep
+from tests.node.blob_cluster import BlobCluster, put_blob, random_content
 
 
 def exchange(url: str, host: str, response: bytes) -> tuple[bytes, bytes]:
@@ -123,8 +123,8 @@ async def test_silent_proxy_times_out_under_asyncio(silent_proxy: str) -> None:
 
 
 async def test_dialers_use_the_proxy(tmp_path: Path, nursery: trio.Nursery) -> None:
-    town = Town(tmp_path)
-    voter, worker = town.build("voter"), town.build("worker")
+    town = BlobCluster(tmp_path)
+    voter, worker = town.add_node("voter"), town.add_node("worker")
     address, requests = (voter.address.host, voter.address.port), []
 
     async def forward(source: trio.SocketStream, sink: trio.SocketStream) -> None:
@@ -142,26 +142,29 @@ async def test_dialers_use_the_proxy(tmp_path: Path, nursery: trio.Nursery) -> N
 
     (listener,) = await nursery.start(partial(trio.serve_tcp, serve, 0, host="127.0.0.1"))
     proxy = parse_proxy(f"http://127.0.0.1:{listener.socket.getsockname()[1]}")
-    clock, threads, context = SystemClock(), InThreads(1), lambda: worker.contexts.https
+    clock, threads, context = SystemClock(), ThreadRunner(1), lambda: worker.contexts.https
     pusher = Pusher(worker.store, lambda: [("voter", address)], context, clock, threads, proxy)
     fetcher = Fetcher(
         worker.store,
-        Sources("worker"),
+        SourceSelector("worker"),
         lambda: town.ledger.state,
         context,
-        town.knows,
+        town.is_member,
         clock,
         threads,
         random.Random(0),
         proxy,
     )
-    holder = SimpleNamespace(contexts=worker.contexts, knows=town.knows)
+    holder = SimpleNamespace(contexts=worker.contexts, knows=town.is_member)
     with closing(town):
         async with town.open():
-            assert await TlsDial(lambda: worker.contexts, town.knows, proxy).who(address) == "voter"
-            assert await pusher.try_push(keep(worker.store, content(1, 100)))
-            path = await fetcher.fetch(town.made(voter, b"games"))
-            assert await ask_node(
+            assert (
+                await TlsDialer(lambda: worker.contexts, town.is_member, proxy).identify(address)
+                == "voter"
+            )
+            assert await pusher.try_push(put_blob(worker.store, random_content(1, 100)))
+            path = await fetcher.fetch(town.register_shard(voter, b"games"))
+            assert await send_peer_request(
                 holder, "voter", address, "GET", f"/blobs/{path.name}", b"", proxy
             )
     assert len(requests) == 4

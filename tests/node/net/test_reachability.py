@@ -6,11 +6,11 @@ from types import SimpleNamespace
 
 import pytest
 import trio
-from cluster_support import upgraded
+from cluster_support import ledger_with_replica_tracking
 from trio.testing import MockClock
 
 from ringrift.doctor.network import check_tailscale
-from ringrift.node.membership.addresses import read_status
+from ringrift.node.membership.addresses import parse_tailscale_status
 from ringrift.node.net.peers import NodeAddress
 from ringrift.node.net.reachability import ReachabilityDetector, choose_probers
 from ringrift.node.runtime.profile import load_settings
@@ -32,7 +32,7 @@ from tests.node.test_node_process import DEADLINE_S, games
 )
 def test_advertised_addresses(tmp_path: Path, value: str, expected: list[str]) -> None:
     (tmp_path / "p.toml").write_text(f"[peers]\nadvertise = {value}")
-    address = NodeAddress.of(load_settings(tmp_path / "p.toml", {}).peers, 8875)
+    address = NodeAddress.from_settings(load_settings(tmp_path / "p.toml", {}).peers, 8875)
     assert list(map(str, address.reach.addresses)) == expected
 
 
@@ -63,7 +63,9 @@ def test_invalid_advertised_address_is_rejected(value: str) -> None:
     [("auto", True, True), ("True", True, False), ("false", False, False), ("0", False, False)],
 )
 def test_inbound_values(value: str, listens: bool, auto: bool) -> None:
-    address = NodeAddress.of(load_settings("cpu", {"RINGRIFT_PEERS_INBOUND": value}).peers, 8775)
+    address = NodeAddress.from_settings(
+        load_settings("cpu", {"RINGRIFT_PEERS_INBOUND": value}).peers, 8775
+    )
     assert (address.reach.inbound, address.auto_detect) == (listens, auto)
 
 
@@ -83,7 +85,7 @@ def test_reachability_changes_after_two_failures_or_one_success() -> None:
 
 
 def test_only_voters_with_the_new_protocol_dial_back() -> None:
-    state = upgraded("me", "neighbor").state
+    state = ledger_with_replica_tracking("me", "neighbor").state
     old, new = SimpleNamespace(supports=lambda _: False), SimpleNamespace(supports=lambda _: True)
     assert choose_probers(state, "me", {"n": old, "neighbor": new}) == []
     assert choose_probers(state, "me", {"n": new}) == [new]
@@ -93,9 +95,10 @@ def test_tailscale_userspace_mode(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
     status = json.dumps(
         {"BackendState": "Running", "TUN": False, "Self": {"TailscaleIPs": ["100.64.0.7"]}}
     )
-    own_ips = read_status(status.encode(), 8775).userspace_ips
+    own_ips = parse_tailscale_status(status.encode(), 8775).userspace_ips
     assert (
-        str(NodeAddress.of(PeersSettings(), 8775, own_ips).reach.addresses[0]) == "100.64.0.7:8775"
+        str(NodeAddress.from_settings(PeersSettings(), 8775, own_ips).reach.addresses[0])
+        == "100.64.0.7:8775"
     )
 
     (tmp_path / "tailscale").write_text(f"#!/bin/sh\necho '{status}'")

@@ -2,11 +2,11 @@
 
 from collections import Counter
 
-from cluster_support import Ledger, life
+from cluster_support import Ledger, make_boot
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ringrift.node.net.mesh import anchors_of
+from ringrift.node.net.mesh import choose_relays
 from ringrift.node.state import commands as c
 from ringrift.node.state.members import Reach
 from ringrift.node.state.results import Done
@@ -16,11 +16,11 @@ OPEN = Reach(addresses=(Place("10.0.0.1", 8775),))
 
 
 def fleet(voters: int, nodes: int, hidden: int) -> Ledger:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     names = [(f"v{i}", OPEN) for i in range(voters)] + [(f"n{i}", OPEN) for i in range(nodes)]
     names += [(f"h{i}", Reach(inbound=False)) for i in range(hidden)]
     for name, reach in names:
-        ledger.do(c.JoinMember(node=name, name=name, life=life(reach=reach)))
+        ledger.do(c.JoinMember(node=name, name=name, life=make_boot(reach=reach)))
         if name.startswith("v"):
             ledger.do(c.ChangeRole(member=name, role="voter", by="n"))
     return ledger
@@ -33,20 +33,20 @@ def fleet(voters: int, nodes: int, hidden: int) -> Ledger:
 )
 def test_what_is_chosen_is_what_the_state_accepts(voters: int, nodes: int, away: set[str]) -> None:
     ledger = fleet(voters, nodes, 1)
-    chosen = anchors_of(ledger.state, "h0", away)
+    chosen = choose_relays(ledger.state, "h0", away)
     assert len(chosen) == min(3, voters + nodes + 1)
-    told = c.JoinMember(node="h0", name="h0", life=life(reach=Reach(False, (), chosen)))
+    told = c.JoinMember(node="h0", name="h0", life=make_boot(reach=Reach(False, (), chosen)))
     assert isinstance(ledger.do(told), Done)
     ledger.state.check()
-    assert anchors_of(ledger.state, "h0", away) == chosen
+    assert choose_relays(ledger.state, "h0", away) == chosen
 
 
 def test_an_anchor_that_is_away_is_left_for_another_and_the_rest_stay() -> None:
     ledger = fleet(4, 4, 1)
-    chosen = anchors_of(ledger.state, "h0", frozenset())
-    ledger.do(c.JoinMember(node="h0", name="h0", life=life(reach=Reach(False, (), chosen))))
+    chosen = choose_relays(ledger.state, "h0", frozenset())
+    ledger.do(c.JoinMember(node="h0", name="h0", life=make_boot(reach=Reach(False, (), chosen))))
     gone = next(name for name in chosen if name.startswith("v"))
-    after = anchors_of(ledger.state, "h0", {gone})
+    after = choose_relays(ledger.state, "h0", {gone})
     assert gone not in after
     assert len(set(chosen) & set(after)) == 2
     assert sum(name[0] in "vn" and name != "n" for name in after) >= 2
@@ -55,7 +55,7 @@ def test_an_anchor_that_is_away_is_left_for_another_and_the_rest_stay() -> None:
 def test_hidden_nodes_spread_over_those_that_can_be_reached() -> None:
     ledger = fleet(4, 8, 30)
     load = Counter(
-        anchor for i in range(30) for anchor in anchors_of(ledger.state, f"h{i}", frozenset())
+        anchor for i in range(30) for anchor in choose_relays(ledger.state, f"h{i}", frozenset())
     )
     assert len(load) >= 10
     assert max(load.values()) <= 30

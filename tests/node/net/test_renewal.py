@@ -8,20 +8,20 @@ from pathlib import Path
 import msgspec
 import pytest
 import trio
-from cluster_support import Ledger, life
+from cluster_support import Ledger, make_boot
 from msgspec.structs import replace
 from trio.testing import MockClock
 
-from ringrift.node.health.clocks import Clocks
+from ringrift.node.health.clocks import ClockSkew
 from ringrift.node.net import certificates
 from ringrift.node.net import credentials as own
-from ringrift.node.net.credentials import Renewal, RenewalError, ask_node
+from ringrift.node.net.credentials import CertificateRenewer, RenewalError, send_peer_request
 from ringrift.node.net.mesh import Address
 from ringrift.node.state import commands as c
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.join import RenewReply, RenewRequest
 from tests.node.net.authority import NOW
-from tests.node.net.peer_server import Guest, Pulse, gatehouse
+from tests.node.net.peer_server import ClientIdentity, Pulse, run_peer_server
 from tests.node.virtual_clock import VirtualClock
 
 
@@ -34,7 +34,7 @@ class Holder:
 
     def __init__(self, credentials: own.Credentials, where: Mapping[str, Sequence[Address]]):
         self.credentials, self.contexts = credentials, credentials.contexts()
-        self.where, self.clocks = where, Clocks()
+        self.where, self.clocks = where, ClockSkew()
         self.peers: frozenset[str] = frozenset(where)
 
     def knows(self, subject: certificates.Subject) -> bool:
@@ -51,10 +51,12 @@ class Household:
     """A node's renewal in virtual time, and the voters that it may ask."""
 
     def __init__(self, directory: Path, *, signs: bool) -> None:
-        self.voter, _ = own.found("v", NOW)
+        self.voter, _ = own.create_cluster_credentials("v", NOW)
         assert self.voter.signer is not None
         key = certificates.new_key()
-        certificate = certificates.issue_node(self.voter.signer, "gpu", key.public_key(), NOW)
+        certificate = certificates.issue_certificate(
+            self.voter.signer, "gpu", key.public_key(), NOW
+        )
         chain = [certificate, self.voter.signer.certificate]
         mine = self.voter if signs else own.Credentials(self.voter.root, key, chain)
         self.directory = directory / "tls"
@@ -63,7 +65,7 @@ class Household:
         self.asked: list[tuple[float, str, str]] = []
         self.answer: Callable[[str, bytes], bytes] = self.signed
         self.pulse, self.day = Pulse(), 0.0
-        self.renewal = Renewal(
+        self.renewal = CertificateRenewer(
             self.holder,
             self.directory,
             ClusterState,
@@ -86,13 +88,13 @@ class Household:
         if node != "v":
             raise RenewalError(f"{node} cannot sign certificates", 503)
         wish = msgspec.json.decode(body, type=RenewRequest)
-        return self.reply("gpu", certificates.requested(wish.request.encode()))
+        return self.reply("gpu", certificates.verify_csr(wish.request.encode()))
 
     def reply(self, node: str, key: certificates.PublicKey) -> bytes:
         assert self.voter.signer is not None
         now = self.now()
-        new = certificates.issue_node(self.voter.signer, node, key, now)
-        chain = certificates.pem_of(new, self.voter.signer.certificate).decode()
+        new = certificates.issue_certificate(self.voter.signer, node, key, now)
+        chain = certificates.encode_certificates(new, self.voter.signer.certificate).decode()
         return msgspec.json.encode(RenewReply(chain))
 
     def kept(self) -> own.Credentials:
@@ -110,11 +112,11 @@ async def test_a_node_with_a_wrong_clock_is_renewed_by_others_and_by_theirs(
 
     def renewed(_node: str, body: bytes) -> bytes:
         wish = msgspec.json.decode(body, type=RenewRequest).request
-        return house.reply(before.subject.node, certificates.requested(wish.encode()))
+        return house.reply(before.subject.node, certificates.verify_csr(wish.encode()))
 
     house.answer = renewed
     for peer in ("v", "w"):
-        house.holder.clocks.heard(peer, 0, 2 * 3_600_000)
+        house.holder.clocks.record(peer, 0, 2 * 3_600_000)
     nursery.start_soon(house.renewal.run, house.pulse)
     house.day = 20 + 1 / 24  # for the others it lacks an hour
     await trio.sleep(120)
@@ -172,11 +174,11 @@ async def test_a_cluster_in_which_nobody_can_sign_is_told(
     tmp_path: Path, autojump_clock: MockClock, nursery: trio.Nursery
 ) -> None:
     house, ledger = Household(tmp_path, signs=False), Ledger()
-    ledger.enter(0, 0, c.OpenSession(owner="gpu", boot=1))
+    ledger.submit(0, 0, c.OpenSession(owner="gpu", boot=1))
     key = house.holder.credentials.subject.fingerprint
 
     def say(*, signs: bool) -> None:
-        said = replace(life(supports=3), signs=signs)
+        said = replace(make_boot(supports=3), signs=signs)
         ledger.do(c.JoinMember(node="gpu", name="gpu", key=key, life=said))
 
     say(signs=False)
@@ -224,10 +226,10 @@ async def test_a_certificate_that_does_not_fit_is_not_taken(
     house = Household(tmp_path, signs=False)
     before = house.kept().chain
     if node == "stranger":
-        house.voter, _ = own.found("v", NOW)
+        house.voter, _ = own.create_cluster_credentials("v", NOW)
         node = "gpu"
     house.answer = lambda _, body: house.reply(
-        node, certificates.requested(msgspec.json.decode(body, type=RenewRequest).request.encode())
+        node, certificates.verify_csr(msgspec.json.decode(body, type=RenewRequest).request.encode())
     )
     nursery.start_soon(house.renewal.run, house.pulse)
     house.day = 21
@@ -261,23 +263,23 @@ async def test_who_is_talked_to_by_nobody_is_told_why_and_does_not_hammer(
 
 
 async def test_a_real_door_renews_its_members_and_tells_the_others(tmp_path: Path) -> None:
-    async with gatehouse(tmp_path) as here:
+    async with run_peer_server(tmp_path) as here:
         gpu = await here.admit("gpu", "node", NOW - dt.timedelta(days=21))
         me = here.voter.node_id
         at: Address = ("127.0.0.1", here.port)
-        mine = own.read(gpu.keep(tmp_path / "gpu") / "tls")
-        assert mine is not None and mine.renewal_due(NOW)
+        mine = own.read(gpu.save(tmp_path / "gpu") / "tls")
+        assert mine is not None and mine.is_renewal_due(NOW)
         holder = Holder(mine, {me: [at]})
-        doors = partial(ask_node, holder)
-        renewal = Renewal(
+        doors = partial(send_peer_request, holder)
+        renewal = CertificateRenewer(
             holder, tmp_path / "gpu" / "tls", lambda: here.voter.state, doors, lambda: NOW,
             VirtualClock(), inline,  # type: ignore[arg-type]
         )  # fmt: skip
         assert await renewal._renew() == ""  # type: ignore[reportPrivateUsage]
-        assert not holder.credentials.renewal_due(NOW)
+        assert not holder.credentials.is_renewal_due(NOW)
         assert holder.credentials.subject == mine.subject
         # Only with the key that the member is known by.
-        request = certificates.request_for(certificates.new_key(), "gpu").decode()
+        request = certificates.create_csr(certificates.new_key(), "gpu").decode()
         with pytest.raises(RenewalError, match="not signed with the key of gpu") as caught:
             await doors(me, at, "POST", "/renew", msgspec.json.encode(RenewRequest(request)))
         assert caught.value.status == 403
@@ -291,16 +293,16 @@ async def test_a_real_door_renews_its_members_and_tells_the_others(tmp_path: Pat
 
 
 async def test_a_renewed_guest_is_served_at_once(tmp_path: Path) -> None:
-    async with gatehouse(tmp_path) as here:
+    async with run_peer_server(tmp_path) as here:
         look = await here.admit("look", "viewer", NOW - dt.timedelta(days=29))
         async with here.client(look) as one:
-            request = certificates.request_for(look.key, "look").decode()
+            request = certificates.create_csr(look.key, "look").decode()
             body = msgspec.json.encode(RenewRequest(request))
             reply = msgspec.json.decode(
                 (await one.post("/renew", content=body)).content, type=RenewReply
             )
         certificate = certificates.read_certificates(reply.chain.encode())[0]
         assert certificate.not_valid_after_utc > NOW + dt.timedelta(days=29)
-        new = Guest("look", look.key, reply.chain.encode(), look.root)
+        new = ClientIdentity("look", look.key, reply.chain.encode(), look.root)
         async with here.client(new) as one:
             assert (await one.get("/models")).status_code == 200

@@ -14,10 +14,10 @@ from starlette.requests import Request
 from starlette.responses import PlainTextResponse
 from starlette.routing import Route
 
-from ringrift.node.net.certificates import Subject, pem_of
+from ringrift.node.net.certificates import Subject, encode_certificates
 from ringrift.node.net.link import Link, LinkError
-from ringrift.node.net.mesh import Contacts, Mesh
-from ringrift.node.net.tls import PeerPort, TlsDial
+from ringrift.node.net.mesh import ConnectionPolicy, Mesh
+from ringrift.node.net.tls import PeerPort, TlsDialer
 from ringrift.node.runtime.clock import SystemClock
 from ringrift.wire import peer as p
 from ringrift.wire.raft import TimeoutNow
@@ -37,23 +37,23 @@ class Site:
         self.news = trio.Event()
         self.listener = socket.create_server(("127.0.0.1", 0))
         contexts = certificates.contexts(name)
-        self.dial = TlsDial(lambda: contexts, self.knows)
+        self.dial = TlsDialer(lambda: contexts, self.knows)
         self.certificates = certificates
         targets = {site.name: [site.address] for site in wanted}
         self.mesh = Mesh(
             p.Hello(name, 1, "0", 1),
             bytes(16),
             SystemClock(),
-            Contacts(self.dial, wanted=lambda: targets, admits=lambda peer: None),
+            ConnectionPolicy(self.dial, dial_targets=lambda: targets, check_peer=lambda peer: None),
             receive=self._receive,
-            found=lambda peer: None,
-            lost=lambda peer: None,
+            on_connected=lambda peer: None,
+            on_disconnected=lambda peer: None,
         )
         self.door = PeerPort(
             self.listener,
             lambda: contexts,
             SystemClock(),
-            knows=self.knows,
+            is_trusted=self.knows,
             accept=self.mesh.accept,
             app=Starlette(routes=[Route("/hello", _hello)]),
         )
@@ -109,16 +109,16 @@ async def test_a_revoked_key_and_a_wrong_name_are_refused() -> None:
     late = certificates.contexts("gpu-1")
     certificates.known = {subject for subject in certificates.known if subject.node == "v"}
     async with running(voter):
-        stream = await TlsDial(lambda: late, voter.knows)("v", voter.address)
+        stream = await TlsDialer(lambda: late, voter.knows)("v", voter.address)
         # TLS 1.3: the client hears of it with its first read.
         with pytest.raises((trio.BrokenResourceError, AssertionError)):
             assert await stream.receive_some(1) != b""
         await trio.aclose_forcefully(stream)
-        assert voter.door.shown_out == 1
+        assert voter.door.rejected == 1
         with pytest.raises(LinkError, match="should be x, but is v"):
-            await TlsDial(lambda: late, voter.knows)("x", voter.address)
+            await TlsDialer(lambda: late, voter.knows)("x", voter.address)
         with pytest.raises(LinkError, match="not its member's"):
-            await TlsDial(lambda: late, lambda subject: False)("v", voter.address)
+            await TlsDialer(lambda: late, lambda subject: False)("v", voter.address)
 
 
 async def test_an_expired_certificate_and_a_foreign_one_do_not_get_past_the_handshake() -> None:
@@ -128,12 +128,12 @@ async def test_an_expired_certificate_and_a_foreign_one_do_not_get_past_the_hand
     foreign = Certificates().contexts("gpu-1")
     async with running(voter):
         with pytest.raises(LinkError, match="certificate verify failed"):
-            await TlsDial(lambda: foreign, lambda subject: True)("v", voter.address)
-        stream = await TlsDial(lambda: expired, voter.knows)("v", voter.address)
+            await TlsDialer(lambda: foreign, lambda subject: True)("v", voter.address)
+        stream = await TlsDialer(lambda: expired, voter.knows)("v", voter.address)
         with pytest.raises((trio.BrokenResourceError, AssertionError)):
             assert await stream.receive_some(1) != b""
         await trio.aclose_forcefully(stream)
-        while voter.door.shown_out < 2:
+        while voter.door.rejected < 2:
             await trio.sleep(0.01)
 
 
@@ -147,7 +147,7 @@ async def test_a_node_that_is_not_there_is_told_in_one_sentence() -> None:
     # The last two cannot even be looked up: no OSError, and yet no more than one peer's trouble.
     for place in (address, ("gpu-3..lan", 1), ("gpu\u2011" + 64 * "x", 1)):
         with trio.fail_after(180), pytest.raises(LinkError, match="v cannot be reached at"):
-            await TlsDial(lambda: contexts, lambda subject: True)("v", place)
+            await TlsDialer(lambda: contexts, lambda subject: True)("v", place)
 
 
 async def test_https_is_answered_on_the_same_port() -> None:
@@ -155,7 +155,9 @@ async def test_https_is_answered_on_the_same_port() -> None:
     voter = Site("v", certificates)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
-    context.load_verify_locations(cadata=pem_of(certificates.root.certificate).decode())
+    context.load_verify_locations(
+        cadata=encode_certificates(certificates.root.certificate).decode()
+    )
     host, port = voter.address
     async with running(voter), httpx.AsyncClient(verify=context) as client:
         answer = await client.get(f"https://{host}:{port}/hello")

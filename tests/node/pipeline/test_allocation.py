@@ -9,13 +9,13 @@ from cluster_support import SELFPLAY_DONE, Ledger, shard
 from msgspec.structs import replace
 
 from ringrift.engine.config import Config
-from ringrift.node.pipeline.allocation import HOUR_MS, Allocation, Shares
-from ringrift.node.pipeline.ratings import models_view, networks_of
-from ringrift.node.pipeline.selfplay import Populator, selfplay
+from ringrift.node.pipeline.allocation import HOUR_MS, ShareAllocator, Shares
+from ringrift.node.pipeline.ratings import build_models_view, snapshot_registry
+from ringrift.node.pipeline.selfplay import Populator, build_selfplay_item
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.work import SelfplayWork
-from ringrift.train.feedback.shares import FLOOR, MOST, Need, score
+from ringrift.train.feedback.shares import MAX_SCORE, MIN_SHARE, AllocationInputs, score
 from ringrift.wire.views import RatingView, ShareView
 
 SMALL, LARGE, THIRD = "hex8_2p", "hexagonal_4p", "square8_3p"
@@ -25,7 +25,7 @@ SECONDS = {SMALL: 60, LARGE: 600, THIRD: 120}
 
 def founded(**games: int) -> Ledger:
     """All three active, with so many games each."""
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     for number, config in enumerate(PIPELINE.configs, 1):
         ledger.do(c.SetConfigMode(config=config, mode="active", by="n"))
         if games.get(config):
@@ -35,7 +35,7 @@ def founded(**games: int) -> Ledger:
 
 
 def shares(ledger: Ledger, now_ms: int = HOUR_MS) -> dict[str, ShareView]:
-    return dict(Allocation().now(ledger.state, PIPELINE, None, now_ms).views)
+    return dict(ShareAllocator().compute(ledger.state, PIPELINE, None, now_ms).views)
 
 
 class Slots:
@@ -45,18 +45,18 @@ class Slots:
         self.ledger, self.populator, self.now_s = ledger, Populator(), 0
         self.running = dict[int, tuple[int, int]]()
         self.spent = Counter[str]()
-        self.made, self.allocation = 100, Allocation()
+        self.made, self.allocation = 100, ShareAllocator()
         self.fails = ""
 
     def shares(self, wanted: dict[str, float]) -> Shares:
         """What was played as it is, with other shares wanted."""
-        known = self.allocation.now(self.ledger.state, PIPELINE, None, 1000 * self.now_s)
+        known = self.allocation.compute(self.ledger.state, PIPELINE, None, 1000 * self.now_s)
         views = {name: replace(view, wanted=wanted[name]) for name, view in known.views.items()}
         return dataclasses.replace(known, views=views)
 
     def play(self, until_s: int, **wanted: float) -> None:
         while self.now_s < until_s:
-            self.ledger.later_ms = 1000 * self.now_s
+            self.ledger.clock_offset_ms = 1000 * self.now_s
             state = self.ledger.state
             for command in self.populator.decide(state, PIPELINE, 2, self.shares(wanted)):
                 self.ledger.do(command)
@@ -97,8 +97,8 @@ def test_slots_play_each_configuration_for_its_share_of_the_time() -> None:
 
 def test_the_smallest_share_is_played_too_and_a_long_wait_is_not_made_up_for_at_once() -> None:
     slots = Slots(founded())
-    slots.play(16 * 3600, hex8_2p=FLOOR, hexagonal_4p=0.49, square8_3p=0.49)
-    assert abs(slots.spent[SMALL] / slots.spent.total() - FLOOR) < 0.01
+    slots.play(16 * 3600, hex8_2p=MIN_SHARE, hexagonal_4p=0.49, square8_3p=0.49)
+    assert abs(slots.spent[SMALL] / slots.spent.total() - MIN_SHARE) < 0.01
     before = slots.spent.copy()
     slots.play(18 * 3600, hex8_2p=0.5, hexagonal_4p=0.25, square8_3p=0.25)
     since = slots.spent - before
@@ -118,7 +118,7 @@ def test_factors_say_what_a_share_comes_of() -> None:
     products = {config: math.prod(share.factors.values()) for config, share in found.items()}
     for config, share in found.items():
         assert math.isclose(share.wanted, products[config] / sum(products.values()))
-        assert share.wanted >= FLOOR
+        assert share.wanted >= MIN_SHARE
         assert share.got is None
     assert found[LARGE].wanted > found[THIRD].wanted > found[SMALL].wanted
     assert found[LARGE].factors["few games"] == 20
@@ -131,7 +131,7 @@ def test_an_operator_doubles_or_halves_what_a_configuration_counts() -> None:
     words = f'["{LARGE}=2","{SMALL}=0.5"]'
     ledger.do(c.ShareSettings(values=(("pipeline.priorities", words),), by="eve"))
     steered = shares(ledger)
-    above = {config: share.wanted - FLOOR for config, share in steered.items()}
+    above = {config: share.wanted - MIN_SHARE for config, share in steered.items()}
     assert math.isclose(above[LARGE], 2 * above[THIRD])
     assert math.isclose(above[SMALL], above[THIRD] / 2)
     assert steered[LARGE].factors["priority"] == 2
@@ -142,8 +142,10 @@ def test_an_operator_doubles_or_halves_what_a_configuration_counts() -> None:
 
 
 def test_a_priority_is_not_lost_where_a_configuration_has_the_highest_score() -> None:
-    starved = Need(games=0, elo=900.0, elo_error=0.0, hours_since_data=9.0, training_waits=True)
-    assert score(Config.parse(SMALL), dataclasses.replace(starved, priority=0.5)) == MOST / 2
+    starved = AllocationInputs(
+        games=0, elo=900.0, elo_error=0.0, hours_since_data=9.0, training_waits=True
+    )
+    assert score(Config.parse(SMALL), dataclasses.replace(starved, priority=0.5)) == MAX_SCORE / 2
 
 
 def test_what_a_later_version_allows_as_a_priority_is_passed_over() -> None:
@@ -156,19 +158,19 @@ def test_what_a_later_version_allows_as_a_priority_is_passed_over() -> None:
 
 
 def test_a_game_is_taken_to_last_as_long_as_those_with_the_newest_search():
-    ledger = Ledger.founded(agreed=3)
+    ledger = Ledger.bootstrap(state_format=3)
     for searches, game_s in (((), 1), ((), 1), ((f"{SMALL}=4",), 4)):
-        item = ledger.add(selfplay(SMALL, PipelineSettings(searches=searches)).payload)
+        item = ledger.add(build_selfplay_item(SMALL, PipelineSettings(searches=searches)).payload)
         claim = ledger.claim().claim
-        ledger.later_ms += 1000 * game_s * SELFPLAY_DONE.games
+        ledger.clock_offset_ms += 1000 * game_s * SELFPLAY_DONE.games
         ledger.do(c.CompleteWork(item=item, claim=claim, outcome=SELFPLAY_DONE))
-    found = Allocation().now(ledger.state, PipelineSettings(), None, ledger.later_ms)
-    assert found.seconds[SMALL] == pytest.approx(4, 0.01)
+    found = ShareAllocator().compute(ledger.state, PipelineSettings(), None, ledger.clock_offset_ms)
+    assert found.seconds_per_game[SMALL] == pytest.approx(4, 0.01)
 
 
 def test_operators_have_some_configurations_search_more_and_others_less() -> None:
     settings = PipelineSettings(searches=(f"{LARGE}=2", f"{SMALL}=0.25"))
-    queued = [selfplay(config, settings).payload for config in (LARGE, SMALL, THIRD)]
+    queued = [build_selfplay_item(config, settings).payload for config in (LARGE, SMALL, THIRD)]
     assert [(it.full_simulations, it.full_considered) for it in queued] == [
         (64, 16),
         (8, 8),
@@ -185,12 +187,12 @@ def test_a_weak_champion_gets_more_and_an_unknown_one_neither_more_nor_less() ->
     ledger = founded(hex8_2p=9_000, hexagonal_4p=9_000, square8_3p=9_000)
     state, champion = ledger.state, ledger.publish(50, config=SMALL)
     state.configs.rows[SMALL] = replace(state.configs.rows[SMALL], champion=champion)
-    networks = models_view(networks_of(state, {}), 0)
+    networks = build_models_view(snapshot_registry(state, {}), 0)
 
     def wanted(elo: float | None, error: float | None) -> float:
         rating = RatingView(elo=elo, standard_error=error, games=80)
         rated = replace(networks, models=(replace(networks.models[0], rating=rating),))
-        share = Allocation().now(state, PIPELINE, rated, HOUR_MS).views[SMALL]
+        share = ShareAllocator().compute(state, PIPELINE, rated, HOUR_MS).views[SMALL]
         assert elo is not None or share.factors["strength"] == 1
         return share.wanted
 
@@ -198,24 +200,24 @@ def test_a_weak_champion_gets_more_and_an_unknown_one_neither_more_nor_less() ->
 
 
 def test_imported_games_are_no_selfplay_that_a_configuration_had() -> None:
-    ledger, allocation = founded(), Allocation()
+    ledger, allocation = founded(), ShareAllocator()
     ledger.register(5, item=1)
-    assert allocation.now(ledger.state, PIPELINE, None, 1_000).lately[SMALL] == pytest.approx(
-        32, 0.01
-    )
+    assert allocation.compute(ledger.state, PIPELINE, None, 1_000).weighted_games[
+        SMALL
+    ] == pytest.approx(32, 0.01)
     ledger.register(6, item=0)
     ledger.register(7, item=2)
-    assert allocation.now(ledger.state, PIPELINE, None, 1_000).lately[SMALL] == pytest.approx(
-        64, 0.01
-    )
-    assert allocation.now(ledger.state, PIPELINE, None, 2 * HOUR_MS).lately[SMALL] == 0
+    assert allocation.compute(ledger.state, PIPELINE, None, 1_000).weighted_games[
+        SMALL
+    ] == pytest.approx(64, 0.01)
+    assert allocation.compute(ledger.state, PIPELINE, None, 2 * HOUR_MS).weighted_games[SMALL] == 0
 
 
 def test_shares_hold_for_a_while_and_follow_a_pause_at_once() -> None:
-    ledger, allocation = founded(), Allocation()
-    first = allocation.now(ledger.state, PIPELINE, None, 0)
-    assert allocation.now(ledger.state, PIPELINE, None, 9_000) is first
+    ledger, allocation = founded(), ShareAllocator()
+    first = allocation.compute(ledger.state, PIPELINE, None, 0)
+    assert allocation.compute(ledger.state, PIPELINE, None, 9_000) is first
     ledger.do(c.SetConfigMode(config=LARGE, mode="paused", by="n"))
-    assert allocation.now(ledger.state, PIPELINE, None, 9_000).views.keys() == {SMALL, THIRD}
+    assert allocation.compute(ledger.state, PIPELINE, None, 9_000).views.keys() == {SMALL, THIRD}
     alone = replace(PIPELINE, configs=(SMALL,))
-    assert allocation.now(ledger.state, alone, None, 9_000).views[SMALL].wanted == 1
+    assert allocation.compute(ledger.state, alone, None, 9_000).views[SMALL].wanted == 1

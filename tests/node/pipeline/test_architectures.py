@@ -1,12 +1,12 @@
 """What the networks of each architecture had is added up from the state."""
 
-from cluster_support import CONFIG, Ledger, match, sha, trained, training
+from cluster_support import CONFIG, Ledger, match, sha, training, training_outcome
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
-from ringrift.node.pipeline.architectures import architectures
+from ringrift.node.pipeline.architectures import summarize_architectures
 from ringrift.node.state import commands as c
-from ringrift.node.state.formats import NAMED_NETWORKS
+from ringrift.node.state.formats import ARCHITECTURE_NAMES
 from ringrift.node.state.work import EvaluationWork
 from ringrift.wire.views import ArchitectureView, RatingView
 
@@ -15,12 +15,12 @@ SMALL, LARGE = "4 × 48", "6 × 96"
 
 def publish(ledger: Ledger, model: int, games: int, name: str | UnsetType) -> None:
     item, claimed = ledger.add(training((sha(1),), games=games), priority=999), ledger.claim()
-    outcome = replace(trained(sha(model)), architecture=name)
+    outcome = replace(training_outcome(sha(model)), architecture=name)
     ledger.do(c.CompleteWork(item=item, claim=claimed.claim, outcome=outcome))
 
 
 def test_games_time_and_strength_are_told_for_each_architecture() -> None:
-    ledger = Ledger.founded(agreed=NAMED_NETWORKS)
+    ledger = Ledger.bootstrap(state_format=ARCHITECTURE_NAMES)
     ledger.register(1)
     for model, games, name in ((5, 100, UNSET), (6, 300, SMALL), (7, 700, LARGE), (8, 750, SMALL)):
         publish(ledger, model, games, name)
@@ -28,7 +28,7 @@ def test_games_time_and_strength_are_told_for_each_architecture() -> None:
     ledger.do(c.CompleteWork(item=item, claim=claimed.claim, outcome=match(0, 0, 20)))
     older, newer = RatingView(1_000.0, 30.0, 40), RatingView(1_100.0, 30.0, 40)
     ratings = {sha(6): newer, sha(8): RatingView(None, None, 0), sha(5): older}
-    found = architectures(ledger.state, [CONFIG], ratings, {CONFIG: 2.0})
+    found = summarize_architectures(ledger.state, [CONFIG], ratings, {CONFIG: 2.0})
     # A fit took 3 s, a match 9 s, and a game 2 s.
     assert found == (
         ArchitectureView(CONFIG, None, 1, 100, 203.0, older),
@@ -38,9 +38,9 @@ def test_games_time_and_strength_are_told_for_each_architecture() -> None:
 
 
 def test_time_is_unknown_while_nobody_measured_a_game() -> None:
-    ledger = Ledger.founded(agreed=NAMED_NETWORKS)
-    assert architectures(ledger.state, [CONFIG], {}, {}) == ()
+    ledger = Ledger.bootstrap(state_format=ARCHITECTURE_NAMES)
+    assert summarize_architectures(ledger.state, [CONFIG], {}, {}) == ()
     ledger.register(1)
     publish(ledger, 5, 100, SMALL)
-    (found,) = architectures(ledger.state, [CONFIG], {}, {})
+    (found,) = summarize_architectures(ledger.state, [CONFIG], {}, {})
     assert (found.games, found.slot_s, found.newest_rating) == (100, None, None)

@@ -8,12 +8,12 @@ tests/node/pipeline/test_cluster_trace.py` writes it anew.
 import os
 from pathlib import Path
 
-from cluster_support import CONFIG, SELFPLAY, SELFPLAY_DONE, Ledger, joins, sha
+from cluster_support import CONFIG, SELFPLAY, SELFPLAY_DONE, Ledger, join_command, sha
 
 from ringrift.node.pipeline import expiry
-from ringrift.node.pipeline.expiry import LeaseTable, Patience
+from ringrift.node.pipeline.expiry import LeaseTable, LeaseTimeouts
 from ringrift.node.state import commands as c
-from ringrift.node.state.results import Claimed, Queued, message_of
+from ringrift.node.state.results import Claimed, Queued, result_message
 
 GOLDEN = Path(__file__).with_name("golden") / "cluster.txt"
 STEP_S = 10.0
@@ -23,8 +23,8 @@ class Town:
     """A leader that is asked every ten seconds, and nodes that do as they are told here."""
 
     def __init__(self) -> None:
-        self.ledger = Ledger.founded()
-        patience = Patience(claim_s=30.0, session_s=1e9, overrun_s=20.0, unwanted_s=60.0)
+        self.ledger = Ledger.bootstrap()
+        patience = LeaseTimeouts(claim_s=30.0, session_s=1e9, overrun_s=20.0, unclaimed_s=60.0)
         self.leads = LeaseTable(patience)
         self.renewing: set[tuple[str, int, int]] = set()
         self.now = 0.0
@@ -39,13 +39,13 @@ class Town:
             for node, item, claim in self.renewing:
                 self.leads.renew(1, state, node, [(item, claim)], self.now)
             for decide in (
-                self.leads.ended_claims,
-                self.leads.overdue_claims,
-                self.leads.unwanted_work,
+                self.leads.expire_claims,
+                self.leads.reap_claims,
+                self.leads.relax_constraints,
             ):
                 for command in decide(1, state, self.now):
                     self.does("leader", command)
-            for command in expiry.expired(state, int(self.now * 1000)):
+            for command in expiry.expire_tokens(state, int(self.now * 1000)):
                 self.does("leader", command)
 
     def does(self, who: str, command: c.Command) -> None:
@@ -54,14 +54,14 @@ class Town:
             passed = ", ".join(f"{why} {n}" for why, n in applied.result.rejections.items())
             said = f"items {applied.result.items}, passed over: {passed or 'none'}"
         else:
-            said = self.ledger.state.charter.store(message_of(applied.result))
-        self.lines.append(f"{self.now:4.0f} s  {who}: {c.described(command)} => {said}")
+            said = self.ledger.state.charter.store(result_message(applied.result))
+        self.lines.append(f"{self.now:4.0f} s  {who}: {c.describe_command(command)} => {said}")
 
     def claims(self, node: str) -> tuple[int, int] | None:
         """Have a node claim one item, which it renews until it lets go."""
         command = c.ClaimWork(node=node, boot=1, kinds=("selfplay",), slots=1)
         self.does(node, command)
-        held = [i for i in self.ledger.state.work.of(node) if i.claim is not None]
+        held = [i for i in self.ledger.state.work.claimed_by(node) if i.claim is not None]
         if not held or held[-1].claim is None:
             return None
         self.renewing.add((node, held[-1].id, held[-1].claim.index))
@@ -80,7 +80,7 @@ class Town:
 def test_the_leader_cares_for_a_cluster_as_pinned() -> None:
     town = Town()
     for node in ("m", "o"):
-        town.ledger.do(joins(node))
+        town.ledger.do(join_command(node))
     town.lines.append("-- a node fails an item and another is to have it, but none comes")
     town.adds()
     held = town.claims("m")

@@ -4,12 +4,12 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 import pytest
-from cluster_support import CONFIG, SELFPLAY_DONE, Ledger, joins, life
+from cluster_support import CONFIG, SELFPLAY_DONE, Ledger, join_command, make_boot
 from msgspec import UNSET, UnsetType
 from msgspec.structs import asdict, replace
 
-from ringrift.node.health.divergence import Agreement, Findings
-from ringrift.node.raft.autopilot import next_format
+from ringrift.node.health.divergence import DivergenceDetector, DivergenceReport
+from ringrift.node.raft.autopilot import plan_format_upgrade
 from ringrift.node.state import commands as c
 from ringrift.node.state import formats
 from ringrift.node.state import state as cluster_state
@@ -36,7 +36,7 @@ def new_rule(tables: Tables, command: c.SetConfigMode, place: LogPosition) -> Ef
     """What a config's mode does in version 2: from format 2 on, its row says when it changed."""
     effect = OLD_RULE(tables, command, place)
     row = tables.configs.rows[command.config]
-    at = place.index if tables.charter.agreed.format >= 2 else UNSET
+    at = place.index if tables.charter.current.format >= 2 else UNSET
     tables.configs.rows[row.name] = NewConfigRow(**(asdict(row) | {"changed_at": at}))
     return effect
 
@@ -57,12 +57,12 @@ class Cluster:
     def __init__(self) -> None:
         self.versions = dict.fromkeys(NODES, 1)
         self.states = {node: ClusterState() for node in NODES}
-        self.ledger = Ledger.founded()
+        self.ledger = Ledger.bootstrap()
         named = Entry(4, 1, 0, 0, 0, c.encode_command(c.ChangeVoters()), VOTERS)
         self.ledger.entries.append(named)
         self.ledger.state.apply(named)
         for node in NODES[1:]:
-            self.do(joins(node))
+            self.do(join_command(node))
 
     def do(self, command: c.Command) -> object:
         with version(self.versions["n"]):
@@ -73,7 +73,7 @@ class Cluster:
         self.versions[node], self.states[node] = 2, ClusterState()
         if node == "n":
             self.ledger.state = self.follow(node)
-        return self.do(replace(joins(node), life=life(2, supports=2)))
+        return self.do(replace(join_command(node), life=make_boot(2, supports=2)))
 
     def follow(self, node: str) -> ClusterState:
         """A node's state, once it has applied all there is."""
@@ -85,9 +85,9 @@ class Cluster:
 
     def raised(self) -> list[c.RaiseFormat]:
         with version(self.versions["n"]):
-            return next_format(self.ledger.state, DEAD)
+            return plan_format_upgrade(self.ledger.state, DEAD)
 
-    def compared(self) -> Findings:
+    def compared(self) -> DivergenceReport:
         """What the leader finds after work up to the next entry at which all compare."""
         ledger, state = self.ledger, self.ledger.state
         due = (state.index // MARK_EVERY + 1) * MARK_EVERY
@@ -98,9 +98,9 @@ class Cluster:
                 item = ledger.add()
                 claim = ledger.claim(boot=state.members.rows["n"].boot).claim
                 ledger.do(c.CompleteWork(item=item, claim=claim, outcome=SELFPLAY_DONE))
-        agreement = Agreement("n")
+        agreement = DivergenceDetector("n")
         for node in set(NODES) - DEAD - {"n"}:
-            agreement.hear(node, 1, max(self.follow(node).marks.items()))
+            agreement.record(node, 1, max(self.follow(node).marks.items()))
         return agreement.compare(state.marks, NODES, VOTERS)
 
 
@@ -108,20 +108,20 @@ def test_the_format_rises_after_the_last_upgrade_and_nobody_is_odd_before_or_aft
     cluster = Cluster()
     for number, node in enumerate(("v", "follower", "n")):
         cluster.upgrade(node)
-        assert cluster.compared() == Findings(index=MARK_EVERY * (number + 1), equal=3)
+        assert cluster.compared() == DivergenceReport(index=MARK_EVERY * (number + 1), equal=3)
         assert cluster.raised() == []
     cluster.upgrade("w")
     raised = c.RaiseFormat(format=2, without=("dead",), by="format")
     assert cluster.raised() == [raised]
     assert isinstance(cluster.do(raised), Done)
-    assert cluster.compared() == Findings(index=4 * MARK_EVERY, equal=3)
+    assert cluster.compared() == DivergenceReport(index=4 * MARK_EVERY, equal=3)
     row = cluster.ledger.state.configs.rows[CONFIG]
     assert isinstance(row, NewConfigRow) and row.changed_at is not UNSET
     assert cluster.raised() == []
 
     with pytest.raises(formats.FormatError, match="understands 1; upgrade it on this machine"):
         cluster.follow("dead")
-    assert isinstance(cluster.do(replace(joins("dead"), life=life(2))), Refused)
+    assert isinstance(cluster.do(replace(join_command("dead"), life=make_boot(2))), Refused)
     assert isinstance(cluster.upgrade("dead"), Done)
     assert cluster.follow("dead").digest() == cluster.ledger.state.digest()
 
@@ -131,6 +131,6 @@ def test_a_voter_is_never_left_behind() -> None:
     for node in ("n", "v", "follower"):
         cluster.upgrade(node)
     with version(2):
-        assert next_format(cluster.ledger.state, DEAD | {"w"}) == []
+        assert plan_format_upgrade(cluster.ledger.state, DEAD | {"w"}) == []
     asked = c.RaiseFormat(format=2, without=("dead", "w"), by="format")
     assert cluster.do(asked) == Refused("w must be updated or revoked first.")

@@ -7,22 +7,31 @@ work takes and how matches end is made up.
 from collections import Counter
 from collections.abc import Sequence
 
-from cluster_support import SELFPLAY_DONE, Ledger, able, life, match, sha, shard, trained
+from cluster_support import (
+    SELFPLAY_DONE,
+    Ledger,
+    make_abilities,
+    make_boot,
+    match,
+    sha,
+    shard,
+    training_outcome,
+)
 from msgspec.structs import replace
 
-from ringrift.node.health.problems import problems
+from ringrift.node.health.problems import find_problems
 from ringrift.node.pipeline import evaluation, training
-from ringrift.node.pipeline.allocation import Allocation
-from ringrift.node.pipeline.devices import has_cards
-from ringrift.node.pipeline.expiry import LeaseTable, Patience
-from ringrift.node.pipeline.selfplay import Populator, slots_of
+from ringrift.node.pipeline.allocation import ShareAllocator
+from ringrift.node.pipeline.devices import has_gpu_node
+from ringrift.node.pipeline.expiry import LeaseTable, LeaseTimeouts
+from ringrift.node.pipeline.selfplay import Populator, count_active_slots
 from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings
-from ringrift.node.sim.network import Agenda
+from ringrift.node.sim.network import EventQueue
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import NEWEST
 from ringrift.node.state.results import Claimed
 from ringrift.node.state.work import EvaluationWork, Item, Kind, Outcome, SelfplayWork, TrainingWork
-from ringrift.node.worker.admission import choice
+from ringrift.node.worker.admission import choose_kinds
 from tests.node.health.test_problems import observed
 
 KINDS: tuple[Kind, ...] = ("selfplay", "training", "evaluation")
@@ -30,7 +39,7 @@ CONFIGS = ("hex8_2p", "square8_2p", "square19_2p")
 VOTERS, PLAIN = ("n", "v", "w"), tuple(f"cpu-{number}" for number in range(10))
 CARDED = tuple(f"gpu-{number}" for number in range(4))
 PIPELINE = PipelineSettings(configs=CONFIGS, fit_first_rows=960, fit_most_rows=2_000)
-PATIENCE = Patience(claim_s=30.0, session_s=1e9, overrun_s=60.0, unwanted_s=300.0)
+PATIENCE = LeaseTimeouts(claim_s=30.0, session_s=1e9, overrun_s=60.0, unclaimed_s=300.0)
 LOOK_S, DEAD_AFTER_S, HOUR_S = 10.0, 20.0, 3_600.0
 LARGE, SMALL = 27_000_000, 700_000
 
@@ -40,7 +49,11 @@ class Fleet:
 
     def __init__(self, size: int, *carded: str) -> None:
         """Networks have `size` bytes; these nodes have a card."""
-        self.size, self.agenda, self.ledger = size, Agenda(), Ledger.founded(agreed=NEWEST)
+        self.size, self.agenda, self.ledger = (
+            size,
+            EventQueue(),
+            Ledger.bootstrap(state_format=NEWEST),
+        )
         self.slots = {node: 4 if node in carded else 2 for node in (*VOTERS, *PLAIN, *CARDED)}
         self.gone: dict[str, float] = {}
         self.full = self.busy = frozenset[str]()  # nodes that say so, and that do not
@@ -48,12 +61,14 @@ class Fleet:
         self.fits, self.matches = list[tuple[float, str]](), Counter[str]()
         self.told = list[tuple[float, str]]()
         self.populator, self.leases = Populator(), LeaseTable(PATIENCE)
-        self.allocation = Allocation()
+        self.allocation = ShareAllocator()
         for node, slots in self.slots.items():
-            can = replace(able(gpu="H100" if node in carded else None), slots=slots, cores=slots)
-            said = replace(life(supports=NEWEST), abilities=can)
+            can = replace(
+                make_abilities(gpu="H100" if node in carded else None), slots=slots, cores=slots
+            )
+            said = replace(make_boot(supports=NEWEST), abilities=can)
             self.ledger.do(c.JoinMember(node=node, name=node, life=said))
-            self.agenda.after(LOOK_S, self.look, node)
+            self.agenda.call_later(LOOK_S, self.look, node)
         self.ledger.state.voters = VOTERS
         for config in CONFIGS:
             self.ledger.do(c.SetConfigMode(config=config, mode="active", by="n"))
@@ -63,7 +78,7 @@ class Fleet:
                     source="elsewhere", by="n",
                 )
             )  # fmt: skip
-        self.agenda.after(LOOK_S, self.lead)
+        self.agenda.call_later(LOOK_S, self.lead)
 
     def file(self) -> str:
         """Another file, of which the voters get copies."""
@@ -71,7 +86,7 @@ class Fleet:
         return sha(self.files)
 
     def do(self, command: c.Command) -> object:
-        self.ledger.later_ms = int(1000 * self.agenda.now)
+        self.ledger.clock_offset_ms = int(1000 * self.agenda.now)
         return self.ledger.do(command)
 
     def away(self) -> frozenset[str]:
@@ -85,46 +100,46 @@ class Fleet:
             lambda: self.populator.decide(
                 state,
                 PIPELINE,
-                slots_of(state, away),
-                self.allocation.now(state, PIPELINE, None, int(1000 * now)),
+                count_active_slots(state, away),
+                self.allocation.compute(state, PIPELINE, None, int(1000 * now)),
             ),
-            lambda: training.trigger(state, PIPELINE, away, self.full),
-            lambda: evaluation.evaluate(state, PIPELINE),
-            lambda: evaluation.decide(state, PromotionSettings()),
-            lambda: evaluation.choose_generators(state, away),
-            lambda: self.leases.ended_claims(1, state, now),
-            lambda: self.leases.unwanted_work(1, state, now, away | self.full),
+            lambda: training.schedule_training(state, PIPELINE, away, self.full),
+            lambda: evaluation.schedule_evaluations(state, PIPELINE),
+            lambda: evaluation.decide_promotions(state, PromotionSettings()),
+            lambda: evaluation.choose_selfplay_models(state, away),
+            lambda: self.leases.expire_claims(1, state, now),
+            lambda: self.leases.relax_constraints(1, state, now, away | self.full),
         ):
             commands: Sequence[c.Command] = decide()
             for command in commands:
                 self.do(command)
         self.tell(away)
-        self.agenda.after(LOOK_S, self.lead)
+        self.agenda.call_later(LOOK_S, self.lead)
 
     def tell(self, away: frozenset[str]) -> None:
         """What waits for a card that nobody has is told as a problem, with that reason."""
         state = self.ledger.state
         if not any(item.needs.gpu for item in state.work.pending()):
             return
-        if has_cards(state, "training", away):
+        if has_gpu_node(state, "training", away):
             return
         here = observed(tuple(away), alive=tuple(self.slots.keys() - away), leader="n")
-        found = [it.because for it in problems(state, here, {}) if it.kind == "nobody_can"]
+        found = [it.because for it in find_problems(state, here, {}) if it.kind == "nobody_can"]
         assert any("have no GPU" in because for because in found), found
         self.told.append((self.agenda.now, found[0]))
 
     def look(self, node: str) -> None:
         """What a worker does over and over: it renews its claims, then claims what it has slots
         for; selfplay makes room for other work."""
-        self.agenda.after(LOOK_S, self.look, node)
+        self.agenda.call_later(LOOK_S, self.look, node)
         if node in self.gone or node in self.full or node in self.busy:
             return
         state = self.ledger.state
-        mine = [item for item in state.work.of(node) if item.claim is not None]
+        mine = [item for item in state.work.claimed_by(node) if item.claim is not None]
         claims = [(item.id, item.claim.index) for item in mine if item.claim is not None]
         self.leases.renew(1, state, node, claims, self.agenda.now)
         waiting = state.claimable(node, KINDS)
-        kinds, _ = choice(dict.fromkeys(waiting, "closed"), set())
+        kinds, _ = choose_kinds(dict.fromkeys(waiting, "closed"), set())
         if not kinds:
             return
         free = self.slots[node] - sum(self.taken(node, item) for item in mine)
@@ -141,7 +156,7 @@ class Fleet:
                 self.begin(node, state.work.rows[number], result.claim)
 
     def taken(self, node: str, item: Item) -> int:
-        return training.slots_taken(item.kind, self.slots[node])
+        return training.slots_required(item.kind, self.slots[node])
 
     def begin(self, node: str, item: Item, claim: int) -> None:
         now, seconds = self.agenda.now, {"selfplay": 600.0, "evaluation": 120.0}.get(item.kind)
@@ -151,11 +166,11 @@ class Fleet:
         if item.kind == "evaluation":
             self.matches[node] += 1
         assert seconds is not None
-        self.agenda.after(seconds, self.end, node, item, claim)
+        self.agenda.call_later(seconds, self.end, node, item, claim)
 
     def end(self, node: str, item: Item, claim: int) -> None:
         """Hand in what was made, unless the node is gone or its claim over."""
-        if node in self.gone or self.ledger.state.work.refusal(item.id, claim) is not None:
+        if node in self.gone or self.ledger.state.work.validate_claim(item.id, claim) is not None:
             return
         outcome: Outcome = SELFPLAY_DONE
         made = self.file()
@@ -164,7 +179,7 @@ class Fleet:
                 facts = replace(shard(int(made, 16)), config=item.config)
                 self.do(c.RegisterShard(item=item.id, claim=claim, shard=facts))
             case TrainingWork():
-                outcome = replace(trained(made), bytes=self.size)
+                outcome = replace(training_outcome(made), bytes=self.size)
             case EvaluationWork(openings=openings):
                 outcome = match(0, openings // 2, openings - openings // 2)
         self.do(c.CompleteWork(item=item.id, claim=claim, outcome=outcome))
@@ -201,7 +216,7 @@ def test_large_fits_land_on_cards_and_go_on_when_all_of_them_vanish() -> None:
     without = fleet.trainers(gone_at + 1)
     assert without.total() >= 5 and set(without) <= {*PLAIN, *VOTERS}
     waited_s = min(at for at, _ in fleet.fits if at > gone_at) - gone_at
-    assert waited_s <= PATIENCE.claim_s + PATIENCE.unwanted_s + 3 * LOOK_S
+    assert waited_s <= PATIENCE.claim_s + PATIENCE.unclaimed_s + 3 * LOOK_S
     assert fleet.told  # the fits that waited meanwhile
     assert not any(item.needs.gpu for item in fleet.ledger.state.work.pending())
     fleet.ledger.state.check()

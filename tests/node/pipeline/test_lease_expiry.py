@@ -1,14 +1,14 @@
 """What the leader remembers and ends: leases, overruns, sessions, tokens, unwanted and old work."""
 
-from cluster_support import CONFIG, SELFPLAY_DONE, Ledger, joins, sha
-from replacing import Bounds
+from cluster_support import CONFIG, SELFPLAY_DONE, Ledger, join_command, sha
+from replacing import ConstantPatcher
 
 from ringrift.node.pipeline import expiry
-from ringrift.node.pipeline.expiry import LeaseTable, Patience
+from ringrift.node.pipeline.expiry import LeaseTable, LeaseTimeouts
 from ringrift.node.state import commands as c
 from ringrift.node.state.models import Verdict
 
-PATIENCE = Patience(claim_s=30.0, session_s=60.0, overrun_s=20.0, unwanted_s=60.0)
+PATIENCE = LeaseTimeouts(claim_s=30.0, session_s=60.0, overrun_s=20.0, unclaimed_s=60.0)
 
 
 def apply_all(ledger: Ledger, commands: list[c.Command]) -> None:
@@ -17,158 +17,158 @@ def apply_all(ledger: Ledger, commands: list[c.Command]) -> None:
 
 
 def test_a_claim_expires_a_term_after_it_was_last_heard_of() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     item, other = ledger.add(), ledger.add()
     claim = ledger.claim(slots=2).claim
     leases = LeaseTable(PATIENCE)
-    assert leases.ended_claims(1, ledger.state, 100.0) == []
+    assert leases.expire_claims(1, ledger.state, 100.0) == []
     assert leases.renew(1, ledger.state, "n", [(item, claim)], 120.0) == ()
-    assert leases.ended_claims(1, ledger.state, 129.9) == []
-    assert leases.ended_claims(1, ledger.state, 130.0) == [c.ExpireClaim(item=other, claim=claim)]
-    apply_all(ledger, leases.ended_claims(1, ledger.state, 150.0))
+    assert leases.expire_claims(1, ledger.state, 129.9) == []
+    assert leases.expire_claims(1, ledger.state, 130.0) == [c.ExpireClaim(item=other, claim=claim)]
+    apply_all(ledger, leases.expire_claims(1, ledger.state, 150.0))
     assert [ledger.state.work.rows[i].state for i in (item, other)] == ["pending", "pending"]
     assert leases.renew(1, ledger.state, "n", [(item, claim), (999, 1)], 151.0) == (
         (item, claim),
         (999, 1),
     )
-    assert leases.ended_claims(1, ledger.state, 1_000.0) == []
+    assert leases.expire_claims(1, ledger.state, 1_000.0) == []
 
 
 def test_a_new_leader_grants_every_claim_a_full_term() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     item = ledger.add()
     claim = ledger.claim().claim
     old, new = LeaseTable(PATIENCE), LeaseTable(PATIENCE)
-    old.ended_claims(1, ledger.state, 0.0)
-    assert old.ended_claims(1, ledger.state, 31.0) != []
-    assert new.ended_claims(1, ledger.state, 31.0) == []
-    assert new.ended_claims(1, ledger.state, 60.9) == []
-    assert new.ended_claims(1, ledger.state, 61.0) == [c.ExpireClaim(item=item, claim=claim)]
+    old.expire_claims(1, ledger.state, 0.0)
+    assert old.expire_claims(1, ledger.state, 31.0) != []
+    assert new.expire_claims(1, ledger.state, 31.0) == []
+    assert new.expire_claims(1, ledger.state, 60.9) == []
+    assert new.expire_claims(1, ledger.state, 61.0) == [c.ExpireClaim(item=item, claim=claim)]
 
 
 def test_a_reclaimed_item_starts_a_new_term_and_strangers_renew_nothing() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     item = ledger.add()
     first = ledger.claim().claim
     leases = LeaseTable(PATIENCE)
-    leases.ended_claims(1, ledger.state, 0.0)
+    leases.expire_claims(1, ledger.state, 0.0)
     ledger.do(c.ReturnWork(item=item, claim=first, reason="drain"))
     second = ledger.claim().claim
-    assert leases.ended_claims(1, ledger.state, 40.0) == []
+    assert leases.expire_claims(1, ledger.state, 40.0) == []
     assert leases.renew(1, ledger.state, "m", [(item, second)], 60.0) == ((item, second),)
     assert leases.renew(1, ledger.state, "n", [(item, first)], 60.0) == ((item, first),)
-    assert leases.ended_claims(1, ledger.state, 70.0) == [c.ExpireClaim(item=item, claim=second)]
+    assert leases.expire_claims(1, ledger.state, 70.0) == [c.ExpireClaim(item=item, claim=second)]
 
 
 def test_a_champion_that_nobody_has_had_for_ten_minutes_makes_room_for_the_one_before() -> None:
-    ledger, away = Ledger.founded(agreed=3), frozenset({"n"})
-    ledger.do(joins("m", supports=3))
+    ledger, away = Ledger.bootstrap(state_format=3), frozenset({"n"})
+    ledger.do(join_command("m", supports=3))
     former, champion = ledger.publish(5), ledger.publish(6)
     for model, against in ((former, None), (champion, former)):
         verdict = Verdict("promoted", against, (), "better")
         ledger.do(c.Promote(config=CONFIG, model=model, verdict=verdict))
     ledger.do(c.ReportFiles(node="m", has=(former,)))
     leases = LeaseTable(PATIENCE)
-    assert leases.lost_champions(1, ledger.state, away, 0.0) == []
-    assert leases.lost_champions(1, ledger.state, frozenset(), 300.0) == []
-    assert leases.lost_champions(1, ledger.state, away, 301.0) == []
-    assert leases.lost_champions(1, ledger.state, away, 900.0) == []
-    (command,) = leases.lost_champions(1, ledger.state, away, 901.0)
+    assert leases.replace_lost_champions(1, ledger.state, away, 0.0) == []
+    assert leases.replace_lost_champions(1, ledger.state, frozenset(), 300.0) == []
+    assert leases.replace_lost_champions(1, ledger.state, away, 301.0) == []
+    assert leases.replace_lost_champions(1, ledger.state, away, 900.0) == []
+    (command,) = leases.replace_lost_champions(1, ledger.state, away, 901.0)
     assert isinstance(command, c.SetChampion) and command.model == former
     ledger.do(command)
-    assert leases.lost_champions(1, ledger.state, away, 902.0) == []
+    assert leases.replace_lost_champions(1, ledger.state, away, 902.0) == []
     everybody = away | {"m"}
-    assert leases.lost_champions(1, ledger.state, everybody, 903.0) == []
-    (command,) = leases.lost_champions(1, ledger.state, everybody, 1_503.0)
+    assert leases.replace_lost_champions(1, ledger.state, everybody, 903.0) == []
+    (command,) = leases.replace_lost_champions(1, ledger.state, everybody, 1_503.0)
     assert isinstance(command, c.SetChampion) and command.model is None
 
 
 def test_an_idle_session_expires_and_a_used_one_does_not() -> None:
-    ledger = Ledger.founded()
-    ledger.enter(0, 0, c.OpenSession(owner="gone", boot=1))
+    ledger = Ledger.bootstrap()
+    ledger.submit(0, 0, c.OpenSession(owner="gone", boot=1))
     idle = ledger.state.index
     table = LeaseTable(PATIENCE)
-    assert table.ended_sessions(1, ledger.state, 0.0) == []
+    assert table.expire_sessions(1, ledger.state, 0.0) == []
     ledger.do(c.RestartNode(node="n", by="n"))
-    expired = table.ended_sessions(1, ledger.state, 60.0)
+    expired = table.expire_sessions(1, ledger.state, 60.0)
     assert expired == [c.ExpireSession(session=idle, last_index=idle)]
     apply_all(ledger, expired)
     assert list(ledger.state.sessions.rows) == [1]
 
 
 def test_a_claim_worked_on_for_too_long_is_reaped_by_whoever_leads_long_enough() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     item = ledger.add()
     claim = ledger.claim().claim
     timeout = ledger.state.work.rows[item].timeout_s
     old, new = LeaseTable(PATIENCE), LeaseTable(PATIENCE)
-    assert old.overdue_claims(1, ledger.state, 0.0) == []
-    assert new.overdue_claims(1, ledger.state, 70.0) == []
-    assert old.overdue_claims(1, ledger.state, timeout + 19.9) == []
-    assert old.overdue_claims(1, ledger.state, timeout + 20.0) == [
-        c.ReapClaim(item=item, claim=claim)
-    ]
-    assert new.overdue_claims(1, ledger.state, timeout + 20.0) == []
+    assert old.reap_claims(1, ledger.state, 0.0) == []
+    assert new.reap_claims(1, ledger.state, 70.0) == []
+    assert old.reap_claims(1, ledger.state, timeout + 19.9) == []
+    assert old.reap_claims(1, ledger.state, timeout + 20.0) == [c.ReapClaim(item=item, claim=claim)]
+    assert new.reap_claims(1, ledger.state, timeout + 20.0) == []
     ledger.do(c.ReturnWork(item=item, claim=claim, reason="drain"))
     ledger.claim()
-    assert old.overdue_claims(1, ledger.state, timeout + 21.0) == []
+    assert old.reap_claims(1, ledger.state, timeout + 21.0) == []
 
 
 def test_only_work_that_could_be_claimed_but_for_its_preference_is_released() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     first = ledger.add()
     waits = ledger.add(target="n", after=(first,))
     meant = ledger.add(target="n")
     subject = LeaseTable(PATIENCE)
-    assert subject.unwanted_work(1, ledger.state, 0.0) == []
-    assert subject.unwanted_work(1, ledger.state, 59.9) == []
-    released = subject.unwanted_work(1, ledger.state, 60.0)
+    assert subject.relax_constraints(1, ledger.state, 0.0) == []
+    assert subject.relax_constraints(1, ledger.state, 59.9) == []
+    released = subject.relax_constraints(1, ledger.state, 60.0)
     assert released == [c.ReleaseWork(item=meant)]
     apply_all(ledger, released)
     claimed = ledger.claim()
     assert claimed.items == (first,)
     ledger.do(c.CompleteWork(item=first, claim=claimed.claim, outcome=SELFPLAY_DONE))
-    assert subject.unwanted_work(1, ledger.state, 100.0) == []
-    assert subject.unwanted_work(1, ledger.state, 160.0) == [c.ReleaseWork(item=waits)]
+    assert subject.relax_constraints(1, ledger.state, 100.0) == []
+    assert subject.relax_constraints(1, ledger.state, 160.0) == [c.ReleaseWork(item=waits)]
 
 
 def test_a_token_goes_when_its_time_has_come() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     ledger.do(c.CreateToken(token=sha(1), role="node", lifetime_s=60, by="n"))
     made = ledger.state.tokens.rows[sha(1)].created_at_ms
-    assert expiry.expired(ledger.state, made + 59_999) == []
-    assert expiry.expired(ledger.state, made + 60_000) == [
+    assert expiry.expire_tokens(ledger.state, made + 59_999) == []
+    assert expiry.expire_tokens(ledger.state, made + 60_000) == [
         c.ExpireToken(token=sha(1), by="token-expiry")
     ]
 
 
 def test_ended_work_leaves_early_while_it_takes_up_too_much(
-    bounds: Bounds,
+    bounds: ConstantPatcher,
 ) -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     items = [ledger.add() for _ in range(4)]
     for item in items[:3]:
         ledger.do(c.CancelWork(item=item, by="n"))
     rows = ledger.state.work.rows
-    bounds(KEPT_BYTES=rows.bytes - rows.bytes_of(items[0]) - 1)
-    assert expiry.evict(ledger.state, 1e9, 0) == [c.EvictWork(items=(items[0], items[1]))]
-    bounds(KEPT_BYTES=rows.bytes)
-    assert expiry.evict(ledger.state, 1e9, 0) == []
+    bounds(MAX_WORK_BYTES=rows.bytes - rows.row_size(items[0]) - 1)
+    assert expiry.evict_finished_work(ledger.state, 1e9, 0) == [
+        c.EvictWork(items=(items[0], items[1]))
+    ]
+    bounds(MAX_WORK_BYTES=rows.bytes)
+    assert expiry.evict_finished_work(ledger.state, 1e9, 0) == []
 
 
-def test_ended_work_leaves_by_age_and_beyond_a_number(bounds: Bounds) -> None:
-    ledger = Ledger.founded()
+def test_ended_work_leaves_by_age_and_beyond_a_number(bounds: ConstantPatcher) -> None:
+    ledger = Ledger.bootstrap()
     items = [ledger.add() for _ in range(5)]
     for item in items[:4]:
         ledger.do(c.CancelWork(item=item, by="n"))
     ended = [ledger.state.work.rows[item].ended_at_ms or 0 for item in items[:4]]
-    assert expiry.evict(ledger.state, 10.0, ended[0] + 9_999) == []
-    assert expiry.evict(ledger.state, 10.0, ended[1] + 10_000) == [
+    assert expiry.evict_finished_work(ledger.state, 10.0, ended[0] + 9_999) == []
+    assert expiry.evict_finished_work(ledger.state, 10.0, ended[1] + 10_000) == [
         c.EvictWork(items=tuple(items[:2]))
     ]
-    bounds(KEPT_ITEMS=1)
+    bounds(MAX_FINISHED_ITEMS=1)
     bounds(BATCH=2)
-    commands = expiry.evict(ledger.state, 10.0, ended[0])
+    commands = expiry.evict_finished_work(ledger.state, 10.0, ended[0])
     assert commands == [c.EvictWork(items=tuple(items[:2])), c.EvictWork(items=(items[2],))]
     apply_all(ledger, commands)
     assert sorted(ledger.state.work.rows) == items[3:]

@@ -4,19 +4,19 @@ import json
 from collections import Counter
 
 import pytest
-from cluster_support import CONFIG, SELFPLAY_DONE, Ledger, crowned, life, sha, shard
+from cluster_support import CONFIG, SELFPLAY_DONE, Ledger, make_boot, sha, shard, win_promotion
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from ringrift.node.pipeline import training
-from ringrift.node.pipeline.allocation import LOOK_MS, Allocation, Shares
+from ringrift.node.pipeline.allocation import REFRESH_INTERVAL_MS, ShareAllocator, Shares
 from ringrift.node.pipeline.feedback import DAY_MS
-from ringrift.node.pipeline.ratings import models_view, networks_of
+from ringrift.node.pipeline.ratings import build_models_view, snapshot_registry
 from ringrift.node.pipeline.selfplay import Populator
-from ringrift.node.pipeline.shared import agreed
+from ringrift.node.pipeline.shared import effective_section
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
-from ringrift.node.state.formats import MEASURED_GAMES, OUTLOOKS
+from ringrift.node.state.formats import LOOKAHEAD_MODELS, SHARD_QUALITY
 from ringrift.node.state.models import Verdict
 from ringrift.node.state.results import ShardKept
 from ringrift.node.state.work import SelfplayWork, TrainingWork
@@ -30,7 +30,7 @@ NOW_MS = 100_000
 
 
 def founded() -> Ledger:
-    ledger = Ledger.founded(agreed=3)
+    ledger = Ledger.bootstrap(state_format=3)
     ledger.do(c.SetConfigMode(config=OTHER, mode="active", by="n"))
     return ledger
 
@@ -43,26 +43,26 @@ def shares(
     ledger: Ledger,
     *elos: float,
     error: float = 0.1,
-    allocation: Allocation | None = None,
+    allocation: ShareAllocator | None = None,
     now_ms: int = NOW_MS,
 ) -> Shares:
     """With such ratings of the networks of a configuration, oldest first."""
-    view = models_view(networks_of(ledger.state, {}), NOW_MS)
+    view = build_models_view(snapshot_registry(ledger.state, {}), NOW_MS)
     rated = tuple(
         replace(model, games_seen=1_000 * place, rating=RatingView(elo, error, 90))
         for place, (model, elo) in enumerate(zip(view.models, elos, strict=False))
     )
-    allocation = allocation or Allocation()
-    return allocation.now(ledger.state, PIPELINE, replace(view, models=rated), now_ms)
+    allocation = allocation or ShareAllocator()
+    return allocation.compute(ledger.state, PIPELINE, replace(view, models=rated), now_ms)
 
 
 class Leader:
     """Queues selfplay for many slots at once, and lets time pass."""
 
     def __init__(self, ledger: Ledger) -> None:
-        self.ledger, self.allocation, self.now_ms = ledger, Allocation(), NOW_MS
+        self.ledger, self.allocation, self.now_ms = ledger, ShareAllocator(), NOW_MS
 
-    def queues(self, *elos: float, later_ms: int = LOOK_MS) -> float:
+    def queues(self, *elos: float, later_ms: int = REFRESH_INTERVAL_MS) -> float:
         """Which part of the slots' time that it queues, some time later, is for `CONFIG`."""
         self.now_ms += later_ms
         found = shares(self.ledger, *elos, allocation=self.allocation, now_ms=self.now_ms)
@@ -93,7 +93,7 @@ def test_elo_that_stands_still_means_less_selfplay_where_that_is_on() -> None:
     for number in range(50, 54):
         ledger.publish(number)
     item, claim = ledger.add(), ledger.claim()
-    ledger.later_ms = 64_000  # a second for each of its games
+    ledger.clock_offset_ms = 64_000  # a second for each of its games
     ledger.do(c.CompleteWork(item=item, claim=claim.claim, outcome=SELFPLAY_DONE))
     still, fast = (1200.0, 1200.0, 1200.0, 1200.0), (1000.0, 1200.0, 1400.0, 1600.0)
     before = shares(ledger, *still)
@@ -116,7 +116,7 @@ def test_what_is_queued_follows_the_elo_gained_within_ten_seconds() -> None:
         ledger.publish(number)
     ledger.do(c.RegisterShard(item=1, claim=1, shard=replace(shard(99), config=OTHER)))
     item, claim = ledger.add(), ledger.claim()
-    ledger.later_ms = 64_000
+    ledger.clock_offset_ms = 64_000
     ledger.do(c.CompleteWork(item=item, claim=claim.claim, outcome=SELFPLAY_DONE))
     leader, still = Leader(ledger), (1200.0, 1200.0, 1200.0, 1200.0)
     assert leader.queues(*still) == pytest.approx(0.5, abs=0.02)
@@ -136,7 +136,7 @@ def test_what_is_queued_follows_rejected_networks_within_ten_seconds_and_for_a_d
     failed = Verdict(decision="rejected", against=None, checks=(), reason="weak")
     for model in models:
         ledger.do(c.Reject(config=CONFIG, model=model, verdict=failed))
-    for later_ms in (LOOK_MS, DAY_MS - 2 * NOW_MS):
+    for later_ms in (REFRESH_INTERVAL_MS, DAY_MS - 2 * NOW_MS):
         assert leader.queues(later_ms=later_ms) == pytest.approx(0.02 + 0.96 * 1.6 / 2.6, abs=0.02)
     assert leader.queues(later_ms=2 * NOW_MS) == pytest.approx(0.5, abs=0.02)
 
@@ -153,16 +153,16 @@ def test_networks_that_fail_one_after_the_other_ask_for_more_games() -> None:
     assert row(found, "promotion").signal == 3
     assert found.views[CONFIG].factors["promotion"] == 1.6
     assert found.views[CONFIG].wanted > before
-    crowned(ledger, ledger.publish(60))
+    win_promotion(ledger, ledger.publish(60))
     assert row(shares(ledger), "promotion").factor == 1.1
 
 
 def test_a_signal_is_as_old_as_the_match_that_gave_it() -> None:
     ledger = founded()
     champion = ledger.publish(50)
-    crowned(ledger, champion)
+    win_promotion(ledger, champion)
     newest = ledger.publish(51, parent=champion)
-    ledger.later_ms = 40_000
+    ledger.clock_offset_ms = 40_000
     ledger.record(newest, champion, 20, 0, 0)
     failed = Verdict(decision="rejected", against=champion, checks=(), reason="weak")
     ledger.do(c.Reject(config=CONFIG, model=newest, verdict=failed))
@@ -188,21 +188,21 @@ def test_an_effect_says_since_when_it_is_as_it_is_if_the_node_saw_it_begin() -> 
     assert since_s(3_600_000) is None
     failed = Verdict(decision="rejected", against=None, checks=(), reason="weak")
     ledger.do(c.Reject(config=CONFIG, model=model, verdict=failed))
-    assert since_s(LOOK_MS) == 0
+    assert since_s(REFRESH_INTERVAL_MS) == 0
     assert since_s(3_600_000) == 3_600
     switch(ledger, "promotion", on=True)
-    assert since_s(LOOK_MS) == 0
+    assert since_s(REFRESH_INTERVAL_MS) == 0
     restarted = shares(ledger, now_ms=leader.now_ms)
     assert row(restarted, "promotion").since_s is None
 
 
 def test_what_the_first_ratings_after_a_start_say_is_not_taken_for_new() -> None:
     ledger = founded()
-    model, allocation = ledger.publish(50), Allocation()
+    model, allocation = ledger.publish(50), ShareAllocator()
     shares(ledger, allocation=allocation)
     failed = Verdict(decision="rejected", against=None, checks=(), reason="weak")
     ledger.do(c.Reject(config=CONFIG, model=model, verdict=failed))
-    found = shares(ledger, allocation=allocation, now_ms=NOW_MS + LOOK_MS)
+    found = shares(ledger, allocation=allocation, now_ms=NOW_MS + REFRESH_INTERVAL_MS)
     assert (row(found, "promotion").factor, row(found, "promotion").since_s) == (1.2, None)
 
 
@@ -211,7 +211,7 @@ def test_a_promotion_asks_for_more_games_of_those_that_are_like_it() -> None:
     failed = Verdict(decision="rejected", against=None, checks=(), reason="weak")
     ledger.do(c.Reject(config=OTHER, model=ledger.publish(50, config=OTHER), verdict=failed))
     assert row(shares(ledger), "promotion", OTHER).factor == pytest.approx(1.2)
-    crowned(ledger, ledger.publish(51))
+    win_promotion(ledger, ledger.publish(51))
     # The same board with other seats: 60 % of the most that a promotion elsewhere counts.
     assert row(shares(ledger), "promotion", OTHER).factor == pytest.approx(1.12 * 1.2)
     assert row(shares(ledger), "promotion").factor == 1.1
@@ -220,7 +220,7 @@ def test_a_promotion_asks_for_more_games_of_those_that_are_like_it() -> None:
 def test_fits_return_to_the_champion_only_while_that_is_on() -> None:
     ledger = founded()
     champion = ledger.publish(50)
-    crowned(ledger, champion)
+    win_promotion(ledger, champion)
     parent = champion
     for number in range(51, 54):
         parent = ledger.publish(number, parent=parent)
@@ -230,7 +230,7 @@ def test_fits_return_to_the_champion_only_while_that_is_on() -> None:
     ledger.do(c.RegisterShard(item=1, claim=1, shard=shard(70)))
 
     def fitted(settings: PipelineSettings) -> TrainingWork:
-        (fit,) = training.fits(
+        (fit,) = training.plan_training_job(
             ledger.state, ledger.state.configs.rows[CONFIG], settings, frozenset()
         )
         assert isinstance(fit.payload, TrainingWork)
@@ -249,7 +249,7 @@ def challenged(ledger: Ledger, preset: str, *games: int) -> str:
     """Have networks of so many games lose to the champion; returns the last."""
     champion, model = (
         ledger.state.configs.rows[CONFIG].champion,
-        ledger.state.models.of(CONFIG)[-1].sha256,
+        ledger.state.models.for_config(CONFIG)[-1].sha256,
     )
     for seen in games:
         model = ledger.publish(seen, seen, parent=model, architecture=TRUNKS[preset])
@@ -262,8 +262,8 @@ def challenged(ledger: Ledger, preset: str, *games: int) -> str:
 
 def reigned(preset: str) -> Ledger:
     """A cluster that lets networks grow, whose champion has had 100 games."""
-    ledger = Ledger.founded(agreed=OUTLOOKS)
-    crowned(ledger, ledger.publish(100, 100, architecture=TRUNKS[preset]))
+    ledger = Ledger.bootstrap(state_format=LOOKAHEAD_MODELS)
+    win_promotion(ledger, ledger.publish(100, 100, architecture=TRUNKS[preset]))
     ledger.register(2)
     switch(ledger, "growth", on=True)
     return ledger
@@ -271,7 +271,9 @@ def reigned(preset: str) -> Ledger:
 
 def next_fit(ledger: Ledger) -> TrainingWork:
     state = ledger.state
-    (fit,) = training.fits(state, state.configs.rows[CONFIG], agreed(state, PIPELINE), frozenset())
+    (fit,) = training.plan_training_job(
+        state, state.configs.rows[CONFIG], effective_section(state, PIPELINE), frozenset()
+    )
     return fit.payload
 
 
@@ -312,17 +314,17 @@ def test_the_small_network_goes_on_when_the_first_fit_of_a_larger_one_came_to_no
 def test_fits_wait_for_a_larger_network_that_is_away_rather_than_go_on_from_a_small_one():
     ledger = reigned("scout")
     challenged(ledger, "scout64", 110)
-    ledger.do(c.JoinMember(node="m", name="m", life=life(supports=OUTLOOKS)))
+    ledger.do(c.JoinMember(node="m", name="m", life=make_boot(supports=LOOKAHEAD_MODELS)))
     ledger.do(c.ReportFiles(node="m", has=(sha(1), sha(2), sha(100))))
     state, away = ledger.state, frozenset({"n"})
-    assert state.networks_at_hand(away) == {sha(100)}
-    assert training.fits(state, state.configs.rows[CONFIG], PIPELINE, away) == []
+    assert state.available_models(away) == {sha(100)}
+    assert training.plan_training_job(state, state.configs.rows[CONFIG], PIPELINE, away) == []
 
 
 def test_growth_lets_fits_return_to_a_champion_of_unknown_architecture():
     ledger = reigned("scout")
     champion = ledger.publish(101, 101, parent=sha(100))
-    crowned(ledger, champion)
+    win_promotion(ledger, champion)
     challenged(ledger, "scout", *range(500, 510))
     assert next_fit(ledger).parent == champion
 
@@ -351,7 +353,7 @@ class Played:
         self.settings = PipelineSettings(
             configs=(CONFIG,), fit_first_rows=1_280, fit_most_rows=1_280
         )
-        self.ledger, self.shards = Ledger.founded(agreed=MEASURED_GAMES), 100
+        self.ledger, self.shards = Ledger.bootstrap(state_format=SHARD_QUALITY), 100
         self.play(quality, quality, quality, quality)
 
     def play(self, *qualities: ShardQuality | UnsetType) -> None:
@@ -363,13 +365,13 @@ class Played:
 
     def reuse(self) -> float:
         """How many rows the fit that is queued now draws for each new one."""
-        settings = agreed(self.ledger.state, self.settings)
-        (due,) = training.trigger(self.ledger.state, settings)
+        settings = effective_section(self.ledger.state, self.settings)
+        (due,) = training.schedule_training(self.ledger.state, settings)
         assert isinstance(due, c.AddWork) and isinstance(due.payload, TrainingWork)
         return due.payload.max_reuse
 
     def told(self) -> FeedbackView:
-        found = Allocation().now(self.ledger.state, self.settings, None, NOW_MS)
+        found = ShareAllocator().compute(self.ledger.state, self.settings, None, NOW_MS)
         return row(found, "quality")
 
 
@@ -406,7 +408,7 @@ def test_games_of_a_network_shown_to_be_weaker_than_the_champion_count_for_less(
     played = Played()
     ledger = played.ledger
     champion = ledger.publish(50)
-    crowned(ledger, champion)
+    win_promotion(ledger, champion)
     weak = ledger.publish(51, parent=champion)
     for number in (300, 301):
         facts = replace(shard(number, games=128), source=weak, quality=GOOD)

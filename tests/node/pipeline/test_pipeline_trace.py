@@ -8,12 +8,12 @@ import os
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from cluster_support import CONFIG, SELFPLAY_DONE, Ledger, match, sha, shard, trained
+from cluster_support import CONFIG, SELFPLAY_DONE, Ledger, match, sha, shard, training_outcome
 from msgspec import UNSET
 
 from ringrift.node.pipeline import evaluation, expiry, selfplay, training
 from ringrift.node.pipeline import evaluation as promotion
-from ringrift.node.pipeline.allocation import Allocation
+from ringrift.node.pipeline.allocation import ShareAllocator
 from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.state import ClusterState
@@ -35,7 +35,7 @@ class Laptop:
     """One node with two slots: controllers decide, then whatever was claimed is completed."""
 
     def __init__(self) -> None:
-        self.ledger = Ledger.founded(agreed=2)
+        self.ledger = Ledger.bootstrap(state_format=2)
         self.populator = selfplay.Populator()
         self.shards = 0
         self.lines: list[str] = []
@@ -43,14 +43,14 @@ class Laptop:
     def control(self) -> None:
         self.lead(
             lambda state: self.populator.decide(
-                state, PIPELINE, 2, Allocation().now(state, PIPELINE, None, 0)
+                state, PIPELINE, 2, ShareAllocator().compute(state, PIPELINE, None, 0)
             )
         )
-        self.lead(lambda state: training.trigger(state, PIPELINE))
-        self.lead(lambda state: evaluation.evaluate(state, PIPELINE))
-        self.lead(lambda state: promotion.decide(state, PromotionSettings()))
-        self.lead(promotion.choose_generators)
-        self.lead(lambda state: expiry.evict(state, 1e9, 0))
+        self.lead(lambda state: training.schedule_training(state, PIPELINE))
+        self.lead(lambda state: evaluation.schedule_evaluations(state, PIPELINE))
+        self.lead(lambda state: promotion.decide_promotions(state, PromotionSettings()))
+        self.lead(promotion.choose_selfplay_models)
+        self.lead(lambda state: expiry.evict_finished_work(state, 1e9, 0))
 
     def lead(self, decide: Callable[[ClusterState], Sequence[c.Command]]) -> None:
         for command in decide(self.ledger.state):
@@ -73,7 +73,7 @@ class Laptop:
                         )
                 case TrainingWork():
                     generation = self.ledger.state.configs.rows[CONFIG].generation + 1
-                    outcome = trained(sha(generation))
+                    outcome = training_outcome(sha(generation))
                     self.lines.append(f"  worker: generation {generation} trained")
                 case EvaluationWork(candidate=candidate, opponent=opponent):
                     outcome = self.played(candidate, opponent)
@@ -139,12 +139,12 @@ def test_on_a_busy_machine_every_third_candidate_is_measured_to_its_end() -> Non
     for generation in range(1, 17):
         ledger.publish(generation)
         laptop.lines.append(f"generation {generation} is trained")
-        laptop.lead(lambda state: evaluation.evaluate(state, PIPELINE))
+        laptop.lead(lambda state: evaluation.schedule_evaluations(state, PIPELINE))
         claimed = ledger.claim()
         (number,) = claimed.items
         work = ledger.state.work.rows[number].payload
         assert isinstance(work, EvaluationWork)
         outcome = match(5, 11, 4) if work.first_opening == 0 else match(0, 4, 16)
         ledger.do(c.CompleteWork(item=number, claim=claimed.claim, outcome=outcome))
-        laptop.lead(lambda state: promotion.decide(state, PromotionSettings()))
+        laptop.lead(lambda state: promotion.decide_promotions(state, PromotionSettings()))
     compare(laptop, "busy.txt")

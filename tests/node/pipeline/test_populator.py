@@ -4,11 +4,11 @@ from collections import Counter
 
 import msgspec
 import pytest
-from cluster_support import CONFIG, Ledger, joins
+from cluster_support import CONFIG, Ledger, join_command
 
 from ringrift.node.pipeline import selfplay
-from ringrift.node.pipeline.allocation import Allocation
-from ringrift.node.pipeline.expiry import timeout_s
+from ringrift.node.pipeline.allocation import ShareAllocator
+from ringrift.node.pipeline.expiry import work_timeout_s
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state import work
@@ -26,13 +26,15 @@ def populate(state: ClusterState, settings: PipelineSettings, slots: int) -> lis
 def decided(
     populator: selfplay.Populator, state: ClusterState, settings: PipelineSettings, slots: int
 ) -> list[c.Command]:
-    return populator.decide(state, settings, slots, Allocation().now(state, settings, None, 5_000))
+    return populator.decide(
+        state, settings, slots, ShareAllocator().compute(state, settings, None, 5_000)
+    )
 
 
 def test_a_new_config_is_made_active_first_and_populated_next() -> None:
     ledger = Ledger()
-    ledger.enter(0, 0, c.OpenSession(owner="n", boot=1))
-    ledger.do(joins("n"))
+    ledger.submit(0, 0, c.OpenSession(owner="n", boot=1))
+    ledger.do(join_command("n"))
     activate = c.SetConfigMode(config=CONFIG, mode="active", by="populator")
     assert populate(ledger.state, PIPELINE, 2) == [activate]
     ledger.do(activate)
@@ -44,7 +46,7 @@ def test_a_new_config_is_made_active_first_and_populated_next() -> None:
 
 
 def test_only_what_is_missing_is_queued_and_never_twice() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     for command in populate(ledger.state, PIPELINE, 3):
         ledger.do(command)
     assert populate(ledger.state, PIPELINE, 3) == []
@@ -63,16 +65,16 @@ def test_only_what_is_missing_is_queued_and_never_twice() -> None:
     ],
 )
 def test_nothing_is_queued_while_paused_or_when_every_node_drains(command: c.Command) -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     ledger.do(command)
     assert populate(ledger.state, PIPELINE, 2) == []
-    ledger.do(joins("m"))
+    ledger.do(join_command("m"))
     expected = 2 if isinstance(command, c.SetNodeMode) else 0
     assert len(populate(ledger.state, PIPELINE, 2)) == expected
 
 
 def test_selfplay_leaves_room_in_the_queue_for_other_work() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     two = msgspec.structs.replace(PIPELINE, configs=(CONFIG, "hex8_3p"))
     ledger.do(c.SetConfigMode(config="hex8_3p", mode="active", by="n"))
     assert len(populate(ledger.state, two, 5)) == 5
@@ -87,7 +89,7 @@ def test_a_long_queue_is_let_run_down_before_anything_is_added(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setitem(work.MAX_PENDING, "selfplay", MAX_LIVE_ITEMS)
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     subject = selfplay.Populator()
     items = [ledger.add() for _ in range(selfplay.STOP_AT - 1)]
     assert len(decided(subject, ledger.state, PIPELINE, 500)) == 1
@@ -101,7 +103,7 @@ def test_a_long_queue_is_let_run_down_before_anything_is_added(
 
 
 def test_a_fleet_of_three_thousand_slots_has_work_for_all_of_them() -> None:
-    ledger, populator, claimed = Ledger.founded(agreed=4), selfplay.Populator(), 0
+    ledger, populator, claimed = Ledger.bootstrap(state_format=4), selfplay.Populator(), 0
     while claimed < 3_000:
         wanted = decided(populator, ledger.state, PIPELINE, 3_000)
         assert wanted
@@ -111,7 +113,7 @@ def test_a_fleet_of_three_thousand_slots_has_work_for_all_of_them() -> None:
 
 
 def test_a_short_queue_is_shared_by_all_configs() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     three = msgspec.structs.replace(PIPELINE, configs=(CONFIG, "hex8_3p", "hex8_4p"))
     for config in three.configs[1:]:
         ledger.do(c.SetConfigMode(config=config, mode="active", by="n"))
@@ -139,5 +141,5 @@ def test_a_short_queue_is_shared_by_all_configs() -> None:
 def test_work_may_take_as_long_as_its_kind_and_board_need(
     kind: work.Kind, config: str, seconds: int
 ) -> None:
-    assert timeout_s(kind, config, 1.0) == seconds
-    assert timeout_s(kind, config, 2.5) == seconds * 5 // 2
+    assert work_timeout_s(kind, config, 1.0) == seconds
+    assert work_timeout_s(kind, config, 2.5) == seconds * 5 // 2

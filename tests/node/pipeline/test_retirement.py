@@ -1,9 +1,16 @@
 """Permanent removal of shards and models, and the grace period before it."""
 
 import pytest
-from cluster_support import CONFIG, Ledger, crowned, sha, training, upgraded
+from cluster_support import (
+    CONFIG,
+    Ledger,
+    ledger_with_replica_tracking,
+    sha,
+    training,
+    win_promotion,
+)
 from msgspec.structs import replace
-from replacing import Bounds
+from replacing import ConstantPatcher
 
 from ringrift.node.pipeline.retirement import retire
 from ringrift.node.runtime.settings import PipelineSettings
@@ -17,7 +24,7 @@ SMALL_WINDOW = replace(SETTINGS, window_start_rows=1_600)
 
 
 def with_shards(state_format=SAFE_OPERATIONS):
-    ledger = Ledger.founded(state_format)
+    ledger = Ledger.bootstrap(state_format)
     for number in range(1, 101):
         ledger.register(number)
     return ledger
@@ -84,8 +91,8 @@ def test_dropped_shards_are_purged_unless_undropped_in_time(ledger):
     assert sha(2) in ledger.state.shards.rows
 
 
-def test_too_many_networks_are_thinned_out_and_champions_last(bounds: Bounds) -> None:
-    ledger = upgraded()
+def test_too_many_networks_are_thinned_out_and_champions_last(bounds: ConstantPatcher) -> None:
+    ledger = ledger_with_replica_tracking()
     models = [ledger.publish(number) for number in range(10, 22)]
     champion = None
     for place, model in enumerate(models):
@@ -100,28 +107,28 @@ def test_too_many_networks_are_thinned_out_and_champions_last(bounds: Bounds) ->
     # Of the eight before the newest four, six were rejected.
     assert command == c.RetireModels(models=(models[2], models[5], models[7]))
     ledger.do(command)
-    left = [model.sha256 for model in ledger.state.models.of(CONFIG)]
+    left = [model.sha256 for model in ledger.state.models.for_config(CONFIG)]
     assert left == [model for model in models if model not in command.models]
     ledger.state.check()
     while retired := retire(ledger.state, SETTINGS, 0, 0):
         for each in retired:
             ledger.do(each)
-    left = [model.sha256 for model in ledger.state.models.of(CONFIG)]
+    left = [model.sha256 for model in ledger.state.models.for_config(CONFIG)]
     assert len(left) <= 8 and {models[8], *models[-4:]} <= set(left)
 
 
-def test_champions_alone_do_not_become_too_many(bounds: Bounds) -> None:
+def test_champions_alone_do_not_become_too_many(bounds: ConstantPatcher) -> None:
     bounds(MAX_KEPT_MODELS=8)
-    ledger = upgraded()
+    ledger = ledger_with_replica_tracking()
     for number in range(10, 90):
         model = ledger.publish(number)
         if number % 3:
             verdict = Verdict("rejected", None, (), "")
             ledger.do(c.Reject(config=CONFIG, model=model, verdict=verdict))
         else:
-            crowned(ledger, model)
+            win_promotion(ledger, model)
         if number % 6:
             continue
         for command in retire(ledger.state, SETTINGS, 0, 0):
             ledger.do(command)
-        assert len(ledger.state.models.of(CONFIG)) <= 12
+        assert len(ledger.state.models.for_config(CONFIG)) <= 12

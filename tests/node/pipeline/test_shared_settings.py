@@ -1,13 +1,13 @@
 """What the whole cluster does is decided once, and is the same whoever leads."""
 
 import pytest
-from cluster_support import Ledger, joins
+from cluster_support import Ledger, join_command
 from msgspec.structs import replace
 
 from ringrift.node.api.setting_changes import setting_commands
 from ringrift.node.net.access import RequestError
 from ringrift.node.pipeline import shared
-from ringrift.node.pipeline.shared import agreed
+from ringrift.node.pipeline.shared import effective_section
 from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings, Settings
 from ringrift.node.state import commands as c
 from ringrift.node.state.results import Done
@@ -22,30 +22,30 @@ def share(ledger: Ledger, **values: str) -> object:
 
 
 def test_a_node_alone_goes_by_its_profile_and_two_by_that_of_the_first_leader() -> None:
-    ledger = Ledger.founded(agreed=3)
-    assert shared.adopt(ledger.state, FIRST) == []
-    assert agreed(ledger.state, SECOND.pipeline) is SECOND.pipeline
-    ledger.do(joins("m", supports=3))
-    (command,) = shared.adopt(ledger.state, FIRST)
+    ledger = Ledger.bootstrap(state_format=3)
+    assert shared.share_leader_profile(ledger.state, FIRST) == []
+    assert effective_section(ledger.state, SECOND.pipeline) is SECOND.pipeline
+    ledger.do(join_command("m", supports=3))
+    (command,) = shared.share_leader_profile(ledger.state, FIRST)
     ledger.do(command)
-    assert shared.adopt(ledger.state, SECOND) == []
-    assert agreed(ledger.state, SECOND.pipeline) == FIRST.pipeline
-    assert agreed(ledger.state, SECOND.promotion) == PromotionSettings()
-    older = Ledger.founded()
-    older.do(joins("m"))
-    assert shared.adopt(older.state, FIRST) == []
+    assert shared.share_leader_profile(ledger.state, SECOND) == []
+    assert effective_section(ledger.state, SECOND.pipeline) == FIRST.pipeline
+    assert effective_section(ledger.state, SECOND.promotion) == PromotionSettings()
+    older = Ledger.bootstrap()
+    older.do(join_command("m"))
+    assert shared.share_leader_profile(older.state, FIRST) == []
 
 
 def test_a_change_holds_for_every_leader_and_can_be_taken_back() -> None:
-    ledger = Ledger.founded(agreed=3)
+    ledger = Ledger.bootstrap(state_format=3)
     assert share(ledger, pipeline__batch_size="32") == Done(
         "pipeline.batch_size is now 32 for the whole cluster"
     )
     share(ledger, pipeline__batch_size="256", promotion__minimum_games="80")
     for own in (FIRST, SECOND):
         wanted = replace(own.pipeline, batch_size=256)
-        assert agreed(ledger.state, own.pipeline) == wanted
-        assert agreed(ledger.state, own.promotion).minimum_games == 80
+        assert effective_section(ledger.state, own.pipeline) == wanted
+        assert effective_section(ledger.state, own.promotion).minimum_games == 80
     row = ledger.state.settings.rows["pipeline.batch_size"]
     assert (row.value, row.before, row.by) == ("256", "32", "n")
     same = Done("these are the cluster's settings already")
@@ -53,10 +53,10 @@ def test_a_change_holds_for_every_leader_and_can_be_taken_back() -> None:
 
 
 def test_what_a_later_version_shares_is_passed_over() -> None:
-    ledger = Ledger.founded(agreed=3)
+    ledger = Ledger.bootstrap(state_format=3)
     share(ledger, pipeline__of_tomorrow="1", pipeline__batch_size="32")
     share(ledger, pipeline__configs='["a_board_of_tomorrow"]')
-    assert agreed(ledger.state, FIRST.pipeline) == replace(FIRST.pipeline, batch_size=32)
+    assert effective_section(ledger.state, FIRST.pipeline) == replace(FIRST.pipeline, batch_size=32)
 
 
 @pytest.mark.parametrize(
@@ -83,14 +83,14 @@ def test_a_setting_that_cannot_be_is_refused_with_what_is_wrong(
     values: dict[str, str], status: int, why: str
 ) -> None:
     with pytest.raises(RequestError, match=why) as caught:
-        setting_commands(Ledger.founded(agreed=3).state, FIRST, values, "n")
+        setting_commands(Ledger.bootstrap(state_format=3).state, FIRST, values, "n")
     assert caught.value.status == status
 
 
 def test_settings_that_belong_together_are_changed_together() -> None:
-    ledger = Ledger.founded(agreed=3)
-    ledger.do(joins("m", supports=3))
-    ledger.do(shared.adopt(ledger.state, FIRST)[0])
+    ledger = Ledger.bootstrap(state_format=3)
+    ledger.do(join_command("m", supports=3))
+    ledger.do(shared.share_leader_profile(ledger.state, FIRST)[0])
     together = {"pipeline.full_considered": "64", "pipeline.full_simulations": "128"}
     setting_commands(ledger.state, SECOND, together, "n")
     with pytest.raises(RequestError, match="must not exceed"):
@@ -98,9 +98,11 @@ def test_settings_that_belong_together_are_changed_together() -> None:
 
 
 def test_what_is_not_shared_yet_is_taken_from_who_leads_then() -> None:
-    ledger = Ledger.founded(agreed=3)
+    ledger = Ledger.bootstrap(state_format=3)
     share(ledger, pipeline__batch_size="32")
-    ledger.do(joins("m", supports=3))
-    (command,) = shared.adopt(ledger.state, FIRST)
+    ledger.do(join_command("m", supports=3))
+    (command,) = shared.share_leader_profile(ledger.state, FIRST)
     ledger.do(command)
-    assert agreed(ledger.state, SECOND.pipeline) == replace(FIRST.pipeline, batch_size=32)
+    assert effective_section(ledger.state, SECOND.pipeline) == replace(
+        FIRST.pipeline, batch_size=32
+    )

@@ -5,17 +5,17 @@ from cluster_support import CONFIG, Ledger, match, sha, shard, training
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from ringrift.node.pipeline.allocation import Allocation
-from ringrift.node.pipeline.ratings import models_view, networks_of
+from ringrift.node.pipeline.allocation import ShareAllocator
+from ringrift.node.pipeline.ratings import build_models_view, snapshot_registry
 from ringrift.node.pipeline.selfplay import Populator
-from ringrift.node.pipeline.training import lacks_rows, waits_for
+from ringrift.node.pipeline.training import needs_more_samples, required_new_samples
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import WARM_STARTS
 from ringrift.node.state.results import Refused
 from ringrift.node.state.work import EvaluationWork, SelfplayWork
 from ringrift.train.stats.promotion import HEURISTIC
-from ringrift.train.stats.window import LESSON_ROWS
+from ringrift.train.stats.window import WARM_START_SAMPLES
 from ringrift.tui import text
 
 WARM = PipelineSettings(warm_start="heuristic-3")
@@ -23,23 +23,23 @@ WARM = PipelineSettings(warm_start="heuristic-3")
 
 def next_games(ledger: Ledger) -> SelfplayWork:
     """What is queued next for one free slot."""
-    shares = Allocation().now(ledger.state, WARM, None, 5_000)
+    shares = ShareAllocator().compute(ledger.state, WARM, None, 5_000)
     [command] = Populator().decide(ledger.state, WARM, 1, shares)
     assert isinstance(command, c.AddWork) and isinstance(command.payload, SelfplayWork)
     return command.payload
 
 
 def test_a_teacher_plays_until_there_is_a_network() -> None:
-    ledger = Ledger.founded(agreed=WARM_STARTS)
+    ledger = Ledger.bootstrap(state_format=WARM_STARTS)
     lessons = next_games(ledger)
-    assert lessons.lessons_of == "heuristic-3"
+    assert lessons.active_teacher == "heuristic-3"
     item = ledger.add(lessons)
     ledger.register(1, item, ledger.claim().claim)
-    assert waits_for(ledger.state, CONFIG, WARM) == LESSON_ROWS
-    assert lacks_rows(ledger.state, CONFIG, WARM)
+    assert required_new_samples(ledger.state, CONFIG, WARM) == WARM_START_SAMPLES
+    assert needs_more_samples(ledger.state, CONFIG, WARM)
     network = ledger.publish(7)
-    assert next_games(ledger).lessons_of is None
-    assert waits_for(ledger.state, CONFIG, WARM) == WARM.fit_first_rows
+    assert next_games(ledger).active_teacher is None
+    assert required_new_samples(ledger.state, CONFIG, WARM) == WARM.fit_first_rows
 
     work = EvaluationWork(candidate=network, opponent=HEURISTIC, openings=20, simulations=8)
     outcome = match(4, 10, 6)
@@ -51,7 +51,7 @@ def test_a_teacher_plays_until_there_is_a_network() -> None:
     for candidate in (network, sha(8)):
         item = ledger.add(replace(work, candidate=candidate), priority=1_000)
         ledger.do(c.CompleteWork(item=item, claim=ledger.claim().claim, outcome=outcome))
-    view = models_view(networks_of(ledger.state, {}), 0)
+    view = build_models_view(snapshot_registry(ledger.state, {}), 0)
     rating = view.models[0].rating
     assert view.models[1].rating == replace(rating, warm_start=None)
     assert rating.warm_start == "heuristic-3"
@@ -60,7 +60,7 @@ def test_a_teacher_plays_until_there_is_a_network() -> None:
 
 
 def test_games_that_are_refused_are_no_warm_start() -> None:
-    ledger = Ledger.founded(agreed=WARM_STARTS)
+    ledger = Ledger.bootstrap(state_format=WARM_STARTS)
     ledger.register(1)
     item, claim = ledger.add(next_games(ledger)), ledger.claim().claim
     again = replace(shard(2), run_id=shard(1).run_id)
@@ -70,34 +70,34 @@ def test_games_that_are_refused_are_no_warm_start() -> None:
 
 
 def test_a_first_fit_that_failed_for_good_does_not_wait_for_as_many_lessons_again() -> None:
-    ledger = Ledger.founded(agreed=WARM_STARTS)
+    ledger = Ledger.bootstrap(state_format=WARM_STARTS)
     item = ledger.add(next_games(ledger))
     claim = ledger.claim().claim
-    ledger.register(1, item, claim, games=LESSON_ROWS // 5)
-    assert not lacks_rows(ledger.state, CONFIG, WARM)
-    fit = ledger.add(training((sha(1),), games=LESSON_ROWS), attempts=1)
+    ledger.register(1, item, claim, games=WARM_START_SAMPLES // 5)
+    assert not needs_more_samples(ledger.state, CONFIG, WARM)
+    fit = ledger.add(training((sha(1),), games=WARM_START_SAMPLES), attempts=1)
     ledger.do(c.FailWork(item=fit, claim=ledger.claim().claim, reason="x"))
     assert ledger.state.work.rows[fit].state == "failed"
-    assert lacks_rows(ledger.state, CONFIG, WARM)
-    ledger.register(2, item, claim, games=LESSON_ROWS // 5 // 5)
-    assert not lacks_rows(ledger.state, CONFIG, WARM)
+    assert needs_more_samples(ledger.state, CONFIG, WARM)
+    ledger.register(2, item, claim, games=WARM_START_SAMPLES // 5 // 5)
+    assert not needs_more_samples(ledger.state, CONFIG, WARM)
 
 
 @pytest.mark.parametrize("supports", [1, WARM_STARTS - 1])
 def test_an_older_node_keeps_all_from_being_taught(supports: int) -> None:
-    assert next_games(Ledger.founded(agreed=supports)).lessons_of is None
+    assert next_games(Ledger.bootstrap(state_format=supports)).active_teacher is None
 
 
 def test_games_wait_for_the_teacher_while_the_format_rises() -> None:
-    ledger = Ledger.founded(agreed=WARM_STARTS)
+    ledger = Ledger.bootstrap(state_format=WARM_STARTS)
     fresh = Ledger()
     for entry in ledger.entries[:-1]:  # all but the format
         fresh.state.apply(entry)
-    shares = Allocation().now(fresh.state, WARM, None, 5_000)
+    shares = ShareAllocator().compute(fresh.state, WARM, None, 5_000)
     assert Populator().decide(fresh.state, WARM, 1, shares) == []
     assert Populator().decide(fresh.state, PipelineSettings(), 1, shares) != []
 
 
 def test_without_the_wish_all_begins_with_noise() -> None:
-    ledger = Ledger.founded(agreed=WARM_STARTS)
-    assert waits_for(ledger.state, CONFIG, PipelineSettings()) == WARM.fit_first_rows
+    ledger = Ledger.bootstrap(state_format=WARM_STARTS)
+    assert required_new_samples(ledger.state, CONFIG, PipelineSettings()) == WARM.fit_first_rows

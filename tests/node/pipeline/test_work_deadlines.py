@@ -3,20 +3,24 @@
 import pytest
 from cluster_support import CONFIG, Ledger
 
-from ringrift.node.pipeline.deadlines import fit_late_s, games_late_s, match_late_s
+from ringrift.node.pipeline.deadlines import (
+    evaluation_deadline_s,
+    selfplay_deadline_s,
+    training_deadline_s,
+)
 from ringrift.node.state.commands import SetConfigMode
 
 
 def limits_h(every_h: float) -> tuple[float, ...]:
     """After how many hours games, fits and matches are late where each comes so seldom."""
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     for number in range(10):
-        ledger.later_ms += int(3_600_000 * every_h)
+        ledger.clock_offset_ms += int(3_600_000 * every_h)
         ledger.register(10 + number)
         ledger.publish(50 + number)
     return tuple(
         round(late_s(ledger.state, CONFIG) / 3600, 2)
-        for late_s in (games_late_s, fit_late_s, match_late_s)
+        for late_s in (selfplay_deadline_s, training_deadline_s, evaluation_deadline_s)
     )
 
 
@@ -32,10 +36,12 @@ def test_neglect_does_not_make_itself_right(
 
 @pytest.mark.parametrize(("config", "most_h"), [("square19_2p", 16), ("hexagonal_4p", 20)])
 def test_fits_of_large_boards_may_wait_longer_for_their_rows(config: str, most_h: float) -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     ledger.do(SetConfigMode(config=config, mode="active", by="n"))
-    assert fit_late_s(ledger.state, config) == 3600 * most_h / 2  # its pace is not known yet
+    assert (
+        training_deadline_s(ledger.state, config) == 3600 * most_h / 2
+    )  # its pace is not known yet
     for number in range(10):
-        ledger.later_ms += 30 * 3_600_000
+        ledger.clock_offset_ms += 30 * 3_600_000
         ledger.publish(50 + number, config=config)
-    assert fit_late_s(ledger.state, config) == 3600 * most_h
+    assert training_deadline_s(ledger.state, config) == 3600 * most_h

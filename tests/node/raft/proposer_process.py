@@ -5,12 +5,12 @@ from functools import partial
 from pathlib import Path
 
 import trio
-from cluster_support import CONFIG, INCARNATION, SELFPLAY
-from single_voter import alone
+from cluster_support import CLUSTER_ID, CONFIG, SELFPLAY
+from single_voter import open_single_voter
 
 from ringrift.node.raft.proposer import Proposer
 from ringrift.node.raft.voter import Limits
-from ringrift.node.raft.voter_core import Upkeep
+from ringrift.node.raft.voter_core import SnapshotPolicy
 from ringrift.node.runtime.clock import SystemClock
 from ringrift.node.runtime.disk import RealDisk
 from ringrift.node.state import commands as c
@@ -19,13 +19,15 @@ ADD = c.AddWork(config=CONFIG, payload=SELFPLAY, priority=1, max_attempts=3, tim
 
 
 async def main(directory: str, boot: int) -> None:
-    replica = await alone(
+    replica = await open_single_voter(
         RealDisk(Path(directory)),
         SystemClock(),
         partial(trio.to_thread.run_sync, limiter=trio.CapacityLimiter(1)),
         node_id="n",
-        incarnation=INCARNATION,
-        limits=Limits(upkeep=Upkeep(entries=40, kept=10), segment_bytes=8_000),
+        cluster_id=CLUSTER_ID,
+        limits=Limits(
+            snapshot_policy=SnapshotPolicy(entries=40, trailing_entries=10), segment_bytes=8_000
+        ),
     )
     async with trio.open_nursery() as nursery:
         await nursery.start(replica.run)

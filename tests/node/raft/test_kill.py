@@ -8,8 +8,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import TypeVar
 
-from cluster_support import INCARNATION
-from single_voter import alone
+from cluster_support import CLUSTER_ID
+from single_voter import open_single_voter
 
 import ringrift
 from ringrift.node.runtime.clock import SystemClock
@@ -48,8 +48,8 @@ async def test_nothing_acknowledged_is_lost_when_the_process_is_killed(tmp_path:
         for line in said.decode().splitlines():
             what, _, index = line.partition(" ")
             (added if what == "added" else cancelled).add(int(index))
-        replica = await alone(
-            RealDisk(directory), SystemClock(), inline, node_id="n", incarnation=INCARNATION
+        replica = await open_single_voter(
+            RealDisk(directory), SystemClock(), inline, node_id="n", cluster_id=CLUSTER_ID
         )
         rows = replica.state.work.rows
         assert added <= set(rows)

@@ -4,10 +4,10 @@ import random
 import zlib
 
 import pytest
-from crashing_disk import FusedDisk, PowerCut
+from crashing_disk import CrashingDisk, PowerCut
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from log_support import CLUSTER, entry, recover, written
+from log_support import CLUSTER, make_entry, recover, write_log
 
 from ringrift.node.raft.log import HEADER_BYTES, Log, LogCorruptError, SegmentHeader, pack_header
 from ringrift.node.runtime.disk import DiskFullError
@@ -20,19 +20,22 @@ def test_a_cut_log_goes_on_from_where_it_was_cut() -> None:
         disk = MemoryDisk(random.Random(0))
         log = recover(disk)
         for first in range(1, 31, 3):
-            log.append([entry(first + i, 1 + first // 10) for i in range(3)])
+            log.append([make_entry(first + i, 1 + first // 10) for i in range(3)])
             log.sync()
         assert len(disk.names()) > 4
         log.truncate(after)
         assert (log.last_index, log.synced_index) == (after, after)
         assert log.last_term == (0 if after == 0 else 1 + ((after - 1) // 3 * 3 + 1) // 10)
-        log.append([entry(after + 1, 9, size=70), entry(after + 2, 10)])
+        log.append([make_entry(after + 1, 9, size=70), make_entry(after + 2, 10)])
         log.sync()
         again = recover(disk, sealed=after + 2)
         assert not again.torn
         assert [again.term_at(i) for i in (after + 1, after + 2)] == [9, 10]
         assert [e.index for e in again.entries(0)] == list(range(1, after + 3))
-        assert list(again.entries(after)) == [entry(after + 1, 9, size=70), entry(after + 2, 10)]
+        assert list(again.entries(after)) == [
+            make_entry(after + 1, 9, size=70),
+            make_entry(after + 2, 10),
+        ]
 
 
 @settings(max_examples=400, deadline=None, derandomize=True)
@@ -46,18 +49,18 @@ def test_a_cut_log_goes_on_from_where_it_was_cut() -> None:
 def test_a_crash_during_a_cut_leaves_a_longer_beginning(
     seed: int, batches: list[int], unsynced: int, fuse: int, data: st.DataObject
 ) -> None:
-    disk = FusedDisk(random.Random(seed))
+    disk = CrashingDisk(random.Random(seed))
     log = recover(disk)
     known: list[Entry] = []
     for life, size in enumerate(batches, 1):
-        known += [entry(len(known) + 1 + i, life) for i in range(size)]
+        known += [make_entry(len(known) + 1 + i, life) for i in range(size)]
         log.append(known[-size:])
         log.sync()
-    log.append([entry(log.last_index + 1 + i, 99) for i in range(unsynced)])
+    log.append([make_entry(log.last_index + 1 + i, 99) for i in range(unsynced)])
     synced = len(known)
-    known += [entry(synced + 1 + i, 99) for i in range(unsynced)]
+    known += [make_entry(synced + 1 + i, 99) for i in range(unsynced)]
     after = data.draw(st.integers(0, len(known)))
-    disk.fuse = fuse
+    disk.crash_after = fuse
     done = False
     try:
         log.truncate(after)
@@ -74,7 +77,7 @@ def test_a_crash_during_a_cut_leaves_a_longer_beginning(
     assert len(found) >= min(after, synced)
     if done and after < len(known):
         assert len(found) == after
-    again.append([entry(again.last_index + 1, 100)])
+    again.append([make_entry(again.last_index + 1, 100)])
     again.sync()
     assert recover(disk).last_term == 100
 
@@ -83,12 +86,12 @@ def test_without_the_note_of_a_cut_its_traces_are_refused() -> None:
     """Power may go when the rest of a sector is zeroed and the length is still the old one."""
     refused = 0
     for seed in range(60):
-        disk = FusedDisk(random.Random(seed))
+        disk = CrashingDisk(random.Random(seed))
         log = recover(disk, segment_bytes=10_000)
         for index in range(1, 20):
-            log.append([entry(index)])
+            log.append([make_entry(index)])
             log.sync()
-        disk.fuse = 1
+        disk.crash_after = 1
         with pytest.raises(PowerCut):
             log.truncate(4)
         disk.crash()
@@ -98,7 +101,7 @@ def test_without_the_note_of_a_cut_its_traces_are_refused() -> None:
             refused += 1
             assert Log.recover(disk, CLUSTER, sealed=4, cut_after=4).last_index == 4
         with pytest.raises(LogCorruptError):
-            disk.flip(disk.names()[0], 60, 1)
+            disk.flip_bits(disk.names()[0], 60, 1)
             Log.recover(disk, CLUSTER, sealed=4, cut_after=4)
     assert refused
 
@@ -107,7 +110,7 @@ def test_terms_are_known_of_every_entry_there_is_and_the_one_before() -> None:
     log = recover(MemoryDisk(random.Random(0)))
     terms = [1, 1, 3, 3, 3, 4, 8, 8, 8, 8, 9, 9]
     for index, term in enumerate(terms, 1):
-        log.append([entry(index, term)])
+        log.append([make_entry(index, term)])
         log.sync()
     assert [log.term_at(i) for i in range(14)] == [0, *terms, 0]
     log.compact(9)
@@ -116,11 +119,11 @@ def test_terms_are_known_of_every_entry_there_is_and_the_one_before() -> None:
     assert [log.term_at(i) for i in known] == terms[log.first_index - 2 :]
     again = recover(log.disk)  # pyright: ignore[reportArgumentType]
     assert again.term_at(again.first_index - 1) == 0
-    again.begin_after(again.first_index - 1, terms[again.first_index - 2])
+    again.set_base_term(again.first_index - 1, terms[again.first_index - 2])
     assert [again.term_at(i) for i in known] == terms[log.first_index - 2 :]
     with pytest.raises(LogCorruptError, match="is of term"):
-        again.begin_after(again.first_index - 1, 77)
-    again.restart(50, 12)
+        again.set_base_term(again.first_index - 1, 77)
+    again.reset(50, 12)
     assert [again.term_at(i) for i in (49, 50, 51)] == [0, 12, 0]
 
 
@@ -131,7 +134,7 @@ def test_a_batch_that_finds_no_room_leaves_everything_as_it_was_and_may_be_tried
         disk, plenty = (MemoryDisk(random.Random(seed)) for _ in range(2))
         log, other = recover(disk), recover(plenty)
         for index in range(1, 30, 2):
-            batch = [entry(index), entry(index + 1, size=rng.randint(0, 90))]
+            batch = [make_entry(index), make_entry(index + 1, size=rng.randint(0, 90))]
             if rng.random() < 0.4:
                 disk.capacity = disk.used + rng.randint(0, 140)
             before = {name: disk.read(name) for name in disk.names()}
@@ -164,7 +167,7 @@ def test_a_batch_that_finds_no_room_leaves_everything_as_it_was_and_may_be_tried
 def test_a_failed_sync_comes_through() -> None:
     disk = MemoryDisk(random.Random(0))
     log = recover(disk)
-    log.append([entry(1)])
+    log.append([make_entry(1)])
     disk.fsync_fails = True
     with pytest.raises(OSError, match="Input/output"):
         log.sync()
@@ -172,9 +175,9 @@ def test_a_failed_sync_comes_through() -> None:
 
 
 def test_a_log_that_rots_under_a_living_node_is_refused() -> None:
-    disk = written([9], segment_bytes=10_000)
+    disk = write_log([9], segment_bytes=10_000)
     log = recover(disk, segment_bytes=10_000)
-    disk.flip(disk.names()[0], HEADER_BYTES + 10, 1)
+    disk.flip_bits(disk.names()[0], HEADER_BYTES + 10, 1)
     with pytest.raises(LogCorruptError, match="changed under the node"):
         list(log.entries(0))
     with pytest.raises(LogCorruptError, match="changed under the node"):
@@ -210,13 +213,13 @@ def test_nothing_is_synced_before_something_is_written() -> None:
 
 def test_an_emptied_log_goes_on_like_a_new_one() -> None:
     for empty in (lambda log: log.truncate(0), lambda log: log.restart(0, 0)):
-        disk = written([3, 3, 3])
+        disk = write_log([3, 3, 3])
         log = recover(disk)
         empty(log)
         assert disk.names() == []
-        log.append([entry(1), entry(2), entry(3)])
+        log.append([make_entry(1), make_entry(2), make_entry(3)])
         log.sync()
-        new = written([3])
+        new = write_log([3])
         assert {n: disk.read(n) for n in disk.names()} == {n: new.read(n) for n in new.names()}
 
 
@@ -226,15 +229,15 @@ def test_a_segment_that_found_no_room_to_begin_never_comes_back() -> None:
     for seed in range(200):
         disk = MemoryDisk(random.Random(seed))
         log = recover(disk)
-        log.append([entry(1), entry(2), entry(3, size=400)])
+        log.append([make_entry(1), make_entry(2), make_entry(3, size=400)])
         log.sync()
         disk.capacity = disk.used + HEADER_BYTES // 2
         with pytest.raises(DiskFullError):
-            log.append([entry(4)])
+            log.append([make_entry(4)])
         removed += disk.names() == [f"{1:020d}.log"]
         disk.capacity = None
         log.truncate(2)
-        log.append([entry(3, 2), entry(4, 2, size=200)])
+        log.append([make_entry(3, 2), make_entry(4, 2, size=200)])
         disk.crash()
         again = recover(disk)
         assert again.last_index >= 2

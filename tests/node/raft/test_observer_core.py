@@ -7,12 +7,18 @@ from functools import cache
 
 import pytest
 import trio
-from cluster_support import INCARNATION, Ledger, wander
+from cluster_support import CLUSTER_ID, Ledger, apply_random_commands
 from hypothesis import given
 from hypothesis import strategies as st
 from trio.testing import MockClock
 
-from ringrift.node.raft.observer import TURN_ENTRIES, Copy, FeedError, Observer, Turn
+from ringrift.node.raft.observer import (
+    APPLY_BATCH_ENTRIES,
+    AppliedBatch,
+    FeedError,
+    Observer,
+    ObserverCore,
+)
 from ringrift.node.raft.replica import (
     FeedBehindError,
     ReplicaStoppedError,
@@ -20,7 +26,7 @@ from ringrift.node.raft.replica import (
 from ringrift.node.state import commands as c
 from ringrift.node.state.snapshot import SnapshotError
 from ringrift.node.state.state import ClusterState
-from ringrift.wire.peer import Fed, FedSnapshot
+from ringrift.wire.peer import LogBatch, LogSnapshotChunk
 from ringrift.wire.raft import Entry
 from tests.node.virtual_clock import VirtualClock
 
@@ -31,8 +37,8 @@ END = 160
 @cache
 def ledger() -> tuple[tuple[Entry, ...], tuple[str, ...], dict[int, tuple[bytes, ...]]]:
     """Entries 1 to END, the digest at every index, and snapshots at some."""
-    player = Ledger.founded()
-    wander(player, random.Random(5), END - player.state.index)
+    player = Ledger.bootstrap()
+    apply_random_commands(player, random.Random(5), END - player.state.index)
     entries = tuple(
         Entry(e.index, 1 + e.index // 50, e.at_ms, e.session, e.seq, e.command)
         for e in player.entries
@@ -43,29 +49,29 @@ def ledger() -> tuple[tuple[Entry, ...], tuple[str, ...], dict[int, tuple[bytes,
         state.apply(entry)
         digests.append(state.digest())
         if entry.index % 40 == 0:
-            snapshots[entry.index] = tuple(state.snapshot(INCARNATION))
+            snapshots[entry.index] = tuple(state.snapshot(CLUSTER_ID))
     return entries, tuple(digests), snapshots
 
 
-def fed(entries: Sequence[Entry], *, opening: bool = False, term: int = 9) -> Fed:
-    return Fed(tuple(entries), entries[-1].index if entries else 0, term, "a", opening)
+def fed(entries: Sequence[Entry], *, opening: bool = False, term: int = 9) -> LogBatch:
+    return LogBatch(tuple(entries), entries[-1].index if entries else 0, term, "a", opening)
 
 
 OPENING = fed((), opening=True)
 
 
-def parts(index: int) -> list[FedSnapshot]:
+def parts(index: int) -> list[LogSnapshotChunk]:
     chunks = ledger()[2][index]
-    return [FedSnapshot(n == len(chunks) - 1, data, n) for n, data in enumerate(chunks)]
+    return [LogSnapshotChunk(n == len(chunks) - 1, data, n) for n, data in enumerate(chunks)]
 
 
-def take(copy: Copy, *messages: Fed | FedSnapshot) -> list[Turn]:
-    return [turn for each in messages if copy.hear(each, 0.0) for turn in copy.take(each)]
+def take(copy: ObserverCore, *messages: LogBatch | LogSnapshotChunk) -> list[AppliedBatch]:
+    return [turn for each in messages if copy.receive(each, 0.0) for turn in copy.apply(each)]
 
 
-def opened(*messages: Fed | FedSnapshot) -> Copy:
-    copy = Copy(INCARNATION)
-    copy.begin()
+def opened(*messages: LogBatch | LogSnapshotChunk) -> ObserverCore:
+    copy = ObserverCore(CLUSTER_ID)
+    copy.reset_stream()
     take(copy, OPENING, *messages)
     return copy
 
@@ -74,7 +80,7 @@ def test_entries_are_applied_in_turns_and_those_known_are_skipped() -> None:
     entries, digests, _ = ledger()
     copy = opened()
     turns = take(copy, fed(entries[:80]))
-    assert [len(turn.applied) for turn in turns] == [TURN_ENTRIES, TURN_ENTRIES, 16]
+    assert [len(turn.applied) for turn in turns] == [APPLY_BATCH_ENTRIES, APPLY_BATCH_ENTRIES, 16]
     turns = take(copy, fed(entries[70:100]), fed(entries[:50]))
     assert [a.index for turn in turns for a in turn.applied] == list(range(81, 101))
     assert copy.state.digest() == digests[100]
@@ -110,7 +116,9 @@ def test_a_snapshot_takes_effect_when_it_is_whole_and_ahead() -> None:
         ([parts(40)[0], OPENING, parts(40)[1]], "Part 1 of a snapshot came out of order."),
     ],
 )
-def test_what_cannot_follow_ends_the_source(messages: list[Fed | FedSnapshot], words: str) -> None:
+def test_what_cannot_follow_ends_the_source(
+    messages: list[LogBatch | LogSnapshotChunk], words: str
+) -> None:
     entries, digests, _ = ledger()
     copy = opened(fed(entries[:10]))
     with pytest.raises(FeedError) as refused:
@@ -129,7 +137,7 @@ def test_entries_before_one_that_cannot_follow_are_told_of() -> None:
     copy = opened()
     told: list[int] = []
     with pytest.raises(FeedError):
-        for turn in copy.take(fed([*entries[:3], entries[5]])):
+        for turn in copy.apply(fed([*entries[:3], entries[5]])):
             told += [applied.index for applied in turn.applied]
     assert told == [1, 2, 3]
 
@@ -141,11 +149,11 @@ def test_a_damaged_snapshot_is_refused_and_another_one_taken() -> None:
     for place, part in enumerate(whole):
         data = bytearray(part.data)
         data[-1] ^= 1
-        damaged = FedSnapshot(part.final, bytes(data), part.number)
+        damaged = LogSnapshotChunk(part.final, bytes(data), part.number)
         with pytest.raises(SnapshotError):
             take(copy, OPENING, *whole[:place], damaged)
         assert copy.state.digest() == digests[10]
-    cut_short = FedSnapshot(True, whole[-2].data, whole[-2].number)
+    cut_short = LogSnapshotChunk(True, whole[-2].data, whole[-2].number)
     with pytest.raises(SnapshotError):
         take(copy, OPENING, *whole[:-2], cut_short)
     take(copy, OPENING, *whole)
@@ -157,7 +165,7 @@ def test_an_unknown_command_is_no_fault_of_the_source() -> None:
     copy = opened(fed(entries[:10]))
     told = 0
     with pytest.raises(c.CommandError):
-        for turn in copy.take(fed([*entries[10:12], Entry(13, 1, 0, 0, 0, b"\xc1")])):
+        for turn in copy.apply(fed([*entries[10:12], Entry(13, 1, 0, 0, 0, b"\xc1")])):
             told += len(turn.applied)
     assert told == 2
     assert copy.state.digest() == digests[12]
@@ -165,19 +173,19 @@ def test_an_unknown_command_is_no_fault_of_the_source() -> None:
 
 def test_commit_term_and_leader_are_as_the_source_knows_them() -> None:
     entries, _, _ = ledger()
-    copy = Copy(INCARNATION)
-    copy.begin()
-    assert not copy.hear(Fed((), 99, 9, "x"), 1.0)
-    assert (copy.commit, copy.term, copy.leader, copy.heard) == (0, 0, None, -math.inf)
-    assert copy.hear(Fed((), 100, 2, "a", True), 2.0)
-    assert (copy.commit, copy.term, copy.leader, copy.heard) == (100, 2, "a", 2.0)
+    copy = ObserverCore(CLUSTER_ID)
+    copy.reset_stream()
+    assert not copy.receive(LogBatch((), 99, 9, "x"), 1.0)
+    assert (copy.commit, copy.term, copy.leader, copy.last_contact) == (0, 0, None, -math.inf)
+    assert copy.receive(LogBatch((), 100, 2, "a", True), 2.0)
+    assert (copy.commit, copy.term, copy.leader, copy.last_contact) == (100, 2, "a", 2.0)
     # Fed by one that is fed itself, and heard of the leader half a second ago.
-    assert copy.hear(Fed((), 90, 3, "b", False, 500), 3.0)
-    assert (copy.commit, copy.term, copy.leader, copy.heard) == (100, 3, "b", 2.5)
+    assert copy.receive(LogBatch((), 90, 3, "b", False, 500), 3.0)
+    assert (copy.commit, copy.term, copy.leader, copy.last_contact) == (100, 3, "b", 2.5)
     take(copy, fed(entries[:110]))
     assert (copy.commit, copy.state.term) == (110, 3)
     # Whoever is behind cannot know who leads.
-    copy.hear(Fed((), 20, 1, "z"), 4.0)
+    copy.receive(LogBatch((), 20, 1, "z"), 4.0)
     assert (copy.commit, copy.term, copy.leader) == (110, 3, None)
 
 
@@ -199,7 +207,9 @@ def answers(draw: st.DrawFn) -> list[tuple[int, int, bool, int, int]]:
     )
 
 
-def answer(after: int, stands: int, batch: int, by_snapshot: bool) -> Iterable[Fed | FedSnapshot]:
+def answer(
+    after: int, stands: int, batch: int, by_snapshot: bool
+) -> Iterable[LogBatch | LogSnapshotChunk]:
     entries = ledger()[0]
     yield OPENING
     if by_snapshot and stands // 40 * 40 > after:
@@ -214,14 +224,14 @@ def test_sources_may_break_off_at_any_moment(
     cuts: list[tuple[int, int, bool, int, int]],
 ) -> None:
     _, digests, _ = ledger()
-    copy = Copy(INCARNATION)
+    copy = ObserverCore(CLUSTER_ID)
     index = 0
     for stands, batch, by_snapshot, messages, turns in [*cuts, (END, 40, False, 99, 99)]:
-        copy.begin()
+        copy.reset_stream()
         for number, message in enumerate(answer(copy.state.index, stands, batch, by_snapshot)):
-            assert copy.hear(message, 0.0)
+            assert copy.receive(message, 0.0)
             cut = number == messages
-            for done, turn in enumerate(copy.take(message)):
+            for done, turn in enumerate(copy.apply(message)):
                 for applied in turn.applied:
                     assert applied.index == index + 1
                     index += 1
@@ -241,22 +251,22 @@ def test_sources_may_break_off_at_any_moment(
 
 
 def follower() -> Observer:
-    return Observer(INCARNATION, VirtualClock(), PATIENCE_S)
+    return Observer(CLUSTER_ID, VirtualClock(), PATIENCE_S)
 
 
-async def feed(replica: Observer, *messages: Fed | FedSnapshot) -> None:
+async def feed(replica: Observer, *messages: LogBatch | LogSnapshotChunk) -> None:
     for message in messages:
-        assert replica.hear(message)
-        await replica.take(message)
+        assert replica.receive(message)
+        await replica.apply(message)
 
 
 async def test_lag_leader_and_voters_are_shown(autojump_clock: MockClock) -> None:
     entries, _, _ = ledger()
     replica = follower()
     assert (replica.leader_id, replica.age_s, replica.lag) == (None, math.inf, 0)
-    assert replica.hear(Fed(entries[:30], 30, 1, "a", True))
+    assert replica.receive(LogBatch(entries[:30], 30, 1, "a", True))
     assert (replica.leader_id, replica.lag, replica.applied_index) == ("a", 30, 0)
-    await replica.take(Fed(entries[:30], 30, 1, "a", True))
+    await replica.apply(LogBatch(entries[:30], 30, 1, "a", True))
     assert (replica.lag, replica.commit_index, replica.term) == (0, 30, 1)
     assert replica.voters == replica.state.voters == ()
     await trio.sleep(PATIENCE_S - 0.01)
@@ -264,8 +274,8 @@ async def test_lag_leader_and_voters_are_shown(autojump_clock: MockClock) -> Non
     await trio.sleep(0.02)
     assert replica.leader_id is None
     assert replica.age_s == pytest.approx(PATIENCE_S + 0.01)
-    replica.begin()
-    assert not replica.hear(Fed((), 40, 1, "a"))
+    replica.reset_stream()
+    assert not replica.receive(LogBatch((), 40, 1, "a"))
     assert replica.leader_id is None
 
 
@@ -274,15 +284,15 @@ async def test_its_own_feed_goes_on_after_a_snapshot(autojump_clock: MockClock) 
     replica = follower()
     await feed(replica, OPENING, fed(entries[:10]))
     cursor = replica.feed(4)
-    assert [applied.index for applied in cursor.take(3, 10_000)] == [5, 6, 7]
+    assert [applied.index for applied in cursor.read(3, 10_000)] == [5, 6, 7]
     assert cursor.index == 7
-    assert len(cursor.take(9, 1)) == 1
+    assert len(cursor.read(9, 1)) == 1
     await feed(replica, *parts(40), fed(entries[40:50]))
     with pytest.raises(FeedBehindError):
-        cursor.take(9, 1)
-    assert [applied.index for applied in replica.feed(40).take(99, 10_000)] == list(range(41, 51))
-    await replica.feed(40).more()
-    again = opened(*(FedSnapshot(False, data, n) for n, data in enumerate(replica.snapshot())))
+        cursor.read(9, 1)
+    assert [applied.index for applied in replica.feed(40).read(99, 10_000)] == list(range(41, 51))
+    await replica.feed(40).wait_for_entries()
+    again = opened(*(LogSnapshotChunk(False, data, n) for n, data in enumerate(replica.snapshot())))
     *_, last = replica.snapshot()
     assert again.state.index == 0
     assert replica.state.digest() == digests[50] and last
@@ -314,7 +324,7 @@ async def test_an_unknown_command_ends_the_follower_and_it_says_so(
 ) -> None:
     entries, _, _ = ledger()
     replica = follower()
-    unknown = Fed((*entries[:2], Entry(3, 1, 0, 0, 0, b"\xc1")), 3, 1, "a")
+    unknown = LogBatch((*entries[:2], Entry(3, 1, 0, 0, 0, b"\xc1")), 3, 1, "a")
     with pytest.raises(ExceptionGroup) as ended:
         async with trio.open_nursery() as nursery:
             await nursery.start(replica.run)

@@ -7,8 +7,15 @@ from itertools import takewhile
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ringrift.node.raft.leader import MAX_IN_FLIGHT, WINDOW, Incoming, Outgoing, Progress, Reads
-from ringrift.node.raft.ready import HardState, Origin, Outbox, Ready, Tail
+from ringrift.node.raft.leader import (
+    MAX_CHUNKS_IN_FLIGHT,
+    MAX_IN_FLIGHT,
+    Progress,
+    ReadIndexQueue,
+    SnapshotReceiver,
+    SnapshotSender,
+)
+from ringrift.node.raft.ready import HardState, MemoryLog, Outbox, Ready, SnapshotMetadata
 from ringrift.node.raft.timing import TIMINGS
 from ringrift.wire.raft import (
     MAX_APPEND_BYTES,
@@ -35,10 +42,10 @@ def log(terms: Sequence[int]) -> list[Entry]:
 
 
 @st.composite
-def tails(draw: st.DrawFn) -> tuple[Tail, list[Entry], int]:
+def tails(draw: st.DrawFn) -> tuple[MemoryLog, list[Entry], int]:
     """A tail after random appends, cuts and compactions; all entries ever kept; the origin."""
     rng = random.Random(draw(st.integers(0, 2**32)))
-    tail, kept, origin = Tail(Origin(voters=("a",))), list[Entry](), 0
+    tail, kept, origin = MemoryLog(SnapshotMetadata(voters=("a",))), list[Entry](), 0
     for _ in range(draw(st.integers(0, 30))):
         match rng.randrange(4):
             case 0 | 1:
@@ -60,7 +67,7 @@ def tails(draw: st.DrawFn) -> tuple[Tail, list[Entry], int]:
 
 
 @given(tails())
-def test_a_tail_is_the_end_of_the_log(made: tuple[Tail, list[Entry], int]) -> None:
+def test_a_tail_is_the_end_of_the_log(made: tuple[MemoryLog, list[Entry], int]) -> None:
     tail, kept, origin = made
     named = [one for one in kept if one.voters is not None]
     assert (tail.first_index, tail.last_index) == (origin + 1, len(kept))
@@ -72,17 +79,19 @@ def test_a_tail_is_the_end_of_the_log(made: tuple[Tail, list[Entry], int]) -> No
     undecided = len(namings) > 1 and namings[-1][0] > tail.commit
     counts = [voters for _, voters in namings[-2 if undecided else -1 :] if voters]
     for node in "abcd":
-        assert tail.may_lead(node) == any(node in voters for voters in counts)
-    assert tail.between(origin, len(kept)) == tail.batch(origin) == tuple(kept[origin:])
+        assert tail.can_campaign(node) == any(node in voters for voters in counts)
+    assert (
+        tail.entries_between(origin, len(kept)) == tail.next_batch(origin) == tuple(kept[origin:])
+    )
     for index in range(len(kept) + 2):
         term = kept[index - 1].term if 0 < index <= len(kept) else 0 if index == 0 else None
         assert tail.term_at(index) == (None if index < origin else term)
 
 
 def test_a_tail_forgets_all_for_a_snapshot() -> None:
-    tail = Tail(Origin(voters=("a", "b")), [entry(1, 1, voters=("a",)), entry(2, 1)])
+    tail = MemoryLog(SnapshotMetadata(voters=("a", "b")), [entry(1, 1, voters=("a",)), entry(2, 1)])
     tail.commit_to(1)
-    tail.restart(Origin(9, 3, ("a", "c")))
+    tail.reset(SnapshotMetadata(9, 3, ("a", "c")))
     assert (tail.commit, tail.applied, tail.last_index, tail.last_term) == (9, 9, 9, 3)
     assert (tail.voters, tail.voters_index, tail.last_at_ms) == (("a", "c"), 9, 0)
     assert not tail.commit_to(9)
@@ -91,11 +100,13 @@ def test_a_tail_forgets_all_for_a_snapshot() -> None:
 
 
 def test_a_batch_is_bounded_in_entries_and_in_bytes() -> None:
-    many = Tail(Origin(), log([1] * (MAX_APPEND_ENTRIES + 5)))
-    assert len(many.batch(0)) == MAX_APPEND_ENTRIES
-    assert len(many.batch(MAX_APPEND_ENTRIES)) == 5
-    big = Tail(Origin(), [entry(index, 1, bytes(MAX_APPEND_BYTES // 3)) for index in range(1, 9)])
-    assert [one.index for one in big.batch(2)] == [3, 4, 5, 6]
+    many = MemoryLog(SnapshotMetadata(), log([1] * (MAX_APPEND_ENTRIES + 5)))
+    assert len(many.next_batch(0)) == MAX_APPEND_ENTRIES
+    assert len(many.next_batch(MAX_APPEND_ENTRIES)) == 5
+    big = MemoryLog(
+        SnapshotMetadata(), [entry(index, 1, bytes(MAX_APPEND_BYTES // 3)) for index in range(1, 9)]
+    )
+    assert [one.index for one in big.next_batch(2)] == [3, 4, 5, 6]
 
 
 @st.composite
@@ -113,16 +124,19 @@ def two_logs(draw: st.DrawFn) -> tuple[list[int], list[int]]:
 def test_refusals_find_where_logs_agree_and_skip_whole_terms(
     logs: tuple[list[int], list[int]],
 ) -> None:
-    ours, theirs = Tail(Origin(), log(logs[0])), Tail(Origin(), log(logs[1]))
+    ours, theirs = (
+        MemoryLog(SnapshotMetadata(), log(logs[0])),
+        MemoryLog(SnapshotMetadata(), log(logs[1])),
+    )
     common = len(list(takewhile(lambda pair: pair[0] == pair[1], zip(*logs, strict=False))))
     progress, refusals = Progress(ours.last_index + 1, 0.0), 0
     while theirs.term_at(progress.next - 1) != ours.term_at(progress.next - 1):
         prev = progress.next - 1
         term = ours.term_at(prev)
         assert term is not None
-        hint, hint_term = theirs.agreement(prev, term)
-        agreement, _ = ours.agreement(hint, hint_term)
-        assert progress.refused(prev, agreement)
+        hint, hint_term = theirs.find_conflict_by_term(prev, term)
+        agreement, _ = ours.find_conflict_by_term(hint, hint_term)
+        assert progress.handle_reject(prev, agreement)
         assert common <= progress.next - 1 < prev
         refusals += 1
     assert (
@@ -144,8 +158,8 @@ class Disk:
     def write(self, ready: Ready) -> None:
         if ready.hard_state is not None:
             self.term = ready.hard_state.term
-        if ready.restart is not None:
-            self.log = [0] * ready.restart.index
+        if ready.reset_to is not None:
+            self.log = [0] * ready.reset_to.index
         if ready.truncate_after is not None:
             del self.log[ready.truncate_after :]
         self.log += [one.term for one in ready.entries]
@@ -161,7 +175,7 @@ def test_what_an_outbox_calls_durable_survives_every_crash(seed: int, steps: int
             case 0:
                 term += 1
                 hard = term
-                outbox.vote(HardState(hard))
+                outbox.set_hard_state(HardState(hard))
             case 1:
                 term += 1
                 added = [entry(len(memory) + 1 + i, term) for i in range(rng.randint(1, 3))]
@@ -173,18 +187,18 @@ def test_what_an_outbox_calls_durable_survives_every_crash(seed: int, steps: int
                 outbox.truncate(after)
             case 3 if rng.random() < 0.3:
                 memory = [0] * rng.randint(1, len(memory) + 3)
-                outbox.restart(Origin(len(memory)))
+                outbox.reset(SnapshotMetadata(len(memory)))
             case 4:
                 if under_way:
                     done = rng.randint(1, len(under_way))
                     for ready in under_way[:done]:
                         disk.write(ready)
                     number = under_way[done - 1].number
-                    outbox.synced(number)
+                    outbox.mark_durable(number)
                     del under_way[:done]
             case _:
-                outbox.say("b", TimeoutNow(hard))
-                ready = outbox.take((), len(memory), 0.0)
+                outbox.send("b", TimeoutNow(hard))
+                ready = outbox.take_ready((), len(memory), 0.0)
                 assert ready is not None
                 assert not ready.send or disk.term == hard
                 under_way.append(ready)
@@ -209,15 +223,15 @@ def _assert_survives(durable: int, memory: list[int], disk: Disk, under_way: lis
 
 def test_an_outbox_knows_a_disk_that_does_not_answer() -> None:
     outbox = Outbox(0)
-    assert outbox.take((), 0, 1.0) is None
+    assert outbox.take_ready((), 0, 1.0) is None
     outbox.append([entry(1, 1)])
-    assert not outbox.stalled(9.0, 2.0)
-    ready = outbox.take((), 1, 1.0)
+    assert not outbox.is_stalled(9.0, 2.0)
+    ready = outbox.take_ready((), 1, 1.0)
     assert ready is not None
-    assert not outbox.stalled(3.0, 2.0)
-    assert outbox.stalled(3.1, 2.0)
-    outbox.synced(ready.number)
-    assert (outbox.durable, outbox.stalled(9.0, 2.0)) == (1, False)
+    assert not outbox.is_stalled(3.0, 2.0)
+    assert outbox.is_stalled(3.1, 2.0)
+    outbox.mark_durable(ready.number)
+    assert (outbox.durable, outbox.is_stalled(9.0, 2.0)) == (1, False)
 
 
 # Progress.
@@ -232,26 +246,26 @@ def test_progress_believes_nothing_late_and_sends_a_bounded_number(seed: int, st
         match = progress.match
         last += rng.randint(0, 2)
         now += rng.randint(0, 1)
-        if progress.may_send and progress.next <= last:
+        if progress.can_send and progress.next <= last:
             prev, upto = progress.next - 1, min(last, progress.next + rng.randint(0, 2))
-            progress.sent(upto)
+            progress.record_sent(upto)
             if prev <= has:
                 has = max(has, upto)
                 answers.append((True, prev, upto, now))
             else:
                 answers.append((False, prev, has, now))
         elif rng.random() < 0.3:
-            progress.waiting = False
+            progress.probe_sent = False
         if rng.random() < 0.2 and progress.state == "replicate":
             prev = progress.next - 1
             answers.append((prev <= has, prev, min(has, prev), now))
         if answers and rng.random() < 0.8:
             accepted, prev, index, asked = answers[rng.randrange(len(answers))]
             if accepted:
-                progress.accepted(prev, index, now)
+                progress.handle_accept(prev, index, now)
             else:
-                assert not progress.has_forgotten(prev, asked)
-                progress.refused(prev, index)
+                assert not progress.has_lost_entries(prev, asked)
+                progress.handle_reject(prev, index)
         if rng.random() < 0.1:
             has = rng.randint(progress.match, has)
             answers = [one for one in answers if not one[0] or one[2] <= has]
@@ -264,19 +278,19 @@ def test_progress_believes_nothing_late_and_sends_a_bounded_number(seed: int, st
 
 def test_progress_awaiting_a_snapshot_sends_and_believes_nothing_else() -> None:
     progress = Progress(9, 0.0)
-    progress.await_snapshot()
-    assert not progress.may_send
-    assert not progress.refused(8, 3)
-    progress.accepted(0, 4, 1)
+    progress.become_snapshot()
+    assert not progress.can_send
+    assert not progress.handle_reject(8, 3)
+    progress.handle_accept(0, 4, 1)
     assert (progress.state, progress.match) == ("snapshot", 4)
-    assert not progress.has_forgotten(4, 2)
+    assert not progress.has_lost_entries(4, 2)
 
 
 def test_only_what_was_asked_since_tells_that_a_disk_has_forgotten() -> None:
     progress = Progress(1, 0.0)
-    progress.accepted(0, 4, 7)
-    assert [progress.has_forgotten(4, asked) for asked in (6, 7, 8)] == [False, False, True]
-    assert not progress.has_forgotten(5, 8)
+    progress.handle_accept(0, 4, 7)
+    assert [progress.has_lost_entries(4, asked) for asked in (6, 7, 8)] == [False, False, True]
+    assert not progress.has_lost_entries(5, 8)
 
 
 # Reads.
@@ -285,25 +299,25 @@ def test_only_what_was_asked_since_tells_that_a_disk_has_forgotten() -> None:
 @given(st.integers(0, 2**32), st.integers(1, 60))
 def test_a_read_is_answered_once_by_a_round_that_began_after_it(seed: int, steps: int) -> None:
     rng = random.Random(seed)
-    reads, asked, answered = Reads(), dict[int, tuple[int, int]](), set[int]()
+    reads, asked, answered = ReadIndexQueue(), dict[int, tuple[int, int]](), set[int]()
     commit, began, proven = 0, 0, 0
     for token in range(steps):
         commit += rng.randint(0, 1)
         if rng.random() < 0.5:
             asked[token] = (commit, began)
-            reads.ask(token)
-        if reads.want_round:
+            reads.add(token)
+        if reads.needs_round:
             began += 1
-            reads.begin(began, commit)
+            reads.start_round(began, commit)
         if rng.random() < 0.5:
             proven = rng.randint(proven, began)
-        for read in reads.proven(proven):
+        for read in reads.confirm(proven):
             asked_at, before = asked[read.token]
             assert read.index is not None and asked_at <= read.index <= commit
             assert before < proven
             assert read.token not in answered
             answered.add(read.token)
-    lost = reads.lost()
+    lost = reads.fail_all()
     assert all(read.index is None for read in lost)
     assert {read.token for read in lost} | answered == set(asked)
     assert len(lost) + len(answered) == len(asked)
@@ -316,13 +330,13 @@ class Receiver:
     """A follower that stores what it is told to, installs later, and may lose all of it."""
 
     def __init__(self) -> None:
-        self.incoming = Incoming()
+        self.incoming = SnapshotReceiver()
         self.stored: list[int] = []
         self.installing = False
         self.installed: list[int] | None = None
 
     def take(self, chunk: SnapshotChunk) -> int | None:
-        taken = self.incoming.take("a", chunk)
+        taken = self.incoming.receive("a", chunk)
         if taken.first:
             self.stored = []
         if taken.store:
@@ -334,19 +348,19 @@ class Receiver:
 
     def install(self) -> int:
         self.installing, self.installed = False, self.stored
-        return self.incoming.installed()
+        return self.incoming.mark_installed()
 
 
 @given(st.integers(0, 2**32), st.integers(1, 12))
 def test_a_transfer_ends_when_its_network_heals(seed: int, parts: int) -> None:
     rng = random.Random(seed)
-    outgoing, receiver = Outgoing(7, parts, LOCAL, 0.0), Receiver()
+    outgoing, receiver = SnapshotSender(7, parts, LOCAL, 0.0), Receiver()
     chunks, acks, now = list[int](), list[int](), 0.0
     for step in range(400):
         bad = step < 150
         now = min(now + 0.05, outgoing.next_retry()) if rng.random() < 0.5 else now
-        due = outgoing.due(now)
-        assert len(due) <= WINDOW
+        due = outgoing.take_due_chunks(now)
+        assert len(due) <= MAX_CHUNKS_IN_FLIGHT
         chunks += [number for number in due if not (bad and rng.random() < 0.4)]
         if chunks:
             place = rng.randrange(len(chunks)) if bad else 0
@@ -359,7 +373,7 @@ def test_a_transfer_ends_when_its_network_heals(seed: int, parts: int) -> None:
             receiver = Receiver()
         if acks and rng.random() < 0.7:
             place = rng.randrange(len(acks)) if bad else 0
-            outgoing.acknowledged(acks.pop(place), now)
+            outgoing.handle_ack(acks.pop(place), now)
         if outgoing.done:
             break
     assert outgoing.done
@@ -367,42 +381,42 @@ def test_a_transfer_ends_when_its_network_heals(seed: int, parts: int) -> None:
 
 
 def test_a_silent_receiver_is_given_up() -> None:
-    outgoing = Outgoing(7, 3, LOCAL, 0.0)
-    assert list(outgoing.due(0.0)) == [0, 1, 2]
-    assert list(outgoing.due(0.1)) == []
-    outgoing.acknowledged(4, 0.1)
+    outgoing = SnapshotSender(7, 3, LOCAL, 0.0)
+    assert list(outgoing.take_due_chunks(0.0)) == [0, 1, 2]
+    assert list(outgoing.take_due_chunks(0.1)) == []
+    outgoing.handle_ack(4, 0.1)
     assert not outgoing.done
-    assert not outgoing.failed(10 * LOCAL.election)
-    assert outgoing.failed(10 * LOCAL.election + 0.1)
+    assert not outgoing.has_timed_out(10 * LOCAL.election)
+    assert outgoing.has_timed_out(10 * LOCAL.election + 0.1)
 
 
 def test_a_damaged_snapshot_is_sent_again_from_its_beginning() -> None:
-    outgoing, receiver = Outgoing(7, 2, LOCAL, 0.0), Receiver()
-    for number in outgoing.due(0.0):
+    outgoing, receiver = SnapshotSender(7, 2, LOCAL, 0.0), Receiver()
+    for number in outgoing.take_due_chunks(0.0):
         ack = receiver.take(SnapshotChunk(3, 7, number, number == 1, b""))
         if ack is not None:
-            outgoing.acknowledged(ack, 0.0)
-    receiver.incoming.failed()
-    assert list(outgoing.due(LOCAL.retry)) == [1]
+            outgoing.handle_ack(ack, 0.0)
+    receiver.incoming.abort()
+    assert list(outgoing.take_due_chunks(LOCAL.chunk_retry_interval)) == [1]
     ack = receiver.take(SnapshotChunk(3, 7, 1, True, b""))
     assert ack == 0
-    outgoing.acknowledged(ack, LOCAL.retry)
-    assert list(outgoing.due(LOCAL.retry)) == []
-    assert list(outgoing.due(outgoing.next_retry())) == [0, 1]
+    outgoing.handle_ack(ack, LOCAL.chunk_retry_interval)
+    assert list(outgoing.take_due_chunks(LOCAL.chunk_retry_interval)) == []
+    assert list(outgoing.take_due_chunks(outgoing.next_retry())) == [0, 1]
 
 
 def test_nothing_is_taken_while_a_snapshot_is_installed() -> None:
     receiver = Receiver()
     receiver.take(SnapshotChunk(3, 7, 0, True, b""))
-    assert receiver.incoming.busy(7)
-    assert receiver.incoming.take("b", SnapshotChunk(4, 9, 0, True, b"")).acknowledge is None
+    assert receiver.incoming.is_busy(7)
+    assert receiver.incoming.receive("b", SnapshotChunk(4, 9, 0, True, b"")).acknowledge is None
     receiver.install()
-    assert not receiver.incoming.busy(0)
-    assert receiver.incoming.take("b", SnapshotChunk(4, 9, 0, False, b"")).first
+    assert not receiver.incoming.is_busy(0)
+    assert receiver.incoming.receive("b", SnapshotChunk(4, 9, 0, False, b"")).first
 
 
 def test_a_snapshot_overtaken_by_appends_keeps_nobody_busy() -> None:
     receiver = Receiver()
     receiver.take(SnapshotChunk(3, 7, 0, False, b""))
-    assert receiver.incoming.busy(6)
-    assert not receiver.incoming.busy(7)
+    assert receiver.incoming.is_busy(6)
+    assert not receiver.incoming.is_busy(7)

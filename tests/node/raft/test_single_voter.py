@@ -6,22 +6,22 @@ from typing import TypeVar
 
 import pytest
 import trio
-from cluster_support import CONFIG, INCARNATION, SELFPLAY, life
+from cluster_support import CLUSTER_ID, CONFIG, SELFPLAY, make_boot
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec import UNSET
 from msgspec.structs import replace
-from replacing import Bounds
-from single_voter import alone
+from replacing import ConstantPatcher
+from single_voter import open_single_voter
 from trio.testing import MockClock
 
 from ringrift.node.raft.log import LogCorruptError
 from ringrift.node.raft.proposer import Proposer, SessionLostError
-from ringrift.node.raft.replica import FeedBehindError, Proposed, ReplicaStoppedError
+from ringrift.node.raft.replica import CommitResult, FeedBehindError, ReplicaStoppedError
 from ringrift.node.raft.voter import Limits, Voter
-from ringrift.node.raft.voter_core import Upkeep
+from ringrift.node.raft.voter_core import SnapshotPolicy
 from ringrift.node.runtime.disk import Disk
-from ringrift.node.sim.disk import HeldDisk, MemoryDisk
+from ringrift.node.sim.disk import DiskHandle, MemoryDisk
 from ringrift.node.state import commands as c
 from ringrift.node.state.charter import WINDOW
 from ringrift.node.state.results import Done, Queued, SessionOpened
@@ -55,9 +55,11 @@ async def inline(call: Callable[[], T]) -> T:
 async def opened(
     disk: Disk, snapshot_every: int = 5_000, kept: int = 1_000, **limits: int
 ) -> Voter:
-    limited = Limits(upkeep=Upkeep(entries=snapshot_every, kept=kept), **limits)
-    return await alone(
-        disk, VirtualClock(), inline, node_id="n", incarnation=INCARNATION, limits=limited
+    limited = Limits(
+        snapshot_policy=SnapshotPolicy(entries=snapshot_every, trailing_entries=kept), **limits
+    )
+    return await open_single_voter(
+        disk, VirtualClock(), inline, node_id="n", cluster_id=CLUSTER_ID, limits=limited
     )
 
 
@@ -70,7 +72,7 @@ async def work_session(replica: Voter, boot: int = 1) -> Proposer:
 async def test_proposals_in_flight_share_one_sync(autojump_clock: MockClock) -> None:
     disk = CountingDisk()
     replica = await opened(disk)
-    answers: list[Proposed] = []
+    answers: list[CommitResult] = []
     async with trio.open_nursery() as nursery:
         await nursery.start(replica.run)
         session = await work_session(replica)
@@ -118,7 +120,7 @@ def test_acknowledged_commands_survive_crashes_at_random_moments(seed: int, live
     acknowledged: list[int] = []
 
     async def live(boot: int) -> None:
-        held = HeldDisk(disk)
+        held = DiskHandle(disk)
         replica = await opened(held, snapshot_every=9, kept=4, segment_bytes=2_000)
         assert set(acknowledged) <= set(replica.state.work.rows)
 
@@ -134,7 +136,7 @@ def test_acknowledged_commands_survive_crashes_at_random_moments(seed: int, live
             for _ in range(3):
                 nursery.start_soon(propose, session)
             await trio.sleep(rng.uniform(0.0, 0.6))
-            held.let_go()
+            held.detach()
             disk.crash()
             nursery.cancel_scope.cancel()
 
@@ -186,8 +188,10 @@ async def test_a_failed_sync_ends_the_replica_and_leaves_the_outcome_open(
         await replica.read_barrier()
 
 
-async def test_a_full_queue_makes_proposers_wait(autojump_clock: MockClock, bounds: Bounds) -> None:
-    bounds(MAX_UNDECIDED=2)
+async def test_a_full_queue_makes_proposers_wait(
+    autojump_clock: MockClock, bounds: ConstantPatcher
+) -> None:
+    bounds(MAX_UNCOMMITTED_ENTRIES=2)
     replica = await opened(CountingDisk(), queue=2, batch=2)
     async with trio.open_nursery() as nursery:
         await nursery.start(replica.run)
@@ -202,9 +206,9 @@ async def test_a_full_queue_makes_proposers_wait(autojump_clock: MockClock, boun
 
 
 async def test_a_feed_gives_every_entry_once_and_tells_a_late_reader(
-    autojump_clock: MockClock, bounds: Bounds
+    autojump_clock: MockClock, bounds: ConstantPatcher
 ) -> None:
-    bounds(WINDOW_ENTRIES=10)
+    bounds(MAX_WINDOW_ENTRIES=10)
     replica = await opened(CountingDisk())
     seen: list[int] = []
     async with trio.open_nursery() as nursery:
@@ -229,7 +233,7 @@ async def test_a_feed_gives_every_entry_once_and_tells_a_late_reader(
         assert [event.summary() for event in newest.events] == [
             f"selfplay #{newest.index} for {CONFIG} queued"
         ]
-        bounds(WINDOW_BYTES=1000)
+        bounds(MAX_WINDOW_BYTES=1000)
         await session.propose(ADD)
         index = replica.applied_index
         with pytest.raises(FeedBehindError) as behind:
@@ -268,20 +272,22 @@ async def test_damage_and_strangers_are_refused_in_one_sentence(autojump_clock: 
         await work_session(replica)
         nursery.cancel_scope.cancel()
 
-    async def refusal(node_id: str = "n", incarnation: str = INCARNATION) -> str:
+    async def refusal(node_id: str = "n", incarnation: str = CLUSTER_ID) -> str:
         with pytest.raises(LogCorruptError) as refused:
-            await alone(disk, VirtualClock(), inline, node_id=node_id, incarnation=incarnation)
+            await open_single_voter(
+                disk, VirtualClock(), inline, node_id=node_id, cluster_id=incarnation
+            )
         return str(refused.value)
 
     assert "is of node n" in await refusal(node_id="m")
     assert "is of cluster" in await refusal(incarnation="cd" * 16)
     log = next(name for name in disk.names() if name.endswith(".log"))
     last = len(disk.read(log)) - 1
-    disk.flip(log, last, 1)
+    disk.flip_bits(log, last, 1)
     # A clean end was noted, so even the very last byte cannot pass for a tear.
     assert "damaged" in await refusal() or "acknowledged" in await refusal()
-    disk.flip(log, last, 1)
-    disk.flip("vote", 7, 1)
+    disk.flip_bits(log, last, 1)
+    disk.flip_bits("vote", 7, 1)
     assert "vote file" in await refusal()
     disk.remove("vote")
     assert "no vote file" in await refusal()
@@ -318,14 +324,14 @@ async def test_a_slow_answer_holds_back_numbers_beyond_the_window() -> None:
     late = trio.Event()
 
     class SlowFirst:
-        async def commit(self, session: int, seq: int, command: c.Command) -> Proposed:
+        async def commit(self, session: int, seq: int, command: c.Command) -> CommitResult:
             nonlocal highest
             if session == 0:
-                return Proposed(1, SessionOpened(1))
+                return CommitResult(1, SessionOpened(1))
             highest = max(highest, seq)
             if seq == 1:
                 await late.wait()
-            return Proposed(seq, Done("so"))
+            return CommitResult(seq, Done("so"))
 
     session = Proposer(SlowFirst(), VirtualClock(), "n", 1)
     async with trio.open_nursery() as nursery:
@@ -359,8 +365,8 @@ async def test_a_slow_disk_costs_a_sole_voter_time_and_no_election(
         await trio.sleep(slow)
         return call()
 
-    replica = await alone(
-        CountingDisk(), VirtualClock(), slowly, node_id="n", incarnation=INCARNATION
+    replica = await open_single_voter(
+        CountingDisk(), VirtualClock(), slowly, node_id="n", cluster_id=CLUSTER_ID
     )
     async with trio.open_nursery() as nursery:
         await nursery.start(replica.run)
@@ -379,7 +385,7 @@ async def test_a_full_disk_is_told_and_waited_for(autojump_clock: MockClock) -> 
         session = await work_session(replica)
         assert not replica.disk_is_full
         disk.capacity = disk.used
-        answers: list[Proposed] = []
+        answers: list[CommitResult] = []
 
         async def add() -> None:
             answers.append(await session.propose(ADD))
@@ -395,7 +401,7 @@ async def test_a_full_disk_is_told_and_waited_for(autojump_clock: MockClock) -> 
 
 
 async def test_what_a_later_format_brought_is_logged_once_that_is_agreed_on(
-    autojump_clock: MockClock, bounds: Bounds
+    autojump_clock: MockClock, bounds: ConstantPatcher
 ) -> None:
     bounds(NEWEST=2)
     bounds(SINCE={"SetTiming": 2, "SelfplayWork.weights": 2})
@@ -408,7 +414,7 @@ async def test_what_a_later_format_brought_is_logged_once_that_is_agreed_on(
             with pytest.raises(c.CommandError, match="needs format 2 of the state"):
                 await session.propose(newer)
         assert isinstance((await session.propose(unset)).result, Queued)
-        await session.propose(c.JoinMember(node="n", name="n", life=life(supports=2)))
+        await session.propose(c.JoinMember(node="n", name="n", life=make_boot(supports=2)))
         await session.propose(c.RaiseFormat(format=2, by="n"))
         assert isinstance((await session.propose(ADD)).result, Queued)
         nursery.cancel_scope.cancel()

@@ -10,13 +10,13 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, replace
 
 import hypothesis.strategies as st
-from cluster_support import INCARNATION
-from crashing_disk import FusedDisk, PowerCut
+from cluster_support import CLUSTER_ID
+from crashing_disk import CrashingDisk, PowerCut
 from hypothesis import settings
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
 
-from ringrift.node.raft.ready import HardState, Origin, Ready
-from ringrift.node.raft.storage import Recovered, Storage, found_empty
+from ringrift.node.raft.ready import HardState, Ready, SnapshotMetadata
+from ringrift.node.raft.storage import RecoveredState, Storage, bootstrap_empty_storage
 from ringrift.node.runtime.disk import DiskFullError
 from ringrift.node.state.commands import ChangeVoters, NoOp, encode_command
 from ringrift.node.state.state import ClusterState
@@ -35,10 +35,10 @@ class Model:
     """What was written: `entries` follow `base`; up to `synced` they are durable for sure."""
 
     hard: HardState = field(default_factory=HardState)
-    base: Origin = field(default_factory=Origin)
+    base: SnapshotMetadata = field(default_factory=SnapshotMetadata)
     entries: tuple[Entry, ...] = ()
     synced: int = 0
-    snapshot: Origin = field(default_factory=Origin)
+    snapshot: SnapshotMetadata = field(default_factory=SnapshotMetadata)
 
     @property
     def last(self) -> int:
@@ -64,22 +64,22 @@ class Model:
             if ready.truncate_after < self.last:
                 synced = ready.truncate_after
             after = replace(after, entries=self.upto(ready.truncate_after), synced=synced)
-        if ready.restart is not None:
-            restarted = ready.restart
+        if ready.reset_to is not None:
+            restarted = ready.reset_to
             after = replace(after, base=restarted, entries=(), synced=restarted.index)
         return replace(after, entries=after.entries + ready.entries)
 
-    def after_crash(self, snapshot: Origin, last: int) -> tuple[Entry, ...]:
+    def after_crash(self, snapshot: SnapshotMetadata, last: int) -> tuple[Entry, ...]:
         """What is to be found behind a snapshot when the log survived up to `last`."""
         if last < snapshot.index or self.term_at(snapshot.index) != snapshot.term:
             return ()
         return tuple(entry for entry in self.upto(last) if entry.index > snapshot.index)
 
 
-def picture(origin: Origin) -> list[bytes]:
+def picture(origin: SnapshotMetadata) -> list[bytes]:
     state = ClusterState()
     state.index, state.term, state.voters = origin.index, origin.term, origin.voters
-    return list(state.snapshot(INCARNATION))
+    return list(state.snapshot(CLUSTER_ID))
 
 
 class StorageMachine(RuleBasedStateMachine):
@@ -89,15 +89,15 @@ class StorageMachine(RuleBasedStateMachine):
     def found(self, seed: int, segment_bytes: int) -> None:
         self.segment_bytes = segment_bytes
         self.seen: Counter[str] = Counter()
-        self.disk = FusedDisk(random.Random(seed))
-        found_empty(self.disk, INCARNATION, "a")
+        self.disk = CrashingDisk(random.Random(seed))
+        bootstrap_empty_storage(self.disk, CLUSTER_ID, "a")
         self.model = Model()
         self.commit = 0
         self.number = 0
         self.reopen()
 
-    def reopen(self) -> Recovered:
-        self.storage, found = Storage.recover(self.disk, INCARNATION, "a", self.segment_bytes)
+    def reopen(self) -> RecoveredState:
+        self.storage, found = Storage.recover(self.disk, CLUSTER_ID, "a", self.segment_bytes)
         terms = [found.origin.term, *(entry.term for entry in found.entries)]
         assert terms == sorted(terms) and terms[-1] <= found.hard_state.term
         indexes = [entry.index for entry in found.entries]
@@ -109,14 +109,14 @@ class StorageMachine(RuleBasedStateMachine):
 
     def do(self, steps: Callable[[], None], after: Model, fuse: int | None) -> None:
         """Take steps that lead to `after`, unless the power goes on the way."""
-        self.disk.fuse = fuse
+        self.disk.crash_after = fuse
         try:
             steps()
         except PowerCut:
             self.seen["power cut in a step"] += 1
             self.lose_power(after)
         else:
-            self.disk.fuse = None
+            self.disk.crash_after = None
             self.model = after
 
     def lose_power(self, after: Model) -> None:
@@ -135,7 +135,9 @@ class StorageMachine(RuleBasedStateMachine):
         self.adopt(found)
 
     @staticmethod
-    def possible(before: Model, after: Model, snapshot: Origin) -> Iterator[tuple[Entry, ...]]:
+    def possible(
+        before: Model, after: Model, snapshot: SnapshotMetadata
+    ) -> Iterator[tuple[Entry, ...]]:
         restarted = after.base != before.base and snapshot == after.base
         kept = 0 if restarted else min(before.synced, after.synced)
         for last in range(kept, before.last + 1):
@@ -144,7 +146,7 @@ class StorageMachine(RuleBasedStateMachine):
             if not restarted or snapshot == after.base:
                 yield after.after_crash(snapshot, last)
 
-    def adopt(self, found: Recovered) -> None:
+    def adopt(self, found: RecoveredState) -> None:
         last = found.origin.index + len(found.entries)
         assert last >= self.commit
         for entry in found.entries:
@@ -226,7 +228,7 @@ class StorageMachine(RuleBasedStateMachine):
         model, index = self.model, self.commit
         if index <= model.snapshot.index:
             return
-        origin = Origin(index, model.term_at(index), model.voters_at(index))
+        origin = SnapshotMetadata(index, model.term_at(index), model.voters_at(index))
 
         def steps() -> None:
             if self.store(origin, room):
@@ -249,9 +251,9 @@ class StorageMachine(RuleBasedStateMachine):
             term = max(1, floor)
         same = index <= model.last and model.term_at(index) == term
         voters = model.voters_at(index) if same else NODES
-        origin = Origin(index, term, voters)
+        origin = SnapshotMetadata(index, term, voters)
         self.number += 1
-        ready = Ready(self.number, restart=None if same else origin)
+        ready = Ready(self.number, reset_to=None if same else origin)
 
         def steps() -> None:
             assert self.store(origin, None)
@@ -262,13 +264,13 @@ class StorageMachine(RuleBasedStateMachine):
         if self.model.snapshot == origin:
             self.commit = max(self.commit, index)
 
-    def store(self, origin: Origin, room: int | None) -> bool:
+    def store(self, origin: SnapshotMetadata, room: int | None) -> bool:
         self.disk.capacity = None if room is None else self.disk.used + room
         chunks = picture(origin)
         stored = True
         for number, chunk in enumerate(chunks):
             final = number == len(chunks) - 1
-            stored = self.storage.store(origin.index, number, chunk, final=final)
+            stored = self.storage.store_chunk(origin.index, number, chunk, final=final)
         self.disk.capacity = None
         assert stored or not any(name.endswith(".tmp") for name in self.disk.names())
         return stored

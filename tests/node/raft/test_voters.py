@@ -7,7 +7,7 @@ from typing import TypeVar
 
 import pytest
 import trio
-from cluster_support import CONFIG, INCARNATION, SELFPLAY
+from cluster_support import CLUSTER_ID, CONFIG, SELFPLAY
 from trio.testing import MockClock
 
 from ringrift.node.raft.core import ChangeRefusedError
@@ -15,8 +15,8 @@ from ringrift.node.raft.proposer import Proposer
 from ringrift.node.raft.replica import NotLeaderError, OutcomeUnknownError
 from ringrift.node.raft.timing import TIMINGS
 from ringrift.node.raft.voter import Limits, Voter
-from ringrift.node.raft.voter_core import Upkeep
-from ringrift.node.sim.disk import HeldDisk, MemoryDisk
+from ringrift.node.raft.voter_core import SnapshotPolicy
+from ringrift.node.sim.disk import DiskHandle, MemoryDisk
 from ringrift.node.state import commands as c
 from ringrift.node.state.results import Queued
 from ringrift.wire.raft import Append, Entry, RaftMessage
@@ -38,13 +38,13 @@ class Machines:
     def __init__(self, nursery: trio.Nursery) -> None:
         self.nursery = nursery
         self.disks = {name: MemoryDisk(random.Random(name)) for name in NAMES}
-        self.held: dict[str, HeldDisk] = {}
+        self.held: dict[str, DiskHandle] = {}
         self.voters: dict[str, Voter] = {}
         self.scopes: dict[str, trio.CancelScope] = {}
         self.cut: set[str] = set()
 
     async def start(self, name: str, founders: tuple[str, ...] = NAMES) -> Voter:
-        self.held[name] = HeldDisk(self.disks[name])
+        self.held[name] = DiskHandle(self.disks[name])
         voter = self.voters[name] = await Voter.open(
             self.held[name],
             VirtualClock(),
@@ -53,9 +53,9 @@ class Machines:
             _Wire(self, name),
             TIMINGS["local"],
             node_id=name,
-            incarnation=INCARNATION,
-            founders=founders,
-            limits=Limits(upkeep=Upkeep(entries=30, kept=10)),
+            cluster_id=CLUSTER_ID,
+            initial_voters=founders,
+            limits=Limits(snapshot_policy=SnapshotPolicy(entries=30, trailing_entries=10)),
         )
         scope = self.scopes[name] = trio.CancelScope()
 
@@ -67,7 +67,7 @@ class Machines:
         return voter
 
     def kill(self, name: str) -> None:
-        self.held[name].let_go()
+        self.held[name].detach()
         self.disks[name].crash()
         del self.voters[name]
         self.scopes[name].cancel()
@@ -141,7 +141,7 @@ async def test_a_follower_sends_away_and_says_to_whom(autojump_clock: MockClock)
             lambda: follower.commit(0, 0, c.OpenSession(owner="n", boot=1)),
             follower.read_barrier,
             lambda: follower.change_voters(("a", "b")),
-            lambda: follower.hand_over("a"),
+            lambda: follower.transfer_leadership("a"),
         ):
             with pytest.raises(NotLeaderError) as told:
                 await ask()
@@ -196,13 +196,13 @@ async def test_leadership_is_handed_over_in_a_moment(autojump_clock: MockClock) 
         old = await machines.leader()
         heir = next(name for name in NAMES if name != old.node_id)
         began = trio.current_time()
-        assert await old.hand_over(heir)
+        assert await old.transfer_leadership(heir)
         assert trio.current_time() - began < 0.1
         assert (await machines.leader()).node_id == heir
         with pytest.raises(ChangeRefusedError, match="another voter"):
-            await machines.voters[heir].hand_over("nobody")
+            await machines.voters[heir].transfer_leadership("nobody")
         machines.kill(old.node_id)
-        assert not await machines.voters[heir].hand_over(old.node_id)
+        assert not await machines.voters[heir].transfer_leadership(old.node_id)
         assert (await machines.leader()).node_id == heir
 
 
@@ -232,7 +232,7 @@ async def test_who_starts_alone_foresees_what_its_log_holds(autojump_clock: Mock
         leader = await machines.leader()
         session = await session_of(leader)
         added = [(await session.propose(ADD)).index for _ in range(45)]
-        assert (await leader.foreseen()).digest() == leader.state.digest()
+        assert (await leader.speculative_state()).digest() == leader.state.digest()
         await machines.settle()
         for name in NAMES:
             machines.kill(name)
@@ -242,7 +242,7 @@ async def test_who_starts_alone_foresees_what_its_log_holds(autojump_clock: Mock
         # It knows of its snapshot that it was decided, and of no more.
         assert 30 <= alone.applied_index < added[-1]
         before = alone.state.digest()
-        guess = await alone.foreseen()
+        guess = await alone.speculative_state()
         assert sorted(guess.work.rows) == added
         assert guess.index >= added[-1] > alone.state.index
         assert alone.state.digest() == before
@@ -268,6 +268,6 @@ async def test_appends_that_contradict_themselves_are_dropped(autojump_clock: Mo
         back = Entry(last + 1, term - 1, 0, 0, 0, b"")
         for entries in ((gap,), (back,), (Entry(last + 1, term + 9, 0, 0, 0, b""),)):
             follower.deliver(leader.node_id, Append(term, last, term, last, 1, entries))
-        assert follower.lost_messages == 3
+        assert follower.dropped_messages == 3
         await (await session_of(leader)).propose(ADD)
         await machines.settle()

@@ -3,7 +3,7 @@
 import trio
 from trio.testing import MockClock, wait_all_tasks_blocked
 
-from ringrift.node.runtime.loops import LagWatchdog, LoopRecord, Pulse
+from ringrift.node.runtime.loops import LagWatchdog, LoopRecord, LoopReporter
 from ringrift.node.runtime.reporting import EventBus
 from tests.node.virtual_clock import VirtualClock
 
@@ -60,7 +60,7 @@ async def watched(extra_s: float, seconds: float) -> tuple[LagWatchdog, list[flo
     watchdog = LagWatchdog(clock, 0.1, 50.0, blocks.append)
     record = LoopRecord()
     with trio.move_on_after(seconds):
-        await watchdog.run(Pulse(record, clock, lambda: None))
+        await watchdog.run(LoopReporter(record, clock, lambda: None))
     return watchdog, blocks, record
 
 
@@ -70,11 +70,11 @@ async def test_a_blocked_loop_is_measured_and_told_once_in_a_while(
     watchdog, blocks, record = await watched(0.2, 25)
     assert watchdog.lag_ms is not None
     assert round(watchdog.lag_ms) == 200
-    assert record.figures["blocks"] == record.runs > 50
+    assert record.metrics["blocks"] == record.runs > 50
     assert len(blocks) == 3
 
 
 async def test_a_loop_in_time_raises_no_alarm(autojump_clock: MockClock) -> None:
     _, blocks, record = await watched(0.01, 5)
     assert blocks == []
-    assert record.figures["blocks"] == 0
+    assert record.metrics["blocks"] == 0

@@ -7,7 +7,13 @@ from pathlib import Path
 
 import pytest
 
-from ringrift.node.runtime.directory import NodePaths, PathError, data_directory, locked, next_boot
+from ringrift.node.runtime.directory import (
+    NodePaths,
+    PathError,
+    data_directory,
+    lock_data_directory,
+    start_next_boot,
+)
 
 
 def digits(count: int) -> str:
@@ -16,7 +22,7 @@ def digits(count: int) -> str:
 
 def test_lives_are_counted_and_the_rest_stays(tmp_path: Path) -> None:
     paths = NodePaths(tmp_path)
-    first, second = next_boot(paths, "box", digits), next_boot(paths, "renamed", digits)
+    first, second = start_next_boot(paths, "box", digits), start_next_boot(paths, "renamed", digits)
     assert (first.node_id, first.boot, second.boot) == ("box-012345", 1, 2)
     assert (second.node_id, second.incarnation) == (first.node_id, first.incarnation)
 
@@ -25,20 +31,24 @@ def test_a_damaged_identity_is_not_replaced_by_a_new_one(tmp_path: Path) -> None
     paths = NodePaths(tmp_path)
     paths.identity.write_text('{"node_id": "box-1"}')
     with pytest.raises(PathError, match="is damaged"):
-        next_boot(paths, "box", digits)
+        start_next_boot(paths, "box", digits)
     assert paths.identity.read_text() == '{"node_id": "box-1"}'
 
 
 def test_a_directory_has_one_life_at_a_time(tmp_path: Path) -> None:
     paths = NodePaths(tmp_path / "data")
-    with locked(paths):
+    with lock_data_directory(paths):
         pass
     # Who is named is who lives there, also when a longer number stood there before.
     paths.lock.write_text("4194304000\n")
     named = rf"a node is running in .* \(pid {os.getpid()}\)"
-    with locked(paths), pytest.raises(PathError, match=named), locked(paths):
+    with (
+        lock_data_directory(paths),
+        pytest.raises(PathError, match=named),
+        lock_data_directory(paths),
+    ):
         pass
-    with locked(paths):
+    with lock_data_directory(paths):
         pass
 
 
@@ -49,13 +59,19 @@ def test_a_file_system_without_locks_is_not_taken_for_another_node(
         raise OSError(errno.ENOSYS, "Function not implemented")
 
     monkeypatch.setattr("fcntl.flock", unknown)
-    with pytest.raises(PathError, match="cannot lock files"), locked(NodePaths(tmp_path)):
+    with (
+        pytest.raises(PathError, match="cannot lock files"),
+        lock_data_directory(NodePaths(tmp_path)),
+    ):
         pass
 
 
 def test_a_directory_that_cannot_be_made_is_one_sentence(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("")
-    with pytest.raises(PathError, match="--data"), locked(NodePaths(tmp_path / "file" / "data")):
+    with (
+        pytest.raises(PathError, match="--data"),
+        lock_data_directory(NodePaths(tmp_path / "file" / "data")),
+    ):
         pass
 
 

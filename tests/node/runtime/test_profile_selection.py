@@ -9,12 +9,18 @@ from ringrift.node.runtime import hardware
 from ringrift.node.runtime.directory import (
     Identity,
     NodePaths,
-    keep_profile,
+    save_profile_name,
     write_identity,
 )
-from ringrift.node.runtime.hardware import graphics_cards, profile_for
+from ringrift.node.runtime.hardware import choose_default_profile, detect_gpus
 from ringrift.node.runtime.profile import load_settings
-from ringrift.node.runtime.profile_selection import GB, MODELS, Card, Machine, suited
+from ringrift.node.runtime.profile_selection import (
+    GB,
+    GPU_PROFILES,
+    GpuInfo,
+    Machine,
+    select_profile,
+)
 
 SERVER = Machine(cores=96, memory_bytes=1000 * GB, disk_free_bytes=900 * GB)
 SMALL = Machine(cores=2, memory_bytes=8 * GB, disk_free_bytes=90 * GB)
@@ -41,17 +47,17 @@ Unable to determine the device handle for GPU0000:41:00.0: Unknown Error
     ],
 )
 def test_cards_decide_by_their_name(name: str, profile: str) -> None:
-    chosen = suited(replace(SERVER, cards=(Card(name, 80 * GB),) * 8))
+    chosen = select_profile(replace(SERVER, cards=(GpuInfo(name, 80 * GB),) * 8))
     assert chosen.profile == profile
-    assert f"8 NVIDIA cards ({name})" in chosen.why
+    assert f"8 NVIDIA cards ({name})" in chosen.reason
     assert load_settings(profile, {}).node.gpu
 
 
 def test_of_several_cards_the_largest_decides() -> None:
-    cards = (Card("NVIDIA GeForce GT 710", 2 * GB), Card("NVIDIA GeForce RTX 4090", 24 * GB))
-    chosen = suited(replace(SMALL, cards=cards))
+    cards = (GpuInfo("NVIDIA GeForce GT 710", 2 * GB), GpuInfo("NVIDIA GeForce RTX 4090", 24 * GB))
+    chosen = select_profile(replace(SMALL, cards=cards))
     assert chosen.profile == "rtx4090"
-    assert chosen.why.endswith("and 2 NVIDIA cards (NVIDIA GeForce RTX 4090 and others)")
+    assert chosen.reason.endswith("and 2 NVIDIA cards (NVIDIA GeForce RTX 4090 and others)")
 
 
 @pytest.mark.parametrize(
@@ -60,19 +66,19 @@ def test_of_several_cards_the_largest_decides() -> None:
         (SERVER, "cpu", "96 cores, 1000 GB of memory and no NVIDIA card"),
         (SMALL, "laptop", "2 cores, 8 GB of memory and no NVIDIA card"),
         (replace(SERVER, mac=True, battery=True), "mac", "a Mac"),
-        (replace(SERVER, battery=True, cards=(Card("NVIDIA H100"),)), "laptop", "a battery"),
+        (replace(SERVER, battery=True, cards=(GpuInfo("NVIDIA H100"),)), "laptop", "a battery"),
     ],
 )
 def test_without_cards_what_else_it_has_decides(machine: Machine, profile: str, word: str) -> None:
-    chosen = suited(machine)
+    chosen = select_profile(machine)
     assert chosen.profile == profile
-    assert word in chosen.why
+    assert word in chosen.reason
 
 
 def test_no_node_gets_a_profile_with_which_its_disk_would_be_too_full_to_work() -> None:
-    for cards in ((), *((Card(f"NVIDIA {model}"),) for model in (*MODELS, "T4"))):
+    for cards in ((), *((GpuInfo(f"NVIDIA {model}"),) for model in (*GPU_PROFILES, "T4"))):
         for free in range(0, 100 * GB, GB):
-            chosen = suited(replace(SERVER, cards=cards, disk_free_bytes=free))
+            chosen = select_profile(replace(SERVER, cards=cards, disk_free_bytes=free))
             floor = load_settings(chosen.profile, {}).node.disk_floor_bytes
             assert free >= 2 * floor or chosen.profile == "laptop"
 
@@ -84,26 +90,26 @@ def gives_900_gb(_: Path) -> int:
 def test_a_directory_keeps_the_profile_that_its_node_had(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(hardware, "graphics_cards", lambda: (Card("NVIDIA H100"),))
+    monkeypatch.setattr(hardware, "graphics_cards", lambda: (GpuInfo("NVIDIA H100"),))
     monkeypatch.setattr(hardware, "free_disk", gives_900_gb)
     monkeypatch.setattr(hardware, "_has_battery", lambda: False)
     monkeypatch.setattr("sys.platform", "linux")
     paths = NodePaths(tmp_path / "data")
-    assert profile_for(paths).profile == "h100"
+    assert choose_default_profile(paths).profile == "h100"
     paths.data.mkdir()
     write_identity(paths, Identity("n-1", "0" * 32, boot=0))  # it joined, and never ran
-    assert profile_for(paths).profile == "h100"
+    assert choose_default_profile(paths).profile == "h100"
     # Nodes of earlier versions did not say which they had; those given none had this one.
     write_identity(paths, Identity("n-1", "0" * 32, boot=7))
-    assert profile_for(paths).profile == "laptop"
+    assert choose_default_profile(paths).profile == "laptop"
     paths.identity.write_text("damaged")
-    assert profile_for(paths).profile == "laptop"
-    keep_profile(paths, "ephemeral")
-    chosen = profile_for(paths)
-    assert (chosen.profile, "had it before" in chosen.why) == ("ephemeral", True)
+    assert choose_default_profile(paths).profile == "laptop"
+    save_profile_name(paths, "ephemeral")
+    chosen = choose_default_profile(paths)
+    assert (chosen.profile, "had it before" in chosen.reason) == ("ephemeral", True)
     monkeypatch.chdir(tmp_path)
-    keep_profile(paths, "own.toml")
-    assert profile_for(paths).profile == str(tmp_path / "own.toml")
+    save_profile_name(paths, "own.toml")
+    assert choose_default_profile(paths).profile == str(tmp_path / "own.toml")
 
 
 def test_cards_are_those_that_the_driver_lists(
@@ -114,13 +120,13 @@ def test_cards_are_those_that_the_driver_lists(
     program = tmp_path / "nvidia-smi"
     program.write_text(f"#!/bin/sh\ncat <<'END'\n{LISTED}END\n")
     program.chmod(0o755)
-    assert graphics_cards() == (
-        Card("NVIDIA GeForce GT 710", 2 << 30),
-        Card("NVIDIA H100 80GB HBM3", 81_559 << 20),
-        Card("NVIDIA GH200 480GB", 0),
+    assert detect_gpus() == (
+        GpuInfo("NVIDIA GeForce GT 710", 2 << 30),
+        GpuInfo("NVIDIA H100 80GB HBM3", 81_559 << 20),
+        GpuInfo("NVIDIA GH200 480GB", 0),
     )
     monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "")
-    assert graphics_cards() == ()
+    assert detect_gpus() == ()
     monkeypatch.delenv("CUDA_VISIBLE_DEVICES")
     program.write_text("#!/bin/sh\necho 'No devices were found'\nexit 6\n")
-    assert graphics_cards() == ()
+    assert detect_gpus() == ()

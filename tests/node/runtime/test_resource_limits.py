@@ -6,12 +6,12 @@ from pathlib import Path
 import pytest
 
 from ringrift.node.runtime.limits import (
-    MOST_FILES,
+    MAX_OPEN_FILES,
     Memory,
-    Share,
-    open_files,
-    raise_open_files,
-    share_of,
+    ResourceLimits,
+    get_open_file_limit,
+    raise_open_file_limit,
+    read_resource_limits,
 )
 
 GB = 10**9
@@ -51,7 +51,7 @@ LIMITED_1 = {
     "memory/memory.usage_in_bytes": str(3 * GB),
     "memory/memory.stat": f"inactive_file 5\ntotal_inactive_file {GB}",
 }
-CONTAINER = Share(cores=1.5, memory_bytes=8 * GB, free_bytes=6 * GB)
+CONTAINER = ResourceLimits(cores=1.5, memory_bytes=8 * GB, free_bytes=6 * GB)
 
 
 @pytest.mark.parametrize(
@@ -74,7 +74,7 @@ CONTAINER = Share(cores=1.5, memory_bytes=8 * GB, free_bytes=6 * GB)
 def test_a_container_is_known_by_its_control_groups(
     tmp_path: Path, groups: str, mounts: str, files: dict[str, str]
 ) -> None:
-    assert share_of({}, machine(tmp_path, groups, mounts, files)) == CONTAINER
+    assert read_resource_limits({}, machine(tmp_path, groups, mounts, files)) == CONTAINER
 
 
 def test_who_is_not_limited_has_the_machine(tmp_path: Path) -> None:
@@ -85,9 +85,12 @@ def test_who_is_not_limited_has_the_machine(tmp_path: Path) -> None:
         "memory/memory.usage_in_bytes": "5",
     }
     groups = "4:memory:/\n3:cpu,cpuacct:/\n"
-    assert share_of({}, machine(tmp_path / "1", groups, version_1("/"), free)) == Share()
-    assert share_of({}, machine(tmp_path / "2", "0::/\n", V2, {})) == Share()
-    assert share_of({}, tmp_path / "no Linux") == Share()
+    assert (
+        read_resource_limits({}, machine(tmp_path / "1", groups, version_1("/"), free))
+        == ResourceLimits()
+    )
+    assert read_resource_limits({}, machine(tmp_path / "2", "0::/\n", V2, {})) == ResourceLimits()
+    assert read_resource_limits({}, tmp_path / "no Linux") == ResourceLimits()
 
 
 @pytest.mark.parametrize(
@@ -97,15 +100,15 @@ def test_who_is_not_limited_has_the_machine(tmp_path: Path) -> None:
 def test_slurm_names_the_share_where_nothing_else_does(
     tmp_path: Path, memory: dict[str, str], megabytes: int | None
 ) -> None:
-    share = share_of({"SLURM_CPUS_ON_NODE": "4"} | memory, tmp_path)
-    assert share == Share(cores=4, memory_bytes=megabytes and megabytes << 20)
+    share = read_resource_limits({"SLURM_CPUS_ON_NODE": "4"} | memory, tmp_path)
+    assert share == ResourceLimits(cores=4, memory_bytes=megabytes and megabytes << 20)
 
 
 @pytest.mark.parametrize(
     ("given", "raised"),
     [
         ((256, 4096), (4096, 4096)),
-        ((256, resource.RLIM_INFINITY), (MOST_FILES, resource.RLIM_INFINITY)),  # macOS
+        ((256, resource.RLIM_INFINITY), (MAX_OPEN_FILES, resource.RLIM_INFINITY)),  # macOS
         ((256, 256), None),
         ((20_000, 30_000), None),
     ],
@@ -116,9 +119,9 @@ def test_files_are_raised_as_far_as_the_system_lets_us(
     limits = [given]
     monkeypatch.setattr(resource, "getrlimit", lambda which: limits[-1])
     monkeypatch.setattr(resource, "setrlimit", lambda which, wanted: limits.append(wanted))
-    raise_open_files()
+    raise_open_file_limit()
     assert limits[1:] == ([] if raised is None else [raised])
-    assert open_files() == limits[-1][0]
+    assert get_open_file_limit() == limits[-1][0]
 
 
 def test_use_is_counted_in_what_may_be_used() -> None:

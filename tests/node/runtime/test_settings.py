@@ -5,11 +5,11 @@ from pathlib import Path
 
 import msgspec
 import pytest
+from ringrift.node.runtime.render_settings_page import render_settings_page
 
-from ringrift.node.pipeline.expiry import timeout_s
-from ringrift.node.runtime.profile import load_settings, plain_name
+from ringrift.node.pipeline.expiry import work_timeout_s
+from ringrift.node.runtime.profile import load_settings, sanitize_name
 from ringrift.node.runtime.settings import SECTIONS, SettingsError
-from ringrift.node.runtime.settings_page import settings_page
 from ringrift.node.state.commands import AddWork
 from ringrift.node.state.work import Kind
 
@@ -100,7 +100,7 @@ def test_letters_that_nobody_can_tell_are_refused_in_a_value(tmp_path: Path) -> 
     [("ünit", "unit"), ("gpu_3", "gpu_3"), ("my.host", "my-host"), ("日本", "node"), ("-x", "x")],
 )
 def test_the_name_of_any_machine_can_be_typed_after_a_verb(host: str, name: str) -> None:
-    assert plain_name(host) == name
+    assert sanitize_name(host) == name
 
 
 @pytest.mark.parametrize(
@@ -164,7 +164,7 @@ def test_every_timeout_that_settings_allow_fits_a_work_item() -> None:
             env = {"RINGRIFT_PIPELINE_TIMEOUT_FACTOR": factor}
             allowed = load_settings("laptop", env).pipeline.timeout_factor
             for config in ("hex8_2p", "square19_4p", "hexagonal_3p"):
-                seconds = timeout_s(kind, config, allowed)
+                seconds = work_timeout_s(kind, config, allowed)
                 assert msgspec.convert(seconds, hints["timeout_s"]) == seconds
 
 
@@ -175,7 +175,7 @@ def test_unknown_profiles_name_the_known_ones() -> None:
 
 def test_the_page_of_settings_is_true_and_says_what_every_field_means() -> None:
     page = (ROOT / "docs" / "settings.md").read_text(encoding="utf-8")
-    assert page == settings_page()
+    assert page == render_settings_page()
     rows = [line for line in page.splitlines() if line.startswith("| `")]
     assert len(rows) == sum(len(kind.__struct_fields__) for kind in SECTIONS.values())
     assert all(row.split("|")[4].strip() for row in rows)

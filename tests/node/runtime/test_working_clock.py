@@ -15,4 +15,4 @@ def test_a_long_silence_counts_as_at_most_a_few_seconds(monkeypatch: pytest.Monk
     now += 10.0
     assert counting.now() - begun == pytest.approx(10.0)
     now += 3600.0  # Ctrl-Z
-    assert counting.now() - begun == pytest.approx(10.0 + WorkingClock.MOST_S)
+    assert counting.now() - begun == pytest.approx(10.0 + WorkingClock.MAX_STEP_S)

@@ -2,18 +2,18 @@
 
 import pytest
 from cluster_support import (
+    CLUSTER_ID,
     CONFIG,
-    INCARNATION,
     SELFPLAY,
     SELFPLAY_DONE,
     Ledger,
-    joins,
-    life,
+    join_command,
+    make_boot,
     match,
     sha,
     shard,
-    trained,
     training,
+    training_outcome,
 )
 from msgspec.structs import replace
 
@@ -44,9 +44,9 @@ def verdict(decision: str = "promoted", against: str | None = None) -> Verdict:
 
 
 def test_a_repeated_number_gets_its_first_result_and_runs_once() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     add = c.AddWork(config=CONFIG, payload=SELFPLAY, priority=1, max_attempts=3, timeout_s=60)
-    first = ledger.enter(1, 50, add)
+    first = ledger.submit(1, 50, add)
     again = ledger.state.apply(Entry(ledger.state.index + 1, 1, 0, 1, 50, c.encode_command(add)))
     assert isinstance(first, Queued)
     assert again.result == first
@@ -55,27 +55,27 @@ def test_a_repeated_number_gets_its_first_result_and_runs_once() -> None:
 
 
 def test_a_number_that_left_the_window_is_refused_and_not_run() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     for seq in range(100, 100 + WINDOW + 1):
-        ledger.enter(1, seq, c.RestartNode(node="n", by="n"))
+        ledger.submit(1, seq, c.RestartNode(node="n", by="n"))
     generation = ledger.state.members.rows["n"].restart_generation
-    assert isinstance(ledger.enter(1, 100, c.RestartNode(node="n", by="n")), SessionLost)
-    assert isinstance(ledger.enter(1, 90, c.RestartNode(node="n", by="n")), SessionLost)
-    assert isinstance(ledger.enter(1, 101, c.RestartNode(node="n", by="n")), Done)
+    assert isinstance(ledger.submit(1, 100, c.RestartNode(node="n", by="n")), SessionLost)
+    assert isinstance(ledger.submit(1, 90, c.RestartNode(node="n", by="n")), SessionLost)
+    assert isinstance(ledger.submit(1, 101, c.RestartNode(node="n", by="n")), Done)
     assert ledger.state.members.rows["n"].restart_generation == generation
 
 
 def test_a_session_that_expired_or_never_was_runs_nothing() -> None:
-    ledger = Ledger.founded()
-    other = ledger.enter(0, 0, c.OpenSession(owner="m", boot=1))
+    ledger = Ledger.bootstrap()
+    other = ledger.submit(0, 0, c.OpenSession(owner="m", boot=1))
     assert isinstance(other, SessionOpened)
     row = ledger.state.sessions.rows[other.session]
     used = c.ExpireSession(session=other.session, last_index=row.last_index - 1)
     assert isinstance(ledger.do(used), Refused)
     ledger.do(c.ExpireSession(session=other.session, last_index=row.last_index))
-    assert isinstance(ledger.enter(other.session, 1, c.RestartNode(node="n", by="n")), SessionLost)
-    assert isinstance(ledger.enter(777, 1, c.RestartNode(node="n", by="n")), SessionLost)
-    assert isinstance(ledger.enter(0, 0, c.RestartNode(node="n", by="n")), SessionLost)
+    assert isinstance(ledger.submit(other.session, 1, c.RestartNode(node="n", by="n")), SessionLost)
+    assert isinstance(ledger.submit(777, 1, c.RestartNode(node="n", by="n")), SessionLost)
+    assert isinstance(ledger.submit(0, 0, c.RestartNode(node="n", by="n")), SessionLost)
     assert ledger.state.members.rows["n"].restart_generation == 0
 
 
@@ -99,7 +99,7 @@ def test_the_voters_are_those_whom_the_newest_entry_named() -> None:
 
 
 def test_a_repeated_change_of_voters_answers_as_at_first_but_the_log_is_obeyed() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     index = ledger.state.index
     first = ledger.state.apply(change(index + 1, ("a", "n"), 1, 70))
     again = ledger.state.apply(change(index + 2, ("n",), 1, 70))
@@ -110,30 +110,30 @@ def test_a_repeated_change_of_voters_answers_as_at_first_but_the_log_is_obeyed()
 
 
 def test_a_new_life_ends_the_sessions_of_earlier_ones() -> None:
-    ledger = Ledger.founded()
-    other = ledger.enter(0, 0, c.OpenSession(owner="m", boot=1))
-    opened = ledger.enter(0, 0, c.OpenSession(owner="n", boot=2))
+    ledger = Ledger.bootstrap()
+    other = ledger.submit(0, 0, c.OpenSession(owner="m", boot=1))
+    opened = ledger.submit(0, 0, c.OpenSession(owner="n", boot=2))
     assert isinstance(opened, SessionOpened) and isinstance(other, SessionOpened)
     assert list(ledger.state.sessions.rows) == [other.session, opened.session]
     assert isinstance(ledger.do(c.RestartNode(node="n", by="n")), SessionLost)
-    assert isinstance(ledger.enter(0, 0, c.OpenSession(owner="n", boot=1)), Refused)
+    assert isinstance(ledger.submit(0, 0, c.OpenSession(owner="n", boot=1)), Refused)
 
 
 # Members and desired state
 
 
 def test_a_copy_of_an_earlier_life_may_not_join() -> None:
-    ledger = Ledger.founded()
-    ledger.do(joins("n", 3))
-    assert isinstance(ledger.do(joins("n", 2)), Refused)
+    ledger = Ledger.bootstrap()
+    ledger.do(join_command("n", 3))
+    assert isinstance(ledger.do(join_command("n", 2)), Refused)
     assert ledger.state.members.rows["n"].boot == 3
 
 
 def test_a_new_life_returns_the_claims_of_the_old_one_unhurt() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     item = ledger.add()
     claimed = ledger.claim()
-    ledger.do(joins("n", 2))
+    ledger.do(join_command("n", 2))
     row = ledger.state.work.rows[item]
     assert (row.state, row.attempts, row.error) == ("pending", 0, None)
     late = c.CompleteWork(item=item, claim=claimed.claim, outcome=SELFPLAY_DONE)
@@ -143,7 +143,7 @@ def test_a_new_life_returns_the_claims_of_the_old_one_unhurt() -> None:
 
 
 def test_a_draining_node_claims_nothing_and_is_drained_with_its_last_claim() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     item = ledger.add()
     claimed = ledger.claim()
     ledger.do(c.SetNodeMode(node="n", mode="draining", by="n"))
@@ -156,7 +156,7 @@ def test_a_draining_node_claims_nothing_and_is_drained_with_its_last_claim() -> 
 
 
 def test_restart_raises_the_generation_and_strangers_are_refused() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     ledger.do(c.RestartNode(node="n", by="n"))
     assert ledger.state.members.rows["n"].restart_generation == 1
     assert isinstance(ledger.do(c.RestartNode(node="x", by="n")), Refused)
@@ -167,7 +167,7 @@ def test_restart_raises_the_generation_and_strangers_are_refused() -> None:
 
 
 def test_claims_go_by_priority_then_age_and_count_who_was_passed_over() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     low, high, later = ledger.add(priority=1), ledger.add(priority=9), ledger.add(priority=9)
     ledger.register(1)
     fit = ledger.add(training((sha(1),)), priority=99)
@@ -181,7 +181,7 @@ def test_claims_go_by_priority_then_age_and_count_who_was_passed_over() -> None:
 
 
 def test_a_claim_hands_selfplay_the_generator_of_that_moment() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     item = ledger.add()
     model = ledger.publish(5)
     ledger.do(c.SetGenerator(config=CONFIG, model=model, reason="newest"))
@@ -191,7 +191,7 @@ def test_a_claim_hands_selfplay_the_generator_of_that_moment() -> None:
 
 
 def test_completion_is_idempotent_by_its_claim() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     item = ledger.add()
     claimed = ledger.claim()
     done = c.CompleteWork(item=item, claim=claimed.claim, outcome=SELFPLAY_DONE)
@@ -204,7 +204,7 @@ def test_completion_is_idempotent_by_its_claim() -> None:
 
 
 def test_an_expired_claim_cannot_complete_after_somebody_else_claimed() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     item = ledger.add()
     old = ledger.claim().claim
     ledger.do(c.ExpireClaim(item=item, claim=old))
@@ -218,7 +218,7 @@ def test_an_expired_claim_cannot_complete_after_somebody_else_claimed() -> None:
 
 
 def test_an_item_fails_for_good_after_its_attempts() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     item = ledger.add(attempts=2)
     for reason in ("first", "second"):
         ledger.do(c.FailWork(item=item, claim=ledger.claim().claim, reason=reason))
@@ -228,7 +228,7 @@ def test_an_item_fails_for_good_after_its_attempts() -> None:
 
 
 def test_a_cancelled_item_takes_nothing_more() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     item = ledger.add()
     claimed = ledger.claim()
     ledger.do(c.CancelWork(item=item, by="n"))
@@ -240,14 +240,14 @@ def test_a_cancelled_item_takes_nothing_more() -> None:
 
 
 def test_only_ended_items_can_be_evicted() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     item = ledger.add()
     ledger.do(c.EvictWork(items=(item,)))
     assert item in ledger.state.work.rows
 
 
 def test_work_that_makes_no_sense_is_refused() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     model = ledger.publish(5)
     ledger.record(model, "random-1", 0, 5, 15)
     wrong = {
@@ -271,7 +271,7 @@ def test_work_that_makes_no_sense_is_refused() -> None:
 
 
 def test_no_game_counts_twice_however_shards_are_cut() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     item = ledger.add()
     claim = ledger.claim().claim
 
@@ -285,42 +285,42 @@ def test_no_game_counts_twice_however_shards_are_cut() -> None:
         assert isinstance(register(number, first, games), Refused), (first, games)
     assert register(9, 0, 10) == ShardKept(sha(9), False)
     assert register(10, 20, 5) == ShardKept(sha(10), False)
-    assert ledger.state.shards.of(CONFIG).games == 25
+    assert ledger.state.shards.totals_for(CONFIG).games == 25
     ledger.state.check()
 
 
 def test_a_shard_of_a_lost_claim_is_kept_as_late() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     item = ledger.add()
     claim = ledger.claim().claim
     ledger.do(c.ExpireClaim(item=item, claim=claim))
     assert ledger.register(3, item, claim) == ShardKept(sha(3), True)
     assert ledger.register(4, 4711, claim) == ShardKept(sha(4), True)
-    assert ledger.state.shards.of(CONFIG).games == 64
+    assert ledger.state.shards.totals_for(CONFIG).games == 64
 
 
 def test_whoever_registers_a_shard_is_its_maker_also_when_its_claim_is_gone() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     ledger.register(3, 4711, 12)
-    ledger.enter(0, 0, c.OpenSession(owner="gpu-2", boot=1))
+    ledger.submit(0, 0, c.OpenSession(owner="gpu-2", boot=1))
     command = c.RegisterShard(item=4711, claim=12, shard=shard(4))
-    ledger.enter(ledger.state.index, 1, command)
+    ledger.submit(ledger.state.index, 1, command)
     assert ledger.state.shards.rows[sha(3)].maker == "n"
     assert ledger.state.shards.rows[sha(4)].maker == "gpu-2"
 
 
 def test_whoever_claimed_the_training_is_the_maker_of_its_model() -> None:
-    ledger = Ledger.founded()
-    ledger.do(joins("gpu-2"))
+    ledger = Ledger.bootstrap()
+    ledger.do(join_command("gpu-2"))
     ledger.register(1)
     item = ledger.add(training((sha(1),)))
     claim = ledger.claim(node="gpu-2").claim
-    ledger.do(c.CompleteWork(item=item, claim=claim, outcome=trained(sha(50))))
+    ledger.do(c.CompleteWork(item=item, claim=claim, outcome=training_outcome(sha(50))))
     assert ledger.state.models.rows[sha(50)].maker == "gpu-2"
 
 
 def test_the_same_hash_with_other_facts_is_refused() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     ledger.register(3)
     assert isinstance(ledger.register(3, games=31), Refused)
 
@@ -329,10 +329,10 @@ def test_the_same_hash_with_other_facts_is_refused() -> None:
 
 
 def test_training_publishes_a_candidate_with_what_it_saw() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     first = ledger.publish(5, games=20)
     second = ledger.publish(6, games=30, parent=first)
-    rows = ledger.state.models.of(CONFIG)
+    rows = ledger.state.models.for_config(CONFIG)
     assert [(m.sha256, m.generation, m.parent) for m in rows] == [
         (first, 1, None),
         (second, 2, first),
@@ -343,7 +343,7 @@ def test_training_publishes_a_candidate_with_what_it_saw() -> None:
 
 
 def test_training_that_reproduces_a_known_model_makes_nothing_new() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     ledger.publish(5, games=20)
     ledger.publish(5, games=32)
     assert len(ledger.state.models.rows) == 1
@@ -352,11 +352,11 @@ def test_training_that_reproduces_a_known_model_makes_nothing_new() -> None:
 
 
 def test_a_match_is_recorded_and_a_wrong_outcome_is_refused() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     model = ledger.publish(5)
     item = ledger.add(EvaluationWork(model, "random-1", 20, 32))
     claim = ledger.claim().claim
-    for outcome in (SELFPLAY_DONE, trained(sha(8)), match(1, 2, 3, 4), match(0, 0, 0)):
+    for outcome in (SELFPLAY_DONE, training_outcome(sha(8)), match(1, 2, 3, 4), match(0, 0, 0)):
         command = c.CompleteWork(item=item, claim=claim, outcome=outcome)
         assert isinstance(ledger.do(command), Refused), outcome
     ledger.do(c.CompleteWork(item=item, claim=claim, outcome=match(1, 4, 15)))
@@ -364,10 +364,10 @@ def test_a_match_is_recorded_and_a_wrong_outcome_is_refused() -> None:
 
 
 def test_pieces_make_one_match_in_which_no_opening_counts_twice() -> None:
-    ledger = Ledger.founded(agreed=2)
+    ledger = Ledger.bootstrap(state_format=2)
     work = EvaluationWork(ledger.publish(5), "random-1", 20, 32)
     for node in ("m", "o"):
-        ledger.do(replace(joins(node), life=life(supports=2)))
+        ledger.do(replace(join_command(node), life=make_boot(supports=2)))
     items = [ledger.add(replace(work, first_opening=first), attempts=1) for first in (0, 20, 40)]
     claims = [ledger.claim(node=node).claim for node in ("n", "m", "o")]
     for first in (0, 40, 61):
@@ -385,10 +385,10 @@ def test_pieces_make_one_match_in_which_no_opening_counts_twice() -> None:
     assert "has met random-1 already" in refusal(ledger, work)
     # What format 2 means is settled by the first release that has it: compare `tests/released`.
     digest = ledger.state.digest()
-    loader = Loader(INCARNATION)
-    for chunk in ledger.state.snapshot(INCARNATION):
+    loader = Loader(CLUSTER_ID)
+    for chunk in ledger.state.snapshot(CLUSTER_ID):
         loader.feed(chunk)
-    assert ClusterState.restored(loader).digest() == digest
+    assert ClusterState.from_snapshot(loader).digest() == digest
     assert digest.startswith("0307346070f0")
 
 
@@ -400,7 +400,7 @@ def refusal(ledger: Ledger, work: EvaluationWork) -> str:
 
 
 def test_promotion_is_conditional_on_the_champion_it_was_judged_against() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     first, second = ledger.publish(5), ledger.publish(6)
     stale = c.Promote(config=CONFIG, model=first, verdict=verdict(against=second))
     assert isinstance(ledger.do(stale), Refused)
@@ -417,7 +417,7 @@ def test_promotion_is_conditional_on_the_champion_it_was_judged_against() -> Non
 
 
 def test_a_dethroned_champion_is_retired_not_rejected() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     first, second = ledger.publish(5), ledger.publish(6)
     ledger.do(c.Promote(config=CONFIG, model=first, verdict=verdict()))
     ledger.do(c.Promote(config=CONFIG, model=second, verdict=verdict(against=first)))
@@ -426,7 +426,7 @@ def test_a_dethroned_champion_is_retired_not_rejected() -> None:
 
 
 def test_a_rejection_may_not_promote_nor_name_a_stranger() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     model = ledger.publish(5)
     assert isinstance(ledger.do(c.Reject(config=CONFIG, model=model, verdict=verdict())), Refused)
     stranger = c.Reject(config=CONFIG, model=sha(9), verdict=verdict("rejected"))
@@ -443,14 +443,14 @@ def test_a_rejection_may_not_promote_nor_name_a_stranger() -> None:
 def test_a_command_out_of_bounds_is_refused_before_it_is_logged() -> None:
     with pytest.raises(c.CommandError, match=r"\$\.slots"):
         c.encode_command(c.ClaimWork(node="n", boot=1, kinds=("selfplay",), slots=0))
-    huge = joins("n", 1, name="n" * MAX_COMMAND_BYTES)
+    huge = join_command("n", 1, name="n" * MAX_COMMAND_BYTES)
     with pytest.raises(c.CommandError, match="is the most"):
         c.encode_command(huge)
 
 
 @pytest.mark.parametrize("data", [b"", b"\xc1", b"\x81\xa2do\xa7unknown", b"\x91" * 5000, b"\xff"])
 def test_an_unreadable_command_stops_apply_and_changes_nothing(data: bytes) -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     before = ledger.state.digest()
     with pytest.raises(c.CommandError):
         ledger.state.apply(Entry(ledger.state.index + 1, 1, 0, 1, 99, data))
@@ -458,6 +458,6 @@ def test_an_unreadable_command_stops_apply_and_changes_nothing(data: bytes) -> N
 
 
 def test_a_long_reason_is_clipped_to_what_may_be_logged() -> None:
-    text = c.clipped("line one\n" + "x" * 900)
+    text = c.truncate_reason("line one\n" + "x" * 900)
     assert len(text) == 500 and "\n" not in text
     c.encode_command(c.FailWork(item=1, claim=1, reason=text))

@@ -1,7 +1,7 @@
 """What operators do leaves a line with who did it and what came of it, and nothing else does."""
 
-from cluster_support import CONFIG, INCARNATION, SELFPLAY, Ledger, joins, sha
-from replacing import Bounds
+from cluster_support import CLUSTER_ID, CONFIG, SELFPLAY, Ledger, join_command, sha
+from replacing import ConstantPatcher
 from test_members import admit, closed, token
 
 from ringrift.node.state import charter
@@ -20,7 +20,7 @@ def lines(ledger: Ledger, after: int = 0) -> list[tuple[str, str, str, bool]]:
 
 
 def test_every_operation_is_told_with_its_actor_and_its_result() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     start = ledger.state.index
     item = ledger.add()
     ledger.do(c.CancelWork(item=item, by="alice"))
@@ -48,9 +48,9 @@ def test_every_operation_is_told_with_its_actor_and_its_result() -> None:
 
 
 def test_what_no_operator_asked_for_leaves_no_line_and_a_repeat_leaves_one() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     start = ledger.state.index
-    ledger.do(joins("m"))
+    ledger.do(join_command("m"))
     ledger.add()
     ledger.claim()
     ledger.state.apply(
@@ -58,8 +58,8 @@ def test_what_no_operator_asked_for_leaves_no_line_and_a_repeat_leaves_one() -> 
     )
     assert lines(ledger, start) == []
     for _ in range(2):
-        ledger.enter(1, 90, c.RestartNode(node="n", by="alice"))
-    ledger.enter(777, 1, c.RestartNode(node="n", by="alice"))
+        ledger.submit(1, 90, c.RestartNode(node="n", by="alice"))
+    ledger.submit(777, 1, c.RestartNode(node="n", by="alice"))
     assert len(lines(ledger, start)) == 1
     add = c.AddWork(
         config=CONFIG, payload=SELFPLAY, priority=1, max_attempts=1, timeout_s=1, by="alice"
@@ -89,10 +89,10 @@ def test_the_revoked_and_viewers_change_nothing_and_that_is_told() -> None:
 
 
 def test_the_newest_lines_stay_and_an_archive_takes_the_others_before(
-    bounds: Bounds,
+    bounds: ConstantPatcher,
 ) -> None:
     bounds(MAX_LINES=5)
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     archived: list[int] = []
     for _ in range(20):
         ledger.do(c.RestartNode(node="n", by="alice"))
@@ -101,10 +101,10 @@ def test_the_newest_lines_stay_and_an_archive_takes_the_others_before(
     assert kept == archived[-5:] == list(ledger.state.audit.rows)
     assert len(archived) == len(set(archived)) == 21
     ledger.state.check()
-    loader = Loader(INCARNATION)
-    for chunk in ledger.state.snapshot(INCARNATION):
+    loader = Loader(CLUSTER_ID)
+    for chunk in ledger.state.snapshot(CLUSTER_ID):
         loader.feed(chunk)
-    copy = ClusterState.restored(loader)
+    copy = ClusterState.from_snapshot(loader)
     ledger.do(c.RestartNode(node="n", by="alice"))
     copy.apply(ledger.entries[-1])
     assert copy.digest() == ledger.state.digest()
@@ -112,7 +112,7 @@ def test_the_newest_lines_stay_and_an_archive_takes_the_others_before(
 
 
 def test_a_long_action_is_cut() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     many = c.AddWork(
         config=CONFIG,
         payload=SELFPLAY,

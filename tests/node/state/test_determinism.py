@@ -7,7 +7,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from cluster_support import INCARNATION, Ledger, wander
+from cluster_support import CLUSTER_ID, Ledger, apply_random_commands
 
 from ringrift.node.raft.log import Log
 from ringrift.node.runtime.disk import RealDisk
@@ -19,8 +19,8 @@ STEPS = 1_500
 
 @pytest.fixture(scope="module")
 def ledger() -> Ledger:
-    ledger = Ledger.founded(agreed=NEWEST)
-    wander(ledger, random.Random(41), STEPS)
+    ledger = Ledger.bootstrap(state_format=NEWEST)
+    apply_random_commands(ledger, random.Random(41), STEPS)
     return ledger
 
 
@@ -28,14 +28,14 @@ def test_the_log_alone_gives_the_same_digest_under_any_hash_seed(
     ledger: Ledger, tmp_path: Path
 ) -> None:
     disk = RealDisk(tmp_path / "log")
-    log = Log(disk, bytes.fromhex(INCARNATION))
+    log = Log(disk, bytes.fromhex(CLUSTER_ID))
     log.append(ledger.entries)
     log.sync()
     disk.close()
     script = Path(__file__).with_name("replay_digest.py")
     for hash_seed in ("1", "2"):
         done = subprocess.run(
-            [sys.executable, str(script), str(tmp_path / "log"), INCARNATION],
+            [sys.executable, str(script), str(tmp_path / "log"), CLUSTER_ID],
             env=os.environ | {"PYTHONHASHSEED": hash_seed},
             capture_output=True,
             text=True,

@@ -3,11 +3,20 @@
 import random
 
 import pytest
-from cluster_support import CONFIG, INCARNATION, Ledger, joins, life, sha, shard, training
+from cluster_support import (
+    CLUSTER_ID,
+    CONFIG,
+    Ledger,
+    join_command,
+    make_boot,
+    sha,
+    shard,
+    training,
+)
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
-from replacing import Bounds
+from replacing import ConstantPatcher
 
 from ringrift.node.state import commands as c
 from ringrift.node.state.models import Verdict
@@ -22,17 +31,17 @@ NOBODY = frozenset[str]()
 
 def cluster(*nodes: str) -> Ledger:
     """A state of format 3 with these nodes besides "n"."""
-    ledger = Ledger.founded(agreed=FORMAT)
+    ledger = Ledger.bootstrap(state_format=FORMAT)
     for node in nodes:
-        ledger.do(joins(node, supports=FORMAT))
+        ledger.do(join_command(node, supports=FORMAT))
     return ledger
 
 
 def restored(ledger: Ledger) -> ClusterState:
-    loader = Loader(INCARNATION)
-    for chunk in ledger.state.snapshot(INCARNATION):
+    loader = Loader(CLUSTER_ID)
+    for chunk in ledger.state.snapshot(CLUSTER_ID):
         loader.feed(chunk)
-    return ClusterState.restored(loader)
+    return ClusterState.from_snapshot(loader)
 
 
 def holders(state: ClusterState) -> dict[str, tuple[str, ...]]:
@@ -61,7 +70,7 @@ def test_games_whose_last_copy_is_gone_still_count_and_may_turn_up() -> None:
     ledger.register(1)
     ledger.do(c.ReportFiles(node="n", lacks=(sha(1),)))
     assert holders(ledger.state) == {sha(1): ()}
-    assert ledger.state.shards.of(CONFIG).games == 32
+    assert ledger.state.shards.totals_for(CONFIG).games == 32
     ledger.do(c.ReportFiles(node="m", has=(sha(1),)))
     assert holders(ledger.state) == {sha(1): ("m",)}
 
@@ -69,11 +78,17 @@ def test_games_whose_last_copy_is_gone_still_count_and_may_turn_up() -> None:
 def test_what_can_be_had_depends_on_who_is_away_and_who_belongs() -> None:
     ledger = cluster("m")
     state = ledger.state
-    assert state.can_be_had(("m",), NOBODY) and state.can_be_had(("m", "n"), {"m"})
-    assert not state.can_be_had(("m",), {"m"}) and not state.can_be_had((), NOBODY)
+    assert state.has_reachable_holder(("m",), NOBODY) and state.has_reachable_holder(
+        ("m", "n"), {"m"}
+    )
+    assert not state.has_reachable_holder(("m",), {"m"}) and not state.has_reachable_holder(
+        (), NOBODY
+    )
     ledger.do(c.RevokeMember(member="m", by="n"))
-    assert not state.can_be_had(("m",), NOBODY)
-    assert Ledger.founded().state.can_be_had(("m",), {"m"})  # nobody says so before format 3
+    assert not state.has_reachable_holder(("m",), NOBODY)
+    assert Ledger.bootstrap().state.has_reachable_holder(
+        ("m",), {"m"}
+    )  # nobody says so before format 3
 
 
 def test_networks_are_needed_while_they_play_or_can_be_gone_back_to() -> None:
@@ -101,39 +116,39 @@ def test_old_shards_leave_the_index_and_their_games_count_on_and_not_twice() -> 
     ledger = cluster()
     for number in range(1, 6):
         ledger.register(number)
-    whole = ledger.state.shards.of(CONFIG)
+    whole = ledger.state.shards.totals_for(CONFIG)
     applied = ledger.apply(c.RetireShards(config=CONFIG, shards=(sha(1), sha(2), sha(77))))
     assert [event.summary() for event in applied.events] == [
         f"64 games of {CONFIG} are too old for training; they still count"
     ]
     shards = ledger.state.shards
-    assert (shards.of(CONFIG), shards.by_age(CONFIG)) == (whole, [sha(3), sha(4), sha(5)])
+    assert (shards.totals_for(CONFIG), shards.by_age(CONFIG)) == (whole, [sha(3), sha(4), sha(5)])
     again = ledger.register(2)
     assert isinstance(again, Refused) and "counted already" in again.reason
     # The run of a retired shard may still go on.
     later = c.RegisterShard(item=1, claim=1, shard=shard(9, run=2, first=32))
     assert ledger.do(later) == ShardKept(sha(9), True)
     ledger.do(c.ForgetShards(shards=(sha(3),)))
-    assert ledger.state.shards.of(CONFIG).games == whole.games
+    assert ledger.state.shards.totals_for(CONFIG).games == whole.games
     ledger.state.check()
     copy = restored(ledger)
     assert copy.digest() == ledger.state.digest()
-    assert copy.shards.of(CONFIG) == ledger.state.shards.of(CONFIG)
+    assert copy.shards.totals_for(CONFIG) == ledger.state.shards.totals_for(CONFIG)
 
 
-def test_what_is_remembered_of_old_shards_has_a_most(bounds: Bounds) -> None:
+def test_what_is_remembered_of_old_shards_has_a_most(bounds: ConstantPatcher) -> None:
     ledger = cluster()
     for number in range(1, 9):
         ledger.register(number)
     bounds(MAX_REMEMBERED_BYTES=150)
-    assert ledger.state.shards.remembered_since_ms(CONFIG) == 0
+    assert ledger.state.shards.dedup_horizon_ms(CONFIG) == 0
     moments: list[int] = []
     for number in range(1, 7):
         moments.append(ledger.apply(c.RetireShards(config=CONFIG, shards=(sha(number),))).at_ms)
     shards = ledger.state.shards
-    assert shards.retired.bytes <= 150 and shards.of(CONFIG).games == 8 * 32
-    assert shards.remembered_since_ms(CONFIG) in moments[:-1]
-    assert shards.remembered_since_ms("hex8_3p") == 0
+    assert shards.retired.bytes <= 150 and shards.totals_for(CONFIG).games == 8 * 32
+    assert shards.dedup_horizon_ms(CONFIG) in moments[:-1]
+    assert shards.dedup_horizon_ms("hex8_3p") == 0
     assert isinstance(ledger.register(6), Refused)
     assert restored(ledger).digest() == ledger.state.digest()
 
@@ -145,7 +160,7 @@ def test_a_copy_that_began_in_the_middle_remembers_the_same(seed: int, most: int
     rng, ledger = random.Random(seed), cluster()
     copy = restored(ledger)
     with pytest.MonkeyPatch.context() as patch:
-        Bounds(patch)(MAX_REMEMBERED_BYTES=most)
+        ConstantPatcher(patch)(MAX_REMEMBERED_BYTES=most)
         for step in range(150):
             known = ledger.state.shards.by_age(CONFIG)
             if len(known) > 4 and rng.random() < 0.3:
@@ -164,7 +179,7 @@ def test_a_copy_that_began_in_the_middle_remembers_the_same(seed: int, most: int
 
 
 def test_sums_add_up_field_by_field() -> None:
-    assert Totals(1, 2, 3, 4, 5, 6).with_all(Totals(1, 1, 1, 1, 1, 1)) == Totals(2, 3, 4, 5, 6, 7)
+    assert Totals(1, 2, 3, 4, 5, 6).merge(Totals(1, 1, 1, 1, 1, 1)) == Totals(2, 3, 4, 5, 6, 7)
 
 
 def test_an_operator_sets_a_champion_and_a_lost_one_leaves_none() -> None:
@@ -191,7 +206,7 @@ def test_who_signs_alone_is_known_only_when_all_have_said_so() -> None:
     members = ledger.state.members
 
     def says(node: str, *, signs: bool) -> None:
-        said = replace(life(supports=FORMAT), signs=signs)
+        said = replace(make_boot(supports=FORMAT), signs=signs)
         ledger.do(c.JoinMember(node=node, name=node, life=said))
 
     says("n", signs=True)

@@ -1,11 +1,11 @@
 """Games and networks from elsewhere: what counts, who goes on from them, what is refused."""
 
 import pytest
-from cluster_support import CONFIG, INCARNATION, Ledger, crowned, match, sha, shard
+from cluster_support import CLUSTER_ID, CONFIG, Ledger, match, sha, shard, win_promotion
 from msgspec.structs import replace
 
-from ringrift.node.pipeline.evaluation import choose_generators, evaluate
-from ringrift.node.pipeline.training import trigger
+from ringrift.node.pipeline.evaluation import choose_selfplay_models, schedule_evaluations
+from ringrift.node.pipeline.training import schedule_training
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import IMPORTS, require
@@ -19,7 +19,7 @@ SETTINGS = PipelineSettings(configs=(CONFIG,), fit_first_rows=1)
 
 
 def cluster() -> Ledger:
-    return Ledger.founded(agreed=IMPORTS)
+    return Ledger.bootstrap(state_format=IMPORTS)
 
 
 def games(number: int, **more: int) -> c.ImportGames:
@@ -42,13 +42,15 @@ def reason(ledger: Ledger, command: c.Command) -> str:
 
 
 def parent(ledger: Ledger) -> str | None:
-    (fit,) = trigger(ledger.state, SETTINGS)
+    (fit,) = schedule_training(ledger.state, SETTINGS)
     assert isinstance(fit, c.AddWork) and isinstance(fit.payload, TrainingWork)
     return fit.payload.parent
 
 
 def generators(ledger: Ledger) -> list[str]:
-    return [it.model for it in choose_generators(ledger.state) if isinstance(it, c.SetGenerator)]
+    return [
+        it.model for it in choose_selfplay_models(ledger.state) if isinstance(it, c.SetGenerator)
+    ]
 
 
 def test_imported_games_count_once_and_fits_read_them() -> None:
@@ -62,8 +64,8 @@ def test_imported_games_count_once_and_fits_read_them() -> None:
     assert "already" in reason(ledger, games(2))
     assert "already" in reason(ledger, games(1))
     assert "overlap" in reason(ledger, games(9, run=2, first=31))
-    assert ledger.state.shards.of(CONFIG).games == 64
-    (fit,) = trigger(ledger.state, SETTINGS)
+    assert ledger.state.shards.totals_for(CONFIG).games == 64
+    (fit,) = schedule_training(ledger.state, SETTINGS)
     assert isinstance(fit, c.AddWork) and isinstance(fit.payload, TrainingWork)
     assert fit.payload.shards == (sha(1), sha(2))
     line = ledger.state.audit.rows[applied.index]
@@ -94,10 +96,10 @@ def test_an_imported_network_is_a_candidate_of_which_only_its_origin_is_known() 
     assert "generation 1" in reason(ledger, network(5))
     held = {file.sha256: file.holders for file in ledger.state.needed_files()}
     assert held == {sha(5): ("n",), sha(105): ("n",)}
-    loader = Loader(INCARNATION)
-    for chunk in ledger.state.snapshot(INCARNATION):
+    loader = Loader(CLUSTER_ID)
+    for chunk in ledger.state.snapshot(CLUSTER_ID):
         loader.feed(chunk)
-    assert ClusterState.restored(loader).digest() == ledger.state.digest()
+    assert ClusterState.from_snapshot(loader).digest() == ledger.state.digest()
 
 
 def test_what_the_cluster_does_not_train_is_refused() -> None:
@@ -119,7 +121,7 @@ def test_a_new_cluster_goes_on_from_the_newest_imported_network() -> None:
     for number in (5, 6):
         ledger.do(network(number, state=sha(100 + number)))
     assert (parent(ledger), generators(ledger)) == (sha(6), [sha(6)])
-    (fit,) = trigger(ledger.state, SETTINGS)
+    (fit,) = schedule_training(ledger.state, SETTINGS)
     assert isinstance(fit, c.AddWork) and isinstance(fit.payload, TrainingWork)
     assert fit.payload.parent_state == sha(106)
 
@@ -141,7 +143,7 @@ def test_a_network_of_unknown_strength_does_not_take_the_place_of_own_ones() -> 
 def test_an_imported_network_is_promoted_by_the_same_matches() -> None:
     ledger = cluster()
     ledger.do(network(5))
-    crowned(ledger, sha(5))
+    win_promotion(ledger, sha(5))
     assert ledger.state.configs.rows[CONFIG].champion == sha(5)
 
 
@@ -150,7 +152,7 @@ def test_each_imported_network_is_measured_whatever_comes_after_it() -> None:
     for number in (5, 6):
         ledger.do(network(number))
     ledger.publish(7)
-    commands = evaluate(ledger.state, SETTINGS)
+    commands = schedule_evaluations(ledger.state, SETTINGS)
     queued = [it.payload for it in commands if isinstance(it, c.AddWork)]
     assert {it.candidate for it in queued if isinstance(it, EvaluationWork)} == {sha(5)}
     assert not any(isinstance(it, c.Reject) for it in commands)
@@ -160,13 +162,13 @@ def test_an_import_between_two_fits_is_no_return_to_the_champion() -> None:
     """Three own networks in a row lose to the champion, with an imported one among them."""
     ledger = cluster()
     champion = ledger.publish(5)
-    crowned(ledger, champion)
+    win_promotion(ledger, champion)
     before = champion
     for number in (6, 7, 8):
         ledger.do(network(100 + number))
         before = ledger.publish(number, parent=before)
-        ledger.state.models.record(before, champion, match(300, 60, 40))
+        ledger.state.models.record_match(before, champion, match(300, 60, 40))
     ledger.register(2)
-    (fit,) = trigger(ledger.state, SETTINGS)
+    (fit,) = schedule_training(ledger.state, SETTINGS)
     assert isinstance(fit, c.AddWork) and isinstance(fit.payload, TrainingWork)
     assert fit.payload.parent == champion and fit.payload.rollback is not None

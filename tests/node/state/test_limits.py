@@ -7,23 +7,23 @@ from cluster_support import (
     SELFPLAY,
     SELFPLAY_DONE,
     Ledger,
-    joins,
+    join_command,
     match,
     sha,
     shard,
-    trained,
     training,
+    training_outcome,
 )
-from replacing import Bounds
+from replacing import ConstantPatcher
 
 from ringrift.node.pipeline import selfplay
-from ringrift.node.pipeline.allocation import UNKNOWN
-from ringrift.node.pipeline.training import trigger
+from ringrift.node.pipeline.allocation import NO_SHARES
+from ringrift.node.pipeline.training import schedule_training
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import charter, members, models, queue, shards, state, tokens
 from ringrift.node.state import commands as c
 from ringrift.node.state.results import Done, Refused, SessionOpened, ShardKept
-from ringrift.node.state.table import row_bytes
+from ringrift.node.state.table import encode_row
 
 
 def refused(result: object, about: str) -> None:
@@ -31,24 +31,24 @@ def refused(result: object, about: str) -> None:
     assert about in result.reason and result.reason.endswith(".")
 
 
-def test_members_have_a_most(bounds: Bounds) -> None:
-    ledger = Ledger.founded()
+def test_members_have_a_most(bounds: ConstantPatcher) -> None:
+    ledger = Ledger.bootstrap()
     bounds(MAX_MEMBERS=1)
-    refused(ledger.do(joins("m")), "1 members")
-    again = joins("n", 2)
+    refused(ledger.do(join_command("m")), "1 members")
+    again = join_command("n", 2)
     assert isinstance(ledger.do(again), Done)
 
 
-def test_sessions_have_a_most(bounds: Bounds) -> None:
-    ledger = Ledger.founded()
+def test_sessions_have_a_most(bounds: ConstantPatcher) -> None:
+    ledger = Ledger.bootstrap()
     bounds(MAX_SESSIONS=1)
-    refused(ledger.enter(0, 0, c.OpenSession(owner="m", boot=1)), "1 sessions")
+    refused(ledger.submit(0, 0, c.OpenSession(owner="m", boot=1)), "1 sessions")
     # The owner's own earlier session makes room for its next life.
-    assert not isinstance(ledger.enter(0, 0, c.OpenSession(owner="n", boot=2)), Refused)
+    assert not isinstance(ledger.submit(0, 0, c.OpenSession(owner="n", boot=2)), Refused)
 
 
-def test_the_queue_has_a_most_live_and_a_most_in_all(bounds: Bounds) -> None:
-    ledger = Ledger.founded()
+def test_the_queue_has_a_most_live_and_a_most_in_all(bounds: ConstantPatcher) -> None:
+    ledger = Ledger.bootstrap()
     items = [ledger.add(), ledger.add()]
     add = c.AddWork(config=CONFIG, payload=SELFPLAY, priority=1, max_attempts=1, timeout_s=1)
     bounds(MAX_LIVE_ITEMS=2)
@@ -60,8 +60,8 @@ def test_the_queue_has_a_most_live_and_a_most_in_all(bounds: Bounds) -> None:
     ledger.add()
 
 
-def test_the_shard_index_has_a_most_but_knows_what_it_has(bounds: Bounds) -> None:
-    ledger = Ledger.founded()
+def test_the_shard_index_has_a_most_but_knows_what_it_has(bounds: ConstantPatcher) -> None:
+    ledger = Ledger.bootstrap()
     ledger.register(1)
     bounds(MAX_SHARDS=1)
     refused(ledger.register(2), "1 shards")
@@ -69,29 +69,29 @@ def test_the_shard_index_has_a_most_but_knows_what_it_has(bounds: Bounds) -> Non
 
 
 def test_the_registry_has_a_most_and_no_fit_is_started_for_it(
-    bounds: Bounds,
+    bounds: ConstantPatcher,
 ) -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     ledger.publish(5)
     item = ledger.add(training((sha(1),)))
     claim = ledger.claim().claim
     bounds(MAX_MODELS=1)
-    done = c.CompleteWork(item=item, claim=claim, outcome=trained(sha(6)))
+    done = c.CompleteWork(item=item, claim=claim, outcome=training_outcome(sha(6)))
     refused(ledger.do(done), "1 models")
     assert ledger.state.work.rows[item].state == "claimed"
     ledger.do(c.CancelWork(item=item, by="n"))
     ledger.register(2)
     eager = PipelineSettings(fit_first_rows=1)
     bounds(MAX_MODELS=2)
-    assert trigger(ledger.state, eager) != []
+    assert schedule_training(ledger.state, eager) != []
     bounds(MAX_MODELS=1)
-    assert trigger(ledger.state, eager) == []
+    assert schedule_training(ledger.state, eager) == []
 
 
 def test_a_model_keeps_so_many_matches_and_the_first_of_each_pair(
-    bounds: Bounds,
+    bounds: ConstantPatcher,
 ) -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     model = ledger.publish(5)
     ledger.record(model, "random-1", 1, 9, 10)
     bounds(MAX_MATCHES=1)
@@ -117,8 +117,8 @@ def test_all_tables_together_have_a_most() -> None:
     assert most <= 100_000
 
 
-def test_tokens_have_a_most(bounds: Bounds) -> None:
-    ledger = Ledger.founded()
+def test_tokens_have_a_most(bounds: ConstantPatcher) -> None:
+    ledger = Ledger.bootstrap()
     bounds(MAX_TOKENS=1)
     make = partial(c.CreateToken, by="n", role="node", lifetime_s=9)
     assert isinstance(ledger.do(make(token=sha(1))), Done)
@@ -128,9 +128,9 @@ def test_tokens_have_a_most(bounds: Bounds) -> None:
 
 
 def test_a_full_state_takes_nothing_in_but_goes_on_and_can_be_emptied(
-    bounds: Bounds,
+    bounds: ConstantPatcher,
 ) -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     model = ledger.publish(5)
     item, other = ledger.add(priority=90), ledger.add()
     claim = ledger.claim().claim
@@ -146,30 +146,30 @@ def test_a_full_state_takes_nothing_in_but_goes_on_and_can_be_emptied(
         c.RetryWork(item=item, by="n"),
     ):
         refused(ledger.do(wish), "is the most")
-    assert selfplay.Populator().decide(ledger.state, PipelineSettings(), 2, UNKNOWN) == []
+    assert selfplay.Populator().decide(ledger.state, PipelineSettings(), 2, NO_SHARES) == []
     done = c.CompleteWork(item=item, claim=claim, outcome=SELFPLAY_DONE)
     assert isinstance(ledger.do(done), Done)
     assert ledger.claim().items == (other,)
-    assert isinstance(ledger.enter(0, 0, c.OpenSession(owner="m", boot=1)), SessionOpened)
+    assert isinstance(ledger.submit(0, 0, c.OpenSession(owner="m", boot=1)), SessionOpened)
     evicted = tuple(row.id for row in ledger.state.work.rows.values() if not row.live)
     assert isinstance(ledger.do(c.EvictWork(items=evicted)), Done)
     assert ledger.state.models.rows[model].verdict is None
 
 
 def test_the_bytes_of_a_state_are_those_of_its_rows() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     for _ in range(30):
         ledger.add()
         ledger.claim()
     for table in ledger.state.tables().values():
-        assert table.bytes == sum(len(row_bytes(key, row)) for key, row in table.items())
-        assert all(table.bytes_of(k) == len(row_bytes(k, row)) for k, row in table.items())
+        assert table.bytes == sum(len(encode_row(key, row)) for key, row in table.items())
+        assert all(table.row_size(k) == len(encode_row(k, row)) for k, row in table.items())
 
 
 def test_a_config_that_is_not_in_the_cluster_takes_nothing() -> None:
     ledger = Ledger()
-    ledger.enter(0, 0, c.OpenSession(owner="n", boot=1))
-    ledger.do(joins("n"))
+    ledger.submit(0, 0, c.OpenSession(owner="n", boot=1))
+    ledger.do(join_command("n"))
     add = c.AddWork(config=CONFIG, payload=SELFPLAY, priority=1, max_attempts=1, timeout_s=1)
     refused(ledger.do(add), f"Config {CONFIG} is not in the cluster")
     refused(ledger.register(1), f"Config {CONFIG} is not in the cluster")

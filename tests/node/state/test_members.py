@@ -1,11 +1,11 @@
 """Who belongs to the cluster: tokens, keys, roles, lives, anchors, and who is indispensable."""
 
 import pytest
-from cluster_support import CONFIG, INCARNATION, Ledger, joins, life, sha
-from replacing import Bounds
+from cluster_support import CLUSTER_ID, CONFIG, Ledger, join_command, make_boot, sha
+from replacing import ConstantPatcher
 
 from ringrift.node.state import commands as c
-from ringrift.node.state.members import MAX_ANCHORS, Reach, Role
+from ringrift.node.state.members import MAX_RELAYS, Reach, Role
 from ringrift.node.state.results import Done, Refused, Result, SessionLost, SessionOpened
 from ringrift.wire.events import MemberAdmitted, MemberRevoked, NodeStarted
 from ringrift.wire.join import Place
@@ -33,8 +33,8 @@ def admit(ledger: Ledger, secret: str, member: str, key: int) -> Result:
 def closed() -> Ledger:
     """A cluster of a voter "n" and an operator "alice", both known by their keys."""
     ledger = Ledger()
-    ledger.enter(0, 0, c.OpenSession(owner="n", boot=1))
-    ledger.do(c.JoinMember(node="n", name="n", life=life(), key=sha(500)))
+    ledger.submit(0, 0, c.OpenSession(owner="n", boot=1))
+    ledger.do(c.JoinMember(node="n", name="n", life=make_boot(), key=sha(500)))
     ledger.do(c.SetConfigMode(config=CONFIG, mode="active", by="n"))
     admit(ledger, token(ledger, 1, "operator"), "alice", 501)
     return ledger
@@ -44,27 +44,33 @@ def closed() -> Ledger:
 
 
 def test_the_first_member_may_vote_and_in_an_open_cluster_whoever_comes_is_a_node() -> None:
-    ledger = Ledger.founded()
-    ledger.do(joins("m"))
+    ledger = Ledger.bootstrap()
+    ledger.do(join_command("m"))
     assert [row.role for row in ledger.state.members.rows.values()] == ["voter", "node"]
-    keyed = c.JoinMember(node="k", name="k", life=life(), key=sha(3))
+    keyed = c.JoinMember(node="k", name="k", life=make_boot(), key=sha(3))
     assert "needs a token" in refusal(ledger.do(keyed))
 
 
 def test_a_closed_cluster_takes_only_who_was_admitted_with_the_key_it_was_admitted_with() -> None:
     ledger = closed()
     assert ledger.state.members.rows["n"].key == sha(500)
-    assert "needs a token" in refusal(ledger.do(joins("m")))
+    assert "needs a token" in refusal(ledger.do(join_command("m")))
     secret = token(ledger, 2, "node")
-    assert "needs a token" in refusal(ledger.do(joins("m")))
+    assert "needs a token" in refusal(ledger.do(join_command("m")))
     applied = ledger.apply(c.AdmitMember(by="n", token=secret, member="m", name="m", key=sha(502)))
     assert applied.events == (MemberAdmitted(member="m", role="node"),)
     row = ledger.state.members.rows["m"]
-    assert (row.role, row.key, row.life, row.boot, row.works) == ("node", sha(502), None, 0, False)
-    assert "another key" in refusal(ledger.do(joins("m")))
-    started = ledger.apply(c.JoinMember(node="m", name="m", life=life(), key=sha(502)))
+    assert (row.role, row.key, row.life, row.boot, row.is_schedulable) == (
+        "node",
+        sha(502),
+        None,
+        0,
+        False,
+    )
+    assert "another key" in refusal(ledger.do(join_command("m")))
+    started = ledger.apply(c.JoinMember(node="m", name="m", life=make_boot(), key=sha(502)))
     assert started.events == (NodeStarted(node="m", boot=1),)
-    assert ledger.state.members.rows["m"].works
+    assert ledger.state.members.rows["m"].is_schedulable
 
 
 def test_a_token_lets_one_key_in_and_the_same_again_hears_the_same() -> None:
@@ -93,7 +99,7 @@ def test_no_id_and_no_key_is_given_twice() -> None:
 
 
 def test_a_member_without_a_key_gets_one_only_by_a_token_for_its_id() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     anybody = token(ledger, 1, "voter")
     assert "member already" in refusal(admit(ledger, anybody, "n", 500))
     other = token(ledger, 2, "voter", member="m")
@@ -111,22 +117,22 @@ def test_a_member_without_a_key_gets_one_only_by_a_token_for_its_id() -> None:
 
 
 def test_a_second_process_in_one_life_is_refused_and_the_first_may_speak_again() -> None:
-    ledger = Ledger.founded()
-    twin = c.JoinMember(node="n", name="n", life=life(1, nonce=2))
+    ledger = Ledger.bootstrap()
+    twin = c.JoinMember(node="n", name="n", life=make_boot(1, nonce=2))
     assert "another process" in refusal(ledger.do(twin))
-    moved = life(reach=Reach(addresses=(Place("10.0.0.7", 8775),)))
+    moved = make_boot(reach=Reach(addresses=(Place("10.0.0.7", 8775),)))
     again = ledger.apply(c.JoinMember(node="n", name="new name", life=moved))
     assert (again.result, again.events) == (Done("node n is up already"), ())
     assert ledger.state.members.rows["n"].life == moved
     assert ledger.state.members.rows["n"].name == "new name"
-    after = c.JoinMember(node="n", name="n", life=life(2, nonce=2))
+    after = c.JoinMember(node="n", name="n", life=make_boot(2, nonce=2))
     assert isinstance(ledger.do(after), Done)
-    assert "life 1 is over" in refusal(ledger.do(joins("n")))
+    assert "life 1 is over" in refusal(ledger.do(join_command("n")))
 
 
 def test_people_do_not_join_nor_drain_nor_claim() -> None:
     ledger = closed()
-    person = c.JoinMember(node="alice", name="alice", life=life(), key=sha(501))
+    person = c.JoinMember(node="alice", name="alice", life=make_boot(), key=sha(501))
     wishes = [
         person,
         c.SetNodeMode(node="alice", mode="draining", by="n"),
@@ -143,36 +149,36 @@ def test_people_do_not_join_nor_drain_nor_claim() -> None:
 
 
 def test_anchors_are_other_nodes_that_accept_connections_two_of_them_voters() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     for node in ("a", "b", "c"):
-        ledger.do(joins(node))
+        ledger.do(join_command(node))
     ledger.do(c.ChangeRole(member="a", role="voter", by="n"))
 
     def behind(*anchors: str) -> Result:
         reach = Reach(inbound=False, anchors=anchors)
-        return ledger.do(c.JoinMember(node="x", name="x", life=life(reach=reach)))
+        return ledger.do(c.JoinMember(node="x", name="x", life=make_boot(reach=reach)))
 
     assert "different nodes" in refusal(behind("a", "a"))
     assert "different nodes" in refusal(behind("a", "n", "x"))
     assert "cannot be an anchor" in refusal(behind("a", "n", "stranger"))
     assert "2 of the anchors of x must be voters" in refusal(behind("a", "b", "c"))
     assert isinstance(behind("a", "n", "c"), Done)
-    needless = life(reach=Reach(anchors=("a",)))
+    needless = make_boot(reach=Reach(anchors=("a",)))
     assert "needs no anchors" in refusal(ledger.do(c.JoinMember(node="y", name="y", life=needless)))
     with pytest.raises(c.CommandError):
         behind("a", "n", "c", "b")
-    assert MAX_ANCHORS == 3
+    assert MAX_RELAYS == 3
     ledger.state.check()
 
 
 def test_who_is_revoked_or_accepts_no_connections_any_more_is_nobodys_anchor() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     for node in ("a", "b"):
-        ledger.do(joins(node))
+        ledger.do(join_command(node))
     reach = Reach(inbound=False, anchors=("n", "a", "b"))
-    ledger.do(c.JoinMember(node="x", name="x", life=life(reach=reach)))
+    ledger.do(c.JoinMember(node="x", name="x", life=make_boot(reach=reach)))
     ledger.do(c.RevokeMember(member="a", by="n"))
-    ledger.do(c.JoinMember(node="b", name="b", life=life(2, reach=BEHIND)))
+    ledger.do(c.JoinMember(node="b", name="b", life=make_boot(2, reach=BEHIND)))
     row = ledger.state.members.rows["x"]
     assert row.life is not None and row.life.reach.anchors == ("n",)
     ledger.state.check()
@@ -184,8 +190,8 @@ def test_who_is_revoked_or_accepts_no_connections_any_more_is_nobodys_anchor() -
 def test_a_revoked_node_loses_its_sessions_and_claims_and_what_was_meant_for_it() -> None:
     ledger = closed()
     admit(ledger, token(ledger, 2, "node"), "m", 502)
-    ledger.do(c.JoinMember(node="m", name="m", life=life(), key=sha(502)))
-    opened = ledger.enter(0, 0, c.OpenSession(owner="m", boot=1))
+    ledger.do(c.JoinMember(node="m", name="m", life=make_boot(), key=sha(502)))
+    opened = ledger.submit(0, 0, c.OpenSession(owner="m", boot=1))
     assert isinstance(opened, SessionOpened)
     held, meant = ledger.add(priority=60), ledger.add(target="m")
     claimed = ledger.claim(node="m")
@@ -195,9 +201,9 @@ def test_a_revoked_node_loses_its_sessions_and_claims_and_what_was_meant_for_it(
     rows = ledger.state.work.rows
     assert (rows[held].state, rows[held].attempts, rows[meant].target) == ("pending", 0, None)
     done = c.ReturnWork(item=held, claim=claimed.claim, reason="late")
-    assert isinstance(ledger.enter(opened.session, 1, done), SessionLost)
-    assert "is revoked" in refusal(ledger.enter(0, 0, c.OpenSession(owner="m", boot=2)))
-    again = c.JoinMember(node="m", name="m", life=life(2), key=sha(502))
+    assert isinstance(ledger.submit(opened.session, 1, done), SessionLost)
+    assert "is revoked" in refusal(ledger.submit(0, 0, c.OpenSession(owner="m", boot=2)))
+    again = c.JoinMember(node="m", name="m", life=make_boot(2), key=sha(502))
     assert "is revoked" in refusal(ledger.do(again))
     assert isinstance(
         ledger.do(c.ClaimWork(node="m", boot=1, kinds=("selfplay",), slots=1)), Refused
@@ -232,7 +238,7 @@ def test_a_machine_never_becomes_a_person_nor_the_reverse() -> None:
     assert "not a member" in refusal(ledger.do(c.ChangeRole(member="x", role="node", by="n")))
 
 
-def test_who_was_revoked_first_makes_room_and_stays_out(bounds: Bounds) -> None:
+def test_who_was_revoked_first_makes_room_and_stays_out(bounds: ConstantPatcher) -> None:
     ledger = closed()
     for number, member in enumerate(("m", "o")):
         admit(ledger, token(ledger, 10 + number, "node"), member, 510 + number)
@@ -243,7 +249,7 @@ def test_who_was_revoked_first_makes_room_and_stays_out(bounds: Bounds) -> None:
         ledger.do(c.RevokeMember(member=member, by="alice"))
     assert isinstance(admit(ledger, secret, "p", 502), Done)
     assert list(ledger.state.members.rows) == ["n", "alice", "m", "p"]
-    gone = c.JoinMember(node="o", name="o", life=life(), key=sha(511))
+    gone = c.JoinMember(node="o", name="o", life=make_boot(), key=sha(511))
     assert "needs a token" in refusal(ledger.do(gone))
 
 
@@ -251,15 +257,15 @@ def test_who_was_revoked_first_makes_room_and_stays_out(bounds: Bounds) -> None:
 
 
 def test_the_format_is_raised_when_all_who_live_or_decide_understand_it(
-    bounds: Bounds,
+    bounds: ConstantPatcher,
 ) -> None:
     bounds(NEWEST=1)
     ledger = closed()
     admit(ledger, token(ledger, 2, "node"), "m", 502)
-    ledger.do(c.JoinMember(node="m", name="m", life=life(), key=sha(502)))
+    ledger.do(c.JoinMember(node="m", name="m", life=make_boot(), key=sha(502)))
     raised = c.RaiseFormat(format=2, by="alice")
     assert refusal(ledger.do(raised)) == "m, n must be updated or revoked first."
-    ledger.do(c.JoinMember(node="n", name="n", life=life(2, supports=2), key=sha(500)))
+    ledger.do(c.JoinMember(node="n", name="n", life=make_boot(2, supports=2), key=sha(500)))
     assert "m must be" in refusal(ledger.do(raised))
     ledger.do(c.RevokeMember(member="m", by="alice"))
     before = ledger.state.digest()
@@ -268,10 +274,10 @@ def test_the_format_is_raised_when_all_who_live_or_decide_understand_it(
     assert ledger.state.digest() == before
     bounds(NEWEST=2)
     assert isinstance(ledger.do(raised), Done)
-    assert ledger.state.charter.agreed.format == 2
+    assert ledger.state.charter.current.format == 2
     assert "has format 2 already" in refusal(ledger.do(raised))
     admit(ledger, token(ledger, 3, "node"), "old", 503)
-    late = c.JoinMember(node="old", name="old", life=life(), key=sha(503))
+    late = c.JoinMember(node="old", name="old", life=make_boot(), key=sha(503))
     assert "must be updated first" in refusal(ledger.do(late))
 
 
@@ -279,15 +285,15 @@ def test_a_voter_that_never_said_what_it_understands_holds_the_format() -> None:
     ledger = closed()
     voters = c.encode_command(c.ChangeVoters())
     ledger.state.apply(Entry(ledger.state.index + 1, 1, 0, 0, 0, voters, ("n", "z")))
-    ledger.do(c.JoinMember(node="n", name="n", life=life(2, supports=9), key=sha(500)))
+    ledger.do(c.JoinMember(node="n", name="n", life=make_boot(2, supports=9), key=sha(500)))
     assert "z must be" in refusal(ledger.do(c.RaiseFormat(format=2, by="alice")))
 
 
 def test_the_timing_is_one_for_all() -> None:
     ledger = closed()
-    assert ledger.state.charter.agreed.timing == "local"
+    assert ledger.state.charter.current.timing == "local"
     ledger.do(c.SetTiming(timing="wan", by="alice"))
-    assert ledger.state.charter.agreed.timing == "wan"
+    assert ledger.state.charter.current.timing == "wan"
     assert isinstance(ledger.do(c.SetTiming(timing="wan", by="alice")), Done)
 
 
@@ -314,5 +320,5 @@ def test_no_secret_and_no_key_but_their_hashes_are_in_the_state() -> None:
         c.encode_command(
             c.AdmitMember(by="n", token=sha(1), member="m", name="m", key="-----BEGIN PUBLIC KEY")
         )
-    chunks = b"".join(closed().state.snapshot(INCARNATION))
+    chunks = b"".join(closed().state.snapshot(CLUSTER_ID))
     assert sha(1).encode() in chunks and sha(501).encode() in chunks

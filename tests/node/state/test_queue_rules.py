@@ -6,16 +6,16 @@ from cluster_support import (
     SELFPLAY,
     SELFPLAY_DONE,
     Ledger,
-    able,
-    joins,
-    life,
+    join_command,
+    make_abilities,
+    make_boot,
     sha,
     training,
 )
 
 from ringrift.node.state import commands as c
 from ringrift.node.state import queue
-from ringrift.node.state.formats import RELEASED_CARDS
+from ringrift.node.state.formats import CPU_FALLBACK
 from ringrift.node.state.results import Claimed, Done, Queued, Refused
 from ringrift.node.state.work import (
     MAX_EXCLUDED,
@@ -49,7 +49,7 @@ def fail(ledger: Ledger, node: str = "n") -> int:
 
 
 def test_an_item_is_claimed_when_all_it_depends_on_is_completed() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     first, second = ledger.add(priority=1), ledger.add(priority=1)
     last = ledger.add(priority=9, after=(second, first, second))
     assert ledger.state.work.rows[last].waits_for == (first, second)
@@ -65,7 +65,7 @@ def test_an_item_is_claimed_when_all_it_depends_on_is_completed() -> None:
 
 @pytest.mark.parametrize("how", ["failed", "was cancelled"])
 def test_what_waits_for_an_item_that_ends_badly_fails_with_it_and_says_why(how: str) -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     first = ledger.add(attempts=1)
     second = ledger.add(after=(first,), priority=1)
     third = ledger.add(after=(second, first), priority=1)
@@ -92,7 +92,7 @@ def test_what_waits_for_an_item_that_ends_badly_fails_with_it_and_says_why(how: 
 
 def test_the_longest_chain_there_may_be_fails_as_one(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(queue.MAX_PENDING, "selfplay", MAX_LIVE_ITEMS)
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     chain = [ledger.add(attempts=1)]
     for _ in range(MAX_LIVE_ITEMS - 1):
         chain.append(ledger.add(after=(chain[-1],)))
@@ -109,9 +109,9 @@ def test_the_longest_chain_there_may_be_fails_as_one(monkeypatch: pytest.MonkeyP
 
 
 def test_what_needs_a_gpu_or_memory_or_another_kind_is_passed_over_by_name() -> None:
-    ledger = Ledger.founded()
-    gpu = life(abilities=able(gpu="H100", memory_bytes=64 << 30))
-    narrow = life(abilities=able(kinds=("training",)))
+    ledger = Ledger.bootstrap()
+    gpu = make_boot(abilities=make_abilities(gpu="H100", memory_bytes=64 << 30))
+    narrow = make_boot(abilities=make_abilities(kinds=("training",)))
     ledger.do(c.JoinMember(node="g", name="g", life=gpu))
     ledger.do(c.JoinMember(node="t", name="t", life=narrow))
     ledger.add(needs=Needs(gpu=True))
@@ -122,8 +122,8 @@ def test_what_needs_a_gpu_or_memory_or_another_kind_is_passed_over_by_name() -> 
 
 
 def test_a_node_that_failed_an_item_gets_it_only_when_nobody_else_can_do_it() -> None:
-    ledger = Ledger.founded()
-    ledger.do(joins("m"))
+    ledger = Ledger.bootstrap()
+    ledger.do(join_command("m"))
     item = ledger.add()
     assert fail(ledger) == item
     assert ledger.state.work.rows[item].excluded == ("n",)
@@ -135,10 +135,10 @@ def test_a_node_that_failed_an_item_gets_it_only_when_nobody_else_can_do_it() ->
 
 
 def test_a_member_that_never_started_or_is_revoked_or_cannot_is_nobody_else() -> None:
-    ledger = Ledger.founded()
-    ledger.do(joins("m"))
-    ledger.do(joins("o"))
-    able_to_train = life(2, abilities=able(kinds=("training",)))
+    ledger = Ledger.bootstrap()
+    ledger.do(join_command("m"))
+    ledger.do(join_command("o"))
+    able_to_train = make_boot(2, abilities=make_abilities(kinds=("training",)))
     ledger.do(c.JoinMember(node="o", name="o", life=able_to_train))
     item = ledger.add()
     fail(ledger)
@@ -148,10 +148,10 @@ def test_a_member_that_never_started_or_is_revoked_or_cannot_is_nobody_else() ->
 
 
 def test_an_item_remembers_the_newest_nodes_that_failed_it() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     nodes = [f"n{number}" for number in range(MAX_EXCLUDED + 1)]
     for node in nodes:
-        ledger.do(joins(node))
+        ledger.do(join_command(node))
     item = ledger.add(attempts=100)
     for node in (*nodes, "n"):
         fail(ledger, node)
@@ -159,8 +159,8 @@ def test_an_item_remembers_the_newest_nodes_that_failed_it() -> None:
 
 
 def test_an_item_for_one_node_is_for_all_once_it_is_released() -> None:
-    ledger = Ledger.founded()
-    ledger.do(joins("m"))
+    ledger = Ledger.bootstrap()
+    ledger.do(join_command("m"))
     item = ledger.add(target="m")
     assert passed_over(ledger) == {"target": 1}
     applied = ledger.apply(c.ReleaseWork(item=item))
@@ -175,7 +175,7 @@ def test_an_item_for_one_node_is_for_all_once_it_is_released() -> None:
 
 
 def test_work_is_released_from_its_card_only_if_that_is_said() -> None:
-    ledger = Ledger.founded(agreed=RELEASED_CARDS)
+    ledger = Ledger.bootstrap(state_format=CPU_FALLBACK)
     item = ledger.add(needs=Needs(gpu=True, memory_bytes=5))
     ledger.do(c.ReleaseWork(item=item))
     assert passed_over(ledger) == {"gpu": 1}
@@ -185,8 +185,8 @@ def test_work_is_released_from_its_card_only_if_that_is_said() -> None:
 
 
 def test_a_node_trains_and_measures_one_of_a_config_at_a_time() -> None:
-    ledger = Ledger.founded()
-    ledger.do(joins("m"))
+    ledger = Ledger.bootstrap()
+    ledger.do(join_command("m"))
     model = ledger.publish(5)
     games = ledger.add(priority=1)
     first, second = (ledger.add(EvaluationWork(model, o, 20, 32)) for o in ("a", "b"))
@@ -201,7 +201,7 @@ def test_a_node_trains_and_measures_one_of_a_config_at_a_time() -> None:
 
 
 def test_a_claim_that_ran_too_long_is_reaped_like_a_failure() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     item = ledger.add()
     claim = ledger.claim().claim
     ledger.do(c.ReapClaim(item=item, claim=claim))
@@ -212,8 +212,8 @@ def test_a_claim_that_ran_too_long_is_reaped_like_a_failure() -> None:
 
 
 def test_what_ended_badly_is_tried_again_from_the_start_and_once_at_a_time() -> None:
-    ledger = Ledger.founded()
-    ledger.do(joins("m"))
+    ledger = Ledger.bootstrap()
+    ledger.do(join_command("m"))
     before = ledger.add()
     item = ledger.add(attempts=1, after=(before,), target="m")
     assert isinstance(ledger.do(c.RetryWork(item=item, by="n")), Refused)
@@ -230,7 +230,7 @@ def test_what_ended_badly_is_tried_again_from_the_start_and_once_at_a_time() -> 
 
 
 def test_a_retry_is_refused_for_what_adding_it_would_be() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     ledger.register(1)
     item = ledger.add(training((sha(1),)))
     ledger.do(c.CancelWork(item=item, by="n"))
@@ -243,7 +243,7 @@ def test_a_retry_is_refused_for_what_adding_it_would_be() -> None:
 
 
 def test_each_kind_may_have_so_many_pending_and_what_comes_back_is_always_taken() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     for _ in range(MAX_PENDING["selfplay"]):
         ledger.add()
     add = c.AddWork(config=CONFIG, payload=SELFPLAY, priority=1, max_attempts=1, timeout_s=1)
@@ -263,8 +263,8 @@ def test_each_kind_may_have_so_many_pending_and_what_comes_back_is_always_taken(
 
 
 def test_every_pending_item_is_granted_or_counted_under_one_reason() -> None:
-    ledger = Ledger.founded()
-    ledger.do(joins("m"))
+    ledger = Ledger.bootstrap()
+    ledger.do(join_command("m"))
     ledger.do(c.SetConfigMode(config="hex8_3p", mode="active", by="n"))
     first = ledger.add(attempts=9)
     fail(ledger)
@@ -290,10 +290,10 @@ def test_every_pending_item_is_granted_or_counted_under_one_reason() -> None:
 
 
 def test_a_node_sees_what_a_claim_would_bring_without_making_one() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     assert ledger.state.claimable("n", KINDS) == ()
     ledger.add(target="n")
-    ledger.do(joins("m"))
+    ledger.do(join_command("m"))
     assert ledger.state.claimable("n", KINDS) == ("selfplay",)
     assert ledger.state.claimable("n", ("training",)) == ()
     assert ledger.state.claimable("m", KINDS) == ()

@@ -5,7 +5,16 @@ import zlib
 
 import msgspec
 import pytest
-from cluster_support import CONFIG, INCARNATION, Ledger, joins, sha, shard, training, wander
+from cluster_support import (
+    CLUSTER_ID,
+    CONFIG,
+    Ledger,
+    apply_random_commands,
+    join_command,
+    sha,
+    shard,
+    training,
+)
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
@@ -19,16 +28,16 @@ from ringrift.wire.raft import Entry
 
 
 def wandered(seed: int, steps: int = 300) -> Ledger:
-    ledger = Ledger.founded()
-    wander(ledger, random.Random(seed), steps)
+    ledger = Ledger.bootstrap()
+    apply_random_commands(ledger, random.Random(seed), steps)
     return ledger
 
 
-def restored(chunks: list[bytes], incarnation: str = INCARNATION) -> ClusterState:
+def restored(chunks: list[bytes], incarnation: str = CLUSTER_ID) -> ClusterState:
     loader = Loader(incarnation)
     for chunk in chunks:
         loader.feed(chunk)
-    return ClusterState.restored(loader)
+    return ClusterState.from_snapshot(loader)
 
 
 @settings(max_examples=15)
@@ -38,7 +47,7 @@ def test_snapshot_and_tail_equal_the_whole_log(seed: int, cut: int) -> None:
     state = ClusterState()
     for entry in whole.entries[:cut]:
         state.apply(entry)
-    copy = restored(list(state.snapshot(INCARNATION)))
+    copy = restored(list(state.snapshot(CLUSTER_ID)))
     assert copy.digest() == state.digest()
     for entry in whole.entries[cut:]:
         assert copy.apply(entry) == state.apply(entry)
@@ -48,9 +57,9 @@ def test_snapshot_and_tail_equal_the_whole_log(seed: int, cut: int) -> None:
 
 def test_the_digest_is_of_the_rows_and_not_only_of_what_was_restored() -> None:
     ledger = wandered(3)
-    copy = restored(list(ledger.state.snapshot(INCARNATION)))
+    copy = restored(list(ledger.state.snapshot(CLUSTER_ID)))
     entry = c.encode_command(c.RestartNode(node="n", by="n"))
-    ledger.enter(1, 9_999, c.RestartNode(node="n", by="n"))
+    ledger.submit(1, 9_999, c.RestartNode(node="n", by="n"))
     last = ledger.entries[-1]
     assert last.command == entry
     copy.apply(last)
@@ -71,38 +80,38 @@ def test_a_digest_kept_up_at_every_entry_equals_one_made_at_the_end() -> None:
 def test_the_picture_is_of_the_moment_it_was_taken() -> None:
     ledger = wandered(1)
     before = ledger.state.digest()
-    chunks = ledger.state.snapshot(INCARNATION)
+    chunks = ledger.state.snapshot(CLUSTER_ID)
     taken = [next(chunks)]
     for chunk in chunks:
-        wander(ledger, random.Random(len(taken)), 20)
+        apply_random_commands(ledger, random.Random(len(taken)), 20)
         taken.append(chunk)
     assert ledger.state.digest() != before
     assert restored(taken).digest() == before
 
 
 def test_chunks_stay_small_with_the_longest_rows() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     for number in range(1, MAX_TRAINING_SHARDS + 1):
         ledger.register(number, games=1)
     shards = tuple(sha(n) for n in range(1, MAX_TRAINING_SHARDS + 1))
     ledger.add(training(shards))
-    chunks = list(ledger.state.snapshot(INCARNATION))
+    chunks = list(ledger.state.snapshot(CLUSTER_ID))
     assert len(chunks) > 8
     assert max(map(len, chunks)) <= MAX_CHUNK_BYTES
     assert restored(chunks).digest() == ledger.state.digest()
 
 
 def test_rows_lie_in_key_order_whatever_order_they_came_in() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     for node in ("z", "b", "k"):
-        ledger.do(joins(node))
-    copy = restored(list(ledger.state.snapshot(INCARNATION)))
+        ledger.do(join_command(node))
+    copy = restored(list(ledger.state.snapshot(CLUSTER_ID)))
     assert list(copy.members.rows) == ["b", "k", "n", "z"]
 
 
 def test_any_damaged_missing_or_swapped_chunk_is_refused() -> None:
     ledger = wandered(2)
-    good = list(ledger.state.snapshot(INCARNATION))
+    good = list(ledger.state.snapshot(CLUSTER_ID))
     rng = random.Random(5)
     for place in range(len(good)):
         position = rng.randrange(len(good[place]))
@@ -124,10 +133,10 @@ def test_any_damaged_missing_or_swapped_chunk_is_refused() -> None:
 
 
 def test_a_snapshot_of_equal_parts_of_two_states_is_refused() -> None:
-    one, other = Ledger.founded(), Ledger.founded()
+    one, other = Ledger.bootstrap(), Ledger.bootstrap()
     one.register(1)
     other.do(c.RegisterShard(item=1, claim=1, shard=shard(2)))
-    first, second = (list(each.state.snapshot(INCARNATION)) for each in (one, other))
+    first, second = (list(each.state.snapshot(CLUSTER_ID)) for each in (one, other))
     assert len(first) == len(second)
     different = [place for place in range(len(first) - 1) if first[place] != second[place]]
     assert len(different) == 2
@@ -145,10 +154,10 @@ def sealed(body: bytes) -> bytes:
 @given(st.data())
 def test_a_hostile_snapshot_with_right_checksums_is_refused(data: st.DataObject) -> None:
     """Whatever is changed in a chunk's contents: an error of ours, or nothing that matters."""
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     ledger.register(1)
     ledger.publish(5)
-    good = list(ledger.state.snapshot(INCARNATION))
+    good = list(ledger.state.snapshot(CLUSTER_ID))
     place = data.draw(st.integers(0, len(good) - 1))
     body = bytearray(good[place][4:])
     for _ in range(data.draw(st.integers(1, 3))):
@@ -173,13 +182,13 @@ def test_a_hostile_snapshot_with_right_checksums_is_refused(data: st.DataObject)
     ],
 )
 def test_a_strange_chunk_is_refused_by_name(body: bytes, about: str) -> None:
-    good = list(Ledger.founded().state.snapshot(INCARNATION))
+    good = list(Ledger.bootstrap().state.snapshot(CLUSTER_ID))
     with pytest.raises(SnapshotError, match=about):
         restored([good[0], sealed(body)])
 
 
 def test_a_snapshot_of_a_later_format_is_refused() -> None:
-    head = Head(format=NEWEST + 1, incarnation=INCARNATION, index=1, term=1, voters=())
+    head = Head(format=NEWEST + 1, incarnation=CLUSTER_ID, index=1, term=1, voters=())
     with pytest.raises(FormatError, match=f"has format {NEWEST + 1}"):
         restored([sealed(msgspec.msgpack.encode(head))])
 
@@ -187,10 +196,10 @@ def test_a_snapshot_of_a_later_format_is_refused() -> None:
 def test_the_voters_travel_with_the_snapshot_and_count_in_the_digest() -> None:
     digests: set[str] = set()
     for voters in (("m", "n"), ("n", "o")):
-        state = Ledger.founded().state
+        state = Ledger.bootstrap().state
         command = c.encode_command(c.ChangeVoters())
         state.apply(Entry(state.index + 1, 1, 0, 0, 0, command, voters))
-        copy = restored(list(state.snapshot(INCARNATION)))
+        copy = restored(list(state.snapshot(CLUSTER_ID)))
         assert (copy.voters, copy.digest()) == (voters, state.digest())
         digests.add(copy.digest())
     assert len(digests) == 2
@@ -229,21 +238,21 @@ def test_a_state_that_contradicts_itself_is_refused_as_it_is_read() -> None:
         a_champion_that_is_not_there,
         a_life_without_a_beginning,
     ):
-        ledger = Ledger.founded()
+        ledger = Ledger.bootstrap()
         breaks(ledger)
         with pytest.raises(SnapshotError, match="contradicts"):
-            restored(list(ledger.state.snapshot(INCARNATION)))
+            restored(list(ledger.state.snapshot(CLUSTER_ID)))
 
 
 def test_rows_of_an_earlier_table_do_not_follow_a_later_one() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     ledger.add()
-    good = list(ledger.state.snapshot(INCARNATION))
+    good = list(ledger.state.snapshot(CLUSTER_ID))
     with pytest.raises(SnapshotError, match="out of order"):
         restored([good[0], good[-2], *good[1:]])
 
 
 def test_a_row_that_comes_twice_is_refused() -> None:
-    good = list(Ledger.founded().state.snapshot(INCARNATION))
+    good = list(Ledger.bootstrap().state.snapshot(CLUSTER_ID))
     with pytest.raises(SnapshotError, match="comes twice"):
         restored([good[0], good[1], good[1], *good[2:]])

@@ -5,7 +5,16 @@ shares nothing with the state but the commands.
 """
 
 import hypothesis.strategies as st
-from cluster_support import SELFPLAY, SELFPLAY_DONE, Ledger, able, life, match, sha, shard
+from cluster_support import (
+    SELFPLAY,
+    SELFPLAY_DONE,
+    Ledger,
+    make_abilities,
+    make_boot,
+    match,
+    sha,
+    shard,
+)
 from hypothesis import settings
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 from work_model import CONFIGS, GPU, NODES, Model
@@ -25,7 +34,7 @@ class WorkMachine(RuleBasedStateMachine):
 
     def __init__(self) -> None:
         super().__init__()
-        self.ledger = Ledger.founded()
+        self.ledger = Ledger.bootstrap()
         self.model = Model(ATTEMPTS)
         self.shards, self.games, self.matches = 100, 0, 0
         self.grants: list[tuple[int, int]] = []
@@ -39,7 +48,7 @@ class WorkMachine(RuleBasedStateMachine):
 
     def _join(self, node: str) -> None:
         boot = self.model.boots[node] = self.model.boots[node] + 1
-        says = life(boot, abilities=able(gpu="H100" if node == GPU else None))
+        says = make_boot(boot, abilities=make_abilities(gpu="H100" if node == GPU else None))
         assert isinstance(self.ledger.do(c.JoinMember(node=node, name=node, life=says)), Done)
 
     @rule(
@@ -224,7 +233,7 @@ class WorkMachine(RuleBasedStateMachine):
     def state_is_as_expected(self) -> None:
         state = self.ledger.state
         state.check()
-        assert state.shards.of(CONFIGS[0]).games == self.games + 32
+        assert state.shards.totals_for(CONFIGS[0]).games == self.games + 32
         assert set(state.work.rows) - self.before == set(self.model.items)
         for number, expected in self.model.items.items():
             row = state.work.rows[number]

@@ -7,9 +7,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ringrift.node.health.machine import Card
-from ringrift.node.worker.devices import Devices, cards_of_fit, visible_cards
-from ringrift.train.base.gpus import without_cuda
+from ringrift.node.health.machine import GpuReading
+from ringrift.node.worker.devices import GpuAllocator, choose_training_gpus, select_visible_gpus
+from ringrift.train.base.gpus import format_cuda_unavailable
 from ringrift.wire.job import (
     EvaluationJob,
     Failed,
@@ -29,8 +29,10 @@ def fit(threads: int = 8, batch_size: int = 64) -> JobSpec:
     return TrainingJob(CONFIG, RUN, "out", (), new_rows=1, threads=threads, batch_size=batch_size)
 
 
-def some(count: int) -> tuple[Card, ...]:
-    return tuple(Card("NVIDIA H100", 50.0, 1, 2, number=n, id=f"GPU-{n}c") for n in range(count))
+def some(count: int) -> tuple[GpuReading, ...]:
+    return tuple(
+        GpuReading("NVIDIA H100", 50.0, 1, 2, number=n, id=f"GPU-{n}c") for n in range(count)
+    )
 
 
 @pytest.mark.parametrize(
@@ -46,24 +48,24 @@ def some(count: int) -> tuple[Card, ...]:
     ],
 )
 def test_an_operator_may_choose_the_cards(count: int, chosen: str | None, cards) -> None:
-    assert visible_cards(some(count), chosen) == cards
+    assert select_visible_gpus(some(count), chosen) == cards
 
 
 def test_a_card_without_an_id_goes_by_its_number() -> None:
-    assert visible_cards([Card("Orin", number=1)], None) == ("1",)
+    assert select_visible_gpus([GpuReading("Orin", number=1)], None) == ("1",)
 
 
 @given(st.integers(1, 8), st.lists(st.booleans(), max_size=60))
 def test_a_new_child_gets_a_card_that_fewest_others_have(count: int, steps: list[bool]) -> None:
     devices, held = (
-        Devices(tuple(map(str, range(count)))),
+        GpuAllocator(tuple(map(str, range(count)))),
         deque[tuple[str | None, ExitStack]](),
     )
     for begins in steps:
         if begins or not held:
             used = [card for card, _ in held]
             child = ExitStack()
-            card = child.enter_context(devices.given(GAMES))
+            card = child.enter_context(devices.allocate(GAMES))
             assert used.count(card) == min(used.count(str(each)) for each in range(count))
             held.append((card, child))
         else:
@@ -72,7 +74,7 @@ def test_a_new_child_gets_a_card_that_fewest_others_have(count: int, steps: list
 
 @pytest.mark.parametrize("job", [GAMES, MATCH, fit()])
 def test_without_a_card_children_have_none(job: JobSpec) -> None:
-    with Devices(()).given(job) as card:
+    with GpuAllocator(()).allocate(job) as card:
         assert card == ""
 
 
@@ -92,58 +94,63 @@ def test_without_a_card_children_have_none(job: JobSpec) -> None:
 def test_a_fit_has_every_card_that_no_other_fit_has(
     children: dict[str, int], taken: set[str], most: int, cards: tuple[str, ...]
 ) -> None:
-    assert cards_of_fit(children, taken, most) == cards
+    assert choose_training_gpus(children, taken, most) == cards
 
 
 def test_a_fit_holds_its_cards_until_it_ends() -> None:
-    devices = Devices(("0", "1", "2"))
-    with devices.given(MATCH) as match, devices.given(GAMES) as games:
+    devices = GpuAllocator(("0", "1", "2"))
+    with devices.allocate(MATCH) as match, devices.allocate(GAMES) as games:
         assert (match, games) == ("0", "1")
-        with devices.given(fit(threads=2)) as first, devices.given(fit()) as second:
+        with devices.allocate(fit(threads=2)) as first, devices.allocate(fit()) as second:
             assert (first, second) == ("0,2", "1")
-        with devices.given(fit(threads=1)) as cards:
+        with devices.allocate(fit(threads=1)) as cards:
             assert cards == "2"
-    with devices.given(fit()) as cards:
+    with devices.allocate(fit()) as cards:
         assert cards == "0,1,2"
-    with devices.given(fit(batch_size=2)) as cards:
+    with devices.allocate(fit(batch_size=2)) as cards:
         assert cards == "0,1"
 
 
 def test_a_card_that_does_not_answer_is_given_to_nobody_until_it_does() -> None:
-    devices, (first, second, third) = Devices(("GPU-0c", "GPU-1c", "GPU-2c")), some(3)
-    assert devices.heed((first, second, third)) == ""
-    assert devices.heed((first, third)) == "2 of 3 cards work: GPU-1c does not answer"
-    with devices.given(fit()) as cards:
+    devices, (first, second, third) = GpuAllocator(("GPU-0c", "GPU-1c", "GPU-2c")), some(3)
+    assert devices.update((first, second, third)) == ""
+    assert devices.update((first, third)) == "2 of 3 cards work: GPU-1c does not answer"
+    with devices.allocate(fit()) as cards:
         assert cards == "GPU-0c,GPU-2c"
-    assert devices.heed(()) == "0 of 3 cards work: GPU-0c does not answer (and 2 more)"
-    with devices.given(fit()) as cards, devices.given(GAMES) as card:
+    assert devices.update(()) == "0 of 3 cards work: GPU-0c does not answer (and 2 more)"
+    with devices.allocate(fit()) as cards, devices.allocate(GAMES) as card:
         assert (cards, card) == ("", "")
-    assert devices.heed((first, second, third)) == ""
-    assert devices.left == devices.names
+    assert devices.update((first, second, third)) == ""
+    assert devices.available == devices.names
 
 
 def test_a_card_without_cuda_is_not_tried_again() -> None:
-    devices = Devices(("1", "11"))
-    why = Failed(f"training of hex8_2p failed: {without_cuda('11')}")
-    assert devices.judged("1,11", why) == why
-    assert devices.judged("1", Failed("no games")) == Failed("no games")
-    assert devices.judged("", Finished(None)) == Finished(None)
-    assert devices.left == ("1",)
-    told = devices.heed(some(12))
+    devices = GpuAllocator(("1", "11"))
+    why = Failed(f"training of hex8_2p failed: {format_cuda_unavailable('11')}")
+    assert devices.record_result("1,11", why) == why
+    assert devices.record_result("1", Failed("no games")) == Failed("no games")
+    assert devices.record_result("", Finished(None)) == Finished(None)
+    assert devices.available == ("1",)
+    told = devices.update(some(12))
     assert told.startswith("1 of 2 cards work: PyTorch cannot use card 11")
 
 
 def test_cards_that_pytorch_does_not_find_are_told_and_given_to_nobody() -> None:
-    devices = Devices(("GPU-0c", "GPU-1c"), finds=False)
-    assert devices.heed(some(2)).startswith("0 of 2 cards work: PyTorch cannot use card GPU-0c")
-    with devices.given(GAMES) as card:
+    devices = GpuAllocator(("GPU-0c", "GPU-1c"), cuda_available=False)
+    assert devices.update(some(2)).startswith("0 of 2 cards work: PyTorch cannot use card GPU-0c")
+    with devices.allocate(GAMES) as card:
         assert card == ""
 
 
 def test_each_card_shows_what_runs_on_it() -> None:
-    devices = Devices(("GPU-0c", "GPU-1c"))
-    devices.heed(some(2))
-    with devices.given(GAMES), devices.given(fit()), devices.given(GAMES), devices.given(GAMES):
+    devices = GpuAllocator(("GPU-0c", "GPU-1c"))
+    devices.update(some(2))
+    with (
+        devices.allocate(GAMES),
+        devices.allocate(fit()),
+        devices.allocate(GAMES),
+        devices.allocate(GAMES),
+    ):
         first, second = devices.views()
     assert first.work == ("2 × selfplay of hex8_2p", "training of hex8_2p")
     assert second.work == ("training of hex8_2p", "selfplay of hex8_2p")

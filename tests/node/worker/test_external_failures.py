@@ -11,8 +11,8 @@ from msgspec.structs import replace
 
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.state.commands import RegisterShard
-from ringrift.node.worker.workspace import CHILD_FILE, ChildRecord
-from tests.node.blob_cluster import content, keep
+from ringrift.node.worker.workspace import PROCESS_FILE, ProcessRecord
+from tests.node.blob_cluster import put_blob, random_content
 from tests.node.worker.test_worker import site
 
 
@@ -22,7 +22,7 @@ from tests.node.worker.test_worker import site
 async def test_only_own_failures_count(tmp_path: Path, change: str, attempts: int) -> None:
     async with site(tmp_path) as node:
         blobs = BlobStore(tmp_path / "blobs")
-        games = keep(blobs, content(1, 1_000))
+        games = put_blob(blobs, random_content(1, 1_000))
         await node.propose(RegisterShard(item=1, claim=1, shard=replace(shard(1), sha256=games)))
         item = await node.add(training((games,)))
         worker = node.worker("good", 60.0)
@@ -35,8 +35,8 @@ async def test_only_own_failures_count(tmp_path: Path, change: str, attempts: in
 
 
 def crash_job_after(change: str, work: Path, blob: Path) -> None:
-    (record,) = work.glob(f"*/{CHILD_FILE}")
-    job = psutil.Process(msgspec.json.decode(record.read_bytes(), type=ChildRecord).pid)
+    (record,) = work.glob(f"*/{PROCESS_FILE}")
+    job = psutil.Process(msgspec.json.decode(record.read_bytes(), type=ProcessRecord).pid)
     if change == "work":
         shutil.rmtree(work)
     elif change == "deleted":

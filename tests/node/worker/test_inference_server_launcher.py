@@ -8,8 +8,8 @@ import pytest
 import trio
 
 from ringrift.node.runtime.clock import SystemClock
-from ringrift.node.runtime.loops import LoopRecord, Pulse
-from ringrift.node.worker.inference_server import CardError, CardEvaluator
+from ringrift.node.runtime.loops import LoopRecord, LoopReporter
+from ringrift.node.worker.inference_server import InferenceServerExitError, InferenceServerLauncher
 from ringrift.train.inference.serving import socket_name
 
 SERVES_ONE = """
@@ -23,10 +23,10 @@ FAILS = "import sys; sys.exit('this torch knows no CUDA')"
 CARD = "MIG-GPU-5f1c/1/0"
 
 
-def started(directory: Path, code: str) -> tuple[CardEvaluator, LoopRecord, Pulse]:
+def started(directory: Path, code: str) -> tuple[InferenceServerLauncher, LoopRecord, LoopReporter]:
     record = LoopRecord()
-    pulse = Pulse(record, SystemClock(), lambda: None)
-    return CardEvaluator(directory, CARD, (sys.executable, "-c", code)), record, pulse
+    pulse = LoopReporter(record, SystemClock(), lambda: None)
+    return InferenceServerLauncher(directory, CARD, (sys.executable, "-c", code)), record, pulse
 
 
 async def asked(directory: Path) -> bytes:
@@ -72,6 +72,6 @@ async def test_who_waits_for_one_that_cannot_start_is_let_go(tmp_path: Path) -> 
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(ask)
-        with pytest.raises(CardError, match="exit code 1: this torch knows no CUDA"):
+        with pytest.raises(InferenceServerExitError, match="exit code 1: this torch knows no CUDA"):
             await card.run(pulse)
     assert answers == [b""]

@@ -4,7 +4,7 @@ import pytest
 import trio
 
 from ringrift.node.data.blobs import BlobError
-from ringrift.node.worker.workspace import Supplies
+from ringrift.node.worker.workspace import InputDownload
 
 
 async def test_all_are_asked_for_together_and_counted_as_they_come() -> None:
@@ -18,10 +18,10 @@ async def test_all_are_asked_for_together_and_counted_as_they_come() -> None:
             waiting.set()
         await gate.wait()
 
-    supplies = Supplies(fetch, ["a", "b", "c"], lambda done, total: said.append((done, total)))
+    supplies = InputDownload(fetch, ["a", "b", "c"], lambda done, total: said.append((done, total)))
     with trio.fail_after(180):
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(supplies.gather)
+            nursery.start_soon(supplies.run)
             await waiting.wait()
             assert said == [(0, 3)]
             gate.set()
@@ -35,9 +35,9 @@ async def test_the_first_failure_ends_the_rest() -> None:
             raise BlobError("b is gone")
         await trio.sleep_forever()
 
-    supplies = Supplies(fetch, ["a", "b", "c"], lambda done, total: None)
+    supplies = InputDownload(fetch, ["a", "b", "c"], lambda done, total: None)
     with trio.fail_after(180), pytest.raises(BlobError, match="b is gone"):
-        await supplies.gather()
+        await supplies.run()
 
 
 async def test_without_spare_files_the_others_are_waited_for() -> None:
@@ -49,9 +49,9 @@ async def test_without_spare_files_the_others_are_waited_for() -> None:
         await trio.sleep(0)
         came.append(sha256)
 
-    supplies = Supplies(fetch, ["a", "b", "c"], lambda done, total: None, spare=["b", "c"])
+    supplies = InputDownload(fetch, ["a", "b", "c"], lambda done, total: None, optional=["b", "c"])
     with trio.fail_after(180):
-        await supplies.gather()
+        await supplies.run()
     assert (sorted(came), [*supplies.failures]) == (["a", "c"], ["b"])
 
 
@@ -62,7 +62,7 @@ async def test_a_stop_before_the_start_fetches_nothing_to_the_end() -> None:
         await trio.sleep(0)
         came.append(sha256)
 
-    supplies = Supplies(fetch, ["a"], lambda done, total: None)
+    supplies = InputDownload(fetch, ["a"], lambda done, total: None)
     supplies.stop()
-    await supplies.gather()
+    await supplies.run()
     assert came == []

@@ -10,20 +10,20 @@ from typing import get_args
 import msgspec
 import pytest
 import trio
-from cluster_support import CONFIG, Ledger, joins, sha
+from cluster_support import CONFIG, Ledger, join_command, sha
 
 from ringrift.node.data.blobs import BlobStore
-from ringrift.node.raft.replica import Proposed
-from ringrift.node.runtime.circuits import Circuits
-from ringrift.node.runtime.clock import InThreads, SystemClock
-from ringrift.node.runtime.loops import LoopRecord, Pulse
+from ringrift.node.raft.replica import CommitResult
+from ringrift.node.runtime.circuits import CircuitBreakers
+from ringrift.node.runtime.clock import SystemClock, ThreadRunner
+from ringrift.node.runtime.loops import LoopRecord, LoopReporter
 from ringrift.node.runtime.settings import PipelineSettings, WorkerSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import Kind
 from ringrift.node.worker.admission import Admission, Slots
-from ringrift.node.worker.offline import OfflineSelfplay, choices, why_not
-from ringrift.node.worker.workspace import Leftovers, Workplace
+from ringrift.node.worker.offline import OfflineSelfplay, find_blocker, plan_offline_work
+from ringrift.node.worker.workspace import JobRecovery, Workspace
 
 FAKE = Path(__file__).parents[1] / "fake_child.py"
 SETTINGS = WorkerSettings(autonomy_after_s=0.2, stop_grace_s=10.0, heartbeat_timeout_s=20.0)
@@ -48,13 +48,13 @@ ALL = Admission(get_args(Kind))
 def test_a_node_plays_by_itself_within_bounds(
     leaderless_s: float, admitted: Admission, kept: int, words: str | None
 ) -> None:
-    against = why_not(leaderless_s, admitted, kept, WorkerSettings())
+    against = find_blocker(leaderless_s, admitted, kept, WorkerSettings())
     assert (against is None) == (words is None)
     assert words is None or words in str(against)
 
 
 def test_it_plays_what_is_active_by_the_last_known_generator() -> None:
-    ledger = Ledger.founded()
+    ledger = Ledger.bootstrap()
     ledger.do(c.SetConfigMode(config="square8_2p", mode="paused", by="n"))
     assert played(ledger) == [(CONFIG, None)]
     ledger.do(c.SetGenerator(config=CONFIG, model=ledger.publish(5), reason="new"))
@@ -62,23 +62,27 @@ def test_it_plays_what_is_active_by_the_last_known_generator() -> None:
 
 
 def played(ledger: Ledger) -> list[tuple[str, str | None]]:
-    able = choices(ledger.state, "n", PipelineSettings())
+    able = plan_offline_work(ledger.state, "n", PipelineSettings())
     assert not isinstance(able, str), able
     return [(config, work.weights) for config, work in able]
 
 
 def test_who_cannot_play_says_why() -> None:
-    ledger, settings = Ledger.founded(), PipelineSettings()
-    assert "knows neither members nor generators" in choices(ClusterState(), "n", settings)
-    assert "knows neither members nor generators" in choices(ledger.state, "stranger", settings)
+    ledger, settings = Ledger.bootstrap(), PipelineSettings()
+    assert "knows neither members nor generators" in plan_offline_work(
+        ClusterState(), "n", settings
+    )
+    assert "knows neither members nor generators" in plan_offline_work(
+        ledger.state, "stranger", settings
+    )
     ledger.do(c.SetNodeMode(node="n", mode="draining", by="n"))
-    assert choices(ledger.state, "n", settings) == "draining"
+    assert plan_offline_work(ledger.state, "n", settings) == "draining"
     ledger.do(c.SetNodeMode(node="n", mode="active", by="n"))
-    ledger.do(joins("m"))
+    ledger.do(join_command("m"))
     ledger.do(c.RevokeMember(member="m", by="n"))
-    assert choices(ledger.state, "m", settings) == "this node is no member that works"
+    assert plan_offline_work(ledger.state, "m", settings) == "this node is no member that works"
     ledger.do(c.SetConfigMode(config=CONFIG, mode="paused", by="n"))
-    assert choices(ledger.state, "n", settings) == "no configuration is active"
+    assert plan_offline_work(ledger.state, "n", settings) == "no configuration is active"
 
 
 class Apart:
@@ -89,7 +93,7 @@ class Apart:
         self.applied_index = 0
         self.leader_id: str | None = None
 
-    async def foreseen(self) -> ClusterState:
+    async def speculative_state(self) -> ClusterState:
         return self.log
 
 
@@ -102,15 +106,15 @@ class Site:
     """A node that plays by itself, and what a test asks of it."""
 
     def __init__(self, directory: Path) -> None:
-        self.ledger, self.directory = Ledger.founded(), directory
+        self.ledger, self.directory = Ledger.bootstrap(), directory
         self.replica, self.slots = Apart(self.ledger.state), Slots(2, 1)
         self.blobs, self.record = BlobStore(directory / "blobs"), LoopRecord()
         self.decides = True
 
-    async def propose(self, command: c.Command) -> Proposed:
+    async def propose(self, command: c.Command) -> CommitResult:
         while self.replica.leader_id is None or not self.decides:
             await trio.sleep(0.01)
-        return Proposed(self.ledger.state.index + 1, self.ledger.do(command))
+        return CommitResult(self.ledger.state.index + 1, self.ledger.do(command))
 
     def kept(self) -> list[Path]:
         """The shards that wait to be registered."""
@@ -121,8 +125,8 @@ class Site:
 
     @asynccontextmanager
     async def playing(self) -> AsyncIterator[None]:
-        clock, blocking, runs = SystemClock(), InThreads(4), iter(range(1, 1_000))
-        place = Workplace(
+        clock, blocking, runs = SystemClock(), ThreadRunner(4), iter(range(1, 1_000))
+        place = Workspace(
             node_id="n",
             boot=1,
             directory=self.directory / "work",
@@ -138,16 +142,16 @@ class Site:
             self.replica,  # type: ignore[arg-type]
             lambda: ALL,
             self.slots,
-            Leftovers(place, SETTINGS, clock, blocking, self.propose),
+            JobRecovery(place, SETTINGS, clock, blocking, self.propose),
             SETTINGS,
             pipeline,
             clock,
             blocking,
-            Circuits(),
+            CircuitBreakers(),
         )
         with trio.fail_after(360):
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(subject.run, Pulse(self.record, clock, lambda: None))
+                nursery.start_soon(subject.run, LoopReporter(self.record, clock, lambda: None))
                 yield
                 nursery.cancel_scope.cancel()
 
@@ -159,11 +163,11 @@ async def test_what_it_played_is_registered_late_once_somebody_leads(tmp_path: P
         await _until(lambda: len(here.kept()) >= 3)
         assert here.slots.busy <= 2
         assert here.record.reason == f"nobody leads: playing on ({CONFIG})"
-        assert shards.of(CONFIG).games == 0
+        assert shards.totals_for(CONFIG).games == 0
         here.replica.leader_id = "n"
-        await _until(lambda: shards.of(CONFIG).shards >= 3)
+        await _until(lambda: shards.totals_for(CONFIG).shards >= 3)
         await _until(lambda: here.slots.busy == 0 and not list(tmp_path.glob("work/*")))
-        await _until(lambda: here.record.figures["recovered"] == shards.of(CONFIG).games)
+        await _until(lambda: here.record.metrics["recovered"] == shards.totals_for(CONFIG).games)
     assert all(row.late and row.item == 0 for row in shards.rows.values())
     assert all(here.blobs.verify(row.facts.sha256) for row in shards.rows.values())
 
@@ -181,7 +185,10 @@ async def test_a_leader_that_goes_before_all_is_handed_over_stops_nothing(tmp_pa
         here.decides, here.replica.leader_id = True, "n"
         await _until(lambda: here.slots.busy == 0 and not list(tmp_path.glob("work/*")))
         await _until(
-            lambda: here.record.figures["recovered"] == here.ledger.state.shards.of(CONFIG).games
+            lambda: (
+                here.record.metrics["recovered"]
+                == here.ledger.state.shards.totals_for(CONFIG).games
+            )
         )
 
 

@@ -10,11 +10,11 @@ import pytest
 import trio
 
 from ringrift.node.runtime.clock import SystemClock
-from ringrift.node.worker.process import DRAIN_S, MAX_LINE_BYTES, Child, ChildLimits
+from ringrift.node.worker.process import DRAIN_TIMEOUT_S, MAX_LINE_BYTES, JobProcess, ProcessLimits
 from ringrift.wire.job import Failed, Finished, Heartbeat, JobLine, SelfplayJob, ShardWritten
 
 FAKE = Path(__file__).parents[1] / "fake_child.py"
-PATIENT = ChildLimits(silence_s=20, run_s=30, grace_s=10)
+PATIENT = ProcessLimits(silence_s=20, run_s=30, grace_s=10)
 
 
 def job(directory: Path, games: int = 4) -> SelfplayJob:
@@ -38,12 +38,12 @@ class Heard:
 def child(
     directory: Path,
     behaviour: str,
-    limits: ChildLimits,
+    limits: ProcessLimits,
     pace_s: float = 0.0,
     clock: SystemClock | None = None,
-) -> Child:
+) -> JobProcess:
     command = [sys.executable, str(FAKE), behaviour, str(pace_s)]
-    return Child(command, job(directory), directory, limits, clock or SystemClock())
+    return JobProcess(command, job(directory), directory, limits, clock or SystemClock())
 
 
 def is_gone(pid: int) -> bool:
@@ -54,7 +54,7 @@ def is_gone(pid: int) -> bool:
     return False
 
 
-async def run(subject: Child) -> tuple[Finished | Failed, Heard]:
+async def run(subject: JobProcess) -> tuple[Finished | Failed, Heard]:
     heard = Heard()
     with trio.fail_after(180):
         end = await subject.run(heard.on_start, heard.on_line)
@@ -92,7 +92,7 @@ async def test_what_a_child_said_is_heard_out_long_after_its_end(tmp_path: Path)
     heard = Heard()
 
     async def slowly(line: JobLine) -> None:
-        await trio.sleep(1.1 * DRAIN_S if isinstance(line, ShardWritten) else 0)
+        await trio.sleep(1.1 * DRAIN_TIMEOUT_S if isinstance(line, ShardWritten) else 0)
         await heard.on_line(line)
 
     with trio.fail_after(180):
@@ -108,13 +108,13 @@ async def test_what_a_child_said_is_heard_out_long_after_its_end(tmp_path: Path)
         ("long-line", PATIENT, f"more than {MAX_LINE_BYTES} bytes"),
         ("crash", PATIENT, "out of coffee"),
         ("refuse", PATIENT, "games must be positive"),
-        ("silent", ChildLimits(silence_s=0.3, run_s=30, grace_s=10), "said nothing for 0.3 s"),
-        ("silent", ChildLimits(silence_s=20, run_s=0.5, grace_s=10), "ran for more than 0.5 s"),
-        ("deaf", ChildLimits(silence_s=0.3, run_s=30, grace_s=0.3), "said nothing for 0.3 s"),
+        ("silent", ProcessLimits(silence_s=0.3, run_s=30, grace_s=10), "said nothing for 0.3 s"),
+        ("silent", ProcessLimits(silence_s=20, run_s=0.5, grace_s=10), "ran for more than 0.5 s"),
+        ("deaf", ProcessLimits(silence_s=0.3, run_s=30, grace_s=0.3), "said nothing for 0.3 s"),
     ],
 )
 async def test_a_bad_child_is_ended_for_a_reason(
-    tmp_path: Path, behaviour: str, limits: ChildLimits, words: str
+    tmp_path: Path, behaviour: str, limits: ProcessLimits, words: str
 ) -> None:
     end, _ = await run(child(tmp_path, behaviour, limits))
     assert isinstance(end, Failed)
@@ -126,7 +126,7 @@ async def test_silence_does_not_count_while_the_clock_stands_still(tmp_path: Pat
         def now(self) -> float:
             return super().now() / 20
 
-    limits = ChildLimits(silence_s=0.5, run_s=30, grace_s=10)
+    limits = ProcessLimits(silence_s=0.5, run_s=30, grace_s=10)
     end, _ = await run(child(tmp_path, "good", limits, pace_s=0.6, clock=Sleepy()))
     assert isinstance(end, Finished)
 
@@ -150,7 +150,7 @@ async def test_a_stopped_child_hands_in_what_it_has(tmp_path: Path) -> None:
 
 async def test_a_child_stopped_before_it_could_listen_hands_in_nothing(tmp_path: Path) -> None:
     # `sleep` knows no SIGTERM handler, as a child that has not got so far.
-    subject = Child(("sleep", "60"), job(tmp_path), tmp_path, PATIENT, SystemClock())
+    subject = JobProcess(("sleep", "60"), job(tmp_path), tmp_path, PATIENT, SystemClock())
 
     async def on_start(_pid: int) -> None:
         subject.stop()
@@ -193,6 +193,6 @@ async def test_a_failure_of_the_listener_is_not_swallowed_and_ends_the_child(
 
 async def test_a_command_that_cannot_run_is_an_error_of_its_own(tmp_path: Path) -> None:
     heard = Heard()
-    subject = Child(["/no/such/program"], job(tmp_path), tmp_path, PATIENT, SystemClock())
+    subject = JobProcess(["/no/such/program"], job(tmp_path), tmp_path, PATIENT, SystemClock())
     with pytest.raises(FileNotFoundError):
         await subject.run(heard.on_start, heard.on_line)

@@ -6,7 +6,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from ringrift.node.state.formats import NAMED_NETWORKS
+from ringrift.node.state.formats import ARCHITECTURE_NAMES
 from ringrift.node.state.work import (
     EvaluationOutcome,
     EvaluationWork,
@@ -17,13 +17,13 @@ from ringrift.node.state.work import (
     TrainingOutcome,
     TrainingWork,
 )
-from ringrift.node.worker.admission import Admission, admission, hindered, slots_for
+from ringrift.node.worker.admission import Admission, blocked_kinds, decide_admission, plan_slots
 from ringrift.node.worker.jobs import (
     JobError,
+    input_files,
     job_for,
     made_by,
     named,
-    needed,
     outcome_of,
     shard_facts,
 )
@@ -124,7 +124,7 @@ def test_a_fit_goes_on_with_the_optimiser_of_its_parent() -> None:
     assert isinstance(job, TrainingJob)
     assert job.parent_state is not None
     assert job.parent_state.path == f"/blobs/{SHARD}"
-    assert needed(work) == (NET, SHARD)
+    assert input_files(work) == (NET, SHARD)
 
 
 def test_a_fit_makes_a_network_and_what_the_next_one_goes_on_from() -> None:
@@ -165,7 +165,7 @@ def test_the_pieces_of_a_match_draw_their_openings_from_one_row() -> None:
     ],
 )
 def test_what_a_child_reads_is_known_beforehand(work: Item, blobs: tuple[str, ...]) -> None:
-    assert needed(work) == blobs
+    assert input_files(work) == blobs
 
 
 @pytest.mark.parametrize(
@@ -186,14 +186,14 @@ def test_work_on_files_that_are_not_here_is_refused(work: Item) -> None:
 def test_a_network_says_its_architecture_once_the_state_has_room_for_it(tmp_path: Path) -> None:
     about = json.dumps({"architecture": {"blocks": 6, "channels": 160, "attention": 5}})
     header = json.dumps({"__metadata__": {"ringrift": about}}).encode()
-    outcome = TrainingOutcome.of(trained())
+    outcome = TrainingOutcome.from_result(trained())
     (tmp_path / f"{outcome.model}.safetensors").write_bytes(
         len(header).to_bytes(8, "little") + header
     )
-    told = named(outcome, tmp_path, NAMED_NETWORKS)
+    told = named(outcome, tmp_path, ARCHITECTURE_NAMES)
     assert isinstance(told, TrainingOutcome) and told.architecture == "6 × 160, 5 attention"
-    assert named(outcome, tmp_path, NAMED_NETWORKS - 1) == outcome
-    assert named(outcome, tmp_path / "elsewhere", NAMED_NETWORKS) == outcome
+    assert named(outcome, tmp_path, ARCHITECTURE_NAMES - 1) == outcome
+    assert named(outcome, tmp_path / "elsewhere", ARCHITECTURE_NAMES) == outcome
 
 
 def test_a_shard_of_another_run_is_refused() -> None:
@@ -278,7 +278,7 @@ def test_slots_times_threads_never_exceed_the_cores(
     cores: int, wanted: int, threads: int, gigabytes: float, slots: tuple[int, int]
 ) -> None:
     """As many as memory allows, unless somebody names a number."""
-    made = slots_for(cores, wanted, threads, int(gigabytes * 1e9))
+    made = plan_slots(cores, wanted, threads, int(gigabytes * 1e9))
     assert (made.total, made.threads) == slots
     assert made.total * made.threads <= cores
 
@@ -300,10 +300,10 @@ ALL = ("selfplay", "training", "evaluation")
 def test_what_may_be_claimed(
     active: bool, tier: object, free: int | None, kinds: tuple[str, ...], words: str
 ) -> None:
-    admitted = admission(
+    admitted = decide_admission(
         ALL,
         active=active,
-        hands_in=not active,
+        stop_jobs=not active,
         tier=tier,
         disk_free_bytes=free,
         disk_floor_bytes=5,
@@ -315,10 +315,10 @@ def test_what_may_be_claimed(
 
 def test_what_runs_may_go_on_until_the_deadline_of_a_drain() -> None:
     for hands_in in (False, True):
-        draining = admission(
+        draining = decide_admission(
             ALL,
             active=False,
-            hands_in=hands_in,
+            stop_jobs=hands_in,
             tier=None,
             disk_free_bytes=None,
             disk_floor_bytes=5,
@@ -328,8 +328,8 @@ def test_what_runs_may_go_on_until_the_deadline_of_a_drain() -> None:
 
 def test_what_may_not_be_claimed_is_named_with_its_reason() -> None:
     some = Admission(("selfplay",), "memory: WARNING")
-    assert hindered(ALL, some) == {"training": some.reason, "evaluation": some.reason}
+    assert blocked_kinds(ALL, some) == {"training": some.reason, "evaluation": some.reason}
     others = "this node does none of it (worker.kinds)"
     one = ("training",)
-    assert hindered(one, Admission(one)) == {"selfplay": others, "evaluation": others}
-    assert hindered(one, Admission((), "draining", draining=True))["training"] == "draining"
+    assert blocked_kinds(one, Admission(one)) == {"selfplay": others, "evaluation": others}
+    assert blocked_kinds(one, Admission((), "draining", draining=True))["training"] == "draining"

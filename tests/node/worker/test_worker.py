@@ -14,19 +14,19 @@ from typing import TypeVar
 import msgspec
 import pytest
 import trio
-from cluster_support import joins, sha, shard, trained, training
+from cluster_support import join_command, sha, shard, training, training_outcome
 from msgspec import UNSET
 from msgspec.structs import replace
-from replacing import Bounds
-from single_voter import alone
+from replacing import ConstantPatcher
+from single_voter import open_single_voter
 
 from ringrift.node.data.blobs import BlobError, BlobStore
 from ringrift.node.raft.proposer import Proposer
-from ringrift.node.raft.replica import Proposed
+from ringrift.node.raft.replica import CommitResult
 from ringrift.node.raft.voter import Voter
-from ringrift.node.runtime.circuits import Circuits
-from ringrift.node.runtime.clock import InThreads, SystemClock
-from ringrift.node.runtime.loops import LoopRecord, Pulse, Wakeup
+from ringrift.node.runtime.circuits import CircuitBreakers
+from ringrift.node.runtime.clock import SystemClock, ThreadRunner
+from ringrift.node.runtime.loops import LoopRecord, LoopReporter, Wakeup
 from ringrift.node.runtime.settings import WorkerSettings
 from ringrift.node.sim.disk import MemoryDisk
 from ringrift.node.state.commands import (
@@ -41,16 +41,22 @@ from ringrift.node.state.commands import (
     SetGenerator,
     SetNodeMode,
 )
-from ringrift.node.state.formats import MEASURED_GAMES
+from ringrift.node.state.formats import SHARD_QUALITY
 from ringrift.node.state.results import Claimed, Queued
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import Item, Payload, SelfplayWork
-from ringrift.node.worker.admission import Slots, admission
-from ringrift.node.worker.devices import Devices
-from ringrift.node.worker.jobs import needed
-from ringrift.node.worker.worker import MOST_CLAIMED, REGISTER_S, Worker
-from ringrift.node.worker.workspace import CHILD_FILE, ChildRecord, Fetch, Workplace, nothing_else
-from tests.node.blob_cluster import content, keep
+from ringrift.node.worker.admission import Slots, decide_admission
+from ringrift.node.worker.devices import GpuAllocator
+from ringrift.node.worker.jobs import input_files
+from ringrift.node.worker.worker import MAX_CLAIMED_ITEMS, REGISTER_TIMEOUT_S, Worker
+from ringrift.node.worker.workspace import (
+    PROCESS_FILE,
+    Fetch,
+    ProcessRecord,
+    Workspace,
+    fetch_without_peers,
+)
+from tests.node.blob_cluster import put_blob, random_content
 
 FAKE = Path(__file__).parents[1] / "fake_child.py"
 NODE = "node-1"
@@ -74,7 +80,7 @@ class Site:
         self.runs = 0
         self.leader_id: str | None = NODE
 
-    async def decide(self, command: Command) -> Proposed:
+    async def decide(self, command: Command) -> CommitResult:
         """Propose as a worker does: when nobody leads, it waits."""
         if self.leader_id is None:
             await trio.sleep_forever()
@@ -93,7 +99,7 @@ class Site:
         behaviour: str,
         pace_s: float,
         slots: int = 1,
-        fetch: Fetch = nothing_else,
+        fetch: Fetch = fetch_without_peers,
         cards: tuple[str, ...] = (),
     ) -> Worker:
         def run_id(_item: Item | None) -> str:
@@ -102,23 +108,23 @@ class Site:
 
         def admit():
             row = self.state.members.rows[NODE]
-            return admission(
+            return decide_admission(
                 ("selfplay", "training"),
                 active=row.mode == "active",
-                hands_in=row.mode != "active",
+                stop_jobs=row.mode != "active",
                 tier=None,
                 disk_free_bytes=None,
                 disk_floor_bytes=0,
             )
 
-        place = Workplace(
+        place = Workspace(
             node_id=NODE,
             boot=self.boot,
             directory=self.directory / "work",
             command=(sys.executable, str(FAKE), behaviour, str(pace_s)),
             blobs=BlobStore(self.directory / "blobs"),
             run_id=run_id,
-            devices=Devices(cards),
+            devices=GpuAllocator(cards),
         )
         return Worker(
             place,
@@ -128,8 +134,8 @@ class Site:
             Slots(slots, 1),
             SETTINGS,
             SystemClock(),
-            InThreads(4),
-            Circuits(),
+            ThreadRunner(4),
+            CircuitBreakers(),
             Wakeup(),
             fetch=fetch,
         )
@@ -169,7 +175,7 @@ class Site:
         claimed = (await self.propose(claim)).result
         assert isinstance(queued, Queued)
         assert isinstance(claimed, Claimed)
-        outcome = trained(model)
+        outcome = training_outcome(model)
         done = CompleteWork(item=queued.item, claim=claimed.claim, outcome=outcome)
         await self.propose(done)
         await self.propose(SetGenerator(config="hex8_2p", model=model, reason="new"))
@@ -183,7 +189,7 @@ class Site:
 
     @asynccontextmanager
     async def working(self, worker: Worker) -> AsyncIterator[None]:
-        pulse = Pulse(self.record, SystemClock(), lambda: None)
+        pulse = LoopReporter(self.record, SystemClock(), lambda: None)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(worker.run, pulse)
             yield
@@ -192,18 +198,18 @@ class Site:
 
 @asynccontextmanager
 async def site(directory: Path, disk: MemoryDisk | None = None, boot: int = 1, supports: int = 1):
-    replica = await alone(
+    replica = await open_single_voter(
         disk or MemoryDisk(random.Random(1)),
         SystemClock(),
         in_line,
         node_id=NODE,
-        incarnation="0" * 32,
+        cluster_id="0" * 32,
     )
     with trio.fail_after(240):
         async with trio.open_nursery() as nursery:
             await nursery.start(replica.run)
             subject = Site(replica, boot, directory)
-            join = joins(NODE, boot, supports=supports)
+            join = join_command(NODE, boot, supports=supports)
             await subject.propose(join)
             await subject.propose(SetConfigMode(config="hex8_2p", mode="active", by="n"))
             yield subject
@@ -219,7 +225,7 @@ async def test_claimed_work_is_done_registered_and_cleared_away(tmp_path: Path) 
             await here.until(lambda: worker.slots.busy == 0)
             # A slot is free as soon as its child is gone, which may be before all is cleared away.
             await here.until(lambda: not list((tmp_path / "work").iterdir()))
-        assert here.state.shards.of("hex8_2p").games == 16
+        assert here.state.shards.totals_for("hex8_2p").games == 16
         blobs = BlobStore(tmp_path / "blobs")
         assert all(blobs.verify(sha256) for sha256 in here.state.shards.rows)
 
@@ -227,11 +233,11 @@ async def test_claimed_work_is_done_registered_and_cleared_away(tmp_path: Path) 
 async def test_the_log_learns_what_games_are_worth_once_every_node_can_read_it(
     tmp_path: Path,
 ) -> None:
-    async with site(tmp_path, supports=MEASURED_GAMES) as here:
+    async with site(tmp_path, supports=SHARD_QUALITY) as here:
         async with here.working(here.worker("good", 0.0)):
             for raised in (False, True):
                 if raised:
-                    await here.propose(RaiseFormat(format=MEASURED_GAMES, by="n"))
+                    await here.propose(RaiseFormat(format=SHARD_QUALITY, by="n"))
                 item = await here.queue()
                 await here.until(lambda item=item: here.item(item).state == "completed")
         told = {row.item: row.facts.quality is not UNSET for row in here.state.shards.rows.values()}
@@ -254,11 +260,11 @@ async def test_a_machine_of_more_slots_than_a_claim_may_name_asks_more_than_once
 ) -> None:
     async with site(tmp_path) as here:
         item = await here.queue()
-        worker = here.worker("good", 0.0, slots=MOST_CLAIMED + 1)
+        worker = here.worker("good", 0.0, slots=MAX_CLAIMED_ITEMS + 1)
         async with here.working(worker):
             await here.until(lambda: here.item(item).state == "completed")
     bounded = typing.get_type_hints(ClaimWork, include_extras=True)["slots"]
-    assert msgspec.convert(MOST_CLAIMED, bounded) == MOST_CLAIMED
+    assert msgspec.convert(MAX_CLAIMED_ITEMS, bounded) == MAX_CLAIMED_ITEMS
 
 
 async def test_a_fit_has_a_quarter_of_the_slots_and_the_others_play_on(tmp_path: Path) -> None:
@@ -295,14 +301,14 @@ async def test_a_drain_hands_in_and_gives_back_without_costing_an_attempt(tmp_pa
         item = await here.queue(games=4_000)
         worker = here.worker("good", 0.05)
         async with here.working(worker):
-            await here.until(lambda: here.state.shards.of("hex8_2p").games > 0)
+            await here.until(lambda: here.state.shards.totals_for("hex8_2p").games > 0)
             await here.propose(SetNodeMode(node=NODE, mode="draining", by="n"))
             await here.until(lambda: here.state.node_mode(NODE) == "drained")
             assert (here.item(item).state, here.item(item).attempts) == ("pending", 0)
             await here.until(lambda: worker.slots.busy == 0)
-            handed_in = here.state.shards.of("hex8_2p").games
+            handed_in = here.state.shards.totals_for("hex8_2p").games
             await here.propose(SetNodeMode(node=NODE, mode="active", by="n"))
-            await here.until(lambda: here.state.shards.of("hex8_2p").games > handed_in)
+            await here.until(lambda: here.state.shards.totals_for("hex8_2p").games > handed_in)
 
 
 async def test_a_cancelled_item_stops_its_child(tmp_path: Path) -> None:
@@ -344,14 +350,16 @@ async def test_a_killed_child_costs_one_attempt_and_the_work_goes_on(tmp_path: P
     async with site(tmp_path) as here:
         item = await here.queue(games=4_000)
         async with here.working(here.worker("good", 0.02)):
-            await here.until(lambda: here.state.shards.of("hex8_2p").games > 0)
+            await here.until(lambda: here.state.shards.totals_for("hex8_2p").games > 0)
             claim = here.item(item).claim
             assert claim is not None
-            record = tmp_path / "work" / f"{item}-{claim.index}" / CHILD_FILE
-            os.kill(msgspec.json.decode(record.read_bytes(), type=ChildRecord).pid, signal.SIGKILL)
+            record = tmp_path / "work" / f"{item}-{claim.index}" / PROCESS_FILE
+            os.kill(
+                msgspec.json.decode(record.read_bytes(), type=ProcessRecord).pid, signal.SIGKILL
+            )
             await here.until(lambda: here.item(item).claim not in (None, claim))
-            handed_in = here.state.shards.of("hex8_2p").games
-            await here.until(lambda: here.state.shards.of("hex8_2p").games > handed_in)
+            handed_in = here.state.shards.totals_for("hex8_2p").games
+            await here.until(lambda: here.state.shards.totals_for("hex8_2p").games > handed_in)
         assert "killed by SIGKILL" in (here.item(item).error or "")
 
 
@@ -361,7 +369,7 @@ async def test_a_shard_that_a_killed_child_did_not_speak_of_is_found(tmp_path: P
         worker = here.worker("unheard", 0.0)
         async with here.working(worker):
             await here.until(lambda: here.item(item).state == "failed" and not worker.claims())
-        assert here.state.shards.of("hex8_2p").games == 4
+        assert here.state.shards.totals_for("hex8_2p").games == 4
 
 
 async def test_games_found_after_two_children_at_once_are_all_counted(tmp_path: Path) -> None:
@@ -374,13 +382,13 @@ async def test_games_found_after_two_children_at_once_are_all_counted(tmp_path: 
             await here.until(lambda: len(both) == 2)
             return 4
 
-        worker.leftovers.recover = recover
+        worker.recovery.recover = recover
         await here.queue()
         await here.queue()
         async with here.working(worker):
             await here.until(lambda: len(both) == 2 and not worker.claims())
-            await here.until(lambda: here.record.figures.get("completed") == 2)
-        assert here.record.figures["recovered"] == 8
+            await here.until(lambda: here.record.metrics.get("completed") == 2)
+        assert here.record.metrics["recovered"] == 8
 
 
 async def test_closing_gives_everything_back(tmp_path: Path) -> None:
@@ -395,18 +403,18 @@ async def test_closing_gives_everything_back(tmp_path: Path) -> None:
 
 
 async def test_closing_ends_though_nobody_leads_and_the_next_life_hands_in(
-    tmp_path: Path, bounds: Bounds
+    tmp_path: Path, bounds: ConstantPatcher
 ) -> None:
-    bounds(UNLED_S=0.2)
+    bounds(NO_LEADER_TIMEOUT_S=0.2)
     disk = MemoryDisk(random.Random(1))
     async with site(tmp_path, disk) as before:
         await before.queue(games=4_000)
         worker = before.worker("good", 0.02)
         async with before.working(worker):
-            await before.until(lambda: before.state.shards.of("hex8_2p").games > 0)
+            await before.until(lambda: before.state.shards.totals_for("hex8_2p").games > 0)
             before.leader_id = None
             await before.until(lambda: len(before.lying_there()) >= 3)
-            with trio.fail_after(REGISTER_S / 2):
+            with trio.fail_after(REGISTER_TIMEOUT_S / 2):
                 await worker.close("the node stops")
             # What the child said last was not even heard, but all that it wrote is there.
             assert worker.slots.busy == 0 and worker.claims() != ()
@@ -420,9 +428,9 @@ async def test_closing_ends_though_nobody_leads_and_the_next_life_hands_in(
 
 
 async def test_closing_waits_for_children_even_when_nobody_leads(
-    tmp_path: Path, bounds: Bounds
+    tmp_path: Path, bounds: ConstantPatcher
 ) -> None:
-    bounds(UNLED_S=0.0)
+    bounds(NO_LEADER_TIMEOUT_S=0.0)
     async with site(tmp_path) as here:
         await here.queue(games=4_000)
         worker = here.worker("good", 0.05)
@@ -446,11 +454,11 @@ async def test_a_child_that_is_gone_leaves_its_slot_though_nobody_takes_what_it_
         await here.queue(games=400)
         worker = here.worker("good", 0.02)
         async with here.working(worker):
-            await here.until(lambda: here.state.shards.of("hex8_2p").games > 0)
+            await here.until(lambda: here.state.shards.totals_for("hex8_2p").games > 0)
             here.leader_id = None
             await here.until(lambda: len(here.lying_there()) >= 3)
-            worker.hand_in("no leader has heard of this claim")
-            with trio.fail_after(REGISTER_S / 2):
+            worker.stop_jobs("no leader has heard of this claim")
+            with trio.fail_after(REGISTER_TIMEOUT_S / 2):
                 await here.until(lambda: worker.slots.busy == 0)
             assert worker.claims() != ()
 
@@ -462,7 +470,7 @@ async def test_what_a_killed_life_left_is_registered_once_and_its_claim_returned
     async with site(tmp_path, disk) as before:
         item = await before.queue(games=4_000)
         async with before.working(before.worker("good", 0.02)):
-            await before.until(lambda: before.state.shards.of("hex8_2p").shards >= 3)
+            await before.until(lambda: before.state.shards.totals_for("hex8_2p").shards >= 3)
         acknowledged = set(before.state.shards.rows)
         assert before.item(item).state == "claimed"
     # The child was killed with its worker; a shard may lie there that the log never heard of.
@@ -541,10 +549,10 @@ async def test_a_stop_ends_the_fetching_and_returns_the_claim(tmp_path: Path) ->
 async def test_a_drained_fit_leaves_what_the_next_node_goes_on_with(tmp_path: Path) -> None:
     async with site(tmp_path) as here:
         for node in (NODE, "other"):
-            await here.propose(joins(node, supports=3))
+            await here.propose(join_command(node, supports=3))
         await here.propose(RaiseFormat(format=3, by="n"))
         blobs = BlobStore(tmp_path / "blobs")
-        games = keep(blobs, content(1, 1_000))
+        games = put_blob(blobs, random_content(1, 1_000))
         await here.propose(RegisterShard(item=1, claim=1, shard=replace(shard(1), sha256=games)))
         item = await here.add(training((games,)))
         worker = here.worker("good", 60.0)
@@ -554,12 +562,12 @@ async def test_a_drained_fit_leaves_what_the_next_node_goes_on_with(tmp_path: Pa
             await here.until(lambda: here.item(item).state == "pending")
         left = hashlib.sha256(b"half a fit").hexdigest()
         assert (here.item(item).left, here.item(item).attempts) == (left, 0)
-        assert blobs.verify(left) and needed(here.item(item)) == (games, left)
+        assert blobs.verify(left) and input_files(here.item(item)) == (games, left)
 
 
 async def test_a_fit_does_without_an_optimiser_that_nobody_sends(tmp_path: Path) -> None:
     async with site(tmp_path) as here:
-        games = keep(BlobStore(tmp_path / "blobs"), content(1, 1_000))
+        games = put_blob(BlobStore(tmp_path / "blobs"), random_content(1, 1_000))
         await here.propose(RegisterShard(item=1, claim=1, shard=replace(shard(1), sha256=games)))
         item = await here.add(replace(training((games,)), parent_state=WEIGHTS), max_attempts=1)
         elsewhere = Elsewhere(BlobStore(tmp_path / "blobs"), "it did not come")
@@ -592,7 +600,7 @@ async def test_a_file_that_nobody_sends_fails_the_attempt(
         item = await here.queue(max_attempts=1)
         elsewhere = Elsewhere(BlobStore(tmp_path / "blobs"), error)
         elsewhere.gate.set()
-        fetch = nothing_else if error is None else elsewhere.fetch
+        fetch = fetch_without_peers if error is None else elsewhere.fetch
         async with here.working(here.worker("good", 0.0, fetch=fetch)):
             await here.until(lambda: here.item(item).state == "failed")
         said = f"the file {WEIGHTS} is not on this node, and no other node is known"

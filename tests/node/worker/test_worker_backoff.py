@@ -4,12 +4,12 @@ from pathlib import Path
 
 import trio
 from cluster_support import training
-from replacing import Bounds
+from replacing import ConstantPatcher
 
-from ringrift.node.runtime.circuits import Policy
+from ringrift.node.runtime.circuits import BackoffPolicy
 from ringrift.node.state.commands import CompleteWork, FailWork, ReturnWork
 from ringrift.node.state.work import SelfplayOutcome
-from ringrift.node.worker.worker import SICK_AFTER
+from ringrift.node.worker.worker import UNHEALTHY_THRESHOLD
 from tests.node.worker.test_worker import site
 
 
@@ -18,18 +18,18 @@ async def test_children_that_cannot_live_are_not_started_over_and_over(tmp_path:
         for _ in range(20):
             await here.queue(max_attempts=1)
         async with here.working(here.worker("crash", 0.0)):
-            await here.until(lambda: not here.record.well)
-            assert here.runs == SICK_AFTER
+            await here.until(lambda: not here.record.healthy)
+            assert here.runs == UNHEALTHY_THRESHOLD
             assert "selfplay failed 3 times in a row, the next try is" in here.record.reason
             assert "out of coffee" in here.record.reason
             await trio.sleep(1)
-            assert here.runs == SICK_AFTER
+            assert here.runs == UNHEALTHY_THRESHOLD
 
 
 async def test_what_failed_is_tried_by_one_child_before_the_others_follow(
-    tmp_path: Path, bounds: Bounds
+    tmp_path: Path, bounds: ConstantPatcher
 ) -> None:
-    bounds(FAILING=Policy(longest_s=(0.3,), first_s=0.3))
+    bounds(FAILING=BackoffPolicy(max_delays_s=(0.3,), first_s=0.3))
     async with site(tmp_path) as here:
         for _ in range(20):
             await here.queue(max_attempts=1)
@@ -39,14 +39,16 @@ async def test_what_failed_is_tried_by_one_child_before_the_others_follow(
                 await here.until(lambda tries=tries: here.runs == tries)
 
 
-async def test_selfplay_that_failed_lets_a_fit_go_first(tmp_path: Path, bounds: Bounds) -> None:
-    bounds(FAILING=Policy(longest_s=(0.05,), first_s=0.05))
+async def test_selfplay_that_failed_lets_a_fit_go_first(
+    tmp_path: Path, bounds: ConstantPatcher
+) -> None:
+    bounds(FAILING=BackoffPolicy(max_delays_s=(0.05,), first_s=0.05))
     async with site(tmp_path) as here:
         item = await here.queue(games=4)
         worker = here.worker("good", 0.5)
         async with here.working(worker):
             await here.until(lambda: here.item(item).state == "completed")
-            worker.note_end("selfplay", FailWork(item=item, claim=1, reason="bad luck"))
+            worker.record_result("selfplay", FailWork(item=item, claim=1, reason="bad luck"))
             await trio.sleep(0.06)
             (shard,) = here.state.shards.rows
             game = await here.queue(games=100_000)
@@ -57,20 +59,22 @@ async def test_selfplay_that_failed_lets_a_fit_go_first(tmp_path: Path, bounds: 
 
 
 async def test_a_child_that_finishes_makes_up_for_those_that_failed(
-    tmp_path: Path, bounds: Bounds
+    tmp_path: Path, bounds: ConstantPatcher
 ) -> None:
-    bounds(FAILING=Policy(longest_s=(0.05,), first_s=0.05))
+    bounds(FAILING=BackoffPolicy(max_delays_s=(0.05,), first_s=0.05))
     async with site(tmp_path) as here:
         item = await here.queue()
         worker = here.worker("good", 0.0)
-        for _ in range(SICK_AFTER):
-            worker.note_end("selfplay", FailWork(item=item, claim=1, reason="bad luck"))
+        for _ in range(UNHEALTHY_THRESHOLD):
+            worker.record_result("selfplay", FailWork(item=item, claim=1, reason="bad luck"))
             await trio.sleep(0.06)
-        worker.note_end("selfplay", ReturnWork(item=item, claim=1, reason="a drain says nothing"))
+        worker.record_result(
+            "selfplay", ReturnWork(item=item, claim=1, reason="a drain says nothing")
+        )
         async with here.working(worker):
-            await here.until(lambda: not here.record.well)
-            worker.note_end(
+            await here.until(lambda: not here.record.healthy)
+            worker.record_result(
                 "selfplay", CompleteWork(item=item, claim=1, outcome=SelfplayOutcome(8, 8, 1.0))
             )
             await here.until(lambda: here.item(item).state == "completed")
-            assert here.record.well
+            assert here.record.healthy

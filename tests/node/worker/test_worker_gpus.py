@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 from cluster_support import training
 
-from ringrift.train.base.gpus import without_cuda
+from ringrift.train.base.gpus import format_cuda_unavailable
 from tests.node.worker import test_worker
 from tests.node.worker.test_worker import FAKE, site
 
@@ -50,7 +50,7 @@ async def test_a_card_on_which_a_fit_found_no_cuda_is_given_to_nobody(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     told, child = tmp_path / "told", tmp_path / "child.py"
-    fails = FAILS_TO_FIT.format(reason=f"training failed: {without_cuda('0')}")
+    fails = FAILS_TO_FIT.format(reason=f"training failed: {format_cuda_unavailable('0')}")
     child.write_text(fails + TELLS.format(told=str(told), fake=str(FAKE)))
     monkeypatch.setattr(test_worker, "FAKE", child)
     async with (

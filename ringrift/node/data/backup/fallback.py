@@ -13,11 +13,11 @@ from ringrift.node.data.backup.receipt import check_destination, read_receipt
 from ringrift.node.data.backup.repository import Repository
 from ringrift.node.data.backup.store import BackupError, ObjectLostError
 from ringrift.node.data.blobs import BlobError, BlobStore
-from ringrift.node.runtime.clock import Blocking, Clock
-from ringrift.node.runtime.loops import Pulse
+from ringrift.node.runtime.clock import BlockingRunner, Clock
+from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.state.commands import Command, ReportFiles
 from ringrift.node.state.files import NeededFile
-from ringrift.node.state.formats import KNOWN_COPIES
+from ringrift.node.state.formats import REPLICA_TRACKING
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.views import Advice, FixStep
 
@@ -53,7 +53,7 @@ class BackupFallback:
     disk_is_full: Callable[[], bool]
     propose: Callable[[Command], Awaitable[object]]
     clock: Clock
-    blocking: Blocking
+    blocking: BlockingRunner
     recovered: int = 0
     pending: bool = False
     _retry_at: dict[str, float] = field(default_factory=dict[str, float])
@@ -70,28 +70,32 @@ class BackupFallback:
             if not await self._recover(sha256):
                 raise
 
-    async def run(self, pulse: Pulse) -> None:
+    async def run(self, pulse: LoopReporter) -> None:
         """Recover lost files until cancelled."""
         pulse.ready()
         while True:
             await self.recover_lost_files(pulse)
             await self.clock.sleep(POLL_INTERVAL_S)
 
-    async def recover_lost_files(self, pulse: Pulse) -> None:
+    async def recover_lost_files(self, pulse: LoopReporter) -> None:
         """Download the needed files that no reachable node holds, and report the new replicas."""
         lost, now, error = await self._lost_files(), self.clock.now(), ""
         self._retry_at = {sha256: at for sha256, at in self._retry_at.items() if at > now}
         due = [file for file in lost if file.sha256 not in self._retry_at]
         self.pending = bool(due)
         for done, file in enumerate(due):
-            pulse.ran(reason=error or f"Recovering {len(due) - done} file(s)", well=False)
+            pulse.report(reason=error or f"Recovering {len(due) - done} file(s)", healthy=False)
             try:
                 if file.kind == "shard" and self.disk_is_full():
                     raise BlobError("Cannot recover games from the backup: the disk is nearly full")
                 if not await self._recover(file.sha256):
                     self._retry_at[file.sha256] = self.clock.now() + RETRY_ABSENT_S
-                elif self.node not in file.holders and self.state().is_known(KNOWN_COPIES):
-                    with self.clock.at_most(REPORT_TIMEOUT_S):  # replication reports it otherwise
+                elif self.node not in file.holders and self.state().all_nodes_support(
+                    REPLICA_TRACKING
+                ):
+                    with self.clock.move_on_after(
+                        REPORT_TIMEOUT_S
+                    ):  # replication reports it otherwise
                         await self.propose(
                             ReportFiles(node=self.node, has=(file.sha256,), lacks=())
                         )
@@ -102,19 +106,21 @@ class BackupFallback:
         absent = sum(file.sha256 in self._retry_at for file in lost)
         summary = f"{absent} lost file(s) are not in the backup" if absent else "No files are lost"
         advice = RECOVERY_BLOCKED if error else None
-        pulse.ran({"recovered": self.recovered}, error or summary, well=not error, advice=advice)
+        pulse.report(
+            {"recovered": self.recovered}, error or summary, healthy=not error, advice=advice
+        )
 
     async def _lost_files(self) -> list[NeededFile]:
         state, excluded = self.state(), {self.node, *self.unreachable()}
         candidates: list[NeededFile] = []
         for number, file in enumerate(state.needed_files()):
-            if not state.can_be_had(file.holders, excluded):
+            if not state.has_reachable_holder(file.holders, excluded):
                 candidates.append(file)
             if number % SCAN_BATCH == 0:
                 await trio.lowlevel.checkpoint()
         if not candidates:
             return []
-        local = await self.blocking(self.blobs.names)
+        local = await self.blocking(self.blobs.hashes)
         return [file for file in candidates if file.sha256 not in local]
 
     async def _recover(self, sha256: str) -> bool:

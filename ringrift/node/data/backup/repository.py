@@ -27,10 +27,10 @@ from ringrift.node.data.backup.store import (
     Store,
 )
 from ringrift.node.data.blobs import (
-    BlobDamagedError,
+    BlobCorruptError,
     BlobStore,
-    Incoming,
-    WrongBytesError,
+    BlobWriter,
+    ContentMismatchError,
     is_sha256,
     read_blocks,
 )
@@ -64,12 +64,12 @@ class Repository:
 
     def download(self, sha256: str, blobs: BlobStore) -> None:
         """Copy a file to a blob store. Raises `ObjectLostError`, or OSError for the local disk."""
-        incoming = Incoming(blobs, sha256, sys.maxsize)
+        incoming = BlobWriter(blobs, sha256, sys.maxsize)
         try:
             for block in self.store.read(file_name(sha256)):
                 incoming.write(block)
             incoming.finish()
-        except WrongBytesError as error:
+        except ContentMismatchError as error:
             raise self._corrupt(file_name(sha256)) from error
         finally:
             incoming.discard()
@@ -138,4 +138,4 @@ def _verified_blocks(path: Path, sha256: str) -> Iterator[bytes]:
         digest.update(block)
         yield block
     if digest.hexdigest() != sha256:
-        raise BlobDamagedError(f"{path} is corrupt")
+        raise BlobCorruptError(f"{path} is corrupt")

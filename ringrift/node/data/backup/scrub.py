@@ -49,7 +49,7 @@ class Scrubber:
         due = {*batch, *changed, *suspects}
         findings = Findings(batch[-1] if batch else cursor)
         for sha256, info in files.items():
-            if info.name in due or self._blobs.size_of(sha256) not in (None, info.size):
+            if info.name in due or self._blobs.size(sha256) not in (None, info.size):
                 self._verify_file(repository, sha256, findings)
         for key, info in snapshots.items():
             if info.name in due:
@@ -67,7 +67,7 @@ class Scrubber:
             findings.files.add(sha256)
         with suppress(BlobError):  # an unreadable local file is reported when it is needed
             if self._blobs.has(sha256):
-                findings.removed_locally += self._blobs.lacking([sha256])
+                findings.removed_locally += self._blobs.scrub([sha256])
 
     def _verify_snapshot(self, repository: Repository, key: SnapshotId, findings: Findings) -> None:
         findings.verified += 1

@@ -15,11 +15,11 @@ from ringrift.node.data.backup.policy import DAY_S
 from ringrift.node.data.backup.receipt import DestinationLostError, Receipt, read_receipt
 from ringrift.node.data.backup.store import BackupError
 from ringrift.node.data.backup.writer import BackupWriter, Progress
-from ringrift.node.net.access import RequestError, decoded, json_response
-from ringrift.node.runtime.loops import Pulse, Wakeup
+from ringrift.node.net.access import RequestError, decode_body, json_response
+from ringrift.node.runtime.loops import LoopReporter, Wakeup
 from ringrift.wire.backup import BackupRequest, BackupState, BackupView
 from ringrift.wire.decoding import json_decoder
-from ringrift.wire.views import Advice, Figure, FixStep
+from ringrift.wire.views import Advice, FixStep, MetricValue
 
 FIRST_RETRY_S = 5.0
 STARTUP_POLL_S = 0.2
@@ -79,7 +79,7 @@ class BackupService:
         self._wakeup = Wakeup()
         self._request: BackupRequest | None = None
         self._progress: Progress | None = None
-        self._figures: dict[str, Figure] = {}
+        self._figures: dict[str, MetricValue] = {}
         self._damaged_at: float | None = None
 
     def view(self) -> BackupView:
@@ -98,10 +98,10 @@ class BackupService:
             accept_destination=request.accept_destination or waiting.accept_destination,
         )
         self._view = replace(self._view, requested=self._view.requested + 1)
-        self._wakeup.ring()
+        self._wakeup.notify()
         return self.view()
 
-    async def run(self, pulse: Pulse) -> None:
+    async def run(self, pulse: LoopReporter) -> None:
         """Back up until cancelled, retrying failures with backoff."""
         pulse.ready(self._view.message)
         writer, retry_s = self._writer, FIRST_RETRY_S
@@ -124,11 +124,11 @@ class BackupService:
             advice = BACKUP_FAILED if view.state == previous != "ok" else None
             if view.state == "destination_lost":
                 advice = DESTINATION_LOST
-            pulse.ran(self._figures, reason, well=view.state == "ok", advice=advice)
+            pulse.report(self._figures, reason, healthy=view.state == "ok", advice=advice)
             retry_s = FIRST_RETRY_S if view.state == "ok" else min(2 * retry_s, self._interval_s)
             await self._wakeup.wait(self._interval_s if view.state == "ok" else retry_s)
 
-    async def _report_progress(self, pulse: Pulse, progress: Progress) -> None:
+    async def _report_progress(self, pulse: LoopReporter, progress: Progress) -> None:
         """Keep a slow run from being reported as stalled while it makes progress."""
         reported = 0
         while True:
@@ -136,7 +136,7 @@ class BackupService:
             if progress.uploaded > reported:
                 reported = progress.uploaded
                 reason = f"Uploading: {progress.stored} of {progress.needed} files are stored"
-                pulse.ran(reason=reason, well=not progress.error)
+                pulse.report(reason=reason, healthy=not progress.error)
 
     async def _run_once(self, progress: Progress) -> None:
         request, self._request, number = self._request, None, self._view.requested
@@ -218,7 +218,7 @@ def request_route(service: BackupService | None) -> Route:
     """Return the route `POST /backup`, which must be served to operators only."""
 
     async def start(request: Request) -> Response:
-        wanted = decoded(json_decoder(BackupRequest), await request.body(), "backup request")
+        wanted = decode_body(json_decoder(BackupRequest), await request.body(), "backup request")
         if service is None:
             raise RequestError(409, DISABLED.message)
         return json_response(service.request(wanted))

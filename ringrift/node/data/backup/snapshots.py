@@ -87,12 +87,12 @@ def decode_snapshot(blocks: Iterable[bytes]) -> Snapshot:
     loader = Loader(None)
     for chunk in _chunks(blocks):
         loader.feed(chunk)
-    return Snapshot(loader.finish()[0].incarnation, ClusterState.restored(loader))
+    return Snapshot(loader.finish()[0].incarnation, ClusterState.from_snapshot(loader))
 
 
 def count_games(state: ClusterState) -> int:
     """Return the number of games across all game configurations."""
-    return sum(state.shards.of(config).games for config in state.configs.rows)
+    return sum(state.shards.totals_for(config).games for config in state.configs.rows)
 
 
 def _chunks(blocks: Iterable[bytes]) -> Iterator[bytes]:

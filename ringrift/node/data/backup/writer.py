@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 
-from ringrift.node.api.routes import framed
+from ringrift.node.api.routes import frame_chunks
 from ringrift.node.data.backup.policy import expired_snapshots
 from ringrift.node.data.backup.receipt import (
     MAX_SAMPLE,
@@ -25,7 +25,7 @@ from ringrift.node.data.backup.scrub import Findings, Scrubber
 from ringrift.node.data.backup.snapshots import Manifest, SnapshotId, count_games
 from ringrift.node.data.backup.store import BackupError, ObjectInfo
 from ringrift.node.data.blobs import BlobError, BlobStore
-from ringrift.node.runtime.clock import Blocking, Clock
+from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.settings import BackupSettings
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.backup import BackupRequest
@@ -83,7 +83,7 @@ class BackupWriter:
     blobs: BlobStore
     fetch: Callable[[str], Awaitable[object]]
     clock: Clock
-    blocking: Blocking
+    blocking: BlockingRunner
     _scrubber: Scrubber = field(init=False)
     _stored: set[str] = field(default_factory=set[str])
     _corrupt_snapshots: set[SnapshotId] = field(default_factory=set[SnapshotId])
@@ -123,7 +123,7 @@ class BackupWriter:
         key = None if request else await self.blocking(partial(self._shared_snapshot, destination))
         if key is None:
             key = capture.key
-            chunks = [chunk async for chunk in framed(capture.chunks)]
+            chunks = [chunk async for chunk in frame_chunks(capture.chunks)]
             await self.blocking(partial(self._write, repository, capture, chunks, complete))
         self._previous, self._stored = capture.key, intact.intersection(capture.needed)
         receipt = Receipt(
@@ -163,7 +163,7 @@ class BackupWriter:
         self, destination: _Destination, needed: set[str], everything: bool, progress: Progress
     ) -> Findings:
         receipt, snapshots = destination.receipt, destination.snapshots
-        relevant = needed | self.blobs.names()
+        relevant = needed | self.blobs.hashes()
         files = {sha256: info for sha256, info in destination.files.items() if sha256 in relevant}
         suspects = set(map(file_name, files if everything else receipt.corrupt))
         suspects.update(key.name for key in (snapshots if everything else self._corrupt_snapshots))
@@ -211,7 +211,7 @@ class BackupWriter:
         progress.error, failures = "", 0
         for sha256 in pending:
             try:
-                if await self.blocking(partial(self.blobs.lacking, [sha256])):
+                if await self.blocking(partial(self.blobs.scrub, [sha256])):
                     await self.fetch(sha256)
                 await self.blocking(partial(repository.upload, sha256, self.blobs.path(sha256)))
             except (BlobError, OSError) as error:

@@ -7,7 +7,7 @@ from pathlib import Path
 import structlog
 
 from ringrift.bounded import MIB, read_bounded
-from ringrift.node.lifecycle.create import seeds_of
+from ringrift.node.lifecycle.create import load_seeds
 from ringrift.node.net import credentials
 from ringrift.node.net.certificates import CertificateError
 from ringrift.node.runtime.directory import NodePaths, PathError, read_identity
@@ -35,7 +35,7 @@ class IdentityFiles:
             complete = all(path in current for path in self._required if path in self._valid)
             if complete and current != self._valid:
                 read_identity(self._paths)
-                seeds_of(self._paths)
+                load_seeds(self._paths)
                 credentials.read(self._paths.tls)
                 self._valid = current
         except (OSError, PathError, CertificateError) as error:
@@ -61,5 +61,5 @@ class IdentityFiles:
         for path in missing:
             if path.parent == self._paths.tls and self._paths.data.is_dir():
                 create_directory(path.parent, 0o700)
-            credentials.put(path, self._valid[path])
+            credentials.write_private_file(path, self._valid[path])
             log.warning("restored a deleted file", path=str(path))

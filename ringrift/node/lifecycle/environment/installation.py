@@ -15,9 +15,9 @@ from pathlib import Path
 import trio
 
 import ringrift
-from ringrift.node.runtime.clock import Blocking, Clock
+from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.faults import EnvironmentFault
-from ringrift.node.runtime.loops import Pulse
+from ringrift.node.runtime.loops import LoopReporter
 from ringrift.processes import PYTHON, existing_cwd
 
 POLL_INTERVAL_S = 3.0
@@ -100,7 +100,7 @@ class InstallationMonitor:
         fingerprint: Callable[[], str],
         self_test: Callable[[], Awaitable[str | None]],
         restart_plan: Callable[[], str],
-        blocking: Blocking,
+        blocking: BlockingRunner,
         clock: Clock,
     ) -> None:
         self._fingerprint, self._self_test = fingerprint, self_test
@@ -140,13 +140,13 @@ class InstallationMonitor:
         self._running = self._running or self._installed
         return self.fault
 
-    async def run(self, pulse: Pulse) -> None:
+    async def run(self, pulse: LoopReporter) -> None:
         """Check the installation until cancelled."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._test_changes)
             while True:
                 if (fault := await self.check()) is None:
-                    pulse.ran(reason="unchanged")
+                    pulse.report(reason="unchanged")
                 else:
                     fault.report(pulse)
                 await self._clock.sleep(POLL_INTERVAL_S)

@@ -4,14 +4,14 @@ import os
 from collections.abc import Callable
 from collections.abc import Set as AbstractSet
 
-from ringrift.node.api.routes import Act
+from ringrift.node.api.routes import ActionCallback
 from ringrift.node.lifecycle.bootstrap import Bootstrap
 from ringrift.node.lifecycle.environment import installation, profile, storage
 from ringrift.node.lifecycle.environment.turns import reason_to_wait
 from ringrift.node.net.access import RequestError
-from ringrift.node.runtime.clock import InThreads
+from ringrift.node.runtime.clock import ThreadRunner
 from ringrift.node.runtime.faults import EnvironmentFault
-from ringrift.node.runtime.loops import Loop, Pulse, Wakeup
+from ringrift.node.runtime.loops import Loop, LoopReporter, Wakeup
 from ringrift.node.runtime.profile import absolute_profile
 from ringrift.wire.actions import ActionReply, ActionRequest, RestartNode
 
@@ -42,9 +42,9 @@ class EnvironmentMonitor:
         self._profile = profile.ProfileMonitor(name, base.settings, os.environ, base.clock)
         self._installation = installation.InstallationMonitor(
             installation.Fingerprint.of_this_process(),
-            lambda: installation.run_self_test(name, base.replica.state.charter.agreed.format),
+            lambda: installation.run_self_test(name, base.replica.state.charter.current.format),
             lambda: self._reason_to_wait() or "the node is about to restart",
-            InThreads(1),
+            ThreadRunner(1),
             base.clock,
         )
         self._restart_requested = False
@@ -79,9 +79,9 @@ class EnvironmentMonitor:
         """Restart as soon as the node can start again."""
         if not self._restart_requested:
             self._restart_requested = True
-            self._wakeup.ring()
+            self._wakeup.notify()
 
-    def guard(self, act: Act) -> Act:
+    def guard(self, act: ActionCallback) -> ActionCallback:
         """Wrap an action handler to refuse a restart that this node would not survive."""
 
         async def guarded(request: ActionRequest, member: str | None) -> ActionReply:
@@ -101,7 +101,7 @@ class EnvironmentMonitor:
             faults.append(await self._installation.check() or await self._profile.check())
         return next((fault for fault in faults if fault and fault.blocks_restart), None)
 
-    async def _run_restarts(self, pulse: Pulse) -> None:
+    async def _run_restarts(self, pulse: LoopReporter) -> None:
         while True:
             if self._restart_requested:
                 status = await self._try_restart("an operator asked for a restart")
@@ -109,7 +109,7 @@ class EnvironmentMonitor:
                 status = self._reason_to_wait() or await self._try_restart("new code is installed")
             else:
                 status = "no restart pending"
-            pulse.ran(reason=status)
+            pulse.report(reason=status)
             await self._wakeup.wait(POLL_INTERVAL_S)
 
     async def _try_restart(self, reason: str) -> str:

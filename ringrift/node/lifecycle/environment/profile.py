@@ -3,9 +3,9 @@
 from collections.abc import Mapping
 from functools import partial
 
-from ringrift.node.runtime.clock import Clock, InThreads
+from ringrift.node.runtime.clock import Clock, ThreadRunner
 from ringrift.node.runtime.faults import EnvironmentFault
-from ringrift.node.runtime.loops import Pulse
+from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.runtime.profile import load_settings
 from ringrift.node.runtime.settings import SECTIONS, Settings, SettingsError
 
@@ -19,14 +19,14 @@ class ProfileMonitor:
         self, profile: str, in_use: Settings, env: Mapping[str, str], clock: Clock
     ) -> None:
         self._profile, self._in_use, self._env = profile, in_use, env
-        self._clock, self._thread = clock, InThreads(1)
+        self._clock, self._thread = clock, ThreadRunner(1)
 
-    async def run(self, pulse: Pulse) -> None:
+    async def run(self, pulse: LoopReporter) -> None:
         """Check the profile until cancelled."""
         pulse.ready("unchanged")
         while True:
             if (fault := await self.check()) is None:
-                pulse.ran(reason="unchanged")
+                pulse.report(reason="unchanged")
             else:
                 fault.report(pulse)
             await self._clock.sleep(POLL_INTERVAL_S)

@@ -5,13 +5,13 @@ from functools import partial
 import structlog
 
 from ringrift.node.lifecycle.environment.identity_files import IdentityFiles
-from ringrift.node.runtime.clock import Clock, InThreads
+from ringrift.node.runtime.clock import Clock, ThreadRunner
 from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.runtime.faults import EnvironmentFault
 from ringrift.node.runtime.guarded_disk import GuardedDisk, LogLostError
 from ringrift.node.runtime.lock import DirectoryLock, LockError, LockHeldError
 from ringrift.node.runtime.log_files import OUTPUT_LOG, OutputLog
-from ringrift.node.runtime.loops import Pulse
+from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.runtime.preflight import find_unusable
 
 POLL_INTERVAL_S = 0.5
@@ -36,15 +36,15 @@ class StorageMonitor:
         self._paths, self._lock, self._log_disk = paths, lock, log_disk
         self._identity = IdentityFiles(paths)
         self._output = OutputLog(paths.data / OUTPUT_LOG)
-        self._clock, self._thread = clock, InThreads(1)
+        self._clock, self._thread = clock, ThreadRunner(1)
         self.fault: EnvironmentFault | None = None
 
-    async def run(self, pulse: Pulse) -> None:
+    async def run(self, pulse: LoopReporter) -> None:
         """Check the directory until cancelled. Raises `StorageLostError` on a fatal fault."""
         while True:
             fault = await self.check(nested=self.fault is not None)
             if fault is None:
-                pulse.ran(reason="locked and writable")
+                pulse.report(reason="locked and writable")
             elif fault.is_fatal:
                 raise StorageLostError(str(fault))
             else:

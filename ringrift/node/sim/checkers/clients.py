@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 
 from ringrift.node.sim.checkers.history import (
     CLUSTER,
-    Decided,
+    CommittedEntry,
     History,
     Now,
     Operation,
@@ -26,7 +26,7 @@ from ringrift.node.state.results import Applied, Done, Result, SessionLost, Sess
 from ringrift.wire.raft import NO_SESSION, Voters
 
 
-class Acknowledged:
+class AcknowledgementChecker:
     """The answers that clients got, by (session, seq).
 
     Comparing with the history once is enough: it never changes, which `History` sees to.
@@ -38,7 +38,7 @@ class Acknowledged:
         self._answers: dict[tuple[int, int], tuple[int, Result]] = {}
         self.highest = 0  # index of an acknowledged command
 
-    def answered(self, operation: Operation, node: str, index: int, result: Result) -> bool:
+    def on_response(self, operation: Operation, node: str, index: int, result: Result) -> bool:
         """Whether the answer acknowledges the command for the first time."""
         write = operation.write
         assert write is not None
@@ -80,7 +80,7 @@ class Acknowledged:
         raise Violation("acknowledged commands survive", node, self._now(), text)
 
 
-class Realtime:
+class LinearizabilityChecker:
     """Shown calls, effects and returns in the order in which they happen, O(1) each.
 
     The order of these calls is the real-time order; their virtual times are only for messages.
@@ -91,15 +91,15 @@ class Realtime:
         self._told = 0
         self._owners: dict[int, tuple[int, int]] = {}
 
-    def called(self, operation: Operation) -> None:
+    def on_call(self, operation: Operation) -> None:
         """A client asks for the first time (a retry is the same operation)."""
         operation.floor = self._told
 
-    def effective(self, operation: Operation, node: str, index: int) -> None:
+    def on_effect(self, operation: Operation, node: str, index: int) -> None:
         """A write, answered or not, was run as entry `index`."""
         self._follows(operation, node, index)
 
-    def returned(self, operation: Operation, node: str, index: int) -> None:
+    def on_return(self, operation: Operation, node: str, index: int) -> None:
         """A client is told the index of its write, or the index up to which its read saw."""
         if operation.write is not None:
             self._follows(operation, node, index)
@@ -142,14 +142,14 @@ class _Session:
     first: dict[int, Applied] = field(default_factory=dict[int, Applied])
 
 
-class Sessions:
+class SessionChecker:
     """Every session there ever was, with the first run of each of its numbers."""
 
     def __init__(self, now: Now) -> None:
         self._now = now
         self._sessions: dict[int, _Session] = {}
 
-    def decided(self, decided: Decided) -> None:
+    def on_commit(self, decided: CommittedEntry) -> None:
         applied, command = decided.applied, decided.command
         if isinstance(command, c.OpenSession):
             self._opened(applied, command)
@@ -169,7 +169,7 @@ class Sessions:
                 session.open = False
         self._sessions[applied.index] = _Session(command.owner, command.boot, applied.index)
 
-    def _lost(self, decided: Decided) -> None:
+    def _lost(self, decided: CommittedEntry) -> None:
         """A refusal has its reason: the session ended, or the number is older than the window."""
         applied = decided.applied
         session = self._sessions.get(applied.entry.session)
@@ -178,7 +178,7 @@ class Sessions:
         if session is not None and session.open and len(session.first) <= WINDOW:
             raise self._broken("a session in use stays open", decided, "was refused without cause")
 
-    def _ran(self, decided: Decided) -> None:
+    def _ran(self, decided: CommittedEntry) -> None:
         applied = decided.applied
         session = self._sessions.get(applied.entry.session)
         if session is None or not session.open:
@@ -196,7 +196,7 @@ class Sessions:
             self._expired(decided, decided.command)
         session.last_index = applied.index
 
-    def _repeated(self, decided: Decided, first: Applied) -> None:
+    def _repeated(self, decided: CommittedEntry, first: Applied) -> None:
         applied = decided.applied
         if applied.first_index != first.index:
             text = f"is the same as entry {first.index} and ran again"
@@ -205,7 +205,7 @@ class Sessions:
             text = f"repeats entry {first.index} with another result or effect"
             raise self._broken("a command runs once", decided, text)
 
-    def _expired(self, decided: Decided, command: c.ExpireSession) -> None:
+    def _expired(self, decided: CommittedEntry, command: c.ExpireSession) -> None:
         session = self._sessions.get(command.session)
         if session is None or not session.open:
             return
@@ -214,7 +214,7 @@ class Sessions:
             raise self._broken("a session in use stays open", decided, text)
         session.open = False
 
-    def _broken(self, rule: Rule, decided: Decided, text: str) -> Violation:
+    def _broken(self, rule: Rule, decided: CommittedEntry, text: str) -> Violation:
         entry = decided.applied.entry
         sentence = f"entry {entry.index} ({entry.session}, {entry.seq}) {text}."
         return Violation(rule, decided.node, self._now(), sentence)
@@ -226,7 +226,7 @@ CAUGHT_UP_WITHIN_S = 1.0
 """What was decided later than this before the end may not have reached everybody yet."""
 
 
-class Progress:
+class LivenessChecker:
     """Who takes whom for the leader, and since when they agree after healing."""
 
     def __init__(self, now: Now, voters: Voters) -> None:
@@ -238,10 +238,10 @@ class Progress:
         self._led_at: float | None = None
         self._decided_at: list[float] = []
 
-    def decided(self) -> None:
+    def on_commit(self) -> None:
         self._decided_at.append(self._now())
 
-    def sees_leader(self, node: str, term: int, leader: str | None) -> None:
+    def on_leader_change(self, node: str, term: int, leader: str | None) -> None:
         """Report every change of a node's mind."""
         if leader is None:
             self._seen.pop(node, None)
@@ -249,32 +249,32 @@ class Progress:
             self._seen[node] = (term, leader)
             self._judge()
 
-    def started(self, node: str) -> None:
+    def on_start(self, node: str) -> None:
         self._seen.pop(node, None)
 
-    def voters_changed(self, voters: Voters) -> None:
+    def on_voters_change(self, voters: Voters) -> None:
         self._voters = voters
         self._judge()
 
-    def healed(self, connected: Iterable[str]) -> None:
+    def on_heal(self, connected: Iterable[str]) -> None:
         """No fault from now on: these nodes are up and reach each other."""
         self._connected = frozenset(connected)
         self._healed_at, self._led_at = self._now(), None
         self._judge()
 
     @property
-    def awaited(self) -> tuple[str, ...]:
+    def connected_voters(self) -> tuple[str, ...]:
         """The voters that are connected: those that must be heard of."""
         return tuple(node for node in self._voters if node in self._connected)
 
-    def finished(
+    def check_final_state(
         self, history: History, acknowledged: int, operations: Iterable[Operation]
     ) -> None:
         """The fault-free phase is over; `acknowledged` is the highest index told to a writer."""
         assert self._healed_at is not None, "a run ends with a fault-free phase"
         self._check_leader(self._healed_at)
         due = bisect_right(self._decided_at, self._now() - CAUGHT_UP_WITHIN_S)
-        for node in self.awaited:
+        for node in self.connected_voters:
             behind = history.applied_index(node)
             if behind < max(due, acknowledged):
                 text = f"it has applied {behind} of {history.length} entries at the end."
@@ -290,7 +290,7 @@ class Progress:
 
     def _dissenter(self) -> str | None:
         """An awaited voter that knows no leader, or another than most recently led."""
-        awaited = self.awaited
+        awaited = self.connected_voters
         newest = max((self._seen.get(node, (0, "")) for node in awaited), default=(0, ""))
         for node in awaited:
             if node not in self._seen or self._seen[node] != newest:

@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Literal, NamedTuple
 
-from ringrift.node.raft.ready import Origin
+from ringrift.node.raft.ready import SnapshotMetadata
 from ringrift.node.state.commands import Command
 from ringrift.node.state.results import Applied
 from ringrift.wire.raft import Entry
@@ -70,17 +70,17 @@ class Violation(Exception):  # noqa: N818 - it is a finding about others, not an
         return f"At {self.at:.3f} s on {self.node}: {self.text} [{self.rule}]"
 
 
-def unexpected(error: Exception, node: str, at: float) -> Violation:
+def wrap_unexpected_error(error: Exception, node: str, at: float) -> Violation:
     """The violation that lies in an exception of production code, whatever it is."""
     words = f"{type(error).__name__}: {error}".rstrip(": ")
     return Violation("nothing unexpected is raised", node, at, words)
 
 
-def first_of(error: Exception) -> Exception:
+def unwrap_error_group(error: Exception) -> Exception:
     """The violation in a group of errors, or else the first of them."""
     match error:
         case ExceptionGroup(exceptions=errors):
-            inner = [first_of(each) for each in errors]
+            inner = [unwrap_error_group(each) for each in errors]
             return next((each for each in inner if isinstance(each, Violation)), inner[0])
         case _:
             return error
@@ -117,7 +117,7 @@ class Operation:
 
 
 @dataclass(frozen=True, slots=True)
-class Decided:
+class CommittedEntry:
     """An entry as it is judged once: when `node` applied it before all others."""
 
     node: str
@@ -154,7 +154,7 @@ class History:
     def applied_index(self, node: str) -> int:
         return self._applied[node]
 
-    def started(self, node: str, origin: Origin, log: Sequence[Entry]) -> None:
+    def on_start(self, node: str, origin: SnapshotMetadata, log: Sequence[Entry]) -> None:
         """A life begins with a snapshot that ends at `origin` and the recovered `log` after it."""
         self._check_origin(node, origin)
         reached = self._reached.get(node, 0)
@@ -172,7 +172,7 @@ class History:
         self._applied[node] = origin.index
         self._reached[node] = max(reached, origin.index)
 
-    def installed(self, node: str, origin: Origin) -> None:
+    def on_snapshot_install(self, node: str, origin: SnapshotMetadata) -> None:
         """A snapshot from elsewhere took the place of the node's state and log."""
         if origin.index <= self._applied[node]:
             text = (
@@ -184,13 +184,13 @@ class History:
         self._applied[node] = origin.index
         self._reached[node] = max(self._reached[node], origin.index)
 
-    def truncated(self, node: str, after_index: int) -> None:
+    def on_truncate(self, node: str, after_index: int) -> None:
         reached = self._reached[node]
         if after_index < reached:
             text = f"it forgets its log after {after_index}, but it had applied {reached}."
             raise Violation("applied entries are not truncated", node, self._now(), text)
 
-    def applied(self, node: str, applied: Applied) -> bool:
+    def on_apply(self, node: str, applied: Applied) -> bool:
         """Compare with the history; True when this is the first time that anybody applied it."""
         index = applied.entry.index
         if index != self._applied[node] + 1 or index > len(self._decided) + 1:
@@ -206,14 +206,14 @@ class History:
             self._reached[node] = index
         return new
 
-    def state(self, node: str, index: int, digest: str) -> None:
+    def check_digest(self, node: str, index: int, digest: str) -> None:
         """The digest of a node's state after entry `index`."""
         first, known = self._digests.setdefault(index, (node, digest))
         if known != digest:
             text = f"its state after entry {index} differs from that of {first}."
             raise Violation("states equal at equal index", node, self._now(), text)
 
-    def _check_origin(self, node: str, origin: Origin) -> None:
+    def _check_origin(self, node: str, origin: SnapshotMetadata) -> None:
         decided = self.at(origin.index)
         if origin.index and (decided is None or decided.entry.term != origin.term):
             text = (

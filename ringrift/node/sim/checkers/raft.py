@@ -9,13 +9,13 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 from ringrift.node.pipeline.expiry import ClaimKey
-from ringrift.node.raft.ready import Origin
-from ringrift.node.sim.checkers.history import Decided, History, Now, Rule, Violation
+from ringrift.node.raft.ready import SnapshotMetadata
+from ringrift.node.sim.checkers.history import CommittedEntry, History, Now, Rule, Violation
 from ringrift.wire.raft import Entry, Voters
 
 
 @dataclass(frozen=True, slots=True)
-class Decision:
+class CommitAdvance:
     """The leader of `term` takes everything up to `index`, an entry of `entry_term`, as decided
     by `voters`; its own log is on disk up to `durable`."""
 
@@ -27,7 +27,7 @@ class Decision:
     durable: int
 
 
-class Leaders:
+class LeaderChecker:
     """Who came to lead which term, and who voted for whom."""
 
     def __init__(self, now: Now) -> None:
@@ -37,10 +37,10 @@ class Leaders:
         self._votes: dict[tuple[str, int], str] = {}
         self.newest_term = 0  # that anybody came to lead
 
-    def leads(self, node: str, term: int) -> bool:
+    def is_leader(self, node: str, term: int) -> bool:
         return self._leaders.get(term) == node
 
-    def became_leader(self, node: str, term: int) -> None:
+    def on_elected(self, node: str, term: int) -> None:
         earlier = self._leaders.get(term)
         # The same node again is as bad: it would have forgotten that it gave itself its vote.
         if earlier is not None:
@@ -49,14 +49,14 @@ class Leaders:
         self._leaders[term] = node
         self.newest_term = max(self.newest_term, term)
 
-    def voted(self, node: str, term: int, candidate: str) -> None:
+    def on_vote(self, node: str, term: int, candidate: str) -> None:
         """A node says that it gives its vote, to itself when it asks for those of others."""
         earlier = self._votes.setdefault((node, term), candidate)
         if earlier != candidate:
             text = f"it voted for {candidate} in term {term}, in which {earlier} has its vote."
             raise Violation("one vote a term", node, self._now(), text)
 
-    def acknowledges(self, node: str, term: int, index: int, durable: int | None) -> None:
+    def on_acknowledge(self, node: str, term: int, index: int, durable: int | None) -> None:
         """A node tells the leader of `term` that it has its log up to `index`; up to `durable` it
         is on disk, as far as the node knows (None: it has gone on to another term since)."""
         if durable is not None and index > durable:
@@ -64,7 +64,7 @@ class Leaders:
             raise Violation("a node acknowledges what it has durably", node, self._now(), text)
         self._told[node, term] = max(index, self._told.get((node, term), 0))
 
-    def decides(self, decision: Decision) -> None:
+    def on_commit_advance(self, decision: CommitAdvance) -> None:
         """Judge a leader's advance: entries of earlier terms may be on a majority and yet be
         overwritten (thesis, figure 3.7), those of its own may not."""
         node, term, index = decision.node, decision.term, decision.index
@@ -82,7 +82,7 @@ class Leaders:
             raise Violation("a majority decides", node, self._now(), text)
 
 
-class Leases:
+class LeaseChecker:
     """What each leader was told of claims, by its own clock: another may run at another rate."""
 
     def __init__(self, now: Now) -> None:
@@ -90,15 +90,15 @@ class Leases:
         self._heard: dict[str, dict[ClaimKey, float]] = {}
         self._led_since: dict[str, float] = {}
 
-    def leads(self, node: str, at: float) -> None:
+    def on_elected(self, node: str, at: float) -> None:
         """A leadership begins, and knows nothing of earlier ones."""
         self._heard[node], self._led_since[node] = {}, at
 
-    def heard(self, node: str, claims: Iterable[ClaimKey], at: float) -> None:
+    def on_renew(self, node: str, claims: Iterable[ClaimKey], at: float) -> None:
         """A leader granted these claims just now, or took their holder's renewal."""
         self._heard.setdefault(node, {}).update(dict.fromkeys(claims, at))
 
-    def ends(self, node: str, claim: ClaimKey, term_s: float, at: float) -> None:
+    def on_claim_expiry(self, node: str, claim: ClaimKey, term_s: float, at: float) -> None:
         """A leader proposes to end a claim because nobody renewed it for `term_s` seconds."""
         since = self._heard[node].get(claim, self._led_since[node])
         if at - since < term_s:
@@ -109,7 +109,7 @@ class Leases:
             raise Violation("a renewed claim lives on", node, self._now(), text)
 
 
-class Membership:
+class MembershipChecker:
     """The decided changes in order, and those in each node's log, decided or not."""
 
     def __init__(self, now: Now, voters: Voters, history: History) -> None:
@@ -119,32 +119,32 @@ class Membership:
         self._logs: dict[str, list[tuple[int, Voters]]] = {}
         self._bases: dict[str, Voters] = {}
 
-    def decided(self, decided: Decided) -> None:
+    def on_commit(self, decided: CommittedEntry) -> None:
         voters = decided.applied.entry.voters
         if voters is not None:
             self._one_apart(decided.node, decided.index, self._decided[-1][1], voters)
             self._decided.append((decided.index, voters))
 
-    def started(self, node: str, origin: Origin, log: Sequence[Entry]) -> None:
+    def on_start(self, node: str, origin: SnapshotMetadata, log: Sequence[Entry]) -> None:
         self._check_origin(node, origin)
         self._bases[node] = origin.voters
         self._logs[node] = [(e.index, e.voters) for e in log if e.voters is not None]
 
-    def installed(self, node: str, origin: Origin) -> None:
+    def on_snapshot_install(self, node: str, origin: SnapshotMetadata) -> None:
         self._check_origin(node, origin)
         self._bases[node], self._logs[node] = origin.voters, []
 
-    def truncated(self, node: str, after_index: int) -> None:
+    def on_truncate(self, node: str, after_index: int) -> None:
         log = self._logs[node]
         while log and log[-1][0] > after_index:
             log.pop()
 
-    def appended(self, node: str, index: int, voters: Voters) -> None:
+    def on_append(self, node: str, index: int, voters: Voters) -> None:
         """A node, whatever its role, has put a change into its log."""
-        self.truncated(node, index - 1)
+        self.on_truncate(node, index - 1)
         self._logs[node].append((index, voters))
 
-    def obeys(self, node: str, voters: Voters) -> None:
+    def check_active_voters(self, node: str, voters: Voters) -> None:
         """A node counts by these voters, once what its log gained and lost was reported."""
         log = self._logs[node]
         newest = log[-1][1] if log else self._bases[node]
@@ -152,7 +152,9 @@ class Membership:
             text = f"it counts by voters {_names(voters)}, but its log names {_names(newest)}."
             raise Violation("the newest voters in the log count", node, self._now(), text)
 
-    def proposed(self, node: str, term: int, index: int, voters: Voters, commit_index: int) -> None:
+    def on_propose(
+        self, node: str, term: int, index: int, voters: Voters, commit_index: int
+    ) -> None:
         """The leader of `term` is about to append a change; `commit_index` is its own now."""
         before, previous = self._before(node, index)
         if before > commit_index:
@@ -179,7 +181,7 @@ class Membership:
     def _decided_at(self, index: int) -> tuple[int, Voters]:
         return self._decided[bisect_right(self._decided, index, key=lambda change: change[0]) - 1]
 
-    def _check_origin(self, node: str, origin: Origin) -> None:
+    def _check_origin(self, node: str, origin: SnapshotMetadata) -> None:
         if origin.index and origin.voters != self._decided_at(origin.index)[1]:
             text = (
                 f"its snapshot up to {origin.index} names voters {_names(origin.voters)}, decided "

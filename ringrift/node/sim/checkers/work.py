@@ -5,7 +5,7 @@ A second account of the work queue, kept from commands, results and events of th
 
 from bisect import bisect_left, insort
 
-from ringrift.node.sim.checkers.history import Decided, Now, Rule, Violation
+from ringrift.node.sim.checkers.history import CommittedEntry, Now, Rule, Violation
 from ringrift.node.state import commands as c
 from ringrift.node.state.results import Claimed, Done, ShardKept
 from ringrift.node.state.state import ClusterState
@@ -16,7 +16,7 @@ from ringrift.wire.events import AnyEvent
 _NO_CLAIM = (0, "")
 
 
-class Work:
+class WorkChecker:
     """Items queued, claimed and ended; games, models and matches that count."""
 
     def __init__(self, now: Now) -> None:
@@ -31,7 +31,7 @@ class Work:
         self._effects: set[tuple[str, str]] = set()
         self._in_pieces: set[tuple[str, str]] = set()
 
-    def decided(self, decided: Decided) -> None:
+    def on_commit(self, decided: CommittedEntry) -> None:
         applied = decided.applied
         if applied.first_index != applied.index:
             return
@@ -53,7 +53,7 @@ class Work:
             case _:
                 pass
 
-    def agrees(self, node: str, state: ClusterState) -> None:
+    def check_final_state(self, node: str, state: ClusterState) -> None:
         """A full pass at the end: a node's state holds exactly the claims and games seen here."""
         claims = {i.id: (i.claim.index, i.claim.node) for i in state.work.claimed() if i.claim}
         if claims != self._live:
@@ -64,7 +64,7 @@ class Work:
             text = f"its state counts games {games}, but registered were {self._game_counts}."
             raise Violation("games count once", node, self._now(), text)
 
-    def _happened(self, decided: Decided, event: AnyEvent) -> None:
+    def _happened(self, decided: CommittedEntry, event: AnyEvent) -> None:
         match event:
             case events.WorkQueued(item=item):
                 self._queued.add(item)
@@ -100,7 +100,7 @@ class Work:
             case _:
                 pass
 
-    def _claimed(self, decided: Decided, event: events.WorkClaimed) -> None:
+    def _claimed(self, decided: CommittedEntry, event: events.WorkClaimed) -> None:
         item = event.item
         if item not in self._queued or item in self._ended:
             text = f"item {item} was claimed, which is not pending"
@@ -115,7 +115,7 @@ class Work:
             return
         raise self._broken("one live claim an item", decided, text)
 
-    def _in_its_order(self, decided: Decided, item: int) -> None:
+    def _in_its_order(self, decided: CommittedEntry, item: int) -> None:
         early = [other for other in self._needed.get(item, ()) if not self._ended.get(other)]
         if early:
             text = f"item {item} was claimed before {early}, on which it depends, was completed"
@@ -126,13 +126,13 @@ class Work:
         ends = [self._ended.get(other) for other in self._needed.get(item, ())]
         return item not in self._live and item not in self._ended and 0 in ends
 
-    def _granted(self, decided: Decided, claimed: Claimed) -> None:
+    def _granted(self, decided: CommittedEntry, claimed: Claimed) -> None:
         items = tuple(e.item for e in decided.applied.events if isinstance(e, events.WorkClaimed))
         if claimed.items != items or claimed.claim != decided.index:
             text = f"{claimed} was answered, but granted were {items}"
             raise self._broken("one live claim an item", decided, text)
 
-    def _completed(self, decided: Decided, event: events.WorkCompleted) -> None:
+    def _completed(self, decided: CommittedEntry, event: events.WorkCompleted) -> None:
         match decided.command:
             case c.CompleteWork(item=event.item, claim=claim) if self._live.get(event.item) == (
                 claim,
@@ -143,7 +143,7 @@ class Work:
             case command:
                 raise self._stale(decided, event.item, f"was completed by {event.node}: {command}")
 
-    def _released(self, decided: Decided, item: int) -> None:
+    def _released(self, decided: CommittedEntry, item: int) -> None:
         claim, node = self._live.get(item, _NO_CLAIM)
         match decided.command:
             case c.JoinMember(node=joined):
@@ -158,7 +158,7 @@ class Work:
             raise self._stale(decided, item, f"lost its claim to {decided.command}")
         del self._live[item]
 
-    def _registered(self, decided: Decided, event: events.ShardRegistered) -> None:
+    def _registered(self, decided: CommittedEntry, event: events.ShardRegistered) -> None:
         command = decided.command
         if not isinstance(command, c.RegisterShard) or command.shard.sha256 != event.shard:
             text = f"shard {event.shard[:12]} was registered by {command}"
@@ -180,7 +180,7 @@ class Work:
             text = f"got a shard under claim {command.claim}, not recorded as late={late}"
             raise self._stale(decided, command.item, text)
 
-    def _effect(self, decided: Decided, model: str, opponent: str) -> None:
+    def _effect(self, decided: CommittedEntry, model: str, opponent: str) -> None:
         """A model published or a match recorded: new, and in the entry that ends its item."""
         completed = any(isinstance(e, events.WorkCompleted) for e in decided.applied.events)
         if (model, opponent) in self._effects or not completed:
@@ -188,11 +188,11 @@ class Work:
             raise self._broken("effects happen once", decided, text)
         self._effects.add((model, opponent))
 
-    def _stale(self, decided: Decided, item: int, what: str) -> Violation:
+    def _stale(self, decided: CommittedEntry, item: int, what: str) -> Violation:
         claim, node = self._live.get(item, _NO_CLAIM)
         holder = f"claim {claim} of {node} is current" if claim else "no claim is current"
         text = f"item {item} {what}, when {holder}"
         return self._broken("work under its current claim", decided, text)
 
-    def _broken(self, rule: Rule, decided: Decided, text: str) -> Violation:
+    def _broken(self, rule: Rule, decided: CommittedEntry, text: str) -> Violation:
         return Violation(rule, decided.node, self._now(), f"in entry {decided.index}, {text}.")

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from ringrift.train.inference.evaluator import Device, Evaluator
     from ringrift.train.inference.serving.memory import Hello
 
-IDLE_S = 60.0
+IDLE_TIMEOUT_S = 60.0
 
 
 def main(device: "Device", fd: int) -> int:
@@ -29,13 +29,13 @@ def main(device: "Device", fd: int) -> int:
     import torch
 
     from ringrift.engine.config import Config
-    from ringrift.train.base.cuda import pin
-    from ringrift.train.inference.evaluator import device_for, load_evaluator
-    from ringrift.train.inference.serving.batching import Rule
-    from ringrift.train.inference.serving.server import Server
+    from ringrift.train.base.cuda import pin_memory
+    from ringrift.train.inference.evaluator import load_evaluator, resolve_device
+    from ringrift.train.inference.serving.batching import BatchingPolicy
+    from ringrift.train.inference.serving.server import InferenceServer
 
     torch.set_num_threads(1)
-    device_for(device)  # or everybody would be refused for this one reason
+    resolve_device(device)  # or everybody would be refused for this one reason
 
     def load(hello: "Hello") -> "Evaluator":
         weights = hello.weights
@@ -48,8 +48,10 @@ def main(device: "Device", fd: int) -> int:
         )
 
     with socket.socket(fileno=fd) as listener:
-        server = Server(load, time.monotonic, Rule(), pin if device == "cuda" else None)
-        server.serve(listener, parent=0, idle_s=IDLE_S)
+        server = InferenceServer(
+            load, time.monotonic, BatchingPolicy(), pin_memory if device == "cuda" else None
+        )
+        server.serve(listener, parent=0, idle_s=IDLE_TIMEOUT_S)
     return 0
 
 

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 
 
 @dataclass(frozen=True, slots=True)
-class Waiting:
+class PendingRequest:
     """Positions that were handed in together, at the time `since`, for one network."""
 
     network: str
@@ -14,7 +14,7 @@ class Waiting:
 
 
 @dataclass(frozen=True, slots=True)
-class Rule:
+class BatchingPolicy:
     """A batch is as large as it may be, or leaves when one has waited for so long."""
 
     most_rows: int = 2048
@@ -22,7 +22,7 @@ class Rule:
 
 
 @dataclass(frozen=True, slots=True)
-class Plan:
+class BatchPlan:
     """`batch` has the places of those to be judged now, together.
 
     If it is empty, there will be one in `wait_s`, None as long as nobody else hands in.
@@ -33,8 +33,11 @@ class Plan:
 
 
 def next_batch(
-    waiting: Sequence[Waiting], searching: Mapping[str, int], now: float, rule: Rule
-) -> Plan:
+    waiting: Sequence[PendingRequest],
+    searching: Mapping[str, int],
+    now: float,
+    rule: BatchingPolicy,
+) -> BatchPlan:
     """The next batch of those that wait, oldest first.
 
     `searching` counts, by network, who may hand in more before long: when there is nobody, nothing
@@ -53,6 +56,6 @@ def next_batch(
         full = len(batch) < len(places) or rows >= rule.most_rows
         left_s = waiting[places[0]].since + rule.patience_s - now
         if full or left_s <= 0 or not searching.get(network, 0):
-            return Plan(tuple(batch))
+            return BatchPlan(tuple(batch))
         wait_s = left_s if wait_s is None else min(wait_s, left_s)
-    return Plan(wait_s=wait_s)
+    return BatchPlan(wait_s=wait_s)

@@ -12,26 +12,26 @@ from ringrift.engine.config import Config
 from ringrift.engine.state import tables_for
 from ringrift.train.inference.serving.memory import (
     GROUPS,
-    MOST_GREETING_BYTES,
+    MAX_HANDSHAKE_BYTES,
     Hello,
     Welcome,
     bytes_needed,
-    groups_in,
-    new_memory,
+    create_shared_memory,
+    map_group_buffers,
 )
-from ringrift.train.search.search import Desk
+from ringrift.train.search.search import InputBuffer
 from ringrift.wire.decoding import json_decoder
 
-START_S = 180.0
+STARTUP_TIMEOUT_S = 180.0
 """An evaluator process may have to load torch and its driver first, on a busy machine."""
-ANSWER_S = 60.0
+RESPONSE_TIMEOUT_S = 60.0
 
 
-class NotServedError(ValueError):
+class ServerUnavailableError(ValueError):
     """No evaluator process takes this client: one sentence that says why."""
 
 
-class EvaluatorLostError(ValueError):
+class ServerLostError(ValueError):
     """The evaluator process ended, or stands still, while it was needed: one sentence."""
 
 
@@ -41,13 +41,13 @@ class SharedEvaluator:
     def __init__(self, path: Path, hello: Hello) -> None:
         """Ask at the socket `path`; raises NotServedError when nobody there judges for us."""
         tables = tables_for(Config.parse(hello.config))
-        memory = new_memory(bytes_needed(tables, hello.rows))
+        memory = create_shared_memory(bytes_needed(tables, hello.rows))
         try:
             self._link = _greeted(path, hello, memory)
-            self._groups = groups_in(memory, tables, hello.rows)
+            self._groups = map_group_buffers(memory, tables, hello.rows)
         finally:
             os.close(memory)
-        self.desks = tuple(Desk(group.planes, group.wanted) for group in self._groups)
+        self.desks = tuple(InputBuffer(group.planes, group.wanted) for group in self._groups)
         shape = (GROUPS, hello.rows, tables.actions)
         self._logits = np.zeros(shape, dtype=np.float32)
         self._answered = [False] * GROUPS
@@ -66,8 +66,8 @@ class SharedEvaluator:
             try:
                 said = self._link.recv(GROUPS)
             except TimeoutError as error:
-                raise EvaluatorLostError(
-                    f"the evaluator process has not answered for {ANSWER_S:g} s; its graphics card "
+                raise ServerLostError(
+                    f"the evaluator process has not answered for {RESPONSE_TIMEOUT_S:g} s; its graphics card "
                     "may hang."
                 ) from error
             except OSError as error:
@@ -104,25 +104,25 @@ class SharedEvaluator:
         self._link.close()
 
 
-def _lost() -> EvaluatorLostError:
-    return EvaluatorLostError("the evaluator process ended while positions were to be judged.")
+def _lost() -> ServerLostError:
+    return ServerLostError("the evaluator process ended while positions were to be judged.")
 
 
 def _greeted(path: Path, hello: Hello, memory: int) -> socket.socket:
     link = socket.socket(socket.AF_UNIX)
-    link.settimeout(START_S)
+    link.settimeout(STARTUP_TIMEOUT_S)
     try:
         link.connect(str(path))
         socket.send_fds(link, [msgspec.json.encode(hello)], [memory])
-        said = link.recv(MOST_GREETING_BYTES)
+        said = link.recv(MAX_HANDSHAKE_BYTES)
         welcome = json_decoder(Welcome).decode(said) if said else Welcome("it ended.")
         if welcome.refused is not None:
-            raise NotServedError(f"the evaluator process refuses: {welcome.refused}")
+            raise ServerUnavailableError(f"the evaluator process refuses: {welcome.refused}")
     except (OSError, msgspec.DecodeError) as error:
         link.close()
-        raise NotServedError(f"no evaluator process answers at {path}: {error}") from error
-    except NotServedError:
+        raise ServerUnavailableError(f"no evaluator process answers at {path}: {error}") from error
+    except ServerUnavailableError:
         link.close()
         raise
-    link.settimeout(ANSWER_S)
+    link.settimeout(RESPONSE_TIMEOUT_S)
     return link

@@ -21,7 +21,7 @@ from ringrift.wire.job import ConfigName, Weights
 
 GROUPS = 2
 """Games take turns: while the positions of one half are judged, the other half is searched."""
-MOST_GREETING_BYTES = 16_384
+MAX_HANDSHAKE_BYTES = 16_384
 _PAGE_BYTES = 4096
 """Cards are given whole pages to read."""
 
@@ -38,7 +38,7 @@ class Hello(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     seed: int
 
     @property
-    def network(self) -> str:
+    def model_key(self) -> str:
         """Tells one network from another."""
         return f"{self.config} {self.seed}" if self.weights is None else self.weights.sha256
 
@@ -50,7 +50,7 @@ class Welcome(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 @dataclass(frozen=True, slots=True)
-class Group:
+class GroupBuffers:
     """One group's part of the memory.
 
     `asked` has the number of positions, then of `wanted` places in their flat logits[row, action].
@@ -84,7 +84,7 @@ def bytes_needed(t: Tables, rows: int) -> int:
     return sum(_bytes(*each) for each in _arrays(t, rows))
 
 
-def groups_in(fd: int, t: Tables, rows: int) -> tuple[Group, ...]:
+def map_group_buffers(fd: int, t: Tables, rows: int) -> tuple[GroupBuffers, ...]:
     """The groups in the memory behind `fd`, which may be closed then.
 
     Raises ValueError when the memory is too small.
@@ -98,10 +98,10 @@ def groups_in(fd: int, t: Tables, rows: int) -> tuple[Group, ...]:
         arrays.append(np.ndarray(shape, kind, shared, at))
         at += _bytes(kind, shape)
     each = len(arrays) // GROUPS
-    return tuple(Group(*arrays[i * each : (i + 1) * each]) for i in range(GROUPS))
+    return tuple(GroupBuffers(*arrays[i * each : (i + 1) * each]) for i in range(GROUPS))
 
 
-def new_memory(size: int) -> int:
+def create_shared_memory(size: int) -> int:
     """A file descriptor of fresh memory."""
     if hasattr(os, "memfd_create"):
         fd = os.memfd_create("ringrift")

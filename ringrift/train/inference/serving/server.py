@@ -23,17 +23,17 @@ from torch import Tensor
 from ringrift.engine.config import Config
 from ringrift.engine.state import tables_for
 from ringrift.train.inference.evaluator import Evaluator
-from ringrift.train.inference.serving.batching import Rule, Waiting, next_batch
+from ringrift.train.inference.serving.batching import BatchingPolicy, PendingRequest, next_batch
 from ringrift.train.inference.serving.memory import (
-    MOST_GREETING_BYTES,
-    Group,
+    MAX_HANDSHAKE_BYTES,
+    GroupBuffers,
     Hello,
     Welcome,
-    groups_in,
+    map_group_buffers,
 )
 from ringrift.wire.decoding import json_decoder
 
-GREETING_S = 1.0
+HANDSHAKE_TIMEOUT_S = 1.0
 _LOG = logging.getLogger(__name__)
 
 
@@ -41,7 +41,7 @@ _LOG = logging.getLogger(__name__)
 class _Client:
     link: socket.socket
     network: str
-    groups: tuple[Group, ...]
+    groups: tuple[GroupBuffers, ...]
     actions: int
     judged: set[int] = field(default_factory=set[int])
     """Groups that wait, or are being judged."""
@@ -63,7 +63,7 @@ class _Started:
     answers: Callable[[], tuple[Tensor, Tensor]]
 
 
-class Server:
+class InferenceServer:
     """Judges for all clients of one device.
 
     With `pin` the device computes on its own: the next batch is started before the last one is
@@ -74,7 +74,7 @@ class Server:
         self,
         load: Callable[[Hello], Evaluator],
         clock: Callable[[], float],
-        rule: Rule,
+        rule: BatchingPolicy,
         pin: Callable[[NDArray[np.float32]], Callable[[], None]] | None = None,
     ) -> None:
         self._load, self._clock, self._rule, self._pin = load, clock, rule, pin
@@ -114,7 +114,7 @@ class Server:
         searching = Counter[str]()
         for client in self._clients.values():
             searching[client.network] += len(client.groups) - len(client.judged)
-        waiting = [Waiting(r.client.network, r.rows, r.since) for r in self._waiting]
+        waiting = [PendingRequest(r.client.network, r.rows, r.since) for r in self._waiting]
         plan = next_batch(waiting, searching, self._clock(), self._rule)
         before, self._started = self._started, None
         if plan.batch:
@@ -201,22 +201,22 @@ class Server:
         self._selector.register(link, selectors.EVENT_READ)
 
     def _greet(self, link: socket.socket) -> _Client:
-        link.settimeout(GREETING_S)
-        said, handed, _, _ = socket.recv_fds(link, MOST_GREETING_BYTES, 1)
+        link.settimeout(HANDSHAKE_TIMEOUT_S)
+        said, handed, _, _ = socket.recv_fds(link, MAX_HANDSHAKE_BYTES, 1)
         try:
             hello = json_decoder(Hello).decode(said)
             tables = tables_for(Config.parse(hello.config))
             if not handed:
                 raise ValueError("no memory came with the greeting.")
-            groups = groups_in(handed[0], tables, hello.rows)
+            groups = map_group_buffers(handed[0], tables, hello.rows)
         finally:
             for fd in handed:
                 os.close(fd)
-        if hello.network not in self._networks:
+        if hello.model_key not in self._networks:
             used = {client.network for client in self._clients.values()}
             self._networks = {name: it for name, it in self._networks.items() if name in used}
-            self._networks[hello.network] = self._load(hello)
-        client = _Client(link, hello.network, groups, tables.actions)
+            self._networks[hello.model_key] = self._load(hello)
+        client = _Client(link, hello.model_key, groups, tables.actions)
         if self._pin is not None:
             client.release += [self._pin(group.planes) for group in groups]
         return client

@@ -7,16 +7,16 @@ import sys
 
 import trio
 
-from ringrift.node.membership.addresses import HintBook
+from ringrift.node.membership.addresses import AddressBook
 from ringrift.node.membership.discovery import Discovery
 from ringrift.node.membership.mdns import Announcement
-from ringrift.node.runtime.clock import InThreads, SystemClock
-from ringrift.node.runtime.loops import LoopRecord, Pulse
+from ringrift.node.runtime.clock import SystemClock, ThreadRunner
+from ringrift.node.runtime.loops import LoopRecord, LoopReporter
 from ringrift.node.runtime.settings import DiscoverySettings
 
 
 async def main(node: str, incarnation: str, listen: str, port: str) -> None:
-    book, clock = HintBook(), SystemClock()
+    book, clock = AddressBook(), SystemClock()
 
     def found() -> None:
         for other in book.nodes(clock.now()):
@@ -25,9 +25,9 @@ async def main(node: str, incarnation: str, listen: str, port: str) -> None:
 
     me = Announcement(node, incarnation, "0", int(port))
     settings = DiscoverySettings(tailscale=False)
-    discovery = Discovery(me, listen, settings, book, found, clock, InThreads(2))
+    discovery = Discovery(me, listen, settings, book, found, clock, ThreadRunner(2))
     async with trio.open_nursery() as nursery:
-        pulse = Pulse(LoopRecord(), clock, lambda: None)
+        pulse = LoopReporter(LoopRecord(), clock, lambda: None)
         nursery.start_soon(discovery.run_mdns, pulse)
         await trio.to_thread.run_sync(sys.stdin.read)
         nursery.cancel_scope.cancel()

@@ -14,21 +14,21 @@ from pathlib import Path
 
 import pytest
 import trio
-from replacing import Instead
+from replacing import ObjectPatcher
 from trio.testing import MockClock
 
-from ringrift.node.membership.addresses import HintBook, StaticError, own_addresses
-from ringrift.node.membership.discovery import FIRST_PAUSE_S, ROUND_S, Discovery
+from ringrift.node.membership.addresses import AddressBook, InvalidSeedError, list_local_addresses
+from ringrift.node.membership.discovery import MIN_BACKOFF_S, POLL_INTERVAL_S, Discovery
 from ringrift.node.membership.mdns import (
     SERVICE,
     Announcement,
-    Answer,
     Mdns,
     MdnsError,
-    multicast_places,
+    ServiceRecords,
+    select_multicast_interfaces,
 )
-from ringrift.node.runtime.clock import Clock, InThreads, SystemClock
-from ringrift.node.runtime.loops import LoopRecord, Pulse, health
+from ringrift.node.runtime.clock import Clock, SystemClock, ThreadRunner
+from ringrift.node.runtime.loops import LoopRecord, LoopReporter, check_loop_health
 from ringrift.node.runtime.settings import DiscoverySettings
 from tests.node.virtual_clock import VirtualClock
 
@@ -50,24 +50,24 @@ class Node:
         programs: tuple[str, ...] = (),
     ) -> None:
         self.clock = clock or SystemClock()
-        self.book, self.record, self.rings = HintBook(), LoopRecord(), 0
+        self.book, self.record, self.rings = AddressBook(), LoopRecord(), 0
         self.changed = trio.Event()
         self.discovery = Discovery(
             Announcement(node, incarnation, "0.1.0", port),
             listen,
             settings,
             self.book,
-            self.ring,
+            self.notify,
             self.clock,
-            InThreads(2) if clock is None else in_line,
+            ThreadRunner(2) if clock is None else in_line,
             programs,
         )
 
-    def ring(self) -> None:
+    def notify(self) -> None:
         self.rings += 1
 
-    def pulse(self) -> Pulse:
-        return Pulse(self.record, self.clock, lambda: None)
+    def pulse(self) -> LoopReporter:
+        return LoopReporter(self.record, self.clock, lambda: None)
 
     async def until(self, condition: Callable[[], bool]) -> None:
         with trio.fail_after(EVENT_S):
@@ -98,13 +98,13 @@ async def test_two_on_loopback_see_each_other_and_neither_itself_nor_another_clu
             running.start_soon(node.discovery.run_mdns, node.pulse())
         await nodes[a].until(lambda: bool(nodes[a].knows(b)))
         await nodes[b].until(lambda: bool(nodes[b].knows(a)))
-        await nodes[a].until(lambda: bool(nodes[a].record.figures["foreign_nodes"]))
+        await nodes[a].until(lambda: bool(nodes[a].record.metrics["foreign_nodes"]))
         assert nodes[a].knows(b) == (("127.0.0.1", 22),)
         assert nodes[b].knows(a) == (("127.0.0.1", 11),)
         assert nodes[a].rings == nodes[b].rings == 1
         assert nodes[a].book.nodes(nodes[a].clock.now()) == (b,)
-        assert nodes[a].record.figures["nodes"] == 1
-        assert nodes[a].record.well
+        assert nodes[a].record.metrics["nodes"] == 1
+        assert nodes[a].record.healthy
         reason = nodes[a].record.reason
         assert reason.startswith("1 other node(s) of this cluster on this network, and nodes of ")
         assert len(nodes[c].book) == 0
@@ -119,9 +119,9 @@ async def test_who_leaves_is_no_longer_counted_but_stays_a_hint() -> None:
         running.start_soon(stays.discovery.run_mdns, stays.pulse())
         async with trio.open_nursery() as short:
             short.start_soon(leaves.discovery.run_mdns, leaves.pulse())
-            await stays.until(lambda: stays.record.figures.get("nodes") == 1)
+            await stays.until(lambda: stays.record.metrics.get("nodes") == 1)
             short.cancel_scope.cancel()
-        await stays.until(lambda: stays.record.figures["nodes"] == 0)
+        await stays.until(lambda: stays.record.metrics["nodes"] == 0)
         assert stays.knows(b) == (("127.0.0.1", 22),)
         running.cancel_scope.cancel()
 
@@ -146,9 +146,9 @@ async def test_mangled_announcements_on_the_wire_are_counted_and_nothing_else() 
     try:
         async with trio.open_nursery() as running:
             running.start_soon(node.discovery.run_mdns, node.pulse())
-            await node.until(lambda: node.record.figures.get("unreadable", 0) >= len(names))
+            await node.until(lambda: node.record.metrics.get("unreadable", 0) >= len(names))
             assert len(node.book) == 0
-            assert node.record.well
+            assert node.record.healthy
             running.cancel_scope.cancel()
     finally:
         await trio.to_thread.run_sync(liar.close)
@@ -160,10 +160,10 @@ def test_a_long_name_is_announced_and_names_without_records_are_no_answer() -> N
     mdns = Mdns(me, ["127.0.0.1"], ["127.0.0.1"], lambda name, gone: heard.set())
     try:
         assert heard.wait(EVENT_S)
-        answer = mdns.ask(f"{me.node[:60]}.{SERVICE}")
-        assert isinstance(answer, Answer)
+        answer = mdns.resolve(f"{me.node[:60]}.{SERVICE}")
+        assert isinstance(answer, ServiceRecords)
         assert answer.txt[b"node"] == me.node.encode()
-        assert mdns.ask("no name of ours") is None
+        assert mdns.resolve("no name of ours") is None
     finally:
         mdns.close()
 
@@ -200,11 +200,11 @@ OWN = {
 def test_both_families_are_listened_to_where_others_can_be_told_an_address(
     wanted: tuple[str, ...], platform: str, places: list[str | int]
 ) -> None:
-    assert multicast_places(wanted, OWN, platform) == places
+    assert select_multicast_interfaces(wanted, OWN, platform) == places
 
 
 async def test_what_fails_is_shown_tried_again_ever_more_rarely_and_mends(
-    nursery: trio.Nursery, autojump_clock: MockClock, instead: Instead
+    nursery: trio.Nursery, autojump_clock: MockClock, instead: ObjectPatcher
 ) -> None:
     made: list[float] = []
 
@@ -221,22 +221,25 @@ async def test_what_fails_is_shown_tried_again_ever_more_rarely_and_mends(
     (loop, _) = node.discovery.loops()
     nursery.start_soon(loop.body, node.pulse())
     await trio.sleep(1)
-    assert health(loop, node.record, trio.current_time()) == (False, "there is no multicast here")
+    assert check_loop_health(loop, node.record, trio.current_time()) == (
+        False,
+        "there is no multicast here",
+    )
     while len(made) < 12:
         await trio.sleep(10)
-        assert health(loop, node.record, trio.current_time())[1] in (
+        assert check_loop_health(loop, node.record, trio.current_time())[1] in (
             "there is no multicast here",
             "0 other node(s) of this cluster on this network",
         ), "a pause must not look like a loop that hangs"
     pauses = [after - before for before, after in pairwise(made)]
-    assert pauses[0] == FIRST_PAUSE_S
+    assert pauses[0] == MIN_BACKOFF_S
     assert pauses == sorted(pauses)
     await trio.sleep(1)
-    assert health(loop, node.record, trio.current_time())[0]
+    assert check_loop_health(loop, node.record, trio.current_time())[0]
 
 
 async def test_a_new_address_is_announced_by_starting_anew(
-    nursery: trio.Nursery, autojump_clock: MockClock, instead: Instead
+    nursery: trio.Nursery, autojump_clock: MockClock, instead: ObjectPatcher
 ) -> None:
     announced: list[object] = []
     closed: list[object] = []
@@ -251,18 +254,18 @@ async def test_a_new_address_is_announced_by_starting_anew(
 
     now = ["10.0.0.1"]
     instead(Mdns, Silent)
-    instead(own_addresses, lambda listen: tuple(now))
+    instead(list_local_addresses, lambda listen: tuple(now))
     node = Node("a", "a" * 32, clock=VirtualClock(), listen="0.0.0.0")
     nursery.start_soon(node.discovery.run_mdns, node.pulse())
-    await trio.sleep(5 * ROUND_S)
+    await trio.sleep(5 * POLL_INTERVAL_S)
     assert announced == [("10.0.0.1",)]
     now.append("10.0.0.2")
-    await trio.sleep(ROUND_S + 1)
+    await trio.sleep(POLL_INTERVAL_S + 1)
     assert announced == [("10.0.0.1",), ("10.0.0.1", "10.0.0.2")]
     now.clear()
-    await trio.sleep(2 * ROUND_S)
+    await trio.sleep(2 * POLL_INTERVAL_S)
     assert closed == announced
-    assert (node.record.well, node.record.reason) == (
+    assert (node.record.healthy, node.record.reason) == (
         False,
         "this machine is in no network; connect it to one",
     )
@@ -282,30 +285,30 @@ async def test_tailscale_is_asked_every_minute_and_its_failures_are_shown(
     for each in (node, absent):
         nursery.start_soon(each.discovery.run_tailscale, each.pulse())
         await each.until(lambda: each.record.runs == 1)  # noqa: B023 - waited for in place
-    assert node.book.strangers(node.clock.now()) == (("100.64.0.2", 77),)
+    assert node.book.unidentified_addresses(node.clock.now()) == (("100.64.0.2", 77),)
     assert node.rings == 1
-    assert node.record.figures == {"machines": 1, "online": 1}
-    assert (absent.record.well, absent.record.reason) == (True, "not installed")
+    assert node.record.metrics == {"machines": 1, "online": 1}
+    assert (absent.record.healthy, absent.record.reason) == (True, "not installed")
     program.write_text("#!/bin/sh\necho nonsense\n")
     again = Node("a", "a" * 32, 77, programs=(str(program),))
     nursery.start_soon(again.discovery.run_tailscale, again.pulse())
     await again.until(lambda: again.record.runs == 1)
-    assert not again.record.well
+    assert not again.record.healthy
     assert "no status" in again.record.reason
 
 
 def test_settings_choose_what_runs_and_where_to_look_first() -> None:
-    clock, book = SystemClock(), HintBook()
+    clock, book = SystemClock(), AddressBook()
     me = Announcement("a", "a" * 32, "0", 8775)
 
     def loops(settings: DiscoverySettings) -> list[str]:
-        made = Discovery(me, "", settings, book, lambda: None, clock, InThreads(1))
+        made = Discovery(me, "", settings, book, lambda: None, clock, ThreadRunner(1))
         return [loop.name for loop in made.loops()]
 
     assert loops(DiscoverySettings()) == ["mdns", "tailscale"]
     assert loops(DiscoverySettings(mdns=False, tailscale=False, seeds=("gpu-1", "b:9"))) == []
-    assert book.strangers(clock.now()) == (("gpu-1", 8775), ("b", 9))
-    with pytest.raises(StaticError, match="'b:x'"):
+    assert book.unidentified_addresses(clock.now()) == (("gpu-1", 8775), ("b", 9))
+    with pytest.raises(InvalidSeedError, match="'b:x'"):
         loops(DiscoverySettings(seeds=("b:x",)))
 
 

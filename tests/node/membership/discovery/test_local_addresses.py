@@ -4,7 +4,12 @@ import ipaddress
 
 import pytest
 
-from ringrift.node.membership.addresses import MAX_ADDRESSES, StaticError, own_addresses, ranked
+from ringrift.node.membership.addresses import (
+    MAX_ADDRESSES,
+    InvalidSeedError,
+    list_local_addresses,
+    rank_addresses,
+)
 from ringrift.node.net.peers import NodeAddress
 from ringrift.node.runtime.settings import PeersSettings
 
@@ -26,7 +31,7 @@ def test_the_best_come_first_and_what_no_other_machine_can_use_is_left_out() -> 
         ("eth0", "0.0.0.0"),
         ("eth0", "224.0.0.251"),
     ]
-    assert ranked(interfaces) == (
+    assert rank_addresses(interfaces) == (
         "192.168.1.5",
         "fd00::5",
         "100.101.102.103",
@@ -34,27 +39,27 @@ def test_the_best_come_first_and_what_no_other_machine_can_use_is_left_out() -> 
         "8.8.4.4",
         "172.17.0.1",
     )
-    assert not any(":" in address for address in ranked(interfaces, only_v4=True))
+    assert not any(":" in address for address in rank_addresses(interfaces, only_v4=True))
 
 
 @pytest.mark.parametrize("host", ["gpu-3..lan", "x" * 64, "gpu\u20113"])
 def test_a_name_that_cannot_be_looked_up_is_refused_where_it_is_set(host: str) -> None:
-    with pytest.raises(StaticError, match=r"peers\.advertise"):
-        NodeAddress.of(PeersSettings(advertise=("gpu-3.lan", host)), 8775)
+    with pytest.raises(InvalidSeedError, match=r"peers\.advertise"):
+        NodeAddress.from_settings(PeersSettings(advertise=("gpu-3.lan", host)), 8775)
 
 
 def test_at_most_eight_are_said() -> None:
-    assert len(ranked([("eth0", f"10.0.0.{i}") for i in range(50)])) == MAX_ADDRESSES
+    assert len(rank_addresses([("eth0", f"10.0.0.{i}") for i in range(50)])) == MAX_ADDRESSES
 
 
 @pytest.mark.parametrize("listen", ["127.0.0.1", "10.1.2.3", "::1", "gpu-3.example.org"])
 def test_a_concrete_address_is_the_only_one(listen: str) -> None:
-    assert own_addresses(listen) == (listen,)
+    assert list_local_addresses(listen) == (listen,)
 
 
 @pytest.mark.parametrize("listen", ["", "0.0.0.0", "::"])
 def test_this_machines_addresses_are_addresses(listen: str) -> None:
-    for text in own_addresses(listen):
+    for text in list_local_addresses(listen):
         address = ipaddress.ip_address(text)
         assert not address.is_loopback
         assert listen != "0.0.0.0" or address.version == 4

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ringrift.node.membership.addresses import Hint, StaticError, static_hints
+from ringrift.node.membership.addresses import Hint, InvalidSeedError, parse_seeds
 
 
 @pytest.mark.parametrize(
@@ -20,7 +20,7 @@ from ringrift.node.membership.addresses import Hint, StaticError, static_hints
     ],
 )
 def test_places_are_read(entry: str, host: str, port: int) -> None:
-    assert static_hints([entry], 8775) == (Hint(host, port, None, "static"),)
+    assert parse_seeds([entry], 8775) == (Hint(host, port, None, "static"),)
 
 
 @pytest.mark.parametrize(
@@ -48,8 +48,8 @@ def test_places_are_read(entry: str, host: str, port: int) -> None:
     ],
 )
 def test_what_is_no_place_is_named_with_its_fix(entry: str, fix: str) -> None:
-    with pytest.raises(StaticError) as caught:
-        static_hints(["good", entry], 8775)
+    with pytest.raises(InvalidSeedError) as caught:
+        parse_seeds(["good", entry], 8775)
     sentence = str(caught.value)
     assert repr(entry) in sentence
     assert fix in sentence
@@ -59,8 +59,8 @@ def test_what_is_no_place_is_named_with_its_fix(entry: str, fix: str) -> None:
 @given(st.text(max_size=40))
 def test_any_text_is_a_place_or_one_sentence(entry: str) -> None:
     try:
-        (hint,) = static_hints([entry], 8775)
-    except StaticError as error:
+        (hint,) = parse_seeds([entry], 8775)
+    except InvalidSeedError as error:
         assert "\n" not in str(error)
     else:
         assert hint.host

@@ -8,10 +8,16 @@ import pytest
 import trio
 from hypothesis import given
 from hypothesis import strategies as st
-from replacing import Bounds
+from replacing import ConstantPatcher
 
 from ringrift.node.membership import addresses as tailscale
-from ringrift.node.membership.addresses import MAX_MACHINES, Hint, TailscaleError, ask, read_status
+from ringrift.node.membership.addresses import (
+    MAX_MACHINES,
+    Hint,
+    TailscaleError,
+    parse_tailscale_status,
+    query_tailscale,
+)
 from ringrift.node.runtime.clock import SystemClock
 
 SELF = {"HostName": "here", "TailscaleIPs": ["100.64.0.1"], "Online": True, "KeyExpiry": "2027"}
@@ -28,7 +34,7 @@ def status(peers: object, state: str = "Running") -> bytes:
 
 
 def test_machines_that_are_on_are_hints_of_whoever_may_be_there() -> None:
-    net = read_status(
+    net = parse_tailscale_status(
         status(
             {
                 "nodekey:1": machine("100.64.0.2", "fd7a:115c:a1e0::2", "100.64.0.22"),
@@ -51,12 +57,14 @@ def test_exit_nodes_for_rent_hide_nobody() -> None:
     rented = {"DNSName": "se-mma-wg-001.mullvad.ts.net."}
     peers = {f"nodekey:{n}": machine(f"100.100.{n}.1") | rented for n in range(100)}
     peers["nodekey:gpu"] = machine("100.64.0.2")
-    assert read_status(status(peers), 99).hints == (Hint("100.64.0.2", 99, None, "tailscale"),)
+    assert parse_tailscale_status(status(peers), 99).hints == (
+        Hint("100.64.0.2", 99, None, "tailscale"),
+    )
 
 
 @pytest.mark.parametrize("peers", [None, {}])
 def test_a_tailnet_of_one_is_fine(peers: object) -> None:
-    assert read_status(status(peers), 1).hints == ()
+    assert parse_tailscale_status(status(peers), 1).hints == ()
 
 
 @pytest.mark.parametrize(
@@ -69,7 +77,7 @@ def test_a_tailnet_of_one_is_fine(peers: object) -> None:
     ],
 )
 def test_a_tailnet_that_is_not_running_says_how_it_is(state: str, reason: str) -> None:
-    net = read_status(status({"k": machine("100.64.0.2")}, state), 1)
+    net = parse_tailscale_status(status({"k": machine("100.64.0.2")}, state), 1)
     assert net.reason.startswith(reason)
     assert len(net.reason) < 100
     assert net.hints == ()
@@ -77,7 +85,7 @@ def test_a_tailnet_that_is_not_running_says_how_it_is(state: str, reason: str) -
 
 def test_a_crowd_is_bounded() -> None:
     crowd = {f"k{i}": machine(f"100.65.{i // 256}.{i % 256}") for i in range(10_000)}
-    net = read_status(status(crowd), 1)
+    net = parse_tailscale_status(status(crowd), 1)
     assert len(net.hints) == MAX_MACHINES
     assert net.online == 10_000
 
@@ -94,12 +102,12 @@ def test_a_crowd_is_bounded() -> None:
         status({"k": 3}),
         status({"k": {"Online": "yes"}}),
         status({"k": {"TailscaleIPs": 5}}),
-        b" " * (tailscale.MAX_BYTES + 1),
+        b" " * (tailscale.MAX_STATUS_BYTES + 1),
     ],
 )
 def test_what_is_no_status_is_one_sentence(data: bytes) -> None:
     with pytest.raises(TailscaleError) as caught:
-        read_status(data, 1)
+        parse_tailscale_status(data, 1)
     assert "\n" not in str(caught.value)
     assert len(str(caught.value)) < 300
 
@@ -107,7 +115,7 @@ def test_what_is_no_status_is_one_sentence(data: bytes) -> None:
 @given(st.binary(max_size=200))
 def test_any_bytes_are_a_status_or_one_sentence(data: bytes) -> None:
     with pytest.raises(TailscaleError):
-        read_status(b"{" + data, 1)
+        parse_tailscale_status(b"{" + data, 1)
 
 
 @pytest.fixture
@@ -130,42 +138,50 @@ class Script:
 async def test_the_first_program_that_there_is_gets_asked_for_json(script: Script) -> None:
     answer = status({"k": machine("100.64.0.2")}).decode()
     programs = script(f"assert sys.argv[1:] == ['status', '--json']\nprint({answer!r})")
-    net = await ask(7, SystemClock(), ("/nowhere/tailscale", *programs))
+    net = await query_tailscale(7, SystemClock(), ("/nowhere/tailscale", *programs))
     assert net.hints == (Hint("100.64.0.2", 7, None, "tailscale"),)
 
 
 async def test_on_a_mac_the_app_is_told_to_be_a_command_line(script: Script) -> None:
     answer = status({"k": machine("100.64.0.2")}).decode()
     programs = script(f"import os\nassert os.environ['TAILSCALE_BE_CLI'] == '1'\nprint({answer!r})")
-    assert (await ask(7, SystemClock(), programs)).hints != ()
+    assert (await query_tailscale(7, SystemClock(), programs)).hints != ()
 
 
 async def test_no_program_is_fine() -> None:
-    assert (await ask(7, SystemClock(), ("/nowhere/tailscale",))).reason == "not installed"
+    assert (
+        await query_tailscale(7, SystemClock(), ("/nowhere/tailscale",))
+    ).reason == "not installed"
 
 
 async def test_a_service_that_is_off_is_fine(script: Script) -> None:
     programs = script("sys.exit('failed to connect to local tailscaled')")
-    assert (await ask(7, SystemClock(), programs)).reason == "its service is not running"
+    assert (
+        await query_tailscale(7, SystemClock(), programs)
+    ).reason == "its service is not running"
 
 
-async def test_a_program_that_never_answers_is_ended(script: Script, bounds: Bounds) -> None:
+async def test_a_program_that_never_answers_is_ended(
+    script: Script, bounds: ConstantPatcher
+) -> None:
     bounds(ANSWER_S=0.5)
     pid = script.path.with_name("pid")
     programs = script(
         f"import os, time\nopen({str(pid)!r}, 'w').write(str(os.getpid()))\ntime.sleep(600)"
     )
     with trio.fail_after(180), pytest.raises(TailscaleError, match="did not answer within"):
-        await ask(7, SystemClock(), programs)
+        await query_tailscale(7, SystemClock(), programs)
     if pid.exists():
         assert not Path(f"/proc/{pid.read_text()}").exists()
 
 
-async def test_a_program_that_never_stops_talking_is_ended(script: Script, bounds: Bounds) -> None:
-    bounds(MAX_BYTES=1 << 20)
+async def test_a_program_that_never_stops_talking_is_ended(
+    script: Script, bounds: ConstantPatcher
+) -> None:
+    bounds(MAX_STATUS_BYTES=1 << 20)
     programs = script("while True: sys.stdout.write('x' * 65536)")
     with trio.fail_after(180), pytest.raises(TailscaleError, match="more than 1 MiB"):
-        await ask(7, SystemClock(), programs)
+        await query_tailscale(7, SystemClock(), programs)
 
 
 async def test_what_cannot_be_run_is_one_sentence(tmp_path: Path) -> None:
@@ -173,4 +189,4 @@ async def test_what_cannot_be_run_is_one_sentence(tmp_path: Path) -> None:
     program.write_bytes(b"\x7fELF broken")
     program.chmod(0o755)
     with pytest.raises(TailscaleError, match="cannot be run"):
-        await ask(7, SystemClock(), (str(program),))
+        await query_tailscale(7, SystemClock(), (str(program),))
