@@ -1,10 +1,10 @@
-"""Every coroutine test runs under trio, unless it says that it is Textual's (asyncio).
+"""Shared pytest configuration.
 
-Property tests are derandomised and know no deadline: a busy machine is no failure, and a failure
-can be repeated.
+Coroutine tests run under trio unless they are marked `asyncio`, as Textual's are. Property tests
+are derandomized and have no deadline, so failures are reproducible and independent of load.
 
-On a new machine the kernels are compiled first, which takes minutes. One process does it, and those
-tests begin that need none.
+On a new machine one process compiles the kernels, which takes minutes. Tests that need no kernels
+run first.
 """
 
 import inspect
@@ -23,9 +23,9 @@ from ringrift.node.runtime.limits import usable_cores
 hypothesis.settings.register_profile("suite", deadline=None, derandomize=True)
 hypothesis.settings.load_profile("suite")
 
-COMPUTES_NOTHING = frozenset({"client", "learn", "node", "simulation", "tui"})
+DIRECTORIES_WITHOUT_KERNELS = frozenset({"client", "learn", "node", "simulation", "tui"})
 
-# A shell starts its background jobs with SIGINT ignored, and so would every child of the tests be.
+# Shells ignore SIGINT in background jobs, and test subprocesses would inherit that.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
@@ -41,12 +41,12 @@ def _is_coroutine(item: pytest.Function) -> bool:
     return inspect.iscoroutinefunction(function)
 
 
-def _computes(item: pytest.Item) -> bool:
-    return item.path.relative_to(Path(__file__).parent).parts[0] not in COMPUTES_NOTHING
+def _needs_kernels(item: pytest.Item) -> bool:
+    return item.path.relative_to(Path(__file__).parent).parts[0] not in DIRECTORIES_WITHOUT_KERNELS
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
-    if _computes(item):
+    if _needs_kernels(item):
         from ringrift.train.base.context import JobContext
         from ringrift.train.runner.precompile import ALL, compile_kernels
 
@@ -63,14 +63,14 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
             continue
         if _is_coroutine(item) and not item.get_closest_marker("trio"):
             item.add_marker(pytest.mark.trio)
-    items.sort(key=_computes)
+    items.sort(key=_needs_kernels)
 
 
 @pytest.fixture
 def power(
     tmp_path: Path, tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
 ) -> Iterator[PowerLoss]:
-    """Says what a loss of power would leave of the files that a test makes in `tmp_path`."""
+    """Track which files in `tmp_path` would survive a power failure."""
     with track_power_loss(
         tmp_path, tmp_path_factory.mktemp("left") / "copies", monkeypatch
     ) as found:

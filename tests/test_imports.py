@@ -1,4 +1,4 @@
-"""What a fresh process has imported: heavy packages stay out where they have no business."""
+"""Commands do not import heavy packages that they do not need."""
 
 import subprocess
 import sys
@@ -9,8 +9,8 @@ HEAVY = ("torch", "numba", "numpy", "textual", "httpx", "trio")
 MAIN = "import sys; sys.argv = ['ringrift', {arguments}]; from ringrift.cli.main import main\n"
 
 
-def loaded(script: str) -> set[str]:
-    """The heavy packages that this script has loaded when it ends."""
+def heavy_imports(script: str) -> set[str]:
+    """Run a script in a new process and return the heavy packages that it imported."""
     tail = f"\nprint('LOADED', *[name for name in {HEAVY!r} if name in sys.modules])"
     done = subprocess.run(
         [sys.executable, "-c", script + tail], capture_output=True, text=True, check=False
@@ -19,49 +19,50 @@ def loaded(script: str) -> set[str]:
     return set(done.stdout.strip().splitlines()[-1].split()[1:])
 
 
-def after_main(*arguments: str) -> set[str]:
+def imports_of_command(*arguments: str) -> set[str]:
     quoted = ", ".join(repr(argument) for argument in arguments)
     run = "try:\n    main()\nexcept SystemExit:\n    pass"
-    return loaded(MAIN.format(arguments=quoted) + run)
+    return heavy_imports(MAIN.format(arguments=quoted) + run)
 
 
-def test_the_probe_sees_what_is_loaded() -> None:
-    assert loaded("import sys, numpy") == {"numpy"}
+def test_probe_detects_heavy_import() -> None:
+    assert heavy_imports("import sys, numpy") == {"numpy"}
 
 
 @pytest.mark.parametrize("arguments", [("--help",), ("--version",), ("nonsense",)])
-def test_the_command_line_loads_nothing_heavy(arguments: tuple[str, ...]) -> None:
-    assert after_main(*arguments) == set()
+def test_cli_imports_no_heavy_packages(arguments: tuple[str, ...]) -> None:
+    assert imports_of_command(*arguments) == set()
 
 
-def test_the_first_page_does_not_even_load_the_parser() -> None:
+def test_main_help_does_not_import_parser() -> None:
     page = MAIN.format(arguments="'--help'") + "main()\n"
     check = "assert not {'cyclopts', 'rich', 'msgspec'} & sys.modules.keys()"
-    assert loaded(page + check) == set()
+    assert heavy_imports(page + check) == set()
 
 
 @pytest.mark.parametrize(
-    "verb", ["up", "node", "tui", "status", "events", "drain", "doctor", "sim", "play", "selfplay"]
+    "command",
+    ["up", "node", "tui", "status", "events", "drain", "doctor", "sim", "play", "selfplay"],
 )
-def test_help_of_a_verb_loads_nothing_heavy(verb: str) -> None:
-    assert after_main(verb, "--help") == set()
+def test_command_help_imports_no_heavy_packages(command: str) -> None:
+    assert imports_of_command(command, "--help") == set()
 
 
-def test_looking_at_a_node_needs_httpx_only() -> None:
+def test_status_imports_only_http_client() -> None:
     # httpcore looks for trio when it opens a connection.
-    assert after_main("status", "--data", "/nonexistent-ringrift") == {"httpx", "trio"}
+    assert imports_of_command("status", "--data", "/nonexistent-ringrift") == {"httpx", "trio"}
 
 
-def test_text_frames_are_free_of_textual() -> None:
-    assert loaded("import sys, ringrift.tui.frame, ringrift.tui.seen") == set()
+def test_plain_text_rendering_does_not_import_textual() -> None:
+    assert heavy_imports("import sys, ringrift.tui.frame, ringrift.tui.seen") == set()
 
 
-def test_the_doctor_stays_light() -> None:
-    assert loaded("import sys, ringrift.doctor.runner") == {"httpx"}
+def test_doctor_imports_only_httpx() -> None:
+    assert heavy_imports("import sys, ringrift.doctor.runner") == {"httpx"}
 
 
-def test_the_client_needs_no_part_of_the_node() -> None:
+def test_client_does_not_import_node() -> None:
     script = (
         "import sys, ringrift.client\nassert not any('ringrift.node' in m for m in sys.modules)"
     )
-    assert loaded(script) == {"httpx"}
+    assert heavy_imports(script) == {"httpx"}

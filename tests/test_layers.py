@@ -1,4 +1,4 @@
-"""The layer rule of docs/architecture.md holds, and its watchman barks at a planted violation."""
+"""The import contracts hold, and import-linter detects planted violations."""
 
 import os
 import shutil
@@ -10,17 +10,21 @@ import pytest
 
 ROOT = Path(__file__).parents[1]
 
-LAYERS = "every part imports only parts below it"
+LAYERS = "packages import only lower layers"
 PLANTED = [
     ("engine/planted.py", "import ringrift.wire", LAYERS),
     ("train/planted.py", "import ringrift.node", LAYERS),
-    ("learn/planted.py", "import numba", "engine.jit is the one door to numba"),
-    ("engine/kernels/planted.py", "import ringrift.engine.notation", "kernels import nothing that"),
-    ("tui/planted.py", "import ringrift.engine.config", "client and dashboard know a node by"),
-    ("doctor/planted.py", "import ringrift.node.net.tls", "doctor runs beside a broken node"),
-    ("node/raft/timing.py", "import trio", "what decides is pure"),
-    ("node/net/planted.py", "import ringrift.node.sim", "inside a node, drivers import"),
-    ("node/planted.py", "import torch", "the node's process computes nothing"),
+    ("learn/planted.py", "import numba", "only engine.jit and compiler intrinsics import numba"),
+    (
+        "engine/kernels/planted.py",
+        "import ringrift.engine.notation",
+        "kernels import only modules covered by the cache digest",
+    ),
+    ("tui/planted.py", "import ringrift.engine.config", "client and dashboard depend only on wire"),
+    ("doctor/planted.py", "import ringrift.node.net.tls", "doctor does not import node services"),
+    ("node/raft/timing.py", "import trio", "decision logic is pure"),
+    ("node/net/planted.py", "import ringrift.node.sim", "node is layered"),
+    ("node/planted.py", "import torch", "the node process imports neither torch nor numba"),
 ]
 
 
@@ -32,12 +36,12 @@ def lint_imports(root: Path) -> subprocess.CompletedProcess[str]:
     )
 
 
-def test_the_house_obeys_the_layer_rule() -> None:
+def test_import_contracts_hold() -> None:
     done = lint_imports(ROOT)
     assert done.returncode == 0, done.stdout
 
 
-def test_every_planted_violation_is_named(tmp_path: Path) -> None:
+def test_planted_violations_are_reported(tmp_path: Path) -> None:
     shutil.copytree(
         ROOT / "ringrift", tmp_path / "ringrift", ignore=shutil.ignore_patterns("__pycache__")
     )

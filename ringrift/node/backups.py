@@ -46,7 +46,7 @@ class Backups:
         """Return whether any live node may still recover a lost file from its backup."""
         if self._fallback is not None and self._fallback.pending:
             return True
-        dead = self._cluster.dead()
+        dead = self._cluster.dead_nodes()
         return any(
             node not in dead and fallback.LOOP_NAME in (kept.state.sick_loops or ())
             for node, kept in self._cluster.soft_states().items()
@@ -66,7 +66,7 @@ class Backups:
             state=lambda: base.replica.state,
             blobs=base.blobs,
             fetch_from_peers=cluster.fetch,
-            unreachable=cluster.dead,
+            unreachable=cluster.dead_nodes,
             disk_is_full=lambda: identity.node_id in full_disks(),
             propose=propose,
             clock=base.clock,

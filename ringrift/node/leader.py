@@ -1,4 +1,4 @@
-"""Runs the leader's decisions while this node leads: its controllers, and who votes."""
+"""Run the controllers and the voter autopilot while this node is the leader."""
 
 from collections import Counter
 from collections.abc import Callable, Sequence
@@ -17,20 +17,20 @@ from ringrift.node.state.results import Refused
 from ringrift.node.worker.worker import Propose
 
 MIN_INTERVAL_S = 0.1
-"""Between two rounds, so that a busy log does not mean a round for each entry."""
+"""Minimum time between runs, so that a busy log does not trigger one run per entry."""
 REFUSAL_BACKOFF = BackoffPolicy(first_s=2 * MIN_INTERVAL_S, max_delays_s=(60.0,))
 MAX_REPEATED_REFUSALS = 3
-"""Rounds in which the same was refused before it counts as a fault, and not as a race."""
+"""Consecutive refusals of one command that indicate a fault rather than a race."""
 POLL_INTERVAL_S = 1.0
 
 
 @dataclass(slots=True)
 class ControllerDriver:
-    """One pure controller as the loop `name`.
+    """Runs a pure controller as a background loop.
 
-    `decide` is asked after every change (a ring of `wakeup`) and at least every `interval_s`; its
-    commands are proposed in order, each before the next, and all before it is asked again. While
-    the same one is refused again and again, the pauses grow, and the loop says so.
+    `decide` is called when `wakeup` is set, and at least every `interval_s`. Its commands are
+    committed one at a time before it is called again. If the same command keeps being refused, the
+    loop backs off and reports itself as unhealthy.
     """
 
     name: str
@@ -47,14 +47,14 @@ class ControllerDriver:
 
     @property
     def circuit(self) -> str:
-        """What its circuit is called; work has circuits, too, named after its kinds."""
+        """The circuit breaker's name. The prefix separates it from those of the work kinds."""
         return f"controller {self.name}"
 
-    async def run(self, pulse: LoopReporter) -> None:
-        """Control until cancelled."""
+    async def run(self, reporter: LoopReporter) -> None:
+        """Run the controller until cancelled."""
         while True:
             if self.is_leader():
-                refused = [it for it in self.decide() if not await self._carried_out(it)]
+                refused = [it for it in self.decide() if not await self._submit(it)]
                 if any(map(self._refused.count, refused)):
                     self.circuits.record_failure(
                         self.circuit, self._last, self.clock.now(), REFUSAL_BACKOFF
@@ -62,13 +62,15 @@ class ControllerDriver:
                 else:
                     self.circuits.record_success(self.circuit, self.clock.now())
                 self._refused = refused
-                well = self.circuits.failures(self.circuit) < MAX_REPEATED_REFUSALS
-                reason = "running" if well else f"refused again and again: {self._last}"
-                pulse.report({**self._counts, "last": self._last or None}, reason, healthy=well)
+                healthy = self.circuits.failures(self.circuit) < MAX_REPEATED_REFUSALS
+                reason = "running" if healthy else f"repeatedly refused: {self._last}"
+                reporter.report(
+                    {**self._counts, "last": self._last or None}, reason, healthy=healthy
+                )
             else:
                 self._refused = []
                 self.circuits.forget(self.circuit)
-                pulse.report(reason="another node leads")
+                reporter.report(reason="not the leader")
             await self.clock.sleep(MIN_INTERVAL_S)
             while (
                 self.is_leader() and self.circuits.state(self.circuit, self.clock.now()) == "open"
@@ -76,7 +78,7 @@ class ControllerDriver:
                 await self.clock.sleep(POLL_INTERVAL_S)
             await self.wakeup.wait(self.interval_s)
 
-    async def _carried_out(self, command: Command) -> bool:
+    async def _submit(self, command: Command) -> bool:
         result, name = (await self.propose(command)).result, type(command).__name__
         refused = isinstance(result, Refused)
         self._counts["refused" if refused else "commands"] += 1
@@ -87,35 +89,35 @@ class ControllerDriver:
 def build_autopilot_loop(
     voter: Voter,
     linked: Callable[[], AbstractSet[str]],
-    strained: Callable[[], AbstractSet[str]],
+    low_on_memory: Callable[[], AbstractSet[str]],
     wakeup: Wakeup,
     clock: Clock,
     interval_s: float,
 ) -> Body:
-    """The loop that names voters, and hands over, as `plan_voter_change` decides."""
+    """Return the loop that applies the changes planned by `plan_voter_change`."""
 
-    async def body(pulse: LoopReporter) -> None:
+    async def body(reporter: LoopReporter) -> None:
         last = "nothing to change"
         while True:
             if voter.leader_id != voter.node_id:
-                pulse.report(reason="another node leads")
+                reporter.report(reason="not the leader")
             else:
                 me, term = voter.node_id, voter.term
-                change = plan_voter_change(voter.state, me, term, linked(), strained())
-                last = last if change is None else await _carry_out(voter, change)
-                pulse.report({"voters": len(voter.voters)}, last)
+                change = plan_voter_change(voter.state, me, term, linked(), low_on_memory())
+                last = last if change is None else await _apply_change(voter, change)
+                reporter.report({"voters": len(voter.voters)}, last)
             await clock.sleep(MIN_INTERVAL_S)
             await wakeup.wait(interval_s)
 
     return body
 
 
-async def _carry_out(voter: Voter, change: VoterChange | LeadershipTransfer) -> str:
-    """Make a change; return in a few words what came of it."""
+async def _apply_change(voter: Voter, change: VoterChange | LeadershipTransfer) -> str:
+    """Apply a change and return a short description of the result."""
     try:
         if isinstance(change, LeadershipTransfer):
             await voter.transfer_leadership(change.to)
-            return f"handing over to {change.to}"
+            return f"transferring leadership to {change.to}"
         await voter.change_voters(change.voters)
     except (ChangeRefusedError, NotLeaderError, OutcomeUnknownError) as error:
         return str(error)

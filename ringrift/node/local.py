@@ -85,7 +85,7 @@ class LocalNode:
             term=node.replica.term,
             now=node.awake_clock.now(),
             now_ms=node.clock.wall_ms(),
-            unreachable=node.cluster.dead,
+            unreachable=node.cluster.dead_nodes,
             unable_to_train=self._find_blocked_trainers,
             shares=self.compute_shares,
             is_recovering_files=node.backups.recovery_is_pending,
@@ -99,7 +99,7 @@ class LocalNode:
         )
 
     def compute_shares(self) -> Shares:
-        """The share of selfplay of each configuration."""
+        """Return each configuration's share of self-play."""
         profile, models = self._node.base.settings.pipeline, self._node.ratings.models
         return self._allocation.compute(
             self._node.replica.state, profile, models, self._node.clock.wall_ms()
@@ -109,7 +109,7 @@ class LocalNode:
         return self._node.replica.leader_id == self._node.base.identity.node_id
 
     def select_retained_files(self) -> RetentionPolicy | None:
-        """What is to stay here: nothing goes by a state that may be wrong or is not here yet."""
+        """Return the files to keep, or None while the state is incomplete or has diverged."""
         state, me, node = (
             self._node.replica.state,
             self._node.base.identity.node_id,
@@ -121,12 +121,12 @@ class LocalNode:
             or not self._node.replication.needed
         ):
             return None
-        # Also what is worked on here of what was retired meanwhile.
-        here = [file for item in state.work.claimed_by(me) for file in input_files(item)]
+        # Running jobs may read files that have since been retired.
+        in_use = [file for item in state.work.claimed_by(me) for file in input_files(item)]
         spare = 0 if me in self.find_full_disks() else node.spare_file_bytes
         if state.charter.current.format < REPLICA_TRACKING:
-            spare = sys.maxsize  # any network may play again
-        return self._node.replication.retention_policy(here, spare)
+            spare = sys.maxsize  # In these formats any model can be selected again.
+        return self._node.replication.retention_policy(in_use, spare)
 
     async def obtain_file(self, sha256: str) -> int | None:
         """Verify or fetch a file. Return its size, or None if no intact copy is available."""
@@ -138,17 +138,19 @@ class LocalNode:
         return await self._node.base.blocking(partial(self._node.base.blobs.size, sha256))
 
     def find_full_disks(self) -> set[str]:
-        """The nodes whose disks are nearly as full as they may be: these are for new work only."""
-        least = 2 * self._node.base.settings.node.disk_floor_bytes
+        """Return the nodes whose remaining disk space is reserved for new work."""
+        min_free_bytes = 2 * self._node.base.settings.node.disk_floor_bytes
         free = {
-            node: kept.state.disk_free_bytes
-            for node, kept in self._node.cluster.soft_states().items()
+            node: record.state.disk_free_bytes
+            for node, record in self._node.cluster.soft_states().items()
         }
         free[self._node.base.identity.node_id] = self._node.host.host.disk_free_bytes
-        return {node for node, bytes_ in free.items() if bytes_ is not None and bytes_ < least}
+        return {
+            node for node, bytes_ in free.items() if bytes_ is not None and bytes_ < min_free_bytes
+        }
 
     def check_admission(self, *, by_leader: bool = True) -> Admission:
-        """What may be done here now; whether without a leader, `OfflineSelfplay` knows."""
+        """Return the work that may run now. Offline self-play passes `by_leader=False`."""
         if self._node.exit.requested.is_set():
             return Admission((), self._node.exit.reason, draining=True)
         if (blocker := self._node.environment.work_blocker) is not None:
@@ -181,22 +183,22 @@ class LocalNode:
         )
 
     def reset_circuits(self, circuit: str | None) -> None:
-        """Try again what failed here: one thing, or all, and the loops that rest, too."""
+        """Reset one circuit breaker. None resets all, and restarts loops that are backing off."""
         self._node.base.circuits.reset(circuit)
         if circuit is None:
             self._node.supervisor.retry()
 
     def build_soft_state(self) -> SoftState:
-        """How this node is now, for everybody to know."""
+        """Return the status that this node gossips to its peers."""
         slots, loops = self._node.worker.slots, self._node.supervisor.views()
         marks, lag_ms = self._node.replica.state.marks, self._node.watchdog.lag_ms
-        why = blocked_kinds(self._node.base.settings.worker.kinds, self.check_admission())
-        known = self._node.replica.state.all_nodes_support
+        blocked = blocked_kinds(self._node.base.settings.worker.kinds, self.check_admission())
+        supported = self._node.replica.state.all_nodes_support
         soft = build_soft_state(
             self._node.host.host, loops, lag_ms, slots.total, slots.busy, marks,
-            why if known(GOSSIPED_BLOCKERS) else None,
+            blocked if supported(GOSSIPED_BLOCKERS) else None,
         )  # fmt: skip
-        if not known(GOSSIPED_CIRCUITS):
+        if not supported(GOSSIPED_CIRCUITS):
             return soft
         return replace(soft, circuits=self._node.base.circuits.counts(self._node.clock.now()))
 
@@ -209,8 +211,8 @@ class LocalNode:
         )
         return Observation(
             me=self._node.base.identity.node_id,
-            linked=cluster.linked(),
-            standings=cluster.standings(),
+            linked=cluster.connected_peers(),
+            standings=cluster.member_statuses(),
             soft=cluster.soft_states(),
             now_ms=self._node.clock.wall_ms(),
             uptime_s=now - self._started_at,
@@ -232,7 +234,7 @@ class LocalNode:
             blocked=blocked_kinds(self._node.base.settings.worker.kinds, self.check_admission()),
             shares=self.compute_shares(),
             voters=replica.voters,
-            heard_s=cluster.heard_s(),
+            heard_s=cluster.last_contact_ages(),
             joined=has_joined(
                 replica.state, self._node.base.identity.node_id, self._node.base.boot
             ),

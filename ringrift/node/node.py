@@ -1,7 +1,6 @@
-"""Puts all parts of a node together: what there is, what it is handed, in which order it starts.
+"""Wire a node's components together and define their start order.
 
-Every part gets its clock, its disk, its randomness and its neighbours from here; none knows the
-others.
+Each component receives its clock, disk, randomness and collaborators from here.
 """
 
 import random
@@ -78,15 +77,17 @@ SUBMIT_TIMEOUT_S = 10.0
 
 
 class Node:
-    """All parts of a node; must be made inside a trio run.
+    """The components of a node. Create it inside a trio run.
 
-    `equip` may change where and with what it works, for a program that runs a node of its own.
+    Args:
+        base: The opened data directory, identity and replica.
+        customize_workspace: Lets a program that embeds a node change where and how jobs run.
     """
 
     def __init__(
         self,
         base: Bootstrap,
-        customize_workplace: Callable[[Workspace], Workspace] = lambda place: place,
+        customize_workspace: Callable[[Workspace], Workspace] = lambda workspace: workspace,
     ) -> None:
         settings, clock, replica, identity = base.settings, base.clock, base.replica, base.identity
         self.base, self.replica, self.clock = base, replica, clock
@@ -95,7 +96,7 @@ class Node:
         self.runner = ReplicaRunner(replica, clock, self.exit)
         self.local = LocalNode(self)
 
-        # The cluster: what is decided, and by whom.
+        # Consensus and peers.
         self.leases = create_lease_table(settings)
         api = (
             LeaderApi(replica, self.leases, self.awake_clock)
@@ -111,7 +112,7 @@ class Node:
         self.propose = proposer.propose
         self.backups = Backups(base, self.cluster, self.propose, self.local.find_full_disks)
 
-        # This node: what it observes, whether it is wanted, what it computes.
+        # Local monitoring, membership and work.
         self.events: EventBus[AnyEvent] = EventBus(settings.http.event_buffer)
         self.recorded_events: EventBus[EventView] = EventBus(settings.http.event_buffer)
         self.recorder = Recorder(
@@ -138,17 +139,17 @@ class Node:
         )
         self.environment = EnvironmentMonitor(
             base,
-            self.cluster.linked,
+            self.cluster.connected_peers,
             lambda: not self.worker.claims(),
             partial(self.exit.request, EXIT_RESTART),
         )
-        self.membership = self._membership()
+        self.membership = self._build_membership()
         self.fork_server = ForkServerLauncher(base.paths.work)
-        self.workplace = customize_workplace(self._workplace())
-        self.worker = self._worker()
-        self.replication = self._replication()
+        self.workplace = customize_workspace(self._build_workspace())
+        self.worker = self._build_worker()
+        self.replication = self._build_replication()
 
-        # What others see of it, and what keeps it all alive.
+        # Views, operator actions and supervision.
         self.ratings = RatingTracker(
             replica=replica,
             promotion_times=lambda: self.recorder.promoted,
@@ -171,33 +172,35 @@ class Node:
             propose=self.propose,
             leadership=lambda: (replica.term, replica.leader_id),
             node=identity.node_id,
-            new_token=self.cluster.invite,
+            new_token=self.cluster.create_token,
             settings=settings,
             clock=clock,
             fetch_size=self.local.obtain_file,
-            unreachable=self.cluster.dead,
+            unreachable=self.cluster.dead_nodes,
         )
         self.supervisor = Supervisor(
-            self._loops(),
+            self._build_loops(),
             clock=self.awake_clock,
             rng=random.Random(secrets.randbits(64)),
             policy=RestartPolicy.from_settings(settings.node),
-            on_failure=lambda loop, why: self.events.publish(LoopFailed(loop=loop, reason=why)),
+            on_failure=lambda loop, reason: self.events.publish(
+                LoopFailed(loop=loop, reason=reason)
+            ),
         )
 
-    async def run(self, *beside: Callable[[], Awaitable[object]]) -> None:
-        """Run, with what is named beside it, until the end is asked for; then hand in."""
+    async def run(self, *tasks: Callable[[], Awaitable[object]]) -> None:
+        """Run the node and `tasks` until an exit is requested, then shut down gracefully."""
         identity = self.base.identity
-        log.info("node starts", node=identity.node_id, boot=identity.boot)
+        log.info("node started", node=identity.node_id, boot=identity.boot)
         async with trio.open_nursery() as nursery:
-            for each in (self.supervisor.run, *beside):
-                nursery.start_soon(each)
+            for task in (self.supervisor.run, *tasks):
+                nursery.start_soon(task)
             await self.exit.requested.wait()
-            log.info("node ends", reason=self.exit.reason)
+            log.info("node stopping", reason=self.exit.reason)
             stranded = await self._stop_work()
             if self.exit.code == EXIT_STOPPED and not stranded:
                 await self.membership.leave()
-            await step_down(self.replica, self.cluster.linked(), self.clock)
+            await step_down(self.replica, self.cluster.connected_peers(), self.clock)
             await self.requests.drain()
             nursery.cancel_scope.cancel()
 
@@ -213,11 +216,9 @@ class Node:
         await stop_jobs()
         return Stranded()
 
-    # What runs, in the order of a reader: durable truth, this node in it, its work, its control.
-
-    def _loops(self) -> list[Loop]:
+    def _build_loops(self) -> list[Loop]:
         node, worker = self.base.settings.node, self.base.settings.worker
-        looking = [
+        read_routes = [
             *routes.monitoring_routes(self.views, self.recorded_events, self.recorder.recent),
             routes.settings_route(
                 lambda: build_settings_view(self.replica.state, self.base.settings)
@@ -227,13 +228,13 @@ class Node:
             self.backups.status_route,
             *probe_routes(self.views),
         ]
-        inside = [
-            *looking,
+        member_routes = [
+            *read_routes,
             routes.actions_route(self.environment.guard(self.actions.act)),
             self.backups.request_route,
             tokens_route(self._state, self.clock),
         ]
-        self.requests.track(inside)
+        self.requests.track(member_routes)
         restart = partial(self.exit.request, EXIT_RESTART)
         ttl_s = self.leases.timeouts.claim_s
         leases = make_renewal_loop(self.worker, self.cluster.gateway.renew, self.awake_clock, ttl_s)
@@ -244,20 +245,24 @@ class Node:
             Loop("local-events", self.recorder.run_local),
             Loop("watchdog", self.watchdog.run, node.lag_interval_s),
             Loop("host", self.host.run, node.observe_interval_s),
-            *([] if self.base.options.embedded else self._open(looking, inside)),
-            *self.cluster.loops(self.propose, inside, self.runner.subscribe(), restart),
-            # Before membership: where this node's vote is what is missing, nobody leads to be asked
-            # for admission.
-            Loop("standing", self._role_change().run, 1.0),
-            # So is this: without a leader it does not wait to have joined, but plays on.
-            Loop("autonomy", self._offline_selfplay().run, 1.0),
+            *(
+                []
+                if self.base.options.embedded
+                else self._build_api_loops(read_routes, member_routes)
+            ),
+            *self.cluster.loops(self.propose, member_routes, self.runner.subscribe(), restart),
+            # Starts before membership: if the quorum needs this node's vote, there is no leader
+            # to register with until it votes.
+            Loop("standing", self._build_role_change().run, 1.0),
+            # Offline self-play must also start without a leader.
+            Loop("autonomy", self._build_offline_selfplay().run, 1.0),
             Loop("membership", self.membership.run, 1.0),
             Loop("worker", self.worker.run, worker.claim_interval_s),
-            *([Loop("template", self.fork_server.run)] if self._copies_jobs else []),
+            *([Loop("template", self.fork_server.run)] if self._uses_fork_server else []),
             *self.workplace.inference_loops(),
             Loop("leases", leases, ttl_s / 3),
             Loop("copies", self.replication.run, replication.MAX_SCAN_INTERVAL_S),
-            Loop("retention", self._retention().run, node.eviction_interval_s),
+            Loop("retention", self._build_retention().run, node.eviction_interval_s),
             *self.backups.loops,
             *map(self._build_controller_loop, build_controllers(self.base.settings, self.leases)),
             settings_check(
@@ -267,8 +272,10 @@ class Node:
             ),
         ]
 
-    def _open(self, looking: Sequence[Route], inside: Sequence[Route]) -> list[Loop]:
-        """What answers on this machine: anybody who looks, and its operators."""
+    def _build_api_loops(
+        self, read_routes: Sequence[Route], member_routes: Sequence[Route]
+    ) -> list[Loop]:
+        """Return the loops behind the local HTTP port and the Unix socket."""
         options, settings = self.base.options, self.base.settings
         bind_http = partial(bind_loopback, settings.http.port + options.port_offset)
         bind_socket = partial(bind_unix, self.base.paths.socket)
@@ -278,13 +285,13 @@ class Node:
             Loop("ratings", self.ratings.run),
             Loop("views", self.views.run, settings.node.view_interval_s),
             Loop("day", self.day.run, SAMPLE_INTERVAL_S),
-            Loop("identity", self._duplicate_check().run),
-            *self._probe_port(),
-            Loop("http", self._serving(looking, bind_http)),
-            Loop("operators", self._serving([*inside, snapshot], bind_socket)),
+            Loop("identity", self._build_duplicate_check().run),
+            *self._build_probe_loops(),
+            Loop("http", self._build_server(read_routes, bind_http)),
+            Loop("operators", self._build_server([*member_routes, snapshot], bind_socket)),
         ]
 
-    def _probe_port(self) -> list[Loop]:
+    def _build_probe_loops(self) -> list[Loop]:
         """Return the loop that serves `/live` and `/ready` to other machines, if enabled."""
         http, offset = self.base.settings.http, self.base.options.port_offset
         if not http.probe_port:
@@ -292,14 +299,14 @@ class Node:
         listen = partial(bind_address, http.probe_listen, http.probe_port + offset)
         return [Loop("probes", server_loop(probe_app(self.views), listen, http.keep_alive_s))]
 
-    def _duplicate_check(self) -> DuplicateCheck:
+    def _build_duplicate_check(self) -> DuplicateCheck:
         base, cluster = self.base, self.cluster
         return DuplicateCheck(
             node=base.identity.node_id,
             boot=base.boot,
             data=base.paths.data,
             state=self._state,
-            heard_s=cluster.heard_s,
+            heard_s=cluster.last_contact_ages,
             witness=cluster.witness,
             clock=self.clock,
             blocking=base.blocking,
@@ -318,7 +325,7 @@ class Node:
         )
         return Loop(controller.name, driver.run, controller.interval_s)
 
-    def _membership(self) -> Membership:
+    def _build_membership(self) -> Membership:
         identity, settings, peers = self.base.identity, self.base.settings, self.base.peers
         join = JoinMember(
             node=identity.node_id,
@@ -337,7 +344,7 @@ class Node:
             replica=self.replica,
             propose=self.propose,
             reach=self.cluster.reach,
-            can_sign=self.cluster.signs,
+            can_sign=self.cluster.can_sign,
             wakeup=self.runner.subscribe(),
             on_restart=self.environment.request_restart,
             on_reset=self.local.reset_circuits,
@@ -345,13 +352,13 @@ class Node:
             has_gpu=lambda: bool(self.devices.available),
         )
 
-    def _workplace(self) -> Workspace:
+    def _build_workspace(self) -> Workspace:
         return Workspace(
             node_id=self.base.identity.node_id,
             boot=self.base.identity.boot,
             directory=self.base.paths.work,
             command=self.base.settings.worker.command
-            or (COMMAND if self._copies_jobs else SPAWN_COMMAND),
+            or (COMMAND if self._uses_fork_server else SPAWN_COMMAND),
             blobs=self.base.blobs,
             run_id=make_run_id_factory(
                 self.base.identity.incarnation, partial(secrets.token_hex, 16)
@@ -363,11 +370,11 @@ class Node:
         )
 
     @property
-    def _copies_jobs(self) -> bool:
-        """Whether jobs are copies of a template: macOS cannot fork what has torch."""
+    def _uses_fork_server(self) -> bool:
+        """Whether jobs are forked. macOS cannot fork a process that has loaded PyTorch."""
         return sys.platform == "linux" and not self.base.settings.worker.command
 
-    def _worker(self) -> Worker:
+    def _build_worker(self) -> Worker:
         settings = self.base.settings.worker
         return Worker(
             workspace=self.workplace,
@@ -383,12 +390,12 @@ class Node:
             fetch=self.backups.fetch,
         )
 
-    def _replication(self) -> Replication:
+    def _build_replication(self) -> Replication:
         return Replication(
             me=self.base.identity.node_id,
             state=self._state,
             store=self.base.blobs,
-            unreachable=self.cluster.dead,
+            unreachable=self.cluster.dead_nodes,
             full=self.local.find_full_disks,
             fetch=self.backups.fetch,
             publish=self.cluster.upload,
@@ -397,10 +404,10 @@ class Node:
             blocking=self.base.bulk,
             bytes_per_s=self.base.settings.peers.copy_bytes_per_s,
             wakeup=self.runner.subscribe(),
-            unconfirmed=self.cluster.unconfirmed,
+            unconfirmed=self.cluster.unconfirmed_nodes,
         )
 
-    def _retention(self) -> Retention:
+    def _build_retention(self) -> Retention:
         interval_s = self.base.settings.node.eviction_interval_s
         return Retention(
             store=self.base.blobs,
@@ -410,7 +417,7 @@ class Node:
             blocking=self.base.bulk,
         )
 
-    def _offline_selfplay(self) -> OfflineSelfplay:
+    def _build_offline_selfplay(self) -> OfflineSelfplay:
         return OfflineSelfplay(
             workspace=self.workplace,
             replica=self.replica,
@@ -424,12 +431,12 @@ class Node:
             circuits=self.base.circuits,
         )
 
-    def _role_change(self) -> RoleChange:
+    def _build_role_change(self) -> RoleChange:
         base, barrier = self.base, self.cluster.gateway.barrier
 
-        async def restart(agreed: Identity) -> None:
-            await base.blocking(partial(prepare_next_boot, base.paths, agreed))
-            self.exit.request(EXIT_RESTART, "the cluster changed this node's vote or timing")
+        async def restart(new_identity: Identity) -> None:
+            await base.blocking(partial(prepare_next_boot, base.paths, new_identity))
+            self.exit.request(EXIT_RESTART, "the node's role or the timing profile changed")
             await trio.sleep_forever()
 
         return RoleChange(
@@ -442,9 +449,9 @@ class Node:
             log_error=base.log_error,
         )
 
-    def _serving(self, shown: Sequence[Route], bind: Bind) -> Body:
+    def _build_server(self, served: Sequence[Route], bind: Bind) -> Body:
         http = self.base.settings.http
-        return server_loop(routes.build_app(shown, http.max_body_bytes), bind, http.keep_alive_s)
+        return server_loop(routes.build_app(served, http.max_body_bytes), bind, http.keep_alive_s)
 
     def _state(self) -> ClusterState:
         return self.replica.state

@@ -32,18 +32,18 @@ class RatingTracker:
     models: ModelsView | None = None
     revision: int = 0
 
-    async def run(self, pulse: LoopReporter) -> None:
+    async def run(self, reporter: LoopReporter) -> None:
         """Refresh `models` until cancelled."""
         # Fitting can take seconds, and a starting node should respond immediately.
         await self._build(self._copy_registry(), rated=False)
-        pulse.ready()
+        reporter.ready()
         previous, built_at = None, 0.0
         while True:
             registry, now = self._copy_registry(), self.clock.now()
             if registry != previous or now - built_at >= MAX_REFRESH_INTERVAL_S:
                 await self._build(registry, rated=True)
                 previous, built_at = registry, now
-                pulse.report({"models": len(registry.status)})
+                reporter.report({"models": len(registry.status)})
             await self.clock.sleep(self.interval_s)
 
     def _copy_registry(self) -> RegistrySnapshot:

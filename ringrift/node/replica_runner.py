@@ -32,41 +32,41 @@ class ReplicaRunner:
         self._subscribers.append(Wakeup())
         return self._subscribers[-1]
 
-    async def _run_replica(self, pulse: LoopReporter) -> None:
+    async def _run_replica(self, reporter: LoopReporter) -> None:
         try:
             async with trio.open_nursery() as nursery:
                 await nursery.start(self._replica.run)
                 while True:
-                    self._report(pulse)
+                    self._report(reporter)
                     await self._clock.sleep(REPORT_INTERVAL_S)
         except* FormatError as errors:
             self._exit.request(EXIT_REFUSED, str(errors.exceptions[0]))
 
-    def _report(self, pulse: LoopReporter) -> None:
+    def _report(self, reporter: LoopReporter) -> None:
         replica = self._replica
         metrics: dict[str, MetricValue] = {"index": replica.applied_index, "term": replica.term}
         if not isinstance(replica, Voter):
-            pulse.report({**metrics, "behind": replica.lag}, "following the voters")
+            reporter.report({**metrics, "behind": replica.lag}, "following the voters")
             return
         metrics["lost_messages"] = replica.dropped_messages
         if replica.disk_is_full:
-            pulse.report(
+            reporter.report(
                 metrics, "the disk is full, so the Raft log cannot be written", healthy=False
             )
         else:
-            pulse.report(metrics, "voting")
+            reporter.report(metrics, "voting")
 
-    async def _follow_log(self, pulse: LoopReporter) -> None:
-        pulse.ready("following the log")
+    async def _follow_log(self, reporter: LoopReporter) -> None:
+        reporter.ready("following the log")
         while True:
             try:
                 async for applied in self._replica.feed(self._replica.applied_index):
-                    self._notify(pulse, applied.index)
+                    self._notify(reporter, applied.index)
             except FeedBehindError:  # The state was replaced by a snapshot.
-                self._notify(pulse, self._replica.applied_index)
+                self._notify(reporter, self._replica.applied_index)
 
-    def _notify(self, pulse: LoopReporter, index: int) -> None:
+    def _notify(self, reporter: LoopReporter, index: int) -> None:
         self.applied_at = self._clock.now()
         for wakeup in self._subscribers:
             wakeup.notify()
-        pulse.report({"index": index})
+        reporter.report({"index": index})

@@ -1,6 +1,6 @@
-"""Builds what a node runs because it has peers: gossip, files, certificates, discovery, a port.
+"""Build the services that need peers: gossip, file transfer, certificates and discovery.
 
-`StandaloneServices` answers in its place on a node that is a cluster of its own.
+A standalone node uses `StandaloneServices` instead.
 """
 
 import datetime as dt
@@ -59,13 +59,13 @@ from ringrift.node.worker.workspace import (
 from ringrift.wire.peer import SoftState
 
 UNKNOWN_NODE_TIMEOUT_S = 600.0
-"""After so long a machine that was away when this node started counts as dead."""
+"""Time after which a peer that has not been seen since this node started counts as dead."""
 
 
 class StandaloneServices:
-    """A cluster of one: there is nobody to ask, to fetch from, to tell or to let in."""
+    """The interface of `ClusterServices` for a node without peers."""
 
-    invite = key = witness = None
+    create_token = key = witness = None
     divergence = ""
     reach = Reach
     fetch, publish = staticmethod(fetch_without_peers), staticmethod(publish_locally)
@@ -75,16 +75,15 @@ class StandaloneServices:
         self.gateway = LeaderClient(base.identity.node_id, {}, PendingRequests(base.clock, 1.0))
         self.gateway.connect(base.replica, leader_api)
 
-    def linked(self) -> frozenset[str]:
-        """See `ClusterServices`, here and below."""
+    def connected_peers(self) -> frozenset[str]:
         return frozenset()
 
-    def dead(self) -> frozenset[str]:
-        """Everybody else: a state that was restored here may name machines of before."""
+    def dead_nodes(self) -> frozenset[str]:
+        """Return all other members, which a restored state may still list."""
         me = self._base.identity.node_id
         return frozenset(self._base.replica.state.members.rows) - {me}
 
-    def unconfirmed(self) -> Mapping[str, float]:
+    def unconfirmed_nodes(self) -> Mapping[str, float]:
         return {}
 
     async def upload(self, sha256: str) -> bool:
@@ -96,13 +95,13 @@ class StandaloneServices:
         await stop_jobs()
         return Stranded()
 
-    def signs(self) -> bool:
+    def can_sign(self) -> bool:
         return False
 
-    def standings(self) -> Mapping[str, MemberStatus]:
+    def member_statuses(self) -> Mapping[str, MemberStatus]:
         return {}
 
-    def heard_s(self) -> Mapping[str, float]:
+    def last_contact_ages(self) -> Mapping[str, float]:
         return {}
 
     def soft_states(self) -> Mapping[str, SoftStateRecord]:
@@ -113,7 +112,7 @@ class StandaloneServices:
 
 
 class ClusterServices:
-    """What a node among others has besides; `leader_api` is that of its voter, if it votes."""
+    """The peer services of a cluster member. `leader_api` is None on a non-voter."""
 
     def __init__(
         self,
@@ -126,20 +125,23 @@ class ClusterServices:
         self._base, self._peers, self._soft_state = base, peers, soft_state
         peers.connect(replica, leader_api)
         self.gateway, self.key = peers.router.leader_client, peers.key
-        self.linked, self.reach = peers.connected_peers, peers.reach
+        self.connected_peers, self.reach = peers.connected_peers, peers.reach
         self._gossip = GossipDriver(
             me=identity.node_id,
             boot=identity.boot,
             timing=gossip_timing(TIMINGS[identity.timing]),
             clock=clock,
-            rng=_rng(),
+            rng=_create_rng(),
             send=peers.router.send_gossip,
             members=lambda: replica.state.members.rows.values(),
             soft_state=soft_state,
         )
         peers.router.connect_gossip(self._gossip)
-        self.standings, self.soft_states = self._gossip.member_statuses, self._gossip.soft_states
-        self.heard_s = self._gossip.last_contact_ages
+        self.member_statuses, self.soft_states = (
+            self._gossip.member_statuses,
+            self._gossip.soft_states,
+        )
+        self.last_contact_ages = self._gossip.last_contact_ages
         self._ask_node = partial(send_peer_request, peers, proxy=peers.address.proxy)
         self.witness = partial(find_witness, peers.dial_targets, self._ask_node, clock)
         self._divergence = StateDivergence(identity.node_id, replica, self.soft_states, clock)
@@ -151,7 +153,7 @@ class ClusterServices:
             is_member=peers.is_trusted,
             clock=clock,
             blocking=bulk,
-            rng=_rng(),
+            rng=_create_rng(),
             proxy=peers.address.proxy,
         )
         self._pusher = Pusher(
@@ -199,9 +201,11 @@ class ClusterServices:
         return tuple(path for claim in claims for path in sorted(claim.out.glob("*.shard")))
 
     def _running_peers(self) -> frozenset[str]:
-        running = self.linked()
+        running = self.connected_peers()
         if not self.reach().inbound:  # This node has links to its relays only.
-            running |= {node for node, seen in self.standings().items() if seen.status == "alive"}
+            running |= {
+                node for node, seen in self.member_statuses().items() if seen.status == "alive"
+            }
         return running - self._peers.router.stopped_peers
 
     def _upload_targets(self) -> list[Target]:
@@ -209,53 +213,59 @@ class ClusterServices:
         available = peers.connected_peers() - peers.router.stopped_peers
         return upload_targets(self._state(), peers.me, available, peers.addresses)
 
-    def unconfirmed(self) -> Mapping[str, float]:
+    def unconfirmed_nodes(self) -> Mapping[str, float]:
         """Return the nodes whose liveness is unknown, with the seconds for which it has been."""
-        standings = self.standings().items()
+        standings = self.member_statuses().items()
         return {node: seen.since_s for node, seen in standings if seen.status == "unknown"}
 
     @property
     def divergence(self) -> str:
-        """Why this node's copy of the state is not to be acted on; empty while it is sound."""
+        """The reason why this node's state must not be used, or an empty string."""
         return self._divergence.reason
 
-    def dead(self) -> frozenset[str]:
-        """The nodes that are believed dead, or that nobody has heard of for a while."""
+    def dead_nodes(self) -> frozenset[str]:
+        """Return the nodes that gossip considers dead or has not seen for a long time."""
         return frozenset(
             node
-            for node, seen in self.standings().items()
+            for node, seen in self.member_statuses().items()
             if seen.status == "dead"
             or (seen.status == "unknown" and seen.since_s > UNKNOWN_NODE_TIMEOUT_S)
         )
 
-    def _strained(self) -> frozenset[str]:
-        """The nodes that may be killed at any moment, because their memory is as good as full."""
-        said = {node: kept.state for node, kept in self.soft_states().items()}
-        said[self._base.identity.node_id] = self._soft_state()
-        return frozenset(node for node, soft in said.items() if soft.memory_tier == "EMERGENCY")
+    def _find_low_memory_nodes(self) -> frozenset[str]:
+        """Return the nodes that are at risk of being killed for running out of memory."""
+        reports = {node: record.state for node, record in self.soft_states().items()}
+        reports[self._base.identity.node_id] = self._soft_state()
+        return frozenset(node for node, soft in reports.items() if soft.memory_tier == "EMERGENCY")
 
-    def signs(self) -> bool:
+    def can_sign(self) -> bool:
         """Whether this node can sign certificates."""
         return self._peers.credentials.signer is not None
 
-    def invite(self) -> tuple[str, str]:
-        """A fresh secret's sha256, and the token that carries the secret."""
+    def create_token(self) -> tuple[str, str]:
+        """Generate a secret, and return its SHA-256 and the join token that contains it."""
         secret = secrets.token_bytes(32)
         return hashlib.sha256(secret).hexdigest(), self._peers.build_join_token(secret)
 
     def loops(
         self,
         propose: Propose,
-        inside: Sequence[Route],
+        member_routes: Sequence[Route],
         wakeup: Wakeup,
         restart: Callable[[str], None],
     ) -> list[Loop]:
-        """The loops of all this. Members find the routes `inside` at the peers' port; `restart`
-        ends the process to be started again, for a reason."""
+        """Return the background loops.
+
+        Args:
+            propose: Commits a command.
+            member_routes: Routes that authenticated members can use on the peer port.
+            wakeup: Set after every state change.
+            restart: Restarts the node with the given reason.
+        """
         base, peers = self._base, self._peers
         receipts = UploadReceipts(peers.me, self._state, propose, base.clock)
-        port = self._port(propose, inside, receipts)
-        discovery = self._discovery()
+        port = self._build_peer_app(propose, member_routes, receipts)
+        discovery = self._build_discovery()
         reachability = ReachabilityMonitor(
             peers=peers,
             settings=base.settings.peers,
@@ -269,16 +279,18 @@ class ClusterServices:
             directory=base.paths.tls,
             state=self._state,
             send_request=self._ask_node,
-            now=self._utc,
+            now=self._utc_now,
             clock=base.clock,
             blocking=base.blocking,
         )
         loops = [
             Loop("peers", peers.run_links, 1.0),
-            Loop("door", lambda pulse: peers.run_port(pulse, port)),
+            Loop("door", lambda reporter: peers.run_port(reporter, port)),
             Loop("gossip", self._gossip.run, 1.0),
             Loop(
-                "agreement", lambda pulse: self._divergence.run(pulse, restart), COMPARE_INTERVAL_S
+                "agreement",
+                lambda reporter: self._divergence.run(reporter, restart),
+                COMPARE_INTERVAL_S,
             ),
             Loop("fetch", self._fetcher.run, 1.0),
             Loop("credentials", renewal.run, MAX_BACKOFF_S),
@@ -289,30 +301,37 @@ class ClusterServices:
         ]
         if isinstance(base.replica, Voter):
             pilot = build_autopilot_loop(
-                base.replica, peers.connected_peers, self._strained, wakeup, base.clock, 1.0
+                base.replica,
+                peers.connected_peers,
+                self._find_low_memory_nodes,
+                wakeup,
+                base.clock,
+                1.0,
             )
             loops.append(Loop("autopilot", pilot, 1.0))
         return loops
 
-    def _discovery(self) -> Discovery:
+    def _build_discovery(self) -> Discovery:
         base, peers, at = self._base, self._peers, self._peers.address
         me = Announcement(base.identity.node_id, base.identity.incarnation, __version__, at.port)
-        wanted = base.settings.discovery
+        settings = base.settings.discovery
         return Discovery(
             me=me,
             listen=at.listen,
-            settings=wanted,
+            settings=settings,
             book=peers.book,
             on_new_address=peers.refresh,
             clock=base.clock,
             blocking=base.bulk,
         )
 
-    def _port(self, propose: Propose, inside: Sequence[Route], receipts: UploadReceipts) -> ASGIApp:
-        """What is answered at the peers' port: newcomers, members, operators."""
+    def _build_peer_app(
+        self, propose: Propose, member_routes: Sequence[Route], receipts: UploadReceipts
+    ) -> ASGIApp:
+        """Build the HTTP application of the peer port."""
         base, peers, clock = self._base, self._peers, self._base.clock
         signing = CertificateIssuer(
-            base.identity.node_id, lambda: peers.credentials, self._utc, peers.clocks
+            base.identity.node_id, lambda: peers.credentials, self._utc_now, peers.clocks
         )
         joining = JoinHandler(
             issuer=signing,
@@ -321,14 +340,14 @@ class ClusterServices:
             propose=propose,
             barrier=self.gateway.barrier,
         )
-        every = [
+        all_routes = [
             join_route(joining, clock.now),
             renew_route(signing, self._state),
             blob_route(BlobServer(base.blobs, base.bulk, clock)),
-            contact_route(self.heard_s),
-            *inside,
+            contact_route(self.last_contact_ages),
+            *member_routes,
         ]
-        app = routes.build_app(every, base.settings.http.max_body_bytes, local=False)
+        app = routes.build_app(all_routes, base.settings.http.max_body_bytes, local=False)
         intake = UploadHandler(
             store=base.blobs,
             blocking=base.bulk,
@@ -341,9 +360,9 @@ class ClusterServices:
     def _state(self) -> ClusterState:
         return self._base.replica.state
 
-    def _utc(self) -> dt.datetime:
+    def _utc_now(self) -> dt.datetime:
         return dt.datetime.fromtimestamp(self._base.clock.wall_ms() / 1000, dt.UTC)
 
 
-def _rng() -> random.Random:
+def _create_rng() -> random.Random:
     return random.Random(secrets.randbits(64))
