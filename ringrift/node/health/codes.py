@@ -1,0 +1,54 @@
+"""Identifiers that nodes exchange as text: reasons for declining work, and circuit breaker names.
+
+Earlier releases send and match the same strings, so the encoded values must not change.
+"""
+
+from dataclasses import dataclass
+from enum import StrEnum
+
+_LINK_CIRCUIT_PREFIX = "link to "
+
+
+class BlockCode(StrEnum):
+    """A condition that stops a node from claiming work."""
+
+    QUARANTINE = "quarantine"
+    DRAINING = "draining"
+    DISK = "disk"
+    MEMORY = "memory"
+
+
+@dataclass(frozen=True, slots=True)
+class BlockReason:
+    """The reason that a node is not claiming a kind of work.
+
+    Attributes:
+        code: The condition, or None if it has no code in this release.
+        detail: Text for display only.
+    """
+
+    code: BlockCode | None
+    detail: str = ""
+
+    def encode(self) -> str:
+        """Return the value to send in `SoftState.hindered`."""
+        return ": ".join(str(part) for part in (self.code, self.detail) if part)
+
+    @classmethod
+    def decode(cls, text: str) -> "BlockReason":
+        """Parse a value from `SoftState.hindered`. An unknown code is kept in `detail`."""
+        code, _, detail = text.partition(": ")
+        try:
+            return cls(BlockCode(code), detail)
+        except ValueError:
+            return cls(None, text)
+
+
+def link_circuit_name(peer: str) -> str:
+    """Return the name of the circuit breaker for connections to a peer."""
+    return _LINK_CIRCUIT_PREFIX + peer
+
+
+def is_link_circuit(name: str) -> bool:
+    """Return whether a circuit breaker guards connections to a peer."""
+    return name.startswith(_LINK_CIRCUIT_PREFIX)
