@@ -57,7 +57,7 @@ def parse_node_options(arguments: Sequence[str]) -> Options:
     made.add_argument("--after", default="", help="how the life before ended (by the sentinel)")
     given = made.parse_args(arguments)
     options = load_options(given, end_with_stdin=given.end_with_stdin)
-    return replace(options, after=given.after)
+    return replace(options, previous_exit=given.after)
 
 
 def load_options(given: argparse.Namespace, *, end_with_stdin: bool) -> Options:

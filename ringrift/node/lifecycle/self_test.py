@@ -15,7 +15,16 @@ from ringrift.node.runtime.profile import load_settings
 from ringrift.node.runtime.settings import SettingsError
 from ringrift.node.state import formats
 
-JOB_MODULES = ("job", "template", "selfplay", "fit", "evaluation", "evaluator", "ranks", "warm")
+JOB_MODULES = (
+    "job",
+    "runner.forkserver",
+    "runner.precompile",
+    "games.selfplay",
+    "games.match",
+    "training.trainer",
+    "training.multi_gpu",
+    "inference.evaluator",
+)
 
 
 def main(profile: str, state_format: int) -> str | None:
