@@ -6,7 +6,7 @@ means that the parent is gone, and is answered like SIGTERM, by handing in what 
 line of every run is `Finished` or `Failed`; a child that ends without either has crashed.
 """
 
-from typing import Annotated, Literal
+from typing import Annotated, Final, Literal, get_args
 
 import msgspec
 
@@ -23,7 +23,14 @@ Turns = Annotated[int, msgspec.Meta(ge=1, le=100)]
 Head = Literal["owner", "eliminations"]
 ConfigName = Annotated[str, msgspec.Meta(pattern="^(hex8|square8|square19|hexagonal)_[234]p$")]
 
+Kind = Literal["selfplay", "training", "evaluation"]
+KINDS: Final[tuple[Kind, ...]] = get_args(Kind)
+"""The kinds of work that a node can run."""
 
+FailureCode = Literal["other", "gpu_unavailable", "gpu_out_of_memory"]
+
+# Other processes compare progress units, so these values must not change.
+GAMES_UNIT: Final = "games"
 COMPILING = "kernel groups compiled"
 """The unit in which a child counts while it prepares the machine, before it begins its work."""
 
@@ -274,10 +281,12 @@ class Finished(msgspec.Struct, frozen=True, tag="finished", tag_field="line"):
     partial: bool = False
 
 
-class Failed(msgspec.Struct, frozen=True, tag="failed", tag_field="line"):
+class Failed(msgspec.Struct, frozen=True, tag="failed", tag_field="line", omit_defaults=True):
     """The run ended badly, for this reason, in one sentence; nothing it did is a result."""
 
     reason: str
+    code: FailureCode = "other"
+    gpu: str | None = None
 
 
 JobLine = Progress | Heartbeat | ShardWritten | Finished | Failed
