@@ -23,7 +23,7 @@ from in_process import ringrift as called
 from ringrift.engine.config import Config
 from ringrift.train.network import initial_network
 from ringrift.train.network.weights import WeightsInfo, save_weights
-from tests.node.test_node_process import FAKE, free_offset
+from tests.node.process_support import FAKE, free_offset
 
 ROOT = Path(__file__).parents[2]
 LIMIT_S = 900.0  # kernels may have to be compiled first, once on a machine

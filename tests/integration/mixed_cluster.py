@@ -18,7 +18,7 @@ from typing import NamedTuple
 from ringrift.node.lifecycle.backup import load
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.views import StatusView
-from tests.node.test_node_process import Site
+from tests.node.process_support import Site
 
 TIMEOUT_S = 120.0
 PROFILE = """

@@ -1,25 +1,19 @@
 """The small drivers under a virtual clock: membership, controllers, the recorder, the proposer."""
 
 import random
-from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
-from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 import pytest
 import trio
 from cluster_support import join_command, shard
-from single_voter import open_single_voter
 from trio.testing import MockClock
 
 from ringrift.node.data.history import History, Recorder
 from ringrift.node.leader import ControllerDriver
-from ringrift.node.lifecycle.member import Membership, MembershipError
+from ringrift.node.lifecycle.member import MembershipError
 from ringrift.node.raft.proposer import Proposer
-from ringrift.node.raft.voter import Voter
 from ringrift.node.runtime.circuits import CircuitBreakers
-from ringrift.node.runtime.loops import LoopRecord, LoopReporter, Wakeup
+from ringrift.node.runtime.loops import Wakeup
 from ringrift.node.runtime.reporting import EventBus
 from ringrift.node.sim.disk import MemoryDisk
 from ringrift.node.state.commands import (
@@ -33,56 +27,10 @@ from ringrift.node.state.commands import (
     SetNodeMode,
 )
 from ringrift.node.state.formats import SINGLE_CIRCUIT_RESET
-from ringrift.node.state.members import Reach
 from ringrift.wire.events import AnyEvent, LoopFailed
 from ringrift.wire.views import EventView
+from tests.node.driver_support import in_line, joining, site
 from tests.node.virtual_clock import VirtualClock
-
-T = TypeVar("T")
-
-
-async def in_line(function: Callable[[], T]) -> T:
-    return function()
-
-
-class Site:
-    def __init__(self, replica: Voter) -> None:
-        self.replica = replica
-        self.propose = Proposer(replica, VirtualClock(), "n", 1).propose
-        self.record = LoopRecord()
-        self.pulse = LoopReporter(self.record, VirtualClock(), lambda: None)
-
-
-@asynccontextmanager
-async def site(disk: MemoryDisk | None = None) -> AsyncIterator[Site]:
-    replica = await open_single_voter(
-        disk or MemoryDisk(random.Random(1)),
-        VirtualClock(),
-        in_line,
-        node_id="n",
-        cluster_id="0" * 32,
-    )
-    async with trio.open_nursery() as nursery:
-        await nursery.start(replica.run)
-        yield Site(replica)
-        nursery.cancel_scope.cancel()
-
-
-def joining(here: Site, boot: int, restarts: list[str]) -> Membership:
-    join = join_command("n", boot)
-    ask = partial(restarts.append, "restart")
-    return Membership(
-        join,
-        "local",
-        here.replica,
-        here.propose,
-        Reach,
-        lambda: True,
-        Wakeup(),
-        ask,
-        lambda circuit: restarts.append(f"reset {circuit}"),
-        VirtualClock(),
-    )
 
 
 async def test_a_drain_with_a_deadline_hands_in_when_it_has_passed(

@@ -15,7 +15,7 @@ import pytest
 from ringrift.client import RefusedError
 from ringrift.node.lifecycle import backup
 from ringrift.wire.actions import RestartNode
-from tests.node.test_node_process import DEADLINE_S, Site
+from tests.node.process_support import DEADLINE_S, Site
 
 RINGRIFT = str(Path(sys.executable).with_name("ringrift"))
 IDLE = "[node]\ndisk_floor_bytes = 0\n[worker]\nkinds = []\n"

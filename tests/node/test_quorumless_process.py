@@ -9,8 +9,8 @@ import time
 
 from ringrift.node.runtime.settings import WorkerSettings
 from ringrift.wire.views import StatusView
-from tests.node.test_cluster_process import SETTINGS, Cluster, cluster, together
-from tests.node.test_node_process import DEADLINE_S, Site, games, is_gone
+from tests.node.process_cluster import SETTINGS, Cluster, cluster, together
+from tests.node.process_support import DEADLINE_S, Site, games, is_gone
 
 # No network is trained: one that a node did not fetch in time would be one that it cannot play by.
 PLAYING = SETTINGS.replace("[worker]", "[worker]\nautonomy_after_s = 1").replace(

@@ -12,8 +12,8 @@ from ringrift.client import Client, RefusedError, Remote
 from ringrift.wire.actions import CreateToken, RevokeMember, SetConfigMode
 from ringrift.wire.views import LoopView, StatusView
 from tests.cli.in_process import ringrift as called
-from tests.node.test_cluster_process import SETTINGS, ringrift
-from tests.node.test_node_process import DEADLINE_S, Site
+from tests.node.process_cluster import SETTINGS, ringrift
+from tests.node.process_support import DEADLINE_S, Site
 
 PRIVATE = b"-----BEGIN PRIVATE KEY-----"
 

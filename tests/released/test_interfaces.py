@@ -11,7 +11,7 @@ from msgspec import inspect
 from ringrift.cli.main import build_parser
 from ringrift.node.runtime.settings import SECTIONS
 from ringrift.wire.views import ModelsView, SentinelView, StatusView
-from tests.node.test_node_process import DEADLINE_S, Site
+from tests.node.process_support import DEADLINE_S, Site
 from tests.released.test_names import missing
 
 HERE = Path(__file__).parent

@@ -45,7 +45,7 @@ from ringrift.node.state.work import Needs
 from ringrift.train.data.shards import read_shard
 from ringrift.train.network.weights import load_weights
 from ringrift.wire.job import ShardQuality
-from tests.node.test_node_process import Site
+from tests.node.process_support import Site
 
 HERE = Path(__file__).parent
 BOARD = Config.parse(CONFIG)

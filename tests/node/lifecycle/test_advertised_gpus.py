@@ -13,8 +13,8 @@ from trio.testing import MockClock
 
 from ringrift.node.health.machine import GpuReading
 from ringrift.node.lifecycle.member import find_gpu_model
-from tests.node.test_drivers import joining, site
-from tests.node.test_node_process import DEADLINE_S, PROFILE, Site, games
+from tests.node.driver_support import joining, site
+from tests.node.process_support import DEADLINE_S, PROFILE, Site, games
 
 CARDS = (
     GpuReading("Tesla T4", number=0, id="GPU-a"),

@@ -23,8 +23,8 @@ from ringrift.node.data.blobs import BlobStore
 from ringrift.node.runtime.directory import NodePaths, PathError, lock_data_directory
 from ringrift.wire.actions import CreateToken, SetConfigMode
 from ringrift.wire.views import StatusView
-from tests.node.test_cluster_process import SETTINGS
-from tests.node.test_node_process import DEADLINE_S, Site, games
+from tests.node.process_cluster import SETTINGS
+from tests.node.process_support import DEADLINE_S, Site, games
 
 CONFIG = "hex8_2p"
 

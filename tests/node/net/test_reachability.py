@@ -17,8 +17,8 @@ from ringrift.node.runtime.profile import load_settings
 from ringrift.node.runtime.settings import PeersSettings, SettingsError
 from ringrift.wire.actions import CreateToken
 from tests.node.net.test_mesh import Town
-from tests.node.test_cluster_process import cluster, ringrift
-from tests.node.test_node_process import DEADLINE_S, games
+from tests.node.process_cluster import cluster, ringrift
+from tests.node.process_support import DEADLINE_S, games
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,98 @@
+"""Run a three-voter cluster as real processes with fake jobs."""
+
+import tempfile
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+from ringrift.wire.actions import CreateToken
+from ringrift.wire.views import StatusView
+from tests.cli.in_process import ringrift as called
+from tests.node.process_support import DEADLINE_S, PROFILE, Site
+
+NAMES = ("first", "second", "third")
+SETTINGS = PROFILE.replace('name = "tester"', 'name = ""') + '[peers]\nlisten = "127.0.0.1"\n'
+# As many games in fewer files, which nodes copy to each other, and by fewer children.
+for fewer, more in (
+    ("'0.5'", "'2'"),
+    ("games_per_shard = 4", "games_per_shard = 16"),
+    ("games_per_item = 16", "games_per_item = 32"),
+):
+    SETTINGS = SETTINGS.replace(fewer, more)
+
+
+def ringrift(*arguments: str | Path) -> str:
+    done = called(*arguments)
+    assert done.returncode == 0, done.stderr
+    return done.stdout.strip()
+
+
+class Cluster:
+    """Three sites; each node runs under its sentinel, as operators run it."""
+
+    def __init__(self, directory: Path, stack: ExitStack) -> None:
+        self.sites: dict[str, Site] = {}
+        self.stack = stack
+        for name in NAMES:
+            (directory / name).mkdir()
+            site = self.sites[name] = Site(directory / name)
+            site.profile.write_text(SETTINGS)
+
+    def found(self) -> None:
+        first = self.sites["first"]
+        place = ("--data", first.data, "--profile", first.profile)
+        ringrift("init", *place, "--name", "first", "--timing", "local", "--root", self._root)
+        self.start("first")
+        first.until(lambda s: s.leader_id == s.node_id)
+        for name in NAMES[1:]:
+            site = self.sites[name]
+            token = first.act(CreateToken(role="voter", lifetime_s=600)).token
+            assert token is not None
+            ringrift("join", token, "--name", name, "--data", site.data, "--profile", site.profile)
+            self.start(name)
+
+    @property
+    def _root(self) -> Path:
+        return self.sites["first"].profile.parent / "root.pem"
+
+    def start(self, name: str) -> None:
+        self.stack.enter_context(self.sites[name].running("ringrift.node.lifecycle.sentinel"))
+
+    def until(self, holds: Callable[[dict[str, StatusView]], bool]) -> dict[str, StatusView]:
+        """Wait until all nodes answer, and this holds of what they say."""
+        deadline = time.monotonic() + DEADLINE_S
+        told: dict[str, StatusView | None] = {}
+        while time.monotonic() < deadline:
+            told = {name: site.status() for name, site in self.sites.items()}
+            here = {name: status for name, status in told.items() if status is not None}
+            if len(here) == len(NAMES) and holds(here):
+                return here
+            time.sleep(0.1)
+        raise AssertionError(f"it never held; last was {told}")
+
+
+@contextmanager
+def cluster() -> Iterator[Cluster]:
+    with tempfile.TemporaryDirectory(prefix="rr-") as directory, ExitStack() as stack:
+        subject = Cluster(Path(directory), stack)
+        try:
+            yield subject
+        finally:
+            for site in subject.sites.values():
+                site.client.close()
+
+
+def together(told: dict[str, StatusView]) -> bool:
+    """All three vote, follow one leader, and are linked with each other."""
+    leaders = {status.leader_id for status in told.values()}
+    return (
+        len(leaders) == 1
+        and leaders <= {status.node_id for status in told.values()}
+        and all(len(status.voters) == 3 for status in told.values())
+        and all(status.alive_peers == 2 for status in told.values())
+    )
+
+
+def leader_of(told: dict[str, StatusView]) -> str:
+    return next(name for name, status in told.items() if status.node_id == status.leader_id)

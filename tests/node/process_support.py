@@ -1,0 +1,138 @@
+"""Run a node as a real process with fake jobs."""
+
+import secrets
+import socket
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import httpx
+import psutil
+
+from ringrift.client import Client, ClientError, RefusedError
+from ringrift.wire.actions import ActionReply, ActionRequest
+from ringrift.wire.views import StatusView
+
+FAKE = Path(__file__).parent / "fake_child.py"
+DEADLINE_S = 240.0
+
+PROFILE = f"""
+[node]
+name = "tester"
+disk_floor_bytes = 0
+memory_tiers = [96.0, 97.0, 98.0, 99.0]
+[worker]
+slots = 2
+command = ['{sys.executable}', '{FAKE}', 'good', '0.5']
+claim_interval_s = 0.05
+[pipeline]
+selfplay_games_per_item = 16
+games_per_shard = 4
+fit_first_rows = 320
+"""
+
+
+def free_offset() -> int:
+    """An offset at which all ports of a node are free now. They are below those from which outgoing
+    connections are given theirs, which could take one before the node does."""
+    while True:
+        offset = 2_000 + secrets.randbelow(20_000)
+        with socket.socket() as first, socket.socket() as second, socket.socket() as third:
+            try:
+                first.bind(("127.0.0.1", 8770 + offset))
+                second.bind(("127.0.0.1", 8790 + offset))
+                third.bind(("127.0.0.1", 8775 + offset))
+            except OSError:
+                continue
+            return offset
+
+
+class Site:
+    """A data directory, a profile, and how a test talks to what runs there."""
+
+    def __init__(self, directory: Path) -> None:
+        self.profile = directory / "test.toml"
+        self.profile.write_text(PROFILE)
+        self.data = directory / "d"
+        self.offset = free_offset()
+        self.client = Client(self.data / "node.sock")
+
+    def command(self, module: str) -> list[str]:
+        return [
+            *(sys.executable, "-m", module, "--profile", str(self.profile)),
+            *("--data", str(self.data), "--port-offset", str(self.offset)),
+        ]
+
+    @contextmanager
+    def running(self, module: str) -> Iterator[subprocess.Popen[bytes]]:
+        with (self.profile.parent / "stderr").open("wb") as stderr:
+            process = subprocess.Popen(self.command(module), stderr=stderr)
+        family = [psutil.Process(process.pid)]
+        try:
+            yield process
+        finally:
+            family += descendants(process.pid)
+            for member in family:
+                if member.is_running():
+                    member.kill()
+            process.wait(DEADLINE_S)
+
+    def act(self, action: ActionRequest) -> ActionReply:
+        """Ask for an action, and again where a busy cluster has not decided in time."""
+        deadline = time.monotonic() + DEADLINE_S
+        while True:
+            try:
+                return self.client.act(action)
+            except RefusedError as error:
+                if error.status != 503 or time.monotonic() > deadline:
+                    raise
+
+    def refusal(self, module: str) -> str:
+        ended = subprocess.run(
+            self.command(module), capture_output=True, timeout=DEADLINE_S, check=False
+        )
+        assert ended.returncode == 2
+        lines = ended.stderr.decode().splitlines()
+        (sentence,) = [line for line in lines if not line.startswith("{")]
+        assert sentence.startswith("ringrift: ")
+        return sentence
+
+    def status(self) -> StatusView | None:
+        try:
+            # Asked first: httpcore leaks its socket when nobody listens, a warning and so an error.
+            with socket.socket(socket.AF_UNIX) as knock:
+                knock.connect(str(self.data / "node.sock"))
+            return self.client.status()
+        except (ClientError, OSError):
+            return None
+
+    def until(self, holds: Callable[[StatusView], bool]) -> StatusView:
+        """Wait until the node answers with a status of which this holds."""
+        deadline = time.monotonic() + DEADLINE_S
+        while time.monotonic() < deadline:
+            status = self.status()
+            if status is not None and holds(status):
+                return status
+            time.sleep(0.05)
+        raise AssertionError(f"it never held; last was {self.status()}")
+
+    def sentinel(self) -> dict[str, object]:
+        return httpx.get(f"http://127.0.0.1:{8790 + self.offset}/status").json()
+
+
+def descendants(pid: int) -> list[psutil.Process]:
+    try:
+        return psutil.Process(pid).children(recursive=True)
+    except psutil.NoSuchProcess:
+        return []
+
+
+def games(status: StatusView) -> int:
+    return sum(config.games for config in status.configs)
+
+
+def is_gone(pid: int) -> bool:
+    return not psutil.pid_exists(pid) or psutil.Process(pid).status() == psutil.STATUS_ZOMBIE
