@@ -1,11 +1,94 @@
-"""RingRift: AlphaZero-style training for a territory board game, on a fleet that comes and goes.
+"""AlphaZero-style training for the RingRift board game.
 
-One executable, three faces: a peer (``ringrift node``), its dashboard (``ringrift tui``) and its
-physician (``ringrift doctor``). docs/architecture.md says where everything is.
+The public Python API consists of the names in `__all__`, and the request and response types in
+`ringrift.wire.actions` and `ringrift.wire.views`. Names are imported on first use, so importing
+this package loads neither PyTorch nor numba.
 """
+
+import importlib
+from typing import TYPE_CHECKING
 
 from ringrift.moved import find_moved_modules
 
+if TYPE_CHECKING:
+    from ringrift.client import (
+        AsyncClient,
+        Client,
+        ClientError,
+        NotRunningError,
+        OutcomeUnknownError,
+        RefusedError,
+        Remote,
+    )
+    from ringrift.engine.config import Config, EngineError
+    from ringrift.engine.game import Game
+    from ringrift.train.data.shards import GameRecord, RecordError, ShardHeader, read_shard
+    from ringrift.train.inference.evaluator import Evaluator, load_evaluator
+    from ringrift.train.network import Network, initial_network
+    from ringrift.train.network.weights import WeightsError, WeightsInfo, load_weights, save_weights
+    from ringrift.train.stats.rating import Match, Rating, fit_ratings
+
 __version__ = "0.2.0"
+
+__all__ = [
+    "AsyncClient",
+    "Client",
+    "ClientError",
+    "Config",
+    "EngineError",
+    "Evaluator",
+    "Game",
+    "GameRecord",
+    "Match",
+    "Network",
+    "NotRunningError",
+    "OutcomeUnknownError",
+    "Rating",
+    "RecordError",
+    "RefusedError",
+    "Remote",
+    "ShardHeader",
+    "WeightsError",
+    "WeightsInfo",
+    "fit_ratings",
+    "initial_network",
+    "load_evaluator",
+    "load_weights",
+    "read_shard",
+    "save_weights",
+]
+
+_EXPORTS = {
+    "client": (
+        "AsyncClient",
+        "Client",
+        "ClientError",
+        "NotRunningError",
+        "OutcomeUnknownError",
+        "RefusedError",
+        "Remote",
+    ),
+    "engine.config": ("Config", "EngineError"),
+    "engine.game": ("Game",),
+    "train.data.shards": ("GameRecord", "RecordError", "ShardHeader", "read_shard"),
+    "train.inference.evaluator": ("Evaluator", "load_evaluator"),
+    "train.network": ("Network", "initial_network"),
+    "train.network.weights": ("WeightsError", "WeightsInfo", "load_weights", "save_weights"),
+    "train.stats.rating": ("Match", "Rating", "fit_ratings"),
+}
+
+
+if not TYPE_CHECKING:  # Type checkers would otherwise accept any name.
+
+    def __getattr__(name: str) -> object:
+        for module, names in _EXPORTS.items():
+            if name in names:
+                return getattr(importlib.import_module(f"{__name__}.{module}"), name)
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+
+
+def __dir__() -> list[str]:
+    return [*globals(), *__all__]
+
 
 find_moved_modules()
