@@ -1,12 +1,11 @@
-"""The child process that computes for a node: `python -m ringrift.train.job`.
+"""Entry point of a job process: `python -m ringrift.train.job`.
 
-It reads one `JobSpec` as a JSON line from stdin and writes `JobLine`s as JSON lines to stdout, logs
-to stderr. SIGTERM, or the end of stdin (the parent is gone), make it hand in what it has. Exit
-status: 0 after `Finished`, 1 after `Failed`, 2 when the spec itself is bad. A fit that has several
-graphics cards is done by a process for each (`ringrift.train.training.multi_gpu`).
+The process reads one `JobSpec` from stdin and writes `JobLine`s to stdout, both as JSON lines. It
+logs to stderr. On SIGTERM, or when stdin closes because the parent exited, it saves its results and
+stops. The exit status is 0 after `Finished`, 1 after `Failed` and 2 for an invalid spec.
 
-Nothing that computes is imported before the spec is read, because numpy, torch and numba take their
-number of threads from the environment when they are imported.
+NumPy, PyTorch and numba read their thread counts from the environment on import, so they are
+imported only after the spec has been read.
 """
 
 import os
@@ -22,9 +21,9 @@ import msgspec
 from msgspec.structs import replace
 
 from ringrift.train.base.context import JobContext, StopFlag, derive_seed
+from ringrift.train.base.gpus import GpuOutOfMemoryError, GpuUnavailableError, assigned_gpus
 from ringrift.train.base.process import give_way, keep_memory
 from ringrift.train.training.multi_gpu import (
-    assigned_gpus,
     is_group_member,
     open_process_group,
     train_on_gpus,
@@ -47,30 +46,32 @@ if TYPE_CHECKING:
 
 HEARTBEAT_INTERVAL_S = 2.0
 MAX_FUSED_PARALLEL_GAMES = 16
-"""Played at once where positions are judged one by one: more would only end later."""
+"""The fused CPU kernels gain nothing from large batches, so more games would only add latency."""
 MIN_SERVER_PARALLEL_GAMES = 128
-"""Played at once, or more, where a graphics card judges for many processes: by counted operations
-it needs batches of 512 and more. No card has been measured."""
+"""Concurrent games per job when an inference server is used.
 
-# A fit's spec names every shard of its window, each in about 200 bytes.
-_MOST_SPEC_BYTES = 64 << 20
+A GPU needs batches of at least 512 positions. This is estimated from FLOP counts, not measured.
+"""
+
+# A training spec lists every shard in its window, at about 200 bytes each.
+_MAX_SPEC_BYTES = 64 << 20
 
 
 class SpecError(ValueError):
-    """The job spec is bad; one sentence that names the field."""
+    """The job spec is invalid. The message names the field."""
 
 
 class JobLineWriter:
-    """Job lines on a file descriptor, whole whichever thread sends them.
+    """Thread-safe writer of job lines to a file descriptor.
 
-    When nobody reads any more `unheard` is called, and further lines go nowhere: a child whose
-    parent has died still writes its games to the disk.
+    If the pipe is broken, the line is dropped and the `unheard` callback runs. An orphaned job can
+    therefore still save its games.
     """
 
     def __init__(self, fd: int, clock: Callable[[], float], unheard: Callable[[], None]) -> None:
         self._fd = fd
         self._clock = clock
-        self._unheard = unheard
+        self._on_broken_pipe = unheard
         self._lock = threading.Lock()
         self._last = clock()
 
@@ -82,54 +83,54 @@ class JobLineWriter:
                 while data:
                     data = data[os.write(self._fd, data) :]
             except BrokenPipeError:
-                self._unheard()
+                self._on_broken_pipe()
 
     def seconds_since_last_line(self) -> float:
         return self._clock() - self._last
 
 
 def read_spec(fd: int) -> JobSpec:
-    """The first line of `fd`, decoded; raises SpecError when it is no job spec."""
+    """Decode the first line from `fd`. Raise SpecError if it is not a valid job spec."""
     line, ended = bytearray(), False
     while not ended:
         chunk = os.read(fd, 65536)
         part, newline, _ = chunk.partition(b"\n")
         line += part
         ended = bool(newline) or not chunk
-        if len(line) > _MOST_SPEC_BYTES:
-            raise SpecError(f"job spec: it is longer than {_MOST_SPEC_BYTES} bytes.")
+        if len(line) > _MAX_SPEC_BYTES:
+            raise SpecError(f"Invalid job spec: longer than {_MAX_SPEC_BYTES} bytes.")
     if not line.strip():
-        raise SpecError("job spec: nothing came; write one JSON line to stdin.")
+        raise SpecError("Invalid job spec: no input. Write one JSON line to stdin.")
     try:
         return json_decoder(JobSpec).decode(line)
     except UnicodeDecodeError:
-        raise SpecError("job spec: it holds bytes that are no UTF-8; write it as JSON.") from None
+        raise SpecError("Invalid job spec: expected UTF-8 encoded JSON.") from None
     except RecursionError:
-        raise SpecError("job spec: it is nested too deeply; no field needs that.") from None
+        raise SpecError("Invalid job spec: the JSON is nested too deeply.") from None
     except msgspec.DecodeError as error:
-        raise SpecError(_sentence(error)) from None
+        raise SpecError(_format_decode_error(error)) from None
 
 
-def _sentence(error: msgspec.DecodeError) -> str:
+def _format_decode_error(error: msgspec.DecodeError) -> str:
     text, _, path = str(error).partition(" - at `$")
     field = path.rstrip("`").lstrip(".")
     if not text.startswith("JSON"):
         text = text[:1].lower() + text[1:]
-    return f"job spec: {field + ': ' if field else ''}{text.rstrip('.')}."
+    return f"Invalid job spec: {field + ': ' if field else ''}{text.rstrip('.')}."
 
 
-def _watch_parent(fd: int, gone: Callable[[], object]) -> None:
-    # Whatever the parent still says is ignored; only the end of its pipe means something.
+def _watch_parent(fd: int, on_parent_exit: Callable[[], object]) -> None:
+    # Discard any further input and wait for EOF.
     while os.read(fd, 65536):
         pass
-    gone()
+    on_parent_exit()
 
 
-def _end_at_once() -> None:
+def _kill_self() -> None:
     os.kill(os.getpid(), signal.SIGKILL)
 
 
-def _beat(lines: JobLineWriter) -> None:
+def _send_heartbeats(lines: JobLineWriter) -> None:
     while True:
         time.sleep(HEARTBEAT_INTERVAL_S / 2)
         if lines.seconds_since_last_line() >= HEARTBEAT_INTERVAL_S / 2:
@@ -137,7 +138,7 @@ def _beat(lines: JobLineWriter) -> None:
 
 
 def _claim_stdout() -> int:
-    # A library that prints must not break the line protocol: its output goes to stderr.
+    # Redirect stdout to stderr so that library output cannot corrupt the line protocol.
     sys.stdout.flush()
     fd = os.dup(1)
     os.dup2(2, 1)
@@ -145,7 +146,7 @@ def _claim_stdout() -> int:
 
 
 def main() -> int:
-    """Run the one job on stdin; returns the exit status."""
+    """Run the job read from stdin and return the exit status."""
     stop = StopFlag()
     lines = JobLineWriter(_claim_stdout(), time.monotonic, unheard=stop.set)
     signal.signal(signal.SIGTERM, lambda _signal, _frame: stop.set())
@@ -156,31 +157,31 @@ def main() -> int:
         return 2
     give_way(spec.threads)
     keep_memory()
-    # One of a team would wait for the others, who may be gone too.
-    gone = _end_at_once if is_group_member() else stop.set
-    threading.Thread(target=_watch_parent, args=(0, gone), daemon=True).start()
-    threading.Thread(target=_beat, args=(lines,), daemon=True).start()
+    # A rank cannot stop gracefully, because it would wait for ranks that may have exited.
+    on_parent_exit = _kill_self if is_group_member() else stop.set
+    threading.Thread(target=_watch_parent, args=(0, on_parent_exit), daemon=True).start()
+    threading.Thread(target=_send_heartbeats, args=(lines,), daemon=True).start()
     try:
-        end = _do(spec, JobContext(time.monotonic, lines.send, stop.is_set))
-    except Exception as error:  # noqa: BLE001  # the one place that turns a failure into a line
+        outcome = _dispatch(spec, JobContext(time.monotonic, lines.send, stop.is_set))
+    except Exception as error:  # noqa: BLE001  # every failure must be reported to the parent
         traceback.print_exc()
-        end = Failed(reason=_reason(spec, error))
-    lines.send(end)
-    return int(isinstance(end, Failed))
+        outcome = _build_failure(spec, error)
+    lines.send(outcome)
+    return int(isinstance(outcome, Failed))
 
 
-def _do(spec: JobSpec, world: JobContext) -> Finished | Failed:
-    """Carry out `spec` here, or a fit that has several cards in a process for each."""
-    if isinstance(spec, TrainingJob) and len(cards := assigned_gpus()) > 1:
-        return train_on_gpus(cards, spec, world)
+def _dispatch(spec: JobSpec, context: JobContext) -> Finished | Failed:
+    """Run the job in this process, or in one process per GPU for multi-GPU training."""
+    if isinstance(spec, TrainingJob) and len(gpus := assigned_gpus()) > 1:
+        return train_on_gpus(gpus, spec, context)
     from ringrift.train.runner.precompile import compile_kernels, required_kernels
 
-    compile_kernels(world, time.sleep, required_kernels(spec))
-    return run_job(spec, world)
+    compile_kernels(context, time.sleep, required_kernels(spec))
+    return run_job(spec, context)
 
 
 def run_job(spec: JobSpec, world: JobContext) -> Finished:
-    """Carry out `spec`; raises ValueError with one sentence when its inputs do not fit."""
+    """Run a job in this process. Raise ValueError if its inputs are invalid."""
     import torch
 
     from ringrift.train.games.match import run_evaluation
@@ -190,23 +191,29 @@ def run_job(spec: JobSpec, world: JobContext) -> Finished:
 
     torch.set_num_threads(spec.threads)
     if isinstance(spec, SelfplayJob):
-        with open_inference_backend(spec.config) as judge:
+        with open_inference_backend(spec.config) as make_evaluator:
             games = max(spec.parallel_games, MIN_SERVER_PARALLEL_GAMES)
-            evaluator = judge(spec.weights, derive_seed(spec.seed or spec.run_id, "network"), games)
-            return run_selfplay(_suited(spec, evaluator), evaluator, world)
+            evaluator = make_evaluator(
+                spec.weights, derive_seed(spec.seed or spec.run_id, "network"), games
+            )
+            return run_selfplay(_tune_parallel_games(spec, evaluator), evaluator, world)
     if isinstance(spec, EvaluationJob):
-        with open_inference_backend(spec.config) as judge:
-            return run_evaluation(spec, world, lambda who, games: judge(who, 0, games))
-    with open_process_group() as team:
-        torch.set_num_threads(max(1, spec.threads // team.size))
+        with open_inference_backend(spec.config) as make_evaluator:
+            return run_evaluation(
+                spec, world, lambda weights, games: make_evaluator(weights, 0, games)
+            )
+    with open_process_group() as group:
+        torch.set_num_threads(max(1, spec.threads // group.size))
         done = train_model(
-            spec, TrainingContext(world.emit, world.stopping, clock=world.clock, team=team)
+            spec, TrainingContext(world.emit, world.stopping, clock=world.clock, team=group)
         )
     return Finished(result=done, partial=done is None)
 
 
-def _suited(spec: SelfplayJob, evaluator: "Evaluator | SharedEvaluator") -> SelfplayJob:
-    """The job with as many games at once as suits who judges."""
+def _tune_parallel_games(
+    spec: SelfplayJob, evaluator: "Evaluator | SharedEvaluator"
+) -> SelfplayJob:
+    """Return the job with `parallel_games` adjusted for the inference backend."""
     from ringrift.train.inference.serving.client import SharedEvaluator
 
     games = spec.parallel_games
@@ -217,17 +224,22 @@ def _suited(spec: SelfplayJob, evaluator: "Evaluator | SharedEvaluator") -> Self
     return replace(spec, parallel_games=games)
 
 
-def _reason(spec: JobSpec, error: Exception) -> str:
-    said = " ".join(str(error).split()) or "it gave no reason"
+def _build_failure(spec: JobSpec, error: Exception) -> Failed:
+    message = " ".join(str(error).split()) or "no error message"
     kind = type(spec).__name__.removesuffix("Job").lower()
-    if not isinstance(error, ValueError):  # ours are sentences, others need their type to be read
-        said = f"{type(error).__name__}: {said}"
-    return f"{kind} of {spec.config} failed: {said}"
+    if not isinstance(error, ValueError):  # only our own errors are clear without their type
+        message = f"{type(error).__name__}: {message}"
+    reason = f"{kind} of {spec.config} failed: {message}"
+    if isinstance(error, GpuUnavailableError):
+        return Failed(reason, code="gpu_unavailable", gpu=error.gpu)
+    if isinstance(error, GpuOutOfMemoryError):
+        return Failed(reason, code="gpu_out_of_memory")
+    return Failed(reason)
 
 
 if __name__ == "__main__":
     status = main()
-    # All is written and said; taking torch and its memory down in order takes most of a second.
+    # Skip interpreter shutdown: tearing down PyTorch takes most of a second.
     sys.stdout.flush()
     sys.stderr.flush()
     os._exit(status)

@@ -1,16 +1,15 @@
-"""Decides whether a candidate plays selfplay, and whether it becomes champion.
+"""Decide whether a candidate is used for self-play and whether it becomes champion.
 
-The selfplay network is the newest candidate *not shown worse* than its reference (`is_eligible_for_selfplay`).
-The champion is replaced only by a candidate *shown better* that passes every other line of the
-checklist as well (`promotion_verdict`). Better is shown by a match of fixed length that was looked
-at once, or by the sequential test; either has the error it states, a mixture of the two has not.
+Self-play uses the newest candidate that is not significantly worse than its reference opponent
+(`is_eligible_for_selfplay`). Promotion requires the candidate to be significantly better and to
+pass every other check (`promotion_verdict`). Significance comes from either a fixed-length match
+that is analysed once or a sequential test. Mixing the two would invalidate the error rates.
 
-The test is a generalised sequential probability ratio test (GSPRT; Van den Bergh, "A practical
-introduction to the GSPRT", 2019) on block scores. Null: the score is even, 1/n. Alternative: it is
-that of a player `elo` above its opponents. The ratio is that of a normal mean whose variance is
-estimated from the blocks themselves: games of a block that go together or against each other are
-thereby counted for what they are worth. Wald's bounds (1945) end it. `benchmarks/promotion.py` and
-docs/promotion.md have what is reached.
+The sequential test is a generalised sequential probability ratio test on block scores (GSPRT; Van
+den Bergh, "A practical introduction to the GSPRT", 2019) with Wald's (1945) stopping bounds. The
+null hypothesis is an even score, 1/n; the alternative is an advantage of `elo`. Scores are modelled
+as normal with the variance estimated from the blocks, which accounts for correlation between the
+games of a block. `benchmarks/promotion.py` measures the actual error rates.
 """
 
 import math
@@ -27,21 +26,28 @@ from ringrift.train.stats.rating import (
     check_diversity,
     confidence_interval,
 )
-from ringrift.wire.views import CheckView as Check
+from ringrift.wire.views import CheckView
 
-# Half a block of all wins and half a block of none are added before the variance is taken: a few
-# blocks that happen to end alike would otherwise look certain.
+# Pseudo-count of all-win and all-loss blocks for the variance estimate. Without it, a few blocks
+# with identical results would have zero variance.
 _VIRTUAL_BLOCKS = 0.5
 
 
 @dataclass(frozen=True, slots=True)
 class SequentialTest:
-    """What the test may get wrong and how long it may take.
+    """Error rates and stopping schedule of the sequential test.
 
-    `error`: share of equal challengers that it accepts. `miss`: share of challengers `elo` better
-    that it rejects, before the maximum length takes its toll. Looks come after `first_look` blocks
-    and then after every `every`; at `maximum_games` a challenger not shown better is rejected.
-    Raises ValueError on a probability outside (0, .5), or lengths that leave no look.
+    Attributes:
+        error: Probability of accepting a candidate that is equal to the champion (type I error).
+        miss: Probability of rejecting a candidate that is `elo` stronger (type II error), not
+            counting rejections at `maximum_games`.
+        elo: Advantage under the alternative hypothesis.
+        first_look: Number of blocks before the first interim analysis.
+        every: Number of blocks between analyses.
+        maximum_games: Length at which an inconclusive test rejects the candidate.
+
+    Raises:
+        ValueError: A probability is outside (0, 0.5), or `elo` or the schedule is invalid.
     """
 
     error: float = 0.05
@@ -54,50 +60,51 @@ class SequentialTest:
     def __post_init__(self) -> None:
         for name, value in (("error", self.error), ("miss", self.miss)):
             if not 0 < value < 0.5:
-                raise ValueError(f"{name} is {value}; it must lie between 0 and 0.5.")
+                raise ValueError(f"{name} must be between 0 and 0.5, got {value}.")
         if self.elo <= 0:
-            raise ValueError(f"elo is {self.elo}; it must be above 0.")
+            raise ValueError(f"elo must be positive, got {self.elo}.")
         if self.first_look < 2 or self.every < 1:
             raise ValueError(
-                f"looks are after {self.first_look} blocks and every {self.every}; the first needs "
-                "2 or more blocks, and the others must be 1 or more apart."
+                f"Expected first_look >= 2 and every >= 1, got {self.first_look} and {self.every}."
             )
 
     @property
     def accepts_at(self) -> float:
-        """The log-likelihood ratio from which a challenger is accepted."""
+        """The log-likelihood ratio at or above which the candidate is accepted."""
         return math.log((1 - self.miss) / self.error)
 
     @property
     def rejects_at(self) -> float:
-        """The log-likelihood ratio down to which a challenger is rejected."""
+        """The log-likelihood ratio at or below which the candidate is rejected."""
         return math.log(self.miss / (1 - self.error))
 
     def next_analysis(self, blocks: int, seats: int) -> int:
-        """How many blocks there must be at the first look after `blocks` have been played.
-
-        Never beyond the last look, which is at the maximum length.
-        """
-        looks = max(0, (blocks - self.first_look) // self.every + 1)
-        return min(self.first_look + looks * self.every, self.max_blocks(seats))
+        """Return the block count of the first analysis after `blocks`, capped at `max_blocks`."""
+        analyses = max(0, (blocks - self.first_look) // self.every + 1)
+        return min(self.first_look + analyses * self.every, self.max_blocks(seats))
 
     def chunk_end(self, played: int, openings: int, seats: int) -> int:
-        """Where a piece of `openings` or a few more ends that begins after `played` blocks.
+        """Return the end of a chunk of at least `openings` blocks that starts after `played`.
 
-        At a look, and at the last one where less than such a piece would be left.
+        The chunk is extended to the next analysis, or to the final one if less than a full chunk
+        would remain.
         """
         end, last = self.next_analysis(played + openings - 1, seats), self.max_blocks(seats)
         return end if end + openings <= last else max(last, played + openings)
 
     def max_blocks(self, seats: int) -> int:
-        """Blocks at the maximum length. Raises ValueError when it comes before the first look."""
-        most = self.maximum_games // seats
-        if most < self.first_look:
+        """Return the block count of the final analysis.
+
+        Raises:
+            ValueError: `maximum_games` is reached before the first analysis.
+        """
+        limit = self.maximum_games // seats
+        if limit < self.first_look:
             raise ValueError(
-                f"maximum_games is {self.maximum_games}; it must hold {self.first_look} blocks of "
-                f"{seats} games."
+                f"maximum_games must allow {self.first_look} blocks of {seats} games, got "
+                f"{self.maximum_games}."
             )
-        return most - (most - self.first_look) % self.every
+        return limit - (limit - self.first_look) % self.every
 
 
 TestVerdict = Literal["accepted", "rejected", "continue"]
@@ -105,9 +112,11 @@ TestVerdict = Literal["accepted", "rejected", "continue"]
 
 @dataclass(frozen=True, slots=True)
 class SequentialResult:
-    """How the test stands: `ratio` is accepted from `accepts_at` and rejected from `rejects_at`.
+    """The current state of a sequential test.
 
-    `exhausted`: rejected because the maximum length was reached, not because of the ratio.
+    Attributes:
+        ratio: The log-likelihood ratio, which is compared with `accepts_at` and `rejects_at`.
+        exhausted: Whether the candidate was rejected for reaching `maximum_games`.
     """
 
     verdict: TestVerdict
@@ -120,34 +129,37 @@ class SequentialResult:
 
 
 def promotion_test(attempt: int) -> SequentialTest:
-    """The test for the `attempt`-th candidate, from 1, that meets the same champion."""
+    """Return the test for the current champion's `attempt`-th challenger, counting from 1."""
     return SequentialTest(error=error_budget(attempt))
 
 
 def error_budget(attempt: int, total: float = 0.05) -> float:
-    """What the `attempt`-th candidate against one champion gets of the error of all together.
+    """Return the type I error allowed for a champion's `attempt`-th challenger.
 
-    The first .7 of it, the k-th .3 / (k (k - 1)), which add up to 1: in a row of candidates that
-    are all equal to the champion, however long, the chance that any is promoted stays below
-    `total`. A row begins anew with each champion. The first gets most because the rest of a row is
-    there for candidates that keep growing stronger. Raises ValueError on an attempt below 1.
+    The first challenger gets 0.7 of `total` and the k-th gets 0.3 / (k (k - 1)). These fractions
+    sum to 1, so the chance of promoting any of an unlimited series of equal challengers stays below
+    `total`. Later challengers need less of the budget because they keep getting stronger. The count
+    restarts with each champion.
+
+    Raises:
+        ValueError: `attempt` is less than 1.
     """
     if attempt < 1:
-        raise ValueError(f"attempt is {attempt}; it must be 1 or more.")
+        raise ValueError(f"attempt must be at least 1, got {attempt}.")
     return total * (0.7 if attempt == 1 else 0.3 / (attempt * (attempt - 1)))
 
 
 def expected_win_rate(elo: float, seats: int) -> float:
-    """First places per game of a player `elo` above its `seats - 1` equal opponents.
+    """Return the win rate of a player rated `elo` above its `seats - 1` equal opponents.
 
-    As in `rating`: g / (g + seats - 1) with g = 10**(elo / 400).
+    This is the model used in `rating`: g / (g + seats - 1) with g = 10**(elo / 400).
     """
     strength = 10 ** (elo / 400)
     return strength / (strength + seats - 1)
 
 
 def log_likelihood_ratio(histogram: Histogram, elo: float) -> float:
-    """How much better `elo` above the opponents explains these blocks than an even score does."""
+    """Return the log-likelihood ratio of an advantage of `elo` versus equal strength."""
     match = Score(histogram)
     if match.score is None:
         return 0.0
@@ -158,27 +170,26 @@ def log_likelihood_ratio(histogram: Histogram, elo: float) -> float:
 
 
 def evaluation_is_due(evaluation_s: float, all_s: float, share: float) -> bool:
-    """Whether evaluation has had no more than its share of the core seconds worked so far."""
+    """Return whether evaluation is within its `share` of the CPU time used so far."""
     return evaluation_s <= share * all_s
 
 
 MAX_SUPERSEDED = 2
-"""Candidates in a row whose tests newer ones may cut short; the next is tested to its end."""
+"""Maximum number of consecutive tests that newer candidates may interrupt."""
 
 
 def can_be_superseded(seen: SequentialResult, overtaken_before: int = 0) -> bool:
-    """Whether a newer candidate should be tested in place of one whose test stands like this.
+    """Return whether a running test should be abandoned in favour of a newer candidate.
 
-    It should where the games so far do not speak for it: tests take longer than fits, and a network
-    no better than the champion would else keep all newer ones waiting for a thousand games. One
-    whose games do speak for it is tested to the end; so is one after `MAX_SUPERSEDED` others that
-    were not.
+    Tests take longer than training jobs, so a model that is no better than the champion could block
+    newer ones for a thousand games. A test is kept if the results so far favour the candidate, or
+    if the previous `MAX_SUPERSEDED` tests were abandoned.
     """
     return seen.verdict == "continue" and seen.ratio <= 0 and overtaken_before < MAX_SUPERSEDED
 
 
 def run_sequential_test(histogram: Histogram, test: SequentialTest) -> SequentialResult:
-    """Judge all blocks played so far; between two looks the answer is always "continue"."""
+    """Test the blocks played so far. The verdict is always "continue" between analyses."""
     match = Score(histogram)
     ratio = log_likelihood_ratio(histogram, test.elo)
     last = test.max_blocks(match.rotations)
@@ -206,31 +217,32 @@ def run_sequential_test(histogram: Histogram, test: SequentialTest) -> Sequentia
 def find_stopping_point(
     wins_per_block: Sequence[int], seats: int, test: SequentialTest
 ) -> tuple[int, SequentialResult]:
-    """Where the test ends in blocks that were played side by side, in the order of their openings.
+    """Find where the test stops in a list of blocks ordered by opening.
 
-    Returns how many of them count and the look at these. Those beyond the first look that ends it
-    must not count; while none does, all count. So many games can run at once without bending the
-    test.
+    Discarding the blocks after that point lets games run concurrently without biasing the test.
+
+    Returns:
+        The number of blocks that count (all of them if the test has not stopped), and the result.
     """
     blocks = 0
     while (blocks := test.next_analysis(blocks, seats)) <= len(wins_per_block):
-        seen = run_sequential_test(build_histogram(wins_per_block[:blocks], seats), test)
-        if seen.verdict != "continue":
-            return blocks, seen
+        result = run_sequential_test(build_histogram(wins_per_block[:blocks], seats), test)
+        if result.verdict != "continue":
+            return blocks, result
     return len(wins_per_block), run_sequential_test(build_histogram(wins_per_block, seats), test)
 
 
-# Names of `ringrift.engine.heuristic`, which would bring numba along; a test holds them together.
+# Duplicated from the engine to avoid importing numba. A test checks that the names match.
 RANDOM = "random-1"
 HEURISTIC = "heuristic-2"
-"""Baselines of the checklist; ratings are anchored at the second."""
+"""Baselines used in promotion checks. The heuristic is also the rating anchor."""
 
 
 def required_opponents(champion: str | None, test: TestVerdict) -> tuple[str, ...]:
-    """Whom a candidate has to meet next, where its test against the champion stands like this.
+    """Return a candidate's next opponents, given the state of its test against the champion.
 
-    The champion until the test has ended; then the baselines, unless it lost. Before the first
-    champion there is no test, and the baselines are all.
+    The candidate plays the champion until the test stops, then the baselines if it was accepted. If
+    there is no champion, it plays only the baselines.
     """
     if champion is None or test == "accepted":
         return (RANDOM, HEURISTIC)
@@ -239,7 +251,7 @@ def required_opponents(champion: str | None, test: TestVerdict) -> tuple[str, ..
 
 @dataclass(frozen=True, slots=True)
 class PromotionSettings:
-    """What a match must hold before it may speak; `distinct_share` is of games and of openings."""
+    """Minimum size and diversity of a match. `distinct_share` applies to games and openings."""
 
     minimum_games: int = 40
     minimum_openings: int = 20
@@ -247,33 +259,42 @@ class PromotionSettings:
 
 
 DEFAULT_SETTINGS = PromotionSettings()
+Check = CheckView  # released name
+
+
+class PromotionCheck(CheckView, frozen=True):
+    """One promotion criterion. Select checks by `kind` and `opponent`; `name` is for display."""
+
+    kind: Literal["superiority", "non_inferiority", "evidence"]
+    opponent: str
+    """The opponent's role: "random", "heuristic" or "champion"."""
 
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """The decision with every reason.
+    """A promotion decision and the checks behind it.
 
-    "undecided": a required match is missing, too short or too uniform to tell, or the sequential
-    test has not ended: a candidate that a newer one overtakes stays undecided, it is not rejected.
+    The decision is "undecided" if a required match is missing, too short or too repetitive, or if
+    the sequential test has not stopped. A superseded candidate therefore stays undecided.
     """
 
     decision: Literal["promoted", "rejected", "undecided"]
-    checks: tuple[Check, ...]
+    checks: tuple[PromotionCheck, ...]
 
 
 def is_significantly_worse(histogram: Histogram | None) -> bool:
-    """Whether the upper 95 % bound lies below the even share; nothing is shown by no match."""
+    """Return whether the upper 95% bound is below an even score, or False without games."""
     if histogram is None or not sum(histogram):
         return False
     return confidence_interval(histogram)[2] < Score(histogram).even
 
 
 def is_eligible_for_selfplay(reference: Score | None) -> bool:
-    """Whether a candidate may play selfplay, by its match against the champion, or before the first
-    one against random: unless a sound match shows it worse.
+    """Return True unless a valid match shows that the candidate is significantly worse.
 
-    One look refuses at most 2.5 % of equal candidates; who is refused how often else:
-    `benchmarks/promotion.py`.
+    `reference` is the match against the champion, or against the random baseline if there is no
+    champion. A single check excludes at most 2.5% of equal candidates; `benchmarks/promotion.py`
+    covers other cases.
     """
     if reference is None or check_diversity(reference) is not None:
         return True
@@ -291,112 +312,142 @@ def promotion_verdict(
     champion_against_heuristic: Score | None = None,
     test: SequentialTest | None = None,
 ) -> Verdict:
-    """Judge a candidate by its matches against random, the heuristic and the champion.
+    """Decide whether to promote a candidate, based on its match results.
 
-    With `has_champion` False only the lines against random are required. The heuristic is reported;
-    once the champion is shown better than it, a candidate must not be shown worse than it, so that
-    a chain of narrow promotions cannot drift away from it.
+    Args:
+        seats: Number of players.
+        random: Score against the random baseline, if played.
+        heuristic: Score against the heuristic baseline, if played.
+        champion: Score against the champion, if played.
+        settings: Minimum match size and diversity.
+        has_champion: If False, only the checks against the random baseline are required.
+        champion_against_heuristic: Once the champion significantly beats the heuristic, candidates
+            must not be significantly worse than the heuristic. This stops a chain of narrow
+            promotions from drifting.
+        test: Sequential test for the champion match. A candidate that fails it is rejected without
+            playing the baselines. If None, the match has a fixed length and its lower 95% bound
+            must exceed an even score, which promotes under 2.5% of equal candidates (1.1 to 2.2% in
+            simulations of 40 to 100 games).
 
-    With `test` the champion's match is judged by it, at whatever length it has. Without, the match
-    is of fixed length and its lower 95 % bound must lie above the even share: an equal challenger
-    is promoted in less than 2.5 % (simulated over 40 to 100 games: 1.1 to 2.2 %). One that lost the
-    test is rejected by that alone, as it is not sent against the others any more.
+    Returns:
+        The decision and its checks.
 
-    Raises ValueError on a match of other seats.
+    Raises:
+        ValueError: A match was played with a different number of seats.
     """
     _check_seats(seats, random, heuristic, champion, champion_against_heuristic)
-    evidence = _evidence("random", random, settings)
-    strength = [_better("random", random, seats)]
+    evidence = _check_evidence("random", random, settings)
+    strength = [_check_superiority("random", random, seats)]
     running = lost = False
     if has_champion:
-        evidence += _evidence("champion", champion, settings)
+        evidence += _check_evidence("champion", champion, settings)
         if test is None:
-            strength.append(_better("champion", champion, seats))
+            strength.append(_check_superiority("champion", champion, seats))
         else:
-            seen = run_sequential_test(champion.histogram if champion else (0,) * (seats + 1), test)
-            strength.append(_tested(champion, seen))
-            running, lost = seen.verdict == "continue", seen.verdict == "rejected"
-    mastered = _lower(champion_against_heuristic) > 1 / seats
-    strength.append(_heuristic(heuristic, seats, required=has_champion and mastered))
+            result = run_sequential_test(
+                champion.histogram if champion else (0,) * (seats + 1), test
+            )
+            strength.append(_check_sequential_result(champion, result))
+            running, lost = result.verdict == "continue", result.verdict == "rejected"
+    mastered = _lower_bound(champion_against_heuristic) > 1 / seats
+    strength.append(_check_heuristic(heuristic, seats, required=has_champion and mastered))
     if lost:
-        strength = [check for check in strength if "champion" in check.name]
-        evidence = [check for check in evidence if "champion" in check.name]
+        strength = [check for check in strength if check.opponent == "champion"]
+        evidence = [check for check in evidence if check.opponent == "champion"]
     checks = (*strength, *evidence)
     if running or any(check.passed is False for check in evidence):
         return Verdict("undecided", checks)
-    refused = any(check.passed is False for check in strength)
-    return Verdict("rejected" if refused else "promoted", checks)
+    failed = any(check.passed is False for check in strength)
+    return Verdict("rejected" if failed else "promoted", checks)
 
 
 def _check_seats(seats: int, *matches: Score | None) -> None:
     for match in matches:
         if match is not None and match.rotations != seats:
-            raise ValueError(f"a match has {match.rotations} rotations; it must have {seats}.")
+            raise ValueError(f"Expected a match with {seats} rotations, got {match.rotations}.")
 
 
-def _lower(match: Score | None) -> float:
+def _lower_bound(match: Score | None) -> float:
     return confidence_interval(match.histogram)[1] if match is not None and match.games else 0.0
 
 
-def _shown(match: Score | None) -> str:
+def _format_score(match: Score | None) -> str:
     if match is None or not match.games:
         return "not played"
     score, low, high = confidence_interval(match.histogram)
     return f"{score:.1%} [{low:.1%}, {high:.1%}] in {match.games} games"
 
 
-def _better(opponent: str, match: Score | None, seats: int) -> Check:
+def _check_superiority(opponent: str, match: Score | None, seats: int) -> PromotionCheck:
     even = 1 / seats
-    return Check(
+    return PromotionCheck(
         f"better than {opponent}",
-        f"lower 95 % bound > {even:.1%}",
-        _shown(match),
-        _lower(match) > even,
+        f"lower 95% bound > {even:.1%}",
+        _format_score(match),
+        _lower_bound(match) > even,
+        kind="superiority",
+        opponent=opponent,
     )
 
 
-def _tested(match: Score | None, seen: SequentialResult) -> Check:
-    end = ", the most it may play" if seen.exhausted else ""
-    running = ", not ended" if seen.verdict == "continue" else ""
-    return Check(
+def _check_sequential_result(match: Score | None, result: SequentialResult) -> PromotionCheck:
+    end = ", game limit reached" if result.exhausted else ""
+    running = ", still running" if result.verdict == "continue" else ""
+    return PromotionCheck(
         "better than champion",
-        f"log-likelihood ratio >= {seen.accepts_at:.2f} within {seen.maximum_games} games",
-        f"{seen.ratio:.2f}: {_shown(match)}{end}{running}",
-        None if running else seen.verdict == "accepted",
+        f"log-likelihood ratio >= {result.accepts_at:.2f} within {result.maximum_games} games",
+        f"{result.ratio:.2f}: {_format_score(match)}{end}{running}",
+        None if running else result.verdict == "accepted",
+        kind="superiority",
+        opponent="champion",
     )
 
 
-def _heuristic(match: Score | None, seats: int, *, required: bool) -> Check:
-    name, actual = "not worse than heuristic", _shown(match)
+def _check_heuristic(match: Score | None, seats: int, *, required: bool) -> PromotionCheck:
+    name, actual = "not worse than heuristic", _format_score(match)
     if not required:
-        return Check(name, "reported until the champion is better than it", actual, None)
+        rule = "not required until the champion beats the heuristic"
+        return PromotionCheck(
+            name, rule, actual, None, kind="non_inferiority", opponent="heuristic"
+        )
     passed = match is not None and match.games > 0 and not is_significantly_worse(match.histogram)
-    return Check(name, f"upper 95 % bound >= {1 / seats:.1%}", actual, passed)
+    rule = f"upper 95% bound >= {1 / seats:.1%}"
+    return PromotionCheck(name, rule, actual, passed, kind="non_inferiority", opponent="heuristic")
 
 
-def _evidence(opponent: str, match: Score | None, settings: PromotionSettings) -> list[Check]:
+def _check_evidence(
+    opponent: str, match: Score | None, settings: PromotionSettings
+) -> list[PromotionCheck]:
     openings = match.openings if match is not None else 0
     games = match.games if match is not None else 0
     return [
-        Check(
+        PromotionCheck(
             f"games against {opponent}",
             f">= {settings.minimum_games}",
             str(games),
             games >= settings.minimum_games,
+            kind="evidence",
+            opponent=opponent,
         ),
-        _distinct(
-            f"distinct openings against {opponent}",
+        _check_distinct(
+            "openings",
+            opponent,
             max(settings.minimum_openings, math.ceil(settings.distinct_share * openings)),
             match.distinct_openings if match is not None else None,
         ),
-        _distinct(
-            f"distinct games against {opponent}",
+        _check_distinct(
+            "games",
+            opponent,
             math.ceil(settings.distinct_share * games),
             match.distinct_games if match is not None else None,
         ),
     ]
 
 
-def _distinct(name: str, required: int, counted: int | None) -> Check:
+def _check_distinct(unit: str, opponent: str, required: int, counted: int | None) -> PromotionCheck:
     actual = "unknown" if counted is None else str(counted)
-    return Check(name, f">= {required}", actual, counted is not None and counted >= required)
+    name = f"distinct {unit} against {opponent}"
+    passed = counted is not None and counted >= required
+    return PromotionCheck(
+        name, f">= {required}", actual, passed, kind="evidence", opponent=opponent
+    )

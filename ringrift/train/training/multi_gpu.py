@@ -1,8 +1,7 @@
-"""One fit on several graphics cards of this machine: a process for each, heard as one.
+"""Run one training job on several local GPUs, with one process (rank) per GPU.
 
-A job that was given several cards starts them (`train_on_gpus`), and each does what a job does, as one
-rank of a team. They end with the job, however that ends. By hand, or over several machines, it is
-`ringrift.train.together`.
+The job process starts the ranks and forwards their output, so the node sees a single job. The ranks
+exit with the job process. To train manually or across machines, use `ringrift.train.together`.
 """
 
 import os
@@ -22,11 +21,9 @@ import msgspec
 from ringrift.processes import PYTHON
 from ringrift.train.base.context import JobContext
 from ringrift.train.base.gpus import (
-    OUT_OF_MEMORY_MESSAGE,
     VISIBLE_DEVICES_VARIABLE,
-    GpuError,
+    GpuUnavailableError,
     assigned_gpus,
-    format_cuda_unavailable,
 )
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.job import Failed, Finished, Heartbeat, JobLine, Progress, TrainingJob
@@ -35,8 +32,7 @@ if TYPE_CHECKING:
     from ringrift.train.training.distributed import ProcessGroup
 
 PROCESS_GROUP_VARIABLE: Final = "RINGRIFT_TEAM"
-"""Tells a process that `train_on_gpus` starts its rank, how many there are, in how many parts each goes
-through its rows of a step, and the folder they share."""
+"""Environment variable holding the rank, world size, micro-batch count and shared directory."""
 COMMAND: Final = (*PYTHON, "-m", "ringrift.train.job")
 POLL_INTERVAL_S = 0.2
 
@@ -44,129 +40,133 @@ _decoder: msgspec.json.Decoder[JobLine] = json_decoder(JobLine)
 
 
 def is_group_member() -> bool:
-    """Whether `train_on_gpus` started this process."""
+    """Return whether `train_on_gpus` started this process."""
     return PROCESS_GROUP_VARIABLE in os.environ
 
 
 def train_on_gpus(
     cards: Sequence[str], job: TrainingJob, world: JobContext, command: Sequence[str] = COMMAND
 ) -> Finished | Failed:
-    """Have one process a card do a fit together; returns its last word when all are gone.
+    """Train with one process for each GPU in `cards`, and return once all have exited.
 
-    The first that fails ends all, and its reason is that of the fit. Where the memory of a card was
-    too small, they start again from the checkpoint and go through each step in twice as many parts.
+    The first failure stops all ranks and becomes the job's result. After an out-of-memory error,
+    training restarts from the checkpoint with twice as many micro-batches per step.
     """
-    parts = 1
+    micro_batches = 1
     while True:
-        end = _fit_on(cards, job, world, command, parts)
-        if isinstance(end, Finished) or OUT_OF_MEMORY_MESSAGE not in end.reason:
-            return end
-        parts *= 2
-        rows = max(1, job.batch_size // len(cards) // parts)
-        print(f"The GPU's memory is too small: {rows} rows a card at a time.", file=sys.stderr)
+        outcome = _run_ranks(cards, job, world, command, micro_batches)
+        if isinstance(outcome, Finished) or outcome.code != "gpu_out_of_memory":
+            return outcome
+        micro_batches *= 2
+        rows = max(1, job.batch_size // len(cards) // micro_batches)
+        print(f"GPU out of memory; retrying with micro-batches of {rows} per GPU.", file=sys.stderr)
 
 
-def _fit_on(
-    cards: Sequence[str], job: TrainingJob, world: JobContext, command: Sequence[str], parts: int
+def _run_ranks(
+    gpus: Sequence[str],
+    job: TrainingJob,
+    context: JobContext,
+    command: Sequence[str],
+    micro_batches: int,
 ) -> Finished | Failed:
     Path(job.out_dir).mkdir(parents=True, exist_ok=True)
-    with TemporaryDirectory(prefix="team-", dir=job.out_dir) as folder, ExitStack() as ending:
+    with TemporaryDirectory(prefix="team-", dir=job.out_dir) as folder, ExitStack() as stack:
         ranks: list[subprocess.Popen[bytes]] = []
-        for rank, card in enumerate(cards):
-            team = f"{rank} {len(cards)} {parts} {Path(folder).absolute()}"
+        for rank, gpu in enumerate(gpus):
+            group_spec = f"{rank} {len(gpus)} {micro_batches} {Path(folder).absolute()}"
             process = subprocess.Popen(
                 command,
                 bufsize=0,
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 env=os.environ
-                | _on_loopback()
-                | {VISIBLE_DEVICES_VARIABLE: card, PROCESS_GROUP_VARIABLE: team},
+                | _loopback_environment()
+                | {VISIBLE_DEVICES_VARIABLE: gpu, PROCESS_GROUP_VARIABLE: group_spec},
             )
-            ending.enter_context(process)
-            ending.callback(process.kill)
+            stack.enter_context(process)
+            stack.callback(process.kill)
             ranks.append(process)
         for process in ranks:
-            _give(process, msgspec.json.encode(job) + b"\n")
-        for rank, said in _said(ranks, world):
-            match said:
+            _write_stdin(process, msgspec.json.encode(job) + b"\n")
+        for rank, message in _read_messages(ranks, context):
+            match message:
                 case Failed():
-                    return said
+                    return message
                 case Finished() if rank == 0:
-                    return said  # after all others: they have nothing more to do
+                    return message  # rank 0 finishes last
                 case Progress() | Heartbeat() if rank == 0:
-                    world.emit(said)
-                case int() if world.stopping() and said == -signal.SIGTERM:
-                    break  # it was still starting, and the others wait for it
-                case int() if said or rank == 0:
-                    how = f"signal {-said}" if said < 0 else f"exit code {said}"
+                    context.emit(message)
+                case int() if context.stopping() and message == -signal.SIGTERM:
+                    break  # the rank stopped during startup, and the others would wait for it
+                case int() if message or rank == 0:
+                    cause = f"signal {-message}" if message < 0 else f"exit code {message}"
                     return Failed(
-                        f"training of {job.config} failed: the process on card {cards[rank]} "
-                        f"ended without a result ({how})"
+                        f"training of {job.config} failed: the process on GPU {gpus[rank]} exited "
+                        f"without a result ({cause})"
                     )
                 case _:
                     pass
     return Finished(result=None, partial=True)
 
 
-def _on_loopback() -> dict[str, str]:
-    """Has the libraries by which processes add up their gradients listen to this machine only."""
+def _loopback_environment() -> dict[str, str]:
+    """Return environment variables that bind Gloo and NCCL to the loopback interface."""
     name = next(name for _, name in socket.if_nameindex() if name.startswith("lo"))
     return {"GLOO_SOCKET_IFNAME": name, "NCCL_SOCKET_IFNAME": f"={name}"}
 
 
-def _give(process: subprocess.Popen[bytes], data: bytes) -> None:
+def _write_stdin(process: subprocess.Popen[bytes], data: bytes) -> None:
     assert process.stdin is not None
     rest = memoryview(data)
-    with suppress(BrokenPipeError):  # its exit status says more
+    with suppress(BrokenPipeError):  # the exit status reports the failure
         while rest:
             rest = rest[os.write(process.stdin.fileno(), rest) :]
 
 
-def _said(
-    ranks: Sequence[subprocess.Popen[bytes]], world: JobContext
+def _read_messages(
+    ranks: Sequence[subprocess.Popen[bytes]], context: JobContext
 ) -> Iterator[tuple[int, object]]:
-    """Each line of each process with its rank, and in the end the process's exit status."""
-    told = False
-    with selectors.DefaultSelector() as ears:
+    """Yield (rank, job line) for each line of output, and (rank, exit status) on each exit."""
+    terminated = False
+    with selectors.DefaultSelector() as selector:
         for rank, process in enumerate(ranks):
             assert process.stdout is not None
-            ears.register(process.stdout, selectors.EVENT_READ, rank)
-        while ears.get_map():
-            if world.stopping() and not told:
-                told = True
+            selector.register(process.stdout, selectors.EVENT_READ, rank)
+        while selector.get_map():
+            if context.stopping() and not terminated:
+                terminated = True
                 for process in ranks:
                     process.terminate()
-            ready: list[int] = [key.data for key, _ in ears.select(POLL_INTERVAL_S)]
+            ready: list[int] = [key.data for key, _ in selector.select(POLL_INTERVAL_S)]
             if not ready:
                 continue
-            # Where one was killed the others fail for want of it: it is heard first.
+            # Read a killed rank first, because it is the reason that the other ranks fail.
             rank = min(ready, key=lambda each: (ranks[each].poll() or 0) >= 0)
             out = ranks[rank].stdout
             assert out is not None
             if line := out.readline():
-                with suppress(msgspec.DecodeError):  # cut short when it was killed
+                with suppress(msgspec.DecodeError):  # a killed rank may leave a partial line
                     yield rank, _decoder.decode(line)
             else:
-                ears.unregister(out)
+                selector.unregister(out)
                 yield rank, ranks[rank].wait()
 
 
 @contextmanager
 def open_process_group() -> "Generator[ProcessGroup]":
-    """The team in which `train_on_gpus` started this process, or one of this process alone.
+    """Join the process group created by `train_on_gpus`, or yield a single-process group.
 
-    Raises CardError where it was given a card and cannot use it: a fit that was to have one would
-    take days without.
+    Raises:
+        GpuUnavailableError: The assigned GPU is unusable. Falling back to the CPU could take days.
     """
     from ringrift.train.base.cuda import is_gpu_usable
     from ringrift.train.training.distributed import local_group, single_process_group
 
-    if (cards := assigned_gpus()) and not is_gpu_usable():
-        raise GpuError(format_cuda_unavailable(cards[0]))
+    if (gpus := assigned_gpus()) and not is_gpu_usable():
+        raise GpuUnavailableError(gpus[0])
     if not is_group_member():
         yield single_process_group()
         return
-    rank, size, parts, folder = os.environ[PROCESS_GROUP_VARIABLE].split(" ", 3)
-    with local_group(Path(folder), int(rank), int(size), int(parts)) as together:
-        yield together
+    rank, size, micro_batches, folder = os.environ[PROCESS_GROUP_VARIABLE].split(" ", 3)
+    with local_group(Path(folder), int(rank), int(size), int(micro_batches)) as group:
+        yield group

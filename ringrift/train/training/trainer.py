@@ -1,8 +1,8 @@
-"""Training: continue from the newest candidate on the newest rows, and publish the next one.
+"""Train the newest candidate on recent samples and publish the next candidate.
 
-Training is measured in rows: at most `max_reuse` rows are drawn for each full-search row that no
-earlier fit has seen (Wu, "Accelerating self-play learning in Go", 2019). A fit goes on from the
-bare weights, the average and the optimiser of the fit before; what it publishes is the average.
+A job draws at most `max_reuse` samples for each new full-search sample (Wu, "Accelerating self-play
+learning in Go", 2019). It resumes from the previous job's raw weights, averaged weights and
+optimizer state, and publishes the averaged weights.
 """
 
 import sys
@@ -19,7 +19,7 @@ from numpy.typing import NDArray
 
 from ringrift.engine.config import Config
 from ringrift.train.base.artifacts import Artifact
-from ringrift.train.base.gpus import OUT_OF_MEMORY_MESSAGE, GpuError
+from ringrift.train.base.gpus import GpuOutOfMemoryError
 from ringrift.train.data.batches import Batch, BatchBuilder
 from ringrift.train.data.dataset import (
     FIELDS,
@@ -49,29 +49,35 @@ from ringrift.train.training.learner import TERMS, Learner, LossMonitor, StepLos
 from ringrift.train.training.validation import ModelCheckError, check_model
 from ringrift.wire.job import Progress, TrainingDone, TrainingJob
 
-# Share of search's later judgement in the value target; the rest is the game's outcome.
+# Weight of the n-step search value in the value target. The rest is the game's outcome.
 ROOT_VALUE_SHARE = 0.3
 CHECKPOINT_INTERVAL_S = 20.0
-_HOLDOUT_ROWS = 4096
-_REPORT_EVERY_S = 1.0
-# Training losses are reported as means over this last part of the steps.
+_MAX_VALIDATION_SAMPLES = 4096
+_REPORT_INTERVAL_S = 1.0
+# Reported training losses are averaged over this final fraction of the steps.
 _REPORTED_SHARE = 0.25
 _POLICY, _WINS = TERMS.index("policy"), TERMS.index("wins")
 
 
 class TrainingError(ValueError):
-    """Training that cannot be done or went wrong: one sentence that names the field or the step."""
+    """Training cannot start or has failed. The message names the field or the step."""
 
 
 @dataclass(frozen=True, slots=True)
 class TrainingContext:
-    """What a fit needs of the world: `report` takes progress, `stop` asks it to end, `note` takes
-    a sentence for the log; `clock` gives monotonic seconds.
+    """Callbacks and process group of a training job.
+
+    Attributes:
+        report: Receives progress updates.
+        stop: Returns True once the job should stop.
+        note: Logs a message.
+        clock: Returns monotonic time in seconds.
+        team: The process group.
     """
 
     report: Callable[[Progress], None]
     stop: Callable[[], bool]
-    note: Callable[[str], None] = lambda sentence: print(sentence, file=sys.stderr)
+    note: Callable[[str], None] = lambda message: print(message, file=sys.stderr)
     clock: Callable[[], float] = time.monotonic
     team: ProcessGroup = field(default_factory=single_process_group)
 
@@ -79,29 +85,40 @@ class TrainingContext:
 def train_model(job: TrainingJob, around: TrainingContext) -> TrainingDone | None:
     """Train on the job's window and write `<sha256>.safetensors` and `.state` to `job.out_dir`.
 
-    None if `stop` said so before the end (half a fit is no candidate and its rows stay new; where
-    there is a `checkpoint_dir` the next start goes on from here), and in every process of a team
-    but the one that leads. With `learning_rate` 0 the candidate's parameters are bit for bit the
-    parent's. Raises FitError, DatasetError, WeightingError, RecordError, WeightsError or
-    CheckpointError, each one sentence, with nothing published; in a team also CardError.
+    Nothing is published if the job fails or is stopped, and its samples still count as new. A
+    stopped job resumes from `job.checkpoint_dir`, if set. With a learning rate of 0, the
+    candidate's parameters are identical to its parent's.
+
+    Args:
+        job: The job spec.
+        around: Callbacks and process group.
+
+    Returns:
+        The result, or None if the job was stopped or this process is not rank 0.
+
+    Raises:
+        TrainingError: The job is invalid, or training diverged.
+        DatasetError, RecordError, WeightingError: The samples cannot be loaded or weighted.
+        WeightsError, CheckpointError: The parent model or its optimizer state is invalid.
+        GpuOutOfMemoryError: A rank of a multi-GPU job ran out of memory.
     """
     started = around.clock()
     budget = int(job.max_reuse * job.new_rows)
     if budget < 1:
-        raise TrainingError(f"new_rows is {job.new_rows}; there is nothing new to train on.")
+        raise TrainingError(f"There are no new samples to train on (new_rows is {job.new_rows}).")
     config = Config.parse(job.config)
-    learner = _learner(job, config, around.team)
+    learner = _create_learner(job, config, around.team)
     before = {name: tensor.clone() for name, tensor in learner.average.state_dict().items()}
-    window = _window(job, config, around)
+    window = _load_window(job, config, around)
     if window is None:
         return None
-    run = _Run(job, learner, window, budget, around)
+    run = _TrainingLoop(job, learner, window, budget, around)
     if not run.train():
         return None
     if not around.team.is_main:
         return None
-    _refuse_diverged(learner, config)
-    held_out = np.flatnonzero(window.dataset.held_out)[-_HOLDOUT_ROWS:]
+    _check_divergence(learner, config)
+    held_out = np.flatnonzero(window.dataset.held_out)[-_MAX_VALIDATION_SAMPLES:]
     holdout = compute_validation_losses(learner, run.batches, held_out, job.batch_size)
     candidate, state = _publish(job, learner, describe_search_budget(window.dataset))
     return TrainingDone(
@@ -131,9 +148,7 @@ def train_model(job: TrainingJob, around: TrainingContext) -> TrainingDone | Non
 def compute_validation_losses(
     learner: Learner, batches: BatchBuilder, rows: NDArray[np.int64], batch_size: int
 ) -> tuple[float | None, ...]:
-    """Per head the loss of `rows` with the average, against the targets that training has; None
-    without rows.
-    """
+    """Return the averaged model's loss on `rows` for each head, or None if it has no targets."""
     total = np.zeros((2, len(TERMS)))
     for start in range(0, len(rows), batch_size):
         part = batches.build(rows[start : start + batch_size], ROOT_VALUE_SHARE)
@@ -141,8 +156,8 @@ def compute_validation_losses(
     return tuple(losses / count if count else None for losses, count in total.T.tolist())
 
 
-class _Run:
-    """The steps of one fit, from its start or its checkpoint."""
+class _TrainingLoop:
+    """The training loop of one job, with checkpointing."""
 
     def __init__(
         self,
@@ -150,55 +165,55 @@ class _Run:
         learner: Learner,
         window: TrainingWindow,
         budget: int,
-        around: TrainingContext,
+        context: TrainingContext,
     ) -> None:
-        self.job, self._learner, self._around = job, learner, around
+        self.job, self._learner, self._context = job, learner, context
         self.batches = BatchBuilder(window.dataset)
         self._seed = int(job.run_id, 16)
         strategy = strategy_weights(job.weighting, extract_features(window.dataset))
         drawn = draw_rows(row_weights(window.dataset, strategy), budget, seed=self._seed)
-        # Every process of a team needs a row of the last step, too.
+        # Drop the last batch if it has fewer samples than there are ranks.
         rest = len(drawn) % job.batch_size
-        self.drawn = drawn[: len(drawn) - (rest if rest < around.team.size else 0)]
+        self.drawn = drawn[: len(drawn) - (rest if rest < context.team.size else 0)]
         if not window.dataset.full[self.drawn].any():
-            raise TrainingError(
-                f"new_rows is {job.new_rows}; the rows drawn for it hold no full search."
-            )
+            raise TrainingError(f"No full-search samples were drawn (new_rows is {job.new_rows}).")
         self.steps = -(-len(self.drawn) // job.batch_size)
         self._monitor = LossMonitor()
         self._sums: list[tuple[float, ...]] = []
         self._counts: list[tuple[float, ...]] = []
-        self._parts = around.team.parts
+        self._micro_batches = context.team.parts
         self._checkpoint, self._dataset = _checkpoint_path(job, window), window.sha256
-        self._next = self._resume()
+        self._next_step = self._resume()
 
     def train(self) -> bool:
-        """Take all steps that are left; False when stopped."""
-        clock, team = self._around.clock, self._around.team
-        begun = reported = saved = clock()
-        first = self._next
+        """Run the remaining steps. Return False if stopped early."""
+        clock, group = self._context.clock, self._context.team
+        started_at = reported = saved = clock()
+        first = self._next_step
         for step in range(first, self.steps):
-            if team.any(self._around.stop()):
-                self._save()
+            if group.any(self._context.stop()):
+                self._save_checkpoint()
                 return False
-            seen = self._step(step)
-            self._next = step + 1
+            step_losses = self._step(step)
+            self._next_step = step + 1
             if step >= self.steps - max(1, int(_REPORTED_SHARE * self.steps)):
-                self._sums.append(seen.sums)
-                self._counts.append(seen.counts)
+                self._sums.append(step_losses.sums)
+                self._counts.append(step_losses.counts)
             now = clock()
-            if team.is_main and (now - reported >= _REPORT_EVERY_S or self._next == self.steps):
+            if group.is_main and (
+                now - reported >= _REPORT_INTERVAL_S or self._next_step == self.steps
+            ):
                 reported = now
-                self._around.report(self._progress(seen, first, now - begun))
+                self._context.report(self._build_progress(step_losses, first, now - started_at))
             if now - saved >= CHECKPOINT_INTERVAL_S:
                 saved = now
-                self._save()
-        # The parent may be killed before it knows of the candidate, and ask again.
-        self._save()
+                self._save_checkpoint()
+        # The node will rerun this job if it is killed before it records the candidate.
+        self._save_checkpoint()
         return True
 
     def loss(self, term: int) -> float:
-        """Mean training loss of a head over the last quarter of the steps."""
+        """Return a head's mean training loss over the last quarter of the steps."""
         total = sum(sums[term] for sums in self._sums)
         return total / max(1.0, sum(counts[term] for counts in self._counts))
 
@@ -208,154 +223,157 @@ class _Run:
         learning = job.learning_rate > 0
         while True:
             try:
-                seen = learner.forward_backward(self._batch(step, rows), learning)
+                step_losses = learner.forward_backward(
+                    self._build_micro_batches(step, rows), learning
+                )
                 break
             except RuntimeError as error:
-                each = len(rows) // learner.team.size
-                if not is_out_of_memory(error) or self._parts >= each:
+                per_rank = len(rows) // learner.team.size
+                if not is_out_of_memory(error) or self._micro_batches >= per_rank:
                     raise
-                if learner.team.size > 1:  # the others wait in the midst of this step
-                    raise GpuError(
-                        f"{OUT_OF_MEMORY_MESSAGE} for {each // self._parts} rows"
-                    ) from error
-                self._parts *= 2
-                self._around.note(
-                    f"The GPU's memory is too small: {len(rows) // self._parts} rows at a time."
+                if learner.team.size > 1:  # cannot retry: the other ranks are in a collective
+                    raise GpuOutOfMemoryError(per_rank // self._micro_batches) from error
+                self._micro_batches *= 2
+                self._context.note(
+                    "GPU out of memory; retrying with micro-batches of "
+                    f"{len(rows) // self._micro_batches}."
                 )
-        trouble = self._monitor.detect_anomaly(seen.loss)
-        if trouble is None and learning:
+        anomaly = self._monitor.detect_anomaly(step_losses.loss)
+        if anomaly is None and learning:
             rate = learner.learning_rate(job.learning_rate, len(rows), job.batch_size)
-            trouble = None if learner.step(rate, len(rows)) else "the gradient is not finite"
-        if trouble is not None:
+            anomaly = None if learner.step(rate, len(rows)) else "the gradient is not finite"
+        if anomaly is not None:
             raise TrainingError(
-                f"training stopped at step {step}: {trouble}; lower learning_rate or choose "
+                f"Training stopped at step {step}: {anomaly}. Lower learning_rate or choose "
                 "another parent."
             )
-        return seen
+        return step_losses
 
-    def _batch(self, step: int, rows: NDArray[np.int64]) -> list[Batch]:
-        """This process's share of a step's rows, each under a random symmetry."""
-        team = self._around.team
+    def _build_micro_batches(self, step: int, rows: NDArray[np.int64]) -> list[Batch]:
+        """Build this rank's micro-batches, applying a random symmetry to each sample."""
+        group = self._context.team
         rng = np.random.default_rng((self._seed, step))
         symmetry = rng.integers(self.batches.symmetries, size=len(rows))
-        mine = np.arange(team.rank, len(rows), team.size)
-        # As many as the others make: all wait for each other in each of them.
-        parts = max(1, min(self._parts, len(rows) // team.size))
+        indices = np.arange(group.rank, len(rows), group.size)
+        # All ranks need the same number of micro-batches, because they synchronize in each one.
+        parts = max(1, min(self._micro_batches, len(rows) // group.size))
         return [
-            self.batches.build(rows[part], ROOT_VALUE_SHARE, symmetry[part]).to(team.device)
-            for part in np.array_split(mine, parts)
+            self.batches.build(rows[part], ROOT_VALUE_SHARE, symmetry[part]).to(group.device)
+            for part in np.array_split(indices, parts)
         ]
 
-    def _progress(self, seen: StepLosses, first: int, seconds: float) -> Progress:
+    def _build_progress(self, step_losses: StepLosses, first: int, seconds: float) -> Progress:
         job, drawn = self.job, len(self.drawn)
-        done = min(self._next * job.batch_size, drawn)
-        figures = {"reuse": done / job.new_rows}
-        for name, total, count in zip(TERMS, seen.sums, seen.counts, strict=True):
+        done = min(self._next_step * job.batch_size, drawn)
+        metrics = {"reuse": done / job.new_rows}
+        for name, total, count in zip(TERMS, step_losses.sums, step_losses.counts, strict=True):
             if count:
-                figures["value_loss" if name == "wins" else f"{name}_loss"] = total / count
+                metrics["value_loss" if name == "wins" else f"{name}_loss"] = total / count
         rate = (done - first * job.batch_size) / seconds if seconds > 0 else None
-        return Progress(done, drawn, "rows", rate, figures)
+        return Progress(done, drawn, "rows", rate, metrics)
 
-    def _save(self) -> None:
-        if self._checkpoint is None or not self._around.team.is_main:
+    def _save_checkpoint(self) -> None:
+        if self._checkpoint is None or not self._context.team.is_main:
             return
         monitor = self._monitor
-        facts = CheckpointInfo(
-            step=self._next,
+        metadata = CheckpointInfo(
+            step=self._next_step,
             rows=self._learner.rows,
             sums=self._sums,
             counts=self._counts,
             monitor=(monitor.mean, monitor.variance, monitor.steps, monitor.spikes),
             dataset=self._dataset,
         )
-        save_checkpoint(self._checkpoint, self._learner.tensors(), facts)
+        save_checkpoint(self._checkpoint, self._learner.tensors(), metadata)
 
     def _resume(self) -> int:
-        """The next step: what this very fit left in its checkpoint is taken up."""
+        """Restore this job's checkpoint, if there is one, and return the next step."""
         if self._checkpoint is None:
             return 0
-        if self._around.team.is_main:
+        if self._context.team.is_main:
             for other in self._checkpoint.parent.glob("*.checkpoint"):
                 if other != self._checkpoint:
-                    other.unlink()  # its fit has ended: this one follows it
+                    other.unlink()  # left by an earlier job
         if not self._checkpoint.exists():
-            return self._taken_over()
+            return self._resume_from_remote()
         try:
-            tensors, facts = load_checkpoint(self._checkpoint)
-            self._learner.restore(tensors, facts.rows)
+            tensors, metadata = load_checkpoint(self._checkpoint)
+            self._learner.restore(tensors, metadata.rows)
         except (CheckpointError, RuntimeError, KeyError) as error:
-            # Half restored, this learner is of no use; from the start the same candidate comes out.
-            self._checkpoint.unlink(missing_ok=True)  # another of the team may have been faster
+            # The learner may be partly restored. Restarting produces the same candidate.
+            self._checkpoint.unlink(missing_ok=True)  # another rank may have deleted it
             raise TrainingError(
-                f"{self._checkpoint} is damaged and was deleted; start again."
+                f"{self._checkpoint} was damaged and has been deleted. Restart the job."
             ) from error
-        return self._went_on(facts)
+        return self._restore_progress(metadata)
 
-    def _taken_over(self) -> int:
-        """The next step after what this fit left on another machine; 0 if that is of no use."""
-        left = self.job.checkpoint
-        if left is None:
+    def _resume_from_remote(self) -> int:
+        """Restore a checkpoint from another node. Return the next step, or 0 if unusable."""
+        remote = self.job.checkpoint
+        if remote is None:
             return 0
         try:
-            tensors, facts = load_checkpoint(Path(left.path))
+            tensors, metadata = load_checkpoint(Path(remote.path))
         except CheckpointError as error:
-            self._around.note(f"{error} The fit begins anew.")
+            self._context.note(f"{error} Restarting training from step 0.")
             return 0
-        if facts.dataset != self._dataset:
-            self._around.note(
-                "The fit begins anew: its checkpoint belongs to another set of games."
+        if metadata.dataset != self._dataset:
+            self._context.note(
+                "Restarting training from step 0: the checkpoint is for a different dataset."
             )
             return 0
-        self._learner.restore(tensors, facts.rows)
-        return self._went_on(facts)
+        self._learner.restore(tensors, metadata.rows)
+        return self._restore_progress(metadata)
 
-    def _went_on(self, facts: CheckpointInfo) -> int:
-        self._sums, self._counts = facts.sums, facts.counts
-        self._monitor = LossMonitor(*facts.monitor)
-        return facts.step
+    def _restore_progress(self, metadata: CheckpointInfo) -> int:
+        self._sums, self._counts = metadata.sums, metadata.counts
+        self._monitor = LossMonitor(*metadata.monitor)
+        return metadata.step
 
 
-def _learner(job: TrainingJob, config: Config, team: ProcessGroup) -> Learner:
+def _create_learner(job: TrainingJob, config: Config, group: ProcessGroup) -> Learner:
     precision = job.precision
     if precision == "auto":
-        precision = "bfloat16" if has_native_bfloat16(team.device) else "float32"
+        precision = "bfloat16" if has_native_bfloat16(group.device) else "float32"
     if job.parent is None:
         seed, heads = int(job.run_id, 16), dict.fromkeys(job.heads, True)
-        # Search has no scalars to give, and refuses networks that need them.
+        # Search provides no scalar inputs and rejects models that need them.
         network = initial_network(config, seed, job.preset, scalars=0, **heads)
-        return Learner(network, team, precision)
+        return Learner(network, group, precision)
     network = load_weights(Path(job.parent.path), config, job.parent.sha256)[1]
-    learner = Learner(network, team, precision)
+    learner = Learner(network, group, precision)
     if job.parent_state is not None:
         path = job.parent_state.path
-        tensors, facts = load_state(Path(path), job.parent_state.sha256)
-        if facts.weights != job.parent.sha256:
+        tensors, metadata = load_state(Path(path), job.parent_state.sha256)
+        if metadata.weights != job.parent.sha256:
             raise TrainingError(
-                f"parent_state {path} belongs to weights {facts.weights[:12]}, not to parent "
+                f"parent_state {path} belongs to weights {metadata.weights[:12]}, not to parent "
                 f"{job.parent.sha256[:12]}."
             )
         try:
-            learner.restore(tensors, facts.rows)
+            learner.restore(tensors, metadata.rows)
         except (RuntimeError, KeyError) as error:
             raise TrainingError(
-                f"parent_state {path} is of another network than parent."
+                f"parent_state {path} does not match the parent's architecture."
             ) from error
     return learner
 
 
-def _window(job: TrainingJob, config: Config, around: TrainingContext) -> TrainingWindow | None:
+def _load_window(
+    job: TrainingJob, config: Config, context: TrainingContext
+) -> TrainingWindow | None:
     directory = Path(job.export_dir or job.out_dir)
 
     def progress(rows: int, window: int) -> None:
-        around.report(Progress(rows, window, "rows replayed", None))
+        context.report(Progress(rows, window, "rows replayed", None))
 
-    def exported(done: int, missing: int) -> None:
-        around.report(Progress(done, missing, "shards replayed", None))
+    def report_exports(done: int, missing: int) -> None:
+        context.report(Progress(done, missing, "shards replayed", None))
 
-    if around.team.is_main:
-        export_missing(directory, config, job.shards, job.threads, exported, around.stop)
-    around.team.barrier()
-    window, reads = None, around.team.is_main or around.team.folder is None
+    if context.team.is_main:
+        export_missing(directory, config, job.shards, job.threads, report_exports, context.stop)
+    context.team.barrier()
+    window, reads = None, context.team.is_main or context.team.folder is None
     if reads:
         window = load_training_window(
             directory,
@@ -363,30 +381,32 @@ def _window(job: TrainingJob, config: Config, around: TrainingContext) -> Traini
             job.shards,
             window_rows=job.window_rows,
             most_bytes=job.dataset_bytes,
-            progress=progress if around.team.is_main else lambda rows, window: None,
-            stop=around.stop,
-            note=around.note,
+            progress=progress if context.team.is_main else lambda rows, window: None,
+            stop=context.stop,
+            note=context.note,
         )
-    if around.team.any(reads and window is None):
+    if context.team.any(reads and window is None):
         return None
-    if around.team.is_main:
+    if context.team.is_main:
         prune_exports(directory, job.shards)
-    return window if around.team.folder is None else _shared(window, config, around.team)
+    return window if context.team.folder is None else _share_window(window, config, context.team)
 
 
-def _shared(window: TrainingWindow | None, config: Config, team: ProcessGroup) -> TrainingWindow:
-    """The window that the leader of a team on one machine has read, for each of them."""
-    given = None
+def _share_window(
+    window: TrainingWindow | None, config: Config, group: ProcessGroup
+) -> TrainingWindow:
+    """Share the window loaded by rank 0 with the other local ranks."""
+    local_arrays = None
     if window is not None:
-        given = {name: getattr(window.dataset, name) for name in FIELDS}
-        given["sha256"] = np.array([window.sha256])
-    arrays = team.share_arrays(given)
+        local_arrays = {name: getattr(window.dataset, name) for name in FIELDS}
+        local_arrays["sha256"] = np.array([window.sha256])
+    arrays = group.share_arrays(local_arrays)
     sha256 = str(arrays.pop("sha256")[0])
     return TrainingWindow(Dataset(config=config.name, **arrays), sha256)
 
 
 def describe_search_budget(data: Dataset) -> str:
-    """How decisions were searched, in the mean: what weights say of what they learned from."""
+    """Summarize the dataset's mean search budgets for the model's metadata."""
     searched = {"full": data.simulations[data.full], "cheap": data.simulations[~data.full]}
     return ", ".join(
         f"{len(each) / data.rows:.0%} {name} with {each.mean():.0f} simulations"
@@ -395,7 +415,7 @@ def describe_search_budget(data: Dataset) -> str:
     )
 
 
-def _refuse_diverged(learner: Learner, config: Config) -> None:
+def _check_divergence(learner: Learner, config: Config) -> None:
     # The training loss covers neither the last update nor the averaged weights that are published.
     try:
         check_model(learner.average, config)
@@ -416,12 +436,12 @@ def _publish(job: TrainingJob, learner: Learner, budget: str) -> tuple[Artifact,
     )
     out = Path(job.out_dir)
     candidate = save_weights(out, learner.average, info)
-    facts = TrainingStateInfo(config=job.config, weights=candidate.sha256, rows=learner.rows)
-    return candidate, save_state(out, learner.tensors(), facts)
+    metadata = TrainingStateInfo(config=job.config, weights=candidate.sha256, rows=learner.rows)
+    return candidate, save_state(out, learner.tensors(), metadata)
 
 
 def _checkpoint_path(job: TrainingJob, window: TrainingWindow) -> Path | None:
-    """Named by everything that the candidate depends on, so that no other fit takes it up."""
+    """Return a path derived from all training inputs, so only the same job can resume from it."""
     if job.checkpoint_dir is None:
         return None
     parents = [part.sha256 for part in (job.parent, job.parent_state) if part is not None]
