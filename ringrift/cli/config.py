@@ -7,7 +7,7 @@ from typing import Annotated
 import msgspec
 from cyclopts import App, Parameter
 
-from ringrift.cli.steer import require_upgraded_node, submit_action
+from ringrift.cli.submit import require_upgraded_node, submit_action
 from ringrift.cli.target import LOCAL_NODE, AsJson, Profile, Target, fail, open_client, print_json
 from ringrift.tui import text
 from ringrift.tui.cluster import names

@@ -5,7 +5,7 @@ from typing import Annotated
 
 from cyclopts import App, Parameter
 
-from ringrift.cli.steer import (
+from ringrift.cli.submit import (
     parse_config_name,
     parse_hash_prefix,
     require_upgraded_node,

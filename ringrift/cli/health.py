@@ -4,7 +4,7 @@ from typing import Annotated, get_args
 
 from cyclopts import App, Parameter
 
-from ringrift.cli.steer import NodeName, submit_action
+from ringrift.cli.submit import NodeName, submit_action
 from ringrift.cli.target import LOCAL_NODE, AsJson, Target, fail, flag, open_client, print_json
 from ringrift.tui.health import details, unsettled
 from ringrift.wire.actions import ResetCircuits

@@ -74,13 +74,13 @@ COMMANDS: Final = (
         ),
     ),
     ("members", "ringrift.cli.status:members", "Show who belongs to the cluster."),
-    ("work", "ringrift.cli.steer:work", "The work queue: list, add, cancel, retry."),
-    ("operator", "ringrift.cli.steer:operator", "Voters, roles, timing: what changes rarely."),
-    ("drain", "ringrift.cli.steer:drain", "Let a node hand in its work and claim no more."),
-    ("undrain", "ringrift.cli.steer:undrain", "Let a drained node claim work again."),
-    ("restart", "ringrift.cli.steer:restart", "End a node cleanly and have it started anew."),
-    ("pause", "ringrift.cli.steer:pause", "Make no new work for a configuration."),
-    ("resume", "ringrift.cli.steer:resume", "Make work for a paused configuration again."),
+    ("work", "ringrift.cli.work:work", "The work queue: list, add, cancel, retry."),
+    ("operator", "ringrift.cli.operator:operator", "Voters, roles, timing: what changes rarely."),
+    ("drain", "ringrift.cli.nodes:drain", "Let a node hand in its work and claim no more."),
+    ("undrain", "ringrift.cli.nodes:undrain", "Let a drained node claim work again."),
+    ("restart", "ringrift.cli.nodes:restart", "End a node cleanly and have it started anew."),
+    ("pause", "ringrift.cli.work:pause", "Make no new work for a configuration."),
+    ("resume", "ringrift.cli.work:resume", "Make work for a paused configuration again."),
     (
         "config",
         "ringrift.cli.config:app",
@@ -101,7 +101,7 @@ COMMANDS: Final = (
     ("games", "ringrift.cli.games:app", "Drop games from training, or undo a drop."),
     (
         "promote",
-        "ringrift.cli.steer:promote",
+        "ringrift.cli.models:promote",
         (
             "Promote a model without evaluating it.\n\n"
             "Self-play and training continue from it. `ringrift rollback` undoes this."
@@ -109,7 +109,7 @@ COMMANDS: Final = (
     ),
     (
         "rollback",
-        "ringrift.cli.steer:rollback",
+        "ringrift.cli.models:rollback",
         (
             "Undo the latest promotion.\n\n"
             "Rejects the champion and its descendants, and cancels jobs that use them. Self-play "

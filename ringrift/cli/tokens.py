@@ -7,7 +7,7 @@ from typing import Annotated
 from cyclopts import App, Parameter
 from msgspec import UNSET
 
-from ringrift.cli.steer import parse_hash_prefix, require_upgraded_node, submit_action
+from ringrift.cli.submit import parse_hash_prefix, require_upgraded_node, submit_action
 from ringrift.cli.target import (
     LOCAL_NODE,
     AsJson,

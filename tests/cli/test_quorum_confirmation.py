@@ -6,7 +6,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from ringrift.cli import steer
+from ringrift.cli import submit
 from ringrift.wire.actions import ActionReply
 from ringrift.wire.impact import ActionWarning
 
@@ -18,7 +18,7 @@ class Terminal(io.StringIO):
 
 @pytest.mark.parametrize(
     ("command", "arguments"),
-    [(steer.restart, ()), (steer.remove_peer, ("b",)), (steer.timing, ("wan",))],
+    [(submit.restart, ()), (steer.remove_peer, ("b",)), (steer.timing, ("wan",))],
 )
 @pytest.mark.parametrize(
     ("stdin", "typed", "yes", "submitted"),
@@ -32,8 +32,8 @@ class Terminal(io.StringIO):
 )
 def test_quorum_warning(monkeypatch, capsys, command, arguments, stdin, typed, yes, submitted):
     client = Mock(act=Mock(return_value=ActionReply(1, "done")))
-    monkeypatch.setattr(steer, "client_of", lambda _: nullcontext(client))
-    monkeypatch.setattr(steer, "action_warnings", lambda *_: (ActionWarning("quorum", "at risk"),))
+    monkeypatch.setattr(submit, "client_of", lambda _: nullcontext(client))
+    monkeypatch.setattr(submit, "action_warnings", lambda *_: (ActionWarning("quorum", "at risk"),))
     monkeypatch.setattr("sys.stdin", stdin(typed))
     with nullcontext() if submitted else pytest.raises(SystemExit, match="2"):
         command(*arguments, yes=yes)

@@ -1,0 +1,44 @@
+"""`ringrift promote` and `rollback`."""
+
+from typing import Annotated
+
+from cyclopts import Parameter
+
+from ringrift.cli.submit import ConfigName, parse_config_name, parse_hash_prefix, submit
+from ringrift.cli.target import (
+    LOCAL_NODE,
+    Target,
+    open_client,
+    warn,
+)
+from ringrift.wire import actions
+
+
+def promote(
+    config: ConfigName,
+    network: Annotated[str, Parameter(help="Its hash, or the first digits of it.")],
+    /,
+    *,
+    target: Target = LOCAL_NODE,
+) -> None:
+    """Make a network champion of its configuration, without a test."""
+    _change_champion(
+        target,
+        actions.SetChampion(config=parse_config_name(config), model=parse_hash_prefix(network)),
+    )
+
+
+def rollback(config: ConfigName, /, *, target: Target = LOCAL_NODE) -> None:
+    """Go back to the champion before this one."""
+    _change_champion(target, actions.SetChampion(config=parse_config_name(config)))
+
+
+def _change_champion(target: Target, request: actions.SetChampion) -> None:
+    with open_client(target) as client:
+        outdated = client.status().active_format is None
+        submit(client, request)
+    if outdated:
+        warn(
+            "This node runs an earlier release, so only the champion changed. Resetting the "
+            "self-play model and training parent requires every node to be upgraded."
+        )
