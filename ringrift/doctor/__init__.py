@@ -1,5 +1,5 @@
-"""`ringrift doctor`: what is wrong with this machine or its node, and how to mend it.
+"""`ringrift doctor`: diagnose this machine and its node, and suggest fixes.
 
-A check is a function that looks and returns a `Finding` (check.py); what it measures is handed in,
-so that a test can break it. `examine` lists all of them and runs them at once.
+A check is a function that returns a `Finding` (see `check`). Checks take their probes as arguments
+so that tests can simulate failures. `runner` lists the checks and runs them concurrently.
 """

@@ -1,4 +1,4 @@
-"""What a check is and finds, and how it tries something heavy in a child process."""
+"""Check and result types, and a helper that runs expensive probes in a subprocess."""
 
 import subprocess
 from collections.abc import Callable, Mapping
@@ -14,7 +14,7 @@ State = Literal["ok", "warning", "failed", "crashed", "not applicable"]
 
 
 class Finding(msgspec.Struct, frozen=True):
-    """What a check found: the value it saw, and if all is not well the cause and the fix."""
+    """The value that a check observed, with a cause and a fix if there is a problem."""
 
     state: State
     value: str
@@ -24,7 +24,7 @@ class Finding(msgspec.Struct, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class Check:
-    """One thing that can be wrong. `look` may block, and may raise: that is reported as crashed."""
+    """A named diagnostic. `run` may block; if it raises, the check is reported as crashed."""
 
     family: str
     name: str
@@ -33,7 +33,7 @@ class Check:
 
 @dataclass(frozen=True, slots=True)
 class Installation:
-    """What is examined: a profile, its data directory and the offset of its ports."""
+    """The profile, data directory and port offset to check."""
 
     profile: str
     data: Path
@@ -57,7 +57,7 @@ def failed(value: str, *, cause: str, fix: str) -> Finding:
 
 
 class ScriptError(Exception):
-    """The child failed; the text is the last thing it said."""
+    """A probe script failed. The message is its last line of error output, if any."""
 
 
 def run_script(
@@ -66,10 +66,14 @@ def run_script(
     timeout_s: float,
     environment: Mapping[str, str] | None = None,
 ) -> dict[str, Any]:
-    """Run Python source that prints one JSON object as its last line; raises ChildError."""
+    """Run Python source and return the JSON object on its last line of output.
+
+    Raises:
+        ScriptError: The script failed, timed out or printed no JSON.
+    """
     command = [*PYTHON, "-c", script, *arguments]
     try:
-        done = subprocess.run(
+        process = subprocess.run(
             command,
             cwd=existing_cwd(),
             capture_output=True,
@@ -79,12 +83,12 @@ def run_script(
             env=environment,
         )
     except subprocess.TimeoutExpired as error:
-        raise ScriptError(f"no answer within {timeout_s:.0f} s") from error
-    if done.returncode != 0:
-        lines = done.stderr.strip().splitlines()
-        raise ScriptError(lines[-1] if lines else f"exit status {done.returncode}")
+        raise ScriptError(f"timed out after {timeout_s:.0f} s") from error
+    if process.returncode != 0:
+        lines = process.stderr.strip().splitlines()
+        raise ScriptError(lines[-1] if lines else f"exit status {process.returncode}")
     try:
-        answer: object = msgspec.json.decode(done.stdout.strip().splitlines()[-1])
+        result: object = msgspec.json.decode(process.stdout.strip().splitlines()[-1])
     except (IndexError, msgspec.DecodeError) as error:
-        raise ScriptError("it printed no answer") from error
-    return cast("dict[str, Any]", answer)
+        raise ScriptError("the script printed no result") from error
+    return cast("dict[str, Any]", result)

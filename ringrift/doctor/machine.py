@@ -1,4 +1,4 @@
-"""Checks of this machine: memory, disk, processor, Python, its packages, torch, and the rules."""
+"""Check memory, disk, CPU, Python, installed packages, PyTorch and the game engine."""
 
 import os
 import re
@@ -20,21 +20,21 @@ from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.runtime.limits import usable_cores, usable_memory
 
 GB = 1_000_000_000
-MIN_MEMORY_BYTES = 2 * GB  # one compute child needs about 1 GB with torch loaded
+MIN_MEMORY_BYTES = 2 * GB  # A job process needs about 1 GB with PyTorch loaded.
 RECOMMENDED_MEMORY_BYTES = 4 * GB
 MIN_DISK_BYTES = 2 * GB  # below this a node claims no work (node.disk_floor_bytes)
 RECOMMENDED_DISK_BYTES = 10 * GB
 
 
 def check_memory(available: Callable[[], int] = lambda: usable_memory().free_bytes) -> Finding:
-    """Enough memory for a node and a compute child."""
+    """Check that there is enough free memory for a node and a job process."""
     free = available()
     value = f"{free / GB:.1f} GB"
     if free < MIN_MEMORY_BYTES:
-        cause = f"below {MIN_MEMORY_BYTES / GB:.0f} GB compute children are killed"
-        return failed(value, cause=cause, fix="end other programs or take a larger machine")
+        cause = f"job processes may be killed with less than {MIN_MEMORY_BYTES / GB:.0f} GB free"
+        return failed(value, cause=cause, fix="stop other programs or use a larger machine")
     if free < RECOMMENDED_MEMORY_BYTES:
-        cause = f"with less than {RECOMMENDED_MEMORY_BYTES / GB:.0f} GB two children at once are too many"
+        cause = f"two concurrent jobs need at least {RECOMMENDED_MEMORY_BYTES / GB:.0f} GB"
         return warning(value, cause=cause, fix="set RINGRIFT_WORKER_SLOTS=1")
     return ok(value)
 
@@ -42,50 +42,50 @@ def check_memory(available: Callable[[], int] = lambda: usable_memory().free_byt
 def check_disk(
     data: Path, measure: Callable[[Path], int] = hardware.get_free_disk_bytes
 ) -> Finding:
-    """Enough disk for games and networks where the data directory is, or will be."""
+    """Check the free disk space for the data directory, which need not exist yet."""
     free = measure(data)
     value = f"{free / GB:.1f} GB at {data}"
-    fix = "remove what is not needed, or choose another disk with --data"
+    fix = "free some disk space, or choose another disk with --data"
     if free < MIN_DISK_BYTES:
-        cause = f"below {MIN_DISK_BYTES / GB:.0f} GB a node claims no work"
+        cause = f"a node claims no work with less than {MIN_DISK_BYTES / GB:.0f} GB free"
         return failed(value, cause=cause, fix=fix)
     if free < RECOMMENDED_DISK_BYTES:
-        cause = f"below {RECOMMENDED_DISK_BYTES / GB:.0f} GB the disk fills within days"
+        cause = f"less than {RECOMMENDED_DISK_BYTES / GB:.0f} GB can fill up within days"
         return warning(value, cause=cause, fix=fix)
     return ok(value)
 
 
-def _load() -> tuple[float, int, int]:
+def _measure_load() -> tuple[float, int, int]:
     return os.getloadavg()[0], os.cpu_count() or 1, usable_cores()
 
 
-def check_cpu(measure: Callable[[], tuple[float, int, int]] = _load) -> Finding:
-    """Cores to compute on, not taken by others."""
-    load, cores, usable = measure()  # the load is that of the machine, whoever may use how much
+def check_cpu(measure: Callable[[], tuple[float, int, int]] = _measure_load) -> Finding:
+    """Check that the CPU is not overloaded."""
+    load, cores, usable = measure()  # The load covers all cores, regardless of CPU limits.
     value = f"{usable}{f' of {cores}' if usable < cores else ''} cores, load {load:.1f}"
     if load > 2 * cores:
-        cause = "more than twice as many programs want to run as there are cores"
-        return warning(value, cause=cause, fix="end what is not needed; see `top`")
+        cause = "the load average is more than twice the number of cores"
+        return warning(value, cause=cause, fix="stop unneeded programs; see `top`")
     return ok(value)
 
 
-def _cache(data: Path) -> Path:
-    named = os.environ.get("NUMBA_CACHE_DIR")
-    return Path(named) if named else cache_directory(NodePaths(data).cache)
+def _find_cache(data: Path) -> Path:
+    override = os.environ.get("NUMBA_CACHE_DIR")
+    return Path(override) if override else cache_directory(NodePaths(data).cache)
 
 
-def check_cache(data: Path, find: Callable[[Path], Path] = _cache) -> Finding:
-    """Compiled kernels have a directory that stays."""
+def check_cache(data: Path, find: Callable[[Path], Path] = _find_cache) -> Finding:
+    """Check that compiled kernels can be cached in a persistent directory."""
     fix = "set XDG_CACHE_HOME to a directory that this user can write"
     try:
         found = find(data)
     except CacheError as error:
-        return failed("nowhere to be kept", cause=str(error), fix=fix)
+        return failed("no writable cache directory", cause=str(error), fix=fix)
     if found == temporary_cache_path():
-        cause = "neither the home nor the data directory can be written, and this one may not stay"
+        cause = "the home and data directories are not writable, so a temporary cache is used"
         return warning(str(found), cause=cause, fix=fix)
     if found == NodePaths(data).cache:
-        return ok(f"{found}: the home directory cannot be written")
+        return ok(f"{found}: the home directory is not writable")
     return ok(str(found))
 
 
@@ -97,19 +97,19 @@ _REQUIREMENT = re.compile(r"^\s*([A-Za-z0-9._-]+)\s*(?:\[[^\]]*\])?\s*([^;]*?)\s
 def check_python(
     running: Callable[[], tuple[int, int, int]] = lambda: sys.version_info[:3],
 ) -> Finding:
-    """ringrift needs Python 3.11 or newer."""
+    """Check that Python is version 3.11 or newer."""
     version = running()
-    words = ".".join(str(part) for part in version)
+    text = ".".join(str(part) for part in version)
     if version[:2] < MIN_PYTHON:
         return failed(
-            words,
+            text,
             cause="ringrift needs Python 3.11 or newer",
-            fix="install Python 3.11 and set the environment up again: make clean up",
+            fix="install Python 3.11 and recreate the environment: make clean up",
         )
-    return ok(words)
+    return ok(text)
 
 
-def _installed(package: str) -> str | None:
+def _get_installed_version(package: str) -> str | None:
     try:
         return metadata.version(package)
     except metadata.PackageNotFoundError:
@@ -118,38 +118,35 @@ def _installed(package: str) -> str | None:
 
 def check_packages(
     required: Callable[[], list[str]] = lambda: metadata.requires("ringrift") or [],
-    installed: Callable[[str], str | None] = _installed,
+    installed: Callable[[str], str | None] = _get_installed_version,
 ) -> Finding:
-    """Every package that ringrift requires is installed, in its pinned version where it has one."""
-    wrong: list[str] = []
+    """Check that all dependencies are installed and that pinned versions match."""
+    errors: list[str] = []
     seen = 0
     for requirement in required():
         parts = _REQUIREMENT.match(requirement)
         if parts is None or "extra" in (parts[3] or ""):
             continue
         seen += 1
-        package, wanted = parts[1], parts[2].strip("() ")
+        package, specifier = parts[1], parts[2].strip("() ")
         found = installed(package)
         if found is None:
-            wrong.append(f"{package} is missing")
-        elif wanted.startswith("==") and found.split("+")[0] != wanted[2:].strip():
-            wrong.append(f"{package} is {found}, not {wanted[2:].strip()}")
-    if wrong:
-        count = f"{len(wrong)} of {seen} not as required"
-        return failed(count, cause="; ".join(wrong), fix=INSTALL_FIX)
-    return ok(f"{seen} as required")
+            errors.append(f"{package} is missing")
+        elif specifier.startswith("==") and found.split("+")[0] != specifier[2:].strip():
+            errors.append(f"{package} is {found}, expected {specifier[2:].strip()}")
+    if errors:
+        count = f"{len(errors)} of {seen} requirements not satisfied"
+        return failed(count, cause="; ".join(errors), fix=INSTALL_FIX)
+    return ok(f"{seen} requirements satisfied")
 
 
-PYPI = "https://pypi.org/simple"  # its torch for Linux has CUDA; other indexes have others
-DRIVER_FIX = (
-    "sudo ubuntu-drivers install (on Ubuntu; elsewhere update your system's package of the NVIDIA "
-    "driver), then restart the machine"
-)
+PYPI = "https://pypi.org/simple"  # Its Linux builds of torch include CUDA; other indexes vary.
+DRIVER_FIX = "update the NVIDIA driver (on Ubuntu: sudo ubuntu-drivers install), then reboot"
 TORCH_TIMEOUT_S = 120.0
 TOLERANCE = 1e-3
 
-# A convolution like the network's, against the same sum written out. NVIDIA's cards round what they
-# multiply to 10 bits by default (TF32), which is no fault of theirs.
+# Compare a convolution with the equivalent explicit sum. TF32 is disabled because its 10-bit
+# mantissa would cause differences even on a healthy GPU.
 TORCH_SCRIPT = """
 import json, torch
 torch.set_num_threads(1)
@@ -171,32 +168,32 @@ def check_torch(
     ),
     list_gpus: Callable[[], Sequence[object]] = hardware.detect_gpus,
 ) -> Finding:
-    """torch loads, and a convolution on its device is right; it uses the graphics cards."""
-    fix = "install the pinned torch again: pip install -c constraints.txt --force-reinstall torch"
+    """Check that PyTorch loads, computes a convolution correctly and can use any GPUs."""
+    fix = "reinstall PyTorch: pip install -c constraints.txt --force-reinstall torch"
     try:
-        told = probe()
+        result = probe()
     except ScriptError as error:
-        return failed("torch does not run", cause=str(error), fix=fix)
-    value = f"torch {told['version']} on {told['device']}"
-    if not told["error"] <= TOLERANCE:
-        cause = f"a convolution is wrong by {told['error']:.2g}"
+        return failed("PyTorch failed to run", cause=str(error), fix=fix)
+    value = f"torch {result['version']} on {result['device']}"
+    if not result["error"] <= TOLERANCE:
+        cause = f"a test convolution has an error of {result['error']:.2g}"
         return failed(value, cause=cause, fix=fix)
-    if told["device"] == "cpu" and (idle := list_gpus()):
-        cause = f"{len(idle)} NVIDIA card{'s' if len(idle) > 1 else ''} would do nothing: "
-        if told["cuda"] is None:
-            cause += "this build of torch is for processors only"
-            release = told["version"].split("+")[0]
+    if result["device"] == "cpu" and (idle := list_gpus()):
+        cause = f"{len(idle)} NVIDIA GPU{'s' if len(idle) > 1 else ''} cannot be used: "
+        if result["cuda"] is None:
+            cause += "this is a CPU-only build of PyTorch"
+            release = result["version"].split("+")[0]
             fix = f"{sys.executable} -m pip install -i {PYPI} --force-reinstall torch=={release}"
         else:
-            cause += f"torch is built for CUDA {told['cuda']}, which the driver does not run"
-            fix = f"{DRIVER_FIX}: `nvidia-smi` is to show CUDA {told['cuda']} or newer"
+            cause += f"torch is built for CUDA {result['cuda']}, which the driver does not support"
+            fix = f"{DRIVER_FIX}; `nvidia-smi` must show CUDA {result['cuda']} or newer"
         return failed(value, cause=cause, fix=fix)
     return ok(value)
 
 
 GAMES_TIMEOUT_S = 420.0  # compiling every kernel takes about two minutes, more on a busy machine
 
-# Nine short games of the public corpus: every board, 2 to 4 seats, rare moves and endings.
+# Nine short games from the public corpus, covering all boards, 2-4 players, rare moves and endings.
 GOLDEN = Path(__file__).with_name("golden.jsonl")
 
 GAMES_SCRIPT = """
@@ -210,29 +207,29 @@ print(json.dumps({"games": report.games, "steps": report.steps,
 """
 
 
-def _play_golden(data: Path) -> dict[str, Any]:
+def _replay_golden_games(data: Path) -> dict[str, Any]:
     environment = build_cache_environment(os.environ, NodePaths(data).cache)
     return run_script(GAMES_SCRIPT, str(GOLDEN), timeout_s=GAMES_TIMEOUT_S, environment=environment)
 
 
 def check_golden_games(
-    data: Path, replay: Callable[[Path], dict[str, Any]] = _play_golden
+    data: Path, replay: Callable[[Path], dict[str, Any]] = _replay_golden_games
 ) -> Finding:
-    """Every legal set, state and result of the golden games is as recorded."""
+    """Replay the golden games and check their legal moves, states and results."""
     try:
-        told = replay(data)
+        result = replay(data)
     except (ScriptError, CacheError) as error:
         return failed(
-            "the kernels do not run",
+            "the engine kernels failed to run",
             cause=str(error),
-            fix="remove ringrift/numba in the directory of caches and run `ringrift doctor` again",
+            fix="remove ringrift/numba from the cache directory and run `ringrift doctor` again",
         )
-    value = f"{told['games']} games, {told['steps']} steps in {told['seconds']:.1f} s"
-    if told["differences"] or not told["steps"]:
-        first = told["examples"][0] if told["examples"] else "nothing was compared"
+    value = f"{result['games']} games, {result['steps']} steps in {result['seconds']:.1f} s"
+    if result["differences"] or not result["steps"]:
+        first = result["examples"][0] if result["examples"] else "nothing was compared"
         return failed(
-            f"{value}, {told['differences']} differences",
+            f"{value}, {result['differences']} differences",
             cause=first,
-            fix="this engine must not play: install ringrift again, then report it",
+            fix="do not train with this installation: reinstall ringrift and report the bug",
         )
-    return ok(f"{value}, all as recorded")
+    return ok(f"{value}, no differences")

@@ -1,4 +1,4 @@
-"""All checks at once, and their findings as text."""
+"""Run all checks concurrently and format the results."""
 
 import os
 import time
@@ -32,10 +32,20 @@ SYMBOLS: Final[dict[State, str]] = {
     "crashed": "☠",
     "not applicable": "–",
 }
+LABELS: Final = {
+    "computes": "computation",
+    "processor": "CPU",
+    "log": "Raft log",
+    "port of the status page": "status port",
+    "port of the sentinel": "sentinel port",
+    "network for its cards": "model size",
+    "problems of the cluster": "cluster problems",
+}
+"""Display names for checks. The keys appear in `--json` output and must not change."""
 
 
 class CheckResult(msgspec.Struct, frozen=True):
-    """A finding with its fields, whose it is, and how long it took."""
+    """A finding, with the name and duration of its check."""
 
     family: str
     name: str
@@ -46,11 +56,11 @@ class CheckResult(msgspec.Struct, frozen=True):
     seconds: float
 
 
-def _ports(profile: str) -> HttpSettings:
+def _load_http_settings(profile: str) -> HttpSettings:
     try:
         return load_settings(profile, os.environ).http
     except SettingsError:
-        return HttpSettings()  # the check of the profile says what is wrong with it
+        return HttpSettings()  # The profile check reports the error.
 
 
 def resolve_installation(data: Path, profile: str | None, port_offset: int) -> Installation:
@@ -63,11 +73,11 @@ def resolve_installation(data: Path, profile: str | None, port_offset: int) -> I
     return Installation(profile or LEGACY_DEFAULT_PROFILE, data, port_offset)
 
 
-def build_checks(site: Installation) -> tuple[Check, ...]:
-    """Every check there is, in the order in which they are told: what wastes most comes first."""
-    data, ports = site.data, _ports(site.profile)
+def build_checks(installation: Installation) -> tuple[Check, ...]:
+    """Return all checks in report order, starting with the most costly failures."""
+    data, ports = installation.data, _load_http_settings(installation.profile)
     status_port, sentinel_port = (
-        port + site.port_offset for port in (ports.port, ports.sentinel_port)
+        port + installation.port_offset for port in (ports.port, ports.sentinel_port)
     )
     return (
         Check("torch", "computes", machine.check_torch),
@@ -81,9 +91,9 @@ def build_checks(site: Installation) -> tuple[Check, ...]:
         Check("data", "directory", partial(node.check_directory, data)),
         Check("data", "socket path", partial(node.check_socket_path, data)),
         Check("data", "log", partial(node.check_raft_log, data)),
-        Check("network", "proxy", partial(network.check_proxy, site.profile)),
-        Check("network", "tailscale", partial(network.check_tailscale, site.profile)),
-        Check("node", "profile", partial(node.check_profile, site.profile)),
+        Check("network", "proxy", partial(network.check_proxy, installation.profile)),
+        Check("network", "tailscale", partial(network.check_tailscale, installation.profile)),
+        Check("node", "profile", partial(node.check_profile, installation.profile)),
         Check("node", "port of the status page", partial(node.check_port, status_port, data)),
         Check("node", "port of the sentinel", partial(node.check_port, sentinel_port, data)),
         Check("node", "health", partial(node.check_health, data)),
@@ -94,42 +104,43 @@ def build_checks(site: Installation) -> tuple[Check, ...]:
 
 
 def run_checks(checks: Sequence[Check]) -> list[CheckResult]:
-    """Run all checks at once; the answers keep their order."""
+    """Run checks concurrently and return their results in the same order."""
     with ThreadPoolExecutor(max_workers=max(1, len(checks))) as pool:
-        return list(pool.map(_examined, checks))
+        return list(pool.map(_run_check, checks))
 
 
-def _examined(check: Check) -> CheckResult:
+def _run_check(check: Check) -> CheckResult:
     started = time.monotonic()
     try:
-        found = check.run()
-    except Exception as error:  # noqa: BLE001 (a check that crashes is a finding, the rest go on)
-        found = Finding(
+        finding = check.run()
+    except Exception as error:  # noqa: BLE001 (one crash must not stop the other checks)
+        finding = Finding(
             "crashed",
             type(error).__name__,
-            cause=str(error) or "it did not say why",
-            fix="this is a defect of the doctor: report it",
+            cause=str(error) or "no error message",
+            fix="report this as a bug in `ringrift doctor`",
         )
     seconds = round(time.monotonic() - started, 3)
-    return CheckResult(family=check.family, name=check.name, seconds=seconds, **asdict(found))
+    return CheckResult(family=check.family, name=check.name, seconds=seconds, **asdict(finding))
 
 
-def all_passed(found: Sequence[CheckResult]) -> bool:
-    """Whether nothing failed or crashed; warnings are no failure."""
-    return not any(one.state in ("failed", "crashed") for one in found)
+def all_passed(results: Sequence[CheckResult]) -> bool:
+    """Return whether no check failed or crashed. Warnings count as passing."""
+    return not any(result.state in ("failed", "crashed") for result in results)
 
 
-def format_report(found: Sequence[CheckResult]) -> str:
-    """The findings for people: a line each, cause and fix below what is not well."""
+def format_report(results: Sequence[CheckResult]) -> str:
+    """Format one line for each check, followed by the cause and fix of any problem."""
     lines: list[str] = []
-    width = max((len(f"{one.family} {one.name}") for one in found), default=0)
-    for one in found:
-        lines.append(f"{SYMBOLS[one.state]} {f'{one.family} {one.name}':<{width}}  {one.value}")
-        if one.cause:
-            lines.append(f"  {'':<{width}}  cause: {one.cause}")
-        if one.fix:
-            lines.append(f"  {'':<{width}}  fix:   {one.fix}")
-    counts = {state: sum(one.state == state for one in found) for state in SYMBOLS}
-    told = ", ".join(f"{number} {state}" for state, number in counts.items() if number)
-    lines.append(f"\n{len(found)} checks: {told}.")
+    labels = [f"{result.family} {LABELS.get(result.name, result.name)}" for result in results]
+    width = max(map(len, labels), default=0)
+    for result, label in zip(results, labels, strict=True):
+        lines.append(f"{SYMBOLS[result.state]} {label:<{width}}  {result.value}")
+        if result.cause:
+            lines.append(f"  {'':<{width}}  cause: {result.cause}")
+        if result.fix:
+            lines.append(f"  {'':<{width}}  fix:   {result.fix}")
+    counts = {state: sum(result.state == state for result in results) for state in SYMBOLS}
+    totals = ", ".join(f"{number} {state}" for state, number in counts.items() if number)
+    lines.append(f"\n{len(results)} checks: {totals}.")
     return printable_lines("\n".join(lines)) + "\n"

@@ -1,1 +1,1 @@
-"""How well a node is: its machine, the copies of the state, and one score of it all."""
+"""Node and cluster health: host monitoring, problem detection, state divergence and scores."""

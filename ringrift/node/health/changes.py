@@ -1,7 +1,8 @@
-"""Finds what to tell between two looks at a node's status, for those who ask next morning. Pure."""
+"""Turn changes in a node's status into events that can be reviewed later. Performs no I/O."""
 
 from collections.abc import Iterable
 
+from ringrift.node.health.codes import link_circuit_name
 from ringrift.wire.events import (
     AnyEvent,
     CircuitClosed,
@@ -14,62 +15,66 @@ from ringrift.wire.events import (
 from ringrift.wire.views import ProblemView, StatusView
 
 MIN_REPORTED_FAILURES = 3
-"""A circuit that opened is news after so many failures in a row: single ones pass."""
+"""Consecutive failures before an open circuit breaker is reported. Fewer are often transient."""
 
 
 class StatusChangeDetector:
-    """What to tell between two looks: who leads, what went wrong and is over, whose memory is under
-    another pressure, and what rests here.
-
-    So who asks next morning finds it among the events.
-    """
+    """A source of events for changes in leader, problems, memory tiers and circuit breakers."""
 
     def __init__(self) -> None:
         self._leader: tuple[str, int] | None = None
-        self._led_at: float | None = None
+        self._leader_seen_at: float | None = None
         self._problems: dict[tuple[str, str], ProblemView] = {}
-        self._resting = set[str]()
+        self._open_circuits = set[str]()
         self._tiers = dict[str, str]()
 
     def detect(self, status: StatusView, active: Iterable[ProblemView]) -> list[AnyEvent]:
-        """The events since the last call; `lasting` is each problem by itself (`ProblemTracker`)."""
-        told: list[AnyEvent] = []
+        """Return the events since the previous call. `active` is `ProblemTracker.active`."""
+        events: list[AnyEvent] = []
         if status.leader_id is not None:
-            leads = (status.leader_id, status.term)
-            if leads != self._leader and self._led_at is not None:
+            leader = (status.leader_id, status.term)
+            if leader != self._leader and self._leader_seen_at is not None:
                 names = {node.id: node.name for node in status.nodes}
-                told.append(
+                events.append(
                     LeaderElected(
                         node=names.get(status.leader_id, status.leader_id),
                         term=status.term,
-                        without_s=status.at - self._led_at,
+                        without_s=status.at - self._leader_seen_at,
                     )
                 )
-            self._leader, self._led_at = leads, status.at
-        now = {(each.kind, each.what): each for each in active}
-        for key in now.keys() - self._problems.keys():
-            begun = now[key]
-            told.append(ProblemBegan(kind=begun.kind, what=begun.what, because=begun.because))
-        for key in self._problems.keys() - now.keys():
-            over = self._problems[key]
-            told.append(ProblemEnded(kind=over.kind, what=over.what, seconds=over.since_s or 0.0))
-        self._problems = now
+            self._leader, self._leader_seen_at = leader, status.at
+        current = {(each.kind, each.what): each for each in active}
+        for key in current.keys() - self._problems.keys():
+            started = current[key]
+            events.append(
+                ProblemBegan(kind=started.kind, what=started.what, because=started.because)
+            )
+        for key in self._problems.keys() - current.keys():
+            resolved = self._problems[key]
+            events.append(
+                ProblemEnded(
+                    kind=resolved.kind, what=resolved.what, seconds=resolved.since_s or 0.0
+                )
+            )
+        self._problems = current
         for node in status.nodes:
             tier = node.memory_pressure_tier
             before = None if tier is None else self._tiers.get(node.id)
             if tier is not None:
                 self._tiers[node.id] = tier
                 if before not in (None, tier):
-                    told.append(TierChanged(node=node.name, tier=tier, before=before))
+                    events.append(TierChanged(node=node.name, tier=tier, before=before))
         failing = {each.name: each for each in status.circuits or () if each.state != "closed"}
-        for name in sorted(self._resting - failing.keys()):
-            self._resting.remove(name)
-            told.append(CircuitClosed(circuit=name))
+        for name in sorted(self._open_circuits - failing.keys()):
+            self._open_circuits.remove(name)
+            events.append(CircuitClosed(circuit=name))
         may_be_down = [node.id for node in status.nodes if node.restarting]
         may_be_down += [member.id for member in status.members if member.ephemeral]
-        quiet = self._resting | {f"link to {node}" for node in may_be_down}
+        suppressed = self._open_circuits | {link_circuit_name(node) for node in may_be_down}
         for name, each in failing.items():
-            if name not in quiet and each.failures >= MIN_REPORTED_FAILURES:
-                self._resting.add(name)
-                told.append(CircuitOpened(circuit=name, failures=each.failures, reason=each.reason))
-        return told
+            if name not in suppressed and each.failures >= MIN_REPORTED_FAILURES:
+                self._open_circuits.add(name)
+                events.append(
+                    CircuitOpened(circuit=name, failures=each.failures, reason=each.reason)
+                )
+        return events

@@ -1,61 +1,59 @@
-"""Tells whether this machine's clock is wrong, by what the clocks of its peers show. Pure.
+"""Detect clock skew by comparing this node's clock with its peers' clocks. Performs no I/O.
 
-Certificates begin and end by the clock, so a wrong one makes some that nobody accepts.
+A node with a wrong clock would sign certificates whose validity period other nodes reject.
 """
 
 from statistics import median_low
 
 SKEW_TOLERANCE_S = 60.0
-"""Clocks that differ by less count as equal: a message may have been under way as long."""
+"""Smaller differences are ignored, because a message may have been delayed that long."""
 MAX_SIGNING_SKEW_S = 3600.0
-"""By how much a clock may be wrong and sign: certificates begin a day before they are made."""
+"""Skew at which a node stops signing. Less is safe because certificates are backdated by a day."""
 
 
 class ClockSkew:
-    """By how many seconds this node's clock is ahead of each peer's, as last heard."""
+    """The latest offset of this node's clock from each peer's clock, in seconds."""
 
     def __init__(self) -> None:
-        self._ahead: dict[str, float] = {}
+        self._offsets: dict[str, float] = {}
 
     def record(self, peer: str, peer_ms: int, local_ms: int) -> None:
-        """Take in what a peer's clock shows."""
-        self._ahead[peer] = (local_ms - peer_ms) / 1000
+        """Record a peer's wall-clock time."""
+        self._offsets[peer] = (local_ms - peer_ms) / 1000
 
     def forget(self, peer: str) -> None:
-        """Forget a peer that this node has no stream to."""
-        self._ahead.pop(peer, None)
+        """Forget a disconnected peer."""
+        self._offsets.pop(peer, None)
 
     def offset_s(self) -> float:
-        """By how much this clock is ahead of the others (behind them: below 0), 0 unless it is the
-        wrong one.
+        """Return this clock's offset (positive if ahead), or 0 if a majority of clocks agree.
 
-        That is decided by most of all clocks. Where there are as many on one side as on the other,
-        either may be wrong, so both sides are.
+        In a tie either side could be wrong, so both sides report an offset.
         """
-        apart = [ahead for ahead in self._ahead.values() if abs(ahead) >= SKEW_TOLERANCE_S]
-        return median_low(apart) if 2 * len(apart) > len(self._ahead) else 0.0
+        skewed = [offset for offset in self._offsets.values() if abs(offset) >= SKEW_TOLERANCE_S]
+        return median_low(skewed) if 2 * len(skewed) > len(self._offsets) else 0.0
 
     def may_sign(self) -> bool:
-        """Whether certificates that this node makes now will be good by most clocks.
+        """Return whether a certificate signed now would be valid on at least half of the clocks.
 
-        One peer alone cannot forbid it: nobody could join until its clock is set.
+        A single peer cannot prevent signing, because its wrong clock would then block all joins.
         """
-        far = sum(abs(ahead) >= MAX_SIGNING_SKEW_S for ahead in self._ahead.values())
-        return 2 * far <= len(self._ahead) + 1
+        skewed_peers = sum(abs(offset) >= MAX_SIGNING_SKEW_S for offset in self._offsets.values())
+        return 2 * skewed_peers <= len(self._offsets) + 1
 
     def describe_skew(self) -> str:
-        """A sentence on a clock that is wrong, empty while it is right."""
-        ahead = self.offset_s()
-        if not ahead:
+        """Describe the clock skew, or return an empty string if there is none."""
+        offset = self.offset_s()
+        if not offset:
             return ""
-        way = "ahead of" if ahead > 0 else "behind"
+        direction = "ahead of" if offset > 0 else "behind"
         return (
-            f"this machine's clock is {_lasting(abs(ahead))} {way} those of other nodes: "
-            "set the one that is wrong"
+            f"this machine's clock is {_format_duration(abs(offset))} {direction} other nodes: "
+            "synchronize the clocks"
         )
 
 
-def _lasting(seconds: float) -> str:
+def _format_duration(seconds: float) -> str:
     for unit, length in (("days", 86_400), ("hours", 3600), ("minutes", 60)):
         if seconds >= 2 * length:
             return f"{seconds / length:.0f} {unit}"

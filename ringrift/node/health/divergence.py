@@ -1,8 +1,8 @@
-"""Finds copies of the state that are not like the others, by digests of the same entries. Pure.
+"""Detect diverged replicas by comparing state digests at the same log index. Performs no I/O.
 
-All copies are made by the same entries, so they differ only through a fault: a flipped bit, a
-version that applies otherwise. What most voters hold is right. Where no majority holds the same,
-nobody is. This finds faults, not liars.
+All nodes apply the same entries, so a difference indicates a fault, such as a flipped bit or a
+release that applies an entry differently. The digest held by a majority of voters is taken as
+correct; without a majority, none is. This does not protect against Byzantine nodes.
 """
 
 from collections import Counter, defaultdict, deque
@@ -10,19 +10,21 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
 MAX_DIGESTS_PER_NODE = 8
-"""How many marks of a node are kept: by how much it may be ahead of this one, or behind."""
+"""Digests kept for each peer. This limits how far ahead or behind a comparable peer can be."""
 
 IndexedDigest = tuple[int, str]
-"""An entry, and the digest of a state up to there."""
+"""A log index and the digest of the state at that index."""
 
 
 @dataclass(frozen=True, slots=True)
 class DivergenceReport:
-    """What comparing showed, at the newest entry that another node has a digest of, too (0: none).
+    """The result of comparing state digests.
 
-    `equal` counts the other copies that are like this one there. `odd` maps each node whose copy is
-    not what most voters hold to an entry at which it is not; `split` is an entry at which copies
-    differ and no majority of the voters holds the same.
+    Attributes:
+        index: The latest log index that was compared with another node, or 0.
+        equal: The number of other nodes that match this node at `index`.
+        diverged: For each node that differs from the majority of voters, an index where it differs.
+        split: An index at which digests differ and none has a majority of voters.
     """
 
     index: int = 0
@@ -32,49 +34,51 @@ class DivergenceReport:
 
 
 class DivergenceDetector:
-    """The digests of all copies; `hear` the others', then `compare`."""
+    """Recent state digests from peers. Call `record` for each digest, then `compare`."""
 
     def __init__(self, me: str) -> None:
         self._me = me
-        self._heard: dict[str, tuple[int, deque[IndexedDigest]]] = {}
+        self._peer_digests: dict[str, tuple[int, deque[IndexedDigest]]] = {}
 
     def record(self, node: str, boot: int, mark: IndexedDigest) -> None:
-        """A node says this of its copy in this boot; the next one has another copy."""
-        before = self._heard.get(node)
+        """Record a peer's digest. A reboot rebuilds its state, so earlier digests are dropped."""
+        before = self._peer_digests.get(node)
         if before is None or before[0] != boot:
-            before = self._heard[node] = (boot, deque(maxlen=MAX_DIGESTS_PER_NODE))
+            before = self._peer_digests[node] = (boot, deque(maxlen=MAX_DIGESTS_PER_NODE))
         if mark not in before[1]:
             before[1].append(mark)
 
     def compare(
         self, local: Mapping[int, str], nodes: Iterable[str], voters: Iterable[str]
     ) -> DivergenceReport:
-        """Compare this node's marks with what the others said; the rest of `nodes` is forgotten."""
+        """Compare local digests with those of peers, and forget peers that are not in `nodes`."""
         known = set(nodes) - {self._me}
-        self._heard = {node: digests for node, digests in self._heard.items() if node in known}
-        by_entry: defaultdict[int, dict[str, str]] = defaultdict(dict)
-        for node, (_, marks) in self._heard.items():
-            for index, digest in marks:
+        self._peer_digests = {
+            node: digests for node, digests in self._peer_digests.items() if node in known
+        }
+        by_index: defaultdict[int, dict[str, str]] = defaultdict(dict)
+        for node, (_, history) in self._peer_digests.items():
+            for index, digest in history:
                 if index in local:
-                    by_entry[index][node] = digest
+                    by_index[index][node] = digest
         odd: dict[str, int] = {}
         split: int | None = None
-        for index, digests in sorted(by_entry.items()):
+        for index, digests in sorted(by_index.items()):
             digests[self._me] = local[index]
-            held = _held_by_most(digests, tuple(voters))
-            if held is not None:
-                odd.update({node: index for node, digest in digests.items() if digest != held})
+            majority = _find_majority_digest(digests, tuple(voters))
+            if majority is not None:
+                odd.update({node: index for node, digest in digests.items() if digest != majority})
             elif len(set(digests.values())) > 1:
                 split = index
-        if not by_entry:
+        if not by_index:
             return DivergenceReport()
-        newest = max(by_entry)
-        same = sum(digest == local[newest] for digest in by_entry[newest].values()) - 1
+        newest = max(by_index)
+        same = sum(digest == local[newest] for digest in by_index[newest].values()) - 1
         return DivergenceReport(newest, same, odd, split)
 
 
-def _held_by_most(digests: Mapping[str, str], voters: tuple[str, ...]) -> str | None:
-    """The digest that more than half of all voters hold."""
+def _find_majority_digest(digests: Mapping[str, str], voters: tuple[str, ...]) -> str | None:
+    """Return the digest held by more than half of all voters, if any."""
     counted = Counter(digests[voter] for voter in voters if voter in digests)
     for digest, count in counted.most_common(1):
         if 2 * count > len(voters):

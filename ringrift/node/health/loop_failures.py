@@ -18,11 +18,13 @@ CONSENSUS_LOOPS = frozenset({"replica", "credentials", "door", "standing"})
 def ignored_loops(state: ClusterState, observed: Observation) -> frozenset[str]:
     """Return the loops whose failure currently says nothing about the node that runs them."""
     # Gossip reports unreachable peers, which have their own problems.
-    excused = {"gossip"}
+    ignored = {"gossip"}
     if any(observed.is_down(row.id) for row in state.members.nodes()):
-        excused |= TRANSFER_LOOPS
-    crashed = {it.name for it in observed.loops if it.state in ("backing-off", "crash-looping")}
-    return frozenset(excused - crashed)
+        ignored |= TRANSFER_LOOPS
+    crashed = {
+        view.name for view in observed.loops if view.state in ("backing-off", "crash-looping")
+    }
+    return frozenset(ignored - crashed)
 
 
 def advised_problems(observed: Observation, name: str) -> Iterator[ProblemView]:
@@ -54,7 +56,7 @@ def leaderless_problems(observed: Observation, name: str) -> Iterator[ProblemVie
         if loop.healthy is False and loop.advice is None and loop.name in CONSENSUS_LOOPS
     ]
     if failing:
-        yield _loop_problem(observed, observed.me, name, failing)
+        yield _build_loop_problem(observed, observed.me, name, failing)
 
 
 def loop_problems(
@@ -65,16 +67,16 @@ def loop_problems(
 ) -> Iterator[ProblemView]:
     """Report failing loops on all nodes, except the (node, loop) pairs in `explained`."""
     yield from advised_problems(observed, names.get(observed.me, observed.me))
-    explained = {*explained, *((observed.me, it.name) for it in observed.loops if it.advice)}
-    excused = ignored_loops(state, observed)
+    explained = {*explained, *((observed.me, view.name) for view in observed.loops if view.advice)}
+    ignored = ignored_loops(state, observed)
     for row in state.members.nodes():
         failing = [
             loop
             for loop in observed.get_soft_state(row.id).sick_loops or ()
-            if loop not in excused and (row.id, loop) not in explained
+            if loop not in ignored and (row.id, loop) not in explained
         ]
         if failing and observed.is_alive(row.id) is not False:
-            yield _loop_problem(observed, row.id, names[row.id], failing)
+            yield _build_loop_problem(observed, row.id, names[row.id], failing)
 
 
 def find_stranded_files(
@@ -95,7 +97,9 @@ def find_stranded_files(
             )
 
 
-def _loop_problem(observed: Observation, node: str, name: str, failing: list[str]) -> ProblemView:
+def _build_loop_problem(
+    observed: Observation, node: str, name: str, failing: list[str]
+) -> ProblemView:
     reasons = [f"{loop.name}: {loop.reason}" for loop in observed.loops if loop.name in failing]
     if node == observed.me and reasons:
         because = "; ".join(reasons)

@@ -1,4 +1,4 @@
-"""Measures this machine: processor, memory, disk and graphics cards, off the event loop."""
+"""Monitor the host's CPU, memory, disk and GPUs without blocking the event loop."""
 
 import os
 import shutil
@@ -25,21 +25,27 @@ from ringrift.wire.views import LoopView
 
 MAX_GPU_NAME_CHARS = 64
 TEMPERATURE_GPU, THRESHOLD_SLOWDOWN = 0, 1
-"""What NVIDIA's library calls them."""
+"""NVML sensor and threshold identifiers."""
 MAX_OPEN_FILES_FRACTION = 0.8
-"""When so many of the files are open that may be, connections will soon be refused."""
+"""Fraction of the open-file limit at which to warn, before connections start to fail."""
 MIN_GPU_FREE_BYTES = 1_000_000_000
-"""A child that starts needs up to this much of a card for CUDA alone. It is no share of the card:
-4 % of a large one are room for several, and PyTorch keeps what it once took, needed or not."""
+"""GPU memory that a new job process needs to initialize CUDA.
+
+This is an absolute size because 4% of a large GPU fits several processes, and because PyTorch's
+caching allocator holds on to unused memory.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class GpuReading:
-    """A graphics card of this machine, or a part of one that is shared out (MIG), as it is now.
+    """One reading of a GPU or MIG instance.
 
-    None is what it does not tell, as a part its load. `temperature_c` is its temperature, and from
-    `throttle_c` on it computes more slowly. Parts have the `number` of their card, and each an `id`
-    of its own.
+    A value is None if NVML does not report it, such as the utilization of a MIG instance.
+
+    Attributes:
+        throttle_c: The temperature at which the GPU starts to throttle.
+        number: The device index. MIG instances share the index of their GPU.
+        id: The UUID of the GPU or MIG instance.
     """
 
     name: str
@@ -53,25 +59,28 @@ class GpuReading:
 
     @property
     def usage(self) -> Gpu | None:
-        """What other nodes are told of it: nothing unless all of that is known."""
+        """The usage to report to other nodes, or None if any value is unknown."""
         busy, used, size = self.busy_percent, self.memory_used_bytes, self.memory_bytes
         return None if busy is None or used is None or size is None else Gpu(busy, used, size)
 
     def matches(self, name: str) -> bool:
-        """Whether CUDA_VISIBLE_DEVICES means this card by `name`: a number, or an id cut short."""
+        """Return whether a device index or UUID prefix identifies this GPU."""
         is_id = name.startswith(("GPU-", "MIG-"))
         return self.id.startswith(name) if is_id else name == str(self.number)
 
-    def is_selected_by(self, chosen: str) -> bool:
-        """Whether an operator who named some cards so has children use this one."""
-        return any(self.matches(name.strip()) for name in chosen.split(","))
+    def is_selected_by(self, visible: str) -> bool:
+        """Return whether a CUDA_VISIBLE_DEVICES value includes this GPU."""
+        return any(self.matches(name.strip()) for name in visible.split(","))
 
 
 def query_gpus(library: Any = None) -> tuple[GpuReading, ...]:
-    """Every card that answers; `library` is `pynvml`, imported when not given.
+    """Read every GPU that responds. A GPU in MIG mode is replaced by its instances.
 
-    Of one that is shared out these are its parts. Without the package, as after an update of the
-    checkout alone, a driver or a card there are none.
+    The result is empty if there is no GPU, no driver or no `pynvml` package, which can be missing
+    if a checkout was updated without reinstalling.
+
+    Args:
+        library: The NVML binding. Defaults to `pynvml`.
     """
     if library is None:
         try:
@@ -84,68 +93,70 @@ def query_gpus(library: Any = None) -> tuple[GpuReading, ...]:
         return ()
     try:
         numbers = range(library.nvmlDeviceGetCount())
-        return tuple(card for number in numbers for card in _cards(library, number))
+        return tuple(device for number in numbers for device in _read_instances(library, number))
     except library.NVMLError:
         return ()
     finally:
         library.nvmlShutdown()
 
 
-def _cards(library: Any, number: int) -> Iterator[GpuReading]:
-    """The card of a number or its parts; nothing when it does not answer: the others may."""
+def _read_instances(library: Any, number: int) -> Iterator[GpuReading]:
+    """Yield a GPU or its MIG instances, or nothing if the GPU does not respond."""
     try:
         handle = library.nvmlDeviceGetHandleByIndex(number)
-        whole = _card(library, handle, number)
+        whole = _read_device(library, handle, number)
     except library.NVMLError:
         return
     try:
-        shared_out = bool(library.nvmlDeviceGetMigMode(handle)[0])
-        parts = range(library.nvmlDeviceGetMaxMigDeviceCount(handle) if shared_out else 0)
-    except library.NVMLError:  # most models cannot be shared out
-        shared_out, parts = False, range(0)
-    if not shared_out:
+        mig_enabled = bool(library.nvmlDeviceGetMigMode(handle)[0])
+        parts = range(library.nvmlDeviceGetMaxMigDeviceCount(handle) if mig_enabled else 0)
+    except library.NVMLError:  # Most GPUs do not support MIG.
+        mig_enabled, parts = False, range(0)
+    if not mig_enabled:
         yield whole
     for part in parts:
-        with suppress(library.NVMLError):  # fewer may be made than there can be
-            found = _card(
+        with suppress(library.NVMLError):  # Some instance slots may be empty.
+            readings = _read_device(
                 library, library.nvmlDeviceGetMigDeviceHandleByIndex(handle, part), number
             )
-            yield replace(found, heat_c=whole.temperature_c, slows_at_c=whole.throttle_c)
+            yield replace(readings, temperature_c=whole.temperature_c, throttle_c=whole.throttle_c)
 
 
-def _card(library: Any, handle: Any, number: int) -> GpuReading:
-    """What answers to a handle; raises NVMLError when it does not even say who it is."""
-    name = _text(library.nvmlDeviceGetName(handle))
+def _read_device(library: Any, handle: Any, number: int) -> GpuReading:
+    """Read one NVML device. Raises `NVMLError` if even its name is unavailable."""
+    name = _decode(library.nvmlDeviceGetName(handle))
 
-    def ask(question: Callable[[], Any]) -> Any:
+    def try_query(query: Callable[[], Any]) -> Any:
         try:
-            return question()
+            return query()
         except library.NVMLError:
             return None
 
-    memory = ask(lambda: library.nvmlDeviceGetMemoryInfo(handle))
-    load = ask(lambda: library.nvmlDeviceGetUtilizationRates(handle))
-    heat = ask(lambda: library.nvmlDeviceGetTemperature(handle, TEMPERATURE_GPU))
-    slows = ask(lambda: library.nvmlDeviceGetTemperatureThreshold(handle, THRESHOLD_SLOWDOWN))
+    memory = try_query(lambda: library.nvmlDeviceGetMemoryInfo(handle))
+    load = try_query(lambda: library.nvmlDeviceGetUtilizationRates(handle))
+    temperature = try_query(lambda: library.nvmlDeviceGetTemperature(handle, TEMPERATURE_GPU))
+    threshold = try_query(
+        lambda: library.nvmlDeviceGetTemperatureThreshold(handle, THRESHOLD_SLOWDOWN)
+    )
     return GpuReading(
         name=name[:MAX_GPU_NAME_CHARS] or "unnamed",
         busy_percent=None if load is None else float(load.gpu),
         memory_used_bytes=None if memory is None else int(memory.used),
         memory_bytes=None if memory is None else int(memory.total),
-        temperature_c=None if heat is None else int(heat),
-        throttle_c=None if slows is None else int(slows),
+        temperature_c=None if temperature is None else int(temperature),
+        throttle_c=None if threshold is None else int(threshold),
         number=number,
-        id=_text(ask(lambda: library.nvmlDeviceGetUUID(handle)) or ""),
+        id=_decode(try_query(lambda: library.nvmlDeviceGetUUID(handle)) or ""),
     )
 
 
-def _text(told: Any) -> str:
-    return told.decode(errors="replace") if isinstance(told, bytes) else str(told)
+def _decode(value: Any) -> str:
+    return value.decode(errors="replace") if isinstance(value, bytes) else str(value)
 
 
 TORCH_TIMEOUT_S = 30.0
 EXIT_NO_CUDA = 3
-"""The exit status that says so, and no other trouble."""
+"""The probe's exit code if CUDA is unavailable, as opposed to any other failure."""
 CUDA_PROBE_SCRIPT = f"""
 import sys
 from ringrift.train.base.cuda import can_compute
@@ -154,13 +165,13 @@ sys.exit(0 if can_compute() else {EXIT_NO_CUDA})
 
 
 def torch_can_use_gpus(program: str = CUDA_PROBE_SCRIPT) -> bool:
-    """Whether PyTorch can use the cards that the driver lists: a build for processors, or one that
-    is newer than the driver, cannot.
+    """Return whether PyTorch can use the GPUs that the driver lists.
 
-    Only a clear no counts. Where the disk is too slow for an answer, the first fit will tell.
+    A CPU-only build cannot, nor can a build that needs a newer driver. An inconclusive probe, such
+    as a timeout on a slow disk, returns True; the first training job then reveals any problem.
     """
     try:
-        asked = subprocess.run(
+        result = subprocess.run(
             [*PYTHON, "-c", program],
             cwd=existing_cwd(),
             stdin=subprocess.DEVNULL,
@@ -170,31 +181,31 @@ def torch_can_use_gpus(program: str = CUDA_PROBE_SCRIPT) -> bool:
         )
     except subprocess.TimeoutExpired:
         return True
-    return asked.returncode != EXIT_NO_CUDA
+    return result.returncode != EXIT_NO_CUDA
 
 
 def diagnose_host(
-    found: Sequence[GpuReading], open_now: int, may_be_open: int, *, gpu: bool = False
+    readings: Sequence[GpuReading], open_files: int, open_file_limit: int, *, gpu: bool = False
 ) -> str:
-    """What is wrong with this machine beside main memory and disk, in a few words; else nothing.
+    """Describe a problem with the GPUs or the open-file limit, or return an empty string.
 
-    `gpu` is whether it should have a card.
+    `gpu` is whether the host is expected to have a GPU.
     """
-    if gpu and not found:
-        return "no NVIDIA card answers: install its driver, until `nvidia-smi` lists one"
-    for card in found:
-        heat, slows = card.temperature_c, card.throttle_c
-        if heat is not None and slows is not None and heat >= slows:
-            return f"{card.name} is at {heat} °C: it slows down from {slows} °C on"
-        used, size = card.memory_used_bytes, card.memory_bytes
+    if gpu and not readings:
+        return "no NVIDIA GPU detected: install the driver and check that `nvidia-smi` lists a GPU"
+    for device in readings:
+        temperature, threshold = device.temperature_c, device.throttle_c
+        if temperature is not None and threshold is not None and temperature >= threshold:
+            return f"{device.name} is at {temperature} °C and throttles at {threshold} °C"
+        used, size = device.memory_used_bytes, device.memory_bytes
         free = None if used is None or size is None else size - used
         if free is not None and free < MIN_GPU_FREE_BYTES:
             return (
-                f"{card.name} has {free / 1e9:.1f} GB of its memory free, too little for another "
-                "child: end other programs on it, or set fewer worker.slots"
+                f"{device.name} has {free / 1e9:.1f} GB of free memory, too little for another "
+                "job: stop other programs that use it, or lower worker.slots"
             )
-    if open_now >= MAX_OPEN_FILES_FRACTION * may_be_open:
-        return f"{open_now:,} files and connections are open, {may_be_open:,} may be"
+    if open_files >= MAX_OPEN_FILES_FRACTION * open_file_limit:
+        return f"{open_files:,} files and connections are open; the limit is {open_file_limit:,}"
     return ""
 
 
@@ -207,22 +218,23 @@ def build_soft_state(
     marks: Mapping[int, str],
     hindered: Mapping[str, str] | None,
 ) -> SoftState:
-    """How this node is: what is known of its machine, with what is known of itself.
+    """Combine host measurements and node status into the state that is gossiped.
 
-    `hindered` is None while older nodes could not read it.
+    `marks` maps log indexes to state digests. `hindered` maps each blocked work kind to its encoded
+    `BlockReason`; it is None while the cluster has older nodes that cannot decode the field.
     """
-    why = None
+    reasons = None
     if hindered is not None:
-        why = tuple((kind, reason[:MAX_REASON_CHARS]) for kind, reason in hindered.items())
-    sick = [loop.name for loop in loops if loop.healthy is False]
+        reasons = tuple((kind, reason[:MAX_REASON_CHARS]) for kind, reason in hindered.items())
+    unhealthy = [loop.name for loop in loops if loop.healthy is False]
     return msgspec.structs.replace(
         host,
         loop_lag_ms=loop_lag_ms,
         slots=slots,
         slots_busy=slots_busy,
-        sick_loops=tuple(sick[:MAX_UNHEALTHY_LOOPS]),
+        sick_loops=tuple(unhealthy[:MAX_UNHEALTHY_LOOPS]),
         mark=max(marks.items(), default=None),
-        hindered=why,
+        hindered=reasons,
     )
 
 
@@ -238,10 +250,10 @@ def cpu_percent(before: Mapping[str, float], after: Mapping[str, float]) -> floa
 
 
 class HostMonitor:
-    """Measures the machine at an interval; `host` is what came of it last.
+    """A background loop that measures the host and stores the latest result in `host`.
 
-    `heed` is told which cards answer, and returns in a few words what is wrong with those of them
-    that children are given.
+    `check_gpus` receives the GPUs that responded. It returns a short description of any problem
+    with the GPUs assigned to jobs, or an empty string.
     """
 
     def __init__(
@@ -250,13 +262,13 @@ class HostMonitor:
         data: Path,
         clock: Clock,
         blocking: BlockingRunner,
-        check_gpus: Callable[[Sequence[GpuReading]], str] = lambda found: "",
+        check_gpus: Callable[[Sequence[GpuReading]], str] = lambda readings: "",
     ) -> None:
         self._interval_s = settings.observe_interval_s
         self._pressure = MemoryPressure(
             settings.memory_tiers, settings.memory_hysteresis, settings.memory_samples
         )
-        self._gpu, self._data, self._heed = settings.gpu, data, check_gpus
+        self._gpu, self._data, self._check_gpus = settings.gpu, data, check_gpus
         self._clock = clock
         self._blocking = blocking
         self._cpu_times: Mapping[str, float] | None = None
@@ -267,12 +279,12 @@ class HostMonitor:
         """The memory tier, None before the first measurement."""
         return None if self.host.memory_percent is None else self._pressure.tier
 
-    async def run(self, pulse: LoopReporter) -> None:
+    async def run(self, reporter: LoopReporter) -> None:
         while True:
-            cpu, memory, disk_free, found, strained = await self._blocking(self._measure)
-            strained = self._heed(found) or strained
+            cpu, memory, disk_free, readings, problem = await self._blocking(self._measure)
+            problem = self._check_gpus(readings) or problem
             self._pressure = self._pressure.with_sample(memory)
-            gpus = [card.usage for card in found if card.usage is not None]
+            gpus = [device.usage for device in readings if device.usage is not None]
             self.host = SoftState(
                 cpu_percent=cpu,
                 memory_percent=memory,
@@ -280,16 +292,16 @@ class HostMonitor:
                 disk_free_bytes=disk_free,
                 gpus=tuple(gpus[:MAX_GPUS]),
             )
-            pulse.report(
+            reporter.report(
                 {
                     "cpu_percent": cpu,
                     "memory_percent": memory,
                     "memory_pressure_tier": self._pressure.tier,
                     "disk_free_bytes": disk_free,
-                    "gpus": len(found),
+                    "gpus": len(readings),
                 },
-                strained or "running",
-                healthy=not strained,
+                problem or "running",
+                healthy=not problem,
             )
             await self._clock.sleep(self._interval_s)
 
@@ -298,8 +310,10 @@ class HostMonitor:
         before, self._cpu_times = self._cpu_times, psutil.cpu_times()._asdict()
         cpu = None if before is None else cpu_percent(before, self._cpu_times)
         memory, disk = usable_memory().used_percent, shutil.disk_usage(self._data).free
-        found, chosen = query_gpus(), os.environ.get(VISIBLE_DEVICES_VARIABLE)
-        used = [card for card in found if chosen is None or card.is_selected_by(chosen)]
-        open_now = psutil.Process().num_fds()
-        strained = diagnose_host(used, open_now, get_open_file_limit(), gpu=self._gpu and not found)
-        return cpu, memory, disk, found, strained
+        readings, visible = query_gpus(), os.environ.get(VISIBLE_DEVICES_VARIABLE)
+        used = [device for device in readings if visible is None or device.is_selected_by(visible)]
+        open_files = psutil.Process().num_fds()
+        problem = diagnose_host(
+            used, open_files, get_open_file_limit(), gpu=self._gpu and not readings
+        )
+        return cpu, memory, disk, readings, problem

@@ -1,4 +1,4 @@
-"""What a node sees of itself and of the others at one moment: the ground of every picture of it."""
+"""A node's local observations, from which all status and health views are built."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -13,7 +13,7 @@ from ringrift.wire.views import CircuitView, GpuView, LoopView, ProgressView
 
 
 class HistorySource(Protocol):
-    """What a `Recorder` knows of the past."""
+    """The event history that health reports need."""
 
     def games_per_s(self, config: str) -> float | None: ...
 
@@ -21,25 +21,32 @@ class HistorySource(Protocol):
 
 
 NO_CONTACT_TIMEOUT_S = 60.0
-"""After so long a machine of which nobody has heard counts as away: it may not have come back from
-a power cut."""
+"""Time after which a node that has never made contact is down, for example after a power cut."""
 
 
 @dataclass(frozen=True, slots=True)
 class Observation:
-    """One moment of the node `me`. Ages are taken against `now_ms`, its own wall clock.
+    """A node's view of itself and its peers at one point in time.
 
-    `here` is how this node is itself, `soft` how each of the others saw itself last, `standings`
-    what this node believes of them, `linked` those that it has streams to. `alone` says of how many
-    needed files a node has the only copy, `drained` which nodes can go, if that is known.
-    `progress` maps (item, claim) of a running child to what it said last, `hindered` each kind of
-    work that this node may not claim now to why. `shares` are those of selfplay, and
-    what feedback does, `cards` the graphics cards of this node.
+    `Reachability` sets `silent`, `unreachable` and `restarting`.
 
-    `voters` come from the Raft log, so they are known before any entry is committed. `heard_s` is
-    the age of the last gossip message from each peer. `joined` is whether the cluster has recorded
-    this boot, and `planned_boot` whether it follows a planned restart. `Reachability` sets
-    `silent`, `unreachable` and `restarting`.
+    Attributes:
+        me: This node's ID.
+        now_ms: This node's wall-clock time, from which ages are measured.
+        local: This node's soft state.
+        progress: The latest progress of each running job, by (item ID, claim index).
+        blocked: The encoded `BlockReason` for each work kind that this node cannot claim.
+        linked: The connected peers.
+        standings: Each peer's liveness according to gossip.
+        soft: The latest soft state received from each peer.
+        sole_replicas: For each node, the number of needed files that only it holds.
+        drained: The nodes that can safely be stopped, or None if unknown.
+        shares: The self-play allocation and the effects of the feedback loops.
+        gpus: This node's GPUs.
+        voters: The voters in the Raft log, which are known before any entry is committed.
+        heard_s: The age of the last gossip message from each peer.
+        joined: Whether the cluster has recorded this boot.
+        planned_boot: Whether this boot follows a planned restart.
     """
 
     me: str
@@ -104,8 +111,8 @@ class Observation:
         return False if standing is not None and standing.since_s >= NO_CONTACT_TIMEOUT_S else None
 
     def get_soft_state(self, node: str) -> SoftState:
-        """How a machine saw itself last; nothing is known of one that has said nothing."""
+        """Return a node's latest soft state, or an empty one if it has not reported any."""
         if node == self.me:
             return self.local
-        kept = self.soft.get(node)
-        return SoftState() if kept is None else kept.state
+        received = self.soft.get(node)
+        return SoftState() if received is None else received.state

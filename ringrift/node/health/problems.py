@@ -1,7 +1,7 @@
-"""Finds what is wrong in the cluster now, each cause once, with what mends it. Pure.
+"""Detect cluster problems, group them by root cause and suggest fixes. Performs no I/O.
 
-Every node finds the same, by the replicated state and by gossip. What follows from a cause is told
-with it: without a quorum nothing else is reported, because most of it would be a consequence.
+Problems are derived from replicated state and gossip, so all nodes report the same ones. A loss of
+quorum hides other cluster problems, because most of them would be consequences of it.
 """
 
 import math
@@ -12,6 +12,7 @@ from itertools import islice
 
 from msgspec.structs import replace
 
+from ringrift.node.health.codes import BlockCode, BlockReason
 from ringrift.node.health.loop_failures import (
     find_stranded_files,
     leaderless_problems,
@@ -40,7 +41,7 @@ from ringrift.wire.peer import SoftState
 from ringrift.wire.views import FixStep, ProblemView
 
 SCAN_INTERVAL_S = 1.0
-"""A look goes through all work that the state remembers: ten milliseconds of the event loop."""
+"""Time between scans. A scan visits every work item and blocks the event loop for about 10 ms."""
 REPORT_AFTER_S: dict[str, float] = {
     "no_leader": 5.0,
     "loop_fails": 15.0,
@@ -50,7 +51,7 @@ REPORT_AFTER_S: dict[str, float] = {
     "work_waits": 60.0,
     "work_late": 180.0,
 }
-"""How long some kinds must last before they are told: most end by themselves within that."""
+"""Delay before each kind of problem is reported, so that transient ones are ignored."""
 ESCALATE_AFTER_S: dict[str, float] = {
     "loop_lags": 600.0,
     "loop_fails": 1800.0,
@@ -58,155 +59,173 @@ ESCALATE_AFTER_S: dict[str, float] = {
     "nobody_can": 1800.0,
     "work_failed": 1800.0,
 }
-"""When a warning becomes a problem. It may have passed by itself, or be meant, as a drain is."""
+"""Age at which a warning becomes a problem. Until then it may be transient or intentional."""
 CLEAR_AFTER_S: dict[str, float] = {"disk_full": 60.0, "loop_lags": 60.0, "single_signer": 3.0}
-"""For how long what is measured at a limit must be well before it is over."""
+"""Delay before a resolved problem is cleared, so that values near a threshold do not flap."""
 ROOT_CAUSE_KINDS = ("node_away", "disk_full", "memory_short")
-"""Kinds of trouble with a machine that may keep work from being done, the worst first."""
+"""Node problems that can block work, most severe first."""
 MERGED_INTO = {
     "node_flaps": ("node_away",),
     "disk_full": ("node_away",),
     "loop_lags": ("node_away", "memory_short"),
 }
-"""With which trouble of the same machine another is told."""
+"""For each kind, the problems on the same node that it is reported under."""
 DEFAULT_DISK_FLOOR_BYTES = 2_000_000_000
-"""Free disk space below which nodes take no work, unless their profiles say otherwise."""
+"""The default of `node.disk_floor_bytes`: with less free space, a node claims no work."""
 MAX_LAG_MS = 200.0
-"""Who answers so late, in more than a hundredth of cases, may be taken for dead."""
+"""99th-percentile event loop lag at which peers may mistake a node for dead."""
 FLAP_COUNT, FLAP_WINDOW_S = 3, 3600.0
-"""So often within so long is a machine away that comes and goes."""
+"""A node is flapping if it becomes unreachable three times in one hour."""
 PARTITION_WINDOW_S = 60.0
-"""Who loses sight of the others loses them one by one, within so long."""
+"""Time over which a partitioned node sees its peers fail one after another."""
 REJECTION_KINDS = (DUPLICATE_NODE, "node_rejected")
 """Kinds of problem in which the cluster refuses this node's connections."""
 CONSENSUS_KINDS = ("quorum_lost", "no_leader", *REJECTION_KINDS)
-"""Kinds of problems that hide all others: these are neither over nor known to last."""
+"""Kinds of problem that hide all others. A hidden problem is neither cleared nor confirmed."""
+
+_Timers = TimeoutTracker[tuple[str, str]]
 
 
 class ProblemTracker:
-    """Remembers since when each problem lasts.
+    """The current problems and their durations.
 
-    `lasting` is each by itself, as events tell it: also what is hidden while nobody decides.
+    Attributes:
+        active: The problems before merging, used for events. Includes those that are hidden while
+            there is no leader.
     """
 
     def __init__(self) -> None:
         self.active: tuple[ProblemView, ...] = ()
-        self._since, self._quiet = (
-            TimeoutTracker[tuple[str, str]](),
-            TimeoutTracker[tuple[str, str]](),
+        self._problem_timers, self._no_games_timers, self._leaderless_timers = (
+            _Timers(),
+            _Timers(),
+            _Timers(),
         )
-        self._undecided = TimeoutTracker[tuple[str, str]]()
         self._cut_off = False
-        self._told: tuple[ProblemView, ...] = ()
-        self._hidden = frozenset[tuple[str, str]]()
-        self._looked_at = -SCAN_INTERVAL_S
-        self._seen: tuple[frozenset[str], bool] = frozenset(), False
-        self._away = frozenset[str]()
-        self._went = defaultdict[str, list[float]](list)
-        self._lingers: dict[tuple[str, str], tuple[ProblemView, float]] = {}
+        self._reported: tuple[ProblemView, ...] = ()
+        self._reported_keys = frozenset[tuple[str, str]]()
+        self._scanned_at = -SCAN_INTERVAL_S
+        self._last_inputs: tuple[frozenset[str], bool] = frozenset(), False
+        self._down = frozenset[str]()
+        self._outage_times = defaultdict[str, list[float]](list)
+        self._pending_clear: dict[tuple[str, str], tuple[ProblemView, float]] = {}
 
     def update(
         self, state: ClusterState, observed: Observation, now: float
     ) -> tuple[ProblemView, ...]:
-        """What is wrong at `now`, by a clock that never goes back; the gravest and oldest first."""
+        """Return the problems at monotonic time `now`, most severe and oldest first."""
         standings = observed.standings.items()
         dead = frozenset(node for node, standing in standings if standing.status == "dead")
-        seen = dead | observed.unreachable, observed.leader_id is None
-        if seen != self._seen or now - self._looked_at >= SCAN_INTERVAL_S:
-            self._told = self._look(state, observed, now)
-            self._looked_at, self._seen = now, seen
-        return self._told
+        inputs = dead | observed.unreachable, observed.leader_id is None
+        if inputs != self._last_inputs or now - self._scanned_at >= SCAN_INTERVAL_S:
+            self._reported = self._scan(state, observed, now)
+            self._scanned_at, self._last_inputs = now, inputs
+        return self._reported
 
-    def _look(
+    def _scan(
         self, state: ClusterState, observed: Observation, now: float
     ) -> tuple[ProblemView, ...]:
         if self._cut_off:
-            for clocks in (self._since, self._quiet):  # much waits for a leader only
-                _stand_still(clocks, now - self._looked_at, self._hidden)
+            for timers in (
+                self._problem_timers,
+                self._no_games_timers,
+            ):  # Time without a leader does not count.
+                _pause_timers(timers, now - self._scanned_at, self._reported_keys)
         self._cut_off = _is_cut_off(state, observed)
         if self._cut_off:
-            found = _cut_off_problems(state, observed)
+            found = _find_cut_off_problems(state, observed)
             if any(each.kind == "quorum_lost" for each in found):
-                self._count(observed, now, decided=False)
-            told = _lasting(found, self._undecided, now)
-            passed_s = now - self._looked_at
-            self.active = (*told, *(_longer(it, passed_s) for it in self._not_over(told)))
-            # An election takes a moment, in which what was told last is not over.
-            return told or self._told
-        self._count(observed, now, decided=True)
-        self._undecided.clear()
-        plays = configs_expecting_games(state, observed)
-        if plays:
-            self._quiet.overdue(plays, now)
-        else:  # a match or a moment without memory does not bring games
-            _stand_still(self._quiet, now - self._looked_at)
+                self._record_outages(observed, now, quorum_held=False)
+            reported = _select_persistent(found, self._leaderless_timers, now)
+            elapsed_s = now - self._scanned_at
+            self.active = (
+                *reported,
+                *(_add_age(entry, elapsed_s) for entry in self._carry_over(reported)),
+            )
+            # Keep the previous report during a brief election.
+            return reported or self._reported
+        self._record_outages(observed, now, quorum_held=True)
+        self._leaderless_timers.clear()
+        expecting = configs_expecting_games(state, observed)
+        if expecting:
+            self._no_games_timers.overdue(expecting, now)
+        else:  # Pause rather than reset: an evaluation or low memory does not end a stall.
+            _pause_timers(self._no_games_timers, now - self._scanned_at)
         quiet_s = {
             config: now - since
-            for (config, newest), since in self._quiet.items()
+            for (config, newest), since in self._no_games_timers.items()
             if newest == newest_shard_hash(state, config)
         }
-        found = [*find_problems(state, observed, quiet_s), *self._coming_and_going(state)]
-        self.active = _lasting(self._with_lingering(found, now), self._since, now)
-        self._hidden = frozenset((each.kind, each.what) for each in self.active)
-        return _gravest_first(merge_by_cause(state, self.active))
+        found = [*find_problems(state, observed, quiet_s), *self._find_flapping(state)]
+        self.active = _select_persistent(
+            self._delay_clearing(found, now), self._problem_timers, now
+        )
+        self._reported_keys = frozenset((each.kind, each.what) for each in self.active)
+        return _sort_by_urgency(merge_by_cause(state, self.active))
 
-    def _not_over(self, told: tuple[ProblemView, ...]) -> list[ProblemView]:
-        """What was wrong before nobody decided, which lasts on for all that is known."""
-        current = {(each.kind, each.what) for each in told}
+    def _carry_over(self, reported: tuple[ProblemView, ...]) -> list[ProblemView]:
+        """Return the problems from before the leader was lost, which are assumed to persist."""
+        current = {(each.kind, each.what) for each in reported}
         return [
             each
             for each in self.active
-            if not told
+            if not reported
             or (each.kind not in CONSENSUS_KINDS and (each.kind, each.what) not in current)
         ]
 
-    def _with_lingering(self, found: list[ProblemView], now: float) -> Iterator[ProblemView]:
-        """All that is found, and what was found a moment ago at a limit."""
+    def _delay_clearing(self, found: list[ProblemView], now: float) -> Iterator[ProblemView]:
+        """Yield the detected problems, then resolved ones that are not yet due to be cleared."""
         for each in found:
             if each.kind in CLEAR_AFTER_S:
-                self._lingers[each.kind, each.what] = each, now
+                self._pending_clear[each.kind, each.what] = each, now
         yield from found
         known = {(each.kind, each.what) for each in found}
-        missed = {each.about for each in found if each.kind == "node_away"}
-        # What replaces it is not told yet.
+        missing = {each.about for each in found if each.kind == "node_away"}
+        # Keep `no_games` until the `nobody_can` problem that replaces it is reported.
         stuck = {each.what for each in found if each.kind == "nobody_can"}
-        stuck -= {what for kind, what in self._hidden if kind == "nobody_can"}
-        yield from (it for it in self.active if it.kind == "no_games" and it.what in stuck)
-        for key, (each, at) in list(self._lingers.items()):
-            if each.kind == "disk_full" and each.about in missed:  # it has not made room
-                self._lingers[key] = each, at = each, now
+        stuck -= {what for kind, what in self._reported_keys if kind == "nobody_can"}
+        yield from (
+            entry for entry in self.active if entry.kind == "no_games" and entry.what in stuck
+        )
+        for key, (each, at) in list(self._pending_clear.items()):
+            if each.kind == "disk_full" and each.about in missing:  # Assume it is still full.
+                self._pending_clear[key] = each, at = each, now
             if now - at >= CLEAR_AFTER_S[each.kind]:
-                del self._lingers[key]
-            elif key not in known and key in self._hidden:
+                del self._pending_clear[key]
+            elif key not in known and key in self._reported_keys:
                 yield each
 
-    def _count(self, observed: Observation, now: float, *, decided: bool) -> None:
-        """Note which machines went away. Where the quorum goes with them, it may be this one that
-        was cut off."""
-        away = frozenset(node for node in observed.standings if observed.is_alive(node) is False)
-        for node in away - self._away if decided else ():
-            self._went[node].append(now)
-        for node, went in self._went.items():
-            since = FLAP_WINDOW_S if decided else PARTITION_WINDOW_S
-            self._went[node] = [at for at in went if (now - at < since) is decided]
-        self._away = away
+    def _record_outages(self, observed: Observation, now: float, *, quorum_held: bool) -> None:
+        """Record the nodes that became unreachable.
 
-    def _coming_and_going(self, state: ClusterState) -> Iterator[ProblemView]:
-        """Machines that went away again and again; those that may vanish are not missed."""
-        called = member_names(state)
+        If the quorum is lost, discard recent outages, because this node may be the partitioned one.
+        """
+        down = frozenset(node for node in observed.standings if observed.is_alive(node) is False)
+        for node in down - self._down if quorum_held else ():
+            self._outage_times[node].append(now)
+        for node, outages in self._outage_times.items():
+            window_s = FLAP_WINDOW_S if quorum_held else PARTITION_WINDOW_S
+            self._outage_times[node] = [
+                at for at in outages if (now - at < window_s) is quorum_held
+            ]
+        self._down = down
+
+    def _find_flapping(self, state: ClusterState) -> Iterator[ProblemView]:
+        """Report nodes that repeatedly became unreachable. Ephemeral nodes are exempt."""
+        names = member_names(state)
         for row in state.members.nodes():
-            went = self._went[row.id]
-            if len(went) >= FLAP_COUNT and row.life is not None and not row.expires:
+            outages = self._outage_times[row.id]
+            if len(outages) >= FLAP_COUNT and row.life is not None and not row.expires:
                 yield ProblemView(
                     kind="node_flaps",
                     severity="warning",
-                    what=f"{called[row.id]} is flapping",
-                    because=f"it was unreachable {len(went)} times within an hour",
+                    what=f"{names[row.id]} is flapping",
+                    because=f"it was unreachable {len(outages)} times within an hour",
                     so="its work is repeatedly requeued",
                     fix=(
                         FixStep(
                             text="Check its network, and drain it until it is stable",
-                            command=("drain", called[row.id]),
+                            command=("drain", names[row.id]),
                         ),
                     ),
                     subject="node",
@@ -214,51 +233,53 @@ class ProblemTracker:
                 )
 
 
-def _stand_still(
-    clocks: TimeoutTracker[tuple[str, str]],
-    passed_s: float,
-    told: AbstractSet[tuple[str, str]] = frozenset(),
+def _pause_timers(
+    timers: _Timers,
+    elapsed_s: float,
+    reported: AbstractSet[tuple[str, str]] = frozenset(),
 ) -> None:
-    """Have time not count for what was not `told` yet."""
-    for key in clocks.keys() - told:
-        clocks[key] += passed_s
+    """Exclude `elapsed_s` from the timers of problems that have not been reported yet."""
+    for key in timers.keys() - reported:
+        timers[key] += elapsed_s
 
 
-def _lasting(
-    found: Iterable[ProblemView], clocks: TimeoutTracker[tuple[str, str]], now: float
+def _select_persistent(
+    found: Iterable[ProblemView], timers: _Timers, now: float
 ) -> tuple[ProblemView, ...]:
-    """What has been wrong for long enough to be told."""
+    """Return the problems that have lasted long enough to be reported."""
     known = {(each.kind, each.what): each for each in found}
-    patience = {key: REPORT_AFTER_S.get(each.kind, 0.0) for key, each in known.items()}
-    return tuple(_aged(known[key], now - clocks[key]) for key in clocks.overdue(patience, now))
+    delays = {key: REPORT_AFTER_S.get(each.kind, 0.0) for key, each in known.items()}
+    return tuple(
+        _age_and_escalate(known[key], now - timers[key]) for key in timers.overdue(delays, now)
+    )
 
 
-def _longer(problem: ProblemView, passed_s: float) -> ProblemView:
-    return replace(problem, since_s=(problem.since_s or 0.0) + passed_s)
+def _add_age(problem: ProblemView, elapsed_s: float) -> ProblemView:
+    return replace(problem, since_s=(problem.since_s or 0.0) + elapsed_s)
 
 
-def _gravest_first(told: Iterable[ProblemView]) -> tuple[ProblemView, ...]:
-    """In the order in which to see to them: of alike ones the oldest first."""
+def _sort_by_urgency(reported: Iterable[ProblemView]) -> tuple[ProblemView, ...]:
+    """Sort problems by severity, then oldest first."""
     return tuple(
         sorted(
-            told,
+            reported,
             key=lambda p: (p.severity != "problem", p.kind == "single_signer", -(p.since_s or 0.0)),
         )
     )
 
 
-def _aged(problem: ProblemView, seen_s: float) -> ProblemView:
+def _age_and_escalate(problem: ProblemView, seen_s: float) -> ProblemView:
     since_s = max(problem.since_s or 0.0, seen_s)
-    grave = since_s >= ESCALATE_AFTER_S.get(problem.kind, math.inf)
-    return replace(problem, since_s=since_s, severity="problem" if grave else problem.severity)
+    is_severe = since_s >= ESCALATE_AFTER_S.get(problem.kind, math.inf)
+    return replace(problem, since_s=since_s, severity="problem" if is_severe else problem.severity)
 
 
 def find_problems(
     state: ClusterState, observed: Observation, quiet_s: Mapping[str, float]
 ) -> Iterator[ProblemView]:
-    """Yield every current problem, however brief. See `stalls` for `quiet_s`."""
+    """Yield every current problem, however brief. See `find_stalls` for `quiet_s`."""
     if _is_cut_off(state, observed):
-        yield from _cut_off_problems(state, observed)
+        yield from _find_cut_off_problems(state, observed)
         return
     if not state.voters:  # The state has not arrived yet.
         return
@@ -268,7 +289,7 @@ def find_problems(
         yield unreachable_node(state, observed, row, names)
     if not unreachable:
         yield from find_stranded_files(state, observed, names)
-    yield from _machines(state, observed, names)
+    yield from _find_resource_problems(state, observed, names)
     explained = set[tuple[str, str]]()
     for found in (*find_stalls(state, observed, quiet_s), *signer_problems(state, observed, names)):
         if found.kind == "work_failed":
@@ -284,7 +305,7 @@ def _is_cut_off(state: ClusterState, observed: Observation) -> bool:
     return readiness(state, observed) == "duplicate" or not has_quorum(state, observed)
 
 
-def _cut_off_problems(state: ClusterState, observed: Observation) -> list[ProblemView]:
+def _find_cut_off_problems(state: ClusterState, observed: Observation) -> list[ProblemView]:
     """Return what a node can report while its view of the cluster may be out of date."""
     local = list(leaderless_problems(observed, member_names(state).get(observed.me, observed.me)))
     # Voters that reject this node only appear to be down.
@@ -295,30 +316,31 @@ def _cut_off_problems(state: ClusterState, observed: Observation) -> list[Proble
 
 
 def merge_by_cause(state: ClusterState, found: Iterable[ProblemView]) -> list[ProblemView]:
-    """Tell what has one cause as one problem: with the trouble of a machine what is wrong with it
-    besides, and what work is not done because of it.
+    """Merge secondary problems and blocked work into the node problem that causes them.
 
-    Where an action would mend that, because something drains, it is told by itself, too.
+    A problem with its own remedy, such as undraining a node, is also reported separately.
     """
     found = list(merge_stalls(state, found))
     causes = {(each.kind, each.about) for each in found if each.kind in ROOT_CAUSE_KINDS}
-    follows, told = defaultdict[tuple[str, str], list[ProblemView]](list), list[ProblemView]()
+    effects, reported = defaultdict[tuple[str, str], list[ProblemView]](list), list[ProblemView]()
     for each in found:
-        heads = set(_heads(state, each, causes))
-        for head in heads:
-            follows[head].append(each)
-        if not heads or each.remedy is not None:
-            told.append(each)
+        roots = set(_find_root_causes(state, each, causes))
+        for root in roots:
+            effects[root].append(each)
+        if not roots or each.remedy is not None:
+            reported.append(each)
     return [
-        _with(each, follows[each.kind, each.about]) if (each.kind, each.about) in follows else each
-        for each in told
+        _merge_effects(each, effects[each.kind, each.about])
+        if (each.kind, each.about) in effects
+        else each
+        for each in reported
     ]
 
 
-def _heads(
+def _find_root_causes(
     state: ClusterState, problem: ProblemView, causes: AbstractSet[tuple[str, str]]
 ) -> Iterator[tuple[str, str]]:
-    """The troubles of machines with which a problem is told, if any."""
+    """Yield the (kind, node ID) of each node problem that explains `problem`."""
     worse = ((kind, problem.about) for kind in MERGED_INTO.get(problem.kind, ()))
     yield from islice((cause for cause in worse if cause in causes), 1)
     if problem.subject != "work" or problem.kind not in ("nobody_can", "work_late"):
@@ -326,52 +348,54 @@ def _heads(
     item = state.work.rows[int(problem.about)]
     for row in state.members.nodes():
         if item.claim is not None:
-            would = row.id == item.claim.node
-        else:  # one that drains takes nothing, whatever else is wrong, unless it is gone
-            there = row.is_schedulable or ("node_away", row.id) in causes
-            would = there and row.life and state.claim_rejection(row.id, item) in (None, "same")
-        if would:
-            its = ((kind, row.id) for kind in ROOT_CAUSE_KINDS)
-            yield from islice((cause for cause in its if cause in causes), 1)
+            is_candidate = row.id == item.claim.node
+        else:  # A draining node would not claim the item anyway, so it counts only if it is down.
+            is_relevant = row.is_schedulable or ("node_away", row.id) in causes
+            is_candidate = (
+                is_relevant and row.life and state.claim_rejection(row.id, item) in (None, "same")
+            )
+        if is_candidate:
+            node_causes = ((kind, row.id) for kind in ROOT_CAUSE_KINDS)
+            yield from islice((cause for cause in node_causes if cause in causes), 1)
 
 
-def _with(problem: ProblemView, follows: list[ProblemView]) -> ProblemView:
-    grave = any(each.severity == "problem" for each in follows)
+def _merge_effects(problem: ProblemView, effects: list[ProblemView]) -> ProblemView:
+    is_severe = any(each.severity == "problem" for each in effects)
     return replace(
         problem,
-        severity="problem" if grave else problem.severity,
-        so="; ".join([problem.so, *(f"{each.what}: {each.because}" for each in follows)]),
+        severity="problem" if is_severe else problem.severity,
+        so="; ".join([problem.so, *(f"{each.what}: {each.because}" for each in effects)]),
     )
 
 
-def _machines(
-    state: ClusterState, observed: Observation, called: Mapping[str, str]
+def _find_resource_problems(
+    state: ClusterState, observed: Observation, names: Mapping[str, str]
 ) -> Iterator[ProblemView]:
-    """Machines that take no work, or not all of it, for want of memory or disk space."""
+    """Report nodes with a full disk, low memory or a lagging event loop."""
     for row in state.members.nodes():
-        soft, name = observed.get_soft_state(row.id), called[row.id]
+        soft, name = observed.get_soft_state(row.id), names[row.id]
         if observed.is_alive(row.id) is False:
             continue
-        full = _full(soft)
+        full = _describe_disk_shortage(soft)
         if full:
             yield ProblemView(
                 kind="disk_full",
                 severity="problem",
-                what=f"the disk of {name} is full",
+                what=f"{name} is out of disk space",
                 because=full,
-                so="it takes no work",
+                so="it cannot claim work",
                 fix=(FixStep(text=f"Free disk space on {name}"),),
                 subject="node",
                 about=row.id,
             )
         if soft.memory_tier in ("WARNING", "CRITICAL", "EMERGENCY"):
-            grave = soft.memory_tier != "WARNING"
+            is_severe = soft.memory_tier != "WARNING"
             yield ProblemView(
                 kind="memory_short",
-                severity="problem" if grave else "warning",
-                what=f"{name} runs out of memory",
-                because=f"{soft.memory_percent or 0:.0f} % are in use: {soft.memory_tier}",
-                so="it takes no work" if grave else "it plays no new games",
+                severity="problem" if is_severe else "warning",
+                what=f"{name} is low on memory",
+                because=f"memory usage is {soft.memory_percent or 0:.0f}% ({soft.memory_tier})",
+                so="it cannot claim work" if is_severe else "it starts no new self-play",
                 fix=(FixStep(text=f"Stop other programs on {name}, or lower its worker.slots"),),
                 subject="node",
                 about=row.id,
@@ -380,29 +404,29 @@ def _machines(
             yield ProblemView(
                 kind="loop_lags",
                 severity="warning",
-                what=f"{name} answers late",
-                because=f"its event loop stood still for {soft.loop_lag_ms:.0f} ms",
-                so="others may take it for dead",
+                what=f"{name} is responding slowly",
+                because=f"its event loop was blocked for {soft.loop_lag_ms:.0f} ms",
+                so="other nodes may mark it as dead",
                 fix=(FixStep(text=f"Reduce the CPU load on {name}"),),
                 subject="node",
                 about=row.id,
             )
 
 
-def _full(soft: SoftState) -> str:
-    """How little room a machine has on its disk, if it is too little.
+def _describe_disk_shortage(soft: SoftState) -> str:
+    """Describe a node's free disk space if it is too low, or return an empty string.
 
-    Only the machine knows what it needs. One that takes no work for another reason, or is of an
-    earlier version, does not say it.
+    Only the node knows its own threshold. The default is assumed if it runs an earlier release, or
+    if it blocks all work for another reason.
     """
-    said = dict(soft.hindered or ())
-    for why in said.values():
-        if why.startswith("disk: "):
-            return why.removeprefix("disk: ")
-    silent = soft.hindered is None or len(said) == len(KINDS)
+    blocked = dict(soft.hindered or ())
+    for reason in map(BlockReason.decode, blocked.values()):
+        if reason.code is BlockCode.DISK:
+            return reason.detail
+    use_default = soft.hindered is None or len(blocked) == len(KINDS)
     free = soft.disk_free_bytes
     return (
         f"{free / 1e9:.1f} GB free"
-        if silent and free is not None and free < DEFAULT_DISK_FLOOR_BYTES
+        if use_default and free is not None and free < DEFAULT_DISK_FLOOR_BYTES
         else ""
     )

@@ -45,7 +45,7 @@ def consensus_problem(state: ClusterState, observed: Observation) -> ProblemView
         return None
     voters = observed.current_voters(state)
     if voters and spare_voters(state, observed) < 0:
-        return _quorum_lost(state, observed, voters)
+        return _explain_quorum_loss(state, observed, voters)
     if voters:
         because = "a majority of voters is reachable, but this node has not heard from a leader"
         fix = (
@@ -57,7 +57,9 @@ def consensus_problem(state: ClusterState, observed: Observation) -> ProblemView
         fix = (FixStep(text="Start the voters and check that they are reachable"), SET_SEEDS)
         if not observed.linked and observed.uptime_s >= SILENCE_S:
             errors = [circuit.reason for circuit in observed.circuits if circuit.state != "closed"]
-            return _no_quorum(": ".join(["this node cannot reach any voter", *errors[:1]]), fix)
+            return _build_quorum_problem(
+                ": ".join(["this node cannot reach any voter", *errors[:1]]), fix
+            )
     return ProblemView(
         kind="no_leader",
         severity="problem",
@@ -68,7 +70,7 @@ def consensus_problem(state: ClusterState, observed: Observation) -> ProblemView
     )
 
 
-def _no_quorum(because: str, fix: Sequence[FixStep]) -> ProblemView:
+def _build_quorum_problem(because: str, fix: Sequence[FixStep]) -> ProblemView:
     return ProblemView(
         kind="quorum_lost",
         severity="problem",
@@ -79,18 +81,20 @@ def _no_quorum(because: str, fix: Sequence[FixStep]) -> ProblemView:
     )
 
 
-def _quorum_lost(state: ClusterState, observed: Observation, voters: Sequence[str]) -> ProblemView:
+def _explain_quorum_loss(
+    state: ClusterState, observed: Observation, voters: Sequence[str]
+) -> ProblemView:
     names = {voter: voter for voter in voters} | member_names(state)
     down = [voter for voter in voters if observed.is_down(voter)]
     by_symptom: dict[str, list[str]] = {}
     for voter in down:
-        by_symptom.setdefault(_symptom(observed, voter), []).append(names[voter])
+        by_symptom.setdefault(_describe_symptom(observed, voter), []).append(names[voter])
     causes = [
         f"{join_names(group)} {'is' if len(group) == 1 else 'are'} {symptom}"
         for symptom, group in by_symptom.items()
     ]
     failed = [voter for voter in down if voter not in observed.restarting]
-    fix = [_revive(observed, voter, names[voter]) for voter in failed]
+    fix = [_suggest_recovery(observed, voter, names[voter]) for voter in failed]
     if not observed.linked.issuperset(failed):
         fix.append(SET_SEEDS)
     if survivors := [voter for voter in voters if voter not in down]:
@@ -98,16 +102,16 @@ def _quorum_lost(state: ClusterState, observed: Observation, voters: Sequence[st
         text = f"Only if the majority is permanently lost, stop {names[survivor]} and recover"
         fix.append(FixStep(text=text, command=("operator", "recover"), node=survivor))
     because = f"{', '.join(causes)}; quorum is {len(voters) // 2 + 1} of {len(voters)} voters"
-    return _no_quorum(because, fix)
+    return _build_quorum_problem(because, fix)
 
 
-def _symptom(observed: Observation, node: str) -> str:
+def _describe_symptom(observed: Observation, node: str) -> str:
     if node in observed.restarting:
         return "restarting"
     return "not responding" if node in observed.linked else "unreachable"
 
 
-def _revive(observed: Observation, node: str, name: str) -> FixStep:
+def _suggest_recovery(observed: Observation, node: str, name: str) -> FixStep:
     if node in observed.linked:
         text = f"Check whether {name} is suspended, overloaded or cut off"
         return FixStep(text=text, command=("doctor",), node=node)
@@ -118,12 +122,12 @@ def unreachable_node(
     state: ClusterState, observed: Observation, row: Member, names: Mapping[str, str]
 ) -> ProblemView:
     """Report a node that is down while the cluster has a quorum."""
-    name, so, critical = names[row.id], "other nodes take over its work where they can", False
+    name, effect, critical = names[row.id], "other nodes take over its work where they can", False
     revoke = ("operator", "revoke", name)
     removal = [FixStep(text="If it is permanently lost, revoke it", command=revoke, voter=True)]
     if row.id in state.voters:
         total, spare = len(state.voters), spare_voters(state, observed)
-        so = (
+        effect = (
             f"{spare + total // 2 + 1} of {total} voters are up, which tolerates "
             f"{spare or 'no'} more failure{'' if spare == 1 else 's'}"
         )
@@ -139,8 +143,8 @@ def unreachable_node(
         severity="problem" if critical else "warning",
         what=f"{name} is unreachable",
         because="it does not respond",
-        so=so,
-        fix=(_revive(observed, row.id, name), *removal),
+        so=effect,
+        fix=(_suggest_recovery(observed, row.id, name), *removal),
         subject="node",
         about=row.id,
         since_s=None if standing is None else standing.since_s,
@@ -168,11 +172,11 @@ def signer_problems(
     else:
         text = "Add two more voters, with one token each"
         fix = (FixStep(text=text, command=("token", "create", "--role", "voter"), voter=True),)
-    so = "no machine can join and no certificate is renewed"
+    effect = "no machine can join and no certificate is renewed"
     if signers:
         kind, what = "single_signer", f"only {names[signers[0]]} can sign certificates"
-        because, so = "no other voter has a signing certificate", f"while it is down, {so}"
+        because, effect = "no other voter has a signing certificate", f"while it is down, {effect}"
     else:
         kind, what = "no_signer", "no voter can sign certificates"
         because = "no current member has a signing certificate"
-    yield ProblemView(kind=kind, severity="warning", what=what, because=because, so=so, fix=fix)
+    yield ProblemView(kind=kind, severity="warning", what=what, because=because, so=effect, fix=fix)

@@ -53,7 +53,9 @@ class Reachability:
         }
         silent = {voter: seconds for voter, seconds in silence.items() if seconds >= SILENCE_S}
         observed = replace(
-            observed, silent=frozenset(silent), unreachable=_unreachable(state, observed, silent)
+            observed,
+            silent=frozenset(silent),
+            unreachable=_find_unreachable_voters(state, observed, silent),
         )
         if observed.joined:  # Until then, the state may be replaying old requests.
             self._start_restarts(state, observed, now)
@@ -105,7 +107,7 @@ def has_direct_link(state: ClusterState, me: str, peer: str) -> bool:
     return me != peer
 
 
-def _unreachable(
+def _find_unreachable_voters(
     state: ClusterState, observed: Observation, silent: dict[str, float]
 ) -> frozenset[str]:
     """Return the silent voters that are reported as down without waiting for gossip."""

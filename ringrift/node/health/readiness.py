@@ -19,7 +19,7 @@ def readiness(state: ClusterState, observed: Observation) -> Readiness:
     if not has_quorum(state, observed):
         return "no_leader"
     if not observed.joined or any(
-        it.state == "starting" and not it.restarts for it in observed.loops
+        loop.state == "starting" and not loop.restarts for loop in observed.loops
     ):
         return "starting"
     if observed.commit_index - observed.applied_index > MAX_LAG_ENTRIES:

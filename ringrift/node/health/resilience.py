@@ -1,12 +1,12 @@
-"""Scores an installation from 0 to 1, with its terms, and ranks memory pressure in tiers. Pure.
+"""Classify memory pressure into tiers and score a node's resilience from 0 to 1. Performs no I/O.
 
-    NORMAL --60 %--> CAUTION --70 %--> WARNING --80 %--> CRITICAL --90 %--> EMERGENCY
+    NORMAL --60%--> CAUTION --70%--> WARNING --80%--> CRITICAL --90%--> EMERGENCY
 
-Memory gets into a tier after `samples` measurements in a row at or above its mark, and out of it
-after as many below its mark less `hysteresis`.
+A tier is entered after `samples` consecutive readings at or above its threshold, and left after the
+same number of readings below the threshold minus `hysteresis`.
 
-In the score, a term that is not known makes the whole unknown, because a default in its place would
-be an invention; a lost quorum is CRITICAL whatever else is well.
+The score is unknown if any component is unknown, because a default value would be misleading. A lost
+quorum is CRITICAL regardless of the other components.
 """
 
 from dataclasses import dataclass, replace
@@ -22,7 +22,7 @@ TIER_SCORES: dict[Tier, float] = {
     "CRITICAL": 0.25,
     "EMERGENCY": 0.0,
 }
-"""What a tier is worth in the resilience score."""
+"""The memory component of the resilience score for each tier."""
 WEIGHTS = {"memory": 0.30, "coordinator": 0.30, "quorum": 0.25, "daemons": 0.15}
 WARNING_BELOW = 0.85
 DEGRADED_BELOW = 0.65
@@ -40,7 +40,7 @@ FORMULA = (
 
 @dataclass(frozen=True, slots=True)
 class MemoryPressure:
-    """The tier now, and how many measurements in a row have asked for another one."""
+    """The current memory tier, and the number of consecutive readings outside it."""
 
     thresholds: tuple[float, float, float, float]
     hysteresis: float
@@ -49,26 +49,26 @@ class MemoryPressure:
     streak: int = 0
 
     def with_sample(self, percent: float) -> "MemoryPressure":
-        """Return the state after one more measurement of the used share, in %.
+        """Return the state after another reading of memory usage, in percent.
 
-        One change of tier goes all the way to the tier that the newest measurement asks for.
+        A change goes directly to the tier of the latest reading, skipping any tiers in between.
         """
-        wanted = self._wanted(percent)
-        if wanted == self.tier:
+        target = self._classify(percent)
+        if target == self.tier:
             return replace(self, streak=0)
-        rising = TIERS.index(wanted) > TIERS.index(self.tier)
-        # Counted up while rising and down while falling, so that a turn starts from one again.
+        rising = TIERS.index(target) > TIERS.index(self.tier)
+        # The streak is signed, so a change of direction restarts the count.
         streak = max(self.streak, 0) + 1 if rising else min(self.streak, 0) - 1
         if abs(streak) < self.samples:
             return replace(self, streak=streak)
-        return replace(self, tier=wanted, streak=0)
+        return replace(self, tier=target, streak=0)
 
-    def _wanted(self, percent: float) -> Tier:
-        """Return the tier for one measurement, given the tier that would have to be left."""
-        now = TIERS.index(self.tier)
-        up = sum(percent >= mark for mark in self.thresholds)
-        down = sum(percent >= mark - self.hysteresis for mark in self.thresholds)
-        return TIERS[up if up > now else min(down, now)]
+    def _classify(self, percent: float) -> Tier:
+        """Return the tier for one reading, applying hysteresis to the current tier."""
+        current = TIERS.index(self.tier)
+        up = sum(percent >= threshold for threshold in self.thresholds)
+        down = sum(percent >= threshold - self.hysteresis for threshold in self.thresholds)
+        return TIERS[up if up > current else min(down, current)]
 
 
 Level = Literal["HEALTHY", "WARNING", "DEGRADED", "CRITICAL"]
@@ -76,7 +76,7 @@ Level = Literal["HEALTHY", "WARNING", "DEGRADED", "CRITICAL"]
 
 @dataclass(frozen=True, slots=True)
 class Resilience:
-    """A score with the terms it was made of, each 0…1 or None when not known."""
+    """A score and its components, each from 0 to 1 or None if unknown."""
 
     score: float | None
     components: dict[str, float | None]
@@ -85,17 +85,17 @@ class Resilience:
 def compute_resilience(
     memory: Tier | None, leader_known: bool, quorum_held: bool, loops: tuple[bool | None, ...]
 ) -> Resilience:
-    """Score an installation.
+    """Compute a node's resilience score.
 
-    `loops` holds the health of every loop; None in it means starting, or ended on purpose, which
-    neither helps nor harms.
+    `loops` holds the health of each background loop. None means that the loop is starting or was
+    stopped deliberately, and does not affect the score.
     """
-    judged = [healthy for healthy in loops if healthy is not None]
+    running = [healthy for healthy in loops if healthy is not None]
     components: dict[str, float | None] = {
         "memory": None if memory is None else TIER_SCORES[memory],
         "coordinator": 1.0 if leader_known else NO_LEADER_SCORE,
         "quorum": float(quorum_held),
-        "daemons": sum(judged) / len(judged) if judged else None,
+        "daemons": sum(running) / len(running) if running else None,
     }
     known = {name: value for name, value in components.items() if value is not None}
     if len(known) < len(components):
@@ -107,7 +107,7 @@ def compute_resilience(
 
 
 def classify_score(score: float) -> Level:
-    """Name a score."""
+    """Return the health level for a score."""
     if score < CRITICAL_BELOW:
         return "CRITICAL"
     if score < DEGRADED_BELOW:

@@ -1,6 +1,6 @@
-"""Scores the whole cluster, and this node among it, from 0 to 1, each part with its reason. Pure.
+"""Score cluster health and node resilience from 0 to 1, with a reason for each component.
 
-Every node sees nearly the same, by the state and by gossip.
+The cluster score is derived from replicated state and gossip, so it is similar on all nodes.
 """
 
 from collections.abc import Iterable
@@ -19,23 +19,26 @@ from ringrift.node.state.state import ClusterState
 from ringrift.wire.views import HealthView, ProblemView, ScoreComponentView
 
 DEGRADED_QUORUM_SCORE, MINIMAL_QUORUM_SCORE = 0.7, 0.4
-"""What a quorum is worth that lacks voters, and one that no more may leave."""
+"""The quorum component if a voter is down, and if no further failure can be tolerated."""
 MAX_SCORE_WITH_PROBLEM = 0.84
-"""The score while there is a problem, however well the parts are: just below healthy."""
+"""The cap on the score while there is a problem: just below the healthy level."""
 STALLED_WORK_KINDS = ("nobody_can", "work_failed", "work_late", "work_waits")
-"""Warnings that count like problems here, because some work is not done at all."""
+"""Kinds that cap the score even as warnings, because some work is not being done."""
 
 
 def cluster_health(
     state: ClusterState, observed: Observation, problems: Iterable[ProblemView]
 ) -> HealthView:
-    """How well the cluster is; unknown as long as a part is, critical without a quorum, and never
-    healthy while there is a problem."""
+    """Score the cluster's health.
+
+    The result is critical without a quorum, and otherwise unknown if any component is unknown. It
+    is never healthy while there is a problem.
+    """
     parts = (
-        _quorum(state, observed),
-        _gossip(state, observed),
-        _circuits(state, observed),
-        _loops(state, observed),
+        _score_quorum(state, observed),
+        _score_gossip(state, observed),
+        _score_circuits(state, observed),
+        _score_loops(state, observed),
     )
     known = [part.weight * part.value for part in parts if part.value is not None]
     is_critical = parts[0].value == 0 and not is_planned_outage(state, observed)
@@ -51,30 +54,32 @@ def cluster_health(
 
 
 def node_resilience(state: ClusterState, observed: Observation) -> HealthView:
-    """What this node can still bear: the score that its sentinel shows, with reasons."""
-    tier, leads = observed.local.memory_tier, observed.leader_id is not None
-    quorum, excused = has_quorum(state, observed), ignored_loops(state, observed)
-    healthy = tuple(loop.name in excused or loop.healthy for loop in observed.loops)
-    judged = compute_resilience(tier, leads, quorum, healthy)
-    sick = sum(each is False for each in healthy)
+    """Return the resilience score that this node's sentinel reports, with reasons."""
+    tier, has_leader = observed.local.memory_tier, observed.leader_id is not None
+    quorum, ignored = has_quorum(state, observed), ignored_loops(state, observed)
+    healthy = tuple(loop.name in ignored or loop.healthy for loop in observed.loops)
+    result = compute_resilience(tier, has_leader, quorum, healthy)
+    unhealthy = sum(each is False for each in healthy)
     reasons = {
-        "memory": f"its memory tier is {tier}" if tier else "its memory is not measured yet",
-        "coordinator": "a leader is known" if leads else "no leader",
-        "quorum": "it is held" if quorum else "it is lost, or no leader is elected yet",
-        "daemons": f"{sick} of {len(healthy)} loops fail" if sick else "no loop fails",
+        "memory": f"memory tier is {tier}" if tier else "memory has not been measured yet",
+        "coordinator": "a leader is known" if has_leader else "no leader",
+        "quorum": "quorum is available" if quorum else "quorum is lost or no leader is elected",
+        "daemons": f"{unhealthy} of {len(healthy)} loops are failing"
+        if unhealthy
+        else "no failing loops",
     }
     parts = tuple(
         ScoreComponentView(name=name, weight=WEIGHTS[name], value=value, reason=reasons[name])
-        for name, value in judged.components.items()
+        for name, value in result.components.items()
     )
     is_known = readiness(state, observed) in ("ready", "stopping", "no_leader")
-    score = judged.score if is_known else None
+    score = result.score if is_known else None
     return HealthView(
         score=score, level=None if score is None else classify_score(score), parts=parts
     )
 
 
-def _quorum(state: ClusterState, observed: Observation) -> ScoreComponentView:
+def _score_quorum(state: ClusterState, observed: Observation) -> ScoreComponentView:
     members = observed.current_voters(state)
     if not members:
         return ScoreComponentView(
@@ -91,19 +96,19 @@ def _quorum(state: ClusterState, observed: Observation) -> ScoreComponentView:
         reason = f"{unknown} of {voters} voters have not responded yet"
         return ScoreComponentView(name="quorum", weight=0.4, value=None, reason=reason)
     restarting = len(observed.restarting.intersection(members))
-    told = f"{alive - unknown - restarting} of {voters} voters live"
+    summary = f"{alive - unknown - restarting} of {voters} voters are up"
     if restarting:
-        told += f", {restarting} restarting"
+        summary += f", {restarting} restarting"
     elif spare < 0:
-        told += f", and it takes {voters // 2 + 1}"
+        summary += f", but quorum is {voters // 2 + 1}"
     elif observed.leader_id is None:
-        told += ", but there is no leader"
+        summary += ", but there is no leader"
     elif voters > 1:
-        told += f", which tolerates {spare or 'no'} loss{'es' if spare > 1 else ''}"
-    return ScoreComponentView(name="quorum", weight=0.4, value=value, reason=told)
+        summary += f", which tolerates {spare or 'no'} failure{'' if spare == 1 else 's'}"
+    return ScoreComponentView(name="quorum", weight=0.4, value=value, reason=summary)
 
 
-def _gossip(state: ClusterState, observed: Observation) -> ScoreComponentView:
+def _score_gossip(state: ClusterState, observed: Observation) -> ScoreComponentView:
     others = [
         row.id
         for row in state.members.nodes()
@@ -112,7 +117,7 @@ def _gossip(state: ClusterState, observed: Observation) -> ScoreComponentView:
         and row.id not in observed.restarting
         and (observed.is_alive(row.id) or not row.expires)
     ]
-    answer = sum(observed.is_alive(node) is True for node in others)
+    reachable = sum(observed.is_alive(node) is True for node in others)
     if not state.members.rows:
         return ScoreComponentView(
             name="gossip", weight=0.2, value=None, reason="the members are not known"
@@ -121,16 +126,20 @@ def _gossip(state: ClusterState, observed: Observation) -> ScoreComponentView:
         return ScoreComponentView(
             name="gossip", weight=0.2, value=1.0, reason="no other node is expected"
         )
-    told = f"{answer} of {len(others)} other nodes answer"
-    return ScoreComponentView(name="gossip", weight=0.2, value=answer / len(others), reason=told)
+    summary = f"{reachable} of {len(others)} other nodes are reachable"
+    return ScoreComponentView(
+        name="gossip", weight=0.2, value=reachable / len(others), reason=summary
+    )
 
 
-def _circuits(state: ClusterState, observed: Observation) -> ScoreComponentView:
+def _score_circuits(state: ClusterState, observed: Observation) -> ScoreComponentView:
     """Score the circuit breakers of all live nodes that report them."""
-    counts = [(sum(it.state != "closed" for it in observed.circuits), len(observed.circuits))]
-    for node, kept in observed.soft.items():
-        if node != observed.me and kept.state.circuits is not None and observed.is_alive(node):
-            counts.append(kept.state.circuits)
+    counts = [
+        (sum(circuit.state != "closed" for circuit in observed.circuits), len(observed.circuits))
+    ]
+    for node, received in observed.soft.items():
+        if node != observed.me and received.state.circuits is not None and observed.is_alive(node):
+            counts.append(received.state.circuits)
     # Each node has an open breaker for every peer that is down, even if that is expected.
     expected = sum(
         row.id in observed.restarting or (row.expires and not observed.is_alive(row.id))
@@ -143,23 +152,23 @@ def _circuits(state: ClusterState, observed: Observation) -> ScoreComponentView:
     return ScoreComponentView(name="circuits", weight=0.2, value=value, reason=reason)
 
 
-def _loops(state: ClusterState, observed: Observation) -> ScoreComponentView:
-    """By machines, not loops: how many loops others have they do not say."""
+def _score_loops(state: ClusterState, observed: Observation) -> ScoreComponentView:
+    """Score background loops by node, because peers do not report how many loops they run."""
     alive = [row.id for row in state.members.nodes() if observed.is_alive(row.id) is True]
-    sick = {node: observed.get_soft_state(node).sick_loops for node in alive}
-    excused = ignored_loops(state, observed)
+    unhealthy = {node: observed.get_soft_state(node).sick_loops for node in alive}
+    ignored = ignored_loops(state, observed)
     known = {
-        node: [loop for loop in loops if loop not in excused]
-        for node, loops in sick.items()
+        node: [loop for loop in loops if loop not in ignored]
+        for node, loops in unhealthy.items()
         if loops is not None
     }
     if not known:
         return ScoreComponentView(
-            name="loops", weight=0.2, value=None, reason="no node has said so far"
+            name="loops", weight=0.2, value=None, reason="no node has reported yet"
         )
     names = {row.id: row.name for row in state.members.nodes()}
-    failing = [f"{', '.join(loops)} of {names[node]}" for node, loops in known.items() if loops]
-    told = f"failing: {'; '.join(failing)}" if failing else "all run"
+    failing = [f"{', '.join(loops)} on {names[node]}" for node, loops in known.items() if loops]
+    summary = f"failing: {'; '.join(failing)}" if failing else "all running"
     return ScoreComponentView(
-        name="loops", weight=0.2, value=1 - len(failing) / len(known), reason=told
+        name="loops", weight=0.2, value=1 - len(failing) / len(known), reason=summary
     )

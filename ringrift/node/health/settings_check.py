@@ -17,16 +17,20 @@ def settings_check(
 ) -> Loop:
     """Return the background loop. Only the leader reports conflicts in cluster settings."""
 
-    async def run(pulse: LoopReporter) -> None:
+    async def run(reporter: LoopReporter) -> None:
         while True:
-            conflicts = [it for it in find_conflicts(effective()) if leads() or not _is_shared(it)]
+            conflicts = [
+                candidate
+                for candidate in find_conflicts(effective())
+                if leads() or not _is_shared(candidate)
+            ]
             if conflicts:
-                fix = tuple(map(_fix, conflicts))
+                fix = tuple(map(_suggest_fix, conflicts))
                 advice = Advice(kind="settings_conflict", what="conflicting settings", fix=fix)
                 reason = "; ".join(conflict.message for conflict in conflicts)
-                pulse.report(reason=reason, healthy=False, advice=advice)
+                reporter.report(reason=reason, healthy=False, advice=advice)
             else:
-                pulse.report(reason="no conflicts")
+                reporter.report(reason="no conflicts")
             await clock.sleep(CHECK_INTERVAL_S)
 
     return Loop("settings-check", run, CHECK_INTERVAL_S)
@@ -36,7 +40,7 @@ def _is_shared(conflict: Conflict) -> bool:
     return conflict.setting.partition(".")[0] in SHARED_SECTIONS
 
 
-def _fix(conflict: Conflict) -> FixStep:
+def _suggest_fix(conflict: Conflict) -> FixStep:
     assignment = f"{conflict.setting}={conflict.value}"
     if _is_shared(conflict):
         return FixStep(text="Change the setting", command=("config", "set", assignment), voter=True)

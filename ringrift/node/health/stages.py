@@ -1,7 +1,7 @@
-"""Says when each stage of a configuration ended last, and when the next is late. Pure.
+"""Report when each pipeline stage last completed and when it becomes overdue. Performs no I/O.
 
-A fit fetches what games it lacks, and writes them as its dataset, in one piece: so the stages
-before training end with it. Files are also copied at other times, of which nobody keeps account.
+One training job fetches missing games, builds the dataset and trains, so those stages complete
+together. Background replication is not counted as a sync.
 """
 
 from collections.abc import Mapping
@@ -18,9 +18,9 @@ from ringrift.node.state.work import Item, Kind
 from ringrift.wire.views import StageAgeView
 
 EXPORT_UNIT, SHARDS_UNIT = "rows replayed", "shards replayed"
-"""What a training child counts while it builds its dataset; then it counts rows it trains on."""
+"""Progress units that a training job reports while it builds its dataset."""
 FETCH_UNIT = "files fetched"
-"""What a claim counts while the files that its child needs come from other nodes."""
+"""The progress unit reported while a job's inputs are fetched from other nodes."""
 COMPLETION_EVENTS: Mapping[str, tuple[str, ...]] = {
     "SELFPLAY": ("NEW_GAMES_AVAILABLE",),
     "NPZ_EXPORT": ("TRAINING_COMPLETED",),
@@ -28,46 +28,52 @@ COMPLETION_EVENTS: Mapping[str, tuple[str, ...]] = {
     "EVALUATION": ("EVALUATION_COMPLETED",),
     "PROMOTION": ("MODEL_PROMOTED", "PROMOTION_REJECTED"),
 }
-"""The events that end a stage."""
+"""The events that mark the completion of each stage."""
 TRAINING_STAGES = ("SYNC", "NPZ_EXPORT", "NPZ_COMBINATION", "TRAINING")
-_STAGE_OF: Mapping[Kind, str] = {"selfplay": "SELFPLAY", "evaluation": "EVALUATION"}
+_STAGE_BY_KIND: Mapping[Kind, str] = {"selfplay": "SELFPLAY", "evaluation": "EVALUATION"}
 
 
 def last_done_ms(stage: str, past: HistorySource, config: str | None = None) -> int | None:
-    """When a stage ended last, of one configuration or of any."""
+    """Return when a stage last completed, for one configuration or for any."""
     times = [past.last_at_ms(event, config) for event in COMPLETION_EVENTS.get(stage, ())]
     return max((time for time in times if time is not None), default=None)
 
 
 def is_exporting(item: Item, observed: Observation) -> bool:
-    """Whether a fit is building its dataset now."""
-    return item.kind == "training" and _unit(item, observed) in (EXPORT_UNIT, SHARDS_UNIT)
+    """Return whether the item is a training job that is building its dataset."""
+    return item.kind == "training" and _get_progress_unit(item, observed) in (
+        EXPORT_UNIT,
+        SHARDS_UNIT,
+    )
 
 
-def _unit(item: Item, observed: Observation) -> str | None:
-    """What the child of an item counts now, if it runs on this node."""
-    said = None if item.claim is None else observed.progress.get((item.id, item.claim.index))
-    return None if said is None else said.unit
+def _get_progress_unit(item: Item, observed: Observation) -> str | None:
+    """Return the item's current progress unit, if it is running on this node."""
+    progress = None if item.claim is None else observed.progress.get((item.id, item.claim.index))
+    return None if progress is None else progress.unit
 
 
 def stage_ages(state: ClusterState, observed: Observation) -> dict[str, tuple[StageAgeView, ...]]:
-    """The seven stages of every configuration, in the order in which a game passes through them."""
-    busy = {(item.config, _stage(item, observed)) for item in state.work.claimed()}
+    """Return the ages of the seven stages of each configuration, in pipeline order."""
+    busy = {(item.config, _get_stage(item, observed)) for item in state.work.claimed()}
     alive = (row for row in state.members.nodes() if observed.is_alive(row.id))
     others = (observed.age_s(row.joined_at_ms) or 0.0 for row in alive if row.id != observed.me)
     uptime_s = max([observed.uptime_s, *others])
-    return {config: _ages(state, observed, config, busy, uptime_s) for config in state.configs.rows}
+    return {
+        config: _build_stage_ages(state, observed, config, busy, uptime_s)
+        for config in state.configs.rows
+    }
 
 
-def _stage(item: Item, observed: Observation) -> str:
-    if _unit(item, observed) == FETCH_UNIT:
+def _get_stage(item: Item, observed: Observation) -> str:
+    if _get_progress_unit(item, observed) == FETCH_UNIT:
         return "SYNC"
     if is_exporting(item, observed):
         return "NPZ_EXPORT"
-    return _STAGE_OF.get(item.kind, "TRAINING")
+    return _STAGE_BY_KIND.get(item.kind, "TRAINING")
 
 
-def _ages(
+def _build_stage_ages(
     state: ClusterState,
     observed: Observation,
     config: str,

@@ -1,4 +1,4 @@
-"""Finds why configurations are not played, trained, measured, or get no stronger. Pure."""
+"""Explain why self-play, training or evaluation has stalled or plateaued. Performs no I/O."""
 
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping
@@ -7,6 +7,7 @@ from itertools import islice
 
 from msgspec.structs import replace
 
+from ringrift.node.health.codes import BlockCode
 from ringrift.node.health.names import member_names
 from ringrift.node.health.observed import Observation
 from ringrift.node.pipeline.deadlines import (
@@ -24,84 +25,88 @@ from ringrift.wire.actions import RetryWork, SetNodeMode
 from ringrift.wire.views import FixStep, ProblemView
 
 PLATEAU_S, PLATEAU_REJECTIONS = 86_400.0, 5
-"""A configuration stands still when for a day no network beat the champion, of so many that met
-it."""
+"""A configuration has plateaued if at least five candidates fail to beat the champion in a day."""
 MAX_QUEUE_WAIT_S = 3600.0
-"""How long a fit or a match may wait for nodes that are busy."""
+"""Time that a training job or evaluation may wait for a free slot."""
 
 WARMUP_S = 3600.0
-"""How long the first networks of a configuration say nothing on how soon there are others."""
+"""Time after a configuration's first model during which its training rate is not yet reliable."""
 QUEUED_BY = {"training": "training-trigger", "evaluation": "evaluation"}
-"""The leader's loops that queue fits and matches."""
+"""The background loop on the leader that queues each kind of work."""
 
 KINDS: tuple[Kind, ...] = ("selfplay", "training", "evaluation")
-STALL_TITLES: dict[Kind, tuple[str, str]] = {
-    "selfplay": ("{} gets no games", "{} get no games"),
-    "training": ("{} is not trained", "{} are not trained"),
-    "evaluation": ("networks of {} are not measured", "networks of {} are not measured"),
+STALL_TITLES: dict[Kind, str] = {
+    "selfplay": "self-play is stalled for {}",
+    "training": "training is stalled for {}",
+    "evaluation": "evaluation is stalled for {}",
 }
-"""What it means when a kind of work is not done, for one configuration and for several."""
+"""Problem titles by work kind. The placeholder is one or more game configurations."""
 REPEAT_FAILURE_WINDOW = 3
-"""A second failure for the same reason, among so many that ended last, is no bad luck."""
+"""A failure is persistent if the same error occurs twice among this many recent items."""
 INELIGIBILITY_TEXT: dict[str, tuple[str, str]] = {
-    "away": ("is away", "are away"),
-    "draining": ("drains", "drain"),
-    "unable": ("does no such work", "do no such work"),
+    "unreachable": ("is unreachable", "are unreachable"),
+    BlockCode.DRAINING: ("is draining", "are draining"),
+    "unable": ("does not run this kind of work", "do not run this kind of work"),
     "gpu": ("has no GPU", "have no GPU"),
-    "memory": ("has too little memory for it", "have too little memory for it"),
-    "excluded": ("failed it before", "failed it before"),
-    "target": ("may not, it is kept for another", "may not, it is kept for another"),
+    "memory": ("has too little memory", "have too little memory"),
+    "excluded": ("already failed it", "already failed it"),
+    "target": ("is not its target node", "are not its target node"),
 }
-"""Why a node does not do some work, of one node and of several."""
+"""Singular and plural descriptions of the reasons that a node cannot claim an item."""
 
 
 def find_stalls(
     state: ClusterState, observed: Observation, quiet_s: Mapping[str, float]
 ) -> Iterator[ProblemView]:
-    """One reason for each configuration and kind of work that is not done.
+    """Yield at most one stall for each active configuration and work kind, and any plateaus.
 
-    `quiet_s` is for how long each configuration could have had games, and had none.
+    `quiet_s` maps each configuration to the time since its last games, counting only the time in
+    which self-play was possible.
     """
     for config in state.configs.rows:
         if not state.configs.is_active(config):
             continue
-        yield from _still(state, observed, config)
+        yield from _detect_plateau(state, observed, config)
         for kind in KINDS:
             items = list(state.work.matching(config, kind))
-            stuck = _nobody_can(state, observed, items)
-            failed = _failed(state, observed, items)
+            stuck = _detect_unschedulable(state, observed, items)
+            failed = _detect_failure(state, observed, items)
             if failed is not None:
                 yield failed if stuck is None else replace(failed, so=stuck.because)
                 continue
             if stuck is not None:
-                late = stuck
+                stall = stuck
             elif kind == "selfplay":
-                late = _no_games(state, config, quiet_s)
+                stall = _detect_no_games(state, config, quiet_s)
             else:
-                late = _waits(observed, items) or _late(state, observed, config, kind, items)
-            if late is not None:
-                yield late
+                stall = _detect_long_wait(observed, items) or _detect_overdue(
+                    state, observed, config, kind, items
+                )
+            if stall is not None:
+                yield stall
 
 
-def merge_stalls(state: ClusterState, found: Iterable[ProblemView]) -> Iterator[ProblemView]:
-    """Tell in one what several configurations lack because nobody can do it for one reason."""
-    lacking: defaultdict[tuple[Kind, str], dict[str, ProblemView]] = defaultdict(dict)
-    for each in found:
-        item = state.work.rows.get(int(each.about)) if each.kind == "nobody_can" else None
+def merge_stalls(state: ClusterState, problems: Iterable[ProblemView]) -> Iterator[ProblemView]:
+    """Merge `nobody_can` problems that have the same work kind and cause."""
+    groups: defaultdict[tuple[Kind, str], dict[str, ProblemView]] = defaultdict(dict)
+    for problem in problems:
+        item = state.work.rows.get(int(problem.about)) if problem.kind == "nobody_can" else None
         if item is None:
-            yield each
+            yield problem
         else:
-            lacking[item.kind, each.because][item.config] = each
-    for (kind, _), several in lacking.items():
-        gravest = min(several.values(), key=lambda each: each.severity != "problem")
-        what = STALL_TITLES[kind][len(several) > 1].format(_named(list(several)))
+            groups[item.kind, problem.because][item.config] = problem
+    for (kind, _), group in groups.items():
+        most_severe = min(group.values(), key=lambda problem: problem.severity != "problem")
+        what = STALL_TITLES[kind].format(_format_configs(list(group)))
         yield replace(
-            gravest, what=what, since_s=max(each.since_s or 0.0 for each in several.values())
+            most_severe,
+            what=what,
+            since_s=max(problem.since_s or 0.0 for problem in group.values()),
         )
 
 
 def missing_nodes(state: ClusterState, observed: Observation) -> list[Member]:
-    """The machines that are away and should not be."""
+    """Return the unreachable nodes, excluding ephemeral ones."""
     return [
         row
         for row in state.members.nodes()
@@ -109,8 +114,8 @@ def missing_nodes(state: ClusterState, observed: Observation) -> list[Member]:
     ]
 
 
-def _named(configs: list[str]) -> str:
-    """Two by their names, of more than two only the first."""
+def _format_configs(configs: list[str]) -> str:
+    """List up to two names. Abbreviate more as "a and 2 others"."""
     if len(configs) > 2:
         return f"{configs[0]} and {len(configs) - 1} others"
     return " and ".join(configs)
@@ -119,73 +124,79 @@ def _named(configs: list[str]) -> str:
 def configs_expecting_games(
     state: ClusterState, observed: Observation
 ) -> dict[tuple[str, str], float]:
-    """The configurations that should get games now, each with its newest shard: they are active,
-    a node has a slot for them, and it is not the turn of others only."""
-    if not any(_plays(state, observed, row) for row in state.members.nodes()):
+    """Return the configurations that should be producing games, as input for a `TimeoutTracker`.
+
+    A configuration qualifies if it is active, a node has a self-play slot, and self-play is not
+    scheduled solely for other configurations. Each key includes the newest shard's hash, so new
+    games restart the timer.
+    """
+    if not any(_can_run_selfplay(state, observed, row) for row in state.members.nodes()):
         return {}
     live = (*state.work.pending(), *state.work.claimed())
-    having_turns = {item.config for item in live if item.kind == "selfplay"}
+    scheduled = {item.config for item in live if item.kind == "selfplay"}
     return {
         (config, newest_shard_hash(state, config)): 0.0
         for config in state.configs.rows
-        if state.configs.is_active(config) and (config in having_turns or not having_turns)
+        if state.configs.is_active(config) and (config in scheduled or not scheduled)
     }
 
 
 def newest_shard_hash(state: ClusterState, config: str) -> str:
-    """The newest shard of a configuration, empty without any."""
+    """Return the hash of a configuration's newest shard, or an empty string if it has none."""
     return next((shard.facts.sha256 for shard in state.shards.newest_first(config)), "")
 
 
-def _plays(state: ClusterState, observed: Observation, row: Member) -> bool:
+def _can_run_selfplay(state: ClusterState, observed: Observation, row: Member) -> bool:
     if not row.is_schedulable or row.life is None or observed.is_alive(row.id) is False:
         return False
-    able, hindered = row.life.abilities, dict(observed.get_soft_state(row.id).hindered or ())
+    abilities, hindered = row.life.abilities, dict(observed.get_soft_state(row.id).hindered or ())
     others = (item for item in state.work.claimed_by(row.id) if item.kind != "selfplay")
-    taken = sum(slots_required(item.kind, able.slots) for item in others)
-    return "selfplay" in able.kinds and "selfplay" not in hindered and taken < able.slots
+    taken = sum(slots_required(item.kind, abilities.slots) for item in others)
+    return "selfplay" in abilities.kinds and "selfplay" not in hindered and taken < abilities.slots
 
 
-def _nobody_can(
+def _detect_unschedulable(
     state: ClusterState, observed: Observation, items: list[Item]
 ) -> ProblemView | None:
-    """Work that waits although no node can do it, with the reasons counted over all nodes."""
+    """Report pending work that no node can claim, with the number of nodes for each reason."""
     waiting = [item for item in items if item.state == "pending" and not item.waits_for]
     if not waiting or any(item.state == "claimed" for item in items):
         return None
-    alike = {(item.needs, item.target, item.excluded): item for item in reversed(waiting)}
-    reasons, drains = Counter[str](), list[str]()
-    for item in alike.values():
-        reasons, drains = Counter[str](), list[str]()
+    distinct = {(item.needs, item.target, item.excluded): item for item in reversed(waiting)}
+    reasons, draining = Counter[str](), list[str]()
+    for item in distinct.values():
+        reasons, draining = Counter[str](), list[str]()
         for row in state.members.nodes():
-            reason = _why_not(state, observed, row, item)
+            reason = _get_ineligibility(state, observed, row, item)
             if reason is None:
                 return None
             reasons[reason] += 1
-            drains += [row.id] if reason == "draining" else []
-    told = [
-        f"{count} {INELIGIBILITY_TEXT[why][count > 1] if why in INELIGIBILITY_TEXT else f'may not ({why})'}"
-        for why, count in reasons.most_common()
-    ]
+            draining += [row.id] if reason == BlockCode.DRAINING else []
+    counts = [_format_reason(reason, count) for reason, count in reasons.most_common()]
     return ProblemView(
         kind="nobody_can",
-        severity="warning" if reasons.keys() == {"draining"} else "problem",
-        what=STALL_TITLES[waiting[0].kind][0].format(waiting[0].config),
-        because=f"no node can do it: {', '.join(told)}",
-        so=f"{len(waiting)} items wait",
-        fix=_capacity_fix(state, waiting[0], reasons, drains),
+        severity="warning" if reasons.keys() == {BlockCode.DRAINING} else "problem",
+        what=STALL_TITLES[waiting[0].kind].format(waiting[0].config),
+        because=f"no node can run it: {', '.join(counts)}",
+        so=f"{len(waiting)} item{' is' if len(waiting) == 1 else 's are'} pending",
+        fix=_suggest_capacity_fix(state, waiting[0], reasons, draining),
         subject="work",
         about=str(waiting[0].id),
-        remedy=SetNodeMode(node=drains[0], mode="active") if drains else None,
+        remedy=SetNodeMode(node=draining[0], mode="active") if draining else None,
     )
 
 
-def _capacity_fix(
+def _format_reason(reason: str, nodes: int) -> str:
+    blocked = (f"is blocked ({reason})", f"are blocked ({reason})")
+    return f"{nodes} {INELIGIBILITY_TEXT.get(reason, blocked)[nodes > 1]}"
+
+
+def _suggest_capacity_fix(
     state: ClusterState, item: Item, reasons: Mapping[str, int], draining: list[str]
 ) -> tuple[FixStep, ...]:
     """Suggest how to get `item` running, given the `reasons` why no node claims it."""
     if draining:
-        return (_run("undrain", member_names(state)[draining[0]]),)
+        return (_command_step("undrain", member_names(state)[draining[0]]),)
     if item.target is not None or "excluded" in reasons:
         return (FixStep(text="Cancel the item", command=("work", "cancel", str(item.id))),)
     if reasons.keys() - INELIGIBILITY_TEXT.keys():
@@ -200,29 +211,33 @@ def _capacity_fix(
     return FixStep(text=text), FixStep(text="To add a machine", command=command, voter=True)
 
 
-def _run(*command: str) -> FixStep:
+def _command_step(*command: str) -> FixStep:
     return FixStep(text="", command=command)
 
 
-def _why_not(state: ClusterState, observed: Observation, row: Member, item: Item) -> str | None:
-    """Why a machine does not take an item; None when it can, now or once it has a slot free."""
+def _get_ineligibility(
+    state: ClusterState, observed: Observation, row: Member, item: Item
+) -> str | None:
+    """Return why a node cannot claim an item, or None if it can once it has a free slot."""
     if observed.is_alive(row.id) is False or row.life is None:
-        return "away"
+        return "unreachable"
     reason = state.claim_rejection(row.id, item)
     if reason not in (None, "same"):  # Undraining this node would not help.
         return reason
     if not row.is_schedulable:
-        return "draining"
+        return BlockCode.DRAINING
     if row.id in observed.restarting:
         return None
     return dict(observed.get_soft_state(row.id).hindered or ()).get(item.kind)
 
 
-def _failed(state: ClusterState, observed: Observation, items: list[Item]) -> ProblemView | None:
-    """The last item of its kind, if it failed for good and nothing of the kind came since.
+def _detect_failure(
+    state: ClusterState, observed: Observation, items: list[Item]
+) -> ProblemView | None:
+    """Report the most recent item if it failed permanently and no similar work succeeded since.
 
-    One that is tried again is told until a node has claimed it. What fails for the same reason
-    again is not mended by one more try.
+    The failure is reported until a node claims its retry. If the same error keeps occurring, a
+    retry alone is not offered as the fix.
     """
     ended = sorted(
         (item for item in items if item.ended_at_ms is not None and item.state != "cancelled"),
@@ -231,45 +246,45 @@ def _failed(state: ClusterState, observed: Observation, items: list[Item]) -> Pr
     last = ended[-1] if ended else None
     if last is None or last.state != "failed":
         return None
-    again = next((item for item in items if item.retry_of == last.id and item.live), None)
-    if again is not None and again.state == "claimed":
+    retry = next((item for item in items if item.retry_of == last.id and item.live), None)
+    if retry is not None and retry.state == "claimed":
         return None
-    same = sum(
+    repeats = sum(
         item.error == last.error
         for item in ended[-REPEAT_FAILURE_WINDOW:]
         if item.state == "failed"
     )
-    where = [row.id for row in state.members.nodes() if row.id in last.excluded]
-    if again is not None:
-        fix = (FixStep(text=f"Wait for its retry, which is queued as #{again.id}"),)
-    elif same > 1:
-        node = where[-1] if where else observed.me
+    failed_on = [row.id for row in state.members.nodes() if row.id in last.excluded]
+    if retry is not None:
+        fix = (FixStep(text=f"Wait for its retry, which is queued as #{retry.id}"),)
+    elif repeats > 1:
+        node = failed_on[-1] if failed_on else observed.me
         fix = (
             FixStep(text="Find the cause", command=("doctor",), node=node),
             FixStep(text="Once it is corrected", command=("circuits", "reset", node)),
-            _run("work", "retry", str(last.id)),
+            _command_step("work", "retry", str(last.id)),
         )
     else:
-        fix = (_run("work", "retry", str(last.id)),)
+        fix = (_command_step("work", "retry", str(last.id)),)
     games = state.shards.by_age(last.config)[-1:] if last.kind == "selfplay" else []
     if any(state.shards.rows[sha256].at_ms > (last.ended_at_ms or 0) for sha256 in games):
         return None
     return ProblemView(
         kind="work_failed",
         severity="warning" if last.kind == "evaluation" else "problem",
-        what=STALL_TITLES[last.kind][0].format(last.config),
-        because=f"{last.kind} #{last.id} failed for good: {last.error or 'no reason is known'}",
-        so=f"it was tried {last.attempts} times",
+        what=STALL_TITLES[last.kind].format(last.config),
+        because=f"{last.kind} #{last.id} failed permanently: {last.error or 'unknown error'}",
+        so=f"it was abandoned after {last.attempts} attempt{'' if last.attempts == 1 else 's'}",
         fix=fix,
         subject="work",
         about=str(last.id),
         since_s=observed.age_s(last.ended_at_ms),
-        remedy=RetryWork(item=last.id) if again is None and same == 1 else None,
+        remedy=RetryWork(item=last.id) if retry is None and repeats == 1 else None,
     )
 
 
-def _waits(observed: Observation, items: list[Item]) -> ProblemView | None:
-    """A fit or a match that has waited for long because every node that can do it is busy."""
+def _detect_long_wait(observed: Observation, items: list[Item]) -> ProblemView | None:
+    """Report a training job or evaluation that has waited too long for a free slot."""
     waiting = [item for item in items if item.state == "pending" and not item.waits_for]
     if not waiting or any(item.state == "claimed" for item in items):
         return None
@@ -279,8 +294,8 @@ def _waits(observed: Observation, items: list[Item]) -> ProblemView | None:
     return ProblemView(
         kind="work_waits",
         severity="warning",
-        what=STALL_TITLES[waiting[0].kind][0].format(waiting[0].config),
-        because=f"{waiting[0].kind} #{waiting[0].id} waits for a node with a free slot",
+        what=STALL_TITLES[waiting[0].kind].format(waiting[0].config),
+        because=f"{waiting[0].kind} #{waiting[0].id} is waiting for a node with a free slot",
         fix=(FixStep(text=f"Add workers whose worker.kinds includes {waiting[0].kind}"),),
         subject="work",
         about=str(waiting[0].id),
@@ -288,29 +303,32 @@ def _waits(observed: Observation, items: list[Item]) -> ProblemView | None:
     )
 
 
-def _late(
+def _detect_overdue(
     state: ClusterState, observed: Observation, config: str, kind: Kind, items: list[Item]
 ) -> ProblemView | None:
-    """A fit or a match that runs for longer than it may, or that is long due and not queued.
+    """Report a training job or evaluation that exceeded its timeout or is overdue but not queued.
 
-    If all is well the leader ends the one within a minute, and queues the other at once.
+    A healthy leader stops timed-out work within a minute, and queues due work immediately.
     """
     late = ProblemView(
         kind="work_late",
         severity="warning" if kind == "evaluation" else "problem",
-        what=STALL_TITLES[kind][0].format(config),
+        what=STALL_TITLES[kind].format(config),
         because="",
     )
     for item in items:
         if item.state != "claimed" or item.claim is None:
             continue
-        age_s, where = observed.age_s(item.claim.at_ms), state.members.rows[item.claim.node].name
+        age_s, node_name = (
+            observed.age_s(item.claim.at_ms),
+            state.members.rows[item.claim.node].name,
+        )
         if age_s is not None and age_s >= item.timeout_s:
             return replace(
                 late,
-                because=f"{kind} #{item.id} runs on {where} for longer than the "
-                f"{item.timeout_s / 60:.0f} min that it may",
-                fix=(_run("work", "cancel", str(item.id)),),
+                because=f"{kind} #{item.id} on {node_name} has exceeded its "
+                f"{item.timeout_s / 60:.0f} min timeout",
+                fix=(_command_step("work", "cancel", str(item.id)),),
                 subject="work",
                 about=str(item.id),
                 since_s=age_s,
@@ -318,10 +336,10 @@ def _late(
     if any(item.live for item in items):
         return None
     if QUEUED_BY[kind] in (observed.get_soft_state(observed.leader_id or "").sick_loops or ()):
-        return None  # which is told as such
-    due = _fit_due if kind == "training" else _match_due
+        return None  # The failing loop is reported instead.
+    due = _check_training_overdue if kind == "training" else _check_evaluation_overdue
     since_ms, because = due(state, observed, config) or (None, "")
-    if since_ms is None or _is_young(state, observed, config):
+    if since_ms is None or _is_warming_up(state, observed, config):
         return None
     return replace(
         late,
@@ -339,43 +357,47 @@ def _late(
     )
 
 
-def _is_young(state: ClusterState, observed: Observation, config: str) -> bool:
-    """Whether a configuration got its first network so lately that its pace says little."""
+def _is_warming_up(state: ClusterState, observed: Observation, config: str) -> bool:
+    """Return whether a configuration's first model is less than `WARMUP_S` old."""
     first = state.models.for_config(config)[:1]
     return any((observed.age_s(model.at_ms) or 0.0) < WARMUP_S for model in first)
 
 
-def _fit_due(state: ClusterState, observed: Observation, config: str) -> tuple[int, str] | None:
-    """Since when there was no new network although a fit has rows enough, if that is long.
+def _check_training_overdue(
+    state: ClusterState, observed: Observation, config: str
+) -> tuple[int, str] | None:
+    """Return when the wait began (in ms) and a reason, if training is overdue.
 
-    Files that it needs may be on machines that are away, which is told as such.
+    Training is not overdue if its inputs are on unreachable nodes, which are reported instead.
     """
-    due, rows = observed.shares.required_samples.get(config), count_new_samples(state, config)
-    away = frozenset(row.id for row in missing_nodes(state, observed))
-    if due is None or rows < due or not _at_hand(state, config, away):
+    due, samples = observed.shares.required_samples.get(config), count_new_samples(state, config)
+    unreachable = frozenset(row.id for row in missing_nodes(state, observed))
+    if due is None or samples < due or not _has_training_inputs(state, config, unreachable):
         return None
-    networks = [model.at_ms for model in islice(state.models.newest_first(config), 1)]
+    models = [model.at_ms for model in islice(state.models.newest_first(config), 1)]
     games = [state.shards.rows[sha256].at_ms for sha256 in state.shards.by_age(config)[:1]]
-    since_ms = next(iter(networks or games), None)
+    since_ms = next(iter(models or games), None)
     if since_ms is None or (observed.age_s(since_ms) or 0.0) < training_deadline_s(state, config):
         return None
-    return since_ms, f"{rows:,} new rows are enough for a fit, and none is queued"
+    return since_ms, f"{samples:,} new samples are ready, but no training job is queued"
 
 
-def _at_hand(state: ClusterState, config: str, away: AbstractSet[str]) -> bool:
-    """Whether a fit can have games, and a network to go on from if there is any."""
-    networks, here = state.models.for_config(config), state.available_models(away)
+def _has_training_inputs(state: ClusterState, config: str, unreachable: AbstractSet[str]) -> bool:
+    """Return whether games are reachable, and also a parent model if any model exists."""
+    models, available = state.models.for_config(config), state.available_models(unreachable)
     games = state.shards.newest_first(config)
-    return (not networks or any(model.sha256 in here for model in networks)) and any(
-        state.has_reachable_holder(shard.holders, away) for shard in games
+    return (not models or any(model.sha256 in available for model in models)) and any(
+        state.has_reachable_holder(shard.holders, unreachable) for shard in games
     )
 
 
-def _match_due(state: ClusterState, observed: Observation, config: str) -> tuple[int, str] | None:
-    """Since when a candidate waits for a match, if that is long.
+def _check_evaluation_overdue(
+    state: ClusterState, observed: Observation, config: str
+) -> tuple[int, str] | None:
+    """Return when the wait began (in ms) and a reason, if an evaluation is overdue.
 
-    It may wait while matches had their share of the time, but not for as long as that by the
-    newest games. If there are none of these, that is what is wrong.
+    A candidate may wait while evaluation has used up its share of time. The wait is measured up to
+    the newest shard, so that a self-play stall is not also reported as an evaluation stall.
     """
     waiting = state.models.with_verdict(config, None)[:1]
     newest = next(state.shards.newest_first(config), None)
@@ -385,23 +407,25 @@ def _match_due(state: ClusterState, observed: Observation, config: str) -> tuple
     since_ms = max(waiting[0].at_ms, *ended, 0)
     if newest.at_ms - since_ms < 1000 * evaluation_deadline_s(state, config):
         return None
-    return since_ms, f"generation {waiting[0].generation} waits for a match, and none is queued"
+    return since_ms, f"no evaluation is queued for generation {waiting[0].generation}"
 
 
-def _no_games(state: ClusterState, config: str, quiet_s: Mapping[str, float]) -> ProblemView | None:
-    """No new games for much longer than usual, although there are nodes that play."""
+def _detect_no_games(
+    state: ClusterState, config: str, quiet_s: Mapping[str, float]
+) -> ProblemView | None:
+    """Report an unusually long time without new games while self-play is possible."""
     if quiet_s.get(config, 0.0) < selfplay_deadline_s(state, config):
         return None
     usual_s = median_interval_s(recent_shard_times_ms(state, config))
-    running = [it for it in state.work.live(config, "selfplay") if it.state == "claimed"]
+    running = [job for job in state.work.live(config, "selfplay") if job.state == "claimed"]
     return ProblemView(
         kind="no_games",
         severity="problem",
-        what=STALL_TITLES["selfplay"][0].format(config),
-        because=f"{len(running)} items are at work and hand in nothing"
+        what=STALL_TITLES["selfplay"].format(config),
+        because=f"no games have arrived from {len(running)} running job(s)"
         if running
-        else "no node claims any of them",
-        so="" if usual_s is None else f"usually there are new ones every {usual_s / 60:.0f} min",
+        else "no node has claimed self-play work",
+        so="" if usual_s is None else f"games usually arrive every {usual_s / 60:.0f} min",
         fix=(FixStep(text="Look for failed work", command=("events", "--match", config)),),
         subject="config",
         about=config,
@@ -409,24 +433,25 @@ def _no_games(state: ClusterState, config: str, quiet_s: Mapping[str, float]) ->
     )
 
 
-def _still(state: ClusterState, observed: Observation, config: str) -> Iterator[ProblemView]:
-    """A day in which networks met the champion, and none beat it."""
+def _detect_plateau(
+    state: ClusterState, observed: Observation, config: str
+) -> Iterator[ProblemView]:
+    """Report a configuration whose candidates have failed to beat the champion for a day."""
     champion = state.models.rows.get(state.configs.rows[config].champion or "")
     if champion is None:
         return
-    in_vain = [
+    rejected = [
         model
         for model in state.models.with_verdict(config, "rejected")
         if model.verdict is not None and model.verdict.against == champion.sha256
     ]
-    age_s = observed.age_s(in_vain[0].at_ms) if in_vain else None
-    if age_s is not None and age_s >= PLATEAU_S and len(in_vain) >= PLATEAU_REJECTIONS:
+    age_s = observed.age_s(rejected[0].at_ms) if rejected else None
+    if age_s is not None and age_s >= PLATEAU_S and len(rejected) >= PLATEAU_REJECTIONS:
         yield ProblemView(
             kind="no_stronger",
             severity="warning",
-            what=f"{config} gets no stronger",
-            because=f"{len(in_vain)} networks have met generation {champion.generation}, and none "
-            "has beaten it",
+            what=f"{config} has stopped improving",
+            because=f"{len(rejected)} candidates failed to beat generation {champion.generation}",
             fix=(
                 FixStep(text="Check its Elo curve", command=("tui", "--screen", "models")),
                 FixStep(text="More games, longer searches or a larger network may help"),
