@@ -1,9 +1,14 @@
-"""The HTTP client of a node: what it shows, what it can be asked to do, its stream of events.
+"""HTTP clients for monitoring and operating a node.
 
-A node is addressed by its Unix socket (a path; acting is possible), by a loopback URL (looking
-only), or as a `Remote` by the credentials that `ringrift join` put into a data directory.
-`AsyncClient` is `Client` under asyncio or trio. Every failure is a `ClientError` whose text is one
-sentence that says what to do.
+`Client` is synchronous. `AsyncClient` has the same methods and runs under asyncio or trio. Both
+accept three kinds of address:
+
+    Client(node_socket_path(data))                # Unix socket: full access
+    Client("http://127.0.0.1:8770")               # loopback: read-only
+    Client(Remote("https://gpu-3:8775", data))    # peer port: access depends on the role
+
+Request failures raise a subclass of `ClientError`, or `ClientError` itself, with a message suitable
+for display.
 """
 
 import os
@@ -42,10 +47,10 @@ MAX_BODY_BYTES: Final = 16 << 20
 MAX_EVENT_BYTES: Final = 64 << 10
 MAX_PORT: Final = 65_535
 NOT_MODIFIED = 304
-MAX_SOCKET_PATH_BYTES: Final = 107  # sun_path of Linux, less its final zero
+MAX_SOCKET_PATH_BYTES: Final = 107  # Linux's sun_path, excluding the NUL terminator
 SOCKET_NAME: Final = "node.sock"
 STREAM_IDLE_TIMEOUT_S: Final = 60.0
-NODE_SCHEME: Final = "ringrift:"  # of the URI by which a certificate names a node
+NODE_SCHEME: Final = "ringrift:"  # The URI scheme of node IDs in certificates
 
 _TIMEOUT = httpx.Timeout(5.0, connect=2.0)
 _JOIN_TIMEOUT = httpx.Timeout(15.0, connect=3.0)
@@ -53,27 +58,27 @@ _STREAM_TIMEOUT = httpx.Timeout(5.0, connect=2.0, read=STREAM_IDLE_TIMEOUT_S)
 _NOT_SENT = (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout, httpx.ProxyError)
 _RETRYABLE = (408, 429)
 _CERTIFICATE_TIME_ERRORS = (9, 10)  # OpenSSL: not yet valid, expired
-_HEADERS = {"accept-encoding": "identity"}  # so that the bound on a body is a bound on memory
-_UNREADABLE = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
-_JOIN_AGAIN = "join again: `ringrift join TOKEN --data DIR` with another directory"
+_HEADERS = {"accept-encoding": "identity"}  # Compression would defeat the size limit.
+_DECODE_ERRORS = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
+_JOIN_AGAIN = "join again with `ringrift join TOKEN --data NEW_DIR`"
 
 T = TypeVar("T")
 
 
 class ClientError(Exception):
-    """Talking to a node failed; the text is one sentence that says what to do."""
+    """The base class for errors in communicating with a node."""
 
 
 class AddressError(ClientError):
-    """What was given as a node's address cannot be one; nothing was asked."""
+    """The node address is invalid. No request was sent."""
 
 
 class CredentialsError(ClientError):
-    """The credentials for a remote node, or those that it shows, cannot be used."""
+    """The client's credentials or the server's certificate are unusable."""
 
 
 class NotRunningError(ClientError):
-    """Nothing answers at the address."""
+    """The node is unreachable or did not respond in time."""
 
 
 class OutcomeUnknownError(NotRunningError):
@@ -81,28 +86,41 @@ class OutcomeUnknownError(NotRunningError):
 
 
 class RefusedError(ClientError):
-    """The node understood and refused; the text is its own sentence, `status` that of HTTP."""
+    """The node returned an HTTP error. The exception's message is the node's explanation.
 
-    def __init__(self, sentence: str, status: int = 0) -> None:
+    Attributes:
+        status: The HTTP status code.
+        code: A stable result code if the cluster's state machine refused the request. It is
+            None for other errors, and in clusters below state format 11.
+    """
+
+    def __init__(self, sentence: str, status: int = 0, code: str | None = None) -> None:
         super().__init__(sentence)
         self.status = status
+        self.code = code
 
 
 class InvalidResponseError(ClientError):
-    """The node answered with something this version cannot read."""
+    """The response is malformed, too large or incompatible with this version."""
 
 
 def tls_context() -> ssl.SSLContext:
-    """What asks nodes; it trusts nobody yet."""
+    """Create a TLS 1.3 client context with no trusted certificates."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
-    context.check_hostname = False  # a node's certificate names its id, not where it is
+    context.check_hostname = False  # Certificates contain node IDs instead of host names.
     return context
 
 
 @dataclass(frozen=True, slots=True)
 class Remote:
-    """A node by the URL of its peers' port, asked as whoever `data` holds the credentials of."""
+    """The address of a node's peer port and the credentials used to access it.
+
+    Attributes:
+        url: The peer port's URL, such as `https://gpu-3:8775`.
+        data: A data directory with credentials from `ringrift join`.
+        proxy: The proxy to connect through, if any.
+    """
 
     url: str
     data: Path
@@ -113,18 +131,18 @@ class Remote:
 
     @property
     def tls(self) -> Path:
-        """Where the credentials are."""
+        """The directory that contains the credentials."""
         return self.data / "tls"
 
     def context(self) -> ssl.SSLContext:
-        """TLS to nodes of the cluster only; raises CredentialsError."""
+        """Create a TLS context that trusts only this cluster. Raises `CredentialsError`."""
         context = tls_context()
         try:
             context.load_verify_locations(self.tls / "root.pem")
             context.load_cert_chain(self.tls / "node.pem", self.tls / "node.key")
         except FileNotFoundError as error:
             raise CredentialsError(
-                f"There are no credentials in {self.tls}; get some with "
+                f"No credentials found in {self.tls}; create them with "
                 f"`ringrift join TOKEN --data {self.data}`."
             ) from error
         except (OSError, ssl.SSLError) as error:
@@ -135,64 +153,89 @@ class Remote:
         return context
 
     def explain_tls_error(self, error: BaseException) -> str | None:
-        """What was wrong with a connection that the other side answered; None when nobody did."""
+        """Describe a certificate verification failure, or return None for any other error."""
         chain: BaseException | None = error
         while chain is not None:
             if isinstance(chain, ssl.SSLCertVerificationError):
                 return (
-                    f"Who answers at {self} is no node of the cluster that {self.tls} is for "
-                    f"({chain.verify_message}); check the address, --data and the clock."
+                    f"Cannot verify the server at {self} with the root certificate in {self.tls} "
+                    f"({chain.verify_message}). Check the address, --data and the system clock."
                 )
             chain = chain.__cause__ or chain.__context__
         return None
 
     def explain_disconnect(self) -> str:
-        """What it means when a node ends the connection in the middle of the handshake."""
+        """Return the error message for a connection that the node closed during the handshake."""
         return (
-            f"The node at {self} hung up: it takes no certificate that is expired or of another "
-            f"cluster, and the one in {self.tls} may be; if so, {_JOIN_AGAIN}."
+            f"The node at {self} closed the connection. The certificate in {self.tls} may have "
+            f"expired or belong to another cluster; if so, {_JOIN_AGAIN}."
         )
 
     def check_certificate(self, tls: Any) -> None:
-        """Make sure that a verified certificate names a node; raises CredentialsError."""
+        """Raise `CredentialsError` unless the server's verified certificate has a node ID."""
         names = tls.getpeercert().get("subjectAltName", ()) if tls is not None else ()
         if not any(kind == "URI" and name.startswith(NODE_SCHEME) for kind, name in names):
-            raise CredentialsError(f"Who answers at {self} is no node: its certificate names none.")
+            raise CredentialsError(
+                f"The server at {self} is not a ringrift node: its certificate has no node ID."
+            )
 
 
 Address = Path | str | Remote
 
 
 def node_socket_path(data: Path) -> Path:
-    """The Unix socket of the node that lives in this data directory."""
+    """Return the path of the Unix socket in a node's data directory."""
     return data / SOCKET_NAME
 
 
 def request_join(token: Token, wish: JoinRequest, proxy: Proxy | None = None) -> JoinReply:
-    """Knock where the token says until a voter answers; see `wire.join`.
+    """Join a cluster, trying each address in the token until a voter responds.
 
-    Raises RefusedError with the cluster's own sentence, and NotRunningError when nobody answers.
+    Args:
+        token: The decoded join token.
+        wish: The join request, including the certificate signing request.
+        proxy: The proxy to connect through, if any.
+
+    Returns:
+        The new member's ID, role and certificate chain.
+
+    Raises:
+        RefusedError: The cluster rejected the request.
+        CredentialsError: Every server belongs to another cluster.
+        NotRunningError: No voter could handle the request.
     """
     context = tls_context()
     context.load_verify_locations(cadata=token.root)
     urls = [peer_url(place) for place in token.places]
-    return _ask_around(context, urls, "/join", msgspec.json.encode(wish), JoinReply, proxy)
+    return _post_with_failover(context, urls, "/join", msgspec.json.encode(wish), JoinReply, proxy)
 
 
 def peer_url(place: Place) -> str:
-    """Where the peers' port of a node is."""
+    """Return the HTTPS URL of a peer port."""
     return f"https://{place}"
 
 
 def request_renewal(remote: Remote, places: Sequence[Place], wish: RenewRequest) -> RenewReply:
-    """Have credentials renewed, by the remote node or at other places; raises ClientError."""
+    """Renew a member's certificate.
+
+    Args:
+        remote: The first node to try, and the current credentials.
+        places: Fallback addresses.
+        wish: The certificate signing request.
+
+    Returns:
+        The new certificate chain.
+
+    Raises:
+        ClientError: No node renewed the certificate.
+    """
     urls = [remote.url, *map(peer_url, places)]
-    return _ask_around(
+    return _post_with_failover(
         remote.context(), urls, "/renew", msgspec.json.encode(wish), RenewReply, remote.proxy
     )
 
 
-def _ask_around(
+def _post_with_failover(
     context: ssl.SSLContext,
     urls: Sequence[str],
     path: str,
@@ -212,23 +255,25 @@ def _ask_around(
     ) as http:
         for url in urls:
             try:
-                answer = http.post(f"{url}{path}", content=body)
+                response = http.post(f"{url}{path}", content=body)
             except httpx.TransportError as error:
                 problems.append(f"{url} ({error})")
                 foreign_servers += _is_foreign_certificate(error)
                 continue
-            if answer.status_code in _RETRYABLE or answer.is_server_error:
-                problems.append(f"{url} ({_refusal(answer.status_code, answer.content)})")
+            if response.status_code in _RETRYABLE or response.is_server_error:
+                problems.append(
+                    f"{url} ({_parse_error_response(response.status_code, response.content)})"
+                )
                 continue
-            if answer.status_code >= 400:
-                raise _refusal(answer.status_code, answer.content)
-            return _decode(answer.content, kind)
+            if response.status_code >= 400:
+                raise _parse_error_response(response.status_code, response.content)
+            return _decode(response.content, kind)
     if urls and foreign_servers == len(urls):
         raise CredentialsError(
             f"No server at {', '.join(urls)} has a certificate from this cluster. "
             "If the cluster was replaced or moved, join with a new token."
         )
-    raise NotRunningError(f"No voter answers that now; asked {'; '.join(problems)}.")
+    raise NotRunningError(f"No voter could handle the request. Tried {'; '.join(problems)}.")
 
 
 def _is_foreign_certificate(error: BaseException | None) -> bool:
@@ -240,17 +285,17 @@ def _is_foreign_certificate(error: BaseException | None) -> bool:
 
 
 class EventParser:
-    """Server-sent events, bytes in and `EventView`s out; holds at most one unfinished event."""
+    """An incremental parser for server-sent events. It buffers at most one partial event."""
 
     def __init__(self) -> None:
-        self._rest = b""
+        self._buffer = b""
 
     def feed(self, chunk: bytes) -> list[EventView]:
-        """Take what arrived; return the events it completed. Raises UnreadableAnswerError."""
-        *lines, self._rest = (self._rest + chunk).split(b"\n")
-        if len(self._rest) > MAX_EVENT_BYTES:
+        """Add received bytes and return the completed events. Raises `InvalidResponseError`."""
+        *lines, self._buffer = (self._buffer + chunk).split(b"\n")
+        if len(self._buffer) > MAX_EVENT_BYTES:
             raise InvalidResponseError(
-                f"An event of the node is longer than {MAX_EVENT_BYTES} bytes."
+                f"The node sent an event longer than {MAX_EVENT_BYTES} bytes."
             )
         bodies = (line.rstrip(b"\r")[5:].strip() for line in lines if line.startswith(b"data:"))
         return [_decode(body, EventView) for body in bodies if body]
@@ -262,21 +307,22 @@ def _decode(body: bytes | bytearray, kind: type[T]) -> T:
         body = printable_json(body)
     try:
         return json_decoder(kind).decode(body)
-    except _UNREADABLE as error:
+    except _DECODE_ERRORS as error:
         raise InvalidResponseError(
-            f"The node's answer is no {kind.__name__} of this version ({error}); "
-            "run the same ringrift on both sides."
+            f"Cannot decode the node's response as {kind.__name__} ({error}); "
+            "run the same ringrift version on the client and the node."
         ) from error
 
 
-def _refusal(status: int, body: bytes | bytearray) -> RefusedError:
+def _parse_error_response(status: int, body: bytes | bytearray) -> RefusedError:
     try:
-        return RefusedError(json_decoder(ErrorView).decode(printable_json(body)).error, status)
-    except _UNREADABLE:
-        return RefusedError(f"The node answered with HTTP status {status} and no reason.", status)
+        view = json_decoder(ErrorView).decode(printable_json(body))
+        return RefusedError(view.error, status, view.code)
+    except _DECODE_ERRORS:
+        return RefusedError(f"The node returned HTTP status {status} with no message.", status)
 
 
-def _outcome_unknown(error: httpx.TransportError, address: Address) -> OutcomeUnknownError:
+def _build_outcome_error(error: httpx.TransportError, address: Address) -> OutcomeUnknownError:
     timed_out = isinstance(error, httpx.TimeoutException)
     cause = "did not respond in time" if timed_out else "closed the connection without responding"
     return OutcomeUnknownError(
@@ -285,25 +331,25 @@ def _outcome_unknown(error: httpx.TransportError, address: Address) -> OutcomeUn
     )
 
 
-def _failure(error: httpx.TransportError, address: Address, path: str) -> ClientError:
+def _map_transport_error(error: httpx.TransportError, address: Address, path: str) -> ClientError:
     if path == "/actions" and not isinstance(error, _NOT_SENT):
-        return _outcome_unknown(error, address)
+        return _build_outcome_error(error, address)
     if isinstance(error, httpx.ProxyError):
         return NotRunningError(f"Cannot connect to {address} through {error}.")
     if isinstance(error, httpx.ReadTimeout | httpx.WriteTimeout):
-        return NotRunningError(f"The node at {address} took the call but did not answer in 5 s.")
+        return NotRunningError(f"The node at {address} did not respond within 5 s.")
     if isinstance(address, Remote):
-        if why := address.explain_tls_error(error):
-            return ClientError(why)
+        if explanation := address.explain_tls_error(error):
+            return ClientError(explanation)
         if not isinstance(error, httpx.ConnectError | httpx.ConnectTimeout):
             return ClientError(address.explain_disconnect())
         return NotRunningError(
-            f"No node answers at {address}; `ringrift members` says where nodes are."
+            f"Cannot connect to a node at {address}; `ringrift members` lists node addresses."
         )
-    return NotRunningError(f"No node answers at {address}; start one with `ringrift up`.")
+    return NotRunningError(f"No node is running at {address}; start one with `ringrift up`.")
 
 
-def _checked(address: Address) -> Address:
+def _validate_address(address: Address) -> Address:
     if isinstance(address, Path):
         if len(os.fsencode(address)) > MAX_SOCKET_PATH_BYTES:
             raise AddressError(
@@ -312,7 +358,8 @@ def _checked(address: Address) -> Address:
             )
     elif not _is_url(str(address)):
         raise AddressError(
-            f"{str(address)!r} is no address: give a path, http://127.0.0.1:8770 or https://HOST:8775."
+            f"Invalid address {str(address)!r}: expected a socket path, http://127.0.0.1:8770 "
+            "or https://HOST:8775."
         )
     return address
 
@@ -325,33 +372,33 @@ def _is_url(text: str) -> bool:
     return url.scheme in ("http", "https") and bool(url.host) and (url.port or 0) <= MAX_PORT
 
 
-# What `Client` and `AsyncClient` share: how they connect, what they ask with, what they read.
+# Helpers shared by `Client` and `AsyncClient`.
 
 
-def _options(address: Address) -> dict[str, Any]:
+def _client_options(address: Address) -> dict[str, Any]:
     url = "http://localhost" if isinstance(address, Path) else str(address)
     return {"base_url": url, "timeout": _TIMEOUT, "headers": _HEADERS, "trust_env": False}
 
 
-def _transport(address: Address) -> httpx.HTTPTransport:
+def _create_transport(address: Address) -> httpx.HTTPTransport:
     from ringrift.wire.tunnel import Transport  # Deferred, because it imports trio.
 
     if isinstance(address, Remote):
         return Transport(address.context(), address.proxy)
-    return httpx.HTTPTransport(**_connection(address))
+    return httpx.HTTPTransport(**_transport_options(address))
 
 
-def _async_transport(address: Address) -> httpx.AsyncHTTPTransport:
+def _create_async_transport(address: Address) -> httpx.AsyncHTTPTransport:
     from ringrift.wire.tunnel import AsyncTransport
 
     if isinstance(address, Remote):
         return AsyncTransport(address.context(), address.proxy)
-    return httpx.AsyncHTTPTransport(**_connection(address))
+    return httpx.AsyncHTTPTransport(**_transport_options(address))
 
 
-def _connection(address: Address) -> dict[str, Any]:
+def _transport_options(address: Address) -> dict[str, Any]:
     uds = str(address) if isinstance(address, Path) else None
-    # A stale SSL_CERT_FILE would end every verb here, though none asks anybody whom it is about.
+    # Ignore the environment, so that a stale SSL_CERT_FILE cannot break local connections.
     return {"uds": uds, "trust_env": False}
 
 
@@ -362,13 +409,15 @@ def _check_peer(response: httpx.Response, address: Address) -> None:
         )
 
 
-def _grow(body: bytearray, chunk: bytes) -> None:
+def _append_limited(body: bytearray, chunk: bytes) -> None:
     body += chunk
     if len(body) > MAX_BODY_BYTES:
-        raise InvalidResponseError(f"The node's answer is longer than {MAX_BODY_BYTES >> 20} MiB.")
+        raise InvalidResponseError(
+            f"The node's response is longer than {MAX_BODY_BYTES >> 20} MiB."
+        )
 
 
-def _newest(limit: int, after: int | None) -> dict[str, int | str]:
+def _paging_params(limit: int, after: int | None) -> dict[str, int | str]:
     return {"limit": limit} if after is None else {"limit": limit, "after": after}
 
 
@@ -383,12 +432,24 @@ def _with_fixes(status: StatusView, address: Address) -> StatusView:
 
 
 class Client:
-    """A node's operator interface for plain programs; closes with `with` or `close()`."""
+    """A synchronous client for one node. Use it as a context manager or call `close`.
+
+    Every request can raise `NotRunningError` if the node is unreachable, `RefusedError` for an HTTP
+    error, or `InvalidResponseError` for an undecodable response. Catch `ClientError` to handle
+    these and TLS failures.
+
+    Args:
+        address: The `Path` of a Unix socket, a loopback URL or a `Remote`.
+
+    Raises:
+        AddressError: The URL is invalid or the socket path is too long.
+        CredentialsError: The credentials of a `Remote` are missing or unreadable.
+    """
 
     def __init__(self, address: Address) -> None:
-        self.address = _checked(address)
-        transport = _transport(address)
-        self._http = httpx.Client(transport=transport, **_options(address))
+        self.address = _validate_address(address)
+        transport = _create_transport(address)
+        self._http = httpx.Client(transport=transport, **_client_options(address))
 
     def __enter__(self) -> "Client":
         return self
@@ -397,42 +458,77 @@ class Client:
         self.close()
 
     def close(self) -> None:
+        """Close the client's connections."""
         self._http.close()
 
     def status(self) -> StatusView:
+        """Return the status of the node and its cluster.
+
+        Raises:
+            RefusedError: The node is still starting (status 503).
+        """
         return _with_fixes(self._call("GET", "/status", StatusView), self.address)
 
     def models(self) -> ModelsView:
+        """Return all models with their ratings and promotion verdicts."""
         return self._call("GET", "/models", ModelsView)
 
     def recent_events(
         self, limit: int = 100, after: int | None = None, match: str = ""
     ) -> tuple[EventView, ...]:
-        """The newest recorded events, oldest first; with `after`, those of a higher seq only.
+        """Return recorded events.
 
-        With `match`, those in which all of its words occur; nodes of earlier versions disregard it.
+        Args:
+            limit: The maximum number of events, from 1 to 1000.
+            after: Return the first events after this sequence number instead of the latest.
+            match: Words that must all occur in an event. Older nodes ignore this filter.
+
+        Returns:
+            The matching events, oldest first.
         """
-        params = _newest(limit, after) | ({"match": match} if match else {})
+        params = _paging_params(limit, after) | ({"match": match} if match else {})
         return self._call("GET", "/events/recent", EventsView, params=params).events
 
     def audit(self, limit: int = 100) -> tuple[AuditLineView, ...]:
-        """What operators did last, oldest first."""
+        """Return the latest audit log entries.
+
+        Args:
+            limit: The maximum number of entries, from 1 to 1000.
+
+        Returns:
+            The entries, oldest first.
+        """
         return self._call("GET", "/audit", AuditView, params={"limit": limit}).lines
 
     def tokens(self) -> tuple[TokenView, ...]:
-        """Return the unexpired join tokens, without their secrets."""
+        """Return the unexpired join tokens, without secrets. Not available on loopback."""
         return self._call("GET", "/tokens", TokensView).tokens
 
     def settings(self) -> SettingsView:
-        """By which settings the cluster goes."""
+        """Return the effective cluster settings and their history."""
         return self._call("GET", "/settings", SettingsView)
 
     def day(self) -> DayView:
-        """The last 24 hours; nodes of earlier versions do not know them."""
+        """Return games, CPU load and cluster health for the last 24 hours.
+
+        Raises:
+            RefusedError: The node's version does not have this route (status 404).
+        """
         return self._call("GET", "/day", DayView)
 
     def act(self, request: ActionRequest) -> ActionReply:
-        """Ask for a change of desired state; needs the Unix socket, or an operator."""
+        """Submit an action and wait for its commit. Requires the socket or the operator role.
+
+        Args:
+            request: An action from `ringrift.wire.actions`.
+
+        Returns:
+            The action's Raft log index and result.
+
+        Raises:
+            RefusedError: The action failed. With status 503, it may still be applied.
+            OutcomeUnknownError: The action was sent, but no response arrived.
+        """
         return self._call("POST", "/actions", ActionReply, content=msgspec.json.encode(request))
 
     def backup(self) -> BackupView:
@@ -440,62 +536,84 @@ class Client:
         return self._call("GET", "/backup", BackupView)
 
     def start_backup(self, request: BackupRequest) -> BackupView:
-        """Start a backup. It is done when `backup().served` reaches the returned `requested`."""
+        """Start a backup without waiting for it. Requires the socket or the operator role.
+
+        Args:
+            request: The backup options.
+
+        Returns:
+            The backup status. The backup has finished when `backup().served` reaches the returned
+                `requested` value.
+        """
         return self._call("POST", "/backup", BackupView, content=msgspec.json.encode(request))
 
     def snapshot(self) -> Iterator[bytes]:
-        """The whole state as a snapshot file, piece by piece; needs the Unix socket.
+        """Download a snapshot of the cluster state. Requires the Unix socket.
 
-        A node that ends in the middle of it raises NotRunningError.
+        Yields:
+            Consecutive chunks of the snapshot file.
+
+        Raises:
+            NotRunningError: The download was interrupted.
         """
-        with self._answer("GET", "/snapshot", timeout=_STREAM_TIMEOUT) as response:
+        with self._request("GET", "/snapshot", timeout=_STREAM_TIMEOUT) as response:
             yield from response.iter_raw()
 
     def sentinel(self) -> SentinelView:
-        """The sentinel's status; only where the address is the sentinel's own URL."""
+        """Return the sentinel's status. The client's address must be the sentinel's URL."""
         return self._call("GET", "/status", SentinelView)
 
     def events(self) -> Iterator[EventView]:
-        """Events as they happen, until the node closes the stream or is silent for a minute."""
+        """Yield new events until the node disconnects or sends nothing for 60 seconds."""
         parser = EventParser()
-        with self._answer("GET", "/events", timeout=_STREAM_TIMEOUT) as response:
+        with self._request("GET", "/events", timeout=_STREAM_TIMEOUT) as response:
             try:
                 for chunk in response.iter_raw():
                     yield from parser.feed(chunk)
             except _STREAM_ENDS:
                 return
 
-    def _call(self, method: str, path: str, kind: type[T], **asked: Any) -> T:
-        with self._answer(method, path, **asked) as response:
-            return _decode(self._body(response), kind)
+    def _call(self, method: str, path: str, kind: type[T], **options: Any) -> T:
+        with self._request(method, path, **options) as response:
+            return _decode(self._read_body(response), kind)
 
     @contextmanager
-    def _answer(self, method: str, path: str, **asked: Any) -> Generator[httpx.Response]:
-        """The answer, when the node is who it should be and does not refuse."""
+    def _request(self, method: str, path: str, **options: Any) -> Generator[httpx.Response]:
+        """Send a request, verify the server and status code, and yield the response."""
         try:
-            with self._http.stream(method, path, **asked) as response:
+            with self._http.stream(method, path, **options) as response:
                 _check_peer(response, self.address)
                 if response.status_code >= 400:
-                    raise _refusal(response.status_code, self._body(response))
+                    raise _parse_error_response(response.status_code, self._read_body(response))
                 yield response
         except httpx.TransportError as error:
-            raise _failure(error, self.address, path) from error
+            raise _map_transport_error(error, self.address, path) from error
 
-    def _body(self, response: httpx.Response) -> bytearray:
+    def _read_body(self, response: httpx.Response) -> bytearray:
         body = bytearray()
         for chunk in response.iter_raw():
-            _grow(body, chunk)
+            _append_limited(body, chunk)
         return body
 
 
 class AsyncClient:
-    """`Client` for asyncio and trio; closes with `async with` or `aclose()`."""
+    """An asynchronous `Client` for asyncio and trio. Use `async with` or call `aclose`.
+
+    Its methods raise the same errors as those of `Client`.
+
+    Args:
+        address: The `Path` of a Unix socket, a loopback URL or a `Remote`.
+
+    Raises:
+        AddressError: The URL is invalid or the socket path is too long.
+        CredentialsError: The credentials of a `Remote` are missing or unreadable.
+    """
 
     def __init__(self, address: Address) -> None:
-        self.address = _checked(address)
+        self.address = _validate_address(address)
         self._models: tuple[str, ModelsView] | None = None
-        transport = _async_transport(address)
-        self._http = httpx.AsyncClient(transport=transport, **_options(address))
+        transport = _create_async_transport(address)
+        self._http = httpx.AsyncClient(transport=transport, **_client_options(address))
 
     async def __aenter__(self) -> "AsyncClient":
         return self
@@ -504,39 +622,122 @@ class AsyncClient:
         await self.aclose()
 
     async def aclose(self) -> None:
+        """Close the client's connections."""
         await self._http.aclose()
 
     async def status(self) -> StatusView:
+        """Return the status of the node and its cluster.
+
+        Raises:
+            RefusedError: The node is still starting (status 503).
+        """
         return _with_fixes(await self._call("GET", "/status", StatusView), self.address)
 
     async def models(self) -> ModelsView:
-        """All networks; what this client has already is not sent again."""
+        """Return all models, reusing the previous response if they have not changed."""
         headers = {} if self._models is None else {"if-none-match": self._models[0]}
-        async with self._answer("GET", "/models", headers=headers) as response:
+        async with self._request("GET", "/models", headers=headers) as response:
             if response.status_code != NOT_MODIFIED or self._models is None:
-                view = _decode(await self._body(response), ModelsView)
+                view = _decode(await self._read_body(response), ModelsView)
                 self._models = (response.headers.get("etag", ""), view)
             return self._models[1]
 
     async def recent_events(
         self, limit: int = 100, after: int | None = None, match: str = ""
     ) -> tuple[EventView, ...]:
-        params = _newest(limit, after) | ({"match": match} if match else {})
+        """Return recorded events.
+
+        Args:
+            limit: The maximum number of events, from 1 to 1000.
+            after: Return the first events after this sequence number instead of the latest.
+            match: Words that must all occur in an event. Older nodes ignore this filter.
+
+        Returns:
+            The matching events, oldest first.
+        """
+        params = _paging_params(limit, after) | ({"match": match} if match else {})
         return (await self._call("GET", "/events/recent", EventsView, params=params)).events
 
     async def settings(self) -> SettingsView:
+        """Return the effective cluster settings and their history."""
         return await self._call("GET", "/settings", SettingsView)
 
     async def day(self) -> DayView:
+        """Return games, CPU load and cluster health for the last 24 hours.
+
+        Raises:
+            RefusedError: The node's version does not have this route (status 404).
+        """
         return await self._call("GET", "/day", DayView)
 
     async def act(self, request: ActionRequest) -> ActionReply:
+        """Submit an action and wait for its commit. Requires the socket or the operator role.
+
+        Args:
+            request: An action from `ringrift.wire.actions`.
+
+        Returns:
+            The action's Raft log index and result.
+
+        Raises:
+            RefusedError: The action failed. With status 503, it may still be applied.
+            OutcomeUnknownError: The action was sent, but no response arrived.
+        """
         content = msgspec.json.encode(request)
         return await self._call("POST", "/actions", ActionReply, content=content)
 
+    async def audit(self, limit: int = 100) -> tuple[AuditLineView, ...]:
+        """Return the latest audit log entries.
+
+        Args:
+            limit: The maximum number of entries, from 1 to 1000.
+
+        Returns:
+            The entries, oldest first.
+        """
+        return (await self._call("GET", "/audit", AuditView, params={"limit": limit})).lines
+
+    async def tokens(self) -> tuple[TokenView, ...]:
+        """Return the unexpired join tokens, without secrets. Not available on loopback."""
+        return (await self._call("GET", "/tokens", TokensView)).tokens
+
+    async def backup(self) -> BackupView:
+        """Return the node's backup status."""
+        return await self._call("GET", "/backup", BackupView)
+
+    async def start_backup(self, request: BackupRequest) -> BackupView:
+        """Start a backup without waiting for it. Requires the socket or the operator role.
+
+        Args:
+            request: The backup options.
+
+        Returns:
+            The backup status. The backup has finished when `backup().served` reaches the returned
+                `requested` value.
+        """
+        return await self._call("POST", "/backup", BackupView, content=msgspec.json.encode(request))
+
+    async def snapshot(self) -> AsyncIterator[bytes]:
+        """Download a snapshot of the cluster state. Requires the Unix socket.
+
+        Yields:
+            Consecutive chunks of the snapshot file.
+
+        Raises:
+            NotRunningError: The download was interrupted.
+        """
+        async with self._request("GET", "/snapshot", timeout=_STREAM_TIMEOUT) as response:
+            async for chunk in response.aiter_raw():
+                yield chunk
+
+    async def sentinel(self) -> SentinelView:
+        """Return the sentinel's status. The client's address must be the sentinel's URL."""
+        return await self._call("GET", "/status", SentinelView)
+
     async def events(self) -> AsyncIterator[EventView]:
+        """Yield new events until the node disconnects or sends nothing for 60 seconds."""
         parser = EventParser()
-        async with self._answer("GET", "/events", timeout=_STREAM_TIMEOUT) as response:
+        async with self._request("GET", "/events", timeout=_STREAM_TIMEOUT) as response:
             try:
                 async for chunk in response.aiter_raw():
                     for event in parser.feed(chunk):
@@ -544,23 +745,28 @@ class AsyncClient:
             except _STREAM_ENDS:
                 return
 
-    async def _call(self, method: str, path: str, kind: type[T], **asked: Any) -> T:
-        async with self._answer(method, path, **asked) as response:
-            return _decode(await self._body(response), kind)
+    async def _call(self, method: str, path: str, kind: type[T], **options: Any) -> T:
+        async with self._request(method, path, **options) as response:
+            return _decode(await self._read_body(response), kind)
 
     @asynccontextmanager
-    async def _answer(self, method: str, path: str, **asked: Any) -> AsyncGenerator[httpx.Response]:
+    async def _request(
+        self, method: str, path: str, **options: Any
+    ) -> AsyncGenerator[httpx.Response]:
+        """Send a request, verify the server and status code, and yield the response."""
         try:
-            async with self._http.stream(method, path, **asked) as response:
+            async with self._http.stream(method, path, **options) as response:
                 _check_peer(response, self.address)
                 if response.status_code >= 400:
-                    raise _refusal(response.status_code, await self._body(response))
+                    raise _parse_error_response(
+                        response.status_code, await self._read_body(response)
+                    )
                 yield response
         except httpx.TransportError as error:
-            raise _failure(error, self.address, path) from error
+            raise _map_transport_error(error, self.address, path) from error
 
-    async def _body(self, response: httpx.Response) -> bytearray:
+    async def _read_body(self, response: httpx.Response) -> bytearray:
         body = bytearray()
         async for chunk in response.aiter_raw():
-            _grow(body, chunk)
+            _append_limited(body, chunk)
         return body

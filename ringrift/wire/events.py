@@ -20,7 +20,7 @@ class Event(msgspec.Struct, frozen=True, kw_only=True, tag=True, tag_field="even
 
 
 class NodeStarted(Event, frozen=True, tag="NODE_STARTED"):
-    """`after` says how the life before ended, where that is known."""
+    """A node started. `after` describes how its previous boot ended, if known."""
 
     says: ClassVar = "node {node} started (boot {boot})"
     node: str
@@ -28,83 +28,111 @@ class NodeStarted(Event, frozen=True, tag="NODE_STARTED"):
     after: str = ""
 
     def summary(self) -> str:
-        before = f"; the life before: {self.after}" if self.after else ""
+        before = f"; previous boot: {self.after}" if self.after else ""
         return f"{super().summary()}{before}"
 
 
 class NodeModeChanged(Event, frozen=True, tag="NODE_MODE_CHANGED"):
+    """A node was drained or made active again."""
+
     says: ClassVar = "node {node} is now {mode}"
     node: str
     mode: str
 
 
 class NodeRestartRequested(Event, frozen=True, tag="NODE_RESTART_REQUESTED"):
-    says: ClassVar = "node {node} was asked to restart (generation {generation})"
+    """A node restart was requested. `generation` counts these requests."""
+
+    says: ClassVar = "restart requested for node {node} (generation {generation})"
     node: str
     generation: int
 
 
 class NodeCircuitsReset(Event, frozen=True, tag="CIRCUIT_RESET"):
-    says: ClassVar = "node {node} was asked to close its circuits (generation {generation})"
+    """A reset of a node's circuit breakers was requested."""
+
+    says: ClassVar = "circuit breaker reset requested for node {node} (generation {generation})"
     node: str
     generation: int
 
 
 class MemberAdmitted(Event, frozen=True, tag="MEMBER_ADMITTED"):
+    """A new member joined the cluster with a token."""
+
     says: ClassVar = "{member} was admitted as {role}"
     member: str
     role: str
 
 
 class MemberRevoked(Event, frozen=True, tag="MEMBER_REVOKED"):
+    """A member's access was permanently revoked."""
+
     says: ClassVar = "{member} was revoked"
     member: str
 
 
 class MemberLeft(Event, frozen=True, tag="MEMBER_LEFT"):
+    """An ephemeral node left the cluster."""
+
     says: ClassVar = "{member} left the cluster"
     member: str
 
 
 class MemberExpired(Event, frozen=True, tag="MEMBER_EXPIRED"):
+    """An ephemeral node was removed after being unreachable for too long."""
+
     says: ClassVar = "ephemeral member {member} expired while unreachable"
     member: str
 
 
 class MemberRoleChanged(Event, frozen=True, tag="MEMBER_ROLE_CHANGED"):
-    says: ClassVar = "{member} is now {role}"
+    """A member's role changed."""
+
+    says: ClassVar = "{member} now has role {role}"
     member: str
     role: str
 
 
 class TimingChanged(Event, frozen=True, tag="TIMING_CHANGED"):
-    says: ClassVar = "the cluster's timing is now {timing}"
+    """The cluster's timing profile changed."""
+
+    says: ClassVar = "timing profile changed to {timing}"
     timing: str
 
 
 class TransferRequested(Event, frozen=True, tag="TRANSFER_REQUESTED"):
-    says: ClassVar = "the leader of term {term} is to hand over to {to}"
+    """A leadership transfer was requested."""
+
+    says: ClassVar = "leadership transfer to {to} requested in term {term}"
     term: int
     to: str
 
 
 class FormatRaised(Event, frozen=True, tag="FORMAT_RAISED"):
-    says: ClassVar = "the state has format {format}"
+    """The cluster upgraded its state format."""
+
+    says: ClassVar = "state format upgraded to {format}"
     format: int
 
 
 class SettingsChanged(Event, frozen=True, tag="SETTINGS_CHANGED"):
+    """Cluster settings changed. `names` summarizes the changes."""
+
     says: ClassVar = "the cluster's settings changed: {names}"
     names: str
     count: int
 
 
 class VotersChanged(Event, frozen=True, tag="VOTERS_CHANGED"):
+    """A Raft voter was added or removed."""
+
     says: ClassVar = "the voters are now {voters}"
     voters: str
 
 
 class ConfigModeChanged(Event, frozen=True, tag="CONFIG_MODE_CHANGED"):
+    """A game configuration was paused or resumed."""
+
     says: ClassVar = "{config} is now {mode}"
     config: str
     mode: str
@@ -119,40 +147,56 @@ class _OfItem(Event, frozen=True):
 
 
 class WorkQueued(_OfItem, frozen=True, tag="WORK_QUEUED"):
+    """A work item was added to the queue."""
+
     says: ClassVar = "{kind} #{item} for {config} queued"
 
 
 class WorkClaimed(_OfItem, frozen=True, tag="WORK_CLAIMED"):
+    """A node claimed a work item. `claim` is the claim's Raft log index."""
+
     says: ClassVar = "{kind} #{item} for {config} claimed by {node}"
     node: str
     claim: int
 
 
 class WorkCompleted(_OfItem, frozen=True, tag="WORK_COMPLETED"):
+    """A node completed a work item."""
+
     says: ClassVar = "{kind} #{item} for {config} completed by {node}"
     node: str
 
 
 class WorkReturned(_OfItem, frozen=True, tag="WORK_RETURNED"):
-    says: ClassVar = "{kind} #{item} for {config} went back to the queue: {reason}"
+    """A claimed work item was returned to the queue."""
+
+    says: ClassVar = "{kind} #{item} for {config} requeued: {reason}"
     reason: str
 
 
 class WorkFailed(_OfItem, frozen=True, tag="WORK_FAILED"):
-    says: ClassVar = "{kind} #{item} for {config} failed for good: {reason}"
+    """A work item failed and will not be retried automatically."""
+
+    says: ClassVar = "{kind} #{item} for {config} failed permanently: {reason}"
     reason: str
 
 
 class WorkCancelled(_OfItem, frozen=True, tag="WORK_CANCELLED"):
+    """A work item was cancelled."""
+
     says: ClassVar = "{kind} #{item} for {config} cancelled"
 
 
 class WorkReleased(_OfItem, frozen=True, tag="WORK_RELEASED"):
+    """A pending work item's placement restrictions were lifted."""
+
     says: ClassVar = "{kind} #{item} for {config} may be claimed by any node"
 
 
 class ShardRegistered(Event, frozen=True, tag="NEW_GAMES_AVAILABLE"):
-    says: ClassVar = "{games} new games of {config} ({total} in all)"
+    """A self-play shard was registered. `total` counts all games in the configuration."""
+
+    says: ClassVar = "{games} new {config} games ({total} total)"
     config: str
     shard: str
     games: int
@@ -160,7 +204,9 @@ class ShardRegistered(Event, frozen=True, tag="NEW_GAMES_AVAILABLE"):
 
 
 class GamesImported(Event, frozen=True, tag="GAMES_IMPORTED"):
-    says: ClassVar = "{games} games of {config} imported from {source} ({total} in all)"
+    """A shard was imported. `total` counts all games in the configuration."""
+
+    says: ClassVar = "{games} {config} games imported from {source} ({total} total)"
     config: str
     shard: str
     games: int
@@ -169,20 +215,26 @@ class GamesImported(Event, frozen=True, tag="GAMES_IMPORTED"):
 
 
 class GamesLost(Event, frozen=True, tag="GAMES_LOST"):
-    says: ClassVar = "{games} games of {config} are lost: nobody has their file {shard:.8} any more"
+    """A shard was lost because no node has a replica."""
+
+    says: ClassVar = "{games} {config} games lost: no replica of shard {shard:.8} remains"
     config: str
     shard: str
     games: int
 
 
 class GamesRetired(Event, frozen=True, tag="GAMES_RETIRED"):
-    says: ClassVar = "{games} games of {config} are too old for training; they still count"
+    """Old shards were retired from training. Their games still count toward the totals."""
+
+    says: ClassVar = "{games} old {config} games retired from training"
     config: str
     shards: int
     games: int
 
 
 class GamesDropped(Event, frozen=True, tag="GAMES_DROPPED"):
+    """An operator excluded games from training."""
+
     says: ClassVar = "{games} {config} games were dropped from training ({selection})"
     config: str
     games: int
@@ -190,6 +242,8 @@ class GamesDropped(Event, frozen=True, tag="GAMES_DROPPED"):
 
 
 class GamesUndropped(Event, frozen=True, tag="GAMES_UNDROPPED"):
+    """An operator returned dropped games to training."""
+
     says: ClassVar = "{games} dropped {config} games were returned to training ({selection})"
     config: str
     games: int
@@ -197,6 +251,8 @@ class GamesUndropped(Event, frozen=True, tag="GAMES_UNDROPPED"):
 
 
 class ChampionRolledBack(Event, frozen=True, tag="CHAMPION_ROLLED_BACK"):
+    """A promotion was rolled back. `rejected` counts the models rejected as a result."""
+
     says: ClassVar = "{config} champion {model:.8} was rolled back (models rejected: {rejected})"
     config: str
     model: str
@@ -204,14 +260,18 @@ class ChampionRolledBack(Event, frozen=True, tag="CHAMPION_ROLLED_BACK"):
 
 
 class TrainingRolledBack(Event, frozen=True, tag="TRAINING_ROLLED_BACK"):
-    says: ClassVar = "{config} goes on from {model:.8}: {reason}"
+    """A training job was queued from an earlier model after a regression."""
+
+    says: ClassVar = "{config} training restarts from {model:.8}: {reason}"
     config: str
     model: str
     reason: str
 
 
 class ModelPublished(Event, frozen=True, tag="TRAINING_COMPLETED"):
-    says: ClassVar = "{config} generation {generation} trained: {model:.8} from {rows} rows"
+    """A training job published a candidate. `rows` is the number of samples."""
+
+    says: ClassVar = "{config} generation {generation} trained: {model:.8} from {rows} samples"
     config: str
     model: str
     generation: int
@@ -219,6 +279,8 @@ class ModelPublished(Event, frozen=True, tag="TRAINING_COMPLETED"):
 
 
 class ModelImported(Event, frozen=True, tag="MODEL_IMPORTED"):
+    """A model was imported as a candidate."""
+
     says: ClassVar = "{config} generation {generation} imported from {source}: {model:.8}"
     config: str
     model: str
@@ -227,6 +289,8 @@ class ModelImported(Event, frozen=True, tag="MODEL_IMPORTED"):
 
 
 class EvaluationCompleted(Event, frozen=True, tag="EVALUATION_COMPLETED"):
+    """An evaluation match finished."""
+
     says: ClassVar = "{config} {model:.8} won {wins} of {games} against {opponent:.16}"
     config: str
     model: str
@@ -236,13 +300,17 @@ class EvaluationCompleted(Event, frozen=True, tag="EVALUATION_COMPLETED"):
 
 
 class GeneratorChanged(Event, frozen=True, tag="GENERATOR_CHANGED"):
-    says: ClassVar = "{config} selfplay now uses {model:.8}: {reason}"
+    """A game configuration's self-play model changed."""
+
+    says: ClassVar = "{config} self-play now uses {model:.8}: {reason}"
     config: str
     model: str
     reason: str
 
 
 class ModelPromoted(Event, frozen=True, tag="MODEL_PROMOTED"):
+    """A model became champion."""
+
     says: ClassVar = "{config} champion is now {model:.8}: {reason}"
     config: str
     model: str
@@ -250,12 +318,16 @@ class ModelPromoted(Event, frozen=True, tag="MODEL_PROMOTED"):
 
 
 class ChampionLost(Event, frozen=True, tag="CHAMPION_LOST"):
-    says: ClassVar = "{config} has no champion any more: {reason}"
+    """A champion was removed without a replacement."""
+
+    says: ClassVar = "{config} no longer has a champion: {reason}"
     config: str
     reason: str
 
 
 class PromotionRejected(Event, frozen=True, tag="PROMOTION_REJECTED"):
+    """A candidate was rejected for promotion."""
+
     says: ClassVar = "{config} {model:.8} did not become champion: {reason}"
     config: str
     model: str
@@ -263,33 +335,41 @@ class PromotionRejected(Event, frozen=True, tag="PROMOTION_REJECTED"):
 
 
 class LoopFailed(Event, frozen=True, tag="LOOP_FAILED"):
-    says: ClassVar = "loop {loop} failed: {reason}"
+    """A background loop failed on this node."""
+
+    says: ClassVar = "background loop {loop} failed: {reason}"
     loop: str
     reason: str
 
 
 class EventLoopBlocked(Event, frozen=True, tag="EVENT_LOOP_BLOCKED"):
-    says: ClassVar = "the event loop stood still for {lag_ms:.0f} ms"
+    """This node's event loop lag exceeded `node.lag_alarm_ms`."""
+
+    says: ClassVar = "the event loop was blocked for {lag_ms:.0f} ms"
     lag_ms: float
 
 
 class LeaderElected(Event, frozen=True, tag="LEADER_ELECTED"):
-    says: ClassVar = "{node} leads in term {term}, after {without_s:.1f} s without a leader"
+    """This node observed a new leader after `without_s` seconds without one."""
+
+    says: ClassVar = "{node} elected in term {term} after {without_s:.1f} s without a leader"
     node: str
     term: int
     without_s: float
 
 
 class TierChanged(Event, frozen=True, tag="TIER_CHANGED"):
-    """The memory of a node came under another pressure."""
+    """A node's memory pressure tier changed."""
 
-    says: ClassVar = "memory of {node}: {tier}, before {before}"
+    says: ClassVar = "memory pressure on {node} changed from {before} to {tier}"
     node: str
     tier: str
     before: str
 
 
 class ProblemBegan(Event, frozen=True, tag="PROBLEM_BEGAN"):
+    """A problem was detected. `what` is its title and `because` is its cause."""
+
     says: ClassVar = "{what}: {because}"
     kind: str
     what: str
@@ -297,21 +377,27 @@ class ProblemBegan(Event, frozen=True, tag="PROBLEM_BEGAN"):
 
 
 class ProblemEnded(Event, frozen=True, tag="PROBLEM_ENDED"):
-    says: ClassVar = "over after {seconds:.0f} s: {what}"
+    """A problem was resolved. `seconds` is its duration."""
+
+    says: ClassVar = "resolved after {seconds:.0f} s: {what}"
     kind: str
     what: str
     seconds: float
 
 
 class CircuitOpened(Event, frozen=True, tag="CIRCUIT_OPENED"):
-    says: ClassVar = "{circuit} failed {failures} times in a row and rests between tries: {reason}"
+    """A circuit breaker on this node opened after consecutive failures."""
+
+    says: ClassVar = "circuit breaker '{circuit}' opened after {failures} failures: {reason}"
     circuit: str
     failures: int
     reason: str
 
 
 class CircuitClosed(Event, frozen=True, tag="CIRCUIT_CLOSED"):
-    says: ClassVar = "{circuit} no longer rests"
+    """A circuit breaker on this node closed."""
+
+    says: ClassVar = "circuit breaker '{circuit}' closed"
     circuit: str
 
 

@@ -1,7 +1,7 @@
 """Convert operator actions to Raft commands and format their results.
 
-An action (`wire.actions`) and its command (`state.commands`) have one name and the same fields; the
-command's docstring says what it does.
+`COMMAND_TYPES` lists the actions that map directly to one command. `ActionHandler` builds the
+commands for the other actions from the cluster state.
 """
 
 from collections.abc import Awaitable, Callable
@@ -32,6 +32,7 @@ from ringrift.node.state.results import Done, Queued, Refused, result_message
 from ringrift.node.state.shards import ShardFacts
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import EvaluationWork, payload_kind
+from ringrift.wire import actions
 from ringrift.wire.actions import (
     ActionReply,
     ActionRequest,
@@ -53,9 +54,9 @@ from ringrift.wire.tokens import TOKEN_ID_LENGTH
 
 Import = ImportGames | ImportNetwork
 ACTION_TIMEOUT_S = 4.0
-"""How long an operator waits for a decision; clients give up at 5 s."""
+"""The time to wait for a commit. It is shorter than the client's 5 s timeout."""
 POLL_INTERVAL_S = 0.05
-"""Between two looks at who leads."""
+"""The polling interval while waiting for a new leader or state format."""
 FETCH_TIMEOUT_S = 2.0
 FORMAT_TIMEOUT_S = 2.0
 OUTCOME_UNKNOWN = (
@@ -75,15 +76,35 @@ LABEL_ONLY = (
     "requires every node to be upgraded"
 )
 
+COMMAND_TYPES: dict[type[ActionRequest], Callable[..., Command]] = {
+    actions.CancelWork: commands.CancelWork,
+    actions.ChangeRole: commands.ChangeRole,
+    actions.CreateToken: commands.CreateToken,
+    actions.ImportGames: commands.ImportGames,
+    actions.ImportNetwork: commands.ImportNetwork,
+    actions.ResetCircuits: commands.ResetCircuits,
+    actions.RestartNode: commands.RestartNode,
+    actions.RetryWork: commands.RetryWork,
+    actions.RevokeMember: commands.RevokeMember,
+    actions.SetConfigMode: commands.SetConfigMode,
+    actions.SetNodeMode: commands.SetNodeMode,
+    actions.SetTiming: commands.SetTiming,
+    actions.TransferLeadership: commands.TransferLeadership,
+}
+"""The command for each action whose fields are copied by name."""
+
 
 @dataclass(slots=True)
 class ActionHandler:
-    """Acts for operators through this node's proposer.
+    """Submits operator actions through this node's proposer.
 
-    `leading` says the term and who leads in it, None for nobody known. `node` is this one, `away`
-    are those that cannot be reached; `invite` makes a secret's sha256 and the token that carries
-    the secret, None where nobody can join. `size_of` fetches and verifies a file and returns its
-    size, or None if no intact copy is available.
+    Attributes:
+        leadership: Returns the current term and its leader, if known.
+        node: This node's ID.
+        new_token: Returns a new secret's SHA-256 and its join token. None on a standalone node.
+        fetch_size: Fetches and verifies a file and returns its size, or None if no intact replica
+            is available.
+        unreachable: Returns the IDs of unreachable nodes.
     """
 
     state: Callable[[], ClusterState]
@@ -105,7 +126,9 @@ class ActionHandler:
         await self._await_format()
         match request:
             case ImportGames() | ImportNetwork():
-                command = build_command(request, self.state(), by, **await self._look_at(request))
+                command = build_command(
+                    request, self.state(), by, **await self._inspect_import(request)
+                )
             case AddSelfplay() | AddTraining() | AddEvaluation():
                 settings = effective_section(self.state(), self.settings.pipeline)
                 command = build_manual_work(self.state(), request, settings, self.unreachable(), by)
@@ -125,7 +148,7 @@ class ActionHandler:
             case _:
                 command = build_command(request, self.state(), by)
         if isinstance(command, commands.TransferLeadership):
-            return await self._hand_over(command)
+            return await self._transfer_leadership(command)
         return await self._submit(command)
 
     async def _await_format(self) -> None:
@@ -217,42 +240,43 @@ class ActionHandler:
         return ActionReply(index, f"dropped {matched}; {undo}")
 
     async def _submit(self, command: Command) -> ActionReply:
-        return _reply(command, await self._decide(command))
+        return _build_reply(command, await self._commit(command))
 
-    async def _hand_over(self, wish: commands.TransferLeadership) -> ActionReply:
-        """Have another voter lead, and see to it for as long as an operator waits.
+    async def _transfer_leadership(self, command: commands.TransferLeadership) -> ActionReply:
+        """Transfer leadership, waiting up to `ACTION_TIMEOUT_S` for the new leader.
 
-        A wish ends with the term in which it was decided. Where a third voter won the election, it
-        is decided anew.
+        A transfer request applies to one term, so it is resubmitted if the wrong voter wins.
         """
         reply, former = None, None
         with self.clock.move_on_after(ACTION_TIMEOUT_S):
-            former = await self._elected(0, None)
+            former = await self._wait_for_leader(0, None)
             while True:
                 term, _ = self.leadership()
-                reply = _reply(wish, await self._decide(msgspec.structs.replace(wish, term=term)))
-                leader = await self._elected(term, wish.to)
-                if leader == wish.to or (wish.to is None and leader != former):
+                reply = _build_reply(
+                    command, await self._commit(msgspec.structs.replace(command, term=term))
+                )
+                leader = await self._wait_for_leader(term, command.to)
+                if leader == command.to or (command.to is None and leader != former):
                     name = self.state().members.rows[leader].name
-                    return msgspec.structs.replace(reply, text=f"{name} leads now")
+                    return msgspec.structs.replace(reply, text=f"{name} is now the leader")
         if reply is None:
             raise RequestError(503, NO_LEADER if former is None else OUTCOME_UNKNOWN)
         return msgspec.structs.replace(
             reply, text="leadership transfer was requested, but has not finished: outcome unknown"
         )
 
-    async def _elected(self, term: int, wanted: str | None) -> str:
-        """Who leads as soon as a term is over, or somebody wanted leads."""
+    async def _wait_for_leader(self, term: int, target: str | None) -> str:
+        """Return the leader once a later term has one, or once `target` leads."""
         while True:
-            now, leader = self.leadership()
-            if leader is not None and (now > term or leader == wanted):
+            current_term, leader = self.leadership()
+            if leader is not None and (current_term > term or leader == target):
                 return leader
             await self.clock.sleep(POLL_INTERVAL_S)
 
-    async def _decide(self, command: Command) -> CommitResult:
+    async def _commit(self, command: Command) -> CommitResult:
         proposed = None
         try:
-            # The leader says so as well, unless it is of a version that cannot read the command.
+            # Check locally, because an older leader may be unable to decode the command.
             formats.require(command, self.state().charter.current.format)
             with self.clock.move_on_after(ACTION_TIMEOUT_S):
                 proposed = await self.propose(command)
@@ -268,46 +292,53 @@ class ActionHandler:
             raise RequestError(503, OUTCOME_UNKNOWN)
         return proposed
 
-    async def _look_at(self, request: Import) -> dict[str, object]:
-        """What the command of an import says of files that must be here by now."""
+    async def _inspect_import(self, request: Import) -> dict[str, object]:
+        """Verify that the imported files are present, and return the fields derived from them."""
         match request:
             case ImportGames(shard=shard):
-                size = await self._size_of(shard.sha256)
+                size = await self._require_size(shard.sha256)
                 return {"shard": ShardFacts(**msgspec.structs.asdict(shard), bytes=size)}
             case ImportNetwork(model=model, state=state):
                 if state is not None:
-                    await self._size_of(state)
-                return {"bytes": await self._size_of(model)}
+                    await self._require_size(state)
+                return {"bytes": await self._require_size(model)}
 
-    async def _size_of(self, sha256: str) -> int:
+    async def _require_size(self, sha256: str) -> int:
         size = await self.fetch_size(sha256)
         if size is None:
             raise RequestError(
-                409, f"the file {sha256} is not on this node; `ringrift import` puts it there"
+                409, f"File {sha256} is not on this node; add it with `ringrift import`"
             )
         return size
 
 
-def _reply(command: Command, proposed: CommitResult) -> ActionReply:
-    """What the log answered to an operator's command. Raises `RequestError` when it refused."""
+def _build_reply(command: Command, proposed: CommitResult) -> ActionReply:
+    """Convert a command's result to a reply. Raises `RequestError` if it was refused."""
     match proposed.result:
         case Queued(item=item) if isinstance(command, AddWork):
-            what = f"{payload_kind(command.payload)} of {command.config} is queued as #{item}"
-            return ActionReply(proposed.index, what)
+            text = f"{payload_kind(command.payload)} for {command.config} is queued as #{item}"
+            return ActionReply(proposed.index, text)
         case Done() | Queued() as result:
             return ActionReply(proposed.index, str(result_message(result)))
         case Refused(reason=reason, code=code):
             raise RequestError(409, reason, code)
         case result:
-            raise TypeError(f"an action was answered with {type(result).__name__}")
+            raise TypeError(f"Unexpected action result: {type(result).__name__}")
 
 
-def build_command(request: ActionRequest, state: ClusterState, by: str, **more: object) -> Command:
-    """The command of an action's name, with what the action says: by whom, and of what exists.
+def build_command(request: ActionRequest, state: ClusterState, by: str, **extra: object) -> Command:
+    """Build the command for an action in `COMMAND_TYPES`, resolving member names to IDs.
 
-    `more` is what the command needs besides. Raises `RequestError` for what does not exist.
+    Args:
+        request: The action.
+        state: The state used to resolve references.
+        by: The member to record in the audit log.
+        **extra: Command fields that the action does not supply.
+
+    Raises:
+        RequestError: A referenced member, configuration or work item does not exist.
     """
-    fields: dict[str, Any] = {**msgspec.structs.asdict(request), **more}
+    fields: dict[str, Any] = {**msgspec.structs.asdict(request), **extra}
     if isinstance(request, ResetCircuits) and request.circuit is None:
         del fields["circuit"]
     if isinstance(request, TransferLeadership):
@@ -318,5 +349,5 @@ def build_command(request: ActionRequest, state: ClusterState, by: str, **more: 
     if "config" in fields:
         resolve_config(state, fields["config"])
     if "item" in fields and fields["item"] not in state.work.rows:
-        raise RequestError(404, f"item {fields['item']} does not exist (any more)")
-    return getattr(commands, type(request).__name__)(**fields, by=by)
+        raise RequestError(404, f"Work item {fields['item']} does not exist")
+    return COMMAND_TYPES[type(request)](**fields, by=by)

@@ -18,7 +18,7 @@ from ringrift.wire.events import AnyEvent
 from ringrift.wire.views import ModelsView, StatusView
 
 POLL_INTERVAL_S = 0.1
-"""How often it is looked whether another node leads, which is told at once."""
+"""The polling interval for leader changes, which trigger an immediate rebuild."""
 MAX_AGE_S = 30.0
 """The status is stale once its update is this late."""
 
@@ -39,7 +39,7 @@ class ViewCache:
     publish: Callable[[AnyEvent], object]
     status: StatusView | None = None
     problems: ProblemTracker = field(default_factory=ProblemTracker)
-    news: StatusChangeDetector = field(default_factory=StatusChangeDetector)
+    changes: StatusChangeDetector = field(default_factory=StatusChangeDetector)
     _built_at: float | None = None
 
     @property
@@ -67,16 +67,16 @@ class ViewCache:
             state = self.replica.state
             observed = reachability.update(state, self.observe(), started)
             problems = self.problems.update(state, observed, started)
-            await trio.lowlevel.checkpoint()  # each of the two may take 20 ms
+            await trio.lowlevel.checkpoint()  # The steps before and after can each take 20 ms.
             self.status = build_status_view(state, self.models, self.process, observed, problems)
             self._built_at = started
-            for event in self.news.detect(self.status, self.problems.active):
+            for event in self.changes.detect(self.status, self.problems.active):
                 self.publish(event)
             pulse.report({"build_ms": round(1000 * (self.clock.now() - started), 2)})
-            await self._pause(observed.leader_id)
+            await self._wait_for_rebuild(observed.leader_id)
 
-    async def _pause(self, led: str | None) -> None:
-        """Wait until the next picture is due: at once if another node leads by then, or none."""
+    async def _wait_for_rebuild(self, leader: str | None) -> None:
+        """Wait until the next rebuild is due or the leader changes."""
         due_at = self.clock.now() + self.interval_s
-        while self.replica.leader_id == led and (left := due_at - self.clock.now()) > 0:
-            await self.clock.sleep(min(left, POLL_INTERVAL_S))
+        while self.replica.leader_id == leader and (remaining := due_at - self.clock.now()) > 0:
+            await self.clock.sleep(min(remaining, POLL_INTERVAL_S))

@@ -44,16 +44,16 @@ def build_manual_work(
                 raise RequestError(409, f"No reachable node has the games and models of {config}")
             (work,) = possible
         case AddEvaluation():
-            work = _evaluation(state, request, settings)
+            work = _build_evaluation(state, request, settings)
     if request.node is not None:
         # The operator's choice of node overrides the hardware requirements.
-        target = _capable_node(state, request.node, work)
+        target = _resolve_capable_node(state, request.node, work)
         work = msgspec.structs.replace(work, target=target, needs=Needs())
     priority = work.priority if request.priority is None else request.priority
     return msgspec.structs.replace(work, priority=priority, by=by)
 
 
-def _capable_node(state: ClusterState, given: str, work: AddWork) -> str:
+def _resolve_capable_node(state: ClusterState, given: str, work: AddWork) -> str:
     row, kind = state.members.rows[resolve_member(state, given)], payload_kind(work.payload)
     if row.life is not None and kind not in row.life.abilities.kinds:
         raise RequestError(
@@ -64,7 +64,9 @@ def _capable_node(state: ClusterState, given: str, work: AddWork) -> str:
     return row.id
 
 
-def _evaluation(state: ClusterState, request: AddEvaluation, settings: PipelineSettings) -> AddWork:
+def _build_evaluation(
+    state: ClusterState, request: AddEvaluation, settings: PipelineSettings
+) -> AddWork:
     config = request.config
     model = request.model or state.configs.rows[config].champion
     if model is None:

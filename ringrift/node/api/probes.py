@@ -16,11 +16,20 @@ def probe_routes(views: ViewCache) -> list[Route]:
     """Return the two routes, which respond with 200 or 503."""
 
     async def live(request: Request) -> Response:
-        return _response("live", "stalled" if views.is_stale else "live")
+        """Liveness probe: respond with 200, or 503 if the node's status has stopped updating.
+
+        The body is `{"live": ..., "reason": ...}`.
+        """
+        return _build_response("live", "stalled" if views.is_stale else "live")
 
     async def ready(request: Request) -> Response:
+        """Readiness probe: respond with 200 if the node is ready, or 503 otherwise.
+
+        The body is `{"ready": ..., "reason": ...}`. The reason is `ready`, `starting`, `no_leader`,
+        `catching_up`, `stopping`, `duplicate`, `diverged` or `stalled`.
+        """
         reason = None if views.status is None else views.status.readiness
-        return _response("ready", "stalled" if views.is_stale else reason or "starting")
+        return _build_response("ready", "stalled" if views.is_stale else reason or "starting")
 
     return [Route("/live", live, methods=["GET"]), Route("/ready", ready, methods=["GET"])]
 
@@ -30,6 +39,6 @@ def probe_app(views: ViewCache) -> ASGIApp:
     return RequestGuard(Router(probe_routes(views), redirect_slashes=False), 0, local=False)
 
 
-def _response(probe: str, reason: str) -> Response:
+def _build_response(probe: str, reason: str) -> Response:
     passed = reason == probe
     return json_response({probe: passed, "reason": reason}, 200 if passed else 503)

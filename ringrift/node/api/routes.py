@@ -1,8 +1,8 @@
-"""Serves a node over HTTP: status, health, models, events, metrics, the whole state, and actions.
+"""HTTP routes for monitoring a node, downloading snapshots and submitting actions.
 
-Routes for looking show the newest pictures, which `ViewCache` builds off the requests and swaps in
-one assignment; they compute nothing themselves. Acting is routed where people are known: on the
-Unix socket and at the peers' port.
+Status and model routes return views that `ViewCache` builds in the background and replaces
+atomically. Actions are served only where the caller is authenticated: on the Unix socket and the
+peer port.
 """
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
@@ -48,24 +48,24 @@ from ringrift.wire.views import (
 )
 
 KEEP_ALIVE_S = 15.0
-"""Pause after which a silent event stream says that it is still open."""
+"""The interval between keepalive comments on an idle event stream."""
 MAX_EVENTS = 1_000
 MAX_MATCH_CHARS = 200
 MAX_STORED_SETTINGS_CHARS = 200
 
 
 def snapshot_route(state: Callable[[], Iterator[bytes]]) -> Route:
-    """Hands out the whole state, which `state()` gives in chunks as they are taken, as the file
-    that `lifecycle.backup` reads."""
+    """Build the route for `GET /snapshot`. `state()` must encode its chunks lazily."""
 
     async def snapshot(request: Request) -> Response:
+        """Download the cluster state as a binary snapshot file, without game or model files."""
         return StreamingResponse(frame_chunks(state()), media_type="application/octet-stream")
 
     return Route("/snapshot", snapshot, methods=["GET"])
 
 
 async def frame_chunks(chunks: Iterator[bytes]) -> AsyncIterator[bytes]:
-    """Each chunk behind its length in 4 bytes; one is encoded when the one before was taken."""
+    """Yield each chunk with a 4-byte length prefix, letting other tasks run in between."""
     for chunk in chunks:
         yield len(chunk).to_bytes(4, "big") + chunk
         await trio.lowlevel.checkpoint()
@@ -77,20 +77,21 @@ _action_decoder: msgspec.json.Decoder[ActionRequest] = json_decoder(ActionReques
 T = TypeVar("T")
 EventQuery = Callable[[int, int | None, str], Awaitable[tuple[EventView, ...]]]
 ActionCallback = Callable[[ActionRequest, str | None], Awaitable[ActionReply]]
-"""Has an action decided for a member, by id; for None it is whoever may open the socket."""
+"""Commits an action for a member ID, or for the Unix socket's user if the ID is None."""
 
 
 def monitoring_routes(
-    shown: ViewCache, events: EventBus[EventView], recent: EventQuery
+    views: ViewCache, events: EventBus[EventView], recent: EventQuery
 ) -> list[Route]:
-    looking = _Looking(shown, events, recent)
+    """Build the read-only routes for status, health, models, events and metrics."""
+    endpoints = _MonitoringEndpoints(views, events, recent)
     return [
-        Route("/status", looking.status, methods=["GET"]),
-        Route("/health", looking.health, methods=["GET"]),
-        Route("/models", looking.models, methods=["GET"]),
-        Route("/events", looking.stream, methods=["GET"]),
-        Route("/events/recent", looking.recent, methods=["GET"]),
-        Route("/metrics", looking.metrics, methods=["GET"]),
+        Route("/status", endpoints.status, methods=["GET"]),
+        Route("/health", endpoints.health, methods=["GET"]),
+        Route("/models", endpoints.models, methods=["GET"]),
+        Route("/events", endpoints.stream, methods=["GET"]),
+        Route("/events/recent", endpoints.recent, methods=["GET"]),
+        Route("/metrics", endpoints.metrics, methods=["GET"]),
     ]
 
 
@@ -106,9 +107,13 @@ def mark_truncation(result: str) -> str:
 
 
 def audit_route(state: Callable[[], ClusterState]) -> Route:
-    """Shows what operators did."""
+    """Build the route for `GET /audit`."""
 
     async def audit(request: Request) -> Response:
+        """Return the latest audit log entries as an `AuditView`, oldest first.
+
+        `limit` sets the number of entries, from 1 to 1000 (default 100).
+        """
         given = request.query_params.getlist("limit")
         limit = parse_int_parameter(given, "limit", default=100, low=1, high=MAX_EVENTS)
         lines = [
@@ -130,51 +135,61 @@ def audit_route(state: Callable[[], ClusterState]) -> Route:
 
 
 def settings_route(view: Callable[[], SettingsView]) -> Route:
-    """Shows by which settings the cluster goes."""
+    """Build the route for `GET /settings`."""
 
     async def settings(request: Request) -> Response:
+        """Return the effective cluster settings and their history as a `SettingsView`."""
         return json_response(view())
 
     return Route("/settings", settings, methods=["GET"])
 
 
 def day_route(view: Callable[[], Awaitable[DayView]]) -> Route:
-    """Shows the last 24 hours."""
+    """Build the route for `GET /day`."""
 
     async def day(request: Request) -> Response:
+        """Return games, CPU load and cluster health for the last 24 hours as a `DayView`."""
         return json_response(await view())
 
     return Route("/day", day, methods=["GET"])
 
 
 def actions_route(act: ActionCallback) -> Route:
-    """Where actions go; whoever composes it makes sure that only those get there who may act."""
+    """Build the route for `POST /actions`. The caller must restrict access to it."""
 
     async def actions(request: Request) -> Response:
-        wanted = decode_body(_action_decoder, await request.body(), "action")
-        # Only the peers' port knows certificates, and puts their subjects here.
+        """Commit an operator action and return an `ActionReply`.
+
+        The body is a JSON object whose `action` field selects the action. Responds with 400 for
+        invalid input, 403 if the caller or this node may not submit the action, 404 for an unknown
+        reference, and 409 if the cluster refuses it. After a 503, the action may still be applied;
+        check the audit log before retrying.
+        """
+        action = decode_body(_action_decoder, await request.body(), "action")
+        # Only requests on the peer port have a certificate subject.
         subject: Subject | None = getattr(request.state, "subject", None)
-        return json_response(await act(wanted, None if subject is None else subject.node))
+        return json_response(await act(action, None if subject is None else subject.node))
 
     return Route("/actions", actions, methods=["POST"])
 
 
 def build_app(routes: Sequence[BaseRoute], max_body_bytes: int, *, local: bool = True) -> ASGIApp:
-    """Return an app of these routes behind the `RequestGuard`; its every error is an `ErrorView`."""
+    """Build an app that is protected by `RequestGuard` and returns errors as `ErrorView`."""
     app = Starlette(
-        routes=routes, exception_handlers={HTTPException: _refuse_http, RequestError: _refuse}
+        routes=routes,
+        exception_handlers={HTTPException: _handle_http_error, RequestError: _handle_request_error},
     )
     return RequestGuard(app, max_body_bytes, local=local)
 
 
-class _Looking:
-    def __init__(self, shown: ViewCache, events: EventBus[EventView], recent: EventQuery) -> None:
-        self._shown, self._events, self._recent = shown, events, recent
+class _MonitoringEndpoints:
+    def __init__(self, views: ViewCache, events: EventBus[EventView], recent: EventQuery) -> None:
+        self._views, self._events, self._recent = views, events, recent
 
-    def _status(self) -> StatusView | None:
+    def _get_status(self) -> StatusView | None:
         """Return the cached status, with its health marked as unknown if it is stale."""
-        status = self._shown.status
-        if status is None or not self._shown.is_stale:
+        status = self._views.status
+        if status is None or not self._views.is_stale:
             return status
         unknown = HealthView(score=None, level=None, parts=())
         return msgspec.structs.replace(
@@ -187,35 +202,55 @@ class _Looking:
         )
 
     async def status(self, request: Request) -> Response:
-        return json_response(_ready(self._status()))
+        """Return the status of this node and its cluster as a `StatusView`.
+
+        Responds with 503 while the node is starting.
+        """
+        return json_response(_require_view(self._get_status()))
 
     async def health(self, request: Request) -> Response:
-        status = _ready(self._status())
+        """Return this node's health as `{"healthy": ..., "reason": ...}`.
+
+        `healthy` is true, false, or null if unknown. Once the node has started, the HTTP status is
+        200 even if it is unhealthy; use `/live` or `/ready` for probes.
+        """
+        status = _require_view(self._get_status())
         body = {"healthy": status.healthy, "reason": status.reason}
         return json_response(body)
 
     async def models(self, request: Request) -> Response:
-        models = _ready(self._shown.models)
-        # Thousands of networks are megabytes: who has this picture need not have it again.
-        tag = self._shown.models_tag
+        """Return models, ratings and promotion verdicts as a `ModelsView`.
+
+        `config` selects one game configuration. Responds with 304 if `If-None-Match` matches the
+        current `ETag`.
+        """
+        models = _require_view(self._views.models)
+        # Support conditional requests, because thousands of models take several megabytes.
+        tag = self._views.models_tag
         if request.headers.get("if-none-match") == tag:
             return Response(status_code=304, headers={"etag": tag})
-        answer = self._models(models, request)
-        answer.headers["etag"] = tag
-        return answer
+        response = self._filter_models(models, request)
+        response.headers["etag"] = tag
+        return response
 
-    def _models(self, models: ModelsView, request: Request) -> Response:
-        wanted = request.query_params.get("config")
-        if wanted is None:
+    def _filter_models(self, models: ModelsView, request: Request) -> Response:
+        config_name = request.query_params.get("config")
+        if config_name is None:
             return json_response(models)
-        if wanted not in {config.name for config in CONFIGS}:
+        if config_name not in {config.name for config in CONFIGS}:
             known = ", ".join(config.name for config in CONFIGS)
-            raise RequestError(400, f"config {wanted[:40]!r} does not exist; there are {known}")
-        only = tuple(model for model in models.models if model.config == wanted)
-        baselines = {name: r for name, r in models.baselines.items() if name == wanted}
-        return json_response(msgspec.structs.replace(models, models=only, baselines=baselines))
+            raise RequestError(400, f"Unknown config {config_name[:40]!r}; expected one of {known}")
+        selected = tuple(model for model in models.models if model.config == config_name)
+        baselines = {name: r for name, r in models.baselines.items() if name == config_name}
+        return json_response(msgspec.structs.replace(models, models=selected, baselines=baselines))
 
     async def recent(self, request: Request) -> Response:
+        """Return recorded events as an `EventsView`, oldest first.
+
+        `limit` sets the number of events, from 1 to 1000 (default 100). `after` selects the first
+        events after that sequence number instead of the latest events. `match` keeps only events
+        that contain all of its words, ignoring case.
+        """
         query = request.query_params
         limit = parse_int_parameter(
             query.getlist("limit"), "limit", default=100, low=1, high=MAX_EVENTS
@@ -223,23 +258,27 @@ class _Looking:
         after = parse_int_parameter(
             query.getlist("after"), "after", default=None, low=0, high=2**53
         )
-        wanted = query.get("match", "")[:MAX_MATCH_CHARS]
-        return json_response(EventsView(events=await self._recent(limit, after, wanted)))
+        search = query.get("match", "")[:MAX_MATCH_CHARS]
+        return json_response(EventsView(events=await self._recent(limit, after, search)))
 
     async def stream(self, request: Request) -> Response:
-        # Asked for before the answer starts: what happens from now on is not missed.
+        """Stream new events as server-sent events, with one `EventView` per `data:` line.
+
+        An idle stream sends a keepalive comment every 15 seconds.
+        """
         return StreamingResponse(
-            _server_sent(self._events),
+            _encode_event_stream(self._events),
             media_type="text/event-stream",
             headers={"cache-control": "no-store"},
         )
 
     async def metrics(self, request: Request) -> Response:
-        samples = generate_latest(StatusCollector(self._status()))
+        """Return metrics in the Prometheus text format. Unknown values are omitted."""
+        samples = generate_latest(StatusCollector(self._get_status()))
         return Response(samples, media_type="text/plain; version=0.0.4; charset=utf-8")
 
 
-async def _server_sent(events: EventBus[EventView]) -> AsyncIterator[bytes]:
+async def _encode_event_stream(events: EventBus[EventView]) -> AsyncIterator[bytes]:
     with events.subscribe() as subscription:
         yield b": ringrift events\n\n"
         while True:
@@ -252,29 +291,29 @@ async def _server_sent(events: EventBus[EventView]) -> AsyncIterator[bytes]:
                 yield b"id: %d\ndata: %s\n\n" % (event.seq, msgspec.json.encode(event))
 
 
-def _ready(picture: T | None) -> T:
-    if picture is None:
-        raise RequestError(503, "the node is starting; ask again in a moment")
-    return picture
+def _require_view(cached: T | None) -> T:
+    if cached is None:
+        raise RequestError(503, "The node is starting; try again shortly")
+    return cached
 
 
-async def _refuse(request: Request, error: Exception) -> Response:
+async def _handle_request_error(request: Request, error: Exception) -> Response:
     assert isinstance(error, RequestError)
     return error_response(error.status, str(error), error.code)
 
 
-async def _refuse_http(request: Request, error: Exception) -> Response:
+async def _handle_http_error(request: Request, error: Exception) -> Response:
     assert isinstance(error, HTTPException)
-    place = f"{request.method} {request.url.path[:100]}"
-    where = (
-        "actions go to POST /actions on the Unix socket in the node's data directory, or at the "
-        "peers' port"
+    target = f"{request.method} {request.url.path[:100]}"
+    hint = (
+        "send actions to POST /actions on the peer port or on the Unix socket in the node's data "
+        "directory"
     )
-    sentences = {
-        404: f"{place} does not exist; there are /status /health /models /events /day "
+    messages = {
+        404: f"{target} does not exist; available routes: /status /health /models /events /day "
         "/settings /audit /metrics /live /ready",
-        405: f"{place} is not possible here; {where}",
+        405: f"{target} is not allowed; {hint}",
     }
     if request.method == "POST" and error.status_code == 404:
-        sentences[404] = f"this port only answers questions; {where}"
-    return error_response(error.status_code, sentences.get(error.status_code, str(error.detail)))
+        messages[404] = f"{target} is not available on this port; {hint}"
+    return error_response(error.status_code, messages.get(error.status_code, str(error.detail)))

@@ -1,4 +1,4 @@
-"""Shows by which settings the cluster goes, what each means, and who changed it.
+"""Build the view of cluster settings, including descriptions and change history.
 
 From format 11 each setting stores its own history. Earlier changes are reconstructed from the audit
 log, which truncates long lines, so some of their values are unknown.
@@ -19,21 +19,21 @@ from ringrift.node.state.state import ClusterState
 from ringrift.wire.views import FROM_PROFILE, SettingChangeView, SettingsView, SettingView
 
 MAX_AUDIT_LINES = 200
-"""How many lines of the audit are read for the history of settings, the newest."""
+"""The number of recent audit entries used to reconstruct setting history."""
 _BEGIN = "share_settings values=("
 _TEXT = r"'(?:[^'\\]|\\.)*'|\"(?:[^\"\\]|\\.)*\""
 _PAIR = re.compile(rf"(?:, )?\(({_TEXT}), ({_TEXT})\)")
 
 
 def build_settings_view(state: ClusterState, own: Settings) -> SettingsView:
-    """By what the cluster goes now, where this node's profile is `own`."""
-    now, profile = effective_settings(state, own), dict(shared_values(own))
+    """Return the effective cluster settings, given this node's profile `own`."""
+    effective, profile = effective_settings(state, own), dict(shared_values(own))
     known = {
         f"{section}.{each.field}": each
         for section, kind in SHARED_SECTIONS.items()
         for each in describe_fields(kind)
     }
-    rows, given = state.settings.rows, _given(state)
+    rows, audited = state.settings.rows, _read_audited_changes(state)
     return SettingsView(
         settings=tuple(
             SettingView(
@@ -45,9 +45,9 @@ def build_settings_view(state: ClusterState, own: Settings) -> SettingsView:
                 default=known[name].default,
                 bounds=known[name].bounds,
                 meaning=known[name].description,
-                history=_history(name, row, given) if row else (),
+                history=_build_history(name, row, audited) if row else (),
             )
-            for name, value in shared_values(now)
+            for name, value in shared_values(effective)
             for row in [rows.get(name)]
             for before in [row.before if row else None]
         )
@@ -55,65 +55,67 @@ def build_settings_view(state: ClusterState, own: Settings) -> SettingsView:
 
 
 @dataclass(frozen=True, slots=True)
-class _Given:
-    """A line of the audit by which settings were given, as far as it can be read."""
+class _AuditedChange:
+    """A settings change parsed from the audit log. `complete` is false if it was truncated."""
 
     index: int
     at: float
     by: str
     values: dict[str, str]
-    whole: bool
+    complete: bool
 
 
-def _given(state: ClusterState) -> list[_Given]:
+def _read_audited_changes(state: ClusterState) -> list[_AuditedChange]:
     lines = [
         (index, line)
         for index, line in state.audit.after(0)
         if isinstance(line.result, str) and line.action.startswith(_BEGIN) and not line.refused
     ]
-    return [_read(index, line) for index, line in lines[-MAX_AUDIT_LINES:]]
+    return [_parse_audit_line(index, line) for index, line in lines[-MAX_AUDIT_LINES:]]
 
 
 @lru_cache(maxsize=MAX_AUDIT_LINES)
-def _read(index: int, line: AuditLine) -> _Given:
-    place, values = len(_BEGIN), dict[str, str]()
-    while pair := _PAIR.match(line.action, place):
+def _parse_audit_line(index: int, line: AuditLine) -> _AuditedChange:
+    offset, values = len(_BEGIN), dict[str, str]()
+    while pair := _PAIR.match(line.action, offset):
         values[ast.literal_eval(pair[1])] = ast.literal_eval(pair[2])
-        place = pair.end()
-    whole = line.action[place:] in (")", ",)")
-    return _Given(index, line.at_ms / 1000, line.actor, values, whole)
+        offset = pair.end()
+    complete = line.action[offset:] in (")", ",)")
+    return _AuditedChange(index, line.at_ms / 1000, line.actor, values, complete)
 
 
-def _history(
-    name: str, row: SharedSetting, given: Sequence[_Given]
+def _build_history(
+    name: str, row: SharedSetting, audited: Sequence[_AuditedChange]
 ) -> tuple[SettingChangeView, ...]:
-    """The changes of a setting, newest first."""
+    """Return a setting's changes, newest first."""
     if not row.history:
-        return _legacy_history(name, row, given)
+        return _build_legacy_history(name, row, audited)
     recorded = [
-        SettingChangeView(index=it.index, at=it.at_ms / 1000, by=it.by, value=it.value)
-        for it in row.history
+        SettingChangeView(
+            index=change.index, at=change.at_ms / 1000, by=change.by, value=change.value
+        )
+        for change in row.history
     ]
     earlier = [
         SettingChangeView(index=line.index, at=line.at, by=line.by, value=line.values[name])
-        for line in given
+        for line in audited
         if line.index < recorded[0].index and name in line.values
     ]
     return tuple(reversed([*earlier, *recorded]))
 
 
-def _legacy_history(
-    name: str, row: SharedSetting, given: Sequence[_Given]
+def _build_legacy_history(
+    name: str, row: SharedSetting, audited: Sequence[_AuditedChange]
 ) -> tuple[SettingChangeView, ...]:
     """Return the changes of a setting that was last changed before format 11, newest first."""
-    at = next((line.at for line in given if line.index == row.index), None)
+    at = next((line.at for line in audited if line.index == row.index), None)
     last = SettingChangeView(index=row.index, at=at, by=row.by, value=row.value)
     if row.before is None:  # This is its first value.
         return (last,)
     known = [
         SettingChangeView(index=line.index, at=line.at, by=line.by, value=line.values.get(name))
-        for line in given
-        if line.index < row.index and (name in line.values or not line.whole)
+        for line in audited
+        if line.index < row.index and (name in line.values or not line.complete)
     ]
     if known:
         known[-1] = replace(known[-1], value=row.before)

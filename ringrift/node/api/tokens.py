@@ -34,6 +34,7 @@ def tokens_route(state: Callable[[], ClusterState], clock: Clock) -> Route:
     """Return the route for `GET /tokens`."""
 
     async def tokens(request: Request) -> Response:
+        """Return the unexpired join tokens as a `TokensView`, without their secrets."""
         return json_response(build_tokens_view(state(), clock.wall_ms()))
 
     return Route("/tokens", tokens, methods=["GET"])

@@ -1,4 +1,4 @@
-"""Build the `StatusView` of a node from the state and its local observations. Pure."""
+"""Build a node's `StatusView` from the cluster state and local observations, without I/O."""
 
 from collections import Counter
 from collections.abc import Mapping
@@ -55,7 +55,7 @@ STATES = ("pending", "claimed", "completed", "failed", "cancelled")
 
 @dataclass(frozen=True, slots=True)
 class ProcessInfo:
-    """Who is shown: those fields of `StatusView` that stay the same for the life of the process."""
+    """The fields of `StatusView` that are constant for the lifetime of the process."""
 
     cluster: str
     node_id: str
@@ -71,52 +71,56 @@ class ProcessInfo:
 
 
 Stage = tuple[StageState, str, dict[str, MetricValue]]
-"""How a stage is, why, and its figures."""
+"""A pipeline stage's state, reason and metrics."""
 
 
 def build_stage_views(state: ClusterState, observed: Observation) -> tuple[StageView, ...]:
-    """The seven stages of the pipeline, in the order in which a game passes through them.
+    """Return the seven pipeline stages in order.
 
-    A dataset is written by the child that fits, so export is the first part of a training item, and
-    in one piece, with nothing to combine. Files are copied when work needs them, before its child
-    starts; of that only what this node fetches is known here. The stages say so.
+    A training job starts by exporting a single dataset, so the combination stage is always idle.
+    Input files are fetched before a job starts, and the sync stage covers only this node's
+    downloads.
     """
     live = [*state.work.claimed(), *state.work.pending()]
     exporting = [item for item in live if is_exporting(item, observed)]
-    fitting = [item for item in live if item.kind == "training" and item not in exporting]
-    export: Stage = ("idle", "done by the child that fits, as its first part", {})
+    training = [item for item in live if item.kind == "training" and item not in exporting]
+    export: Stage = ("idle", "runs at the start of each training job", {})
     if exporting:
-        export = ("running", f"building the dataset of {exporting[0].config}", {})
+        export = ("running", f"building the dataset for {exporting[0].config}", {})
     stages: dict[str, Stage] = {
-        "SELFPLAY": _work_stage(state, live, "selfplay", observed, _why_no_games(state)),
-        "SYNC": _sync(state, observed),
-        "NPZ_EXPORT": export,
-        "NPZ_COMBINATION": ("idle", "the node that fits exports in one piece", {}),
-        "TRAINING": _work_stage(state, fitting, "training", observed, _why_no_fit(state)),
-        "EVALUATION": _work_stage(
-            state, live, "evaluation", observed, "no candidate waits for a match"
+        "SELFPLAY": _describe_work_stage(
+            state, live, "selfplay", observed, _explain_idle_selfplay(state)
         ),
-        "PROMOTION": _promotion(state),
+        "SYNC": _describe_sync_stage(state, observed),
+        "NPZ_EXPORT": export,
+        "NPZ_COMBINATION": ("idle", "not needed: each training job exports one dataset", {}),
+        "TRAINING": _describe_work_stage(
+            state, training, "training", observed, _explain_idle_training(state)
+        ),
+        "EVALUATION": _describe_work_stage(
+            state, live, "evaluation", observed, "no candidates to evaluate"
+        ),
+        "PROMOTION": _describe_promotion_stage(state),
     }
     return tuple(
         StageView(
             name=name,
-            state=how,
+            state=stage_state,
             reason=reason,
             last_done_age_s=observed.age_s(last_done_ms(name, observed.history)),
-            figures=figures,
+            figures=metrics,
         )
-        for name, (how, reason, figures) in stages.items()
+        for name, (stage_state, reason, metrics) in stages.items()
     )
 
 
-def _work_stage(
+def _describe_work_stage(
     state: ClusterState, items: list[Item], kind: Kind, observed: Observation, idle: str
 ) -> Stage:
     running = [item for item in items if item.kind == kind and item.state == "claimed"]
     waiting = [item for item in items if item.kind == kind and item.state == "pending"]
-    figures: dict[str, MetricValue] = {"running": len(running), "pending": len(waiting)}
-    blocked = observed.blocked.get(kind) or _all_paused(state, waiting)
+    metrics: dict[str, MetricValue] = {"running": len(running), "pending": len(waiting)}
+    blocked = observed.blocked.get(kind) or _describe_paused_configs(state, waiting)
     rates = [
         p.rate
         for item in running
@@ -125,81 +129,87 @@ def _work_stage(
         and p.rate is not None
     ]
     if rates:
-        figures["rate"] = sum(rates)
+        metrics["rate"] = sum(rates)
     if running:
         where = ", ".join(sorted({item.config for item in running}))
-        return "running", f"{len(running)} at work on {where}", figures
+        return "running", f"{len(running)} running for {where}", metrics
     if waiting and blocked is not None:
-        return "blocked", f"{len(waiting)} wait: {blocked}", figures
+        return "blocked", f"{len(waiting)} blocked: {blocked}", metrics
     if waiting:
-        return "waiting", f"{len(waiting)} wait for a slot", figures
-    return "idle", idle, figures
+        return "waiting", f"{len(waiting)} waiting for a slot", metrics
+    return "idle", idle, metrics
 
 
-def _all_paused(state: ClusterState, items: list[Item]) -> str | None:
-    """Say which configurations are paused when every one of these items is of such."""
+def _describe_paused_configs(state: ClusterState, items: list[Item]) -> str | None:
+    """Describe the paused configurations, or return None if any item's is active."""
     configs = {item.config for item in items}
     if not configs or any(state.configs.is_active(config) for config in configs):
         return None
     return f"{', '.join(sorted(configs))} {'is' if len(configs) == 1 else 'are'} paused"
 
 
-def _sync(state: ClusterState, observed: Observation) -> Stage:
+def _describe_sync_stage(state: ClusterState, observed: Observation) -> Stage:
     fetching = [
-        (key[0], said) for key, said in observed.progress.items() if said.unit == FETCH_UNIT
+        (key[0], progress)
+        for key, progress in observed.progress.items()
+        if progress.unit == FETCH_UNIT
     ]
     if fetching:
-        item, said = fetching[0]
+        item, progress = fetching[0]
         more = f" (and for {len(fetching) - 1} more)" if len(fetching) > 1 else ""
-        reason = f"{said.done} of {said.total} files fetched for #{item}{more}"
+        reason = f"{progress.done} of {progress.total} files fetched for #{item}{more}"
         return "running", reason, {}
-    alone = sum(1 for _ in state.members.nodes()) <= 1
-    reason = "one node: nothing to copy" if alone else "no work here waits for others' files"
+    is_single_node = sum(1 for _ in state.members.nodes()) <= 1
+    reason = (
+        "single node: nothing to copy" if is_single_node else "no local jobs are waiting for files"
+    )
     return "idle", reason, {}
 
 
-def _why_no_games(state: ClusterState) -> str:
+def _explain_idle_selfplay(state: ClusterState) -> str:
     rows = state.configs.rows.values()
     if rows and all(row.mode == "paused" for row in rows):
         return "every configuration is paused"
     return "nothing is queued"
 
 
-def _why_no_fit(state: ClusterState) -> str:
-    news = [
+def _explain_idle_training(state: ClusterState) -> str:
+    summaries = [
         f"{row.name} has {state.shards.totals_for(row.name).games - row.games_fitted} new games"
         for row in state.configs.rows.values()
     ]
-    return "; ".join(news) or "no configuration yet"
+    return "; ".join(summaries) or "no configuration yet"
 
 
-def _promotion(state: ClusterState) -> Stage:
-    open_now = [m for config in state.configs.rows for m in state.models.with_verdict(config, None)]
-    figures: dict[str, MetricValue] = {"undecided": len(open_now)}
-    if not open_now:
-        return "idle", "every candidate has its verdict", figures
-    newest = max(open_now, key=lambda model: model.index)
+def _describe_promotion_stage(state: ClusterState) -> Stage:
+    undecided = [
+        m for config in state.configs.rows for m in state.models.with_verdict(config, None)
+    ]
+    metrics: dict[str, MetricValue] = {"undecided": len(undecided)}
+    if not undecided:
+        return "idle", "no candidates are awaiting a verdict", metrics
+    newest = max(undecided, key=lambda model: model.index)
     reason = f"{newest.sha256[:8]} of {newest.config} has {len(newest.matches)} matches so far"
-    return "waiting", reason, figures
+    return "waiting", reason, metrics
 
 
 def build_status_view(
     state: ClusterState,
     models: ModelsView,
-    who: ProcessInfo,
+    process: ProcessInfo,
     observed: Observation,
     problems: tuple[ProblemView, ...],
 ) -> StatusView:
-    """Return the whole node on one page."""
+    """Build the response for `GET /status`."""
     ready = readiness(state, observed)
-    healthy, reason = _own_health(state, observed, ready)
+    healthy, reason = _assess_local_health(state, observed, ready)
     ratings = {model.sha256: model.rating for model in models.models}
     counts, stages = (
         Counter(item.state for item in state.work.rows.values()),
         stage_ages(state, observed),
     )
     status = StatusView(
-        **asdict(who),
+        **asdict(process),
         at=observed.now_ms / 1000,
         uptime_s=observed.uptime_s,
         leader_id=observed.leader_id,
@@ -207,7 +217,7 @@ def build_status_view(
         voter_quorum_ok=has_quorum(state, observed),
         voters=observed.current_voters(state),
         alive_peers=sum(
-            row.id != who.node_id and observed.is_alive(row.id) is True
+            row.id != process.node_id and observed.is_alive(row.id) is True
             for row in state.members.nodes()
         ),
         commit_index=observed.commit_index,
@@ -218,10 +228,11 @@ def build_status_view(
         reason=reason,
         stages=build_stage_views(state, observed),
         loops=observed.loops,
-        members=_members(state, observed),
-        nodes=tuple(_node(state, row, observed) for row in state.members.nodes()),
+        members=_build_member_views(state, observed),
+        nodes=tuple(_build_node_view(state, row, observed) for row in state.members.nodes()),
         configs=tuple(
-            _config(state, row, ratings, observed, stages) for row in state.configs.rows.values()
+            _build_config_view(state, row, ratings, observed, stages)
+            for row in state.configs.rows.values()
         ),
         work_counts={name: counts[name] for name in STATES},
         work=tuple(build_work_view(item, observed) for item in select_work_items(state)),
@@ -236,13 +247,13 @@ def build_status_view(
         supported_format=formats.NEWEST,
         active_format=state.charter.current.format if state.index else None,
     )
-    own = state.members.rows.get(who.node_id)
+    own = state.members.rows.get(process.node_id)
     if own is not None and own.ephemeral:  # Set by its join token, whatever its profile says.
         status = msgspec.structs.replace(status, ephemeral=True)
     return resolve_fixes(status)
 
 
-def _own_health(
+def _assess_local_health(
     state: ClusterState, observed: Observation, ready: Readiness
 ) -> tuple[bool | None, str]:
     """Return whether this node is healthy (None if not known yet), and the reason."""
@@ -258,19 +269,22 @@ def _own_health(
 
 
 def node_health(loops: tuple[LoopView, ...]) -> tuple[bool | None, str]:
-    """Judge a node by its loops: unhealthy if one is, unknown while one starts; and say which."""
-    sick = [loop for loop in loops if loop.healthy is False]
-    if sick:
-        more = f" (and {len(sick) - 1} more)" if len(sick) > 1 else ""
-        return False, f"loop {sick[0].name}: {sick[0].reason}{more}"
+    """Return a node's health and the reason, based on its background loops.
+
+    The node is unhealthy if any loop is. Otherwise its health is None while a loop is starting.
+    """
+    unhealthy = [loop for loop in loops if loop.healthy is False]
+    if unhealthy:
+        more = f" (and {len(unhealthy) - 1} more)" if len(unhealthy) > 1 else ""
+        return False, f"loop {unhealthy[0].name}: {unhealthy[0].reason}{more}"
     starting = [loop.name for loop in loops if loop.state == "starting"]
     if starting:
         return None, f"starting: {', '.join(starting)}"
-    return True, f"{len(loops)} loops run"
+    return True, f"{len(loops)} background loops running"
 
 
 def select_work_items(state: ClusterState) -> list[Item]:
-    """Return what is worth a line: what is being worked on, what waits, what ended last."""
+    """Return up to `MAX_WORK_SHOWN` items: claimed, then pending, then recently finished."""
     live = [*state.work.claimed(), *state.work.pending()]
     ended = [item for item in state.work.rows.values() if not item.live]
     ended.sort(key=lambda item: (item.ended_at_ms or 0, item.id), reverse=True)
@@ -278,7 +292,7 @@ def select_work_items(state: ClusterState) -> list[Item]:
 
 
 def build_work_view(item: Item, observed: Observation) -> WorkView:
-    """Return a work item; its age counts from its end, its claim, or its start in the queue."""
+    """Build a work item's view. Its age is the time since it ended, was claimed or was queued."""
     claim = item.claim
     claimed_ms = claim.at_ms if claim is not None else None
     key = (item.id, claim.index) if claim is not None else None
@@ -301,24 +315,24 @@ def build_work_view(item: Item, observed: Observation) -> WorkView:
 
 
 def summarize_work(item: Item) -> str:
-    """Say in a few words what is to be done."""
+    """Return a one-line description of a work item."""
     match item.payload:
         case SelfplayWork(games=games) if item.state == "pending":
-            return f"{games} games by whoever is the generator then"  # the claim fills it in
+            return f"{games} games with the current self-play model"  # Chosen at claim time.
         case SelfplayWork(games=games, weights=weights):
-            player = "an untrained network" if weights is None else weights[:8]
-            return f"{games} games by {player}"
+            player = "an untrained model" if weights is None else weights[:8]
+            return f"{games} games with {player}"
         case TrainingWork(shards=shards, parent=parent, new_rows=new_rows, preset=preset):
-            kind = "network" if preset is UNSET else preset
-            origin = f"a fresh {kind}" if parent is None else parent[:8]
-            return f"fit {origin} on {len(shards)} shards ({new_rows} new rows)"
+            kind = "model" if preset is UNSET else f"{preset} model"
+            origin = f"a new {kind}" if parent is None else parent[:8]
+            return f"train {origin} on {len(shards)} shards ({new_rows} new samples)"
         case EvaluationWork(candidate=candidate, opponent=opponent, openings=openings, error=error):
-            most = "" if error is None else "up to "
-            return f"{candidate[:8]} against {opponent[:16]} from {most}{openings} openings"
+            qualifier = "" if error is None else "up to "
+            return f"{candidate[:8]} against {opponent[:16]} from {qualifier}{openings} openings"
 
 
-def _node(state: ClusterState, row: Member, observed: Observation) -> NodeView:
-    """A machine among the members, with how it is as far as it has said."""
+def _build_node_view(state: ClusterState, row: Member, observed: Observation) -> NodeView:
+    """Build a node's view from its member record and latest gossiped metrics."""
     # The last measurements of a node that is down no longer describe it.
     soft = SoftState() if observed.is_down(row.id) else observed.get_soft_state(row.id)
     computes = row.life is None or bool(row.life.abilities.kinds)
@@ -328,7 +342,7 @@ def _node(state: ClusterState, row: Member, observed: Observation) -> NodeView:
         name=row.name,
         votes=row.id in state.voters,
         items=sum(1 for _ in state.work.claimed_by(row.id)),
-        mode=_mode(state, row, observed),
+        mode=_get_node_mode(state, row, observed),
         restart_generation=row.restart_generation,
         alive=observed.is_alive(row.id),
         age_s=observed.age_s(row.joined_at_ms),
@@ -340,47 +354,51 @@ def _node(state: ClusterState, row: Member, observed: Observation) -> NodeView:
         memory_pressure_tier=soft.memory_tier,
         disk_free_bytes=soft.disk_free_bytes,
         loop_lag_ms=soft.loop_lag_ms,
-        gpus_busy_percent=tuple(card.busy_percent for card in soft.gpus),
+        gpus_busy_percent=tuple(gpu.busy_percent for gpu in soft.gpus),
         sick_loops=soft.sick_loops,
-        cards=observed.gpus if row.id == observed.me else _cards(row, soft),
+        cards=observed.gpus if row.id == observed.me else _build_gpu_views(row, soft),
         kinds=None if row.life is None else row.life.abilities.kinds,
         restarting=row.id in observed.restarting,
         silent=is_watched and (row.id in observed.silent or row.id not in observed.linked),
     )
 
 
-def _cards(row: Member, soft: SoftState) -> tuple[GpuView, ...]:
-    """The graphics cards of another machine, all by the name of which it has said one."""
+def _build_gpu_views(row: Member, soft: SoftState) -> tuple[GpuView, ...]:
+    """Build a peer's GPU views. Peers report only one model name, which is used for every GPU."""
     name = None if row.life is None else row.life.abilities.gpu
     return tuple(
         GpuView(
-            name=name or "NVIDIA card",
-            busy_percent=card.busy_percent,
-            memory_used_bytes=card.memory_used_bytes,
-            memory_bytes=card.memory_bytes,
+            name=name or "NVIDIA GPU",
+            busy_percent=gpu.busy_percent,
+            memory_used_bytes=gpu.memory_used_bytes,
+            memory_bytes=gpu.memory_bytes,
         )
-        for card in soft.gpus
+        for gpu in soft.gpus
     )
 
 
-def _mode(state: ClusterState, row: Member, observed: Observation) -> NodeMode:
-    """What is wanted of a node; it counts as drained when no needed file is left on it alone."""
-    mode, can_go = state.node_mode(row.id), observed.drained
-    return "draining" if mode == "drained" and can_go is not None and row.id not in can_go else mode
+def _get_node_mode(state: ClusterState, row: Member, observed: Observation) -> NodeMode:
+    """Return a node's mode. It remains draining while it has the only replica of a needed file."""
+    mode, evacuated = state.node_mode(row.id), observed.drained
+    return (
+        "draining"
+        if mode == "drained" and evacuated is not None and row.id not in evacuated
+        else mode
+    )
 
 
-def _members(state: ClusterState, observed: Observation) -> tuple[MemberView, ...]:
+def _build_member_views(state: ClusterState, observed: Observation) -> tuple[MemberView, ...]:
     signers = state.members.signers()
     return tuple(
-        _member(state, row, observed, only_signer=signers == [row.id])
+        _build_member_view(state, row, observed, only_signer=signers == [row.id])
         for row in state.members.rows.values()
     )
 
 
-def _member(
+def _build_member_view(
     state: ClusterState, row: Member, observed: Observation, *, only_signer: bool
 ) -> MemberView:
-    life = row.life
+    boot = row.life
     return MemberView(
         id=row.id,
         name=row.name,
@@ -389,41 +407,43 @@ def _member(
         votes=row.id in state.voters,
         revoked=row.revoked is not None,
         alive=observed.is_alive(row.id),
-        mode=_mode(state, row, observed) if row.is_node else row.mode,
+        mode=_get_node_mode(state, row, observed) if row.is_node else row.mode,
         version=None if row.life is None else row.life.version,
         addresses=tuple(map(str, row.reach.addresses)),
-        warnings=_warnings(row, observed, only_signer=only_signer),
-        supported_format=None if life is None else life.supports,
-        ephemeral=row.ephemeral or (None if life is None else _known(life.ephemeral)),
-        instance_id=None if life is None else _known(life.instance),
+        warnings=_build_member_warnings(row, observed, only_signer=only_signer),
+        supported_format=None if boot is None else boot.supports,
+        ephemeral=row.ephemeral or (None if boot is None else _unset_to_none(boot.ephemeral)),
+        instance_id=None if boot is None else _unset_to_none(boot.instance),
         left=row.left is not None,
-        data=None if life is None else _known(life.data),
-        port_offset=None if life is None else _known(life.port_offset),
+        data=None if boot is None else _unset_to_none(boot.data),
+        port_offset=None if boot is None else _unset_to_none(boot.port_offset),
     )
 
 
-def _known(value: T | UnsetType) -> T | None:
+def _unset_to_none(value: T | UnsetType) -> T | None:
     return None if value is UNSET else value
 
 
-def _warnings(row: Member, observed: Observation, *, only_signer: bool) -> tuple[str, ...]:
-    """What the cluster would lose with a member, each a sentence."""
+def _build_member_warnings(
+    row: Member, observed: Observation, *, only_signer: bool
+) -> tuple[str, ...]:
+    """Describe the consequences of losing a member."""
     if not row.is_node:
         return ()
-    found: list[str] = []
+    warnings: list[str] = []
     if only_signer:
-        found.append(
-            "Only this machine can sign certificates. Without it no machine can join, and all "
-            "certificates end within 30 days, unless you run `ringrift operator authority` on "
-            "another voter."
+        warnings.append(
+            "Only this node can sign certificates. Without it, no node can join and all "
+            "certificates expire within 30 days. Run `ringrift operator authority` on another "
+            "voter to add a signer."
         )
     if files := observed.sole_replicas.get(row.id, 0):
-        many = "A file that training needs is" if files == 1 else f"{files} needed files are"
-        found.append(f"{many} on this machine only.")
-    return tuple(found)
+        subject = "1 required file is" if files == 1 else f"{files} required files are"
+        warnings.append(f"{subject} stored only on this node.")
+    return tuple(warnings)
 
 
-def _config(
+def _build_config_view(
     state: ClusterState,
     row: ConfigRow,
     ratings: dict[str, RatingView],

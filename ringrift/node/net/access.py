@@ -1,22 +1,18 @@
-"""Decides who may ask what, and how much may be sent; a refusal is one sentence.
+"""Authorize HTTP requests and Raft proposals, and enforce request limits.
 
-`RequestGuard` stands before every route. `AccessControl` does at the peers' port: who has no certificate may
-ask to join; members may look and have their certificates renewed; machines may get and bring blobs;
-operators may act. The member record is looked up before a request is answered, and every second
-while it is: an answer under way (an event stream, a blob) breaks off when its member is revoked.
+`RequestGuard` wraps every route. On the peer port, `AccessControl` also checks the caller's role:
+clients without a certificate may only join, members may read and renew their certificates, nodes
+may transfer blobs, and operators may submit actions. Membership is checked before each request and
+every second while it runs, so revocation also ends event streams and downloads.
 
-`forbidden` is the leader's judgement of what a peer proposes. A node speaks for itself only: its
-sessions, its boots, its claims. What is asked at its socket it passes on under its own name; what a
-remote operator asks at its port, under that operator's, who must be one by the member record. That
-name is as good as the node that passes it on, so:
-
-- a plain node passes on what is done daily and undone as easily: modes of nodes and configurations,
-  restarts, circuits, work; and imports, since it hands in games and networks anyway. It cannot pass
-  on who belongs to the cluster, who leads or what all go by, in nobody's name: one that was broken
-  into could invent an operator's wish. Operators ask a voter for those; so do people at the node's
-  own socket.
-- a voter passes on everything, controllers' proposals too, since it could decide anything; but not
-  in the name of another node, a viewer, or somebody who was revoked.
+The leader calls `authorize_proposal` for every command from a peer. A node may only modify its own
+sessions, boots and claims. It forwards actions from its Unix socket under its own ID, and actions
+from a remote operator under that operator's ID. A compromised node could forge such an action, so:
+- A non-voter may forward only routine, reversible actions: node and configuration modes, restarts,
+  circuit breaker resets and work items. It may also forward imports, because it already submits
+  games and models. Changes to membership, leadership and settings must go through a voter.
+- A voter may forward any action or controller proposal, because as leader it could commit anything.
+  It may not act on behalf of another node, a viewer or a revoked member.
 """
 
 from collections import Counter
@@ -42,46 +38,46 @@ LOCAL_HOSTS = frozenset({"127.0.0.1", "localhost"})
 JOIN_PATH, RENEW_PATH, BLOBS_PREFIX = "/join", "/renew", "/blobs/"
 READ_METHODS = ("GET", "HEAD")
 MAX_REQUESTS_PER_MEMBER = 32
-"""Requests of one member that are answered at once, event streams among them."""
+"""The limit on concurrent requests from one member, including event streams."""
 RECHECK_INTERVAL_S = 1.0
 BODY_TIMEOUT_S = 10.0
-"""In which the whole body of a request must have come."""
+"""The time allowed for receiving a complete request body."""
 
 
 class RequestError(Exception):
-    """A request that is refused with this status and this one sentence."""
+    """An error that is returned to the client as an HTTP status and an `ErrorView`."""
 
-    def __init__(self, status: int, sentence: str, code: str | None = None) -> None:
-        super().__init__(sentence)
+    def __init__(self, status: int, message: str, code: str | None = None) -> None:
+        super().__init__(message)
         self.status, self.code = status, code
 
 
-def error_response(status: int, sentence: str, code: str | None = None) -> Response:
-    return json_response(ErrorView(error=sentence, code=code), status)
+def error_response(status: int, message: str, code: str | None = None) -> Response:
+    return json_response(ErrorView(error=message, code=code), status)
 
 
 def json_response(body: object, status: int = 200) -> Response:
     return Response(msgspec.json.encode(body), status, media_type="application/json")
 
 
-def decode_body(decoder: msgspec.json.Decoder[T], body: bytes, what: str) -> T:
-    """Read a body; raises `RequestError`, saying that it is no `what`."""
+def decode_body(decoder: msgspec.json.Decoder[T], body: bytes, expected: str) -> T:
+    """Decode a JSON body. Raises `RequestError`, naming the `expected` kind of body."""
     try:
         return decoder.decode(body)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         reason = " ".join(str(error).split())[:300]
-        raise RequestError(400, f"the body is no {what}: {reason}") from error
+        raise RequestError(400, f"Invalid {expected}: {reason}") from error
 
 
 class RequestGuard:
-    """Refuses foreign hosts, foreign origins and long bodies before a route sees them.
+    """Middleware that rejects foreign hosts, foreign origins and oversized bodies.
 
-    A page in a browser can send requests to loopback under a name of its own (DNS rebinding) or
-    from its own origin; neither is somebody who was invited here.
+    The Host and Origin checks stop web pages from reaching loopback through DNS rebinding or
+    cross-origin requests.
 
-    Not `local`, for what is served over mutual TLS: a node is reached there under addresses that it
-    need not know, and no browser gets past the handshake under a name of its choice, since no
-    certificate of a cluster bears one. So any host will do; an origin is refused whatever it is.
+    With `local=False`, any Host is accepted and every Origin is rejected. This suits the peer port:
+    a node may not know all of its external addresses, and DNS rebinding fails the TLS handshake
+    because cluster certificates contain no host names.
     """
 
     def __init__(self, app: ASGIApp, max_body_bytes: int, *, local: bool = True) -> None:
@@ -98,112 +94,115 @@ class RequestGuard:
         except RequestError as error:
             await error_response(error.status, str(error))(scope, receive, send)
             return
-        taken = 0
+        received_bytes = 0
 
-        async def bounded() -> Message:
-            nonlocal taken
+        async def receive_limited() -> Message:
+            nonlocal received_bytes
             message = await receive()
-            taken += len(message.get("body", b""))
-            if taken > self._max_body_bytes:
-                raise RequestError(413, _too_long(self._max_body_bytes))
+            received_bytes += len(message.get("body", b""))
+            if received_bytes > self._max_body_bytes:
+                raise RequestError(413, _format_size_error(self._max_body_bytes))
             return message
 
-        await self._app(scope, bounded, send)
+        await self._app(scope, receive_limited, send)
 
 
 def check_headers(headers: Headers, max_body_bytes: int, *, local: bool) -> None:
-    """Raise `RequestError` for a request whose head alone is reason enough to refuse it."""
+    """Raise `RequestError` if the Host, Origin or Content-Length header is unacceptable."""
     host = headers.get("host", "")
-    if local and _name_in(f"//{host}") not in LOCAL_HOSTS:
-        raise RequestError(403, f"host {host[:80]!r} is not this node; use 127.0.0.1 or localhost")
-    if _name_in(f"//{host}") is None:
-        raise RequestError(400, f"host {host[:80]!r} is no address")
+    if local and _parse_host(f"//{host}") not in LOCAL_HOSTS:
+        raise RequestError(403, f"Host {host[:80]!r} is not allowed; use 127.0.0.1 or localhost")
+    if _parse_host(f"//{host}") is None:
+        raise RequestError(400, f"Invalid Host header {host[:80]!r}")
     origin = headers.get("origin")
-    if origin is not None and not (local and _name_in(origin) in LOCAL_HOSTS):
-        raise RequestError(403, f"origin {origin[:80]!r} may not ask this node")
-    said = headers.get("content-length", "0")
-    if (length := parse_unsigned(said)) is None:
-        raise RequestError(400, f"content-length {said[:20]!r} is no number")
+    if origin is not None and not (local and _parse_host(origin) in LOCAL_HOSTS):
+        raise RequestError(403, f"Requests from origin {origin[:80]!r} are not allowed")
+    raw_length = headers.get("content-length", "0")
+    if (length := parse_unsigned(raw_length)) is None:
+        raise RequestError(400, f"Invalid Content-Length {raw_length[:20]!r}: expected an integer")
     if length > max_body_bytes:
-        raise RequestError(413, _too_long(max_body_bytes))
+        raise RequestError(413, _format_size_error(max_body_bytes))
 
 
 def parse_unsigned(text: str) -> int | None:
-    """The number that some digits of a request are; None for what is none, or beyond all use."""
+    """Parse an unsigned integer of up to 18 ASCII digits. Return None if it is invalid."""
     return int(text) if text.isascii() and text.isdigit() and len(text) <= 18 else None
 
 
 def parse_int_parameter(
     values: Iterable[str], name: str, *, default: T, low: int, high: int
 ) -> int | T:
-    """Read a query parameter given at most once; raises `RequestError` naming it."""
+    """Parse an integer query parameter that may appear at most once. Raises `RequestError`."""
     given = list(values)
     if not given:
         return default
     number = parse_unsigned(given[0])
     if len(given) > 1 or number is None:
-        raise RequestError(400, f"{name} must be one number from {low} to {high}")
+        raise RequestError(400, f"{name} must be a single integer from {low} to {high}")
     if not low <= number <= high:
         raise RequestError(400, f"{name} must be from {low} to {high}, not {number}")
     return number
 
 
-def _name_in(url: str) -> str | None:
-    """The host that a URL names, None when it names none."""
+def _parse_host(url: str) -> str | None:
+    """Return the host of a URL, or None if the URL is invalid or has no host."""
     try:
         parts = urlsplit(url)
-        _ = parts.port  # raises for what is no port
+        _ = parts.port  # Raises ValueError for an invalid port.
     except ValueError:
         return None
     return parts.hostname
 
 
-def _too_long(max_body_bytes: int) -> str:
-    return f"the body is too long; at most {max_body_bytes} bytes are read"
+def _format_size_error(max_body_bytes: int) -> str:
+    return f"The request body exceeds the limit of {max_body_bytes} bytes"
 
 
 def check_membership(state: ClusterState, subject: Subject) -> str | None:
-    """Why the owner of a certificate is nobody in this cluster, None for a member."""
+    """Return the reason to reject a certificate, or None if it belongs to a current member."""
     row = state.members.rows.get(subject.node)
     if row is None:
-        return f"{subject.node} is no member of this cluster (any more)"
+        return f"{subject.node} is not a member of this cluster"
     if row.revoked is not None:
         return (
-            f"{subject.node} was revoked (log #{row.revoked}): nobody here talks to it again; what "
-            "is to come back needs another data directory and a new token"
+            f"{subject.node} was revoked at log index {row.revoked}. To join again, use a new "
+            "token and an empty data directory"
         )
     if row.key != subject.fingerprint:
-        return f"{subject.node} is known here by another key than this certificate's"
+        return f"The certificate's key does not match the key registered for {subject.node}"
     return None
 
 
 def authorize_request(
     state: ClusterState, subject: Subject | None, method: str, path: str
 ) -> RequestError | None:
-    """Why a request is not answered, None when it is."""
+    """Return the error for an unauthorized request, or None if the request is allowed."""
     if path == JOIN_PATH:
         return None
     if subject is None:
         return RequestError(
-            401, "this is for members: show a certificate of this cluster (see `ringrift join`)"
+            401, "A client certificate from this cluster is required; see `ringrift join`"
         )
     if state.index == 0:
-        return RequestError(503, "this node knows nothing of the cluster yet; ask again soon")
-    away = check_membership(state, subject)
-    if away is not None:
-        return RequestError(403, away)
+        return RequestError(503, "This node has not received the cluster state; try again shortly")
+    rejection = check_membership(state, subject)
+    if rejection is not None:
+        return RequestError(403, rejection)
     role = state.members.rows[subject.node].role
     if path.startswith(BLOBS_PREFIX):
         if role in NODE_ROLES:
             return None
-        return RequestError(403, f"{subject.node} is a {role}, and blobs are for machines")
+        return RequestError(403, f"Only nodes may transfer files; {subject.node} has role {role}")
     if method in READ_METHODS or path == RENEW_PATH or role == "operator":
         return None
-    return RequestError(403, f"{subject.node} is a {role}, and may look only: operators act")
+    return RequestError(403, f"This request requires the operator role; {subject.node} is a {role}")
 
 
 class AccessControl:
-    """An app at the peers' port, with the `subject` and `disconnect` of `PeerPort` in its state."""
+    """Middleware that authorizes requests on the peer port.
+
+    It requires the `subject` and `hang_up` values that `PeerPort` adds to the ASGI state.
+    """
 
     def __init__(self, app: ASGIApp, state: Callable[[], ClusterState], clock: Clock) -> None:
         self.active_requests: Counter[str] = Counter()
@@ -215,14 +214,14 @@ class AccessControl:
             return
         subject: Subject | None = scope["state"]["subject"]
         member = "" if subject is None else subject.node
-        refused = self._refusal(scope)
+        refused = self._authorize(scope)
         if (
             refused is None
             and subject is not None
             and self.active_requests[member] >= MAX_REQUESTS_PER_MEMBER
         ):
             refused = RequestError(
-                429, f"{MAX_REQUESTS_PER_MEMBER} requests of {member} are under way"
+                429, f"{member} already has {MAX_REQUESTS_PER_MEMBER} requests in progress"
             )
         if refused is not None:
             await error_response(refused.status, str(refused))(scope, receive, send)
@@ -230,63 +229,63 @@ class AccessControl:
         self.active_requests[member] += 1
         try:
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(self._watch, scope)
-                await self._app(scope, self._in_time(scope, receive), send)
+                nursery.start_soon(self._disconnect_when_revoked, scope)
+                await self._app(scope, self._with_body_timeout(scope, receive), send)
                 nursery.cancel_scope.cancel()
         finally:
             self.active_requests[member] -= 1
-            self.active_requests += Counter()  # forgets who has none
+            self.active_requests += Counter()  # Removes zero counts.
 
-    def _refusal(self, scope: Scope) -> RequestError | None:
+    def _authorize(self, scope: Scope) -> RequestError | None:
         subject: Subject | None = scope["state"]["subject"]
         return authorize_request(self._state(), subject, scope["method"], scope["path"])
 
-    async def _watch(self, scope: Scope) -> None:
-        while self._refusal(scope) is None:
+    async def _disconnect_when_revoked(self, scope: Scope) -> None:
+        while self._authorize(scope) is None:
             await self._clock.sleep(RECHECK_INTERVAL_S)
-        # What was begun cannot be taken back otherwise, and the server shields what it sends.
+        # The server shields writes from cancellation, so only disconnecting aborts a response.
         await scope["state"]["hang_up"]()
 
-    def _in_time(self, scope: Scope, receive: Receive) -> Receive:
-        """What is posted is short: it comes within a while, since so few are let in at once."""
+    def _with_body_timeout(self, scope: Scope, receive: Receive) -> Receive:
+        """Apply a deadline to POST bodies, so that slow clients cannot hold request slots."""
         if scope["method"] != "POST":
             return receive
-        until = self._clock.now() + BODY_TIMEOUT_S
+        deadline = self._clock.now() + BODY_TIMEOUT_S
 
-        async def receive_in_time() -> Message:
-            with self._clock.move_on_after(until - self._clock.now()):
+        async def receive_with_timeout() -> Message:
+            with self._clock.move_on_after(deadline - self._clock.now()):
                 return await receive()
-            raise RequestError(408, f"the body did not come within {BODY_TIMEOUT_S:g} s")
+            raise RequestError(408, f"Timed out after {BODY_TIMEOUT_S:g} s reading the body")
 
-        return receive_in_time
+        return receive_with_timeout
 
 
 def authorize_proposal(
     state: ClusterState, peer: str, session: int, command: c.Command
 ) -> str | None:
-    """Why a peer may not propose a command in a session, None when it may."""
+    """Return the reason to reject a peer's proposal, or None if it is allowed."""
     row = state.members.rows.get(peer)
     if row is None or not row.may_connect:
-        return f"{peer} is no node of this cluster."
-    opened = state.sessions.rows.get(session)
-    if opened is not None and opened.owner != peer:
-        return f"Session {session} is not one of {peer}."
+        return f"{peer} is not a node of this cluster."
+    session_row = state.sessions.rows.get(session)
+    if session_row is not None and session_row.owner != peer:
+        return f"Session {session} does not belong to {peer}."
     match command:
         case c.OpenSession(owner=owner):
-            mine = owner == peer
+            allowed = owner == peer
         case c.JoinMember(node=node) | c.ClaimWork(node=node) | c.ReportFiles(node=node):
-            mine = node == peer
+            allowed = node == peer
         case c.LeaveCluster(node=node, by=by) if row.role != "voter":
-            mine = node == by == peer
+            allowed = node == by == peer
         case c.CompleteWork() | c.ReturnWork() | c.FailWork() | c.RegisterShard():
             item = state.work.rows.get(command.item)
             claim = None if item is None else item.claim
-            # A claim that is over is for apply to judge: shards that come late are kept.
-            mine = claim is None or claim.index != command.claim or claim.node == peer
+            # The state machine handles expired claims, because it keeps late shards.
+            allowed = claim is None or claim.index != command.claim or claim.node == peer
         case c.ChangeVoters() | c.NoOp():
-            return f"{type(command).__name__} is for a leader alone."
+            return f"Only the leader may propose {type(command).__name__}."
         case c.Operation(by=by) | c.AddWork(by=by) if row.role == "voter":
-            mine = by not in state.members.rows or _speaks_for(state, peer, by)
+            allowed = by not in state.members.rows or _may_act_for(state, peer, by)
         case _ if row.role == "voter":
             return None
         case (
@@ -294,14 +293,16 @@ def authorize_proposal(
             | c.SetConfigMode(by=by) | c.CancelWork(by=by) | c.RetryWork(by=by) | c.AddWork(by=by)
             | c.ImportGames(by=by) | c.ImportNetwork(by=by)
         ):  # fmt: skip
-            mine = _speaks_for(state, peer, by)
+            allowed = _may_act_for(state, peer, by)
         case _:
             voters = ", ".join(state.voters)
-            return f"{peer} is a non-voter and cannot do this; ask a voter ({voters})."
-    return None if mine else f"{peer} may not propose a {type(command).__name__} for another."
+            return f"{peer} is a non-voter. Send this request to a voter ({voters})."
+    return (
+        None if allowed else f"{peer} may not propose {type(command).__name__} for another member."
+    )
 
 
-def _speaks_for(state: ClusterState, peer: str, by: str | None) -> bool:
-    """Whether a node may pass on what is wanted by somebody: by itself, or by an operator."""
+def _may_act_for(state: ClusterState, peer: str, by: str | None) -> bool:
+    """Return whether `by` is the peer itself or an operator that has not been revoked."""
     row = None if by is None else state.members.rows.get(by)
     return by == peer or (row is not None and row.role == "operator" and row.revoked is None)

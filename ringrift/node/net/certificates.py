@@ -1,10 +1,10 @@
-"""Issues and reads the cluster's certificates: who may say to be whom. Keys are P-256 throughout.
+"""Issue and parse cluster certificates. All keys are P-256.
 
-    root (off-line, path length 1) ──▶ intermediate of a voter (path length 0) ──▶ node, 30 days
+    root (offline, path length 1) ──▶ voter's intermediate (path length 0) ──▶ member (30 days)
 
-A node's certificate binds its id to its key and says nothing else: role, status and revocation are
-in the member record, looked up at every request. Times are handed in; keys come from the operating
-system's randomness.
+A member's certificate only binds its ID to its key. Its role and revocation status are in the
+member record, which is checked on every request. Callers supply the current time, and keys are
+generated from the operating system's random source.
 """
 
 import datetime as dt
@@ -29,21 +29,21 @@ ROOT_DAYS = 3650
 INTERMEDIATE_DAYS = 730
 NODE_DAYS = 30
 EARLIEST_VALID_TIME = dt.datetime(2026, 1, 1, tzinfo=dt.UTC)
-"""No cluster is older than this program."""
+"""A time before the first release. An earlier clock reading means that the clock is not set."""
 CLOCK_SKEW_ALLOWANCE = dt.timedelta(hours=24)
-"""Clocks of the fleet may be wrong by this much."""
+"""How far certificates are backdated to tolerate clock skew."""
 
 PrivateKey = ec.EllipticCurvePrivateKey
 PublicKey = ec.EllipticCurvePublicKey
 
 
 class CertificateError(ValueError):
-    """A certificate or key that cannot be used; one sentence that says why."""
+    """A certificate, key or signing request is invalid or unusable."""
 
 
 @dataclass(frozen=True, slots=True)
 class Authority:
-    """A key that may sign, with the certificate that says so."""
+    """A certificate authority's private key and certificate."""
 
     key: PrivateKey
     certificate: x509.Certificate
@@ -51,7 +51,7 @@ class Authority:
 
 @dataclass(frozen=True, slots=True)
 class Subject:
-    """Whom a certificate names: a node's id, and the fingerprint of the key it is bound to."""
+    """The member ID and public key fingerprint in a certificate."""
 
     node: str
     fingerprint: str
@@ -62,7 +62,7 @@ def new_key() -> PrivateKey:
 
 
 def fingerprint(key: PublicKey) -> str:
-    """sha256 (hex) of a public key's SubjectPublicKeyInfo."""
+    """Return the hex SHA-256 of a public key's SubjectPublicKeyInfo."""
     spki = key.public_bytes(
         serialization.Encoding.DER, serialization.PublicFormat.SubjectPublicKeyInfo
     )
@@ -70,42 +70,47 @@ def fingerprint(key: PublicKey) -> str:
 
 
 def create_root(now: dt.datetime) -> Authority:
-    """A new cluster's root. Its key goes to the operator and off-line.
+    """Create the root authority for a new cluster. The operator stores its key offline.
 
-    Raises CertificateError under a clock that was never set: the root would have ended already.
+    Raises:
+        CertificateError: The system clock is not set, so the root would already have expired.
     """
     if now < EARLIEST_VALID_TIME:
-        raise CertificateError(f"This machine's clock says {now:%Y-%m-%d}; set it first.")
+        raise CertificateError(f"The system clock reads {now:%Y-%m-%d}; set the correct date.")
     key = new_key()
-    name = _name("ringrift root")
-    builder = _builder(name, name, key.public_key(), now, now + dt.timedelta(days=ROOT_DAYS))
-    return Authority(key, _as_authority(builder, 1).sign(key, hashes.SHA256()))
+    name = _build_name("ringrift root")
+    builder = _create_builder(name, name, key.public_key(), now, now + dt.timedelta(days=ROOT_DAYS))
+    return Authority(key, _add_ca_extensions(builder, 1).sign(key, hashes.SHA256()))
 
 
 def new_signer(root: Authority, node: str, now: dt.datetime) -> Authority:
-    """The intermediate by which a voter signs the certificates of nodes."""
-    key, name = new_key(), _name(f"voter {node}")
-    until = min(now + dt.timedelta(days=INTERMEDIATE_DAYS), root.certificate.not_valid_after_utc)
-    builder = _builder(name, root.certificate.subject, key.public_key(), now, until)
-    return Authority(key, _as_authority(builder, 0).sign(root.key, hashes.SHA256()))
+    """Create the intermediate authority that a voter uses to sign member certificates."""
+    key, name = new_key(), _build_name(f"voter {node}")
+    expires_at = min(
+        now + dt.timedelta(days=INTERMEDIATE_DAYS), root.certificate.not_valid_after_utc
+    )
+    builder = _create_builder(name, root.certificate.subject, key.public_key(), now, expires_at)
+    return Authority(key, _add_ca_extensions(builder, 0).sign(root.key, hashes.SHA256()))
 
 
 def issue_certificate(
     signer: Authority, node: str, key: PublicKey, now: dt.datetime, *, server_auth: bool = True
 ) -> x509.Certificate:
-    """Bind a member's id to its key for 30 days, but no longer than the signer itself is good.
+    """Issue a member certificate for 30 days, or until the signer expires if that is sooner.
 
-    A person's certificate `serves` nobody: with it one can ask, but not pass for a node. Raises
-    CertificateError when that is over.
+    Operator and viewer certificates omit `server_auth`, so they cannot impersonate a node.
+
+    Raises:
+        CertificateError: The signer has expired.
     """
-    above = signer.certificate
-    if now >= above.not_valid_after_utc:
+    signer_cert = signer.certificate
+    if now >= signer_cert.not_valid_after_utc:
         raise CertificateError(
-            f"The right to sign ended on {above.not_valid_after_utc:%Y-%m-%d}, and this machine's "
-            f"clock says {now:%Y-%m-%d}."
+            f"The signing certificate expired on {signer_cert.not_valid_after_utc:%Y-%m-%d}; "
+            f"the system clock reads {now:%Y-%m-%d}."
         )
-    until = min(now + dt.timedelta(days=NODE_DAYS), above.not_valid_after_utc)
-    builder = _builder(_name(node), above.subject, key, now, until)
+    expires_at = min(now + dt.timedelta(days=NODE_DAYS), signer_cert.not_valid_after_utc)
+    builder = _create_builder(_build_name(node), signer_cert.subject, key, now, expires_at)
     uses = [ExtendedKeyUsageOID.CLIENT_AUTH]
     usage = x509.ExtendedKeyUsage([*uses, ExtendedKeyUsageOID.SERVER_AUTH] if server_auth else uses)
     names = x509.SubjectAlternativeName([x509.UniformResourceIdentifier(SCHEME + node)])
@@ -118,32 +123,32 @@ def issue_certificate(
 
 
 def read_subject(certificate: x509.Certificate) -> Subject:
-    """Whom a certificate names; raises CertificateError when it is no node's."""
+    """Return a certificate's subject. Raises `CertificateError` if it has no member ID."""
     try:
         extension = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName)
         uris = extension.value.get_values_for_type(x509.UniformResourceIdentifier)
     except (x509.ExtensionNotFound, ValueError) as error:
-        raise CertificateError("The certificate names no node.") from error
+        raise CertificateError("The certificate has no node ID.") from error
     key = certificate.public_key()
     if len(uris) != 1 or not uris[0].startswith(SCHEME) or not isinstance(key, PublicKey):
-        raise CertificateError("The certificate names no node.")
+        raise CertificateError("The certificate has no node ID.")
     return Subject(uris[0].removeprefix(SCHEME), fingerprint(key))
 
 
 def is_node_certificate(certificate: x509.Certificate) -> bool:
-    """Whether a certificate is good for being a node, and not for asking only."""
+    """Return whether a certificate allows server authentication, which only nodes need."""
     usage = certificate.extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
     return ExtendedKeyUsageOID.SERVER_AUTH in usage
 
 
 def read_server_subject(extensions: Mapping[str, Any]) -> Subject | None:
-    """Whom the certificate of a server names, by the extensions of an httpx response of it."""
+    """Return the server's subject from the extensions of an httpx response."""
     tls = extensions["network_stream"].get_extra_info("ssl_object")
     return None if tls is None else parse_peer_subject(tls.getpeercert(binary_form=True))
 
 
 def parse_peer_subject(der: bytes | None) -> Subject | None:
-    """Whom the certificate (DER) of a TLS peer names; None without one, or when it is no node's."""
+    """Return the subject of a peer's DER certificate, or None if it is missing or invalid."""
     if der is None:
         return None
     try:
@@ -153,13 +158,15 @@ def parse_peer_subject(der: bytes | None) -> Subject | None:
 
 
 def is_valid_at(certificate: x509.Certificate, now: dt.datetime) -> bool:
-    """Whether a certificate is accepted at this moment."""
+    """Return whether `now` is within the certificate's validity period."""
     return certificate.not_valid_before_utc <= now <= certificate.not_valid_after_utc
 
 
 def is_renewal_due(certificate: x509.Certificate, now: dt.datetime) -> bool:
-    """Whether two thirds of a certificate's life are over, or it was made by a clock that was ahead
-    and is not good yet."""
+    """Return whether two thirds of a certificate's lifetime have passed.
+
+    A certificate that is not yet valid, because the signer's clock was ahead, is also due.
+    """
     begin, end = (
         certificate.not_valid_before_utc + CLOCK_SKEW_ALLOWANCE,
         certificate.not_valid_after_utc,
@@ -168,26 +175,26 @@ def is_renewal_due(certificate: x509.Certificate, now: dt.datetime) -> bool:
 
 
 def root_fingerprint(root: x509.Certificate) -> str:
-    """sha256 (hex) of the root certificate: what a join token pins."""
+    """Return the hex SHA-256 of the root certificate that join tokens pin."""
     return root.fingerprint(hashes.SHA256()).hex()
 
 
 def create_csr(key: PrivateKey, node: str) -> bytes:
-    """A signing request (PEM): proof that whoever asks for a certificate holds the key."""
-    request = x509.CertificateSigningRequestBuilder().subject_name(_name(node))
+    """Create a PEM certificate signing request, which proves possession of `key`."""
+    request = x509.CertificateSigningRequestBuilder().subject_name(_build_name(node))
     return request.sign(key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM)
 
 
 def verify_csr(pem: bytes) -> PublicKey:
-    """The key of a signing request; raises CertificateError when it is damaged or unproven."""
+    """Verify a signing request and return its public key. Raises `CertificateError`."""
     try:
         request = x509.load_pem_x509_csr(pem)
         key = request.public_key()
-        proven = request.is_signature_valid
+        is_verified = request.is_signature_valid
     except (ValueError, InvalidSignature) as error:
-        raise CertificateError("The signing request cannot be read.") from error
-    if not proven or not isinstance(key, PublicKey) or not isinstance(key.curve, ec.SECP256R1):
-        raise CertificateError("The signing request is not signed by a P-256 key of its own.")
+        raise CertificateError("Cannot parse the signing request.") from error
+    if not is_verified or not isinstance(key, PublicKey) or not isinstance(key.curve, ec.SECP256R1):
+        raise CertificateError("The signing request must be self-signed with a P-256 key.")
     return key
 
 
@@ -196,41 +203,46 @@ def encode_certificates(*certificates: x509.Certificate) -> bytes:
 
 
 def encode_key(key: PrivateKey) -> bytes:
-    """A private key as PEM; write it with mode 0600 only."""
+    """Encode a private key as unencrypted PEM. Store the result only with mode 0600."""
     return key.private_bytes(
         serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
     )
 
 
 def read_key(pem: bytes) -> PrivateKey:
-    """The private key in a PEM; raises CertificateError."""
+    """Parse a PEM private key. Raises `CertificateError`."""
     try:
         key = serialization.load_pem_private_key(pem, password=None)
     except (ValueError, TypeError) as error:
-        raise CertificateError("The private key cannot be read.") from error
+        raise CertificateError("Cannot parse the private key.") from error
     if not isinstance(key, PrivateKey):
-        raise CertificateError("The private key is no P-256 key.")
+        raise CertificateError("The private key is not a P-256 key.")
     return key
 
 
 def read_certificates(pem: bytes) -> list[x509.Certificate]:
-    """The certificates in a PEM, at least one; raises CertificateError."""
+    """Parse one or more PEM certificates. Raises `CertificateError`."""
     try:
         return x509.load_pem_x509_certificates(pem)
     except ValueError as error:
-        raise CertificateError("The certificate cannot be read.") from error
+        raise CertificateError("Cannot parse the certificate.") from error
 
 
 def tls_context(
     *, server: bool, root: x509.Certificate, chain: bytes, key: bytes, alpn: str = ALPN_PEER
 ) -> ssl.SSLContext:
-    """TLS 1.3 among the nodes of one cluster.
+    """Create a TLS 1.3 context for connections within a cluster.
 
-    `chain` is the node's own certificate and its intermediate, `key` the node's key, both PEM. A
-    server also shakes hands with who has no certificate: whoever wants to join has none yet. It
-    speaks both protocols, a client the one that `alpn` names.
-    Names are not looked at here: `read_subject` the peer's certificate must be who was expected.
-    Blocks for a moment (files), so call it in a thread.
+    Host names are not verified, so the caller must check the peer with `read_subject`. This
+    function does blocking file I/O; call it in a thread.
+
+    Args:
+        server: Create a server context. Client certificates are optional, so that new members can
+            join.
+        root: The only trusted certificate.
+        chain: This member's certificate and its intermediate, as PEM.
+        key: This member's private key, as PEM.
+        alpn: The protocol that a client requests. Servers offer both protocols.
     """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER if server else ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
@@ -239,7 +251,7 @@ def tls_context(
     context.load_verify_locations(cadata=encode_certificates(root).decode())
     context.set_alpn_protocols([ALPN_PEER, ALPN_HTTP] if server else [alpn])
     with tempfile.TemporaryDirectory(prefix="ringrift-") as directory:
-        # ssl takes a key from a file only; the directory is this user's, and gone at once.
+        # The ssl module loads keys only from files, so use a private temporary directory.
         path = Path(directory) / "identity.pem"
         path.touch(mode=0o600)
         path.write_bytes(chain + key)
@@ -247,12 +259,12 @@ def tls_context(
     return context
 
 
-def _name(common: str) -> x509.Name:
+def _build_name(common: str) -> x509.Name:
     return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, common)])
 
 
-def _builder(
-    subject: x509.Name, issuer: x509.Name, key: PublicKey, now: dt.datetime, until: dt.datetime
+def _create_builder(
+    subject: x509.Name, issuer: x509.Name, key: PublicKey, now: dt.datetime, expires_at: dt.datetime
 ) -> x509.CertificateBuilder:
     return (
         x509.CertificateBuilder()
@@ -261,11 +273,13 @@ def _builder(
         .public_key(key)
         .serial_number(x509.random_serial_number())
         .not_valid_before(now - CLOCK_SKEW_ALLOWANCE)
-        .not_valid_after(until)
+        .not_valid_after(expires_at)
     )
 
 
-def _as_authority(builder: x509.CertificateBuilder, length: int) -> x509.CertificateBuilder:
+def _add_ca_extensions(
+    builder: x509.CertificateBuilder, path_length: int
+) -> x509.CertificateBuilder:
     usage = x509.KeyUsage(
         digital_signature=False,
         content_commitment=False,
@@ -277,5 +291,5 @@ def _as_authority(builder: x509.CertificateBuilder, length: int) -> x509.Certifi
         encipher_only=False,
         decipher_only=False,
     )
-    constraints = x509.BasicConstraints(ca=True, path_length=length)
+    constraints = x509.BasicConstraints(ca=True, path_length=path_length)
     return builder.add_extension(constraints, critical=True).add_extension(usage, critical=True)

@@ -1,9 +1,9 @@
-"""Keeps a node's own key and certificates, and renews them at two thirds of their life.
+"""Store this node's key and certificates, and renew them after two thirds of their lifetime.
 
-tls/root.pem      the cluster's root certificate: whom to trust
-tls/node.key      this node's key, mode 0600; never leaves the machine
-tls/node.pem      its certificate and the intermediate that signed it
-tls/signer.*      a voter's intermediate: key and certificate with which it lets nodes in
+tls/root.pem      the cluster's root certificate
+tls/node.key      this node's private key (mode 0600), which never leaves the machine
+tls/node.pem      this node's certificate and the intermediate that signed it
+tls/signer.*      a voter's intermediate key and certificate, used to sign member certificates
 """
 
 import datetime as dt
@@ -41,10 +41,10 @@ ROOT, KEY, CHAIN = "root.pem", "node.key", "node.pem"
 SIGNER_KEY, SIGNER = "signer.key", "signer.pem"
 CHECK_INTERVAL_S = 30.0
 MIN_BACKOFF_S, MAX_BACKOFF_S = 2.0, 300.0
-"""Between two tries of what does not go well; doubled every time."""
+"""Bounds of the exponential backoff after a failed check."""
 UNHEALTHY_DAYS = 5.0
 SIGNER_WARNING_DAYS = 60.0
-"""Before the end of a voter's right to sign, from when on it asks for a new one."""
+"""Warn when a voter's signing certificate expires within this many days."""
 MAX_ADDRESSES_TRIED = 8
 RESPONSE_TIMEOUT_S = 5.0
 MAX_RESPONSE_BYTES = 64 * 1024
@@ -52,7 +52,7 @@ MAX_RESPONSE_BYTES = 64 * 1024
 
 @dataclass(frozen=True, slots=True)
 class Credentials:
-    """What proves who this node is; `signer` is there on voters that may sign."""
+    """A member's key and certificates. `signer` is set on voters that can sign."""
 
     root: x509.Certificate
     key: certificates.PrivateKey
@@ -61,44 +61,47 @@ class Credentials:
 
     @property
     def subject(self) -> certificates.Subject:
-        """Whom the certificate names."""
+        """The member ID and key fingerprint in the certificate."""
         return certificates.read_subject(self.chain[0])
 
     def is_renewal_due(self, now: dt.datetime) -> bool:
-        """Whether it is time for a new certificate: that of who signed it counts, too."""
-        signers_good = all(certificates.is_valid_at(above, now) for above in self.chain[1:])
-        return certificates.is_renewal_due(self.chain[0], now) or not signers_good
+        """Return whether the certificate is due for renewal or its signer is not valid."""
+        signers_valid = all(
+            certificates.is_valid_at(signer_cert, now) for signer_cert in self.chain[1:]
+        )
+        return certificates.is_renewal_due(self.chain[0], now) or not signers_valid
 
     def signer_days_left(self, now: dt.datetime) -> float | None:
-        """For how many days more this node may sign; None if it has no such right."""
+        """Return the days until the signing certificate expires, or None if there is none."""
         if self.signer is None:
             return None
         return (self.signer.certificate.not_valid_after_utc - now) / dt.timedelta(days=1)
 
     def days_left(self, now: dt.datetime) -> float:
-        """Days until the first certificate of the chain is no longer good."""
+        """Return the days until the earliest expiry in the chain."""
         end = min(certificate.not_valid_after_utc for certificate in self.chain)
         return (end - now) / dt.timedelta(days=1)
 
     def with_chain(self, chain: bytes) -> "Credentials":
-        """These with a new certificate (PEM, with its chain).
+        """Return a copy with a renewed PEM certificate chain.
 
-        Raises CertificateError when that is not for the same key, or would not be accepted.
+        Raises:
+            CertificateError: The chain has a different subject or root.
         """
         new = certificates.read_certificates(chain)
         if certificates.read_subject(new[0]) != self.subject:
-            raise certificates.CertificateError("The new certificate is somebody else's.")
+            raise certificates.CertificateError("The new certificate has a different ID or key.")
         try:
             for certificate, issuer in zip(new, [*new[1:], self.root], strict=True):
                 certificate.verify_directly_issued_by(issuer)
         except (ValueError, TypeError, InvalidSignature) as error:
             raise certificates.CertificateError(
-                "The new certificate is not of this cluster."
+                "The new certificate was not issued by this cluster."
             ) from error
         return replace(self, chain=new)
 
     def contexts(self) -> TlsContexts:
-        """What TLS needs; blocks for a moment."""
+        """Create the TLS contexts. This does blocking file I/O."""
         chain, key = (
             certificates.encode_certificates(*self.chain),
             certificates.encode_key(self.key),
@@ -114,7 +117,7 @@ class Credentials:
 def create_cluster_credentials(
     node: str, now: dt.datetime
 ) -> tuple[Credentials, certificates.Authority]:
-    """The credentials of a new cluster's first voter, and its root, to be kept off-line."""
+    """Create the first voter's credentials and the root authority, which is stored offline."""
     root = certificates.create_root(now)
     return create_voter_credentials(root, node, now), root
 
@@ -122,14 +125,14 @@ def create_cluster_credentials(
 def create_voter_credentials(
     root: certificates.Authority, node: str, now: dt.datetime
 ) -> Credentials:
-    """The credentials of a voter for which whoever has the root key vouches."""
+    """Use the root key to create a voter's credentials, including a signing certificate."""
     signer, key = certificates.new_signer(root, node, now), certificates.new_key()
     certificate = certificates.issue_certificate(signer, node, key.public_key(), now)
     return Credentials(root.certificate, key, [certificate, signer.certificate], signer)
 
 
 def write(directory: Path, credentials: Credentials) -> None:
-    """Keep credentials in a directory that only this user may read."""
+    """Save credentials in a directory that only the current user can read."""
     create_directory(directory, 0o700)
     write_private_file(directory / KEY, certificates.encode_key(credentials.key))
     write_private_file(directory / ROOT, certificates.encode_certificates(credentials.root))
@@ -138,46 +141,47 @@ def write(directory: Path, credentials: Credentials) -> None:
         write_private_file(
             directory / SIGNER, certificates.encode_certificates(credentials.signer.certificate)
         )
-    # Last, since with it the rest is there too.
+    # Write the chain last, because its presence marks the directory as complete.
     write_private_file(directory / CHAIN, certificates.encode_certificates(*credentials.chain))
 
 
 def read(directory: Path) -> Credentials | None:
-    """The credentials in a directory, None where there are none.
+    """Load credentials from a directory, or return None if it has none.
 
-    Raises CertificateError, naming the file and the way out, when they cannot be used.
+    Raises:
+        CertificateError: The files are unusable. The message explains how to recover.
     """
     if not (directory / CHAIN).exists():
         return None
     try:
         credentials = Credentials(
-            certificates.read_certificates(_bytes_of(directory / ROOT))[0],
-            certificates.read_key(_bytes_of(directory / KEY)),
-            certificates.read_certificates(_bytes_of(directory / CHAIN)),
-            _signer(directory),
+            certificates.read_certificates(_read_bytes(directory / ROOT))[0],
+            certificates.read_key(_read_bytes(directory / KEY)),
+            certificates.read_certificates(_read_bytes(directory / CHAIN)),
+            _read_signer(directory),
         )
         key = certificates.fingerprint(credentials.key.public_key())
         if credentials.subject.fingerprint != key:
-            raise certificates.CertificateError("The certificate is of another key.")
+            raise certificates.CertificateError("The certificate does not match the private key.")
     except certificates.CertificateError as error:
-        remedy = "Put it back from a backup, or join again with a new token in another --data."
+        remedy = "Restore them from a backup, or join again with a new token and data directory."
         raise certificates.CertificateError(
-            f"{directory} cannot be used: {error} {remedy}"
+            f"Invalid credentials in {directory}: {error} {remedy}"
         ) from error
     return credentials
 
 
-def _signer(directory: Path) -> certificates.Authority | None:
+def _read_signer(directory: Path) -> certificates.Authority | None:
     if not (directory / SIGNER).exists():
         return None
-    key = certificates.read_key(_bytes_of(directory / SIGNER_KEY))
+    key = certificates.read_key(_read_bytes(directory / SIGNER_KEY))
     return certificates.Authority(
-        key, certificates.read_certificates(_bytes_of(directory / SIGNER))[0]
+        key, certificates.read_certificates(_read_bytes(directory / SIGNER))[0]
     )
 
 
 def write_private_file(path: Path, data: bytes) -> None:
-    """Write a file of mode 0600, whole or not at all, durably."""
+    """Write a file atomically and durably, with mode 0600."""
     temporary = path.with_name(f"{path.name}.{os.getpid()}.tmp")
     descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
     with os.fdopen(descriptor, "wb") as file:
@@ -188,16 +192,16 @@ def write_private_file(path: Path, data: bytes) -> None:
     fsync_path(path.parent)
 
 
-def _bytes_of(path: Path) -> bytes:
+def _read_bytes(path: Path) -> bytes:
     try:
         return path.read_bytes()
     except OSError as error:
-        raise certificates.CertificateError(f"{path} cannot be read ({error.strerror}).") from error
+        raise certificates.CertificateError(f"Cannot read {path}: {error.strerror}.") from error
 
 
 @dataclass(frozen=True, slots=True)
 class CertificateIssuer:
-    """What is needed to sign: this node's id and credentials, the time, and if that is right."""
+    """Issues member certificates if this node has a valid signer and an accurate clock."""
 
     node: str
     credentials: Callable[[], Credentials]
@@ -205,16 +209,18 @@ class CertificateIssuer:
     clocks: ClockSkew
 
     def require_signer(self) -> certificates.Authority:
-        """What this node signs with; raises RequestError when it cannot."""
+        """Return this node's signing authority. Raises `RequestError` if it cannot sign."""
         signer = self.credentials().signer
         if signer is None or not certificates.is_valid_at(signer.certificate, self.now()):
-            raise RequestError(503, f"{self.node} cannot sign certificates; ask another voter")
+            raise RequestError(503, f"{self.node} cannot sign certificates; try another voter")
         if not self.clocks.may_sign():
-            raise RequestError(503, f"{self.node} signs nothing: {self.clocks.describe_skew()}")
+            raise RequestError(
+                503, f"{self.node} cannot sign certificates: {self.clocks.describe_skew()}"
+            )
         return signer
 
     def issue_chain(self, member: str, key: certificates.PublicKey, role: Role) -> str:
-        """A new certificate of a member with its chain (PEM), good for what its role does."""
+        """Issue a certificate for a member's role and return the PEM chain."""
         signer = self.require_signer()
         certificate = certificates.issue_certificate(
             signer, member, key, self.now(), server_auth=role in NODE_ROLES
@@ -223,19 +229,18 @@ class CertificateIssuer:
 
 
 def read_csr_key(request: str) -> certificates.PublicKey:
-    """The key that a signing request (PEM) is of; raises RequestError."""
+    """Return the public key in a PEM signing request. Raises `RequestError`."""
     try:
         return certificates.verify_csr(request.encode())
     except certificates.CertificateError as error:
-        raise RequestError(400, f"request: {error}") from error
+        raise RequestError(400, f"Invalid request: {error}") from error
 
 
 log: structlog.stdlib.BoundLogger = structlog.get_logger("credentials")
 
 
 class RenewalError(Exception):
-    """What was asked of another node was not answered: one sentence, and the status of a
-    refusal, None when there was no answer."""
+    """A request to a peer failed. `status` is the HTTP status, or None without a response."""
 
     def __init__(self, reason: str, status: int | None = None) -> None:
         super().__init__(reason)
@@ -243,7 +248,7 @@ class RenewalError(Exception):
 
 
 PeerRequester = Callable[[str, Address, str, str, bytes], Awaitable[bytes]]
-"""`ask(node, address, method, path, body)` at a node's port; raises RenewalError."""
+"""Sends `(node, address, method, path, body)` to a peer port. Raises `RenewalError`."""
 
 
 REJECTED = Advice(
@@ -255,7 +260,7 @@ REJECTED = Advice(
 
 
 class CredentialHolder(Protocol):
-    """Whose credentials they are: the `Peers` of this node."""
+    """The part of `Peers` that certificate renewal uses."""
 
     credentials: Credentials
     contexts: TlsContexts
@@ -269,7 +274,7 @@ class CredentialHolder(Protocol):
 
 @dataclass(slots=True)
 class CertificateRenewer:
-    """Keeps the credentials of `holder` good, in memory and in `directory`."""
+    """Renews the credentials of `holder`, in memory and in `directory`."""
 
     holder: CredentialHolder
     directory: Path
@@ -281,117 +286,130 @@ class CertificateRenewer:
     renewed: int = 0
 
     async def run(self, pulse: LoopReporter) -> None:
-        """Look at both until cancelled."""
-        pause, trouble, away = MIN_BACKOFF_S, "", ""
+        """Check certificate expiry and cluster membership until cancelled."""
+        delay, failure, rejection = MIN_BACKOFF_S, "", ""
         while True:
-            self._report(pulse, trouble, away)
-            await self.clock.sleep(pause)
-            trouble, away = await self._renew(), await self._turned_away()
-            pause = min(2 * pause, MAX_BACKOFF_S) if trouble or away else CHECK_INTERVAL_S
+            self._report(pulse, failure, rejection)
+            await self.clock.sleep(delay)
+            failure, rejection = await self._renew(), await self._check_rejection()
+            delay = min(2 * delay, MAX_BACKOFF_S) if failure or rejection else CHECK_INTERVAL_S
 
-    def _report(self, pulse: LoopReporter, trouble: str, away: str) -> None:
-        mine, now = self.holder.credentials, self.now()
-        days, signs = mine.days_left(now), mine.signer_days_left(now)
+    def _report(self, pulse: LoopReporter, failure: str, rejection: str) -> None:
+        current, now = self.holder.credentials, self.now()
+        days, signer_days = current.days_left(now), current.signer_days_left(now)
         clock = self.holder.clocks.describe_skew()
-        said = [f"the certificate is good for {days:.1f} days", clock, trouble]
-        ends = signs is not None and signs < SIGNER_WARNING_DAYS
-        unsigned = self.state().members.signers() == [] and self.state().index > 0
-        if unsigned:
-            said.append(
-                "nobody in the cluster can sign certificates, so none will be renewed: run "
+        messages = [f"the certificate is valid for {days:.1f} days", clock, failure]
+        signer_expiring = signer_days is not None and signer_days < SIGNER_WARNING_DAYS
+        no_signers = self.state().members.signers() == [] and self.state().index > 0
+        if no_signers:
+            messages.append(
+                "no node can sign certificates, so none will be renewed: run "
                 "`ringrift operator authority --root FILE` on a voter, with the cluster's root key"
             )
-        if ends:
-            said.append(
-                f"this voter may let others in for {max(signs or 0, 0):.0f} days more: run "
+        if signer_expiring:
+            messages.append(
+                f"this voter's signing certificate expires in {max(signer_days or 0, 0):.0f} days: run "
                 "`ringrift operator authority --root FILE` here, with the cluster's root key"
             )
         pulse.report(
             {"days_left": round(days, 2), "renewed": self.renewed},
-            away or "; ".join(filter(None, said)),
-            healthy=days >= UNHEALTHY_DAYS and not (away or ends or clock or unsigned),
-            advice=REJECTED if away else None,
+            rejection or "; ".join(filter(None, messages)),
+            healthy=days >= UNHEALTHY_DAYS
+            and not (rejection or signer_expiring or clock or no_signers),
+            advice=REJECTED if rejection else None,
         )
 
     async def _renew(self) -> str:
-        """Renew the certificate if it is time; returns why that failed."""
-        mine, now, clocks = self.holder.credentials, self.now(), self.holder.clocks
-        signs = clocks.may_sign()
-        if not signs:  # others still do, and by most clocks it is
+        """Renew the certificate if it is due. Return an error message, or an empty string."""
+        current, now, clocks = self.holder.credentials, self.now(), self.holder.clocks
+        may_sign = clocks.may_sign()
+        if not may_sign:  # The local clock is wrong, so use the majority's time.
             now -= dt.timedelta(seconds=clocks.offset_s())
-        if not mine.is_renewal_due(now):
+        if not current.is_renewal_due(now):
             return ""
         try:
-            # One that a signer gives shortly before its own end would be good for no longer.
-            lasting = signs and (mine.signer_days_left(now) or 0.0) >= certificates.NODE_DAYS
+            # A certificate cannot outlive its signer, so prefer a peer if ours expires soon.
+            use_own_signer = (
+                may_sign and (current.signer_days_left(now) or 0.0) >= certificates.NODE_DAYS
+            )
             try:
-                chain = _own_chain(mine, now) if lasting else await self._ask_for_chain(mine)
+                chain = (
+                    _renew_locally(current, now)
+                    if use_own_signer
+                    else await self._request_chain(current)
+                )
             except RenewalError:
-                if mine.signer is None or not signs:
+                if current.signer is None or not may_sign:
                     raise
-                chain = _own_chain(mine, now)
-            await self._take(mine.with_chain(chain))
+                chain = _renew_locally(current, now)
+            await self._install(current.with_chain(chain))
         except (RenewalError, certificates.CertificateError, msgspec.DecodeError) as error:
-            return f"nobody renews the certificate: {error}"
+            return f"cannot renew the certificate: {error}"
         except OSError as error:
-            return f"the new certificate cannot be kept: {error.strerror}"
+            return f"cannot save the new certificate: {error.strerror}"
         return ""
 
-    async def _ask_for_chain(self, mine: Credentials) -> bytes:
-        request = certificates.create_csr(mine.key, mine.subject.node).decode()
+    async def _request_chain(self, current: Credentials) -> bytes:
+        request = certificates.create_csr(current.key, current.subject.node).decode()
         body = msgspec.json.encode(RenewRequest(request))
         voters = self.state().voters
-        answer = await self._ask_around("POST", RENEW_PATH, body, lambda node: node in voters)
-        return json_decoder(RenewReply).decode(answer).chain.encode()
+        response = await self._try_peers("POST", RENEW_PATH, body, lambda node: node in voters)
+        return json_decoder(RenewReply).decode(response).chain.encode()
 
-    async def _take(self, new: Credentials) -> None:
+    async def _install(self, new: Credentials) -> None:
         contexts = await self.blocking(new.contexts)
         chain = certificates.encode_certificates(*new.chain)
         await self.blocking(lambda: write_private_file(self.directory / CHAIN, chain))
-        # Streams that are open go on with the old one, which is still good for a while.
+        # Open connections keep using the old certificate, which has not expired yet.
         self.holder.credentials, self.holder.contexts = new, contexts
         self.renewed += 1
-        log.info("the certificate was renewed", until=str(new.chain[0].not_valid_after_utc))
+        log.info("certificate renewed", until=str(new.chain[0].not_valid_after_utc))
 
-    async def _turned_away(self) -> str:
-        """Why no node talks to this one, by the state or by what another says."""
+    async def _check_rejection(self) -> str:
+        """Return why the cluster rejects this node, according to the state or a peer."""
         state = self.state()
-        away = check_membership(state, self.holder.credentials.subject) if state.index else None
-        if away is not None:
-            return away
+        rejection = (
+            check_membership(state, self.holder.credentials.subject) if state.index else None
+        )
+        if rejection is not None:
+            return rejection
         if self.holder.connected_peers() or not self.holder.dial_targets():
             return ""
         try:
-            await self._ask_around("GET", "/health", b"", lambda node: True)
+            await self._try_peers("GET", "/health", b"", lambda node: True)
         except RenewalError as error:
             return str(error) if error.status == 403 else ""
         return ""
 
-    async def _ask_around(
-        self, method: str, path: str, body: bytes, first: Callable[[str], bool]
+    async def _try_peers(
+        self, method: str, path: str, body: bytes, is_preferred: Callable[[str], bool]
     ) -> bytes:
-        """Ask one node after the other, `first` ones first; raises RenewalError if none answers."""
+        """Try each peer in turn, preferred peers first. Raises `RenewalError` if all fail."""
         me = self.holder.credentials.subject.node
         known = [
             (n, at) for n, places in self.holder.dial_targets().items() for at in places if n != me
         ]
-        last = RenewalError("no address of another node is known")
-        for node, at in sorted(known, key=lambda one: not first(one[0]))[:MAX_ADDRESSES_TRIED]:
+        last_error = RenewalError("no peer addresses are known")
+        for node, at in sorted(known, key=lambda target: not is_preferred(target[0]))[
+            :MAX_ADDRESSES_TRIED
+        ]:
             try:
                 return await self.send_request(node, at, method, path, body)
             except RenewalError as error:
-                # What a node says counts for more than that another one cannot be reached.
-                last = error if error.status is not None or last.status is None else last
-        raise last
+                # An error response is more informative than a connection failure.
+                last_error = (
+                    error if error.status is not None or last_error.status is None else last_error
+                )
+        raise last_error
 
 
-def _own_chain(mine: Credentials, now: dt.datetime) -> bytes:
-    """What a voter that may sign gives itself; raises CertificateError."""
-    assert mine.signer is not None
+def _renew_locally(current: Credentials, now: dt.datetime) -> bytes:
+    """Renew a voter's certificate with its own signer. Raises `CertificateError`."""
+    assert current.signer is not None
     certificate = certificates.issue_certificate(
-        mine.signer, mine.subject.node, mine.key.public_key(), now
+        current.signer, current.subject.node, current.key.public_key(), now
     )
-    return certificates.encode_certificates(certificate, mine.signer.certificate)
+    return certificates.encode_certificates(certificate, current.signer.certificate)
 
 
 async def send_peer_request(
@@ -403,7 +421,7 @@ async def send_peer_request(
     body: bytes,
     proxy: Proxy | None = None,
 ) -> bytes:
-    """Ask another node over HTTPS, with the certificate of `holder`; else see `Ask`."""
+    """Send an HTTPS request to a peer and return the response body. Raises `RenewalError`."""
     place, headers = Place(*address), {"accept-encoding": "identity"}
     url = httpx.URL(scheme="https", host=place.host, port=place.port, path=path)
     transport = AsyncTransport(holder.contexts.https, proxy)
@@ -412,28 +430,28 @@ async def send_peer_request(
             httpx.AsyncClient(
                 transport=transport, timeout=RESPONSE_TIMEOUT_S, trust_env=False
             ) as client,
-            client.stream(method, url, content=body, headers=headers) as answer,
+            client.stream(method, url, content=body, headers=headers) as response,
         ):
-            # Nothing that was asked is a secret; nothing that is answered is looked at before this.
-            subject = read_server_subject(answer.extensions)
+            # The request contains no secrets. Verify the server before reading its response.
+            subject = read_server_subject(response.extensions)
             if subject is None or subject.node != node or not holder.is_trusted(subject):
-                raise RenewalError(f"who answers at {place} is not {node}")
-            said = await _body(answer)
+                raise RenewalError(f"the server at {place} is not {node}")
+            content = await _read_body(response)
     except (httpx.TransportError, httpx.InvalidURL, UnicodeError) as error:
-        raise RenewalError(f"{node} does not answer at {place} ({error})") from error
-    if answer.status_code < 400:
-        return said
+        raise RenewalError(f"cannot reach {node} at {place} ({error})") from error
+    if response.status_code < 400:
+        return content
     try:
-        sentence = json_decoder(ErrorView).decode(said).error
+        message = json_decoder(ErrorView).decode(content).error
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-        sentence = f"{node} answers with status {answer.status_code}"
-    raise RenewalError(sentence, answer.status_code)
+        message = f"{node} returned HTTP status {response.status_code}"
+    raise RenewalError(message, response.status_code)
 
 
-async def _body(answer: httpx.Response) -> bytes:
-    said = b""
-    async for part in answer.aiter_raw():
-        said += part
-        if len(said) > MAX_RESPONSE_BYTES:
-            raise RenewalError("the answer is too long")
-    return said
+async def _read_body(response: httpx.Response) -> bytes:
+    content = b""
+    async for part in response.aiter_raw():
+        content += part
+        if len(content) > MAX_RESPONSE_BYTES:
+            raise RenewalError(f"the response exceeds {MAX_RESPONSE_BYTES} bytes")
+    return content

@@ -62,21 +62,23 @@ class JoinHandler:
     propose: Callable[[Command], Awaitable[CommitResult]]
     barrier: Callable[[], Awaitable[int]] | None = None
 
-    async def admit(self, wish: JoinRequest) -> JoinReply:
+    async def admit(self, request: JoinRequest) -> JoinReply:
         """Admit a member and issue its certificate. Raises `RequestError`."""
         self._require_signer()
-        key = read_csr_key(wish.request)
-        seen = certificates.fingerprint(key)
-        member = f"{wish.name}-{seen[:6]}"
-        secret = _token_hash(wish)
+        key = read_csr_key(request.request)
+        fingerprint = certificates.fingerprint(key)
+        member = f"{request.name}-{fingerprint[:6]}"
+        token_hash = _hash_token(request)
         me = self.issuer.node
-        command = AdmitMember(by=me, token=secret, member=member, name=wish.name, key=seen)
+        command = AdmitMember(
+            by=me, token=token_hash, member=member, name=request.name, key=fingerprint
+        )
         try:
             result = await self._check_token(command) or (await self.propose(command)).result
         except ReplicaError as error:
             raise RequestError(503, f"the cluster cannot commit the admission: {error}") from error
         if isinstance(result, Refused):
-            log.warning("join rejected", name=wish.name, reason=result.reason)
+            log.warning("join rejected", name=request.name, reason=result.reason)
             raise RequestError(403, result.reason)
         state = self.state()
         role, timing = state.members.rows[member].role, state.charter.current.timing
@@ -86,7 +88,7 @@ class JoinHandler:
 
     def has_usable_token(self, request: JoinRequest) -> bool:
         """Return whether the local state has the request's token, and it is not used up."""
-        token = self.state().tokens.rows.get(_token_hash(request))
+        token = self.state().tokens.rows.get(_hash_token(request))
         return token is not None and token.used is None
 
     async def _check_token(self, command: AdmitMember) -> Refused | None:
@@ -102,7 +104,7 @@ class JoinHandler:
         if self.issuer.now().timestamp() * 1000 >= token.expires_at_ms:
             return Refused("The token has expired.")
         if token.used is not None and token.used.key != command.key:
-            return Refused("The token was used already.")
+            return Refused("The token has already been used.")
         return None
 
     def _require_signer(self) -> None:
@@ -119,31 +121,31 @@ class JoinHandler:
             ) from error
 
 
-def _token_hash(request: JoinRequest) -> str:
+def _hash_token(request: JoinRequest) -> str:
     return hashlib.sha256(bytes.fromhex(request.secret)).hexdigest()
 
 
 def voter_addresses(state: ClusterState) -> dict[str, tuple[Place, ...]]:
-    """Where the voters accept streams, as far as they have said."""
-    places: dict[str, tuple[Place, ...]] = {}
+    """Return the advertised addresses of each voter that has any."""
+    addresses: dict[str, tuple[Place, ...]] = {}
     for voter in state.voters:
         row = state.members.rows.get(voter)
         if row is not None and row.reach.addresses:
-            places[voter] = row.reach.addresses
-    return places
+            addresses[voter] = row.reach.addresses
+    return addresses
 
 
 class JoinRateLimiter:
-    """At most so many a minute, by the clock that is handed in."""
+    """A fixed-window limiter that allows `MAX_JOINS_PER_MINUTE` requests per minute."""
 
     def __init__(self, now: Callable[[], float]) -> None:
         self._now = now
-        self._since, self._count = now(), 0
+        self._window_start, self._count = now(), 0
 
     def try_acquire(self) -> bool:
-        """Whether one more is within the rate; counts it."""
-        if self._now() - self._since >= 60.0:
-            self._since, self._count = self._now(), 0
+        """Count a request and return whether it is within the limit."""
+        if self._now() - self._window_start >= 60.0:
+            self._window_start, self._count = self._now(), 0
         self._count += 1
         return self._count <= MAX_JOINS_PER_MINUTE
 
@@ -152,23 +154,28 @@ def join_route(handler: JoinHandler, now: Callable[[], float]) -> Route:
     """Build the rate-limited route for clients without a certificate."""
     usable, unusable = JoinRateLimiter(now), JoinRateLimiter(now)
     busy = "too many join requests; try again in a minute"
-    at_work = 0
+    in_flight = 0
 
     async def join(request: Request) -> Response:
-        nonlocal at_work
-        if at_work >= MAX_CONCURRENT_JOINS:
-            raise RequestError(429, busy)
-        at_work += 1
-        try:
-            wish = decode_body(_join_decoder, await request.body(), "join request")
-            if not (usable if handler.has_usable_token(wish) else unusable).try_acquire():
-                raise RequestError(429, busy)
-            return json_response(await handler.admit(wish))
-        finally:
-            at_work -= 1
+        """Exchange a join token and signing request (`JoinRequest`) for a `JoinReply`.
 
-    short = Middleware(RequestGuard, max_body_bytes=MAX_JOIN_BYTES, local=False)
-    return Route(JOIN_PATH, join, methods=["POST"], middleware=[short])
+        No client certificate is required. Responds with 403 for an unusable token, 429 when rate
+        limited, and 503 if this node cannot sign certificates or commit the admission.
+        """
+        nonlocal in_flight
+        if in_flight >= MAX_CONCURRENT_JOINS:
+            raise RequestError(429, busy)
+        in_flight += 1
+        try:
+            body = decode_body(_join_decoder, await request.body(), "join request")
+            if not (usable if handler.has_usable_token(body) else unusable).try_acquire():
+                raise RequestError(429, busy)
+            return json_response(await handler.admit(body))
+        finally:
+            in_flight -= 1
+
+    size_limit = Middleware(RequestGuard, max_body_bytes=MAX_JOIN_BYTES, local=False)
+    return Route(JOIN_PATH, join, methods=["POST"], middleware=[size_limit])
 
 
 _renew_decoder = json_decoder(RenewRequest)
@@ -176,20 +183,25 @@ credentials_log: structlog.stdlib.BoundLogger = structlog.get_logger("credential
 
 
 def renew_route(signing: CertificateIssuer, state: Callable[[], ClusterState]) -> Route:
-    """Where members ask; behind `AccessControl`, so that there is a subject."""
+    """Build the renewal route. It must run behind `AccessControl`, which requires a subject."""
 
     async def renew(request: Request) -> Response:
-        wish = decode_body(_renew_decoder, await request.body(), "renewal")
+        """Renew the caller's certificate. Takes a `RenewRequest` and returns a `RenewReply`.
+
+        Responds with 403 if the signing request uses another key, and 503 if this node cannot sign
+        certificates.
+        """
+        body = decode_body(_renew_decoder, await request.body(), "renewal request")
         subject: certificates.Subject = request.state.subject
-        away = check_membership(state(), subject)
-        if away is not None:
-            raise RequestError(403, away)
+        rejection = check_membership(state(), subject)
+        if rejection is not None:
+            raise RequestError(403, rejection)
         signing.require_signer()
-        key = read_csr_key(wish.request)
+        key = read_csr_key(body.request)
         if certificates.fingerprint(key) != subject.fingerprint:
             raise RequestError(403, f"the request is not signed with the key of {subject.node}")
         chain = signing.issue_chain(subject.node, key, state().members.rows[subject.node].role)
-        credentials_log.info("a certificate was renewed", member=subject.node)
+        credentials_log.info("member certificate renewed", member=subject.node)
         return json_response(RenewReply(chain))
 
     return Route(RENEW_PATH, renew, methods=["POST"])

@@ -1,10 +1,10 @@
-"""Has commands decided, leases renewed and reads made current by whoever leads.
+"""Forward proposals, lease renewals and read barriers to the leader.
 
-    Gateway ── own voter leads ───────────────────────────▶ Voter
-       └────── link ──▶ LeaderApi of the node that leads ──▶ Voter
+    LeaderClient ── this node leads ──────────────────▶ Voter
+         └───────── link ──▶ the leader's LeaderApi ──▶ Voter
 
-Who leads is known from the own replica, once it has one that hears of it; before that, any linked
-peer is asked, and says whom to ask.
+The local replica identifies the leader. Until it does, requests go to any connected peer, which
+responds with a leader hint.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -31,9 +31,9 @@ from ringrift.node.state.results import Result
 from ringrift.wire import peer as p
 
 MAX_CONCURRENT_REQUESTS = 2_048
-"""Questions answered at once; beyond that askers have to ask again."""
+"""Requests beyond this limit fail, and their senders must retry."""
 LEADER_CHECKS_PER_TIMEOUT = 20
-"""How often, while it waits, a question sees whether it is still asked of the right one."""
+"""How many times a pending request checks for a leader change before it times out."""
 
 LeaderRequest = p.Propose | p.Barrier | p.Renew
 LeaderResponse = p.Proposed | p.BarrierReply | p.Renewed | p.RequestFailed
@@ -43,205 +43,217 @@ _decode_result = msgspec.msgpack.Decoder[Result](Result).decode
 
 
 class LeaderApi:
-    """Does for all nodes what only a leader can, while this node's voter leads."""
+    """Serves leader-only requests while this node is the leader."""
 
     def __init__(self, voter: Voter, leases: LeaseTable, clock: Clock) -> None:
         self.voter, self._leases, self._clock = voter, leases, clock
-        self._at_work = 0
+        self._in_flight = 0
 
     def renew(self, node: str, claims: Iterable[ClaimKey]) -> tuple[ClaimKey, ...]:
-        """Renew a node's leases; returns its stale claims. Raises NotLeaderError."""
-        self._require_lead()
+        """Renew a node's leases and return its stale claims. Raises `NotLeaderError`."""
+        self._require_leadership()
         voter = self.voter
         return self._leases.renew(voter.term, voter.state, node, claims, self._clock.now())
 
     def authorize(self, peer: str, session: int, command: Command) -> str | None:
-        """Why a peer may not propose a command, None when it may.
+        """Return the reason to reject a peer's proposal, or None if it is allowed.
 
-        Raises NotLeaderError while this voter does not lead, and OutcomeUnknownError while it has
-        not applied yet all that was decided before it did: it may know nobody then.
+        Raises:
+            NotLeaderError: This node is not the leader.
+            OutcomeUnknownError: Entries from earlier terms have not been applied, so the member
+                table may be incomplete.
         """
-        self._require_lead()
+        self._require_leadership()
         if self.voter.state.term < self.voter.term:
             raise OutcomeUnknownError
         return authorize_proposal(self.voter.state, peer, session, command)
 
-    def handle_request(self, nursery: trio.Nursery, link: Link, question: LeaderRequest) -> None:
-        """Have a peer's question answered on its link, in a task if that takes time."""
-        if isinstance(question, p.Renew):
+    def handle_request(self, nursery: trio.Nursery, link: Link, request: LeaderRequest) -> None:
+        """Respond to a peer's request, starting a task if the request needs consensus."""
+        if isinstance(request, p.Renew):
             try:
-                link.send(p.Renewed(question.request, self.renew(link.peer, question.claims)))
+                link.send(p.Renewed(request.request, self.renew(link.peer, request.claims)))
             except NotLeaderError as error:
-                link.send(p.RequestFailed(question.request, "not_leader", error.leader_id))
-        elif self._at_work >= MAX_CONCURRENT_REQUESTS:
-            link.send(p.RequestFailed(question.request, "unknown"))
+                link.send(p.RequestFailed(request.request, "not_leader", error.leader_id))
+        elif self._in_flight >= MAX_CONCURRENT_REQUESTS:
+            link.send(p.RequestFailed(request.request, "unknown"))
         else:
-            self._at_work += 1
-            nursery.start_soon(self._answer, link, question)
+            self._in_flight += 1
+            nursery.start_soon(self._respond, link, request)
 
-    async def _answer(self, link: Link, question: p.Propose | p.Barrier) -> None:
-        number = question.request
+    async def _respond(self, link: Link, request: p.Propose | p.Barrier) -> None:
+        request_id = request.request
         try:
-            if isinstance(question, p.Barrier):
-                link.send(p.BarrierReply(number, await self.voter.read_barrier()))
+            if isinstance(request, p.Barrier):
+                link.send(p.BarrierReply(request_id, await self.voter.read_barrier()))
             else:
-                done = await self._decide(link.peer, question)
-                link.send(p.Proposed(number, done.index, _encode_result(done.result)))
+                done = await self._commit(link.peer, request)
+                link.send(p.Proposed(request_id, done.index, _encode_result(done.result)))
         except NotLeaderError as error:
-            link.send(p.RequestFailed(number, "not_leader", error.leader_id))
+            link.send(p.RequestFailed(request_id, "not_leader", error.leader_id))
         except (OutcomeUnknownError, ReplicaStoppedError):
-            link.send(p.RequestFailed(number, "unknown"))
+            link.send(p.RequestFailed(request_id, "unknown"))
         except CommandError as error:
-            link.send(p.RequestFailed(number, "refused", None, str(error)[:500]))
+            link.send(p.RequestFailed(request_id, "refused", None, str(error)[:500]))
         finally:
-            self._at_work -= 1
+            self._in_flight -= 1
 
-    async def _decide(self, peer: str, asked: p.Propose) -> CommitResult:
-        command = decode_command(asked.command)
-        refusal = self.authorize(peer, asked.session, command)
+    async def _commit(self, peer: str, proposal: p.Propose) -> CommitResult:
+        command = decode_command(proposal.command)
+        refusal = self.authorize(peer, proposal.session, command)
         if refusal is not None:
             raise CommandError(refusal)
-        return await self.voter.commit(asked.session, asked.seq, command)
+        return await self.voter.commit(proposal.session, proposal.seq, command)
 
-    def _require_lead(self) -> None:
+    def _require_leadership(self) -> None:
         if self.voter.leader_id != self.voter.node_id:
             raise NotLeaderError(self.voter.leader_id)
 
 
 @dataclass(slots=True, eq=False)
-class _Open:
-    """A question that was asked of `peer` and not answered yet."""
+class _PendingRequest:
+    """A request that is waiting for a response from `peer`."""
 
     peer: str
-    ended: trio.Event = field(default_factory=trio.Event)
-    answer: LeaderResponse | None = None
+    finished: trio.Event = field(default_factory=trio.Event)
+    response: LeaderResponse | None = None
 
 
 class PendingRequests:
-    """The open questions of this node; `patience_s` is how long one waits for its answer."""
+    """Matches responses to outstanding requests, which time out after `timeout_s`."""
 
     def __init__(self, clock: Clock, timeout_s: float) -> None:
-        self._clock, self._patience_s = clock, timeout_s
-        self._open: dict[int, _Open] = {}
-        self._asked = 0
+        self._clock, self._timeout_s = clock, timeout_s
+        self._pending: dict[int, _PendingRequest] = {}
+        self._request_count = 0
 
     async def send(
-        self, link: Link, question: Callable[[int], LeaderRequest], overtaken: Callable[[], bool]
+        self,
+        link: Link,
+        build_request: Callable[[int], LeaderRequest],
+        leader_changed: Callable[[], bool],
     ) -> LeaderResponse:
-        """Say `question(number)` and wait for what answers it, unless it is `overtaken`.
+        """Send `build_request(request_id)` and wait for the response.
 
-        Raises OutcomeUnknownError when no answer comes, and NotLeaderError when the question could
-        not even be said.
+        Raises:
+            NotLeaderError: The request could not be queued.
+            OutcomeUnknownError: The request timed out, the link closed or the leader changed.
         """
-        self._asked += 1
-        number = self._asked
-        asked = self._open[number] = _Open(link.peer)
+        self._request_count += 1
+        request_id = self._request_count
+        pending = self._pending[request_id] = _PendingRequest(link.peer)
         try:
-            if not link.send(question(number)):
+            if not link.send(build_request(request_id)):
                 raise NotLeaderError(None)
-            until = self._clock.now() + self._patience_s
-            while not asked.ended.is_set() and not overtaken() and self._clock.now() < until:
-                with self._clock.move_on_after(self._patience_s / LEADER_CHECKS_PER_TIMEOUT):
-                    await asked.ended.wait()
+            deadline = self._clock.now() + self._timeout_s
+            while (
+                not pending.finished.is_set()
+                and not leader_changed()
+                and self._clock.now() < deadline
+            ):
+                with self._clock.move_on_after(self._timeout_s / LEADER_CHECKS_PER_TIMEOUT):
+                    await pending.finished.wait()
         finally:
-            del self._open[number]
-        if asked.answer is None:
+            del self._pending[request_id]
+        if pending.response is None:
             raise OutcomeUnknownError
-        return asked.answer
+        return pending.response
 
-    def on_response(self, peer: str, answer: LeaderResponse) -> None:
-        """Take an answer; one that nobody waits for (any more), or not of this peer, is dropped."""
-        asked = self._open.get(answer.request)
-        if asked is not None and asked.peer == peer:
-            asked.answer = answer
-            asked.ended.set()
+    def on_response(self, peer: str, response: LeaderResponse) -> None:
+        """Deliver a response, unless it is late or comes from the wrong peer."""
+        pending = self._pending.get(response.request)
+        if pending is not None and pending.peer == peer:
+            pending.response = response
+            pending.finished.set()
 
     def on_disconnected(self, peer: str) -> None:
-        """The link to a peer has ended: it will answer nothing."""
-        for asked in self._open.values():
-            if asked.peer == peer:
-                asked.ended.set()
+        """Fail all outstanding requests to a peer."""
+        for pending in self._pending.values():
+            if pending.peer == peer:
+                pending.finished.set()
 
 
 class LeaderClient:
-    """A node's way to the leader; `connect` it to the node's replica, which says who that is."""
+    """Sends requests to the current leader. Call `connect` to attach the local replica."""
 
-    def __init__(self, node: str, links: Mapping[str, Link], asking: PendingRequests) -> None:
-        self._node, self._links, self._asking = node, links, asking
+    def __init__(self, node: str, links: Mapping[str, Link], requests: PendingRequests) -> None:
+        self._node, self._links, self._requests = node, links, requests
         self._replica: Replica | None = None
         self._api: LeaderApi | None = None
         self._hint: str | None = None
-        self._asked = 0
+        self._request_count = 0
 
     def connect(self, replica: Replica, api: LeaderApi | None) -> None:
-        """Go by this replica from now on; `api` is that of its own voter, None without a vote."""
+        """Track the leader through `replica`. `api` is None on a non-voter."""
         self._replica, self._api = replica, api
 
     @property
     def leader_id(self) -> str | None:
-        """Who leads as far as this node knows."""
+        """The leader known to the local replica, if any."""
         return None if self._replica is None else self._replica.leader_id
 
     async def commit(self, session: int, seq: int, command: Command) -> CommitResult:
-        """See `CommandLog.commit`; returns once the command is applied here as well."""
-        if (own := self._own()) is not None:
-            done = await own.voter.commit(session, seq, command)
+        """Commit a command through the leader and wait until it is also applied locally."""
+        if (local := self._get_local_api()) is not None:
+            done = await local.voter.commit(session, seq, command)
         else:
             data = encode_command(command)
-            answer = await self._ask(lambda number: p.Propose(number, session, seq, data))
-            if not isinstance(answer, p.Proposed):
+            response = await self._send(
+                lambda request_id: p.Propose(request_id, session, seq, data)
+            )
+            if not isinstance(response, p.Proposed):
                 raise OutcomeUnknownError
-            done = CommitResult(answer.index, _decode_result(answer.result))
+            done = CommitResult(response.index, _decode_result(response.result))
         if self._replica is not None:
             await self._replica.feed(done.index - 1).wait_for_entries()
         return done
 
     async def barrier(self) -> int:
-        """The index up to which all is decided now; raises NotLeaderError, OutcomeUnknownError."""
-        if (own := self._own()) is not None:
-            return await own.voter.read_barrier()
-        answer = await self._ask(p.Barrier)
-        if not isinstance(answer, p.BarrierReply):
+        """Return the current commit index. Raises `NotLeaderError` or `OutcomeUnknownError`."""
+        if (local := self._get_local_api()) is not None:
+            return await local.voter.read_barrier()
+        response = await self._send(p.Barrier)
+        if not isinstance(response, p.BarrierReply):
             raise OutcomeUnknownError
-        return answer.index
+        return response.index
 
     async def renew(self, claims: tuple[ClaimKey, ...]) -> tuple[ClaimKey, ...]:
-        """Renew this node's leases; returns the claims that are not its own (any more).
+        """Renew this node's leases and return the claims that it no longer holds.
 
-        Raises NotLeaderError or OutcomeUnknownError: nothing is known of any of them then.
+        After `NotLeaderError` or `OutcomeUnknownError`, the status of every claim is unknown.
         """
-        if (own := self._own()) is not None:
-            return own.renew(self._node, claims)
+        if (local := self._get_local_api()) is not None:
+            return local.renew(self._node, claims)
         stale: tuple[ClaimKey, ...] = ()
         for first in range(0, max(1, len(claims)), p.MAX_CLAIMS):
-            some = claims[first : first + p.MAX_CLAIMS]
-            answer = await self._ask(partial(p.Renew, claims=some))
-            if not isinstance(answer, p.Renewed):
+            batch = claims[first : first + p.MAX_CLAIMS]
+            response = await self._send(partial(p.Renew, claims=batch))
+            if not isinstance(response, p.Renewed):
                 raise OutcomeUnknownError
-            stale += answer.stale
+            stale += response.stale
         return stale
 
-    def _own(self) -> LeaderApi | None:
+    def _get_local_api(self) -> LeaderApi | None:
         return self._api if self.leader_id == self._node else None
 
-    async def _ask(self, question: Callable[[int], LeaderRequest]) -> LeaderResponse:
-        link = self._link()
-        # One that stopped without hanging up answers nothing; whoever leads now does.
-        overtaken = lambda: self.leader_id not in (None, link.peer)  # noqa: E731
-        answer = await self._asking.send(link, question, overtaken)
-        if not isinstance(answer, p.RequestFailed):
-            return answer
-        match answer.why:
+    async def _send(self, build_request: Callable[[int], LeaderRequest]) -> LeaderResponse:
+        link = self._choose_link()
+        # A frozen leader keeps its link open, so stop waiting once another node leads.
+        leader_changed = lambda: self.leader_id not in (None, link.peer)  # noqa: E731
+        response = await self._requests.send(link, build_request, leader_changed)
+        if not isinstance(response, p.RequestFailed):
+            return response
+        match response.why:
             case "not_leader":
-                self._hint = answer.leader
-                raise NotLeaderError(answer.leader)
+                self._hint = response.leader
+                raise NotLeaderError(response.leader)
             case "unknown":
                 raise OutcomeUnknownError
             case "refused":
-                raise CommandError(answer.text)
+                raise CommandError(response.text)
 
-    def _link(self) -> Link:
-        """The leader's link; with no leader known, that of whoever was named or of anybody."""
+    def _choose_link(self) -> Link:
+        """Return the link to the leader, or else to the hinted leader or the next peer."""
         leader = self.leader_id
         if leader is None:
             leader, self._hint = self._hint, None
@@ -253,5 +265,5 @@ class LeaderClient:
         links = [self._links[peer] for peer in sorted(self._links)]
         if not links:
             raise NotLeaderError(None)
-        self._asked += 1
-        return links[self._asked % len(links)]
+        self._request_count += 1
+        return links[self._request_count % len(links)]

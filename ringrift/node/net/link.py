@@ -1,12 +1,12 @@
-"""Carries messages between two nodes on one stream, the urgent ones first.
+"""Exchange prioritized messages with a peer over one connection.
 
-    frame = length of what follows (4 bytes, big-endian), cluster id (16 bytes), msgpack of a
-            `wire.peer.PeerMessage`
+    frame = length of the remainder (4 bytes, big-endian), cluster ID (16 bytes),
+            `wire.peer.PeerMessage` as MessagePack
 
-A frame of another cluster, one that is too long, or one that cannot be read ends the stream: what
-follows it could not be trusted either. What is to be said waits in a queue a class, each bounded; a
-full queue takes no more, so that a slow peer costs bounded memory. Raft repeats what is lost,
-askers time out, and the log stream waits for room.
+An oversized, malformed or foreign frame closes the connection, because the data after it cannot be
+trusted. Each priority class has a bounded send queue, which limits the memory that a slow peer can
+use. When a queue is full, Raft retransmits dropped messages, requests fail or time out, and the log
+stream waits for space.
 """
 
 import struct
@@ -29,65 +29,65 @@ _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder[PeerMessage](PeerMessage).decode
 RECEIVE_BYTES = 64 * 1024
 SEND_BYTES = 256 * 1024
-"""About as much is written at once; a more urgent message waits for no more than that."""
+"""The approximate size of one write, which bounds the delay for higher-priority messages."""
 KEEPALIVE_INTERVAL_S = 5.0
 RESPONSIVE_WINDOW_S = 6.0
-"""Within which a peer that runs has said something."""
+"""A running peer sends at least one message within this time."""
 IDLE_TIMEOUT_S = 20.0
-"""A peer that says nothing for so long is gone, whatever TCP believes."""
+"""Close a link after this much silence, even if the TCP connection is still open."""
 HELLO_TIMEOUT_S = 10.0
 
 
 class FrameError(ValueError):
-    """Bytes that are no frame of this cluster's protocol; one sentence that says why."""
+    """A frame is malformed, oversized or from another cluster."""
 
 
-def encode_frame(incarnation: bytes, message: PeerMessage) -> bytes:
+def encode_frame(cluster_id: bytes, message: PeerMessage) -> bytes:
     body = _encode(message)
     length = CLUSTER_ID_BYTES + len(body)
     assert length <= MAX_FRAME_BYTES, f"{type(message).__name__} has {len(body)} bytes"
-    return _LENGTH.pack(length) + incarnation + body
+    return _LENGTH.pack(length) + cluster_id + body
 
 
 class FrameReader:
-    """Takes bytes as they come and gives the messages in them, in order."""
+    """An incremental decoder for a stream of frames."""
 
-    def __init__(self, incarnation: bytes) -> None:
-        assert len(incarnation) == CLUSTER_ID_BYTES
-        self._incarnation = incarnation
+    def __init__(self, cluster_id: bytes) -> None:
+        assert len(cluster_id) == CLUSTER_ID_BYTES
+        self._cluster_id = cluster_id
         self._buffer = bytearray()
 
     def feed(self, data: bytes) -> list[PeerMessage]:
-        """The messages that are whole now; raises FrameError at the first that is none."""
+        """Add received bytes and return the completed messages. Raises `FrameError`."""
         self._buffer += data
         messages: list[PeerMessage] = []
         start = 0
         while len(self._buffer) - start >= _LENGTH.size:
             (length,) = _LENGTH.unpack_from(self._buffer, start)
             if not CLUSTER_ID_BYTES < length <= MAX_FRAME_BYTES:
-                raise FrameError(f"A frame of {length} bytes; {MAX_FRAME_BYTES} is the most.")
+                raise FrameError(f"Invalid frame length {length} (maximum {MAX_FRAME_BYTES}).")
             end = start + _LENGTH.size + length
             if end > len(self._buffer):
                 break
-            messages.append(self._message(bytes(self._buffer[start + _LENGTH.size : end])))
+            messages.append(self._decode_frame(bytes(self._buffer[start + _LENGTH.size : end])))
             start = end
         del self._buffer[:start]
         return messages
 
-    def _message(self, frame: bytes) -> PeerMessage:
-        if frame[:CLUSTER_ID_BYTES] != self._incarnation:
+    def _decode_frame(self, frame: bytes) -> PeerMessage:
+        if frame[:CLUSTER_ID_BYTES] != self._cluster_id:
             other = frame[:CLUSTER_ID_BYTES].hex()
-            raise FrameError(f"A frame of cluster {other}, not of {self._incarnation.hex()}.")
+            raise FrameError(f"Frame has cluster ID {other}; expected {self._cluster_id.hex()}.")
         try:
             return _decode(memoryview(frame)[CLUSTER_ID_BYTES:])
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-            # The reason quotes the sender's bytes, which may be anything.
+            # Escape the error text, because it quotes untrusted bytes.
             reason = str(error).encode("unicode_escape").decode()[:300]
-            raise FrameError(f"A frame cannot be read: {reason}.") from error
+            raise FrameError(f"Cannot decode frame: {reason}.") from error
 
 
 class LinkError(Exception):
-    """Why a stream to a peer ended or never began; one sentence."""
+    """A peer connection failed or could not be established."""
 
 
 class LinkClosedError(LinkError):
@@ -96,7 +96,7 @@ class LinkClosedError(LinkError):
 
 @dataclass(slots=True)
 class _Queue:
-    """Frames of one class that wait to be written; `limit` in bytes, one frame always fits."""
+    """The send queue for one priority class. `limit` is in bytes; one frame always fits."""
 
     limit: int
     frames: deque[bytes] = field(default_factory=deque[bytes])
@@ -117,100 +117,100 @@ class _Queue:
         return frame
 
 
-_CONSENSUS, _MEMBERSHIP, _FEED, _REST = range(4)
-_CLASSES: dict[type[p.PeerMessage], int] = {
+_CONSENSUS, _MEMBERSHIP, _LOG, _OTHER = range(4)
+_PRIORITIES: dict[type[p.PeerMessage], int] = {
     p.Consensus: _CONSENSUS,
     p.Gossip: _MEMBERSHIP,
-    p.LogBatch: _FEED,
-    p.LogSnapshotChunk: _FEED,
+    p.LogBatch: _LOG,
+    p.LogSnapshotChunk: _LOG,
 }
 
 
 class Link:
-    """A stream to a node that has been authenticated as `peer`; `greet` it, then `run`.
+    """A connection to the authenticated node `peer`. Call `handshake`, then `run`.
 
-    `dialled` tells whether this side opened it.
+    `dialled` is true if this node opened the connection.
     """
 
     def __init__(
-        self, stream: trio.abc.Stream, incarnation: bytes, peer: str, clock: Clock, *, dialled: bool
+        self, stream: trio.abc.Stream, cluster_id: bytes, peer: str, clock: Clock, *, dialled: bool
     ) -> None:
         self.peer, self.dialled = peer, dialled
         self.hello: p.Hello | None = None
-        self._stream, self._incarnation, self._clock = stream, incarnation, clock
-        self._reader = FrameReader(incarnation)
-        self._early: list[p.PeerMessage] = []
+        self._stream, self._cluster_id, self._clock = stream, cluster_id, clock
+        self._reader = FrameReader(cluster_id)
+        self._early_messages: list[p.PeerMessage] = []
         self._queues = (_Queue(4 << 20), *(_Queue(1 << 20) for _ in range(3)))
-        self._bell = trio.Event()
-        self._room = trio.lowlevel.ParkingLot()
-        self._heard = clock.now()
+        self._queued = trio.Event()
+        self._space_available = trio.lowlevel.ParkingLot()
+        self._last_received_at = clock.now()
         self._scope = trio.CancelScope()
 
     @property
     def dropped(self) -> int:
-        """Messages that found their queue full."""
+        """The number of messages dropped because their queue was full."""
         return sum(queue.dropped for queue in self._queues)
 
     @property
     def is_responsive(self) -> bool:
-        """Whether the peer has said something lately."""
-        return self._clock.now() - self._heard < RESPONSIVE_WINDOW_S
+        """Whether data has recently arrived from the peer."""
+        return self._clock.now() - self._last_received_at < RESPONSIVE_WINDOW_S
 
     def supports(self, protocol: int) -> bool:
         """Return whether the peer understands this protocol version."""
         return self.hello is not None and self.hello.format >= protocol
 
     def send(self, message: p.PeerMessage) -> bool:
-        """Queue a message; False, and counted, when its queue is full."""
-        queue = self._queues[_CLASSES.get(type(message), _REST)]
+        """Queue a message. If its queue is full, drop it and return False."""
+        queue = self._queues[_PRIORITIES.get(type(message), _OTHER)]
         if not queue.has_room:
             queue.dropped += 1
             return False
-        queue.put(encode_frame(self._incarnation, message))
-        self._bell.set()
+        queue.put(encode_frame(self._cluster_id, message))
+        self._queued.set()
         return True
 
     async def send_log_frame(self, frame: bytes) -> None:
-        """Queue a frame of the feed as soon as there is room; many links may be given the same."""
-        queue = self._queues[_FEED]
+        """Wait for space and queue an encoded log frame, which other links may share."""
+        queue = self._queues[_LOG]
         while not queue.has_room:
-            await self._room.park()
+            await self._space_available.park()
         queue.put(frame)
-        self._bell.set()
+        self._queued.set()
         await trio.lowlevel.checkpoint()
 
     def close(self) -> None:
-        """End the stream; `run` returns soon."""
+        """Stop the link, causing `run` to return."""
         self._scope.cancel()
 
     async def close_stream(self) -> None:
-        """Close the stream, in whatever state it is; for whoever made the link."""
+        """Forcefully close the underlying stream. The link's owner must call this."""
         await trio.aclose_forcefully(self._stream)
 
-    async def handshake(self, me: p.Hello) -> p.Hello:
-        """Exchange greetings; raises LinkError when the peer is not who it is known to be."""
+    async def handshake(self, local_hello: p.Hello) -> p.Hello:
+        """Exchange `Hello` messages. Raises `LinkError` on a timeout or node ID mismatch."""
         with self._clock.move_on_after(HELLO_TIMEOUT_S):
-            await self._send(encode_frame(self._incarnation, me))
+            await self._send(encode_frame(self._cluster_id, local_hello))
             messages = await self._receive()
             hello = messages.pop(0)
-            self._early = messages
+            self._early_messages = messages
             if not isinstance(hello, p.Hello) or hello.node != self.peer:
-                raise LinkError(f"{self.peer} greets as somebody else.")
+                raise LinkError(f"{self.peer} did not send a hello with its own node ID.")
             self.hello = hello
             return hello
-        raise LinkError(f"{self.peer} did not greet within {HELLO_TIMEOUT_S:.0f} s.")
+        raise LinkError(f"{self.peer} did not send a hello within {HELLO_TIMEOUT_S:.0f} s.")
 
     async def run(self, receive: Callable[[p.PeerMessage], None]) -> None:
-        """Carry messages until either side ends it; raises LinkError, saying why, if not `close`.
+        """Exchange messages until `close` is called. Raises `LinkError` if the link fails.
 
-        `receive` is called with every message but `KeepAlive`, in order, and must not block.
+        `receive` is called in order for every message except `KeepAlive`, and must not block.
         """
         try:
             with self._scope:
                 async with trio.open_nursery() as nursery:
-                    nursery.start_soon(self._write)
-                    nursery.start_soon(self._watch)
-                    for message in self._early:
+                    nursery.start_soon(self._write_loop)
+                    nursery.start_soon(self._enforce_idle_timeout)
+                    for message in self._early_messages:
                         receive(message)
                     while True:
                         for message in await self._receive():
@@ -219,42 +219,42 @@ class Link:
         except* LinkError as errors:
             raise LinkError(str(errors.exceptions[0])) from None
         finally:
-            self._room.unpark_all()
+            self._space_available.unpark_all()
 
     async def _receive(self) -> list[p.PeerMessage]:
-        """The next messages, at least one."""
+        """Wait for at least one message."""
         while True:
             try:
                 data = await self._stream.receive_some(RECEIVE_BYTES)
                 if not data:
-                    raise LinkClosedError(f"{self.peer} hung up.")
-                self._heard = self._clock.now()
+                    raise LinkClosedError(f"{self.peer} closed the connection.")
+                self._last_received_at = self._clock.now()
                 messages = self._reader.feed(bytes(data))
             except FrameError as error:
-                raise LinkError(f"{self.peer} sent no frame: {error}") from error
+                raise LinkError(f"{self.peer} sent an invalid frame: {error}") from error
             except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
-                raise LinkClosedError(f"The stream to {self.peer} broke.") from error
+                raise LinkClosedError(f"Lost the connection to {self.peer}.") from error
             if messages:
                 return messages
 
-    async def _write(self) -> None:
+    async def _write_loop(self) -> None:
         while True:
-            with self._clock.move_on_after(KEEPALIVE_INTERVAL_S) as quiet:
-                await self._bell.wait()
-            self._bell = trio.Event()
-            if quiet.cancelled_caught:
-                self._queues[_REST].put(encode_frame(self._incarnation, p.KeepAlive()))
-            while data := self._next_bytes():
+            with self._clock.move_on_after(KEEPALIVE_INTERVAL_S) as idle:
+                await self._queued.wait()
+            self._queued = trio.Event()
+            if idle.cancelled_caught:
+                self._queues[_OTHER].put(encode_frame(self._cluster_id, p.KeepAlive()))
+            while data := self._take_batch():
                 await self._send(data)
-                self._room.unpark_all()
+                self._space_available.unpark_all()
 
     async def _send(self, data: bytes) -> None:
         try:
             await self._stream.send_all(data)
         except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
-            raise LinkClosedError(f"The stream to {self.peer} broke.") from error
+            raise LinkClosedError(f"Lost the connection to {self.peer}.") from error
 
-    def _next_bytes(self) -> bytes:
+    def _take_batch(self) -> bytes:
         frames: list[bytes] = []
         size = 0
         for queue in self._queues:
@@ -264,7 +264,7 @@ class Link:
                 size += len(frame)
         return b"".join(frames)
 
-    async def _watch(self) -> None:
-        while (quiet := self._clock.now() - self._heard) < IDLE_TIMEOUT_S:
-            await self._clock.sleep(IDLE_TIMEOUT_S - quiet)
+    async def _enforce_idle_timeout(self) -> None:
+        while (idle := self._clock.now() - self._last_received_at) < IDLE_TIMEOUT_S:
+            await self._clock.sleep(IDLE_TIMEOUT_S - idle)
         raise LinkError(f"{self.peer} has been silent for {IDLE_TIMEOUT_S:.0f} s.")

@@ -1,8 +1,7 @@
-"""Knows the other nodes: who they are by the member table, where they are reached, who is let in.
+"""Track the identities and addresses of peers, and route their messages.
 
-`PeerRouter` is what they say and are told. A node makes it first, then its replica, which speaks
-through it, and connects the two. A node without credentials is a cluster of its own, and has none
-of this.
+A node creates its `PeerRouter` first, then creates a replica that sends through the router, and
+finally connects the two. A standalone node has no credentials and does not use this module.
 """
 
 from collections.abc import Mapping, Sequence
@@ -57,7 +56,7 @@ FLUSH_S = 0.05
 """Time for queued messages to be sent before an idle node exits."""
 POLL_INTERVAL_S = 1.0
 UNREACHABLE_AFTER_S = 30.0
-"""For how long a node must not have been reached to count as away."""
+"""A peer counts as unreachable after dials have failed for this long."""
 MAX_PROBES_PER_POLL = 8
 
 Reachability = Literal["unknown", "reachable", "unreachable"]
@@ -66,41 +65,41 @@ log: structlog.stdlib.BoundLogger = structlog.get_logger("peers")
 
 
 class PeerRouter:
-    """Hands what peers say to whom it concerns: voter, leader's API, log stream, gossip.
+    """Routes peer messages to the Raft voter, leader API, log stream or gossip.
 
-    `unheard` counts messages of Raft that came from, or to, who has no vote.
+    `ignored_raft_messages` counts Raft messages dropped because either side is a non-voter.
     """
 
     def __init__(
         self,
         me: p.Hello,
-        incarnation: bytes,
+        cluster_id: bytes,
         clock: Clock,
         timing: Timing,
-        contacts: ConnectionPolicy,
+        policy: ConnectionPolicy,
     ) -> None:
-        self._incarnation, self._clock, self._timing = incarnation, clock, timing
+        self._cluster_id, self._clock, self._timing = cluster_id, clock, timing
         self.mesh = Mesh(
             me,
-            incarnation,
+            cluster_id,
             clock,
-            contacts,
+            policy,
             receive=self._receive,
-            on_connected=self._found,
-            on_disconnected=self._lost,
+            on_connected=self._on_connected,
+            on_disconnected=self._on_disconnected,
         )
         self.send = self.mesh.send
-        """Carries a message of Raft: this is the `Transport` of a voter."""
-        self._asking = PendingRequests(clock, 2 * timing.leader_timeout)
-        self.leader_client = LeaderClient(me.node, self.mesh.links, self._asking)
-        self.dial_backs = DialBacks(contacts.dial, clock)
+        """Sends a Raft message, so that a voter can use the router as its `Transport`."""
+        self._requests = PendingRequests(clock, 2 * timing.leader_timeout)
+        self.leader_client = LeaderClient(me.node, self.mesh.links, self._requests)
+        self.dial_backs = DialBacks(policy.dial, clock)
         self.stopping = False
         self.stopped_peers: set[str] = set()
         """Peers that announced their shutdown and have not reconnected since."""
         self.ignored_raft_messages = 0
         self.clocks = ClockSkew()
-        self._shown_at = clock.now()
-        self._named: str | None = None
+        self._clock_sent_at = clock.now()
+        self._leader_hint: str | None = None
         self._voter: Voter | None = None
         self._leader_api: LeaderApi | None = None
         self.log_stream: LogStream | None = None
@@ -109,32 +108,32 @@ class PeerRouter:
         self._nursery: trio.Nursery | None = None
 
     def connect(self, replica: Voter | Observer, leader_api: LeaderApi | None) -> None:
-        """Serve peers from this node's replica; an observer is sent the log by them as well."""
+        """Serve peers from `replica`. If it is an observer, also subscribe it to the log."""
         self.leader_client.connect(replica, leader_api)
         self._leader_api = leader_api
-        self.log_stream = LogStream(replica, self._incarnation, self._clock, self._timing)
+        self.log_stream = LogStream(replica, self._cluster_id, self._clock, self._timing)
         if isinstance(replica, Voter):
             self._voter = replica
             return
 
         def sources() -> list[Link]:
-            """Voters, and others only while there is no stream to any."""
+            """Return the links to voters, or all links if no voter is connected."""
             links = [self.mesh.links[peer] for peer in sorted(self.mesh.links)]
             return [link for link in links if link.peer in replica.voters] or links
 
         self._subscription = LogSubscription(replica, sources, self._clock, self._timing)
 
     def connect_gossip(self, gossip: GossipDriver) -> None:
-        """Let gossip hear what peers say of each other, and what becomes of links."""
+        """Forward gossip messages and link changes to `gossip`."""
         self._gossip = gossip
 
     def send_gossip(self, peer: str, message: GossipMessage) -> bool:
-        """Carry a message of gossip, if there is a link with room for it."""
+        """Queue a gossip message. Return False if there is no link or its queue is full."""
         link = self.mesh.links.get(peer)
         return link is not None and link.send(p.Gossip(message))
 
     def redial_failed(self, peer: str) -> None:
-        """A peer could not be reached."""
+        """Report a failed dial to gossip, unless the peer is connected."""
         if self._gossip is not None and peer not in self.mesh.links:
             self._gossip.on_redial_failed(peer)
 
@@ -150,18 +149,18 @@ class PeerRouter:
             link.send(p.Stopping())
 
     def broadcast_clock(self) -> None:
-        """Let all peers compare their clocks with this node's once in a while."""
-        if self._clock.now() - self._shown_at >= CLOCK_REPORT_INTERVAL_S:
-            self._shown_at = self._clock.now()
+        """Send the wall-clock time to all peers for skew detection, if a report is due."""
+        if self._clock.now() - self._clock_sent_at >= CLOCK_REPORT_INTERVAL_S:
+            self._clock_sent_at = self._clock.now()
             for link in self.mesh.links.values():
-                self._show_clock(link)
+                self._send_clock(link)
 
-    def _show_clock(self, link: Link) -> None:
+    def _send_clock(self, link: Link) -> None:
         if link.supports(2):
             link.send(p.ClockReport(self._clock.wall_ms()))
 
     async def run(self) -> None:
-        """Link, serve and follow until cancelled; raises ReplicaStoppedError with the replica."""
+        """Run the mesh and log streams. Raises `ReplicaStoppedError` if the replica stops."""
         try:
             async with trio.open_nursery() as nursery:
                 self._nursery = nursery
@@ -171,33 +170,34 @@ class PeerRouter:
                 if self._subscription is not None:
                     nursery.start_soon(self._subscription.run)
         finally:
-            # Streams that were accepted live in another nursery, and may speak a little longer.
+            # Inbound links run in another nursery and may still deliver messages.
             self._nursery = None
             for link in list(self.mesh.links.values()):
                 link.close()
 
-    def _believes(self, voter: Voter, peer: str) -> bool:
-        """Whether what a peer says of Raft counts: it votes or may, or another that does says that
-        it leads; a voter that was away while it was made one could not know it otherwise.
+    def _accepts_raft_from(self, voter: Voter, peer: str) -> bool:
+        """Return whether to accept Raft messages from a peer.
 
-        From a plain node it does not: one that was broken into would pass for a leader.
+        The peer must vote, have the voter role, or be named as leader by such a node. The last case
+        lets a voter that was offline during the peer's promotion catch up. Other nodes are ignored,
+        because a compromised non-voter could impersonate a leader.
         """
         state = voter.state
         row = state.members.rows.get(peer)
         eligible = row is not None and row.role == "voter"
-        return eligible or peer in voter.voters or peer == self._named or state.index == 0
+        return eligible or peer in voter.voters or peer == self._leader_hint or state.index == 0
 
-    def _found(self, peer: str) -> None:
+    def _on_connected(self, peer: str) -> None:
         self.stopped_peers.discard(peer)
         self._send_stopping(self.mesh.links[peer])
-        self._show_clock(self.mesh.links[peer])
+        self._send_clock(self.mesh.links[peer])
         if self._gossip is not None:
             self._gossip.on_connected(peer)
         if self._subscription is not None:
             self._subscription.refresh_sources()
 
-    def _lost(self, peer: str) -> None:
-        self._asking.on_disconnected(peer)
+    def _on_disconnected(self, peer: str) -> None:
+        self._requests.on_disconnected(peer)
         self.clocks.forget(peer)
         for part in (self._gossip, self.log_stream, self._subscription):
             if part is not None:
@@ -206,12 +206,12 @@ class PeerRouter:
     def _receive(self, link: Link, message: p.PeerMessage) -> None:
         match message:
             case p.Consensus(message=raft):
-                if self._voter is not None and self._believes(self._voter, link.peer):
+                if self._voter is not None and self._accepts_raft_from(self._voter, link.peer):
                     self._voter.deliver(link.peer, raft)
                 else:
                     self.ignored_raft_messages += 1
-            case p.ClockReport(at_ms=theirs):
-                self.clocks.record(link.peer, theirs, self._clock.wall_ms())
+            case p.ClockReport(at_ms=peer_time_ms):
+                self.clocks.record(link.peer, peer_time_ms, self._clock.wall_ms())
             case p.DialBack() if self._nursery is not None:
                 self.dial_backs.serve(self._nursery, link, message)
             case p.DialBackResult():
@@ -225,10 +225,14 @@ class PeerRouter:
                     leader = self.leader_client.leader_id
                     link.send(p.RequestFailed(message.request, "not_leader", leader))
             case p.Proposed() | p.BarrierReply() | p.Renewed() | p.RequestFailed():
-                named = message.leader if isinstance(message, p.RequestFailed) else None
-                if named and self._voter is not None and self._believes(self._voter, link.peer):
-                    self._named = named
-                self._asking.on_response(link.peer, message)
+                leader_hint = message.leader if isinstance(message, p.RequestFailed) else None
+                if (
+                    leader_hint
+                    and self._voter is not None
+                    and self._accepts_raft_from(self._voter, link.peer)
+                ):
+                    self._leader_hint = leader_hint
+                self._requests.on_response(link.peer, message)
             case p.Subscribe() if self.log_stream is not None:
                 self.log_stream.subscribe(link, message)
             case p.LogAck() if self.log_stream is not None:
@@ -238,7 +242,7 @@ class PeerRouter:
             case p.Gossip(message=gossip) if self._gossip is not None:
                 self._gossip.receive(link.peer, gossip)
             case _:
-                pass  # a greeting, a sign of life, or for a part that this node has not got
+                pass  # A hello, a keepalive, or a message for a component that is not running.
 
 
 @dataclass(frozen=True, slots=True)
@@ -273,7 +277,7 @@ class NodeAddress:
 
 
 class Peers:
-    """The peers of a node of a cluster; `connect` them to its replica before anything runs."""
+    """A cluster node's peer connections. Call `connect` before starting its background loops."""
 
     def __init__(
         self,
@@ -290,10 +294,10 @@ class Peers:
         configured = "reachable" if address.reach.inbound else "unreachable"
         self.reachability: Reachability = "unknown" if address.auto_detect else configured
         self.book = AddressBook()
-        self._away: dict[str, float] = {}
-        self._asked: set[Address] = set()
-        self._wanted: dict[str, Sequence[Address]] = {}
-        self._incarnation = identity.incarnation
+        self._failing_since: dict[str, float] = {}
+        self._probing: set[Address] = set()
+        self._dial_targets: dict[str, Sequence[Address]] = {}
+        self._cluster_id = identity.incarnation
         self.contexts, self._clock = contexts, clock
         known = [
             Hint(at.host, at.port, node, "seeds") for node, places in seeds.items() for at in places
@@ -308,88 +312,87 @@ class Peers:
             clock,
             TIMINGS[identity.timing],
             ConnectionPolicy(
-                self._dial, self.dial_targets, self.check_peer, self._note_try, circuits
+                self._dial, self.dial_targets, self.check_peer, self._record_dial, circuits
             ),
         )
 
     def connect(self, replica: Voter | Observer, leader_api: LeaderApi | None) -> None:
-        """Go by the state of this replica from now on, and let peers reach it."""
+        """Use `replica` for membership checks and make it available to peers."""
         self._replica = replica
         self.router.connect(replica, leader_api)
 
     def _state(self) -> ClusterState:
         return ClusterState() if self._replica is None else self._replica.state
 
-    def _is_lost(self) -> bool:
-        """Whether this is a voter that hears no leader."""
+    def _is_leaderless_voter(self) -> bool:
         return self._votes and self._replica is not None and self._replica.leader_id is None
 
     @property
     def clocks(self) -> ClockSkew:
-        """How this machine's clock compares with those of its peers."""
+        """The measured clock offsets between this node and its peers."""
         return self.router.clocks
 
     @property
     def key(self) -> str:
-        """The sha256 of the key that this node is known by."""
+        """The SHA-256 fingerprint of this node's public key."""
         return self.credentials.subject.fingerprint
 
     def connected_peers(self) -> frozenset[str]:
-        """The nodes that this one has a stream to now."""
+        """Return the IDs of the currently connected peers."""
         return frozenset(self.router.mesh.links)
 
     def build_join_token(self, secret: bytes) -> str:
-        """The token that carries a secret: where to knock, and whom to trust."""
+        """Encode a join token with `secret`, the known addresses and the root certificate."""
         known = [*self.address.reach.addresses]
         known += [at for places in voter_addresses(self._state()).values() for at in places]
         if not known:
-            raise RequestError(409, "no voter has said yet where it accepts connections")
+            raise RequestError(409, "No voter has advertised an address yet; try again shortly")
         distinct = tuple(dict.fromkeys(known))[:MAX_TOKEN_ADDRESSES]
         root = encode_certificates(self.credentials.root).decode()
-        return write_token(Token(self._incarnation, distinct, root, secret))
+        return write_token(Token(self._cluster_id, distinct, root, secret))
 
-    # Who others are, by the state; the root vouches for them as long as there is none.
+    # Peer identity. Until the state arrives, any certificate under the root is trusted.
 
     def is_trusted(self, subject: Subject) -> bool:
-        """Whether a certificate is that of a member which still belongs here, with its key.
+        """Return whether a certificate matches a current member and its registered key.
 
-        The root vouches for whom the state has no row of while this node knows nothing, or is a
-        voter that hears no leader: it may have been away when those were let in who lead now.
+        An unknown member is trusted on its certificate alone if this node has no state yet, or is a
+        voter without a leader: the current leader may have joined while it was offline.
         """
         state = self._state()
         if subject.node not in state.members.rows:
-            return state.index == 0 or self._is_lost()
+            return state.index == 0 or self._is_leaderless_voter()
         return check_membership(state, subject) is None
 
     def check_peer(self, peer: str) -> str | None:
-        """Why a node gets no stream, None when it does."""
+        """Return the reason to reject a peer's link, or None to accept it."""
         state = self._state()
         if state.index == 0:
             return None
         row = state.members.rows.get(peer)
-        known = self._is_lost() if row is None else row.may_connect
-        return None if known else f"{peer} is no node of this cluster."
+        known = self._is_leaderless_voter() if row is None else row.may_connect
+        return None if known else f"{peer} is not a node of this cluster."
 
-    # Where they are: hints of all kinds, of which the certificate says what they are worth.
+    # Peer addresses. These are only hints until the TLS handshake verifies the peer.
 
     def dial_targets(self) -> Mapping[str, Sequence[Address]]:
-        """Whom to keep a stream to, and where, as of the last round: every stream asks for it."""
-        return self._wanted
+        """Return the peers to dial and their addresses, cached because every link polls them."""
+        return self._dial_targets
 
-    def _wish(self) -> dict[str, Sequence[Address]]:
+    def _choose_dial_targets(self) -> dict[str, Sequence[Address]]:
         """Choose the peers to dial: all that accept connections, or only this node's relays."""
         state, now, reach = self._state(), self._clock.now(), self.reach()
         if state.index == 0:
-            wanted = set(self.book.nodes(now))
+            targets = set(self.book.nodes(now))
         elif reach.inbound or self.is_voter():
-            wanted = {
+            targets = {
                 row.id
                 for row in state.members.nodes()
                 if row.reach.inbound or row.role == "voter" or row.life is None
             }
         else:
-            wanted = set(reach.anchors)
-        found = {node: self.addresses(node) for node in wanted - {self.me}}
+            targets = set(reach.anchors)
+        found = {node: self.addresses(node) for node in targets - {self.me}}
         return {node: addresses for node, addresses in found.items() if addresses}
 
     def is_voter(self) -> bool:
@@ -414,26 +417,26 @@ class Peers:
         return self.book.addresses(node, self._clock.now())
 
     def unreachable_peers(self) -> frozenset[str]:
-        """The nodes that could not be reached for a while."""
+        """Return the peers whose dials have failed for at least `UNREACHABLE_AFTER_S`."""
         since = self._clock.now() - UNREACHABLE_AFTER_S
-        return frozenset(node for node, at in self._away.items() if at <= since)
+        return frozenset(node for node, at in self._failing_since.items() if at <= since)
 
     def refresh(self) -> None:
-        """There may be news of who is where."""
-        self._wanted = self._wish()
+        """Recompute the dial targets and update the mesh."""
+        self._dial_targets = self._choose_dial_targets()
         self.router.mesh.refresh()
 
-    def _note_try(self, peer: str, address: Address, reached: bool) -> None:
+    def _record_dial(self, peer: str, address: Address, reached: bool) -> None:
         now = self._clock.now()
         if reached:
-            self._away.pop(peer, None)
+            self._failing_since.pop(peer, None)
             self.book.record_success(peer, address, now)
         else:
-            self._away.setdefault(peer, now)
+            self._failing_since.setdefault(peer, now)
             self.book.record_failure(peer, address, now)
             self.router.redial_failed(peer)
 
-    def _note_members(self) -> None:
+    def _update_member_addresses(self) -> None:
         known = [
             Hint(at.host, at.port, row.id, "members")
             for row in self._state().members.nodes()
@@ -441,10 +444,10 @@ class Peers:
         ]
         self.book.replace("members", known, self._clock.now())
         for peer in self.connected_peers():
-            self._away.pop(peer, None)
+            self._failing_since.pop(peer, None)
 
-    async def _ask_stranger(self, address: Address) -> None:
-        """Find out who is at an address that nobody has named."""
+    async def _identify_address(self, address: Address) -> None:
+        """Identify the node at a discovered address."""
         try:
             with self._clock.move_on_after(DIAL_TIMEOUT_S):
                 node = await self._dial.identify(address)
@@ -452,44 +455,44 @@ class Peers:
                 self.refresh()
                 return
         except LinkError as error:
-            log.debug("nobody of us is there", reason=str(error))
+            log.debug("no cluster node at discovered address", reason=str(error))
         finally:
-            self._asked.discard(address)
+            self._probing.discard(address)
         self.book.record_failure(None, address, self._clock.now())
 
-    # The loops.
+    # Background loops.
 
     async def run_links(self, pulse: LoopReporter) -> None:
-        """Keep streams to the others until cancelled; obey the state when it turns one away."""
+        """Maintain peer links until cancelled, and disconnect revoked members."""
         mesh = self.router.mesh
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.router.run)
             while True:
-                self._note_members()
+                self._update_member_addresses()
                 for address in self.book.unidentified_addresses(self._clock.now())[
                     :MAX_PROBES_PER_POLL
                 ]:
-                    if address not in self._asked:
-                        self._asked.add(address)
-                        nursery.start_soon(self._ask_stranger, address)
+                    if address not in self._probing:
+                        self._probing.add(address)
+                        nursery.start_soon(self._identify_address, address)
                 self.refresh()
                 self.router.broadcast_clock()
-                wanted = self._wanted.keys()
+                targets = self._dial_targets.keys()
                 pulse.report(
                     {
                         "linked": len(mesh.links),
-                        "reachable": len(wanted),
+                        "reachable": len(targets),
                         "refused": mesh.refused,
                         "unheard": self.router.ignored_raft_messages,
                     },
-                    f"linked with {len(mesh.links)} of {len(wanted | mesh.links.keys())}",
+                    f"connected to {len(mesh.links)} of {len(targets | mesh.links.keys())} peers",
                 )
                 await self._clock.sleep(POLL_INTERVAL_S)
 
     async def run_port(self, pulse: LoopReporter, app: ASGIApp) -> None:
-        """Let peers, newcomers and operators in until cancelled."""
+        """Accept peer links and HTTPS requests on the peer port until cancelled."""
         if not self.address.reach.inbound:
-            pulse.ready("others cannot reach this node; it reaches them")
+            pulse.ready("not listening: this node makes outbound connections only")
             await trio.sleep_forever()
         with bind(self.address.listen, self.address.port) as listener:
             port = PeerPort(
@@ -505,6 +508,6 @@ class Peers:
                 while True:
                     pulse.report(
                         {"open": port.open, "shown_out": port.rejected},
-                        f"open at {Place(self.address.listen, self.address.port)}",
+                        f"listening on {Place(self.address.listen, self.address.port)}",
                     )
                     await self._clock.sleep(POLL_INTERVAL_S)

@@ -1,13 +1,13 @@
-"""Binds ports and serves HTTP on them; a failure of a connection stays in that connection.
+"""Bind ports and serve HTTP, isolating failures to the connection that caused them.
 
-hypercorn 0.18.0 lets an exception of one connection escape into its nursery, which ends the whole
-process: a good WebSocket upgrade followed by garbage in the same packet is enough (hypercorn #225).
-`SafeTCPServer` catches it, counts it and closes the stream. `hypercorn.trio.run.TCPServer` is
-private API, hence the exact version in pyproject.toml and the fuzz test.
+In hypercorn 0.18.0, an exception in one connection escapes to the nursery and stops the process. A
+valid WebSocket upgrade followed by garbage in the same packet is enough (hypercorn #225).
+`SafeTCPServer` logs the exception and closes the connection. It replaces the private
+`hypercorn.trio.run.TCPServer`, so pyproject.toml pins the version and a fuzz test covers it.
 
-It also keeps a connection for the whole of its idle time when its client has left (300 port checks
-would hold 300 files for 75 s), and knows no bound: at the limit of open files a node would stop
-answering. `SafeTCPServer` ends it at once, and a `ConnectionLimiter` ends those that have been idle longest.
+Hypercorn also holds disconnected sockets for the whole keep-alive timeout (300 port checks would
+hold 300 descriptors for 75 s) and has no connection limit, so a node could run out of descriptors.
+`SafeTCPServer` closes these sockets immediately, and `ConnectionLimiter` evicts idle connections.
 """
 
 import errno
@@ -35,47 +35,49 @@ from ringrift.node.runtime.socket_file import SocketFile
 CLOSE_TIMEOUT_S = 1.0
 BACKLOG = 128
 FILE_LIMIT_DIVISOR = 8
-"""Of so many files that may be open, one may be a connection of a port: there are other ports, the
-streams of peers, the log and the children."""
+"""Each port may use the open-file limit divided by this number.
+
+The remainder is reserved for other ports, peer links, the Raft log and job processes.
+"""
 
 log: structlog.stdlib.BoundLogger = structlog.get_logger("http")
 
 
 class ConnectionLimiter:
-    """The connections of one port: `most` at a time, of which one that is idle gives way."""
+    """Limits the connections to one port, evicting the longest-idle connection when full."""
 
-    def __init__(self, most: int) -> None:
-        self._most = most
+    def __init__(self, limit: int) -> None:
+        self._limit = limit
         self._open = 0
         self._idle: dict[object, trio.abc.AsyncResource] = {}
 
     @asynccontextmanager
     async def admit(self) -> AsyncGenerator[bool]:
-        """Count a connection while the context lasts; says whether there is room for it."""
+        """Count a connection for the duration of the context, and yield whether to serve it."""
         self._open += 1
         try:
-            if self._open > self._most and self._idle:
+            if self._open > self._limit and self._idle:
                 longest = next(iter(self._idle))
                 await trio.aclose_forcefully(self._idle.pop(longest))
                 yield True
             else:
-                yield self._open <= self._most
+                yield self._open <= self._limit
         finally:
             self._open -= 1
 
     @contextmanager
     def idle(self, stream: trio.abc.AsyncResource) -> Generator[None]:
-        """Note that a connection waits for its next request while the context lasts."""
-        mark = object()
-        self._idle[mark] = stream
+        """Mark a connection as idle, and therefore evictable, for the duration of the context."""
+        key = object()
+        self._idle[key] = stream
         try:
             yield
         finally:
-            self._idle.pop(mark, None)
+            self._idle.pop(key, None)
 
 
 class ServerConfig(Config):
-    """What the connections of one port share: settings, and the crowd that they are."""
+    """A hypercorn configuration with the limiter shared by a port's connections."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -83,40 +85,40 @@ class ServerConfig(Config):
 
 
 class SafeTCPServer(TCPServer):
-    """One connection, which ends with its client; its exceptions end it and nothing else."""
+    """A connection handler that contains exceptions and exits when the client disconnects."""
 
-    _left = False
+    _disconnected = False
 
     async def run(self) -> None:
         try:
-            async with self._crowd.admit() as admitted:
+            async with self._limiter.admit() as admitted:
                 if admitted:
                     await super().run()
                 else:
                     await trio.aclose_forcefully(self.stream)
-        except* Exception as failures:  # noqa: BLE001 - whatever it is, it stays in here
-            log.warning("a connection failed", reason=repr(failures.exceptions[0])[:300])
+        except* Exception as failures:  # noqa: BLE001 - must not stop the server
+            log.warning("connection failed", reason=repr(failures.exceptions[0])[:300])
             with trio.move_on_after(CLOSE_TIMEOUT_S, shield=True):
                 await trio.aclose_forcefully(self.stream)
 
     @property
-    def _crowd(self) -> ConnectionLimiter:
+    def _limiter(self) -> ConnectionLimiter:
         assert isinstance(self.config, ServerConfig)
         return self.config.limiter
 
     async def _read_data(self) -> None:
         await super()._read_data()
-        self._left = True
+        self._disconnected = True
         await self.idle_task.stop()
 
     async def _idle_timeout(self) -> None:
-        if not self._left:  # an answer that was under way makes it idle once more
-            with self._crowd.idle(self.stream):
+        if not self._disconnected:  # Finishing a response restarts the idle timer.
+            with self._limiter.idle(self.stream):
                 await super()._idle_timeout()
 
 
 def build_server_config() -> Config:
-    """hypercorn speaking HTTP/1.1 only, which says nothing of itself and writes no log."""
+    """Configure hypercorn for HTTP/1.1 only, without a Server header or logging."""
     config = ServerConfig()
     config.alpn_protocols = ["http/1.1"]
     config.include_server_header = False
@@ -136,8 +138,8 @@ def server_loop(app: ASGIApp, bind: Bind, keep_alive_s: float) -> Body:
                 is_unix = listener.family == socket.AF_UNIX
                 file = SocketFile(Path(listener.getsockname())) if is_unix else None
                 async with trio.open_nursery() as nursery:
-                    (place,) = await nursery.start(serve, app, listener, keep_alive_s)
-                    pulse.ready(f"answering on {place}")
+                    (address,) = await nursery.start(serve, app, listener, keep_alive_s)
+                    pulse.ready(f"listening on {address}")
                     if file is not None:
                         await file.cancel_when_lost(nursery.cancel_scope)
 
@@ -151,7 +153,7 @@ async def serve(
     task_status: trio.TaskStatus[list[str]] = trio.TASK_STATUS_IGNORED,
 ) -> None:
     """Serve `app` on a bound, listening socket until cancelled."""
-    # Set here and not at import, so that only a process that serves is touched.
+    # Patch here instead of at import time, so that only server processes are affected.
     hypercorn.trio.run.TCPServer = SafeTCPServer  # pyright: ignore[reportPrivateImportUsage]
     config = build_server_config()
     config.keep_alive_timeout = keep_alive_s
@@ -166,7 +168,7 @@ async def serve(
 
 
 class BindError(OSError):
-    """A port or socket that cannot be bound; one sentence."""
+    """A TCP port or Unix socket could not be bound."""
 
 
 def bind_loopback(port: int) -> socket.socket:
@@ -175,10 +177,12 @@ def bind_loopback(port: int) -> socket.socket:
 
 
 def bind(host: str, port: int) -> socket.socket:
-    """Listen on an address of this machine; port 0 takes any free one.
+    """Listen on a local address. Port 0 selects a free port.
 
-    ``::`` means all, of both families, or those of IPv4 where there is no IPv6. Raises `BindError`,
-    naming the owner of a port that is taken.
+    The host `::` listens on all IPv4 and IPv6 addresses, or only IPv4 if IPv6 is unavailable.
+
+    Raises:
+        BindError: Binding failed. If the port is in use, the message names the process.
     """
     if host == "::" and not socket.has_dualstack_ipv6():
         host = "0.0.0.0"
@@ -192,40 +196,38 @@ def bind(host: str, port: int) -> socket.socket:
     except OSError as error:
         listener.close()
         if error.errno != errno.EADDRINUSE:
-            raise BindError(
-                f"port {port} of {host} cannot be listened on: {error.strerror}"
-            ) from error
+            raise BindError(f"Cannot listen on port {port} of {host}: {error.strerror}") from error
         raise BindError(
-            f"port {port} of {host} is taken{_owner_of(port)}; stop that, or move all ports of "
-            f"this node with --port-offset ({error.strerror})"
+            f"Cannot listen on port {port} of {host}: already in use{_describe_port_owner(port)}. Stop the "
+            "process that uses it, or choose other ports with --port-offset"
         ) from error
     listener.listen(BACKLOG)
     return listener
 
 
 def bind_unix(path: Path) -> socket.socket:
-    """Listen on a Unix socket that only this user may open (mode 0600).
+    """Listen on a Unix socket with mode 0600.
 
-    A socket left behind by an earlier boot is replaced: whoever calls holds the directory's lock.
+    An existing socket file is replaced, so the caller must hold the data directory lock.
     """
     with suppress(FileNotFoundError):
         path.unlink()
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
-    # The mode must be right from the first moment, so the mask is set around the bind.
-    before = os.umask(0o177)
+    # Use umask instead of chmod, so that the socket is never accessible to other users.
+    previous_umask = os.umask(0o177)
     try:
         listener.bind(str(path))
     except OSError as error:
         listener.close()
-        raise BindError(f"the socket {path} cannot be bound: {error.strerror}") from error
+        raise BindError(f"Cannot bind socket {path}: {error.strerror}") from error
     finally:
-        os.umask(before)
+        os.umask(previous_umask)
     listener.listen(BACKLOG)
     return listener
 
 
-def _owner_of(port: int) -> str:
-    """Name the process that listens on a port, as far as this user may know."""
+def _describe_port_owner(port: int) -> str:
+    """Describe the process listening on a port, if the current user can see it."""
     try:
         connections = psutil.net_connections("tcp4")
     except (psutil.Error, OSError):

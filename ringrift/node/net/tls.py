@@ -1,7 +1,7 @@
-"""Opens and accepts streams to other machines: mutual TLS for peers, HTTPS for the rest.
+"""Open and accept TLS connections: mutual TLS for peer links, and HTTPS for other traffic.
 
-One port serves both; the protocol is agreed in the handshake (ALPN). A peer without a certificate
-of this cluster does not get past it; whether the one it has still counts, the member record says.
+Both protocols share the peer port and are selected by ALPN. A peer link requires a certificate from
+this cluster that matches a current member record.
 """
 
 import ssl
@@ -29,7 +29,7 @@ from ringrift.wire.tunnel import open_stream
 
 HANDSHAKE_TIMEOUT_S = 10.0
 MAX_CONNECTIONS = 512
-"""Streams that may be open at once, those in their handshake included."""
+"""The limit on open connections, including those still in the TLS handshake."""
 
 TlsStream = trio.SSLStream[trio.SocketStream]
 log: structlog.stdlib.BoundLogger = structlog.get_logger("tls")
@@ -37,9 +37,9 @@ log: structlog.stdlib.BoundLogger = structlog.get_logger("tls")
 
 @dataclass(frozen=True, slots=True)
 class TlsContexts:
-    """What this node shows and asks for: as a server, as a client of peers, as one of HTTPS.
+    """The TLS contexts for the peer port, outbound peer links and outbound HTTPS.
 
-    The last is a context of its own, since httpx writes its protocols into whatever it is given.
+    HTTPS needs a separate context because httpx overwrites the ALPN protocols.
     """
 
     server: ssl.SSLContext
@@ -48,66 +48,66 @@ class TlsContexts:
 
 
 class TlsDialer:
-    """Dials peers; renewed certificates take effect with the next stream."""
+    """Dials peers, using the current certificate for each new connection."""
 
     def __init__(
         self,
         contexts: Callable[[], TlsContexts],
-        knows: Callable[[Subject], bool],
+        is_trusted: Callable[[Subject], bool],
         proxy: Proxy | None = None,
     ) -> None:
-        self._contexts, self._knows, self._proxy = contexts, knows, proxy
+        self._contexts, self._is_trusted, self._proxy = contexts, is_trusted, proxy
 
     async def __call__(self, peer: str, address: Address, /) -> trio.abc.Stream:
         stream, subject = await self._open(peer, address)
         if subject.node != peer:
             await trio.aclose_forcefully(stream)
-            raise LinkError(f"{Place(*address)} should be {peer}, but is {subject.node}.")
+            raise LinkError(f"Expected {peer} at {Place(*address)}, but found {subject.node}.")
         return stream
 
     async def identify(self, address: Address) -> str:
-        """The node of this cluster at an address; raises LinkError when there is none."""
-        stream, subject = await self._open("whoever is there", address)
+        """Return the ID of the cluster node at an address. Raises `LinkError` if there is none."""
+        stream, subject = await self._open("an unidentified node", address)
         await trio.aclose_forcefully(stream)
         return subject.node
 
     async def _open(self, peer: str, address: Address) -> tuple[TlsStream, Subject]:
-        """Reach a node of this cluster."""
-        place = Place(*address)
+        """Connect to an address and verify that it belongs to a trusted node."""
+        endpoint = Place(*address)
         try:
-            plain = await open_stream(*address, self._proxy)
-        except (OSError, ValueError) as error:  # a name that cannot even be looked up is the latter
-            raise LinkError(f"{peer} cannot be reached at {place}: {error}") from error
-        stream: TlsStream = trio.SSLStream(plain, self._contexts().client)
+            tcp = await open_stream(*address, self._proxy)
+        except (OSError, ValueError) as error:  # A malformed host name raises ValueError.
+            raise LinkError(f"Cannot connect to {peer} at {endpoint}: {error}") from error
+        stream: TlsStream = trio.SSLStream(tcp, self._contexts().client)
         try:
             await stream.do_handshake()
-            return stream, self._known(stream, str(place))
+            return stream, self._verify_peer(stream, str(endpoint))
         except trio.BrokenResourceError as error:
-            await trio.aclose_forcefully(plain)
+            await trio.aclose_forcefully(tcp)
             raise LinkError(
-                f"{peer} at {place} does not shake hands: {error.__cause__ or error}"
+                f"TLS handshake with {peer} at {endpoint} failed: {error.__cause__ or error}"
             ) from error
         except BaseException:
-            await trio.aclose_forcefully(plain)
+            await trio.aclose_forcefully(tcp)
             raise
 
-    def _known(self, stream: TlsStream, place: str) -> Subject:
-        subject = _subject(stream)
+    def _verify_peer(self, stream: TlsStream, endpoint: str) -> Subject:
+        subject = _read_peer_subject(stream)
         if subject is None:
-            raise LinkError(f"{place} shows a certificate that names no node.")
-        if not self._knows(subject):
-            raise LinkError(f"{subject.node} at {place} has a key that is not its member's.")
+            raise LinkError(f"The certificate at {endpoint} has no node ID.")
+        if not self._is_trusted(subject):
+            raise LinkError(f"{subject.node} at {endpoint} does not have a current member's key.")
         if stream.selected_alpn_protocol() != ALPN_PEER:
-            raise LinkError(f"{subject.node} at {place} does not speak {ALPN_PEER}.")
+            raise LinkError(f"{subject.node} at {endpoint} does not support {ALPN_PEER}.")
         return subject
 
 
 class PeerPort:
-    """Accepts streams on a bound, listening socket.
+    """Accepts TLS connections on a listening socket.
 
-    `accept(stream, peer)` takes those of peers that `knows` their certificate's subject, `app`
-    answers HTTP. Everybody else is shown out. The app finds in `request.state` the `subject` of the
-    verified certificate (None without one), and `disconnect`, which ends the connection at once.
+    Peer links that pass `is_trusted` go to `accept(stream, peer)`; other peer links are closed.
+    HTTP requests go to `app`. Their `request.state` contains the client's verified `subject` (None
+    without a certificate) and `hang_up`, which closes the connection immediately.
     """
 
     def __init__(
@@ -122,7 +122,7 @@ class PeerPort:
     ) -> None:
         self.open = self.rejected = 0
         self._listener, self._contexts, self._clock = listener, contexts, clock
-        self._knows, self._accept = is_trusted, accept
+        self._is_trusted, self._accept = is_trusted, accept
         self._app = ASGIWrapper(cast("ASGIFramework", app))
         self._config = build_server_config()
 
@@ -130,44 +130,44 @@ class PeerPort:
         listener = trio.SocketListener(trio.socket.from_stdlib_socket(self._listener))
         await trio.serve_listeners(self._serve, [listener])
 
-    async def _serve(self, plain: trio.SocketStream) -> None:
+    async def _serve(self, tcp: trio.SocketStream) -> None:
         self.open += 1
         try:
             if self.open > MAX_CONNECTIONS:
                 self.rejected += 1
-                await trio.aclose_forcefully(plain)
+                await trio.aclose_forcefully(tcp)
                 return
-            stream: TlsStream = trio.SSLStream(plain, self._contexts().server, server_side=True)
-            if not await self._shake_hands(stream):
+            stream: TlsStream = trio.SSLStream(tcp, self._contexts().server, server_side=True)
+            if not await self._handshake(stream):
                 self.rejected += 1
                 await trio.aclose_forcefully(stream)
                 return
-            await self._let_in(stream)
+            await self._dispatch(stream)
         finally:
             self.open -= 1
 
-    async def _shake_hands(self, stream: TlsStream) -> bool:
+    async def _handshake(self, stream: TlsStream) -> bool:
         with self._clock.move_on_after(HANDSHAKE_TIMEOUT_S):
             try:
                 await stream.do_handshake()
             except (trio.BrokenResourceError, OSError) as error:
-                log.debug("a handshake failed", reason=str(error.__cause__ or error)[:300])
+                log.debug("TLS handshake failed", reason=str(error.__cause__ or error)[:300])
                 return False
             return True
         return False
 
-    async def _let_in(self, stream: TlsStream) -> None:
-        subject = _subject(stream)
+    async def _dispatch(self, stream: TlsStream) -> None:
+        subject = _read_peer_subject(stream)
         if stream.selected_alpn_protocol() != ALPN_PEER:
             state = {"subject": subject, "hang_up": partial(trio.aclose_forcefully, stream)}
             await SafeTCPServer(self._app, self._config, WorkerContext(None), state, stream).run()
             return
-        if subject is None or not self._knows(subject):
+        if subject is None or not self._is_trusted(subject):
             self.rejected += 1
             await trio.aclose_forcefully(stream)
             return
         await self._accept(stream, subject.node)
 
 
-def _subject(stream: TlsStream) -> Subject | None:
+def _read_peer_subject(stream: TlsStream) -> Subject | None:
     return parse_peer_subject(stream.getpeercert(binary_form=True))
