@@ -25,8 +25,8 @@ from ringrift.wire.job import (
     Teacher,
     TrainingDone,
 )
+from ringrift.wire.work_kinds import Kind
 
-Kind = Literal["selfplay", "training", "evaluation"]
 WorkState = Literal["pending", "claimed", "completed", "failed", "cancelled"]
 Opponent = Annotated[str, msgspec.Meta(min_length=1, max_length=64)]
 Count = Annotated[int, msgspec.Meta(ge=0, le=2**53)]
