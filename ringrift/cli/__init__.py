@@ -1,6 +1,6 @@
-"""The command line: one file a verb or a small family of verbs, loaded when it is used.
+"""The command-line interface, with one lazily loaded module for each command or command group.
 
-`main` names every verb and its one line of help without importing it; a verb's own module imports
-what is heavy (Textual, the engine, the node) inside its functions. Failures end in one sentence on
-stderr: exit 2 when the request was wrong, 1 when it could not be met.
+`main` lists the commands without importing them. Command modules import heavy dependencies
+(Textual, the engine, the node) inside functions. A failure prints a short message to stderr and
+exits with code 2 if the request was invalid, or 1 if it could not be completed.
 """

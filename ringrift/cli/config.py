@@ -1,4 +1,4 @@
-"""`ringrift config` and `ringrift feedback`: what the whole cluster goes by, whoever leads it."""
+"""`ringrift config` and `ringrift feedback`: cluster-wide settings and feedback loops."""
 
 import difflib
 from collections.abc import Mapping
@@ -12,7 +12,7 @@ from ringrift.cli.target import LOCAL_NODE, AsJson, Profile, Target, fail, open_
 from ringrift.tui import text
 from ringrift.tui.cluster import names
 from ringrift.tui.columns import lines
-from ringrift.tui.settings import NO_BEFORE, NO_HISTORY, changes
+from ringrift.tui.settings import changes
 from ringrift.wire.actions import ShareSettings
 from ringrift.wire.views import (
     FEEDBACK_SETTING,
@@ -28,7 +28,7 @@ app = App(name="config")
 
 @app.command
 def show(*, target: Target = LOCAL_NODE, as_json: AsJson = False) -> None:
-    """Show what the cluster goes by, and who decided it; docs/settings.md says what each means."""
+    """Show cluster settings and who changed them. See docs/settings.md for descriptions."""
     with open_client(target) as client:
         view = client.settings()
     if as_json:
@@ -43,43 +43,45 @@ def show(*, target: Target = LOCAL_NODE, as_json: AsJson = False) -> None:
 
 @app.command(name="set")
 def set_values(
-    *settings: Annotated[str, Parameter(help="Such as pipeline.learning_rate=0.002.")],
+    *settings: Annotated[str, Parameter(help="Assignments, such as pipeline.learning_rate=0.002.")],
     target: Target = LOCAL_NODE,
 ) -> None:
-    """Have the whole cluster go by other values, from now on and whoever leads."""
+    """Change cluster settings. The values persist across restarts and leader changes."""
     if not settings:
-        fail("Give at least one setting, such as pipeline.learning_rate=0.002", 2)
-    _share(target, dict(map(_parsed, settings)))
+        fail("Expected at least one setting, such as pipeline.learning_rate=0.002", 2)
+    _submit_settings(target, dict(map(_parse_assignment, settings)))
 
 
 @app.command(name="import")
 def import_profile(profile: Profile, /, *, target: Target = LOCAL_NODE) -> None:
-    """Have the whole cluster go by what a profile sets in [pipeline] and [promotion]."""
+    """Apply a profile's [pipeline] and [promotion] settings to the cluster."""
     from ringrift.node.pipeline.shared import shared_values
     from ringrift.node.runtime.profile import load_settings, read_setting_origins
     from ringrift.node.runtime.settings import SettingsError
 
     try:
-        given = read_setting_origins(profile)
-        values = {n: value for n, value in shared_values(load_settings(profile, {})) if n in given}
+        origins = read_setting_origins(profile)
+        values = {
+            n: value for n, value in shared_values(load_settings(profile, {})) if n in origins
+        }
     except SettingsError as error:
         fail(str(error), 2)
     if not values:
-        fail(f"{profile} sets nothing in [pipeline] or [promotion] that a cluster shares", 2)
-    _share(target, values)
+        fail(f"{profile} has no cluster settings in [pipeline] or [promotion]", 2)
+    _submit_settings(target, values)
 
 
-SettingName = Annotated[str, Parameter(help="Such as pipeline.learning_rate.")]
+SettingName = Annotated[str, Parameter(help="Setting name, such as pipeline.learning_rate.")]
 
 
 @app.command
 def undo(name: SettingName, /, *, target: Target = LOCAL_NODE) -> None:
-    """Give a setting the value that it had before."""
+    """Restore a setting's previous value."""
     with open_client(target) as client:
-        (setting,) = _named(client.settings(), name)
+        (setting,) = _find_setting(client.settings(), name)
     if setting.undo_value is None:
-        fail(NO_BEFORE.format(setting.name), 1)
-    _share(target, {setting.name: setting.undo_value})
+        fail(f"{setting.name} has no previous value to restore", 1)
+    _submit_settings(target, {setting.name: setting.undo_value})
 
 
 @app.command
@@ -94,52 +96,54 @@ def unset(*settings: SettingName, target: Target = LOCAL_NODE) -> None:
     require_upgraded_node(target)
     with open_client(target) as client:
         view = client.settings()
-    _share(target, {each.name: FROM_PROFILE for name in settings for each in _named(view, name)})
+    _submit_settings(
+        target, {each.name: FROM_PROFILE for name in settings for each in _find_setting(view, name)}
+    )
 
 
 @app.command
 def history(
     name: SettingName | None = None, /, *, target: Target = LOCAL_NODE, as_json: AsJson = False
 ) -> None:
-    """Show who gave a setting which value when, newest first; all settings, if none is named."""
+    """Show the change history of one setting or of all settings, newest first."""
     from ringrift.tui.run import text_width
 
     with open_client(target) as client:
-        view, called = client.settings(), names(client.status())
-    settings = view.settings if name is None else _named(view, name)
+        view, member_names = client.settings(), names(client.status())
+    settings = view.settings if name is None else _find_setting(view, name)
     if any(setting.history is None for setting in settings):
-        fail(NO_HISTORY.capitalize(), 1)
+        fail("This node's version does not report setting history. Upgrade it", 1)
     if as_json:
         print_json({setting.name: setting.history for setting in settings})
         return
-    print("\n".join(lines(changes(settings, called), text_width())))
+    print("\n".join(lines(changes(settings, member_names), text_width())))
 
 
-def _named(view: SettingsView, name: str) -> tuple[SettingView, ...]:
-    """The setting of this name; ends the program when there is none."""
+def _find_setting(view: SettingsView, name: str) -> tuple[SettingView, ...]:
+    """Look up a setting by name, or exit with code 2."""
     found = tuple(each for each in view.settings if each.name == name.lower())
     if not found:
-        fail(f"There is no setting {name!r}{_nearest(name, [s.name for s in view.settings])}", 2)
+        fail(f"Unknown setting {name!r}{_suggest_name(name, [s.name for s in view.settings])}", 2)
     return found
 
 
-def _share(target: Target, values: dict[str, str]) -> None:
+def _submit_settings(target: Target, values: dict[str, str]) -> None:
     submit_action(target, ShareSettings(values=tuple(values.items())))
 
 
-def _parsed(given: str) -> tuple[str, str]:
-    """The name and the JSON of `section.field=value`, which is read as a variable would be."""
+def _parse_assignment(assignment: str) -> tuple[str, str]:
+    """Parse `section.field=value` into a name and JSON, using environment variable syntax."""
     from ringrift.node.pipeline.shared import shared_values
     from ringrift.node.runtime.profile import parse_setting_value
     from ringrift.node.runtime.settings import Settings, SettingsError
 
-    name, equals, value = given.partition("=")
+    name, equals, value = assignment.partition("=")
     name = name.strip().lower()
     if not equals:
-        fail(f"{given!r}: write it as section.field=value", 2)
+        fail(f"Invalid assignment {assignment!r}: expected section.field=value", 2)
     known = [each for each, _ in shared_values(Settings(profile=""))]
     if name not in known:
-        fail(f"There is no setting {name!r} of a cluster{_nearest(name, known)}", 2)
+        fail(f"Unknown cluster setting {name!r}{_suggest_name(name, known)}", 2)
     try:
         section, _, field = name.partition(".")
         return name, msgspec.json.encode(parse_setting_value(section, field, value)).decode()
@@ -147,59 +151,65 @@ def _parsed(given: str) -> tuple[str, str]:
         fail(f"{name}: {str(error).partition('] ')[2].partition(': ')[2]}", 2)
 
 
-def _nearest(name: str, known: list[str]) -> str:
+def _suggest_name(name: str, known: list[str]) -> str:
     close = difflib.get_close_matches(name, known, n=1, cutoff=0.5)
-    return f"; did you mean {close[0]}?" if close else "; `ringrift config show` lists them"
+    return (
+        f"; did you mean {close[0]}?"
+        if close
+        else "; list the settings with `ringrift config show`"
+    )
 
 
 feedback = App(name="feedback")
-LoopName = Annotated[FeedbackName, Parameter(help="A loop of feedback.")]
+LoopName = Annotated[FeedbackName, Parameter(help="Name of the feedback loop.")]
 
 
 @feedback.default
 def show_feedback(*, target: Target = LOCAL_NODE, as_json: AsJson = False) -> None:
-    """Show what each loop measures of each configuration, and what it does about it."""
+    """Show each feedback loop's signal and effect for each game configuration."""
     with open_client(target) as client:
         status = client.status()
-    found, called = status.feedback, names(status)
+    found, member_names = status.feedback, names(status)
     if found is None:
-        fail("this node is of a version without feedback; upgrade it", 1)
+        fail("This node's version does not support feedback loops. Upgrade it", 1)
     if as_json:
         print_json(found)
         return
     for row in found:
         switch = "on " if row.on else "off"
-        print(f"{row.config:<13} {row.name:<10} {switch}  {_told(row)}{_by(row, called)}")
+        print(
+            f"{row.config:<13} {row.name:<10} {switch}  {_format_feedback(row)}{_format_author(row, member_names)}"
+        )
     if not found:
         print("no configuration is active")
 
 
-def _told(row: FeedbackView) -> str:
+def _format_feedback(row: FeedbackView) -> str:
     if row.signal is None:
         return f"not measured yet ({row.unit})"
     error = "" if row.error is None else f" ± {row.error:.1f}"
-    does = "" if row.on else "would be "
+    prefix = "" if row.on else "would be "
     return (
         f"{row.signal:.1f}{error} {row.unit}, {text.age(row.age_s)} ago: "
-        f"{does}× {row.factor:g} on {row.effect} ({row.low:g} to {row.high:g})"
+        f"{prefix}× {row.factor:g} on {row.effect} ({row.low:g} to {row.high:g})"
         + ("" if row.since_s is None else f", for {text.age(row.since_s)}")
     )
 
 
-def _by(row: FeedbackView, called: Mapping[str, str]) -> str:
-    """Who turned a loop on or off, if anybody did."""
+def _format_author(row: FeedbackView, member_names: Mapping[str, str]) -> str:
+    """Describe who last enabled or disabled a feedback loop, or return an empty string."""
     if row.by is None:
         return ""
-    return f"; {called.get(row.by, row.by)} turned it {'on' if row.on else 'off'}"
+    return f"; {member_names.get(row.by, row.by)} turned it {'on' if row.on else 'off'}"
 
 
 @feedback.command
 def on(name: LoopName, /, *, target: Target = LOCAL_NODE) -> None:
-    """Let a loop do what it says, in the whole cluster."""
-    _share(target, {FEEDBACK_SETTING.format(name): "true"})
+    """Enable a feedback loop for the whole cluster."""
+    _submit_settings(target, {FEEDBACK_SETTING.format(name): "true"})
 
 
 @feedback.command
 def off(name: LoopName, /, *, target: Target = LOCAL_NODE) -> None:
-    """Have a loop do nothing, in the whole cluster; it still says what it would do."""
-    _share(target, {FEEDBACK_SETTING.format(name): "false"})
+    """Disable a feedback loop for the whole cluster. It still reports what it would do."""
+    _submit_settings(target, {FEEDBACK_SETTING.format(name): "false"})

@@ -1,4 +1,4 @@
-"""`ringrift engine` and `ringrift play`: the rules at the command line, and a game."""
+"""`ringrift engine` and `ringrift play`: test the rules engine and play in the terminal."""
 
 import os
 import secrets
@@ -19,59 +19,56 @@ if TYPE_CHECKING:
 
 app = App(name="engine")
 
-_SECONDS_BETWEEN_LINES = 5.0
+_PROGRESS_INTERVAL_S = 5.0
 
 
 @app.command
-def verify(*files: Path) -> None:
-    """Replay recorded games and test vectors, and compare every legal set, state and result.
+def verify(
+    *files: Annotated[Path, Parameter(help="JSON Lines files, optionally gzipped.")],
+) -> None:
+    """Replay recorded games and test vectors, checking legal moves, states and results.
 
-    Exits 0 when nothing differs, 1 when something does, 2 when a file cannot be used.
-
-    Parameters
-    ----------
-    files
-        JSON-lines files, plain or gzip-compressed.
+    Exits 0 if everything matches, 1 if there are differences and 2 if a file is unusable.
     """
     from ringrift.engine.config import EngineError
     from ringrift.engine.verify import verify_file
 
     if not files:
-        fail("verify needs at least one FILE of recorded games or vectors.", 2)
+        fail("Expected at least one file of recorded games or test vectors.", 2)
     differences = 0
     for path in files:
         started = time.monotonic()
-        told = started
+        last_report = started
 
-        def progress(report: "Report") -> None:
-            nonlocal told
+        def report_progress(report: "Report") -> None:
+            nonlocal last_report
             now = time.monotonic()
-            if now - told >= _SECONDS_BETWEEN_LINES:
-                told = now
+            if now - last_report >= _PROGRESS_INTERVAL_S:
+                last_report = now
                 line = f"  {report.games} games, {report.steps} steps, "
                 print(line + f"{report.differences} differences so far", file=sys.stderr)
 
         try:
-            report = verify_file(path, progress)
+            report = verify_file(path, report_progress)
         except EngineError as error:
             fail(str(error), 2)
         seconds = time.monotonic() - started
         differences += report.differences
-        print("\n".join(map(printable, _summary(report, seconds))))
+        print("\n".join(map(printable, _format_report(report, seconds))))
     raise SystemExit(1 if differences else 0)
 
 
-def _summary(report: "Report", seconds: float) -> list[str]:
+def _format_report(report: "Report", seconds: float) -> list[str]:
     lines = [f"{report.path}: {report.differences} differences in {seconds:.1f} s"]
     if report.games:
         lines.append(
             f"  {report.games} games, {report.steps} steps ({report.steps / seconds:.0f}/s), "
-            f"{report.choices} legal choices"
+            f"{report.choices} legal moves"
         )
     if report.vectors_held + report.vectors_refused + report.vectors_skipped:
         lines.append(
-            f"  {report.vectors_held} vectors hold, {report.vectors_refused} illegal ones refused, "
-            f"{report.vectors_skipped} unusable skipped"
+            f"  {report.vectors_held} vectors passed, {report.vectors_refused} rejected as "
+            f"illegal, {report.vectors_skipped} skipped as unusable"
         )
     lines += [f"  {example}" for example in report.examples]
     left = report.differences - len(report.examples)
@@ -79,54 +76,45 @@ def _summary(report: "Report", seconds: float) -> list[str]:
 
 
 @app.command
-def bench(*configs: str, seconds: float = 3.0, seed: int = 1) -> None:
-    """Measure the rules on one core: a decision, and random play with every legal choice listed.
+def bench(
+    *configs: Annotated[str, Parameter(help="Game configurations, such as hex8_2p. Default: all.")],
+    seconds: Annotated[float, Parameter(help="CPU time for each configuration.")] = 3.0,
+    seed: Annotated[int, Parameter(help="Random seed.")] = 1,
+) -> None:
+    """Benchmark the engine on one core: time per decision and random-play throughput.
 
-    Exits 2 when a config is unknown.
-
-    Parameters
-    ----------
-    configs
-        Such as hex8_2p; all twelve when none is named.
-    seconds
-        CPU time for each.
-    seed
-        Of the random play.
+    Exits 2 if a game configuration is unknown.
     """
     from ringrift.engine.bench import measure
     from ringrift.engine.config import CONFIGS, Config, EngineError
 
     try:
-        wanted = [Config.parse(name.lower()) for name in configs] or list(CONFIGS)
+        selected = [Config.parse(name.lower()) for name in configs] or list(CONFIGS)
         if not 0 < seconds < 3600:
-            raise EngineError(f"--seconds is {seconds:g}; it must be above 0 and below 3600.")
+            raise EngineError(f"--seconds must be above 0 and below 3600, got {seconds:g}.")
     except EngineError as error:
         fail(str(error), 2)
-    print("one core, CPU time; a decision: choose, fold forced steps, list, encode as planes;")
-    print("the reference engine was measured once, on the machine that ringrift was developed on")
-    heads = f"{'':13} {'decision':>9} {'no planes':>9}  {'moves/s':>9} {'games/s':>8}"
-    print(f"{heads} {'choices/s':>11}  over the reference engine")
-    for config in wanted:
-        found = measure(config, seconds, seed)
+    print("CPU time on one core. A decision applies a move and forced steps, lists legal moves and")
+    print("encodes input planes. The reference engine was timed once, on a development machine.")
+    header = f"{'':13} {'decision':>9} {'no planes':>9}  {'moves/s':>9} {'games/s':>8}"
+    print(f"{header} {'choices/s':>11}  speedup over reference")
+    for config in selected:
+        result = measure(config, seconds, seed)
         print(
-            f"{found.config:13} {found.decision_us:6.2f} us {found.listing_us:6.2f} us  "
-            f"{found.moves_per_s:9,.0f} {found.games_per_s:8,.0f} "
-            f"{found.choices_per_s:11,.0f}  x {found.ratio:,.0f}",
+            f"{result.config:13} {result.decision_us:6.2f} us {result.listing_us:6.2f} us  "
+            f"{result.moves_per_s:9,.0f} {result.games_per_s:8,.0f} "
+            f"{result.choices_per_s:11,.0f}  x {result.ratio:,.0f}",
             flush=True,
         )
 
 
 @app.command
-def show(state: str, *, legal: bool = False) -> None:
-    """Draw a position and say who is to act.
-
-    Parameters
-    ----------
-    state
-        A state text (RR1|...), in quotes.
-    legal
-        Also list every legal choice.
-    """
+def show(
+    state: Annotated[str, Parameter(help="Position in RR1|... notation. Quote it for the shell.")],
+    *,
+    legal: Annotated[bool, Parameter(help="Also list the legal moves.")] = False,
+) -> None:
+    """Draw a position and show which seat is to move."""
     from ringrift.engine.config import EngineError
     from ringrift.engine.kernels import new_scratch
     from ringrift.engine.notation import format_legal_moves, parse_state
@@ -143,12 +131,17 @@ def show(state: str, *, legal: bool = False) -> None:
     columns = shutil.get_terminal_size((120, 40)).columns
     for line in render_position(state, tables, ("",) * tables.players, columns):
         print(to_ansi(line, True) if coloured else to_plain_text(line))
-    choices, p = list(format_legal_moves(tables, row, new_scratch(tables))), Position.read(state)
+    choices, position = (
+        list(format_legal_moves(tables, row, new_scratch(tables))),
+        Position.read(state),
+    )
     if choices:
-        print(f"seat {p.seat}, {p.phase}: {build_prompt(p.phase, p.pending, choices)}")
+        print(
+            f"seat {position.seat}, {position.phase}: {build_prompt(position.phase, position.pending, choices)}"
+        )
     else:
-        print(f"over: seat {p.winner} won")
-    print(f"{len(choices)} legal choices")
+        print(f"game over: seat {position.winner} won")
+    print(f"{len(choices)} legal moves")
     if legal:
         print("\n".join(choices))
 
@@ -158,20 +151,21 @@ _DEFAULT_CONFIG = "hex8_2p"
 
 def play(
     *,
-    config: Annotated[str | None, Parameter(help="Board and seats; hex8_2p.")] = None,
+    config: Annotated[str | None, Parameter(help="Game configuration. Default: hex8_2p.")] = None,
     seats: Annotated[
-        str | None, Parameter(help="Who plays, e.g. human,heuristic; without a human you watch.")
+        str | None,
+        Parameter(help="Player in each seat, such as human,heuristic. Omit human to watch."),
     ] = None,
-    seed: Annotated[int | None, Parameter(help="Of the computer's players.")] = None,
-    load: Annotated[Path | None, Parameter(help="Go on with a recorded game.")] = None,
-    swap: Annotated[bool, flag("With the pie rule.")] = False,
-    moves: Annotated[bool, flag("Print the moves of --load, and leave.")] = False,
+    seed: Annotated[int | None, Parameter(help="Random seed for computer players.")] = None,
+    load: Annotated[Path | None, Parameter(help="Resume a saved game from this file.")] = None,
+    swap: Annotated[bool, flag("Enable the pie rule.")] = False,
+    moves: Annotated[bool, flag("Print the moves in the --load file and exit.")] = False,
 ) -> None:
-    """Play or watch a game; through a pipe by plain lines, where `?` tells the commands."""
+    """Play or watch a game, in full screen on a terminal or line by line otherwise."""
     if load is None and moves:
-        fail("--moves needs --load FILE.", 2)
+        fail("--moves requires --load FILE.", 2)
     if load is not None and (config is not None or swap):
-        fail("--load brings its own --config and --swap; leave them out.", 2)
+        fail("--load cannot be combined with --config or --swap: the saved game sets both.", 2)
     announce_compilation()
     from ringrift.engine.config import EngineError
     from ringrift.engine.terminal.screen import run_full_screen, run_line_mode
@@ -212,4 +206,4 @@ def announce_compilation() -> None:
     from ringrift.engine.jit import has_cached_kernels
 
     if not has_cached_kernels():
-        print("The rules are compiled, once on this machine.", file=sys.stderr)
+        print("Compiling the game engine (first run only).", file=sys.stderr)

@@ -1,4 +1,4 @@
-"""`ringrift health` and `ringrift circuits`: how the cluster is, and what rests after failures."""
+"""`ringrift health` and `ringrift circuits`: cluster health and circuit breakers."""
 
 from typing import Annotated, get_args
 
@@ -6,16 +6,17 @@ from cyclopts import App, Parameter
 
 from ringrift.cli.submit import NodeName, submit_action
 from ringrift.cli.target import LOCAL_NODE, AsJson, Target, fail, flag, open_client, print_json
+from ringrift.node.health.codes import is_link_circuit
 from ringrift.tui.health import details, unsettled
 from ringrift.wire.actions import ResetCircuits
 from ringrift.wire.views import HealthView
 
-UNSUPPORTED_MESSAGE = "this node is of a version that does not say; upgrade it"
+UNSUPPORTED_MESSAGE = "This node's version does not support this command. Upgrade it"
 
 
 def health(
     *,
-    explain: Annotated[bool, flag("Say what the scores are made of.")] = False,
+    explain: Annotated[bool, flag("Show the components of each score.")] = False,
     target: Target = LOCAL_NODE,
     as_json: AsJson = False,
 ) -> None:
@@ -29,15 +30,15 @@ def health(
         fail(UNSUPPORTED_MESSAGE, 1)
     condition = unsettled(status)
     if as_json:
-        told_of = {"health": status.health, "resilience": status.resilience}
-        print_json({**told_of, "problems": status.problems, "readiness": status.readiness})
+        scores = {"health": status.health, "resilience": status.resilience}
+        print_json({**scores, "problems": status.problems, "readiness": status.readiness})
     else:
-        for of, score in (("the cluster", status.health), ("this node", status.resilience)):
+        for label, score in (("cluster", status.health), ("this node", status.resilience)):
             if score is not None and (explain or score is status.health):
-                print(f"{of}: {format_health_score(score)}")
+                print(f"{label}: {format_health_score(score)}")
             for part in score.parts if explain and score is not None else ():
-                got = "  ?" if part.value is None else f"{100 * part.weight * part.value:3.0f}"
-                print(f"  {part.name:<12}{got} of {100 * part.weight:.0f}  {part.reason}")
+                points = "  ?" if part.value is None else f"{100 * part.weight * part.value:3.0f}"
+                print(f"  {part.name:<12}{points} of {100 * part.weight:.0f}  {part.reason}")
         if condition not in ("", "unknown"):
             print(f"this node is not ready: {condition}")
         if restarting := [node.name for node in status.nodes if node.restarting]:
@@ -49,7 +50,7 @@ def health(
 
 
 def format_health_score(health: HealthView) -> str:
-    """The score and its level in words."""
+    """Format a score and its level."""
     if health.score is None or health.level is None:
         return "not known yet"
     return f"{100 * health.score:.0f} of 100: {health.level.lower()}"
@@ -60,20 +61,20 @@ circuits = App(name="circuits")
 
 @circuits.default
 def show(*, target: Target = LOCAL_NODE, as_json: AsJson = False) -> None:
-    """Show what a node does not do for a while because it failed, and when it tries again."""
+    """List a node's open circuit breakers and their retry times."""
     with open_client(target) as client:
-        found = client.status().circuits
-    if found is None:
+        breakers = client.status().circuits
+    if breakers is None:
         fail(UNSUPPORTED_MESSAGE, 1)
     if as_json:
-        print_json(found)
+        print_json(breakers)
         return
-    failing = [circuit for circuit in found if circuit.state != "closed"]
+    failing = [circuit for circuit in breakers if circuit.state != "closed"]
     for circuit in failing:
-        retry = f"{circuit.retry_in_s:.0f} s" if circuit.retry_in_s else "now"
-        print(f"{circuit.name}: {circuit.state}, failed {circuit.failures} times, next try {retry}")
+        retry = f"in {circuit.retry_in_s:.0f} s" if circuit.retry_in_s else "now"
+        print(f"{circuit.name}: {circuit.state}, failed {circuit.failures} times, retry {retry}")
         print(f"  {circuit.reason}")
-    print(f"{len(failing)} open, {len(found) - len(failing)} closed")
+    print(f"{len(failing)} open, {len(breakers) - len(failing)} closed")
 
 
 @circuits.command
@@ -82,22 +83,22 @@ def reset(
     /,
     *,
     only: Annotated[
-        str | None, Parameter(help="Only the circuit of this name, such as training.")
+        str | None, Parameter(help="Reset only this circuit breaker, such as training.")
     ] = None,
-    everywhere: Annotated[bool, flag("On every node of the cluster.", "--all")] = False,
+    everywhere: Annotated[bool, flag("Reset circuit breakers on every node.", "--all")] = False,
     target: Target = LOCAL_NODE,
 ) -> None:
-    """Have a node try at once what it does not do now because it failed."""
+    """Reset a node's circuit breakers so that it retries immediately."""
     from ringrift.node.state.work import Kind
 
     if node is not None and everywhere:
-        fail("Name a node or give --all, not both.", 2)
+        fail("Specify either a node or --all, not both.", 2)
     with open_client(target) as client:
         status = client.status()
     known = {*get_args(Kind), *(circuit.name for circuit in status.circuits or ())}
-    # Which links another node has, this one cannot know.
-    if only is not None and only not in known and not only.startswith("link to "):
-        fail(f"--only: there is no circuit {only!r}; there are {', '.join(sorted(known))}", 2)
+    # Another node may have peer links that this node does not know about.
+    if only is not None and only not in known and not is_link_circuit(only):
+        fail(f"Unknown circuit breaker {only!r}. Available: {', '.join(sorted(known))}", 2)
     nodes = [each.id for each in status.nodes] if everywhere else [node or status.node_id]
     for each in nodes:
         submit_action(target, ResetCircuits(node=each, circuit=only))

@@ -95,10 +95,10 @@ class Importer:
             if state is not None and self._state.models.find_by_optimizer_state(state) is None:
                 del files[state]
             return self._repair(files, f"this model as generation {known.generation}")
-        outlook = has_lookahead(model.path) or UNSET
+        lookahead = has_lookahead(model.path) or UNSET
         with self._stage(files):
             reply = self._client.act(
-                ImportNetwork(model.config, model.sha256, source, model.parent, state, outlook)
+                ImportNetwork(model.config, model.sha256, source, model.parent, state, lookahead)
             )
         return _describe(reply, f"model {model.sha256[:12]}", source)
 

@@ -52,7 +52,7 @@ def import_files(
 
     if not files:
         fail("Specify at least one shard, model or directory to import", 2)
-    if source is not None and not _label(source):
+    if source is not None and not _normalize_label(source):
         fail("--from is empty. Provide a label or omit the option", 2)
     directory = resolve_directory(profile, data)
     with open_client(Target(profile, directory)) as client:
@@ -91,7 +91,7 @@ def _connect(client: "Client", directory: Path, profile: str, options: str) -> "
     return Importer(client, state, store, floor_bytes, options)
 
 
-def _label(text: str) -> str:
+def _normalize_label(text: str) -> str:
     """Normalize a source label to one line of printable text."""
     return " ".join(printable(text.encode(errors="replace").decode()).split())
 
@@ -114,7 +114,9 @@ class _Batch:
             if os.access(path, os.F_OK) and path.is_dir():
                 self._scan(path, node_directory.resolve())
             else:
-                self._origins[path] = _Origin(_label(path.name) or "unnamed file", explicit=True)
+                self._origins[path] = _Origin(
+                    _normalize_label(path.name) or "unnamed file", explicit=True
+                )
 
     def validate(self) -> "Iterator[ImportedFile]":
         """Yield each distinct usable file and report the others."""
@@ -160,7 +162,7 @@ class _Batch:
             except ImportFileError as error:
                 self._error(f"{error} Importing the model without it.")
                 found = replace(found, optimiser=None)
-        label = _label(source or self._origins[found.path].source)[:MAX_SOURCE_CHARS]
+        label = _normalize_label(source or self._origins[found.path].source)[:MAX_SOURCE_CHARS]
         try:
             print(printable(f"{found.path}: {importer.add(found, label)}"))
             self._imported += files
@@ -188,13 +190,13 @@ class _Batch:
         from ringrift.node.runtime.directory import NodePaths
         from ringrift.train.runner.scan import find_artifacts
 
-        def unreadable(error: OSError) -> None:
+        def report_unreadable(error: OSError) -> None:
             self._error(f"{error.filename} cannot be read ({error.strerror}).")
 
         # Importing the node's own files would bring back models and games that it has removed.
         node = NodePaths(node_directory)
         own = {node.blobs.resolve(), node.work.resolve()}
-        found = list(find_artifacts(directory, unreadable))
+        found = list(find_artifacts(directory, report_unreadable))
         foreign = [path for path in found if own.isdisjoint(path.parent.resolve().parents)]
         if not found:
             self._error(
@@ -203,7 +205,9 @@ class _Batch:
             )
         elif not foreign:
             self._error(f"{directory} contains only this node's own files.")
-        origin = _Origin(_label(str(directory.resolve()))[-MAX_SOURCE_CHARS:], explicit=False)
+        origin = _Origin(
+            _normalize_label(str(directory.resolve()))[-MAX_SOURCE_CHARS:], explicit=False
+        )
         for path in foreign:
             self._origins.setdefault(path, origin)
 

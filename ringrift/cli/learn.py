@@ -1,4 +1,4 @@
-"""`ringrift learn`: the whole loop on one machine, in one terminal."""
+"""`ringrift learn`: run the whole training pipeline on one machine, in one terminal."""
 
 import os
 import signal
@@ -20,36 +20,36 @@ STATUS_INTERVAL_S = 10.0
 
 def learn(
     *,
-    config: Annotated[str, Parameter(help="Board and seats, such as hex8_2p.")],
+    config: Annotated[str, Parameter(help="Game configuration, such as hex8_2p.")],
     out: Annotated[
         Path | None,
         Parameter(
-            help="Directory; ~/.local/share/ringrift/learn/CONFIG when not given.",
+            help="Run directory. Default: ~/.local/share/ringrift/learn/CONFIG.",
             converter=parse_directory,
         ),
     ] = None,
     minutes: Annotated[
         float | None,
-        Parameter(help="Compute time in all, counted over restarts; endless if omitted."),
+        Parameter(help="Total time limit, including time before a resume. Default: no limit."),
     ] = None,
-    once: Annotated[bool, Parameter(help="End after one fit.")] = False,
-    seed: Annotated[int, Parameter(help="Decides the run; fixed when it begins.")] = 0,
+    once: Annotated[bool, Parameter(help="Stop after one training job.")] = False,
+    seed: Annotated[int, Parameter(help="Random seed. Fixed once the run has started.")] = 0,
     learning_rate: Annotated[
-        float | None, Parameter(help="0 is the control: nothing is learned.")
+        float | None, Parameter(help="Learning rate. Use 0 for a control run that does not learn.")
     ] = None,
     warm_start: Annotated[
         Literal["heuristic", "heuristic-2", "heuristic-3"] | None,
         Parameter(
-            help="Learn from games of a baseline first; heuristic is heuristic-3, which takes long "
-            "on large boards."
+            help="Start by training on games played by this baseline. heuristic means "
+            "heuristic-3, which is slow on large boards."
         ),
     ] = None,
     cores: Annotated[
-        int | None, Parameter(help="Compute threads; all this process may use if omitted.")
+        int | None, Parameter(help="Number of CPU cores to use. Default: all available.")
     ] = None,
     json: Annotated[bool, Parameter(help="Print each event as a line of JSON.")] = False,
 ) -> None:
-    """Play, train, evaluate and promote from random weights; call again to go on."""
+    """Start or resume a run of self-play, training, evaluation and promotion."""
     import trio
 
     from ringrift.learn.journal import Journal, JournalError
@@ -59,56 +59,56 @@ def learn(
     from ringrift.node.runtime.limits import usable_cores
 
     if minutes is not None and not 0 < minutes < 1e6:
-        fail(f"minutes is {minutes:g}; give a number above 0, or leave it out.", 2)
+        fail(f"--minutes must be above 0 and below 1,000,000, got {minutes:g}.", 2)
     count = usable_cores() if cores is None else cores
     if count < 1:
-        fail(f"cores is {count}; give 1 or more.", 2)
-    # Children work in a directory of their own, where a relative path would be another.
+        fail(f"--cores must be at least 1, got {count}.", 2)
     config = config.lower()
     try:
+        # The path must be absolute because job processes have their own working directory.
         directory = (out or Path.home() / ".local/share/ringrift/learn" / config).absolute()
     except RuntimeError:
-        fail("the home directory of this user is not known; name a directory with --out", 2)
+        fail("Cannot determine the home directory. Specify a directory with --out", 2)
     try:
-        teacher = "heuristic-3" if warm_start == "heuristic" else warm_start or ""
-        settings = build_run_settings(config, seed, learning_rate, teacher)
+        baseline = "heuristic-3" if warm_start == "heuristic" else warm_start or ""
+        settings = build_run_settings(config, seed, learning_rate, baseline)
         journal = Journal(directory / "journal", time.sleep)
         progress = create_or_resume_run(journal, settings, explicit_rate=learning_rate is not None)
     except (JournalError, StartError) as error:
         fail(str(error), 2)
     except OSError as error:
-        fail(f"{directory} cannot be written ({error.strerror}); choose another --out.", 2)
+        fail(f"Cannot write to {directory} ({error.strerror}); choose another --out.", 2)
     limit_s = None if minutes is None else 60 * minutes
     learning = LearningRun(
         directory, journal, progress, count, WorkingClock(), limit_s, lambda event: None, once
     )
-    show = _Shower(learning, as_json=json)
-    learning.on_change = show
+    display = _RunDisplay(learning, as_json=json)
+    learning.on_change = display
     problem: str | None = None
     try:
         trio.run(run_with_signals, learning, clock=EventLoopClock())
     except* LearnError as errors:
         problem = " ".join(map(str, errors.exceptions))
     finally:
-        show.close()
+        display.close()
     if problem is not None:
         fail(problem, 1)
-    if show.unheard:
+    if display.pipe_closed:
         raise BrokenPipeError
 
 
 async def run_with_signals(learning: "LearningRun") -> None:
-    """Run it, and let the terminal's signals end it in good order or stop it for a while."""
+    """Run until done, stopping gracefully on SIGINT or SIGTERM and suspending on SIGTSTP."""
     import trio
 
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(_obey, learning, signal.SIGINT, signal.SIGTERM)
-        nursery.start_soon(_rest, learning)
+        nursery.start_soon(_stop_on_signals, learning, signal.SIGINT, signal.SIGTERM)
+        nursery.start_soon(_forward_suspend, learning)
         await learning.run()
         nursery.cancel_scope.cancel()
 
 
-async def _obey(learning: "LearningRun", *signals: int) -> None:
+async def _stop_on_signals(learning: "LearningRun", *signals: int) -> None:
     import trio
 
     with trio.open_signal_receiver(*signals) as received:
@@ -116,28 +116,28 @@ async def _obey(learning: "LearningRun", *signals: int) -> None:
             learning.stop()
 
 
-async def _rest(learning: "LearningRun") -> None:
-    """Let Ctrl-Z stop the children too: they are in process groups of their own."""
+async def _forward_suspend(learning: "LearningRun") -> None:
+    """Forward Ctrl-Z to job processes, which are in their own process groups."""
     import trio
 
     with trio.open_signal_receiver(signal.SIGTSTP) as received:
         async for _ in received:
             learning.send_signal(signal.SIGSTOP)
-            os.kill(os.getpid(), signal.SIGSTOP)  # returns when the command goes on
+            os.kill(os.getpid(), signal.SIGSTOP)  # Returns when this process is resumed.
             learning.send_signal(signal.SIGCONT)
 
 
-class _Shower:
-    """Prints news as it comes; on a terminal redraws the page instead.
+class _RunDisplay:
+    """Output for a run: a live page on a terminal, or one line per event otherwise.
 
-    When nobody reads any more the run ends in good order, and `unheard` is set.
+    If the output pipe closes, the run stops gracefully and `pipe_closed` is set.
     """
 
     def __init__(self, learning: "LearningRun", *, as_json: bool) -> None:
         self._learning, self._json = learning, as_json
         self._last = -STATUS_INTERVAL_S
         self._live = None
-        self.unheard = False
+        self.pipe_closed = False
         if sys.stdout.isatty() and not as_json:
             from rich.live import Live
 
@@ -145,12 +145,12 @@ class _Shower:
             self._live.start()
 
     def __call__(self, event: "Event | None") -> None:
-        if self.unheard:
+        if self.pipe_closed:
             return
         try:
             self._show(event)
         except BrokenPipeError:
-            self.unheard = True
+            self.pipe_closed = True
             self._learning.stop()
 
     def _show(self, event: "Event | None") -> None:
@@ -180,6 +180,6 @@ class _Shower:
                 print(view.format_status_line(learning.progress, learning.at_s), flush=True)
 
     def close(self) -> None:
-        """Leave the terminal as it was."""
+        """Restore the terminal."""
         if self._live is not None:
             self._live.stop()

@@ -1,4 +1,4 @@
-"""`ringrift match` and `results`: matches of fixed length, and figures anybody can recompute."""
+"""`ringrift match` and `ringrift results`: fixed-length matches and reproducible statistics."""
 
 import subprocess
 import tempfile
@@ -16,28 +16,34 @@ from ringrift.wire.text import printable
 if TYPE_CHECKING:
     from ringrift.learn.match import MatchPlan, MatchRunner
 
-_LONGEST_SEED = 64
+_MAX_SEED_CHARS = 64
 
 
 def match(
     *,
-    model: Annotated[Path, Parameter(help="Weights that are measured, .safetensors.")],
+    model: Annotated[Path, Parameter(help="Model to evaluate (.safetensors file).")],
     against: Annotated[
-        list[str], Parameter(help="Baselines or weights; may be given several times.")
+        list[str], Parameter(help="Opponent: a baseline name or a .safetensors file. Repeatable.")
     ],
-    config: Annotated[str, Parameter(help="Board and seats.")] = "hex8_2p",
-    openings: Annotated[int, Parameter(help="Each played in every seat rotation.")] = 100,
+    config: Annotated[str, Parameter(help="Game configuration.")] = "hex8_2p",
+    openings: Annotated[
+        int, Parameter(help="Number of openings, each played in every seat rotation.")
+    ] = 100,
     simulations: Annotated[
-        int, Parameter(help="Of each decision of a network; 0: its policy alone.")
+        int, Parameter(help="Search simulations per move. 0 uses the policy without search.")
     ] = 64,
-    seed: Annotated[str, Parameter(help="Decides the openings.")] = "1",
-    judge: Annotated[Path | None, Parameter(help="Weights that keep only even openings.")] = None,
-    out: Annotated[
-        Path | None, Parameter(help="Folder whose matches.jsonl takes the raw results.")
+    seed: Annotated[str, Parameter(help="Random seed for the openings.")] = "1",
+    judge: Annotated[
+        Path | None, Parameter(help="Model file used to filter out unbalanced openings.")
     ] = None,
-    cores: Annotated[int | None, Parameter(help="All that may be used if omitted.")] = None,
+    out: Annotated[
+        Path | None, Parameter(help="Append raw results to matches.jsonl in this directory.")
+    ] = None,
+    cores: Annotated[
+        int | None, Parameter(help="Number of CPU cores to use. Default: all available.")
+    ] = None,
 ) -> None:
-    """Play, print each score with its 95 % bounds over openings, and keep the raw results."""
+    """Play matches and print each score with a 95% confidence interval over openings."""
     from ringrift.engine.config import Config, EngineError
     from ringrift.learn.match import MatchError, MatchPlan, MatchRunner
     from ringrift.node.runtime.clock import AwakeClock
@@ -45,57 +51,60 @@ def match(
     from ringrift.train.stats.results import ResultsError
 
     if cores is not None and cores < 1:
-        fail(f"cores is {cores}; give 1 or more.", 2)
-    _require_playable(openings, simulations, seed, against)
+        fail(f"--cores must be at least 1, got {cores}.", 2)
+    _validate_options(openings, simulations, seed, against)
     try:
         board = Config.parse(config.lower())
     except EngineError as error:
-        fail(f"config: {error}", 2)
+        fail(f"--config: {error}", 2)
     if out is not None:
         _require_writable(out)
-    measured = validate_model_file("model", model, board.name)
-    judging = None if judge is None else validate_model_file("judge", judge, board.name)
+    candidate = validate_model_file("--model", model, board.name)
+    opening_filter = None if judge is None else validate_model_file("--judge", judge, board.name)
     plans: list[MatchPlan] = []
     names: list[str] = []
     for name in against:
-        opponent = _opponent(name, measured, board.name)
-        both = expand_seatings(
-            MatchPlan(board.name, measured, opponent, openings, simulations, seed, judging)
+        opponent = _resolve_opponent(name, candidate, board.name)
+        seatings = expand_seatings(
+            MatchPlan(board.name, candidate, opponent, openings, simulations, seed, opening_filter)
         )
-        plans += both
-        names += [f"{name} alone" if each.reverse else name for each in both]
+        plans += seatings
+        names += [f"{name} alone" if each.reverse else name for each in seatings]
     counts = dict.fromkeys(range(len(plans)), 0)
 
-    def told(number: int, games: int) -> None:
+    def on_progress(number: int, games: int) -> None:
         if games // 20 > counts[number] // 20:
             counts[number] = games
             print(f"{names[number]}: {games} games", flush=True)
 
-    def ended(number: int, done: EvaluationDone) -> None:
-        _tell(plans[number], names[number], done)
+    def on_result(number: int, result: EvaluationDone) -> None:
+        _print_result(plans[number], names[number], result)
         if out is not None:
             try:
-                save_result(out, plans[number], done)
+                save_result(out, plans[number], result)
             except (ResultsError, OSError) as error:
-                raise MatchError(f"out: the result cannot be kept ({error}).") from error
+                raise MatchError(f"--out: cannot save the result ({error}).") from error
 
     with tempfile.TemporaryDirectory() as directory:
-        _play(
-            MatchRunner(Path(directory), cores or usable_cores(), AwakeClock(), told, ended), plans
+        _run_matches(
+            MatchRunner(
+                Path(directory), cores or usable_cores(), AwakeClock(), on_progress, on_result
+            ),
+            plans,
         )
 
 
-def _opponent(name: str, measured: Weights, config: str) -> Weights | str:
+def _resolve_opponent(name: str, candidate: Weights, config: str) -> Weights | str:
     if not name.endswith(".safetensors"):
         return name
-    opponent = validate_model_file("against", Path(name), config)
-    if opponent.sha256 == measured.sha256:
-        fail("against: a network cannot be measured against itself; name another.", 2)
+    opponent = validate_model_file("--against", Path(name), config)
+    if opponent.sha256 == candidate.sha256:
+        fail("--against: a model cannot be evaluated against itself.", 2)
     return opponent
 
 
-def _play(matches: "MatchRunner", plans: "list[MatchPlan]") -> None:
-    """Play to the end; ends the program with one sentence when that fails."""
+def _run_matches(matches: "MatchRunner", plans: "list[MatchPlan]") -> None:
+    """Run all matches, or exit with code 1."""
     import trio
 
     from ringrift.learn.match import MatchError
@@ -105,42 +114,46 @@ def _play(matches: "MatchRunner", plans: "list[MatchPlan]") -> None:
     try:
         trio.run(matches.play, plans, clock=EventLoopClock())
     except* KeyboardInterrupt:
-        problem = "Interrupted; a match that was not over is not kept."
+        problem = "Interrupted; unfinished matches were discarded."
     except* MatchError as errors:
         problem = " ".join(str(error) for error in errors.exceptions)
     if problem is not None:
         fail(problem, 1)
 
 
-def _require_playable(openings: int, simulations: int, seed: str, against: list[str]) -> None:
-    """End the program for what a child would refuse, before anything is played."""
+def _validate_options(openings: int, simulations: int, seed: str, against: list[str]) -> None:
+    """Exit with code 2 for arguments that a job would reject, before any game starts."""
     from ringrift.engine.config import EngineError
     from ringrift.train.games.player import check_baseline
 
     if openings < 20:
-        fail(f"openings is {openings}; fewer than 20 show nothing.", 2)
+        fail(f"--openings must be at least 20 for a meaningful result, got {openings}.", 2)
     if simulations != 0 and not 2 <= simulations <= 4096:
-        fail(f"simulations is {simulations}; it must lie in 2 to 4096, or be 0 for no search.", 2)
-    if len(seed) > _LONGEST_SEED:
-        fail(f"seed has {len(seed)} characters; it may have {_LONGEST_SEED}.", 2)
+        fail(f"--simulations must be from 2 to 4096, or 0 for no search, got {simulations}.", 2)
+    if len(seed) > _MAX_SEED_CHARS:
+        fail(f"--seed must be at most {_MAX_SEED_CHARS} characters, got {len(seed)}.", 2)
     try:
         for name in against:
             if not name.endswith(".safetensors"):
                 check_baseline(name)
     except EngineError as error:
-        fail(f"against: {error}", 2)
+        fail(f"--against: {error}", 2)
 
 
 def expand_seatings(plan: "MatchPlan") -> "list[MatchPlan]":
-    """The matches that measure one network against another, or against a baseline.
+    """Return the matches needed to compare a model with its opponent.
 
-    With more than two seats networks meet both ways: to be alone among copies of the other is
-    another game than to be the copies.
+    With more than two players, two models play in both directions: one seat against copies of the
+    opponent is a different game from the reverse.
     """
     from ringrift.engine.config import Config
 
-    two = Config.parse(plan.config).players == 2
-    return [plan] if two or isinstance(plan.opponent, str) else [plan, replace(plan, reverse=True)]
+    is_two_player = Config.parse(plan.config).players == 2
+    return (
+        [plan]
+        if is_two_player or isinstance(plan.opponent, str)
+        else [plan, replace(plan, reverse=True)]
+    )
 
 
 def _require_writable(out: Path) -> None:
@@ -149,25 +162,25 @@ def _require_writable(out: Path) -> None:
     try:
         prepare_for_append(out / "matches.jsonl")
     except ResultsError as error:
-        fail(f"out: {error}", 2)
+        fail(f"--out: {error}", 2)
     except OSError as error:
-        fail(f"out: {out} cannot be written ({error.strerror}); choose another.", 2)
+        fail(f"--out: cannot write to {out} ({error.strerror}).", 2)
 
 
-def _tell(plan: "MatchPlan", name: str, done: EvaluationDone) -> None:
+def _print_result(plan: "MatchPlan", name: str, result: EvaluationDone) -> None:
     from ringrift.train.stats.rating import build_histogram, confidence_interval
 
-    share, low, high = confidence_interval(build_histogram(done.blocks, done.rotations))
-    games = len(done.blocks) * done.rotations
-    measured = plan.candidate.sha256[:12]
-    who = f"{name} against {measured}" if plan.reverse else f"{measured} against {name}"
+    score, low, high = confidence_interval(build_histogram(result.blocks, result.rotations))
+    games = len(result.blocks) * result.rotations
+    candidate = plan.candidate.sha256[:12]
+    pairing = f"{name} against {candidate}" if plan.reverse else f"{candidate} against {name}"
     print(
-        f"{who}: {share:.1%} [{low:.1%}, {high:.1%}] of {games} games, {done.distinct_openings} "
-        f"distinct openings, {done.distinct_games} distinct games, {done.seconds:.0f} core seconds"
+        f"{pairing}: {score:.1%} [{low:.1%}, {high:.1%}] of {games} games, {result.distinct_openings} "
+        f"distinct openings, {result.distinct_games} distinct games, {result.seconds:.0f} core seconds"
     )
 
 
-def save_result(out: Path, plan: "MatchPlan", done: EvaluationDone) -> None:
+def save_result(out: Path, plan: "MatchPlan", result: EvaluationDone) -> None:
     """Append the raw result to `out`/matches.jsonl; raises ResultsError or OSError."""
     from ringrift.train.games.player import match_settings
     from ringrift.train.stats.results import RatedPlayer, append_raw, raw_match, search_hash
@@ -183,16 +196,16 @@ def save_result(out: Path, plan: "MatchPlan", done: EvaluationDone) -> None:
         lone, others = others, lone
     judge = None if plan.judge is None else plan.judge.sha256
     raw = raw_match(
-        done, lone, others, {key: search}, seed=plan.seed, judge=judge, commit=_commit()
+        result, lone, others, {key: search}, seed=plan.seed, judge=judge, commit=_get_commit()
     )
     append_raw(out / "matches.jsonl", raw)
 
 
-def _commit() -> str:
-    """The commit of a checkout that this runs from; "unknown" where there is none."""
+def _get_commit() -> str:
+    """Return the commit of the running checkout, or "unknown" outside a git repository."""
     here = Path(__file__).parent
     try:
-        found = subprocess.run(
+        process = subprocess.run(
             ["git", "describe", "--always", "--dirty", "--abbrev=12"],
             cwd=here,
             capture_output=True,
@@ -201,7 +214,7 @@ def _commit() -> str:
         )
     except (OSError, subprocess.CalledProcessError):
         return "unknown"
-    return found.stdout.strip()
+    return process.stdout.strip()
 
 
 app = App(name="results")
@@ -209,18 +222,17 @@ app = App(name="results")
 
 @app.command
 def verify(
-    folder: Path, *, quiet: Annotated[bool, Parameter(name=["--quiet", "-q"], negative=())] = False
+    folder: Annotated[Path, Parameter(help="Directory to search for raw matches and summaries.")],
+    *,
+    quiet: Annotated[
+        bool,
+        Parameter(name=["--quiet", "-q"], negative=(), help="List only the values that differ."),
+    ] = False,
 ) -> None:
-    """Compute every figure of every summary below a folder again, and say which differ.
+    """Recompute each summary.json from its raw matches and report differences.
 
-    Exits 0 when all are equal, 1 when one differs, 2 when a file is missing or cannot be used.
-
-    Parameters
-    ----------
-    folder
-        Holds raw matches with a summary.json in their folder or above.
-    quiet
-        Name only the figures that differ.
+    Each match file needs a summary.json in its own or a parent directory. Exits 0 if all values
+    match, 1 if any differ and 2 if a file is missing or unusable.
     """
     from ringrift.train.stats.results import (
         SUMMARY,
@@ -237,45 +249,44 @@ def verify(
         for path in sorted(folder.rglob(SUMMARY)):
             stated, files = read_summary(path), read_folder(path.parent)
             raw -= {path.parent / name for name in files}
-            figures = compare(stated, summarise(files, stated.anchor, stated.anchor_elo))
-            wrong = [figure for figure in figures if not figure.equal]
-            differing += len(wrong)
-            for figure in wrong if quiet else figures:
-                if figure.equal:
-                    line = f"equal    {figure.path} = {figure.stated}"
+            metrics = compare(stated, summarise(files, stated.anchor, stated.anchor_elo))
+            mismatches = [metric for metric in metrics if not metric.equal]
+            differing += len(mismatches)
+            for metric in mismatches if quiet else metrics:
+                if metric.equal:
+                    line = f"equal    {metric.path} = {metric.stated}"
                 else:
                     line = (
-                        f"differs  {figure.path}: stated {figure.stated}, "
-                        f"the raw matches give {figure.computed}"
+                        f"differs  {metric.path}: stated {metric.stated}, "
+                        f"computed {metric.computed}"
                     )
                 print(printable(line))
-            equal = len(figures) - len(wrong)
-            print(printable(f"{path}: {equal} figures equal, {len(wrong)} differ"))
+            equal = len(metrics) - len(mismatches)
+            print(printable(f"{path}: {equal} values equal, {len(mismatches)} differ"))
         for path in sorted(raw):
-            raise ResultsError(f"{path} has no {SUMMARY} in its folder or above.")
+            raise ResultsError(f"{path} has no {SUMMARY} in its own or a parent directory.")
     except (ResultsError, OSError, ValueError) as error:
         fail(str(error), 2)
     raise SystemExit(1 if differing else 0)
 
 
 @app.command
-def summarise(folder: Path, *, anchor: str = "heuristic-2", anchor_elo: float = 1200.0) -> None:
-    """Write the summary.json of a folder: every figure that its raw matches give.
-
-    Parameters
-    ----------
-    folder
-        Holds raw matches (matches.jsonl or *.matches.jsonl), also in folders below.
-    anchor
-        The baseline that is rated `anchor_elo` on every config.
-    anchor_elo
-        Its rating.
-    """
+def summarise(
+    folder: Annotated[
+        Path, Parameter(help="Directory to search for matches.jsonl and *.matches.jsonl.")
+    ],
+    *,
+    anchor: Annotated[
+        str, Parameter(help="Baseline whose rating is fixed in every game configuration.")
+    ] = "heuristic-2",
+    anchor_elo: Annotated[float, Parameter(help="Elo rating of the anchor.")] = 1200.0,
+) -> None:
+    """Compute statistics from a directory's raw matches and write its summary.json."""
     from ringrift.train.stats.results import SUMMARY, read_folder, write_summary
-    from ringrift.train.stats.results import summarise as summary_of
+    from ringrift.train.stats.results import summarise as build_summary
 
     try:
-        write_summary(folder / SUMMARY, summary_of(read_folder(folder), anchor, anchor_elo))
+        write_summary(folder / SUMMARY, build_summary(read_folder(folder), anchor, anchor_elo))
     except (OSError, ValueError) as error:
         fail(str(error), 2)
     print(folder / SUMMARY)

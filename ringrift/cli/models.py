@@ -16,12 +16,12 @@ from ringrift.wire import actions
 
 def promote(
     config: ConfigName,
-    network: Annotated[str, Parameter(help="Its hash, or the first digits of it.")],
+    network: Annotated[str, Parameter(help="Model hash, or a prefix of at least 4 digits.")],
     /,
     *,
     target: Target = LOCAL_NODE,
 ) -> None:
-    """Make a network champion of its configuration, without a test."""
+    """Make a model the champion without evaluating it."""
     _change_champion(
         target,
         actions.SetChampion(config=parse_config_name(config), model=parse_hash_prefix(network)),
@@ -29,7 +29,7 @@ def promote(
 
 
 def rollback(config: ConfigName, /, *, target: Target = LOCAL_NODE) -> None:
-    """Go back to the champion before this one."""
+    """Restore the previous champion."""
     _change_champion(target, actions.SetChampion(config=parse_config_name(config)))
 
 

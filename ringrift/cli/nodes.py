@@ -32,8 +32,8 @@ def drain(
     deadline: Annotated[
         str | None,
         Parameter(
-            help="What runs may go on for so long (30m, 2h) before it is handed in; at once if not "
-            "given."
+            help="Time to let running jobs continue, such as 30m or 2h. By default they save "
+            "their results and stop immediately."
         ),
     ] = None,
     timeout: Annotated[
@@ -43,8 +43,8 @@ def drain(
     detach: Annotated[bool, flag("Do not wait until the node is drained.")] = False,
     target: Target = LOCAL_NODE,
 ) -> None:
-    """Let a node claim no more work; its children hand in what they have."""
-    for_s = (
+    """Stop a node from claiming work and wait for its jobs to submit their results."""
+    deadline_s = (
         None
         if deadline is None
         else parse_duration(deadline, "--deadline", minimum="1s", maximum="30d")
@@ -55,24 +55,24 @@ def drain(
         else parse_duration(timeout, "--timeout", minimum="1s", maximum="30d")
     )
     with open_client(target) as client:
-        drained = _node_id(client, node)
-        request = actions.SetNodeMode(node=drained, mode="draining", deadline_s=for_s)
-        since = submit_with_warnings(client, request)
+        node_id = _resolve_node_id(client, node)
+        request = actions.SetNodeMode(node=node_id, mode="draining", deadline_s=deadline_s)
+        log_index = submit_with_warnings(client, request)
         if not detach:
-            _await_drained(client, drained, since, timeout_s)
+            _await_drained(client, node_id, log_index, timeout_s)
 
 
-def _await_drained(client: "Client", node: str, since: int, timeout_s: int | None) -> None:
-    """Say how much is left until nothing is; the drain itself goes on if this is interrupted."""
-    told, started = -1, time.monotonic()
+def _await_drained(client: "Client", node: str, log_index: int, timeout_s: int | None) -> None:
+    """Print progress until the node is drained. An interruption does not cancel the drain."""
+    last_count, started = -1, time.monotonic()
     while True:
         status = client.status()
-        if status.applied_index < since:  # a picture from before it was decided
+        if status.applied_index < log_index:  # The cached status predates the drain request.
             time.sleep(STALE_POLL_INTERVAL_S)
             continue
         found = [view for view in status.nodes if view.id == node]
         if not found or found[0].mode == "active":
-            fail(f"{node} is not to be drained any more", 1)
+            fail(f"The drain was cancelled, or {node} left the cluster", 1)
         if found[0].mode == "drained":
             print(f"{node} is drained.")
             return
@@ -80,32 +80,34 @@ def _await_drained(client: "Client", node: str, since: int, timeout_s: int | Non
         waiting = f"{items} items left on {node}" if items else f"Copying files from {node}"
         if timeout_s is not None and time.monotonic() - started >= timeout_s:
             fail(f"Timed out after {timeout_s} s; the drain continues. {waiting}", 1)
-        if items != told:
-            told = items
+        if items != last_count:
+            last_count = items
             print(f"{waiting}; press Ctrl-C to stop waiting.", file=sys.stderr)
         time.sleep(POLL_INTERVAL_S)
 
 
 def undrain(node: NodeName = None, /, *, target: Target = LOCAL_NODE) -> None:
-    """Let a drained node claim work again."""
+    """Allow a drained node to claim work again."""
     with open_client(target) as client:
-        submit(client, actions.SetNodeMode(node=_node_id(client, node), mode="active"))
+        submit(client, actions.SetNodeMode(node=_resolve_node_id(client, node), mode="active"))
 
 
 def restart(node: NodeName = None, /, *, yes: Yes = False, target: Target = LOCAL_NODE) -> None:
-    """End a node cleanly; its sentinel starts it anew."""
+    """Shut down a node gracefully so that its sentinel restarts it."""
     with open_client(target) as client:
-        submit_with_warnings(client, actions.RestartNode(node=_node_id(client, node)), yes=yes)
+        submit_with_warnings(
+            client, actions.RestartNode(node=_resolve_node_id(client, node)), yes=yes
+        )
 
 
-def _node_id(client: "Client", wanted: str | None) -> str:
+def _resolve_node_id(client: "Client", name: str | None) -> str:
     status = client.status()
-    if wanted is None:
+    if name is None:
         return status.node_id
-    found = [node.id for node in status.nodes if wanted in (node.id, node.name)]
-    if not found:
+    matches = [node.id for node in status.nodes if name in (node.id, node.name)]
+    if not matches:
         known = ", ".join(node.name for node in status.nodes) or "none"
-        fail(f"There is no node {wanted!r}; known are {known}", 2)
-    if len(found) > 1:
-        fail(f"Several nodes are named {wanted!r}; give an id: {', '.join(found)}", 2)
-    return found[0]
+        fail(f"Unknown node {name!r}. Available nodes: {known}", 2)
+    if len(matches) > 1:
+        fail(f"Several nodes are named {name!r}. Specify an ID: {', '.join(matches)}", 2)
+    return matches[0]

@@ -18,28 +18,30 @@ from ringrift.wire import actions
 from ringrift.wire.join import Role, Timing
 
 operator = App(name="operator")
-raft = App(name="raft", help="Who decides: list, transfer, add-voter, remove-peer.")
+raft = App(name="raft", help="List or change the Raft voters and leader.")
 operator.command(raft)
-for verb, about in {
-    "snapshot": "Keep the whole state in a file: save, inspect, restore.",
-    "recover": "Found the cluster anew from the log of this stopped voter.\n\n"
-    "For when a majority of the voters is gone for good; this node alone decides at first.",
-    "rejoin": "Have a stopped node follow the cluster that was founded anew elsewhere.",
-    "authority": "Let this voter sign certificates, by the cluster's root key.",
+for command, description in {
+    "snapshot": "Save, inspect or restore a snapshot of the cluster state.",
+    "recover": "Recover a cluster from this stopped voter's Raft log.\n\n"
+    "Use this only if a majority of voters is permanently lost. The cluster gets a new ID, with "
+    "this node as its only voter until others rejoin.",
+    "rejoin": "Move a stopped node to a recovered or restored cluster.",
+    "authority": "Use the root key to authorize this voter to sign certificates.\n\n"
+    "A signing voter can admit new members. On any node, this also renews an expired certificate.",
 }.items():
-    operator.command(f"ringrift.cli.recovery:{verb}", name=verb, help=about)
+    operator.command(f"ringrift.cli.recovery:{command}", name=command, help=description)
 
 MemberName = Annotated[
-    str, Parameter(help="Id of a member, or its name if it is the only.", allow_leading_hyphen=True)
+    str, Parameter(help="Member ID, or name if it is unique.", allow_leading_hyphen=True)
 ]
 
 
 @raft.command(name="list")
 def list_voters(*, target: Target = LOCAL_NODE, as_json: AsJson = False) -> None:
-    """Show the voters, who leads, the term, and how far the log is."""
+    """Show the voters, leader, term, commit index and applied index."""
     with open_client(target) as client:
         status = client.status()
-    figures = {
+    summary = {
         "term": status.term,
         "leader": status.leader_id,
         "voters": status.voters,
@@ -47,29 +49,29 @@ def list_voters(*, target: Target = LOCAL_NODE, as_json: AsJson = False) -> None
         "applied_index": status.applied_index,
     }
     if as_json:
-        print_json(figures)
+        print_json(summary)
         return
     print(f"term {status.term}, leader {status.leader_id or 'unknown'}")
-    print(f"decided up to #{status.commit_index}, applied here up to #{status.applied_index}")
+    print(f"commit index {status.commit_index}, applied index {status.applied_index}")
     for voter in status.voters:
-        print(f"  {voter}{'  leads' if voter == status.leader_id else ''}")
+        print(f"  {voter}{'  leader' if voter == status.leader_id else ''}")
 
 
 @raft.command
 def transfer(to: MemberName | None = None, /, *, target: Target = LOCAL_NODE) -> None:
-    """Have another voter lead: the one named, or any that can."""
+    """Transfer leadership to the given voter, or to any eligible voter."""
     submit_action(target, actions.TransferLeadership(to=to))
 
 
 @raft.command
 def add_voter(member: MemberName, /, *, target: Target = LOCAL_NODE) -> None:
-    """Make a node voter-eligible; it votes as soon as it is linked with the leader."""
+    """Promote a node to voter. It starts voting once it is connected to the leader."""
     role(member, "voter", target=target)
 
 
 @raft.command
 def remove_peer(member: MemberName, /, *, yes: Yes = False, target: Target = LOCAL_NODE) -> None:
-    """Make a voter a plain node; the others go on without its vote."""
+    """Demote a voter to a non-voter. It remains a member of the cluster."""
     role(member, "node", yes=yes, target=target)
 
 
@@ -82,7 +84,7 @@ def role(
     yes: Yes = False,
     target: Target = LOCAL_NODE,
 ) -> None:
-    """Give a member another role."""
+    """Change a member's role."""
     with open_client(target) as client:
         submit_with_warnings(client, actions.ChangeRole(member=member, role=role), yes=yes)
 
@@ -95,13 +97,13 @@ def revoke(
     confirm: Annotated[
         str | None,
         Parameter(
-            help="The member's name; a person at a terminal is asked for it.",
+            help="The member's name, as confirmation. Prompts on a terminal if omitted.",
             allow_leading_hyphen=True,
         ),
     ] = None,
     target: Target = LOCAL_NODE,
 ) -> None:
-    """Turn a member away for good; its key is never let in again."""
+    """Permanently revoke a member. Its key will be rejected."""
     with open_client(target) as client:
         status = client.status()
         members = [each for each in status.members if member in (each.id, each.name)]
@@ -111,9 +113,9 @@ def revoke(
         name = members[0].name if len(members) == 1 else member
         for warning in members[0].warnings if len(members) == 1 else ():
             print(warning, file=sys.stderr)
-        question = f"{name} is turned away for good. Type {name} to go on: "
-        refusal = f"type {name}, or give --confirm {name}"
-        # Scripts that turn members away are older than the question.
+        question = f"This permanently revokes {name}. Type {name} to continue: "
+        refusal = f"type {name}, or pass --confirm {name}"
+        # Do not prompt without a terminal: existing scripts do not pass --confirm.
         if confirm is not None or sys.stdin.isatty():
             require_confirmation(confirm, [name, member], question, refusal)
         submit(client, actions.RevokeMember(member=member))
@@ -121,12 +123,14 @@ def revoke(
 
 @operator.command
 def timing(
-    profile: Annotated[Timing, Parameter(help="How far apart the machines are.")],
+    profile: Annotated[
+        Timing, Parameter(help="Network latency class, which determines all timeouts.")
+    ],
     /,
     *,
     yes: Yes = False,
     target: Target = LOCAL_NODE,
 ) -> None:
-    """Choose the timing of the whole cluster; every node starts anew with it."""
+    """Change the cluster's timing profile. Every node restarts to apply it."""
     with open_client(target) as client:
         submit_with_warnings(client, actions.SetTiming(timing=profile), yes=yes)

@@ -1,4 +1,4 @@
-"""`ringrift profile`: what kinds of machines there are profiles for, and what they set."""
+"""`ringrift profile`: list, inspect, validate and create machine profiles."""
 
 import json
 import os
@@ -18,18 +18,18 @@ app = App(name="profile")
 
 @app.command(name="list")
 def list_profiles(*, as_json: AsJson = False) -> None:
-    """List the profiles that come with ringrift, and what each is for."""
+    """List the built-in profiles."""
     from ringrift.node.runtime.profile import list_builtin_profiles, read_profile_description
 
-    found = {
+    profiles = {
         name: read_profile_description(path)
         for name, path in sorted(list_builtin_profiles().items())
     }
     if as_json:
-        print_json(found)
+        print_json(profiles)
         return
-    width = max(map(len, found))
-    print("\n".join(f"{name:<{width}}  {about}" for name, about in found.items()))
+    width = max(map(len, profiles))
+    print("\n".join(f"{name:<{width}}  {description}" for name, description in profiles.items()))
 
 
 @app.command
@@ -37,10 +37,10 @@ def show(
     profile: Profile,
     /,
     *,
-    origin: Annotated[bool, flag("Also where each value is set, or `default`.")] = False,
+    origin: Annotated[bool, flag("Also show where each value is set.")] = False,
     as_json: AsJson = False,
 ) -> None:
-    """Show every setting that a node with this profile has, variables included."""
+    """Show a profile's effective settings, including environment overrides."""
     from ringrift.node.runtime.profile import load_settings, read_setting_origins
     from ringrift.node.runtime.settings import SECTIONS, SettingsError
     from ringrift.node.runtime.variables import setting_variables
@@ -73,7 +73,7 @@ def show(
 
 @app.command
 def check(profile: Profile, /) -> None:
-    """Say whether a node can use a profile, and if not, what is wrong where."""
+    """Validate a profile. Exits 2 if a setting is invalid or conflicts with another."""
     from ringrift.node.runtime.conflicts import find_conflicts
     from ringrift.node.runtime.profile import load_settings
     from ringrift.node.runtime.settings import SettingsError
@@ -85,7 +85,7 @@ def check(profile: Profile, /) -> None:
     for conflict in find_conflicts(settings):
         fail(f"{profile}: {conflict}", 2)
     _warn_about_variables()
-    print(f"{profile} can be used")
+    print(f"{profile} is valid")
 
 
 def _warn_about_variables() -> None:
@@ -97,33 +97,31 @@ def _warn_about_variables() -> None:
 
 @app.command
 def new(
-    path: Annotated[Path, Parameter(help="The file to write, such as attic.toml.")],
+    path: Annotated[Path, Parameter(help="File to create, such as worker.toml.")],
     /,
     *,
-    extends: Annotated[
-        str, Parameter(help="The profile that it is to be like, but for what it sets.")
-    ] = "cpu",
+    extends: Annotated[str, Parameter(help="Profile to inherit settings from.")] = "cpu",
 ) -> None:
-    """Write a profile of your own to begin with."""
+    """Create a profile file from a template."""
     from ringrift.node.runtime.profile import is_path, profile_path
     from ringrift.node.runtime.settings import SettingsError
 
     if not is_path(str(path)):
-        fail(f"{path}: give the file a name that ends in .toml", 2)
+        fail(f"{path}: the file name must end in .toml", 2)
     try:
-        older = profile_path(extends)
-        if is_path(extends):  # a node may be started from elsewhere
-            extends = str(older.resolve())
-        named = json.dumps(extends, ensure_ascii=False)
+        parent = profile_path(extends)
+        if is_path(extends):  # The node may start in another working directory.
+            extends = str(parent.resolve())
+        quoted = json.dumps(extends, ensure_ascii=False)
         with path.open("x", encoding="utf-8") as file:
             file.write(
-                f"# What this machine is for.\nextends = {named}\n\n"
-                "# docs/settings.md has every field. For example:\n# [worker]\n# slots = 4\n"
+                f"# Describe this profile here.\nextends = {quoted}\n\n"
+                "# See docs/settings.md for all settings. For example:\n# [worker]\n# slots = 4\n"
             )
     except SettingsError as error:
         fail(str(error), 2)
     except FileExistsError:
-        fail(f"{path} is there already; give another name", 2)
+        fail(f"{path} already exists; choose another name", 2)
     except OSError as error:
-        fail(f"{path} cannot be written: {error.strerror}", 1)
+        fail(f"Cannot write {path}: {error.strerror}", 1)
     print(f"Start a node with it: ringrift node --profile {path}")

@@ -54,31 +54,31 @@ snapshot.command(
 
 @snapshot.command
 def save(file: File, /, *, target: Target = LOCAL_NODE) -> None:
-    """Save the state of a running node in a new file, which only you may read."""
+    """Save a running node's state to a new file that only you can read."""
     from ringrift.node.lifecycle import backup
 
     with recovery_errors(), open_client(target) as client:
         saved = backup.save(client.snapshot(), file)
-    print(f"{file}: incarnation {saved.incarnation}, up to entry {saved.state.index}")
+    print(f"{file}: cluster {saved.incarnation}, log index {saved.state.index}")
 
 
 @snapshot.command
 def inspect(file: File, /, *, as_json: AsJson = False) -> None:
-    """Check a saved snapshot and say what is in it."""
+    """Verify a snapshot file and summarize its contents."""
     from ringrift.node.lifecycle import backup
 
     with recovery_errors():
-        facts = backup.summarize_snapshot(backup.load(file))
+        summary = backup.summarize_snapshot(backup.load(file))
     if as_json:
-        print_json(facts)
+        print_json(summary)
         return
     lists = {
-        "voters": facts.voters,
-        "members": [f"{each.id} ({each.role})" for each in facts.members],
-        "rows": [f"{count} {table}" for table, count in facts.rows.items()],
+        "voters": summary.voters,
+        "members": [f"{each.id} ({each.role})" for each in summary.members],
+        "rows": [f"{count} {table}" for table, count in summary.rows.items()],
     }
-    for field in msgspec.structs.fields(facts):
-        value = getattr(facts, field.name)
+    for field in msgspec.structs.fields(summary):
+        value = getattr(summary, field.name)
         print(f"{field.name:<12} {', '.join(lists[field.name]) if field.name in lists else value}")
 
 
@@ -87,7 +87,7 @@ def recover(
     compare: Annotated[
         tuple[Path, ...],
         Parameter(
-            help="Data directories of other stopped voters: refuse if one has more.",
+            help="Data directories of other stopped voters. Fails if any has a newer log.",
             consume_multiple=True,
             negative="",
         ),
@@ -97,10 +97,7 @@ def recover(
     profile: Profile = DEFAULT_PROFILE,
     data: DataDirectory = None,
 ) -> None:
-    """Found a new incarnation of the cluster from the log of this stopped voter.
-
-    For when a majority of the voters is gone for good. This node alone decides at first.
-    """
+    """Recover a cluster that permanently lost its quorum from this stopped voter's Raft log."""
     from ringrift.node.lifecycle.recovery import (
         RecoverySource,
         RecoveryTarget,
@@ -112,59 +109,61 @@ def recover(
     from ringrift.node.runtime.directory import NodePaths, PathError, lock_data_directory
 
     addresses = parse_addresses(at)
-    with recovery_errors(), _held(profile, data) as paths:
-        found, others = inspect_log(paths), list["LogInspection"]()
+    with recovery_errors(), _lock_stopped_node(profile, data) as paths:
+        local, others = inspect_log(paths), list["LogInspection"]()
         for other in compare:
             if not NodePaths(other).identity.exists():
-                raise PathError(f"no node lives in {other}; compare data directories")
+                raise PathError(f"--compare: {other} is not a node's data directory")
             with lock_data_directory(NodePaths(other)):
                 others.append(inspect_log(NodePaths(other)))
-        require_newest_log(found, others)
-        _tell(found, others)
-        settler = RecoveryTarget(paths, found.identity, own.read(paths.tls))
-        confirm_cluster(confirm, found.identity.incarnation)
-        basis = RecoverySource(
-            "operator recover", found.identity.incarnation, found.state, found.term
+        require_newest_log(local, others)
+        _print_recovery_summary(local, others)
+        target = RecoveryTarget(paths, local.identity, own.read(paths.tls))
+        confirm_cluster(confirm, local.identity.incarnation)
+        source = RecoverySource(
+            "operator recover", local.identity.incarnation, local.state, local.term
         )
-        new = secrets.token_hex(16)
-        word = recover_cluster(basis, settler, addresses, new, int(time.time() * 1000))
-    print_next_steps(new, profile, paths.data, None if word is None else write_rejoin(word))
+        cluster_id = secrets.token_hex(16)
+        token = recover_cluster(source, target, addresses, cluster_id, int(time.time() * 1000))
+    print_next_steps(
+        cluster_id, profile, paths.data, None if token is None else write_rejoin(token)
+    )
 
 
 def rejoin(
-    word: Annotated[str, Parameter(help="What recover or restore printed.")],
+    word: Annotated[str, Parameter(help="Rejoin token printed by `recover` or `restore`.")],
     /,
     *,
-    lose_newer: Annotated[bool, flag("Even if this node's log has more than is kept.")] = False,
+    lose_newer: Annotated[
+        bool, flag("Discard log entries that the recovered cluster does not have.")
+    ] = False,
     confirm: Confirm = None,
     profile: Profile = DEFAULT_PROFILE,
     data: DataDirectory = None,
 ) -> None:
-    """Have a stopped node follow the new incarnation that was founded elsewhere."""
+    """Move a stopped node to a recovered or restored cluster."""
     from ringrift.node.lifecycle.recovery import check_rejoin, rejoin_cluster
 
-    with recovery_errors(), _held(profile, data) as paths:
-        known = read_rejoin(word)
-        identity = check_rejoin(paths, known, lose_newer=lose_newer)
+    with recovery_errors(), _lock_stopped_node(profile, data) as paths:
+        token = read_rejoin(word)
+        identity = check_rejoin(paths, token, lose_newer=lose_newer)
         if identity is None:
-            print(f"The node in {paths.data} follows incarnation {known.new} already.")
+            print(f"The node in {paths.data} already belongs to cluster {token.new}.")
             return
         print(
-            f"{identity.node_id} leaves incarnation {identity.incarnation} for {known.new},\n"
-            f"which goes on from entry {known.index} of {known.old}. Its key and files stay."
+            f"{identity.node_id} will move from cluster {identity.incarnation} to {token.new},\n"
+            f"which continues from log index {token.index} of {token.old}. "
+            "The node keeps its key and files."
         )
         confirm_cluster(confirm, identity.incarnation)
-        rejoin_cluster(paths, identity, known)
+        rejoin_cluster(paths, identity, token)
     print(f"Done. Next: ringrift node{format_target_options(profile, data)}")
 
 
 def authority(
     *, root: Root, profile: Profile = DEFAULT_PROFILE, data: DataDirectory = None
 ) -> None:
-    """Let this voter sign certificates, by the cluster's root key: it can let others in then.
-
-    On any node it also replaces a certificate that is not good any more.
-    """
+    """Authorize this voter to sign certificates, and renew the node's certificate if expired."""
     from ringrift.node.lifecycle.recovery import (
         authorize_signer,
         renew_expired_certificate,
@@ -176,24 +175,24 @@ def authority(
     with recovery_errors():
         key = load_root(root)
         if renew_expired_certificate(paths, key, now):
-            print(f"The node in {paths.data} has a new certificate, from its next start on.")
+            print(f"Renewed the certificate in {paths.data}. Restart the node to use it.")
             if not require_identity(paths).votes:
                 return
         changed, until = authorize_signer(paths, key, now)
     if changed:
         print(
-            f"The voter in {paths.data} may sign until {until:%Y-%m-%d}, from its next start on: "
-            f"if it runs, `ringrift restart{format_target_options(profile, data)}`.\n"
+            f"The voter in {paths.data} can sign until {until:%Y-%m-%d} after its next start. "
+            f"If it is running, run `ringrift restart{format_target_options(profile, data)}`.\n"
             f"Move {root} off this machine again."
         )
     else:
         print(
-            f"The voter in {paths.data} may sign already, until {until:%Y-%m-%d}; nothing changed."
+            f"The voter in {paths.data} can already sign until {until:%Y-%m-%d}; nothing changed."
         )
 
 
 @contextmanager
-def _held(profile: str, data: Path | None) -> Generator["NodePaths"]:
+def _lock_stopped_node(profile: str, data: Path | None) -> Generator["NodePaths"]:
     """Lock the data directory of a stopped node."""
     from ringrift.node.lifecycle.recovery import finish_cluster_switch, require_identity
     from ringrift.node.runtime.directory import NodePaths, lock_data_directory
@@ -205,19 +204,19 @@ def _held(profile: str, data: Path | None) -> Generator["NodePaths"]:
         yield paths
 
 
-def _tell(found: "LogInspection", others: list["LogInspection"]) -> None:
-    me, state = found.identity, found.state
-    at = "at a time that is not known"
-    if found.at_ms is not None:
-        at = f"on {dt.datetime.fromtimestamp(found.at_ms / 1000, dt.UTC):%Y-%m-%d at %H:%M:%S} UTC"
+def _print_recovery_summary(local: "LogInspection", others: list["LogInspection"]) -> None:
+    identity, state = local.identity, local.state
+    at = "at an unknown time"
+    if local.at_ms is not None:
+        at = f"on {dt.datetime.fromtimestamp(local.at_ms / 1000, dt.UTC):%Y-%m-%d at %H:%M:%S} UTC"
     print(
-        f"{found.data} holds incarnation {me.incarnation} up to entry {state.index} of term "
+        f"{local.data} holds cluster {identity.incarnation} up to log index {state.index}, term "
         f"{state.term}, proposed {at}.\nThe voters are {', '.join(state.voters)}; this is "
-        f"{me.node_id}."
+        f"{identity.node_id}."
     )
-    seen = {me.node_id, *(other.identity.node_id for other in others)}
+    seen = {identity.node_id, *(other.identity.node_id for other in others)}
     missing = [voter for voter in state.voters if voter not in seen]
     if 2 * len(missing) > len(state.voters):
-        print(f"May be lost: what {', '.join(missing)} decided after entry {state.index}.")
+        print(f"Entries that {', '.join(missing)} committed after index {state.index} may be lost.")
     else:
-        print(f"Nothing is lost, unless the voters were changed after entry {state.index}.")
+        print(f"No committed entry is lost, unless the voters changed after index {state.index}.")

@@ -1,4 +1,4 @@
-"""`ringrift selfplay`: games of a network against itself, as a node's children play them."""
+"""`ringrift selfplay`: run a self-play job without a node."""
 
 import hashlib
 import secrets
@@ -33,37 +33,44 @@ from ringrift.wire.job import (
     Weights,
 )
 
-_SECONDS_BETWEEN_LINES = 10.0
+_PROGRESS_INTERVAL_S = 10.0
 
 
 def selfplay(
     *,
     out: Annotated[Path, Parameter(help="Directory for shards and unfinished games.")],
-    config: Annotated[str, Parameter(help="Board and seats.")] = "hex8_2p",
-    games: Annotated[int | None, Parameter(help="Finish so many in this call.")] = None,
-    minutes: Annotated[float | None, Parameter(help="Play so long instead.")] = None,
-    model: Annotated[Path | None, Parameter(help="Weights, .safetensors.")] = None,
-    seed: Annotated[int | None, Parameter(help="Of everything random.")] = None,
-    parallel: Annotated[int, Parameter(help="Games at once.")] = 64,
+    config: Annotated[str, Parameter(help="Game configuration.")] = "hex8_2p",
+    games: Annotated[int | None, Parameter(help="Number of games to complete.")] = None,
+    minutes: Annotated[float | None, Parameter(help="Time limit, instead of --games.")] = None,
+    model: Annotated[
+        Path | None, Parameter(help="Model file (.safetensors). Default: an untrained model.")
+    ] = None,
+    seed: Annotated[int | None, Parameter(help="Random seed.")] = None,
+    parallel: Annotated[int, Parameter(help="Number of concurrent games.")] = 64,
     simulations: Annotated[
-        int, Parameter(help="Of a full search, which every fourth decision gets; else 1/4.")
+        int,
+        Parameter(
+            help="Simulations per full search, which is used for a quarter of the moves. Other moves use a quarter as many simulations."
+        ),
     ] = 32,
     opponent: Annotated[
-        str | None, Parameter(help="Baseline that plays a seat of some games.")
+        str | None, Parameter(help="Baseline that takes one seat in some games.")
     ] = None,
-    opponent_share: Annotated[float, Parameter(help="Share of these games.")] = 0.1,
+    opponent_share: Annotated[
+        float, Parameter(help="Fraction of games that include --opponent.")
+    ] = 0.1,
     as_json: AsJson = False,
 ) -> None:
-    """Play, with progress on stderr, and print what was played; exits 2 with one sentence."""
+    """Generate games, showing progress on stderr, and print a summary."""
     from ringrift.train.base.process import give_way
 
     if (games is None) == (minutes is None):
-        fail("Give either --games N or --minutes M.", 2)
+        fail("Specify either --games N or --minutes M.", 2)
     if minutes is not None and not 0 < minutes <= 1_000_000:
-        fail(f"--minutes is {minutes:g}; it must be above 0.", 2)
+        fail(f"--minutes must be above 0 and at most 1,000,000, got {minutes:g}.", 2)
     give_way(threads=1)
     seed = secrets.randbits(31) if seed is None else seed
-    wanted: dict[str, object] = {
+    options: dict[str, object] = {
         "games": ENDLESS_GAMES if games is None else games,
         "parallel_games": parallel,
         "full_simulations": simulations,
@@ -75,22 +82,26 @@ def selfplay(
     }
     config = config.lower()
     weights = None if model is None else validate_model_file("--model", model, config)
-    job = _job(config, out, weights, seed, wanted)
+    job = _build_job(config, out, weights, seed, options)
     view = ProgressDisplay(job, sys.stderr, time.monotonic, live=sys.stderr.isatty())
-    with _asked_to_stop() as stop:
+    with _stop_on_signals() as stop:
         end = _run(job, view, stop, None if minutes is None else 60 * minutes)
     view.close()
     summary = view.summary(end, seed)
     if as_json:
         print_json(summary)
     else:
-        print(_words(summary, out))
+        print(_format_summary(summary, out))
 
 
 class Summary(msgspec.Struct, frozen=True):
-    """What a call played: games of `source`, of which some are `unfinished` and kept.
+    """The result of one invocation, as printed by `--json`.
 
-    `opponent` played a seat in some of them.
+    Attributes:
+        source: The model's hash, or "untrained".
+        opponent: The baseline that took one seat in some games, if any.
+        full_rows: The number of samples from a full search.
+        unfinished: The number of games saved for the next invocation.
     """
 
     config: str
@@ -107,37 +118,40 @@ class Summary(msgspec.Struct, frozen=True):
 
 
 class ProgressDisplay:
-    """Progress as people read it: one line that changes, or a plain one every ten seconds."""
+    """A progress line, redrawn on a terminal or printed every ten seconds otherwise.
+
+    Attributes:
+        ends_at: The time on `clock` at which self-play stops, if there is a time limit.
+    """
 
     def __init__(
         self, job: SelfplayJob, stream: TextIO, clock: Callable[[], float], *, live: bool
     ) -> None:
-        """`ends_at` is the moment of `clock` at which play is to end, where there is one."""
         self._job = job
         self._stream = stream
         self._clock = clock
         self._live = live
-        self._told: float | None = None
+        self._last_shown: float | None = None
         self._shards = 0
         self._full_rows = 0
         self.ends_at: float | None = None
 
     def update(self, line: JobLine) -> None:
-        """Take in a line of the job, and show it where it says how far things are."""
+        """Handle a job message: count a shard or show progress."""
         if isinstance(line, ShardWritten):
             self._shards += 1
             self._full_rows += line.full_rows
         elif isinstance(line, Progress):
-            self._show(self._text(line))
+            self._show(self._format_progress(line))
 
     def close(self) -> None:
-        """Leave the changing line behind, if there is one."""
-        if self._live and self._told is not None:
+        """End the progress line, if one is displayed."""
+        if self._live and self._last_shown is not None:
             self._stream.write("\n")
             self._stream.flush()
 
     def summary(self, end: Finished, seed: int) -> Summary:
-        """What was played, for people and programs."""
+        """Summarize the finished job."""
         done = end.result
         assert isinstance(done, SelfplayDone)
         return Summary(
@@ -154,9 +168,9 @@ class ProgressDisplay:
             unfinished=done.carried,
         )
 
-    def _text(self, line: Progress) -> str:
+    def _format_progress(self, line: Progress) -> str:
         if line.unit != "games":
-            return f"compiling the rules, once on this machine: {line.done} of {line.total} parts"
+            return f"compiling the game engine (first run only): {line.done} of {line.total} parts"
         total, left = f" of {text.count(line.total)}", None
         if self.ends_at is not None:
             total, left = "", max(0.0, self.ends_at - self._clock())
@@ -173,21 +187,21 @@ class ProgressDisplay:
             ]
         )
 
-    def _show(self, words: str) -> None:
+    def _show(self, line: str) -> None:
         now = self._clock()
         if self._live:
             columns = shutil.get_terminal_size((100, 24)).columns
-            self._stream.write(f"\r\x1b[2K{words[: columns - 1]}")
-        elif self._told is None or now - self._told >= _SECONDS_BETWEEN_LINES:
-            self._stream.write(words + "\n")
+            self._stream.write(f"\r\x1b[2K{line[: columns - 1]}")
+        elif self._last_shown is None or now - self._last_shown >= _PROGRESS_INTERVAL_S:
+            self._stream.write(line + "\n")
         else:
             return
-        self._told = now
+        self._last_shown = now
         self._stream.flush()
 
 
-def _job(
-    config: str, out: Path, weights: Weights | None, seed: int, wanted: dict[str, object]
+def _build_job(
+    config: str, out: Path, weights: Weights | None, seed: int, options: dict[str, object]
 ) -> SelfplayJob:
     from ringrift.engine.config import Config, EngineError
     from ringrift.train.data.run_ids import derive_run_id
@@ -198,11 +212,11 @@ def _job(
             {
                 "kind": "selfplay",
                 "config": config,
-                "run_id": _seed_for(out, config, seed),
+                "run_id": _derive_seed(out, config, seed),
                 "out_dir": str(out),
-                "carry": str(_carry(out, config)),
+                "carry": str(_unfinished_games_path(out, config)),
                 "weights": weights,
-                **wanted,
+                **options,
             },
             SelfplayJob,
         )
@@ -219,22 +233,22 @@ def _job(
     except UnsuitableFileError as error:
         fail(f"Cannot resume unfinished games from {error}. Move it or choose another --out.", 2)
     except OSError as error:
-        fail(f"--out {out} cannot be written to ({error.strerror}).", 2)
+        fail(f"--out: cannot write to {out} ({error.strerror}).", 2)
 
 
-def _carry(out: Path, config: str) -> Path:
+def _unfinished_games_path(out: Path, config: str) -> Path:
     return out / f"unfinished-{config}.carry"
 
 
-def _seed_for(out: Path, config: str, seed: int) -> str:
+def _derive_seed(out: Path, config: str, seed: int) -> str:
     from ringrift.train.base.artifacts import MAX_SEALED_BYTES
 
-    # Another one each time something was added to the directory, or games would be opened twice.
-    held = sorted(path.name for path in out.glob("*.shard"))
-    carry = _carry(out, config)
+    # Include the directory's contents so that another run does not repeat the same games.
+    contents = sorted(path.name for path in out.glob("*.shard"))
+    carry = _unfinished_games_path(out, config)
     if carry.exists():
-        held.append(hashlib.sha256(read_bounded(carry, MAX_SEALED_BYTES)).hexdigest())
-    return hashlib.sha256("\0".join([str(seed), config, *held]).encode()).hexdigest()[:32]
+        contents.append(hashlib.sha256(read_bounded(carry, MAX_SEALED_BYTES)).hexdigest())
+    return hashlib.sha256("\0".join([str(seed), config, *contents]).encode()).hexdigest()[:32]
 
 
 def _run(
@@ -243,8 +257,8 @@ def _run(
     from ringrift.train.job import run_job
     from ringrift.train.runner.precompile import compile_kernels, required_kernels
 
-    def stopping() -> bool:
-        # First asked when play begins, which is when the time begins.
+    def should_stop() -> bool:
+        # The first call comes when play starts, so the time limit excludes compilation.
         now = time.monotonic()
         if seconds is not None and view.ends_at is None:
             view.ends_at = now + seconds
@@ -253,17 +267,17 @@ def _run(
     compile_kernels(
         JobContext(time.monotonic, view.update, stop.is_set), time.sleep, required_kernels(job)
     )
-    world = JobContext(time.monotonic, view.update, stopping)
+    context = JobContext(time.monotonic, view.update, should_stop)
     try:
-        return run_job(job, world)
+        return run_job(job, context)
     except ValueError as error:
         view.close()
         fail(str(error), 2)
 
 
 @contextmanager
-def _asked_to_stop() -> Generator[StopFlag]:
-    # The first signal asks, the second does not wait for an answer.
+def _stop_on_signals() -> Generator[StopFlag]:
+    # The first signal requests a graceful stop. The second interrupts immediately.
     stop = StopFlag()
 
     def on_signal(number: int, _frame: FrameType | None) -> None:
@@ -279,17 +293,18 @@ def _asked_to_stop() -> Generator[StopFlag]:
             signal.signal(number, handler)
 
 
-def _words(found: Summary, out: Path) -> str:
-    players = text.player(found.source)
-    if found.opponent is not None:
-        players += f" and {found.opponent}"
-    said = (
-        f"{found.config}: {text.count(found.games)} games with {text.count(found.decisions)} "
-        f"decisions, {text.count(found.full_rows)} of them searched fully, in {found.shards} new "
-        f"shards in {out} ({text.age(found.seconds)}, network {players}, "
-        f"seed {found.seed})."
+def _format_summary(summary: Summary, out: Path) -> str:
+    players = text.player(summary.source)
+    if summary.opponent is not None:
+        players += f" and {summary.opponent}"
+    line = (
+        f"{summary.config}: {text.count(summary.games)} games with {text.count(summary.decisions)} "
+        f"decisions, {text.count(summary.full_rows)} of them searched fully, in {summary.shards} new "
+        f"shards in {out} ({text.age(summary.seconds)}, model {players}, "
+        f"seed {summary.seed})."
     )
-    if found.unfinished == 0:
-        return said
-    kept = f"{found.unfinished} unfinished games are kept"
-    return f"{said}\n{kept}; the next call with the same --out goes on with them."
+    if summary.unfinished == 0:
+        return line
+    return (
+        f"{line}\nSaved {summary.unfinished} unfinished games. Use the same --out to resume them."
+    )

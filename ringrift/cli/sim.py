@@ -1,4 +1,4 @@
-"""`ringrift sim`: whole clusters in virtual time, with faults from a seed."""
+"""`ringrift sim`: deterministic cluster simulation with virtual time and fault injection."""
 
 import sys
 import time
@@ -13,47 +13,43 @@ if TYPE_CHECKING:
     from ringrift.node.sim.runner import Summary
     from ringrift.node.sim.simulation import Tier
 
-_SECONDS_BETWEEN_LINES = 5.0
+_PROGRESS_INTERVAL_S = 5.0
 
 
 def sim(
     *,
-    seeds: Annotated[int, number("How many seeds.", 1, 1_000_000)] = 100,
-    first: Annotated[int, number("The first seed.", 0)] = 0,
-    nodes: Annotated[int, number("Voters of each cluster.", 3, 7)] = 5,
+    seeds: Annotated[int, number("Number of seeds to run.", 1, 1_000_000)] = 100,
+    first: Annotated[int, number("First seed.", 0)] = 0,
+    nodes: Annotated[int, number("Number of voters in each cluster.", 3, 7)] = 5,
     tier: Annotated[
         Literal["core", "driver"],
         Parameter(
-            help="How much of a node is real: core is all that decides, driver also what drives it."
+            help="Code to simulate: core runs the state machines; driver adds their I/O drivers."
         ),
     ] = "core",
     jobs: Annotated[
-        int | None, number("Processes; one for each core when not given.", 1, 1_024)
+        int | None, number("Number of processes. Default: one per core.", 1, 1_024)
     ] = None,
     as_json: AsJson = False,
-    replay: Annotated[
-        int | None, number("Play this one seed and tell what happens in it.", 0)
-    ] = None,
-    verbose: Annotated[
-        bool, flag("With --replay: tell of every message and every wish too.")
-    ] = False,
+    replay: Annotated[int | None, number("Run only this seed and print its trace.", 0)] = None,
+    verbose: Annotated[bool, flag("With --replay, also trace every message and request.")] = False,
 ) -> None:
-    """Play seeds, and say what happened in them and which rules were broken."""
+    """Run simulations and report coverage and invariant violations."""
     if replay is not None:
         if as_json:
-            fail("--json tells of many seeds; leave it out with --replay.", 2)
+            fail("--json cannot be combined with --replay.", 2)
         _replay(tier, replay, nodes, verbose=verbose)
     if verbose:
-        fail("--verbose needs the one seed that it is to tell of: --replay SEED.", 2)
+        fail("--verbose requires --replay SEED.", 2)
     from ringrift.node.runtime.limits import usable_cores
 
-    began = time.monotonic()
-    summary = _play(tier, range(first, first + seeds), nodes, jobs or usable_cores())
-    seconds = time.monotonic() - began
+    started = time.monotonic()
+    summary = _run_campaign(tier, range(first, first + seeds), nodes, jobs or usable_cores())
+    seconds = time.monotonic() - started
     if as_json:
-        sys.stdout.write(_json(summary, nodes, tier, seconds) + "\n")
+        sys.stdout.write(_format_json(summary, nodes, tier, seconds) + "\n")
     else:
-        sys.stdout.write("\n".join(_lines(summary, nodes, tier, seconds)) + "\n")
+        sys.stdout.write("\n".join(_format_summary(summary, nodes, tier, seconds)) + "\n")
     raise SystemExit(1 if summary.failures or summary.coverage_gaps() else 0)
 
 
@@ -63,56 +59,58 @@ def _replay(tier: "Tier", seed: int, nodes: int, *, verbose: bool) -> None:
     outcome = run_seed(tier, seed, nodes, "verbose" if verbose else "plain")
     sys.stdout.write("\n".join(outcome.trace) + "\n")
     if outcome.violation is None:
-        sys.stdout.write(f"Seed {seed} with {nodes} nodes breaks no rule.\n")
+        sys.stdout.write(f"Seed {seed} with {nodes} nodes passed.\n")
     raise SystemExit(0 if outcome.violation is None else 1)
 
 
-def _play(tier: "Tier", seeds: range, nodes: int, jobs: int) -> "Summary":
+def _run_campaign(tier: "Tier", seeds: range, nodes: int, jobs: int) -> "Summary":
     from concurrent.futures.process import BrokenProcessPool
 
     from ringrift.node.sim.runner import Summary, run_seeds
 
     summary = Summary()
-    told = time.monotonic()
+    last_report = time.monotonic()
     try:
-        for played in run_seeds(tier, seeds, nodes, jobs):
-            summary.add(played)
-            if time.monotonic() - told >= _SECONDS_BETWEEN_LINES:
-                told = time.monotonic()
-                done, broken = len(summary.coverage), len(summary.failures)
-                print(f"  {done} of {len(seeds)} seeds, {broken} broken", file=sys.stderr)
+        for result in run_seeds(tier, seeds, nodes, jobs):
+            summary.add(result)
+            if time.monotonic() - last_report >= _PROGRESS_INTERVAL_S:
+                last_report = time.monotonic()
+                done, failures = len(summary.coverage), len(summary.failures)
+                print(f"  {done} of {len(seeds)} seeds, {failures} failed", file=sys.stderr)
     except BrokenProcessPool:
-        fail("One of the processes was killed, maybe for want of memory; try fewer --jobs.", 1)
+        fail(
+            "A simulation process was killed, possibly because memory ran out. Try fewer --jobs.", 1
+        )
     return summary
 
 
-def _lines(summary: "Summary", nodes: int, tier: str, seconds: float) -> list[str]:
+def _format_summary(summary: "Summary", nodes: int, tier: str, seconds: float) -> list[str]:
     head = (
         f"{len(summary.coverage)} seeds of the {tier} tier with {nodes} nodes in {seconds:.1f} s, "
-        f"{summary.speedup:.0f} times real time a core: {len(summary.failures) or 'none'} broke a rule"
+        f"{summary.speedup:.0f}x real time per core: {len(summary.failures) or 'none'} failed"
     )
     lines = [
         head,
         *(f"  {line}" for line in summary.format_counts()),
-        *(f"Too little happened: {sentence}" for sentence in summary.coverage_gaps()),
+        *(f"Insufficient coverage: {gap}" for gap in summary.coverage_gaps()),
     ]
     lines += [f"Seed {outcome.seed}: {outcome.violation}" for outcome in summary.failures]
     if summary.failures:
         seed = summary.failures[0].seed
-        which = "" if tier == "core" else f" --tier {tier}"
+        tier_option = "" if tier == "core" else f" --tier {tier}"
         lines.append(
-            f"Replay the first with `ringrift sim --replay {seed} --nodes {nodes}{which}`."
+            f"Replay the first with `ringrift sim --replay {seed} --nodes {nodes}{tier_option}`."
         )
     return lines
 
 
-def _json(summary: "Summary", nodes: int, tier: str, seconds: float) -> str:
-    broken = [
+def _format_json(summary: "Summary", nodes: int, tier: str, seconds: float) -> str:
+    failures = [
         {"seed": o.seed, "rule": v.rule, "node": v.node, "at_s": v.at, "text": v.text}
         for o in summary.failures
         if (v := o.violation) is not None
     ]
-    facts = {
+    report = {
         "tier": tier,
         "nodes": nodes,
         "seeds": len(summary.coverage),
@@ -120,6 +118,6 @@ def _json(summary: "Summary", nodes: int, tier: str, seconds: float) -> str:
         "pace": round(summary.speedup, 1),
         "counts": summary.totals(),
         "missing": summary.coverage_gaps(),
-        "broken": broken,
+        "broken": failures,
     }
-    return msgspec.json.encode(facts).decode()
+    return msgspec.json.encode(report).decode()

@@ -1,4 +1,4 @@
-"""The verbs that look: status, members, events, tui, doctor."""
+"""Monitoring commands: `status`, `members`, `events`, `audit`, `tui` and `doctor`."""
 
 import re
 import sys
@@ -37,7 +37,7 @@ if TYPE_CHECKING:
 
 
 def status(*, target: Target = LOCAL_NODE, as_json: AsJson = False) -> None:
-    """Show what a node does: stages, work, configurations, nodes and the health of its loops."""
+    """Show pipeline stages, work, game configurations, nodes and background loops."""
     from ringrift.tui.run import once
 
     with open_client(target) as client:
@@ -48,13 +48,13 @@ def status(*, target: Target = LOCAL_NODE, as_json: AsJson = False) -> None:
 
 
 def members(*, target: Target = LOCAL_NODE, as_json: AsJson = False) -> None:
-    """Show who belongs to the cluster: machines and people, their roles, who votes, who leads."""
+    """List the cluster's nodes and users, with their roles and Raft status."""
     with open_client(target) as client:
         status = client.status()
     if as_json:
         print_json(status.members)
         return
-    lines = [MEMBER_COLUMNS, *(_member_row(member, status) for member in status.members)]
+    lines = [MEMBER_COLUMNS, *(_format_member(member, status) for member in status.members)]
     widths = [max(map(cell_len, column)) for column in zip(*lines, strict=True)]
     for line in lines:
         padded = (clip(text, width) for text, width in zip(line, widths, strict=True))
@@ -67,32 +67,32 @@ def members(*, target: Target = LOCAL_NODE, as_json: AsJson = False) -> None:
 MEMBER_COLUMNS = (
     "MEMBER",
     "ROLE",
-    "",
-    "SEEN",
+    "RAFT",
+    "STATUS",
     "MODE",
     "VERSION",
-    "AT",
+    "ADDRESSES",
     "FORMAT (ACTIVE/MAX)",
     "EPHEMERAL",
     "INSTANCE",
 )
 
 
-def _member_row(member: MemberView, status: StatusView) -> tuple[str, ...]:
-    vote = "leads" if member.id == status.leader_id else "votes" if member.votes else ""
+def _format_member(member: MemberView, status: StatusView) -> tuple[str, ...]:
+    vote = "leader" if member.id == status.leader_id else "voter" if member.votes else ""
     if not member.machine or member.left or member.revoked:
-        seen = ""
+        liveness = ""
     elif member.id == status.node_id:
-        seen = "this node"
+        liveness = "this node"
     elif any(node.id == member.id and node.restarting for node in status.nodes):
-        seen = "restarting"
+        liveness = "restarting"
     else:
-        seen = {True: "linked", False: "not linked", None: "unknown"}[member.alive]
+        liveness = {True: "alive", False: "unreachable", None: "unknown"}[member.alive]
     cells = (
         member.id,
         member.role,
         vote,
-        seen,
+        liveness,
         "revoked" if member.revoked else "left" if member.left else member.mode,
         member.version or "",
         " ".join(member.addresses),
@@ -110,12 +110,12 @@ MAX_CATCH_UP_EVENTS = 1000
 def events(
     *,
     target: Target = LOCAL_NODE,
-    follow: Annotated[bool, flag("Go on with new ones until Ctrl-C.")] = False,
-    as_json: Annotated[bool, flag("As JSON, one a line.", "--json")] = False,
-    limit: Annotated[int, number("How many past events.", 1, 1000)] = 50,
-    match: Annotated[str, Parameter(help="Only events that contain all of these words.")] = "",
+    follow: Annotated[bool, flag("Stream new events until Ctrl-C.")] = False,
+    as_json: Annotated[bool, flag("Print one JSON object per line.", "--json")] = False,
+    limit: Annotated[int, number("Number of past events to show.", 1, 1000)] = 50,
+    match: Annotated[str, Parameter(help="Show only events that contain all of these words.")] = "",
 ) -> None:
-    """Show the newest events, oldest first."""
+    """Show recent events, oldest first."""
     with open_client(target) as client:
         found = (
             follow_events(client, limit, match)
@@ -136,10 +136,10 @@ def events(
 def audit(
     *,
     target: Target = LOCAL_NODE,
-    limit: Annotated[int, number("How many of the last ones.", 1, 1000)] = 50,
+    limit: Annotated[int, number("Number of recent entries to show.", 1, 1000)] = 50,
     as_json: AsJson = False,
 ) -> None:
-    """Show what operators, and the leader on its own, changed: who, what, and what came of it."""
+    """Show changes made by operators or the leader, with their results."""
     with open_client(target) as client:
         lines = client.audit(limit)
         names = {member.id: member.name for member in client.status().members}
@@ -152,19 +152,19 @@ def audit(
 
 
 def follow_events(client: "Client", limit: int, match: str = "") -> Iterator[EventView]:
-    """The newest `limit` events that match, then every later one, across restarts of the node."""
+    """Yield the last `limit` matching events, then all new events, across node restarts."""
     from ringrift.client import NotRunningError
 
     last = -1
     for event in client.recent_events(limit, match=match):
         last = event.seq
         yield event
-    told = False
+    warned = False
     while True:
         try:
             for event in client.events():
-                told = False
-                if event.seq > last + 1:  # some happened while nobody listened
+                warned = False
+                if event.seq > last + 1:  # Fetch the events missed while disconnected.
                     for missed in client.recent_events(MAX_CATCH_UP_EVENTS, max(last, 0)):
                         if last < missed.seq < event.seq:
                             last = missed.seq
@@ -173,35 +173,35 @@ def follow_events(client: "Client", limit: int, match: str = "") -> Iterator[Eve
                     last = event.seq
                     yield event
         except NotRunningError as error:
-            if not told:  # once, however long it is away
-                print(f"{error} Waiting for it.", file=sys.stderr)
-            told = True
+            if not warned:  # Warn once per outage.
+                print(f"{error} Waiting to reconnect.", file=sys.stderr)
+            warned = True
         time.sleep(RECONNECT_INTERVAL_S)
 
 
 def tui(
     *,
     target: Target = LOCAL_NODE,
-    screen: Annotated[ScreenName, Parameter(help="Where to begin.")] = "overview",
-    readonly: Annotated[bool, flag("Look only: no key changes anything.")] = False,
-    once: Annotated[bool, flag("Print one frame as text and leave.")] = False,
+    screen: Annotated[ScreenName, Parameter(help="Screen to open.")] = "overview",
+    readonly: Annotated[bool, flag("Disable all actions.")] = False,
+    once: Annotated[bool, flag("Print one frame as text and exit.")] = False,
     as_json: Annotated[
-        bool, flag("With --once: all that the screen shows, as JSON.", "--json")
+        bool, flag("With --once, print the screen's data as JSON.", "--json")
     ] = False,
     screenshot: Annotated[
-        Path | None, Parameter(help="Write one look as an SVG picture and leave.")
+        Path | None, Parameter(help="Save an SVG screenshot to this file and exit.")
     ] = None,
     size: Annotated[
-        str, Parameter(help="Columns and lines of the picture, e.g. 200x60.")
+        str, Parameter(help="Screenshot size as COLUMNSxROWS, such as 200x60.")
     ] = "120x40",
 ) -> None:
-    """Attach the dashboard to a running node; leaving it leaves the node alone."""
+    """Open the dashboard for a running node. Quitting does not stop the node."""
     import asyncio
 
     from ringrift.tui import run
 
     if as_json and not once:
-        fail("--json prints one look; add --once.", 2)
+        fail("--json requires --once.", 2)
     if once:
         with open_client(target) as client:
             if as_json:
@@ -211,27 +211,27 @@ def tui(
         return
     if screenshot is None and not (sys.stdin.isatty() and sys.stdout.isatty()):
         fail("The dashboard needs a terminal; use --once for one frame of text.", 2)
-    columns, lines = _size(size)
+    columns, lines = _parse_size(size)
     with open_client(target) as client:
-        client.status()  # no screen is opened for a node that is not there
+        client.status()  # Fail before opening the dashboard if the node is down.
         address = resolve_address(target)
         if screenshot is not None:
-            _require_folder(screenshot)
+            _require_parent_directory(screenshot)
             asyncio.run(run.picture(address, screenshot, size=(columns, lines), screen=screen))
         else:
             asyncio.run(run.attach(address, readonly=readonly, screen=screen))
 
 
-def _size(text: str) -> tuple[int, int]:
+def _parse_size(text: str) -> tuple[int, int]:
     found = re.fullmatch(r"(\d{2,3})x(\d{2,3})", text)
     if found is None:
-        fail(f"--size is {text!r}; write columns x lines, e.g. 200x60.", 2)
+        fail(f"Invalid --size {text!r}: expected COLUMNSxROWS, such as 200x60.", 2)
     return int(found[1]), int(found[2])
 
 
-def _require_folder(picture: Path) -> None:
-    if not picture.parent.is_dir():
-        fail(f"--screenshot {picture}: there is no folder {picture.parent}.", 2)
+def _require_parent_directory(path: Path) -> None:
+    if not path.parent.is_dir():
+        fail(f"--screenshot {path}: directory {path.parent} does not exist.", 2)
 
 
 def doctor(
@@ -244,7 +244,7 @@ def doctor(
     port_offset: PortOffset = 0,
     as_json: AsJson = False,
 ) -> None:
-    """Run every check at once and print what was found."""
+    """Run all diagnostic checks and print the results."""
     from ringrift.doctor.runner import (
         all_passed,
         build_checks,
@@ -255,16 +255,16 @@ def doctor(
     from ringrift.node.lifecycle.locate import locate
     from ringrift.node.runtime.directory import PathError
 
-    # Not `resolve_directory`: a directory that cannot be used is a finding here, not a refusal.
+    # `resolve_directory` would exit on an unusable directory, which the checks should report.
     try:
-        site = resolve_installation(
+        installation = resolve_installation(
             locate(profile or DEFAULT_PROFILE, data).data, profile, port_offset
         )
     except PathError as error:
         fail(str(error), 2)
     if sys.stderr.isatty():
-        print("Examining this machine …", file=sys.stderr)
-    found = run_checks(build_checks(site))
+        print("Checking this machine …", file=sys.stderr)
+    found = run_checks(build_checks(installation))
     if as_json:
         print_json(found)
     else:

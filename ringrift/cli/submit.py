@@ -19,23 +19,21 @@ if TYPE_CHECKING:
     from ringrift.client import Client
 
 
-# Hosts such as "ünit" gave their nodes ids that begin with a hyphen; a node may still have one.
+# Host names such as "ünit" used to produce node IDs with a leading hyphen, which may still exist.
 NodeName = Annotated[
     str | None,
-    Parameter(
-        help="Name or id of a node; the one that is asked, if none.", allow_leading_hyphen=True
-    ),
+    Parameter(help="Node name or ID. Default: the node you connect to.", allow_leading_hyphen=True),
 ]
 Yes = Annotated[bool, flag("Do not ask for confirmation if this would lose the quorum.")]
-ConfigName = Annotated[str, Parameter(help="A configuration, e.g. hex8_2p.")]
+ConfigName = Annotated[str, Parameter(help="Game configuration, such as hex8_2p.")]
 
 
 INVALID_REQUEST_STATUSES = (400, 404)
-"""How a node answers a request that cannot be right, now or later."""
+"""HTTP statuses for requests that would also fail if retried."""
 
 
 def submit_action(target: Target, request: actions.ActionRequest) -> None:
-    """Have something decided, and say what came of it."""
+    """Connect to a node, submit an action and print the result."""
     with open_client(target) as client:
         submit(client, request)
 
@@ -66,8 +64,7 @@ def submit_with_warnings(
 
 
 def submit(client: "Client", request: actions.ActionRequest) -> int:
-    """Return the log entry that decided it; what names something that there is not, or is wrong in
-    another way, ends the program."""
+    """Submit an action, print the result and return its log index. Exit if it is rejected."""
     from ringrift.client import RefusedError
 
     try:
@@ -78,19 +75,19 @@ def submit(client: "Client", request: actions.ActionRequest) -> int:
     return reply.index
 
 
-def parse_config_name(wanted: str) -> str:
-    """The configuration that is meant; ends the program when there is none."""
+def parse_config_name(name: str) -> str:
+    """Return the canonical name of a game configuration, or exit with code 2."""
     from ringrift.engine.config import Config, EngineError
 
     try:
-        return Config.parse(wanted.lower()).name
+        return Config.parse(name.lower()).name
     except EngineError as error:
         fail(str(error), 2)
 
 
-def parse_hash_prefix(given: str, noun: str = "model hash", alternatives: str = "") -> str:
+def parse_hash_prefix(value: str, noun: str = "model hash", alternatives: str = "") -> str:
     """Normalize a hexadecimal prefix, or exit with code 2."""
-    digits = given.strip().lower()
+    digits = value.strip().lower()
     if not (4 <= len(digits) <= 64 and set(digits) <= set("0123456789abcdef")):
-        fail(f"Invalid {noun} {given!r}: expected 4 to 64 hex digits{alternatives}", 2)
+        fail(f"Invalid {noun} {value!r}: expected 4 to 64 hex digits{alternatives}", 2)
     return digits

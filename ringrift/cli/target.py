@@ -1,4 +1,4 @@
-"""What verbs share: which node is meant and how it is asked, flags, and how failures are told."""
+"""Shared command support: common options, node selection, connections and error reporting."""
 
 import os
 import shlex
@@ -23,34 +23,34 @@ DEFAULT_PROFILE = "laptop"
 
 
 def flag(description: str, name: str | None = None) -> Parameter:
-    """A flag that is given or not: it has no `--no-…`."""
+    """Declare a boolean option without a `--no-...` form."""
     return Parameter(name=name, negative="", help=description)
 
 
 def number(description: str, minimum: int, maximum: int | None = None) -> Parameter:
-    """A whole number within bounds, which are checked before the verb runs."""
+    """Declare an integer option whose bounds are checked before the command runs."""
     return Parameter(help=description, validator=validators.Number(gte=minimum, lte=maximum))
 
 
-Profile = Annotated[str, Parameter(help="Name of a shipped profile, or the path of a .toml file.")]
+Profile = Annotated[str, Parameter(help="Built-in profile name or path to a .toml file.")]
 
 AutoProfile = Annotated[
     str | None,
     Parameter(
-        help="Name of a shipped profile, or the path of a .toml file. When not given, the one that "
-        "the data directory had before; in a new one, what suits this machine."
+        help="Built-in profile name or path to a .toml file. Default: the profile last used with "
+        "the data directory or, for a new node, one that matches the hardware."
     ),
 ]
 
 
 def parse_directory(_kind: object, tokens: Sequence[Token]) -> Path:
-    # Path("") is the working directory, which nobody means by an empty shell variable.
+    # An empty shell variable would otherwise select the working directory.
     if not tokens[0].value:
-        raise ValueError("it is empty; give a directory, or leave it out")
+        raise ValueError("the path is empty; specify a directory or omit the option")
     try:
         tokens[0].value.encode()
-    except UnicodeEncodeError as error:  # the jobs of children name it, in JSON
-        raise ValueError("its name is no text in UTF-8; rename it") from error
+    except UnicodeEncodeError as error:  # The path is passed to job processes as JSON.
+        raise ValueError("the path is not valid UTF-8; rename the directory") from error
     return Path(tokens[0].value)
 
 
@@ -63,24 +63,24 @@ DataDirectory = Annotated[
     ),
 ]
 PortOffset = Annotated[
-    int, number("Added to every port, so that several nodes fit on one machine.", 0, 50_000)
+    int, number("Offset added to every port, to run several nodes on one machine.", 0, 50_000)
 ]
 
-AsJson = Annotated[bool, flag("As JSON, on one line.", "--json")]
+AsJson = Annotated[bool, flag("Print the result as one line of JSON.", "--json")]
 
 
 @Parameter(name="*")
 @dataclass(frozen=True, slots=True)
 class Target:
-    """A node: on this machine by its data directory or a loopback URL, on another by https."""
+    """The node to connect to: local by data directory or loopback URL, or remote over HTTPS."""
 
     profile: Profile = DEFAULT_PROFILE
     data: DataDirectory = None
     url: Annotated[
         str | None,
         Parameter(
-            help="A node elsewhere, https://HOST:8775, as whoever the credentials in --data are "
-            "of; or http://127.0.0.1:PORT, to look only."
+            help="Node URL. https://HOST:8775 uses the credentials in --data; "
+            "http://127.0.0.1:PORT is read-only."
         ),
     ] = None
 
@@ -91,26 +91,29 @@ UNIT_SECONDS = {"s": 1, "m": 60, "h": 3_600, "d": 86_400}
 
 
 def parse_duration(text: str, option: str, *, minimum: str, maximum: str) -> int:
-    """The seconds that `30m`, `2h` or `1d` mean; ends the program when it means none within."""
+    """Parse a duration such as `30m` into seconds. Exit with code 2 if invalid or out of range."""
     bounds = [int(bound[:-1]) * UNIT_SECONDS[bound[-1]] for bound in (minimum, maximum)]
-    asked = unicodedata.normalize("NFKC", text).lower().replace(" ", "")
-    number, unit = asked[:-1], asked[-1:]
-    plain = number.isascii() and number.isdigit() and len(number) <= 8 and unit in UNIT_SECONDS
-    seconds = int(number) * UNIT_SECONDS[unit] if plain else -1
+    normalized = unicodedata.normalize("NFKC", text).lower().replace(" ", "")
+    number, unit = normalized[:-1], normalized[-1:]
+    is_valid = number.isascii() and number.isdigit() and len(number) <= 8 and unit in UNIT_SECONDS
+    seconds = int(number) * UNIT_SECONDS[unit] if is_valid else -1
     if not bounds[0] <= seconds <= bounds[1]:
-        fail(f"{option} {text!r}: give a number and s, m, h or d, from {minimum} to {maximum}", 2)
+        fail(
+            f"Invalid {option} {text!r}: expected a whole number followed by s, m, h or d, from {minimum} to {maximum}",
+            2,
+        )
     return seconds
 
 
 def print_json(value: object) -> None:
-    """Print a struct, or what is made of them, on one line."""
+    """Print a value, which may contain structs, as one line of JSON."""
     import json
 
     import msgspec
 
     try:
         print(msgspec.json.encode(value).decode())
-    except UnicodeEncodeError:  # somebody's file name or command line is no text
+    except UnicodeEncodeError:  # A file name or command line is not valid UTF-8.
         print(json.dumps(msgspec.to_builtins(value)))
 
 
@@ -126,23 +129,23 @@ def warn(message: str) -> None:
 
 
 def fail(message: str, code: int) -> NoReturn:
-    """End with one sentence: code 2 for a wrong request, 1 for one that could not be met."""
+    """Print an error and exit. Use code 2 for an invalid request and 1 for other failures."""
     message = printable_lines(message)
     print(message if message.endswith((".", "`", "?")) else f"{message}.", file=sys.stderr)
     raise SystemExit(code)
 
 
 def require_confirmation(
-    given: str | None, wanted: Sequence[str], question: str, refusal: str
+    answer: str | None, accepted: Sequence[str], prompt: str, hint: str
 ) -> None:
-    """Return only if one of the wanted words was given, or is typed when asked for."""
-    if given is None:
+    """Exit with code 2 unless `answer` is in `accepted`. Prompt for it if it is None."""
+    if answer is None:
         try:
-            given = input(question)
+            answer = input(prompt)
         except EOFError:
-            given = ""
-    if given.strip() not in wanted:
-        fail(f"Nothing was changed: {refusal}", 2)
+            answer = ""
+    if answer.strip() not in accepted:
+        fail(f"Nothing was changed: {hint}", 2)
 
 
 def resolve_directory(profile: str, data: Path | None, *, remote: bool = False) -> Path:
@@ -183,18 +186,18 @@ def require_settings(profile: str) -> "Settings":
         fail(str(error), 2)
 
 
-def resolve_node_name(profile: str, given: str | None) -> str:
+def resolve_node_name(profile: str, name: str | None) -> str:
     """Return the validated `--name`, the profile's node name or the host name."""
     from ringrift.node.runtime.profile import sanitize_name
 
-    if given is None:
+    if name is None:
         return sanitize_name(
             require_settings(profile).node.name or socket.gethostname().split(".")[0]
         )
-    plain = sanitize_name(given)
-    if plain != given:
-        fail(f"--name {given!r}: use up to 48 letters, digits, - and _, as in {plain!r}", 2)
-    return given
+    sanitized = sanitize_name(name)
+    if sanitized != name:
+        fail(f"--name {name!r}: use up to 48 letters, digits, - and _, as in {sanitized!r}", 2)
+    return name
 
 
 @contextmanager
@@ -217,7 +220,7 @@ def setup_errors() -> Generator[None]:
 
 
 def resolve_address(target: Target) -> "Address":
-    """Where the node that is meant can be reached, and as whom."""
+    """Return the target's address, including credentials for a remote node."""
     from ringrift.cli.proxy import resolve_proxy
     from ringrift.client import Remote, node_socket_path
 
@@ -243,7 +246,7 @@ def _reject_user_directory(directory: Path) -> None:
     from ringrift.node.lifecycle.create import load_seeds
 
     try:
-        urls = [peer_url(places[0]) for places in load_seeds(paths).values() if places]
+        urls = [peer_url(endpoints[0]) for endpoints in load_seeds(paths).values() if endpoints]
     except PathError:
         urls = []
     options = " or ".join(f"`--url {shlex.quote(url)}`" for url in urls or ["https://HOST:8775"])
@@ -256,7 +259,7 @@ def _reject_user_directory(directory: Path) -> None:
 
 @contextmanager
 def open_client(target: Target) -> Generator["Client"]:
-    """A client of the node that is meant; its failures end the program with their sentence."""
+    """Connect to the target. On a client error, print its message and exit."""
     from ringrift.client import AddressError, Client, ClientError, Remote
 
     address = resolve_address(target)
@@ -276,10 +279,10 @@ MAX_RENEWAL_ADDRESSES = 8
 
 
 def renew_if_due(remote: "Remote") -> None:
-    """Renew the credentials for a remote node quietly once two thirds of their life are over.
+    """Renew the client certificate once two thirds of its lifetime have passed.
 
-    Ends the program when they are over already. When it fails the verb goes on with what there is,
-    and people are told in its last days.
+    Exit if it has already expired. If renewal fails, continue with the current certificate and
+    warn during its last `EXPIRY_WARNING_DAYS` days.
     """
     import datetime as dt
 
@@ -287,24 +290,24 @@ def renew_if_due(remote: "Remote") -> None:
 
     now = dt.datetime.now(dt.UTC)
     try:
-        first = certificates.read_certificates((remote.tls / "node.pem").read_bytes())[0]
+        certificate = certificates.read_certificates((remote.tls / "node.pem").read_bytes())[0]
     except (OSError, certificates.CertificateError):
-        return  # whoever uses them says what is wrong
-    if now >= first.not_valid_after_utc:
+        return  # The client reports unusable credentials when it connects.
+    if now >= certificate.not_valid_after_utc:
         fail(
-            f"The certificate in {remote.tls} ended on {first.not_valid_after_utc:%Y-%m-%d}; have "
-            "a new token made, and join with another --data",
+            f"The certificate in {remote.tls} expired on {certificate.not_valid_after_utc:%Y-%m-%d}. "
+            "Join again with a new token and a new --data directory",
             1,
         )
-    if certificates.is_renewal_due(first, now):
-        trouble = _renew(remote)
-        days = (first.not_valid_after_utc - now).days
-        if trouble and days < EXPIRY_WARNING_DAYS:
-            print(f"The certificate ends in {days} days; {trouble}", file=sys.stderr)
+    if certificates.is_renewal_due(certificate, now):
+        failure = _renew(remote)
+        days = (certificate.not_valid_after_utc - now).days
+        if failure and days < EXPIRY_WARNING_DAYS:
+            warn(f"the certificate expires in {days} days and could not be renewed: {failure}")
 
 
 def _renew(remote: "Remote") -> str:
-    """Renew credentials; returns why that failed."""
+    """Renew the client certificate. Return an error message, or an empty string on success."""
     from ringrift.client import ClientError, request_renewal
     from ringrift.node.lifecycle.create import load_seeds
     from ringrift.node.net import certificates
@@ -313,13 +316,13 @@ def _renew(remote: "Remote") -> str:
     from ringrift.wire.join import RenewRequest
 
     try:
-        mine = own.read(remote.tls)
-        assert mine is not None
+        current = own.read(remote.tls)
+        assert current is not None
         voters = load_seeds(NodePaths(remote.data)).values()
-        places = [place for known in voters for place in known][:MAX_RENEWAL_ADDRESSES]
-        request = certificates.create_csr(mine.key, mine.subject.node).decode()
-        reply = request_renewal(remote, places, RenewRequest(request))
-        new = mine.with_chain(reply.chain.encode())
+        endpoints = [endpoint for known in voters for endpoint in known][:MAX_RENEWAL_ADDRESSES]
+        request = certificates.create_csr(current.key, current.subject.node).decode()
+        reply = request_renewal(remote, endpoints, RenewRequest(request))
+        new = current.with_chain(reply.chain.encode())
         own.write_private_file(remote.tls / own.CHAIN, certificates.encode_certificates(*new.chain))
     except (ClientError, certificates.CertificateError, PathError, OSError) as error:
         return str(error)

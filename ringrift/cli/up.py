@@ -1,7 +1,7 @@
-"""`ringrift node` and `ringrift up`: a node kept alive, and one command that also shows it.
+"""`ringrift node` and `ringrift up`: run a supervised node, optionally with its dashboard.
 
-Without a terminal `up` writes lines: news when it happens (a network trained, a match finished, a
-decision with its reasons, a fault), and every ten seconds how things are.
+Without a terminal, `up` prints new models, evaluations, promotion decisions and failures as they
+happen, and a status line every ten seconds.
 """
 
 import os
@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 
 
 def sentinel_command(profile: str, data: Path, port_offset: int) -> list[str]:
-    """The command that runs a node under its sentinel."""
+    """Return the command line that runs a node under its sentinel."""
     options = ["--profile", profile, "--data", str(data), "--port-offset", str(port_offset)]
     return [*PYTHON, "-m", "ringrift.node.lifecycle.sentinel", *options]
 
@@ -52,8 +52,8 @@ def node(
     token = TokenSource.take(join_file)
     directory = resolve_directory(profile or DEFAULT_PROFILE, data)
     if profile is None:
-        profile, why = _suited(directory)
-        print(f"Profile {profile}: {why}. --profile names another.")
+        profile, reason = _choose_profile(directory)
+        print(f"Profile {profile}: {reason}. Use --profile to override.")
     if data is None:
         print(f"Data directory: {directory}", file=sys.stderr)
     if token.is_given:
@@ -64,7 +64,7 @@ def node(
         print(announcement, file=sys.stderr, flush=True)
     command = sentinel_command(profile, directory, port_offset)
     sys.stdout.flush()
-    os.execv(command[0], command)  # the sentinel is the process that signals are meant for
+    os.execv(command[0], command)  # Signals must go directly to the sentinel.
 
 
 @contextmanager
@@ -83,9 +83,11 @@ def _exit_on_signals() -> Generator[None]:
             signal.signal(number, handler)
 
 
-def _suited(directory: Path) -> "ProfileChoice":
-    """The profile of a node that was given none; its directory is called as if it were a laptop's,
-    so that every verb finds it there."""
+def _choose_profile(directory: Path) -> "ProfileChoice":
+    """Choose a profile if `--profile` was omitted.
+
+    The data directory keeps its default name, so that other commands find it without options.
+    """
     from ringrift.node.runtime.directory import NodePaths
     from ringrift.node.runtime.hardware import choose_default_profile
 
@@ -93,7 +95,7 @@ def _suited(directory: Path) -> "ProfileChoice":
 
 
 STATUS_INTERVAL_S: Final = 10.0
-# Not EVENT_LOOP_BLOCKED: on a busy laptop it says nothing that a stranger could act on.
+# EVENT_LOOP_BLOCKED is omitted because it is not actionable on a busy laptop.
 PRINTED_EVENTS: Final = {
     "WORK_FAILED",
     "WORK_RETURNED",
@@ -109,40 +111,40 @@ PRINTED_EVENTS: Final = {
 
 @dataclass(slots=True)
 class LiveView:
-    """What has been told already; `look` returns what has not."""
+    """Plain-text progress output that reports each change once."""
 
-    _told: dict[str, ModelView] | None = None
-    _last_pulse: float | None = None
-    _silent: bool = False
+    _known_models: dict[str, ModelView] | None = None
+    _last_status_at: float | None = None
+    _unreachable: bool = False
     last_seq: int | None = None
-    """The newest event that was taken in; None before any, when the newest are to be asked."""
+    """Sequence number of the last event seen, or None before the first."""
 
     def update(
         self, status: StatusView, models: ModelsView, events: Iterable[EventView], now: float
     ) -> list[str]:
-        """Lines to print after this look; `now` is any clock in seconds."""
-        first = self._told is None
-        happened = [(text.clock(event.at), event.text) for event in self._happened(events)]
-        here = text.clock(status.at)
-        if self._silent:
-            self._silent = False
-            happened.append((here, "the node answers again"))
-        news = _greeting(status, models) if first else self._news(models)
-        stamped = [*([] if first else happened), *((here, line) for line in news)]
-        self._told = {model.sha256: model for model in models.models}
-        if self._last_pulse is None or now - self._last_pulse >= STATUS_INTERVAL_S:
-            self._last_pulse = now
-            stamped.append((here, format_status_line(status)))
+        """Return the lines to print after a poll. `now` is a monotonic time in seconds."""
+        first = self._known_models is None
+        entries = [(text.clock(event.at), event.text) for event in self._filter_new_events(events)]
+        timestamp = text.clock(status.at)
+        if self._unreachable:
+            self._unreachable = False
+            entries.append((timestamp, "the node is responding again"))
+        updates = _format_intro(status, models) if first else self._format_model_changes(models)
+        stamped = [*([] if first else entries), *((timestamp, line) for line in updates)]
+        self._known_models = {model.sha256: model for model in models.models}
+        if self._last_status_at is None or now - self._last_status_at >= STATUS_INTERVAL_S:
+            self._last_status_at = now
+            stamped.append((timestamp, format_status_line(status)))
         return [f"{at}  {line}" for at, line in stamped]
 
     def report_unreachable(self, problem: str) -> list[str]:
-        """Lines to print when the node did not answer: once, until it answers again."""
-        if self._silent:
+        """Return the lines to print after a failed poll. Each outage is reported once."""
+        if self._unreachable:
             return []
-        self._silent = True
-        return [f"          no answer: {problem}"]
+        self._unreachable = True
+        return [f"          no response: {problem}"]
 
-    def _happened(self, events: Iterable[EventView]) -> Iterator[EventView]:
+    def _filter_new_events(self, events: Iterable[EventView]) -> Iterator[EventView]:
         for event in events:
             if self.last_seq is not None and event.seq <= self.last_seq:
                 continue
@@ -150,19 +152,19 @@ class LiveView:
             if event.name in PRINTED_EVENTS:
                 yield event
 
-    def _news(self, models: ModelsView) -> Iterator[str]:
-        assert self._told is not None
+    def _format_model_changes(self, models: ModelsView) -> Iterator[str]:
+        assert self._known_models is not None
         for model in models.models:
-            known = self._told.get(model.sha256)
+            known = self._known_models.get(model.sha256)
             if known is None:
                 yield format_new_model(model)
             old = {} if known is None else {match.opponent: match for match in known.matches}
             changed = [match for match in model.matches if old.get(match.opponent) != match]
             for match in changed:
                 yield (
-                    f"evaluated {_name(model)} against {text.player(match.opponent)}: won "
-                    f"{match.wins} of {match.games} = {100 * match.score:.1f} % "
-                    f"(95 % bounds {100 * match.low:.1f} to {100 * match.high:.1f} %, "
+                    f"evaluated {_format_model_name(model)} against {text.player(match.opponent)}: won "
+                    f"{match.wins} of {match.games} = {100 * match.score:.1f}% "
+                    f"(95% CI {100 * match.low:.1f} to {100 * match.high:.1f}%, "
                     f"{match.openings} openings)"
                 )
             if model.verdict is not None and (known is None or known.verdict != model.verdict):
@@ -171,25 +173,25 @@ class LiveView:
 
 
 def format_status_line(status: StatusView) -> str:
-    """How things stand, on one line."""
+    """Summarize the node's status on one line."""
     parts: list[str] = []
     for config in status.configs:
         if config.games == 0 and config.mode == "paused":
             continue
-        words = f"{config.name}: {text.count(config.games)} games"
+        summary = f"{config.name}: {text.count(config.games)} games"
         if config.games_per_s is not None:
-            words += f" at {text.rate(config.games_per_s)}"
-        words += f", generation {config.generation}"
-        words += f", {text.count(config.games_since_training)} games since it was trained"
+            summary += f" at {text.rate(config.games_per_s)}"
+        summary += f", generation {config.generation}"
+        summary += f", {text.count(config.games_since_training)} games since it was trained"
         if config.champion is not None:
             rating = text.elo(config.champion_rating)
-            words += f", champion {text.player(config.champion)} Elo {rating}"
-        parts.append(words + (" (paused)" if config.mode == "paused" else ""))
+            summary += f", champion {text.player(config.champion)} Elo {rating}"
+        parts.append(summary + (" (paused)" if config.mode == "paused" else ""))
     for work in status.work:
         if work.state == "claimed":
-            done = work.progress
-            how = f"{done.done}/{done.total} {done.unit}" if done else "starting"
-            parts.append(f"{work.kind} #{work.id} {how}")
+            progress = work.progress
+            detail = f"{progress.done}/{progress.total} {progress.unit}" if progress else "starting"
+            parts.append(f"{work.kind} #{work.id} {detail}")
     waiting = [stage for stage in status.stages if stage.state == "blocked"]
     parts += [f"{stage.name} is blocked: {stage.reason}" for stage in waiting]
     if status.healthy is False:
@@ -198,38 +200,42 @@ def format_status_line(status: StatusView) -> str:
         parts.append(status.reason)
     problems = (each for each in status.problems or () if each.severity == "problem")
     parts += [f"{problem.what}: {problem.because}" for problem in problems]
-    return " | ".join(parts) or "waiting for the first work"
+    return " | ".join(parts) or "waiting for work"
 
 
 def format_new_model(model: ModelView) -> str:
-    """One line on a new network."""
-    fit = model.training
-    if fit is None:
-        return f"new network {_name(model)}" + (f", {model.origin}" if model.origin else "")
-    held = ""
-    if fit.holdout_policy_loss is not None and fit.holdout_value_loss is not None:
-        held = f", held out {fit.holdout_policy_loss:.3f} and {fit.holdout_value_loss:.3f}"
+    """Describe a new model and its training metrics on one line."""
+    metrics = model.training
+    if metrics is None:
+        return f"new model {_format_model_name(model)}" + (
+            f", {model.origin}" if model.origin else ""
+        )
+    validation = ""
+    if metrics.holdout_policy_loss is not None and metrics.holdout_value_loss is not None:
+        validation = (
+            f", validation {metrics.holdout_policy_loss:.3f} and {metrics.holdout_value_loss:.3f}"
+        )
     return (
-        f"trained {_name(model)} on {fit.rows:,} rows in {fit.steps:,} steps, "
-        f"{text.age(fit.seconds)}: policy loss {fit.policy_loss:.3f}, value loss "
-        f"{fit.value_loss:.3f}{held}, each new row drawn {fit.reuse:.1f} times"
+        f"trained {_format_model_name(model)} on {metrics.rows:,} samples in {metrics.steps:,} steps, "
+        f"{text.age(metrics.seconds)}: policy loss {metrics.policy_loss:.3f}, value loss "
+        f"{metrics.value_loss:.3f}{validation}, sample reuse {metrics.reuse:.1f}"
     )
 
 
 def format_verdict(model: ModelView) -> Iterator[str]:
-    """A promotion or rejection with every reason."""
+    """Yield a promotion decision and the result of each check."""
     verdict = model.verdict
     assert verdict is not None
     against = "" if verdict.against is None else f" against {text.player(verdict.against)}"
-    why = "" if verdict.checks else f": {verdict.reason}"
-    yield f"{verdict.decision.upper()} {_name(model)}{against}{why}"
+    reason = "" if verdict.checks else f": {verdict.reason}"
+    yield f"{verdict.decision.upper()} {_format_model_name(model)}{against}{reason}"
     marks = {True: "passed", False: "FAILED", None: "noted"}
     for check in verdict.checks:
         yield f"    {marks[check.passed]:<7} {check.name}: {check.actual}, needed {check.required}"
 
 
 def format_ratings(models: ModelsView, config: str) -> Iterator[str]:
-    """The ladder of a configuration, strongest first, baselines among the networks."""
+    """Yield a line with a configuration's highest-rated models and baselines."""
     rated = [(text.player(m.sha256), m.rating) for m in models.models if m.config == config]
     rated += list(models.baselines.get(config, {}).items())
     known = [(name, rating) for name, rating in rated if rating.elo is not None]
@@ -239,34 +245,34 @@ def format_ratings(models: ModelsView, config: str) -> Iterator[str]:
         yield f"    Elo ± standard error ({models.anchor} = {models.anchor_elo:.0f}): {ladder}"
 
 
-def _greeting(status: StatusView, models: ModelsView) -> Iterator[str]:
+def _format_intro(status: StatusView, models: ModelsView) -> Iterator[str]:
     games = sum(config.games for config in status.configs)
     names = ", ".join(config.name for config in status.configs if config.mode == "active")
-    trains = f", trains {names}" if names else ""
+    trains = f", training {names}" if names else ""
     yield f"node {status.name} ({status.profile}), process {status.pid}{trains}"
     if games or models.models:
-        yield f"continuing: {games:,} games and {len(models.models)} networks so far"
+        yield f"resuming: {games:,} games and {len(models.models)} models so far"
         for config in sorted({model.config for model in models.models}):
             yield from format_ratings(models, config)
 
 
-def _name(model: ModelView) -> str:
+def _format_model_name(model: ModelView) -> str:
     return f"{model.config} generation {model.generation} ({text.player(model.sha256)})"
 
 
 START_TIMEOUT_S = 60.0
 START_ERROR_GRACE_S = 10.0
-"""How long a node that has said what is wrong may take to answer all the same."""
+"""Time that a node has to start responding after it logs a startup error."""
 ERROR_PREFIX = "ringrift: "
-"""How the sentence begins by which a node or its sentinel says that."""
+"""Prefix of the startup errors that a node or its sentinel prints."""
 STOP_TIMEOUT_S = 120.0
 POLL_INTERVAL_S = 2.0
 LOG_NAME = "up.log"
 
 
 @dataclass(frozen=True, slots=True)
-class _Started:
-    """The sentinel that this command started; its words begin at `begun` in the file `log`."""
+class _SentinelProcess:
+    """The sentinel that this command started. Its output begins at `log_offset` in `log`."""
 
     process: "subprocess.Popen[bytes]"
     log: Path
@@ -277,22 +283,21 @@ class _Started:
         try:
             with self.log.open("rb") as file:
                 size = file.seek(0, os.SEEK_END)
-                start = (
-                    self.log_offset if size >= self.log_offset else 0
-                )  # the log may have been rotated
+                # The log may have been rotated.
+                start = self.log_offset if size >= self.log_offset else 0
                 file.seek(max(start, size - MAX_LOG_TAIL_BYTES))
                 lines = file.read().decode(errors="replace").splitlines()
         except OSError as error:
             return f"cannot read {self.log} ({error.strerror}); check the data directory"
-        sentences = (_sentence(line) for line in reversed(lines))
-        return next((each for each in sentences if each), "")
+        messages = (_extract_message(line) for line in reversed(lines))
+        return next((each for each in messages if each), "")
 
 
 MAX_LOG_TAIL_BYTES = 1 << 16
 
 
-def _sentence(line: str) -> str:
-    """A line without the frame of a traceback; empty if it is a record of the log."""
+def _extract_message(line: str) -> str:
+    """Strip traceback borders from a line. Return an empty string for a JSON log record."""
     return "" if line.startswith('{"') else line.strip(" |+-")
 
 
@@ -303,76 +308,80 @@ def up(
     port_offset: PortOffset = 0,
     join_file: JoinFile = None,
 ) -> None:
-    """Start a node, or attach to the one that runs, and show it until told to end."""
+    """Start a node or attach to a running one, and show its progress until interrupted."""
     from ringrift.client import Client, node_socket_path
     from ringrift.node.runtime.variables import variable_warnings
 
     token = TokenSource.take(join_file)
-    directory, why = resolve_directory(profile or DEFAULT_PROFILE, data), ""
+    directory, reason = resolve_directory(profile or DEFAULT_PROFILE, data), ""
     if profile is None:
-        profile, why = _suited(directory)
+        profile, reason = _choose_profile(directory)
     else:
         _require_settings(profile)
-    _obey_signals()
-    child: _Started | None = None
+    _install_signal_handlers()
+    sentinel: _SentinelProcess | None = None
     try:
         if token.is_given:
             join_if_needed(directory, token, profile)
         with Client(node_socket_path(directory)) as client:
-            if _running(client):
-                _tell(f"A node already runs in {directory}: attaching, it is left running.")
+            if _is_running(client):
+                _print_line(
+                    f"Attaching to the node in {directory}. It keeps running when you exit."
+                )
             else:
-                _require_settings(profile, why)
+                _require_settings(profile, reason)
                 for warning in variable_warnings(os.environ):
                     warn(warning)
-                notes = [f"Profile {profile}: {why}."] if why else []
+                notes = [f"Profile {profile}: {reason}."] if reason else []
                 if announcement := check_start(directory, is_default=data is None):
                     notes.append(announcement)
-                child = _start(profile, directory, port_offset, notes)
-                _await_answer(client, child)
-            _watch(client, child)
+                sentinel = _start(profile, directory, port_offset, notes)
+                _wait_for_startup(client, sentinel)
+            _watch(client, sentinel)
     except KeyboardInterrupt:
-        pass  # this is how the command is meant to end
+        pass  # Ctrl-C is the normal way to exit.
     finally:
-        if child is not None:
-            _stop(child.process)
+        if sentinel is not None:
+            _stop(sentinel.process)
 
 
-def _tell(line: str) -> None:
-    """Print a line; raises BrokenPipeError when nobody can read it any more."""
+def _print_line(line: str) -> None:
+    """Print a line. Raises `BrokenPipeError` if standard output is closed."""
     try:
         print(line, flush=True)
-    except OSError as error:  # of a terminal that was closed it is another one
+    except OSError as error:  # A closed terminal raises a different OSError.
         raise BrokenPipeError(error.errno, error.strerror) from error
 
 
-def _obey_signals() -> None:
-    asked = False
+def _install_signal_handlers() -> None:
+    stopping = False
 
     def interrupt(*_: object) -> None:
-        nonlocal asked
-        if not asked:  # a terminal that closes sends several, and the node is still to be ended
-            asked = True
+        nonlocal stopping
+        if not stopping:  # A closing terminal sends several signals. Do not abort the shutdown.
+            stopping = True
             raise KeyboardInterrupt
 
     # SIGINT too: a shell without job control starts its background jobs with it ignored.
     signal.signal(signal.SIGINT, interrupt)
     signal.signal(signal.SIGTERM, interrupt)
-    if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:  # else it was started by nohup
+    if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:  # Respect nohup.
         signal.signal(signal.SIGHUP, interrupt)
 
 
-def _require_settings(profile: str, why: str = "") -> None:
+def _require_settings(profile: str, reason: str = "") -> None:
     from ringrift.node.runtime.profile import load_settings
     from ringrift.node.runtime.settings import SettingsError
 
     try:
         load_settings(profile, os.environ)
     except SettingsError as error:
-        fail(f"{error} {why and f'{why.capitalize()}; --profile names another.'}".rstrip(), 2)
+        fail(
+            f"{error} {reason and f'{reason.capitalize()}; use --profile to override.'}".rstrip(), 2
+        )
 
 
-def _running(client: "Client") -> bool:
+def _is_running(client: "Client") -> bool:
     from ringrift.client import ClientError, NotRunningError
 
     try:
@@ -380,25 +389,25 @@ def _running(client: "Client") -> bool:
     except NotRunningError:
         return False
     except ClientError:
-        return True  # something answers: it is starting, or of another version
+        return True  # The node is still starting, or runs another version.
     return True
 
 
-def _start(profile: str, directory: Path, port_offset: int, notes: list[str]) -> _Started:
-    from ringrift.doctor.node import check_directory as examined
+def _start(profile: str, directory: Path, port_offset: int, notes: list[str]) -> _SentinelProcess:
+    from ringrift.doctor.node import check_directory
 
     try:
-        found = examined(directory)
-        if found.state == "failed":
-            fail(f"The data directory {directory} cannot be used: {found.cause}; {found.fix}", 2)
+        finding = check_directory(directory)
+        if finding.state == "failed":
+            fail(f"Cannot use data directory {directory}: {finding.cause}; {finding.fix}", 2)
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         log = (directory / LOG_NAME).open("ab")
     except OSError as error:
-        fail(f"The data directory {directory} cannot be used: {error.strerror}; choose --data.", 2)
+        fail(f"Cannot use data directory {directory}: {error.strerror}; choose another --data.", 2)
     with log:
         begun = log.seek(0, os.SEEK_END)
-        _tell(" ".join([f"Starting a node in {directory} (log file: {LOG_NAME}).", *notes]))
-        # Its own session: Ctrl-C reaches this command alone, which then ends the node in order.
+        _print_line(" ".join([f"Starting a node in {directory} (log file: {LOG_NAME}).", *notes]))
+        # In a new session, the node does not receive Ctrl-C. This command stops it gracefully.
         process = subprocess.Popen(
             sentinel_command(profile, directory, port_offset),
             stdin=subprocess.DEVNULL,
@@ -406,17 +415,17 @@ def _start(profile: str, directory: Path, port_offset: int, notes: list[str]) ->
             stderr=log,
             start_new_session=True,
         )
-    return _Started(process, directory / LOG_NAME, begun)
+    return _SentinelProcess(process, directory / LOG_NAME, begun)
 
 
-def _await_answer(client: "Client", child: _Started) -> None:
+def _wait_for_startup(client: "Client", sentinel: _SentinelProcess) -> None:
     from ringrift.client import ClientError
 
     started = time.monotonic()
     deadline = started + START_TIMEOUT_S
-    problem, explained = "", False
+    problem, error_logged = "", False
     while time.monotonic() < deadline:
-        _require_alive(child)
+        _require_alive(sentinel)
         try:
             client.status()
             client.models()
@@ -424,35 +433,35 @@ def _await_answer(client: "Client", child: _Started) -> None:
             problem = str(error)
         else:
             return
-        if not explained and child.last_message().startswith(ERROR_PREFIX):
-            # Its sentinel tries again and again, which helps against what passes by itself only.
-            explained = True
+        if not error_logged and sentinel.last_message().startswith(ERROR_PREFIX):
+            # The sentinel keeps retrying, which only helps if the error is transient.
+            error_logged = True
             deadline = min(deadline, time.monotonic() + START_ERROR_GRACE_S)
         time.sleep(0.2)
     waited = time.monotonic() - started
-    fail(f"The node did not answer within {waited:.0f} s: {child.last_message() or problem}", 1)
+    fail(f"The node did not respond within {waited:.0f} s: {sentinel.last_message() or problem}", 1)
 
 
-def _require_alive(child: _Started | None) -> None:
-    code = None if child is None else child.process.poll()
-    if child is not None and code is not None:
-        last = child.last_message() or f"it said nothing; see {child.log}."
-        fail(f"The node ended with exit status {code}: {last}", 2 if code == 2 else 1)
+def _require_alive(sentinel: _SentinelProcess | None) -> None:
+    code = None if sentinel is None else sentinel.process.poll()
+    if sentinel is not None and code is not None:
+        last = sentinel.last_message() or f"no output; see {sentinel.log}."
+        fail(f"The node exited with code {code}: {last}", 2 if code == 2 else 1)
 
 
-def _watch(client: "Client", child: _Started | None) -> None:
+def _watch(client: "Client", sentinel: _SentinelProcess | None) -> None:
     if sys.stdin.isatty() and sys.stdout.isatty():
         import asyncio
 
         from ringrift.tui.run import attach
 
-        asyncio.run(attach(client.address, owns_node=child is not None))
+        asyncio.run(attach(client.address, owns_node=sentinel is not None))
         return
     from ringrift.client import ClientError
 
     view = LiveView()
     while True:
-        _require_alive(child)
+        _require_alive(sentinel)
         try:
             status, models = client.status(), client.models()
             events = client.recent_events(1000, view.last_seq)
@@ -461,36 +470,36 @@ def _watch(client: "Client", child: _Started | None) -> None:
         else:
             lines = view.update(status, models, events, time.monotonic())
         for line in lines:
-            _tell(line)
+            _print_line(line)
         time.sleep(POLL_INTERVAL_S)
 
 
-def _stop(child: "subprocess.Popen[bytes]") -> None:
-    if child.poll() is not None:
+def _stop(sentinel: "subprocess.Popen[bytes]") -> None:
+    if sentinel.poll() is not None:
         return
-    child.send_signal(signal.SIGTERM)  # first of all: whoever is told may be gone
+    sentinel.send_signal(signal.SIGTERM)  # Signal first, because printing may fail.
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.SIG_IGN)
     signal.signal(signal.SIGINT, signal.default_int_handler)
-    _tell_anybody("Stopping the node: its children hand in what they have.")
+    _print_with_fallback("Stopping the node; running jobs are saving their results.")
     try:
-        code = child.wait(STOP_TIMEOUT_S)
+        code = sentinel.wait(STOP_TIMEOUT_S)
     except subprocess.TimeoutExpired:
-        fail(f"The node (process {child.pid}) still works after {STOP_TIMEOUT_S:.0f} s.", 1)
+        fail(f"The node (process {sentinel.pid}) is still running after {STOP_TIMEOUT_S:.0f} s.", 1)
     except KeyboardInterrupt:
-        fail(f"Not waiting: the node (process {child.pid}) ends by itself.", 1)
-    _tell_anybody("Stopped." if code == 0 else f"The node ended with exit status {code}.")
+        fail(f"Stopped waiting. The node (process {sentinel.pid}) is still shutting down.", 1)
+    _print_with_fallback("Stopped." if code == 0 else f"The node exited with code {code}.")
 
 
-def _tell_anybody(line: str) -> None:
-    """Print a line, on standard error if the reader of a pipe has left."""
+def _print_with_fallback(line: str) -> None:
+    """Print a line, falling back to standard error if standard output is closed."""
     try:
-        _tell(line)
+        _print_line(line)
     except BrokenPipeError:
         out = sys.stdout.fileno()
-        with Path(os.devnull).open("wb") as nobody:
-            os.dup2(nobody.fileno(), out)
-            sys.stdout.flush()  # a buffer may still hold what the reader did not take
+        with Path(os.devnull).open("wb") as devnull:
+            os.dup2(devnull.fileno(), out)
+            sys.stdout.flush()  # Discard any buffered output.
         os.dup2(sys.stderr.fileno(), out)
-        with suppress(BrokenPipeError):  # of a terminal that is closed neither is read
-            _tell(line)
+        with suppress(BrokenPipeError):  # A closed terminal breaks both streams.
+            _print_line(line)

@@ -18,7 +18,7 @@ class Terminal(io.StringIO):
 
 @pytest.mark.parametrize(
     ("command", "arguments"),
-    [(submit.restart, ()), (steer.remove_peer, ("b",)), (steer.timing, ("wan",))],
+    [(submit.restart, ()), (submit.remove_peer, ("b",)), (submit.timing, ("wan",))],
 )
 @pytest.mark.parametrize(
     ("stdin", "typed", "yes", "submitted"),

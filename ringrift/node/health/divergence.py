@@ -61,20 +61,22 @@ class DivergenceDetector:
             for index, digest in history:
                 if index in local:
                     by_index[index][node] = digest
-        odd: dict[str, int] = {}
+        diverged: dict[str, int] = {}
         split: int | None = None
         for index, digests in sorted(by_index.items()):
             digests[self._me] = local[index]
             majority = _find_majority_digest(digests, tuple(voters))
             if majority is not None:
-                odd.update({node: index for node, digest in digests.items() if digest != majority})
+                diverged.update(
+                    {node: index for node, digest in digests.items() if digest != majority}
+                )
             elif len(set(digests.values())) > 1:
                 split = index
         if not by_index:
             return DivergenceReport()
         newest = max(by_index)
         same = sum(digest == local[newest] for digest in by_index[newest].values()) - 1
-        return DivergenceReport(newest, same, odd, split)
+        return DivergenceReport(newest, same, diverged, split)
 
 
 def _find_majority_digest(digests: Mapping[str, str], voters: tuple[str, ...]) -> str | None:

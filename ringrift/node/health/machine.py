@@ -159,8 +159,8 @@ EXIT_NO_CUDA = 3
 """The probe's exit code if CUDA is unavailable, as opposed to any other failure."""
 CUDA_PROBE_SCRIPT = f"""
 import sys
-from ringrift.train.base.cuda import can_compute
-sys.exit(0 if can_compute() else {EXIT_NO_CUDA})
+from ringrift.train.base.cuda import is_gpu_usable
+sys.exit(0 if is_gpu_usable() else {EXIT_NO_CUDA})
 """
 
 

@@ -5,7 +5,7 @@
 A tier is entered after `samples` consecutive readings at or above its threshold, and left after the
 same number of readings below the threshold minus `hysteresis`.
 
-The score is unknown if any component is unknown, because a default value would be misleading. A lost
+The score is unknown if any component is unknown, because a default would be misleading. A lost
 quorum is CRITICAL regardless of the other components.
 """
 
