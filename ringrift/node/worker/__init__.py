@@ -1,6 +1,6 @@
-"""Does the cluster's work: claims an item, runs a child that computes it, hands in what it did.
+"""Claim work items, run them in job processes and submit the results.
 
-`admission` decides what may be claimed, `jobs` turns a claimed item into the spec of a child,
-`child` runs one and ends it when it goes quiet, `workplace` keeps their files. `worker` drives
-them, and `offline` plays on when nobody leads.
+`admission` decides which kinds of work the node accepts, and `worker` claims them. `attempt` runs
+one claimed item with its handler from `kinds`. `process` supervises the job process, and
+`workspace` manages its files. `offline` continues self-play while the cluster has no leader.
 """

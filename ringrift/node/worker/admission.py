@@ -1,21 +1,19 @@
-"""Decides what this node may claim now, and how much may compute at once. Pure.
-
-Slots times threads never exceed the cores.
-"""
+"""Pure decisions about which work this node may claim and how many jobs it runs concurrently."""
 
 from collections.abc import Mapping
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass
-from typing import get_args
 
+from ringrift.node.health.codes import BlockCode, BlockReason
 from ringrift.node.health.resilience import TIERS, Tier
 from ringrift.node.state.work import Kind
+from ringrift.node.worker.kinds import HANDLERS
 from ringrift.wire.views import CircuitState
 
 
 @dataclass(slots=True)
 class Slots:
-    """`total` children at a time, each with `threads` compute threads."""
+    """A node's compute capacity: `total` slots with `threads` threads each."""
 
     total: int
     threads: int
@@ -23,30 +21,33 @@ class Slots:
 
     @property
     def free(self) -> int:
-        """How many more children may start now."""
+        """The number of unreserved slots. It is negative while preempted jobs are exiting."""
         return self.total - self.busy
 
 
 JOB_MEMORY_BYTES = 1_000_000_000
-"""The memory that a compute child takes, about."""
+"""The approximate memory use of one job process."""
 
 
 def plan_slots(cores: int, requested: int, threads: int, memory_bytes: int) -> Slots:
-    """Divide `cores` into slots of `threads`; `wanted` 0 means as many as memory allows.
+    """Divide `cores` into at least one slot, without exceeding one thread per core.
 
-    At least one slot of one thread, so that a single core still works.
+    If `requested` is 0, create as many slots as the cores and memory allow.
     """
     threads = min(threads, cores)
-    most = max(1, cores // threads)
+    max_slots = max(1, cores // threads)
     requested = requested or max(1, memory_bytes // JOB_MEMORY_BYTES)
-    return Slots(total=min(requested, most), threads=threads)
+    return Slots(total=min(requested, max_slots), threads=threads)
 
 
 @dataclass(frozen=True, slots=True)
 class Admission:
-    """The kinds that may be claimed, and in a few words why not the others (empty: all may).
+    """The work that this node currently accepts.
 
-    `draining` asks for more: what runs is to be handed in, too, now.
+    Attributes:
+        kinds: The kinds that may be claimed.
+        reason: The encoded `BlockReason` for the other kinds, or empty if none is blocked.
+        draining: Whether running jobs must also stop now.
     """
 
     kinds: tuple[Kind, ...]
@@ -64,50 +65,63 @@ def decide_admission(
     disk_floor_bytes: int,
     quarantine: str = "",
 ) -> Admission:
-    """Judge what to claim; a measurement that is not there yet forbids nothing.
+    """Decide which of the configured kinds may be claimed. Missing measurements block nothing.
 
-    `quarantine` says what is wrong with this node's copy of the state, if anything is.
-    WARNING stops new selfplay and CRITICAL everything new; what runs goes on.
+    Args:
+        kinds: The kinds that this node is configured to run.
+        active: False while the node is draining.
+        stop_jobs: Whether the drain deadline has passed.
+        tier: Memory pressure. WARNING blocks preemptible work and CRITICAL blocks all work.
+            Running jobs continue in both cases.
+        disk_free_bytes: The free disk space.
+        disk_floor_bytes: The free disk space required to claim work.
+        quarantine: The problem with this node's replica of the state, if any.
     """
     if quarantine:
-        return Admission((), f"quarantine: {quarantine}")
+        return Admission((), BlockReason(BlockCode.QUARANTINE, quarantine).encode())
     if not active:
-        return Admission((), "draining", draining=stop_jobs)
+        return Admission((), BlockReason(BlockCode.DRAINING).encode(), draining=stop_jobs)
     if disk_free_bytes is not None and disk_free_bytes < disk_floor_bytes:
         free = f"{disk_free_bytes / 1e9:.1f} GB free, {disk_floor_bytes / 1e9:.1f} GB needed"
-        return Admission((), f"disk: {free}")
-    pressure = 0 if tier is None else TIERS.index(tier)
-    if pressure >= TIERS.index("CRITICAL"):
-        return Admission((), f"memory: {tier}")
-    if pressure >= TIERS.index("WARNING"):
-        return Admission(tuple(k for k in kinds if k != "selfplay"), f"memory: {tier}")
-    return Admission(kinds)
+        return Admission((), BlockReason(BlockCode.DISK, free).encode())
+    if tier is None or TIERS.index(tier) < TIERS.index("WARNING"):
+        return Admission(kinds)
+    reason = BlockReason(BlockCode.MEMORY, tier).encode()
+    if TIERS.index(tier) >= TIERS.index("CRITICAL"):
+        return Admission((), reason)
+    return Admission(tuple(kind for kind in kinds if not HANDLERS[kind].preemptible), reason)
 
 
 def choose_kinds(
     circuits: Mapping[Kind, CircuitState], recently_started: AbstractSet[Kind]
 ) -> tuple[tuple[Kind, ...], bool]:
-    """Of the kinds of work that wait, choose those to claim now, and say whether a single item.
+    """Choose which pending kinds to claim, given the states of their circuit breakers.
 
-    Of a kind that failed, one item is tried by itself, and after a while another beside it: not
-    while one was begun `lately`. Selfplay is tried when nothing else waits: it would have to make
-    room at once.
+    A half-open breaker allows one trial item, unless its kind is in `recently_started`. A trial of
+    preemptible work waits until nothing else is pending, because it would be preempted immediately.
+
+    Returns:
+        The kinds to claim, and whether to claim only one item.
     """
     closed: tuple[Kind, ...] = tuple(kind for kind, state in circuits.items() if state == "closed")
-    tried: tuple[Kind, ...] = tuple(
-        k for k, state in circuits.items() if state == "half open" and k not in recently_started
+    trials: tuple[Kind, ...] = tuple(
+        kind
+        for kind, state in circuits.items()
+        if state == "half open" and kind not in recently_started
     )
-    if "training" in closed + tried:
-        return ("training",), True  # by itself: a fit may take more than one slot
-    if "evaluation" in tried:
-        return ("evaluation",), True
-    return closed or tried, not closed
+    for kind in closed + trials:
+        if HANDLERS[kind].multi_slot:
+            return (kind,), True
+    for kind in trials:
+        if not HANDLERS[kind].preemptible:
+            return (kind,), True
+    return closed or trials, not closed
 
 
 def blocked_kinds(kinds: tuple[Kind, ...], admitted: Admission) -> dict[str, str]:
-    """Return each kind of work that a node of these `kinds` may not claim now, with the reason."""
+    """Map each kind that may not be claimed to the reason. `kinds` are the configured kinds."""
     return {
-        kind: admitted.reason if kind in kinds else "this node does none of it (worker.kinds)"
-        for kind in get_args(Kind)
+        kind: admitted.reason if kind in kinds else "not enabled in worker.kinds"
+        for kind in HANDLERS
         if kind not in admitted.kinds
     }

@@ -1,4 +1,4 @@
-"""Spreads children over the graphics cards of this machine. Pure."""
+"""Assign this machine's GPUs to jobs. This module performs no I/O."""
 
 from collections import Counter
 from collections.abc import Generator, Mapping, Sequence
@@ -7,134 +7,139 @@ from contextlib import contextmanager
 from itertools import takewhile
 
 from ringrift.node.health.machine import GpuReading
+from ringrift.node.worker.kinds import HANDLERS, job_kind
 from ringrift.train.base.gpus import VISIBLE_DEVICES_VARIABLE as VISIBLE_DEVICES_VARIABLE
 from ringrift.train.base.gpus import format_cuda_unavailable
-from ringrift.wire.job import Failed, Finished, JobSpec, TrainingJob
+from ringrift.wire.job import Failed, Finished, JobSpec
 from ringrift.wire.views import GpuView
 
 
-def select_visible_gpus(found: Sequence[GpuReading], chosen: str | None) -> tuple[str, ...]:
-    """The cards that children may have, of those that this machine has, as `VISIBLE_DEVICES_VARIABLE` names them.
+def select_visible_gpus(
+    detected: Sequence[GpuReading], visible_devices: str | None
+) -> tuple[str, ...]:
+    """Return the identifiers of the GPUs that jobs may use.
 
-    An operator who `chosen` some by that variable, by number or id, has children use no others;
-    NVIDIA's library reads it up to the first name that it does not know.
+    Args:
+        detected: The GPUs in this machine.
+        visible_devices: The value of `CUDA_VISIBLE_DEVICES` (indexes or UUIDs), if it is set. As
+            in CUDA, the list ends at the first unknown entry.
     """
-    if chosen is None:
-        return tuple(card.id or str(card.number) for card in found)
-    names = (part.strip() for part in chosen.split(","))
-    return tuple(takewhile(lambda name: any(card.matches(name) for card in found), names))
+    if visible_devices is None:
+        return tuple(gpu.id or str(gpu.number) for gpu in detected)
+    names = (part.strip() for part in visible_devices.split(","))
+    return tuple(takewhile(lambda name: any(gpu.matches(name) for gpu in detected), names))
 
 
 def choose_training_gpus(
     job_counts: Mapping[str, int], reserved: AbstractSet[str], limit: int
 ) -> tuple[str, ...]:
-    """The cards of a new fit: every one that no other fit has, but `most` of them.
+    """Choose up to `limit` unreserved GPUs, preferring those with the fewest jobs.
 
-    `children` counts who has each card, and those `taken` are of fits: games share their card.
-    Where all are taken, the fit has the one that fewest have; so it has where cards are parts of
-    one (MIG), which NVIDIA's library does not join.
+    A reservation excludes only other training jobs. If every GPU is reserved, or the GPUs are MIG
+    instances (which NCCL cannot combine), return just the least loaded GPU.
     """
-    free = [card for card in job_counts if card not in reserved]
-    if not free or any(card.startswith("MIG-") for card in free):
+    free = [gpu for gpu in job_counts if gpu not in reserved]
+    if not free or any(gpu.startswith("MIG-") for gpu in free):
         return (min(job_counts, key=job_counts.__getitem__),)
     chosen = sorted(free, key=job_counts.__getitem__)[:limit]
-    return tuple(card for card in free if card in chosen)
+    return tuple(gpu for gpu in free if gpu in chosen)
 
 
 class GpuAllocator:
-    """Which cards each child has: a fit all that are free, others one that fewest others have.
+    """GPU assignments: training reserves all free GPUs, and other jobs share the least loaded GPU.
 
-    One that does not answer is given to nobody meanwhile; one that a job could not use is not until
-    the node starts anew, and none is where PyTorch `finds` no card.
+    An unresponsive GPU is skipped until it responds. A GPU that a job could not use is skipped
+    until the node restarts, as are all GPUs if `cuda_available` is false.
     """
 
     def __init__(self, names: Sequence[str], *, cuda_available: bool = True) -> None:
-        self._used = Counter(dict.fromkeys(names, 0))
-        self._taken = Counter[str]()
+        self._job_counts = Counter(dict.fromkeys(names, 0))
+        self._reserved = Counter[str]()
         self._work: dict[str, Counter[str]] = {name: Counter() for name in names}
-        self._found: tuple[GpuReading, ...] = ()
-        self._silent: tuple[str, ...] = ()
+        self._detected: tuple[GpuReading, ...] = ()
+        self._unresponsive: tuple[str, ...] = ()
         self._failed = set[str]() if cuda_available else set(names)
 
     @property
     def names(self) -> tuple[str, ...]:
-        """All of them."""
-        return tuple(self._used)
+        """The identifiers of all visible GPUs."""
+        return tuple(self._job_counts)
 
     @property
     def available(self) -> tuple[str, ...]:
-        """Those that children are given now."""
-        return tuple(card for card in self._used if card not in (*self._silent, *self._failed))
-
-    def update(self, found: Sequence[GpuReading]) -> str:
-        """Note which cards answer; returns in a few words which are out of use, if any are."""
-        self._found = tuple(found)
-        self._silent = tuple(
-            name for name in self._used if not any(card.matches(name) for card in found)
+        """The GPUs that can currently be assigned to jobs."""
+        return tuple(
+            gpu for gpu in self._job_counts if gpu not in (*self._unresponsive, *self._failed)
         )
-        out = {
-            name: f"{format_cuda_unavailable(name)}; once it can, restart the node"
+
+    def update(self, detected: Sequence[GpuReading]) -> str:
+        """Record which GPUs respond. Return a summary of any unusable GPUs, or an empty string."""
+        self._detected = tuple(detected)
+        self._unresponsive = tuple(
+            name for name in self._job_counts if not any(gpu.matches(name) for gpu in detected)
+        )
+        errors = {
+            name: f"{format_cuda_unavailable(name)}; fix this and restart the node"
             for name in self._failed
         }
-        out |= {name: f"{name} does not answer" for name in self._silent}
-        told = [out[name] for name in self._used if name in out]
-        if not told:
+        errors |= {name: f"{name} is not responding" for name in self._unresponsive}
+        messages = [errors[name] for name in self._job_counts if name in errors]
+        if not messages:
             return ""
-        more = f" (and {len(told) - 1} more)" if len(told) > 1 else ""
-        return f"{len(self.available)} of {len(self._used)} cards work: {told[0]}{more}"
+        more = f" (and {len(messages) - 1} more)" if len(messages) > 1 else ""
+        return (
+            f"{len(self.available)} of {len(self._job_counts)} GPUs available: {messages[0]}{more}"
+        )
 
-    def record_result(self, cards: str, end: Finished | Failed) -> Finished | Failed:
-        """Take out of use what a child that had these cards could not use; returns its `end`."""
-        if isinstance(end, Failed):
-            self._failed |= {
-                card for card in cards.split(",") if format_cuda_unavailable(card) in end.reason
-            }
-        return end
+    def record_result(self, gpus: str, result: Finished | Failed) -> None:
+        """Disable one of a job's `gpus` if the job reported that it could not use it."""
+        if isinstance(result, Failed) and result.code == "gpu_unavailable":
+            self._failed.update(gpu for gpu in gpus.split(",") if gpu == result.gpu)
 
     def views(self) -> tuple[GpuView, ...]:
-        """Each card that answers, and what runs on it."""
+        """Return the status and jobs of each responding GPU."""
         return tuple(
             GpuView(
-                name=card.name,
-                busy_percent=card.busy_percent,
-                memory_used_bytes=card.memory_used_bytes,
-                memory_bytes=card.memory_bytes,
+                name=gpu.name,
+                busy_percent=gpu.busy_percent,
+                memory_used_bytes=gpu.memory_used_bytes,
+                memory_bytes=gpu.memory_bytes,
                 work=tuple(
-                    what if count == 1 else f"{count} × {what}"
+                    label if count == 1 else f"{count} × {label}"
                     for name, work in self._work.items()
-                    if card.matches(name)
-                    for what, count in (+work).items()
+                    if gpu.matches(name)
+                    for label, count in (+work).items()
                 ),
             )
-            for card in self._found
+            for gpu in self._detected
         )
 
     @contextmanager
     def allocate(self, job: JobSpec) -> Generator[str]:
-        """The cards of one more child, as `VISIBLE_DEVICES_VARIABLE` names them, for as long as it runs.
+        """Assign GPUs to a job for the duration of the block.
 
-        Empty where there is none: a child that could find one by itself would take the first, as
-        all others do.
+        Yields:
+            The job's `CUDA_VISIBLE_DEVICES`. It is empty if no GPU is available, because leaving
+            the variable unset would put every job on the first GPU.
         """
-        used = {card: self._used[card] for card in self.available}
-        if not used:
+        job_counts = {gpu: self._job_counts[gpu] for gpu in self.available}
+        if not job_counts:
             yield ""
             return
-        if isinstance(job, TrainingJob):
-            # Each card has a process, which keeps a core busy and needs a row of every step.
-            most = min(job.threads, job.batch_size)
-            cards = taken = choose_training_gpus(used, (+self._taken).keys(), most)
+        kind = job_kind(job)
+        if limit := HANDLERS[kind].max_reserved_gpus(job):
+            gpus = reserved = choose_training_gpus(job_counts, (+self._reserved).keys(), limit)
         else:
-            cards, taken = (min(used, key=used.__getitem__),), ()
-        what = f"{type(job).__name__.removesuffix('Job').lower()} of {job.config}"
-        self._used.update(cards)
-        self._taken.update(taken)
-        for card in cards:
-            self._work[card][what] += 1
+            gpus, reserved = (min(job_counts, key=job_counts.__getitem__),), ()
+        label = f"{kind} {job.config}"
+        self._job_counts.update(gpus)
+        self._reserved.update(reserved)
+        for gpu in gpus:
+            self._work[gpu][label] += 1
         try:
-            yield ",".join(cards)
+            yield ",".join(gpus)
         finally:
-            self._used.subtract(cards)
-            self._taken.subtract(taken)
-            for card in cards:
-                self._work[card][what] -= 1
+            self._job_counts.subtract(gpus)
+            self._reserved.subtract(reserved)
+            for gpu in gpus:
+                self._work[gpu][label] -= 1

@@ -1,7 +1,6 @@
-"""Keeps the template on this machine: the process that later jobs are copies of.
+"""Run the fork server, which saves each job several CPU seconds of imports.
 
-A job that imports all it needs by itself takes seconds of a core for that. It is no loss without a
-template: whoever finds none starts a job anew.
+The server is optional: without it, jobs start in a new interpreter.
 """
 
 import sys
@@ -19,36 +18,36 @@ from ringrift.train.runner import launch
 SOCKET: Final = "template.sock"
 SPAWN_COMMAND: Final = (*PYTHON, "-m", "ringrift.train.job")
 COMMAND: Final = (sys.executable, "-I", "-S", launch.__file__, f"../{SOCKET}")
-"""Starts a job in the directory of its claim, which lies beside the socket."""
+"""The command that starts a job. It runs in the claim directory, whose parent holds the socket."""
 
 
 class ForkServerError(RuntimeError):
-    """The template ended by itself, in one sentence."""
+    """The fork server exited unexpectedly."""
 
 
 class ForkServerLauncher:
-    """Starts the template once it is `worth` it: when a job has ended, and others will follow."""
+    """The fork server's launcher. The node sets `start_requested` after its first job exits."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
         self.start_requested = trio.Event()
 
-    async def run(self, pulse: LoopReporter) -> None:
-        """Keep it until cancelled."""
-        pulse.ready("jobs start by themselves: none has ended yet")
+    async def run(self, reporter: LoopReporter) -> None:
+        """Wait for `start_requested`, then run the server until cancelled."""
+        reporter.ready("the fork server starts after the first job")
         await self.start_requested.wait()
         while True:
             await trio.Path(self._directory).mkdir(exist_ok=True)
-            await self._serve(pulse)
+            await self._serve(reporter)
 
-    async def _serve(self, pulse: LoopReporter) -> None:
+    async def _serve(self, reporter: LoopReporter) -> None:
         """Run the fork server until its socket file is removed. Running jobs outlive it."""
         command = (*PYTHON, "-m", "ringrift.train.runner.forkserver", SOCKET)
         reason = ""
         async with open_helper(command, self._directory) as process, trio.open_nursery() as nursery:
             assert process.stdout is not None
             if await process.stdout.receive_some(64):
-                pulse.report({"pid": process.pid}, "jobs are copies of it")
+                reporter.report({"pid": process.pid}, "the fork server is running")
                 file = SocketFile(self._directory / SOCKET)
                 nursery.start_soon(file.cancel_when_lost, nursery.cancel_scope)
             reason = await wait_for_exit(process)

@@ -1,4 +1,4 @@
-"""Runs processes that help children. They end with their stdin, so none outlives the node."""
+"""Run helper processes for jobs. A helper exits on stdin EOF, so it cannot outlive the node."""
 
 import os
 import subprocess
@@ -20,7 +20,14 @@ async def open_helper(
     files: Collection[int] = (),
     variables: Mapping[str, str] | None = None,
 ) -> AsyncGenerator[trio.Process]:
-    """A process with pipes, these open files and variables, which is gone after the block."""
+    """Start a process with piped standard streams, and stop it when the block exits.
+
+    Args:
+        command: The command line.
+        directory: The working directory.
+        files: File descriptors to pass to the process.
+        variables: Additional environment variables.
+    """
     process = await trio.lowlevel.open_process(
         list(command),
         stdin=subprocess.PIPE,
@@ -51,14 +58,15 @@ async def open_helper(
 async def wait_for_exit(
     process: trio.Process, on_stderr: Callable[[str], object] = lambda _line: None
 ) -> str:
-    """Wait until a helper ends by itself; return how, with the last line of its stderr.
+    """Wait for a helper to exit, calling `on_stderr` with each line that it logs.
 
-    `heard` is told each line when it comes.
+    Returns:
+        A message with the exit code and the last line of stderr.
     """
     assert process.stderr is not None
     partial, last = b"", ""
-    while more := await process.stderr.receive_some(MAX_STDERR_LINE_BYTES):
-        *lines, partial = (partial + bytes(more)).split(b"\n")
+    while chunk := await process.stderr.receive_some(MAX_STDERR_LINE_BYTES):
+        *lines, partial = (partial + bytes(chunk)).split(b"\n")
         partial = partial[-MAX_STDERR_LINE_BYTES:]
         for line in lines:
             if text := line.decode(errors="replace").strip():
@@ -66,4 +74,4 @@ async def wait_for_exit(
                 on_stderr(last)
     await process.wait()
     last = partial.decode(errors="replace").strip() or last
-    return f"it ended with exit code {process.returncode}{last and f': {last}'}"
+    return f"process exited with code {process.returncode}{last and f': {last}'}"

@@ -1,7 +1,7 @@
-"""Starts the evaluator process of a graphics card when selfplay asks for it.
+"""Start a GPU's inference server on demand, using socket activation.
 
-The node listens at the socket itself and hands it on: who asks while the process starts, or is
-started again, waits in line. The process ends when nobody has played on its card for a while.
+The node owns the listening socket and passes it to the server, so clients queue while the server
+starts or restarts. The server exits after an idle period.
 """
 
 from collections.abc import Sequence
@@ -21,38 +21,40 @@ from ringrift.processes import PYTHON
 from ringrift.train.inference.serving import socket_name
 
 COMMAND: Final = (*PYTHON, "-m", "ringrift.train.inference.serving", "cuda")
-"""Followed by the number of the listening socket."""
+"""The server's command line. The listening socket's file descriptor is appended."""
 
 log: structlog.stdlib.BoundLogger = structlog.get_logger("evaluator")
 
 
 class InferenceServerExitError(RuntimeError):
-    """The evaluator process of a card failed, in one sentence; selfplay judges by itself then."""
+    """An inference server failed. Self-play jobs fall back to running inference themselves."""
 
 
 class InferenceServerLauncher:
-    """The evaluator process of one card, for the jobs below `directory`."""
+    """The launcher of one GPU's inference server, which serves the jobs under `directory`."""
 
     def __init__(self, directory: Path, gpu: str, command: Sequence[str] = COMMAND) -> None:
-        self._directory, self._card, self._command = directory, gpu, command
+        self._directory, self._gpu, self._command = directory, gpu, command
 
-    async def run(self, pulse: LoopReporter) -> None:
-        """Keep it, while it is asked for, until cancelled."""
-        path = self._directory / socket_name(self._card)
+    async def run(self, reporter: LoopReporter) -> None:
+        """Start the server whenever a client connects, until cancelled."""
+        path = self._directory / socket_name(self._gpu)
         while True:
             self._directory.mkdir(exist_ok=True)
             with bind_unix(path) as listener:
                 try:
                     file = SocketFile(path)
-                    while await self._wait_for_client(listener.fileno(), file, pulse):
-                        await self._serve(listener.fileno(), pulse)
+                    while await self._wait_for_client(listener.fileno(), file, reporter):
+                        await self._serve(listener.fileno(), reporter)
                 finally:
                     with suppress(FileNotFoundError):
                         path.unlink()
 
-    async def _wait_for_client(self, listener: int, file: SocketFile, pulse: LoopReporter) -> bool:
+    async def _wait_for_client(
+        self, listener: int, file: SocketFile, reporter: LoopReporter
+    ) -> bool:
         """Return True when a client connects, or False if the socket file was removed."""
-        pulse.report({"pid": None}, "nobody plays on this card")
+        reporter.report({"pid": None}, "idle: no self-play on this GPU")
         connected = False
         async with trio.open_nursery() as nursery:
             nursery.start_soon(file.cancel_when_lost, nursery.cancel_scope)
@@ -61,14 +63,14 @@ class InferenceServerLauncher:
             nursery.cancel_scope.cancel()
         return connected
 
-    async def _serve(self, listener: int, pulse: LoopReporter) -> None:
+    async def _serve(self, listener: int, reporter: LoopReporter) -> None:
         async with open_helper(
             (*self._command, str(listener)),
             self._directory,
             files=[listener],
-            variables={VISIBLE_DEVICES_VARIABLE: self._card},
+            variables={VISIBLE_DEVICES_VARIABLE: self._gpu},
         ) as process:
-            pulse.report({"pid": process.pid}, "judges positions for selfplay")
-            ended = await wait_for_exit(process, lambda line: log.warning(line, card=self._card))
+            reporter.report({"pid": process.pid}, "serving inference for self-play")
+            reason = await wait_for_exit(process, lambda line: log.warning(line, card=self._gpu))
         if process.returncode:
-            raise InferenceServerExitError(ended)
+            raise InferenceServerExitError(reason)

@@ -1,11 +1,12 @@
-"""Playing on when nobody leads: selfplay by the last known generator, kept until a leader returns.
+"""Continue self-play with the last known model while the cluster has no leader.
 
-Without a quorum a node may only play; it never trains, evaluates or promotes. What it plays is
-labelled with the hash of its weights, lies in places of item 0 below the work directory, and is
-registered, late, as soon as somebody leads.
+Without a quorum, a node never trains, evaluates or promotes. Its shards record the hash of the
+model that generated them. They are stored in claim directories of item 0, and are registered when
+a leader is elected.
 
-A life that begins without a leader plays by what its log holds, decided or not: the games name
-their weights. A node without a vote keeps no log, and has to be told first.
+A voter that boots without a leader uses its whole Raft log, including uncommitted entries. This is
+safe because each shard identifies its model. An observer stores no log, so it must first receive
+the state.
 """
 
 from collections.abc import Callable
@@ -26,7 +27,8 @@ from ringrift.node.runtime.settings import PipelineSettings, WorkerSettings
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import SelfplayWork
 from ringrift.node.worker.admission import Admission, Slots
-from ringrift.node.worker.jobs import JobError, job_for
+from ringrift.node.worker.kinds.base import JobContext, JobError
+from ringrift.node.worker.kinds.selfplay import SelfplayHandler
 from ringrift.node.worker.process import JobProcess, ProcessLimits
 from ringrift.node.worker.workspace import (
     OFFLINE_ITEM,
@@ -49,40 +51,41 @@ log: structlog.stdlib.BoundLogger = structlog.get_logger("autonomy")
 def find_blocker(
     leaderless_s: float, admitted: Admission, pending_bytes: int, settings: WorkerSettings
 ) -> str | None:
-    """Why a node plays nothing by itself now, in a few words; None when it should."""
+    """Return the reason that offline self-play must not run, or None if it should run."""
     if leaderless_s < settings.autonomy_after_s:
-        return "somebody leads" if leaderless_s == 0 else f"no leader for {leaderless_s:.0f} s"
+        return (
+            "idle: the cluster has a leader"
+            if leaderless_s == 0
+            else f"no leader for {leaderless_s:.0f} s"
+        )
     if "selfplay" not in admitted.kinds:
-        return admitted.reason or "this node does no selfplay"
+        return admitted.reason or "self-play is not enabled in worker.kinds"
     if leaderless_s > settings.autonomy_after_s + settings.autonomy_for_s:
-        return f"no leader for {leaderless_s / 3600:.0f} h: enough was played"
+        return f"no leader for {leaderless_s / 3600:.0f} h: offline self-play time limit reached"
     if pending_bytes >= settings.autonomy_bytes:
-        return f"{pending_bytes / 1e9:.1f} GB wait to be registered: enough was played"
+        return f"offline self-play size limit reached: {pending_bytes / 1e9:.1f} GB unregistered"
     return None
 
 
 def plan_offline_work(
     state: ClusterState, node: str, settings: PipelineSettings
 ) -> OfflineWork | str:
-    """What a node could play by what it knows: every active configuration by its generator.
-
-    In a few words why nothing, if that is nothing.
-    """
+    """Return self-play work for each active configuration, or the reason that there is none."""
     row = state.members.rows.get(node)
     if row is None:
-        return "nobody leads, and this node knows neither members nor generators: it cannot play"
+        return "no leader; cannot run self-play until this node receives the cluster state"
     if not row.is_schedulable:
-        return "draining" if row.mode == "draining" else "this node is no member that works"
-    played: OfflineWork = []
+        return "draining" if row.mode == "draining" else "this node is not eligible for work"
+    planned: OfflineWork = []
     for name, config in state.configs.rows.items():
         work = build_selfplay_item(name, settings).payload
         if config.mode == "active" and isinstance(work, SelfplayWork):
-            played.append((name, msgspec.structs.replace(work, weights=config.generator)))
-    return played or "no configuration is active"
+            planned.append((name, msgspec.structs.replace(work, weights=config.generator)))
+    return planned or "no configuration is active"
 
 
 class OfflineSelfplay:
-    """Fills the free slots of a node as long as `why_not` has nothing against it."""
+    """The background loop that fills free slots with self-play when `find_blocker` allows it."""
 
     def __init__(
         self,
@@ -97,78 +100,90 @@ class OfflineSelfplay:
         blocking: BlockingRunner,
         circuits: CircuitBreakers,
     ) -> None:
-        self._place, self._replica, self._admit, self._slots = workspace, replica, admit, slots
-        self._leftovers, self._worker, self._pipeline = recovery, worker, pipeline
+        self._workspace, self._replica, self._admit, self._slots = workspace, replica, admit, slots
+        self._recovery, self._worker, self._pipeline = recovery, worker, pipeline
         self._clock, self._blocking, self._circuits = clock, blocking, circuits
-        self._children: dict[int, JobProcess | None] = {}
+        self._processes: dict[int, JobProcess | None] = {}
         self._started = 0
-        self._known: tuple[int, OfflineWork | str] = (-1, "")
-        self._hands_over = False
+        self._cached_plan: tuple[int, OfflineWork | str] = (-1, "")
+        self._submitting = False
         self._recovered = 0
 
-    async def run(self, pulse: LoopReporter) -> None:
-        """Watch for a leader, and play as long as there is none, until cancelled."""
-        pulse.ready("ending what an earlier life left running")
+    async def run(self, reporter: LoopReporter) -> None:
+        """Run self-play whenever there is no leader, until cancelled."""
+        reporter.ready("stopping jobs from the previous boot")
         awake = AwakeClock()
-        led_at = awake.now()
-        for place in await self._blocking(self._own_places):
-            self._started = max(self._started, place.claim)
-            await self._leftovers.stop_orphan(place)
+        leader_seen_at = awake.now()
+        for claim_dir in await self._blocking(self._list_directories):
+            self._started = max(self._started, claim_dir.claim)
+            await self._recovery.stop_orphan(claim_dir)
         async with trio.open_nursery() as nursery:
             while True:
                 now = awake.now()
                 if self._replica.leader_id is not None:
-                    led_at, self._known = now, (-1, "")
-                    if not self._children and not self._hands_over:
-                        # Beside this: when nobody leads any more, it waits, and this plays.
-                        self._hands_over = True
-                        nursery.start_soon(self._hand_over, self._started)
-                kept = await self._blocking(self._kept_bytes) if now > led_at else 0
-                against = find_blocker(now - led_at, self._admit(), kept, self._worker)
-                able = against or await self._able()
-                if isinstance(able, str):
-                    reason = able
-                    for child in filter(None, self._children.values()):
-                        child.stop()
+                    leader_seen_at, self._cached_plan = now, (-1, "")
+                    if not self._processes and not self._submitting:
+                        # Submit in the background: it blocks if the leader is lost again.
+                        self._submitting = True
+                        nursery.start_soon(self._submit_shards, self._started)
+                pending_bytes = (
+                    await self._blocking(self._count_pending_bytes) if now > leader_seen_at else 0
+                )
+                blocker = find_blocker(
+                    now - leader_seen_at, self._admit(), pending_bytes, self._worker
+                )
+                plan = blocker or await self._find_runnable_work()
+                if isinstance(plan, str):
+                    reason = plan
+                    for process in filter(None, self._processes.values()):
+                        process.stop()
                 elif (state := self._circuits.state("selfplay", self._clock.now())) == "open":
                     failure = self._circuits.describe("selfplay", self._clock.now())
-                    reason = f"nobody leads, and {failure}"
+                    reason = f"no leader; {failure}"
                 else:
-                    reason = f"nobody leads: playing on ({', '.join(config for config, _ in able)})"
-                    if state == "closed" or not self._children:
-                        self._fill(nursery, able, self._slots.total if state == "closed" else 1)
-                figures = {
-                    "playing": len(self._children),
-                    "kept_bytes": kept,
+                    configs = ", ".join(config for config, _ in plan)
+                    reason = f"no leader; running offline self-play ({configs})"
+                    if state == "closed" or not self._processes:
+                        self._start_jobs(
+                            nursery, plan, self._slots.total if state == "closed" else 1
+                        )
+                metrics = {
+                    "playing": len(self._processes),
+                    "kept_bytes": pending_bytes,
                     "recovered": self._recovered,
                 }
-                pulse.report(figures, reason)
+                reporter.report(metrics, reason)
                 await self._clock.sleep(POLL_INTERVAL_S)
 
-    async def _able(self) -> OfflineWork | str:
-        """What can be played with what is here, or why nothing."""
-        if self._known[0] != (index := self._replica.applied_index):
+    async def _find_runnable_work(self) -> OfflineWork | str:
+        """Return the work whose models are stored locally, or the reason that there is none."""
+        if self._cached_plan[0] != (index := self._replica.applied_index):
             state = await self._replica.speculative_state()
-            self._known = index, plan_offline_work(state, self._place.node_id, self._pipeline)
-        if isinstance(able := self._known[1], str):
-            return able
-        has = self._place.blobs.has
-        here = await self._blocking(
-            lambda: [it for it in able if it[1].weights is None or has(it[1].weights)]
+            self._cached_plan = (
+                index,
+                plan_offline_work(state, self._workspace.node_id, self._pipeline),
+            )
+        if isinstance(plan := self._cached_plan[1], str):
+            return plan
+        has = self._workspace.blobs.has
+        runnable = await self._blocking(
+            lambda: [
+                (config, work) for config, work in plan if work.weights is None or has(work.weights)
+            ]
         )
-        return here or "nobody leads, and the weights of no generator are here: it cannot play"
+        return runnable or "no leader; cannot run self-play because no model is stored locally"
 
-    def _fill(self, nursery: trio.Nursery, able: OfflineWork, most: int) -> None:
-        for config, work in islice(cycle(able), most):
+    def _start_jobs(self, nursery: trio.Nursery, plan: OfflineWork, limit: int) -> None:
+        for config, work in islice(cycle(plan), limit):
             if self._slots.free == 0:
                 break
             self._started += 1
             self._slots.busy += 1
-            self._children[self._started] = None
-            nursery.start_soon(self._play, self._started, config, work)
+            self._processes[self._started] = None
+            nursery.start_soon(self._run_job, self._started, config, work)
 
-    async def _play(self, number: int, config: str, work: SelfplayWork) -> None:
-        place = claim_directory(self._place.directory, OFFLINE_ITEM, number)
+    async def _run_job(self, number: int, config: str, work: SelfplayWork) -> None:
+        claim_dir = claim_directory(self._workspace.directory, OFFLINE_ITEM, number)
         limits = ProcessLimits(
             silence_s=self._worker.heartbeat_timeout_s,
             run_s=JOB_TIMEOUT_S,
@@ -176,54 +191,64 @@ class OfflineSelfplay:
         )
 
         async def on_start(pid: int) -> None:
-            await self._blocking(lambda: place.record_process(pid))
+            await self._blocking(lambda: claim_dir.record_process(pid))
 
         async def on_line(_: JobLine) -> None:
-            """What it made is counted by its files."""
+            """Ignore the line. Shards are collected from the output directory."""
 
         try:
-            run_id, threads = self._place.run_id(None), self._slots.threads
-            blobs, kept = self._place.blobs, self._place.cache_directory
-            if work.weights is not None:  # Discard corrupt weights; `job_for` then reports them.
-                await self._blocking(partial(blobs.scrub, [work.weights]))
-            job = await self._blocking(
-                lambda: job_for(config, work, blobs, run_id, place.out, kept, threads)
+            context = JobContext(
+                config=config,
+                run_id=self._workspace.run_id(None),
+                blobs=self._workspace.blobs,
+                out_dir=claim_dir.out,
+                cache_root=self._workspace.cache_directory,
+                threads=self._slots.threads,
             )
-            await self._blocking(place.create)
-            child = JobProcess(self._place.command, job, place.directory, limits, AwakeClock())
-            self._children[number] = child
-            with self._place.devices.allocate(job) as device:
-                end = await child.run(on_start, on_line, device)
-            if isinstance(end, Failed):
-                raise JobError(end.reason)
+            if work.weights is not None:  # Discard corrupt weights; `build_job` then reports them.
+                await self._blocking(partial(context.blobs.scrub, [work.weights]))
+            job = await self._blocking(partial(SelfplayHandler().build_job, work, context))
+            await self._blocking(claim_dir.create)
+            process = JobProcess(
+                self._workspace.command, job, claim_dir.directory, limits, AwakeClock()
+            )
+            self._processes[number] = process
+            with self._workspace.devices.allocate(job) as device:
+                result = await process.run(on_start, on_line, device)
+            if isinstance(result, Failed):
+                raise JobError(result.reason)
             self._circuits.record_success("selfplay", self._clock.now())
         except (BlobError, JobError) as error:
             self._circuits.record_failure(
                 "selfplay", str(error), self._clock.now(), OFFLINE_BACKOFF
             )
-            log.warning("playing by itself failed", config=config, reason=str(error))
+            log.warning("offline self-play failed", config=config, reason=str(error))
         finally:
-            del self._children[number]
+            del self._processes[number]
             self._slots.busy -= 1
 
-    async def _hand_over(self, last: int) -> None:
-        """Register what was played up to a place: nobody writes there any more."""
+    async def _submit_shards(self, last: int) -> None:
+        """Register the shards of all jobs numbered up to `last`. These jobs must have exited."""
         try:
-            for place in await self._blocking(self._own_places):
-                if place.claim <= last:
-                    self._recovered += await self._leftovers.recover(place)
-                    await self._blocking(place.remove)
+            for claim_dir in await self._blocking(self._list_directories):
+                if claim_dir.claim <= last:
+                    self._recovered += await self._recovery.recover(claim_dir)
+                    await self._blocking(claim_dir.remove)
         finally:
-            self._hands_over = False
+            self._submitting = False
 
-    # What follows blocks.
+    # The following methods block.
 
-    def _own_places(self) -> list[ClaimDirectory]:
+    def _list_directories(self) -> list[ClaimDirectory]:
         return [
-            place
-            for place in list_claim_directories(self._place.directory)
-            if place.item == OFFLINE_ITEM
+            claim_dir
+            for claim_dir in list_claim_directories(self._workspace.directory)
+            if claim_dir.item == OFFLINE_ITEM
         ]
 
-    def _kept_bytes(self) -> int:
-        return sum(path.stat().st_size for place in self._own_places() for path in place.shards())
+    def _count_pending_bytes(self) -> int:
+        return sum(
+            path.stat().st_size
+            for claim_dir in self._list_directories()
+            for path in claim_dir.shards()
+        )

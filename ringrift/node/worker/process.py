@@ -1,11 +1,11 @@
-"""Runs one compute child: a process group of its own that is started, heard, and ended in any case.
+"""Run and supervise one job in its own process group.
 
-    started --Finished, exit 0--> finished      --Failed line--------------> failed
-            --stop()--> SIGTERM --grace--> SIGKILL, then judged the same way
-            --silence, run too long, nonsense on stdout--> the same, and failed for that reason
+A job succeeds if it prints `Finished` and exits with code 0. `stop` sends SIGTERM, followed by
+SIGKILL after a grace period. A job that misses its heartbeat, times out or prints invalid output is
+stopped in the same way and fails.
 
-Whatever happens, the process is gone when `JobProcess.run` returns, and the reason names what its stderr
-said last. The child's stdin stays open as long as we live: its end tells it that we do not.
+The process has always exited when `JobProcess.run` returns. Its stdin stays open until then, so the
+job can treat EOF as a sign that the node died.
 """
 
 import os
@@ -27,26 +27,26 @@ from ringrift.wire.decoding import json_decoder
 from ringrift.wire.job import Failed, Finished, JobLine, JobSpec
 
 MAX_LINE_BYTES = 2 << 20
-"""A match of 10,000 openings, the most, takes half of it."""
+"""Twice the size of the result of the longest match (10,000 openings)."""
 
 _decoder: msgspec.json.Decoder[JobLine] = json_decoder(JobLine)
 
 
 class LineError(ValueError):
-    """A child said something that is not of the protocol; one sentence."""
+    """A job printed output that violates the job protocol."""
 
 
 class LineReader:
-    """Cuts a byte stream into the protocol's lines; after an error it is of no more use."""
+    """An incremental decoder for job output. It cannot be reused after an error."""
 
     def __init__(self) -> None:
         self._partial = b""
 
     def feed(self, data: bytes) -> list[JobLine]:
-        """Take the next bytes; return the lines they complete. Raises `LineError`."""
+        """Buffer `data` and return the completed lines. Raise `LineError` if a line is invalid."""
         *complete, self._partial = (self._partial + data).split(b"\n")
         if max(map(len, (*complete, self._partial))) > MAX_LINE_BYTES:
-            raise LineError(f"the child wrote a line of more than {MAX_LINE_BYTES} bytes")
+            raise LineError(f"job printed a line of more than {MAX_LINE_BYTES} bytes")
         return [_decode(line) for line in complete if line.strip()]
 
 
@@ -54,20 +54,26 @@ def _decode(line: bytes) -> JobLine:
     try:
         return _decoder.decode(line)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-        shown = line[:80].decode(errors="backslashreplace")
-        raise LineError(f"the child wrote {shown!r}, which is no line of a job: {error}") from error
+        excerpt = line[:80].decode(errors="backslashreplace")
+        raise LineError(f"job printed invalid output {excerpt!r}: {error}") from error
 
 
 STDERR_TAIL_BYTES = 4_096
 DRAIN_TIMEOUT_S = 2.0
-"""How long to go on reading after the child's end; only a grandchild could keep the pipe open."""
+"""Time to wait for EOF after the job exits. Only its subprocesses can hold the pipe open."""
 CLOCK_POLL_INTERVAL_S = 10.0
-"""How long to wait at one time: a clock that counts work must be asked more often than that."""
+"""Maximum time between clock readings, because `AwakeClock` treats long gaps as suspension."""
 
 
 @dataclass(frozen=True, slots=True)
 class ProcessLimits:
-    """When a child has been silent, or running, for too long, and how long it may take to stop."""
+    """The timeouts of a job process.
+
+    Attributes:
+        silence_s: Maximum time between two output lines.
+        run_s: Maximum total run time.
+        grace_s: Time between SIGTERM and SIGKILL.
+    """
 
     silence_s: float
     run_s: float
@@ -75,7 +81,7 @@ class ProcessLimits:
 
 
 class JobProcess:
-    """A child to be run once: `run` it, and `stop` it from elsewhere to have it hand in early."""
+    """A job process that can be run once, and stopped from another task."""
 
     def __init__(
         self,
@@ -88,26 +94,26 @@ class JobProcess:
         self._command, self._spec, self._directory = command, spec, directory
         self._limits, self._clock = limits, clock
         self._stop = trio.Event()
-        self._fault: str | None = None
+        self._error: str | None = None
         self._process: trio.Process | None = None
         self.final_line: Finished | Failed | None = None
-        """What it said itself; None as long as it has not, and for ever when it died."""
-        self._heeding = False
+        """The result that the job reported, or None if it has not reported one."""
+        self._handling_line = False
         self._stderr = b""
         self.on_exit: Callable[[], object] = lambda: None
-        """Called when the process has ended; what it said last may still wait to be heard."""
+        """Called when the process exits, possibly before all its output has been handled."""
 
     def stop(self) -> None:
-        """Ask the child to hand in what it has and end; it is killed if it takes too long."""
+        """Request that the job save its results and exit. It is killed after the grace period."""
         self._stop.set()
 
     def abort(self, reason: str) -> None:
-        """End the child as one that failed for this reason, whatever it says."""
-        self._fault = self._fault or reason
+        """Stop the job and fail it with `reason`, even if it reports success."""
+        self._error = self._error or reason
         self._stop.set()
 
     def send_signal(self, number: signal.Signals) -> None:
-        """Send a signal to the child and all below it, if it runs."""
+        """Send a signal to the job's process group, if it is running."""
         if self._process is not None:
             _signal_group(self._process, number)
 
@@ -117,12 +123,15 @@ class JobProcess:
         on_line: Callable[[JobLine], Awaitable[None]],
         device: str | None = None,
     ) -> Finished | Failed:
-        """Run the child to its end; `on_start` gets its pid, `on_line` each line it says.
+        """Run the job until it exits. Cancellation, or an exception in a callback, kills it.
 
-        `device` names the graphics cards that it may use; None leaves that to the environment.
+        Args:
+            on_start: Called with the process ID.
+            on_line: Called with each line of output.
+            device: The job's `CUDA_VISIBLE_DEVICES`, or None to inherit it.
 
-        Returns its last word, or `Failed` with the reason why there is none. If `on_line` raises,
-        or this is cancelled, the child is killed on the way out.
+        Returns:
+            The job's own result, or else `Failed` with the cause and the last line of stderr.
         """
         process = await trio.lowlevel.open_process(
             list(self._command),
@@ -136,59 +145,59 @@ class JobProcess:
         self._process = process
         try:
             await on_start(process.pid)
-            await self._converse(process, on_line)
+            await self._communicate(process, on_line)
         finally:
             with trio.CancelScope(shield=True):
                 if process.returncode is None:
                     _signal_group(process, signal.SIGKILL)
                 await process.wait()
-                await _close(process)
-        return self._judge(process.returncode)
+                await _close_pipes(process)
+        return self._determine_result(process.returncode)
 
-    async def _converse(
+    async def _communicate(
         self, process: trio.Process, on_line: Callable[[JobLine], Awaitable[None]]
     ) -> None:
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._keep_stderr, process)
-            nursery.start_soon(self._end_when_asked, process)
-            nursery.start_soon(self._limit_run)
-            nursery.start_soon(self._give_spec, process)
-            async with trio.open_nursery() as hearing:
-                heard_all = trio.Event()
-                hearing.start_soon(self._hear, process, on_line, heard_all)
+            nursery.start_soon(self._capture_stderr, process)
+            nursery.start_soon(self._terminate_on_request, process)
+            nursery.start_soon(self._enforce_timeout)
+            nursery.start_soon(self._send_spec, process)
+            async with trio.open_nursery() as readers:
+                output_done = trio.Event()
+                readers.start_soon(self._read_output, process, on_line, output_done)
                 await process.wait()
                 self.on_exit()
-                # What it said is all heard out, however long each line takes; what a grandchild
-                # that holds the pipe may still say is not.
-                while not heard_all.is_set():
+                # Handle all remaining lines, however long that takes, but do not wait for a
+                # subprocess that inherited the pipe.
+                while not output_done.is_set():
                     with trio.move_on_after(DRAIN_TIMEOUT_S):
-                        await heard_all.wait()
-                    if not self._heeding:
+                        await output_done.wait()
+                    if not self._handling_line:
                         break
-                hearing.cancel_scope.cancel()
+                readers.cancel_scope.cancel()
             nursery.cancel_scope.cancel()
 
-    async def _give_spec(self, process: trio.Process) -> None:
+    async def _send_spec(self, process: trio.Process) -> None:
         assert process.stdin is not None
-        # A child that died at once is judged by its exit, not by our failing to write to it.
+        # If the job died immediately, report its exit status instead of the broken pipe.
         with suppress(trio.BrokenResourceError):
             await process.stdin.send_all(msgspec.json.encode(self._spec) + b"\n")
 
-    async def _hear(
+    async def _read_output(
         self,
         process: trio.Process,
         on_line: Callable[[JobLine], Awaitable[None]],
-        heard_all: trio.Event,
+        output_done: trio.Event,
     ) -> None:
         reader = LineReader()
-        heard_at = self._clock.now()
+        last_line_at = self._clock.now()
         while True:
-            patience_s = self._limits.silence_s - (self._clock.now() - heard_at)
-            data = await self._receive(process, max(0.0, min(patience_s, CLOCK_POLL_INTERVAL_S)))
+            timeout_s = self._limits.silence_s - (self._clock.now() - last_line_at)
+            data = await self._receive(process, max(0.0, min(timeout_s, CLOCK_POLL_INTERVAL_S)))
             if data is None:
-                if self._clock.now() - heard_at < self._limits.silence_s:
-                    continue  # by a clock that stands still while we were stopped
-                self.abort(f"the child said nothing for {self._limits.silence_s:g} s")
+                if self._clock.now() - last_line_at < self._limits.silence_s:
+                    continue  # The clock does not count time for which the node was suspended.
+                self.abort(f"job sent no heartbeat for {self._limits.silence_s:g} s")
                 break
             if not data:
                 break
@@ -200,71 +209,71 @@ class JobProcess:
             for line in lines:
                 if isinstance(line, Finished | Failed):
                     self.final_line = line
-                self._heeding = True
+                self._handling_line = True
                 await on_line(line)
-                self._heeding = False
-                heard_at = self._clock.now()
-        heard_all.set()
+                self._handling_line = False
+                last_line_at = self._clock.now()
+        output_done.set()
 
-    async def _receive(self, process: trio.Process, patience_s: float) -> bytes | None:
-        """Return the next bytes, empty at their end, None when there were none in time."""
+    async def _receive(self, process: trio.Process, timeout_s: float) -> bytes | None:
+        """Read from stdout. Return empty bytes at EOF, or None on timeout."""
         assert process.stdout is not None
         if self._stop.is_set():
-            patience_s = float("inf")  # the grace of stopping counts now
-        with trio.move_on_after(patience_s):
+            timeout_s = float("inf")  # The grace period applies instead.
+        with trio.move_on_after(timeout_s):
             return bytes(await process.stdout.receive_some(65_536))
         return None
 
-    async def _limit_run(self) -> None:
+    async def _enforce_timeout(self) -> None:
         run_s = self._limits.run_s
         with trio.move_on_after(run_s):
             await trio.sleep_forever()
-        self.abort(f"the child ran for more than {run_s:g} s")
+        self.abort(f"job timed out after {run_s:g} s")
 
-    async def _keep_stderr(self, process: trio.Process) -> None:
+    async def _capture_stderr(self, process: trio.Process) -> None:
         assert process.stderr is not None
         while data := bytes(await process.stderr.receive_some(65_536)):
             self._stderr = (self._stderr + data)[-STDERR_TAIL_BYTES:]
 
-    async def _end_when_asked(self, process: trio.Process) -> None:
+    async def _terminate_on_request(self, process: trio.Process) -> None:
         await self._stop.wait()
         _signal_group(process, signal.SIGTERM)
         with trio.move_on_after(self._limits.grace_s):
             await trio.sleep_forever()
-        self._fault = (
-            self._fault or f"the child did not end {self._limits.grace_s:g} s after SIGTERM"
+        self._error = (
+            self._error or f"job did not exit within {self._limits.grace_s:g} s of SIGTERM"
         )
         _signal_group(process, signal.SIGKILL)
 
-    def _judge(self, returncode: int | None) -> Finished | Failed:
-        said = self.final_line
-        if isinstance(said, Finished) and returncode == 0 and self._fault is None:
-            return said
-        if isinstance(said, Failed):
-            return said
-        if self._stop.is_set() and self._fault is None and returncode == -signal.SIGTERM:
-            # Asked to end while it was still starting: there is nothing that it could hand in.
+    def _determine_result(self, returncode: int | None) -> Finished | Failed:
+        reported = self.final_line
+        if isinstance(reported, Finished) and returncode == 0 and self._error is None:
+            return reported
+        if isinstance(reported, Failed):
+            return reported
+        if self._stop.is_set() and self._error is None and returncode == -signal.SIGTERM:
+            # The job was stopped during startup, before it had any results.
             return Finished(result=None, partial=True)
-        reason = self._fault or f"the child ended without a result ({_exit_text(returncode)})"
-        log = self._stderr.decode(errors="replace").strip().splitlines()
-        return Failed(f"{reason}; it last said: {log[-1][-300:]}" if log else reason)
+        reason = self._error or f"job exited without a result ({_describe_exit(returncode)})"
+        stderr = self._stderr.decode(errors="replace").strip().splitlines()
+        return Failed(f"{reason}; stderr: {stderr[-1][-300:]}" if stderr else reason)
 
 
 def _signal_group(process: trio.Process, number: signal.Signals) -> None:
-    # The leader is not reaped yet, so its id cannot be another's; an empty group is no error. That
-    # one is not ours to signal is what macOS says when all in it have ended, but are not reaped.
+    # The group leader has not been reaped, so its ID cannot have been reused. An empty group is not
+    # an error. macOS raises PermissionError if the group contains only zombies.
     if process.returncode is None:
         with suppress(ProcessLookupError, PermissionError):
             killpg(process.pid, number)
 
 
-async def _close(process: trio.Process) -> None:
+async def _close_pipes(process: trio.Process) -> None:
     for stream in (process.stdin, process.stdout, process.stderr):
         if stream is not None:
             await stream.aclose()
 
 
-def _exit_text(returncode: int | None) -> str:
+def _describe_exit(returncode: int | None) -> str:
     if returncode is not None and returncode < 0:
         return f"killed by {signal_name(-returncode)}"
     return f"exit code {returncode}"

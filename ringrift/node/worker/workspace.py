@@ -1,11 +1,11 @@
-"""Keeps the files of each claim in a place of its own, and clears up after earlier boots.
+"""Manage the files of each claim, and recover from crashed jobs and earlier boots.
 
-    work/<item>-<claim>/child.json       the child's pid and the moment it was started
-    work/<item>-<claim>/out/*.shard      finished shards that the log may not know of yet
-    work/kept/<config>/                  unfinished games, and rows of shards that fits replayed
+    work/<item>-<claim>/child.json       the job's PID and start time
+    work/<item>-<claim>/out/*.shard      finished shards that may not be registered yet
+    work/kept/<config>/                  unfinished games and the sample cache
 
-A child whose parent died hands in by itself and ends; one that does not is ended. Its finished
-shards are registered, late if the claim is over: games are never thrown away.
+When a node dies, its jobs save their results and exit. The next boot stops any that remain, and
+registers their finished shards even if the claim has ended.
 """
 
 import hashlib
@@ -34,37 +34,44 @@ from ringrift.node.state.shards import ShardFacts
 from ringrift.node.state.work import Item
 from ringrift.node.worker.devices import GpuAllocator
 from ringrift.node.worker.inference_server import InferenceServerLauncher
+from ringrift.node.worker.kinds import HANDLERS
 from ringrift.train.base.artifacts import create_directory
 from ringrift.train.data.shards import RecordError, read_shard
 from ringrift.wire.decoding import json_decoder, msgpack_decoder
 from ringrift.wire.job import JobLine
 
 Fetch = Callable[[str], Awaitable[object]]
-"""Has the blob of this sha256 on this node, or raises `BlobError`."""
+"""A function that fetches a blob by hash into the local store, or raises `BlobError`."""
 
 
 async def publish_locally(sha256: str) -> None:
-    """How a node that others can reach publishes a blob: it lies where they fetch it."""
+    """Do nothing, because peers can fetch the blob directly from this node."""
 
 
-async def _no_fault() -> None:
+async def _assume_healthy() -> None:
     """Report a healthy environment, for workers that have no monitor."""
 
 
 class BlobLostError(BlobError):
-    """A file that nobody has any more."""
+    """A file has no remaining replica."""
 
 
 async def fetch_without_peers(sha256: str) -> None:
-    """The `Fetch` of a node that has nobody to ask."""
-    raise BlobLostError(f"the file {sha256} is not on this node, and no other node is known")
+    """Raise `BlobLostError`. This is the `Fetch` function of a node that has no peers."""
+    raise BlobLostError(f"file {sha256} is not on this node, and there are no peers to fetch from")
 
 
 class InputDownload:
-    """Files on their way here; `on_progress` is told how many have come, of how many.
+    """A concurrent download of a job's missing input files.
 
-    `failures` says why one could not be had. A fit can do without some of its `spare` files, and
-    waits for the others then; without any other file there is no work to be done.
+    Args:
+        fetch: Fetches one file, and is responsible for limiting concurrency.
+        missing: The hashes to fetch.
+        on_progress: Called with the number of fetched files and the total.
+        optional: Files that the job can run without. Any other failure cancels the download.
+
+    Attributes:
+        failures: The error for each file that could not be fetched.
     """
 
     def __init__(
@@ -75,23 +82,23 @@ class InputDownload:
         optional: Container[object] = (),
     ) -> None:
         self._fetch, self._missing, self._on_progress = fetch, missing, on_progress
-        self._spare, self._done = optional, 0
+        self._optional, self._done = optional, 0
         self.failures: dict[str, BlobError] = {}
         self._scope = trio.CancelScope()
 
     def stop(self) -> None:
-        """Fetch no more; `gather` returns."""
+        """Cancel the download, so that `run` returns early."""
         self._scope.cancel()
 
     async def run(self) -> None:
-        """Fetch all at once (the fetcher bounds how many really are). Raises `BlobError`."""
+        """Fetch all files. Raise `BlobError` if a required file is unavailable."""
 
-        async def bring(sha256: str) -> None:
+        async def fetch_one(sha256: str) -> None:
             try:
                 await self._fetch(sha256)
             except BlobError as error:
                 self.failures[sha256] = error
-                if sha256 not in self._spare:
+                if sha256 not in self._optional:
                     self.stop()
             else:
                 self._done += 1
@@ -101,65 +108,71 @@ class InputDownload:
         with self._scope:
             async with trio.open_nursery() as nursery:
                 for sha256 in self._missing:
-                    nursery.start_soon(bring, sha256)
+                    nursery.start_soon(fetch_one, sha256)
         for sha256, error in self.failures.items():
-            if sha256 not in self._spare:
+            if sha256 not in self._optional:
                 raise error
 
 
 PROCESS_FILE = "child.json"
 OUTPUT_DIRECTORY, CACHE_DIRECTORY = "out", "kept"
 START_TIME_TOLERANCE_S = 1.5
-"""Linux rounds the moment of the boot to a second, either way."""
+"""Tolerance for process start times. Linux rounds the boot time up or down to a second."""
 OFFLINE_ITEM = 0
-"""The item, and the claim, of games that nobody asked for: those of `OfflineSelfplay`."""
+"""The item ID used for offline self-play, which has no work item."""
 
 
 class ProcessRecord(msgspec.Struct, frozen=True):
-    """Which process works here. A pid alone could be another's after a while.
+    """A job's PID, with its start time to detect PID reuse.
 
-    `started` counts seconds from the boot of the machine, because the time of day may be set. (Once
-    it was the time of day.)
+    `started` is in seconds since the machine booted, because the wall clock can be adjusted.
+    Earlier releases stored a Unix timestamp, which is still accepted.
     """
 
     pid: int
     started: float
 
     def is_running(self) -> bool:
-        """Whether it still runs. Raises psutil.NoSuchProcess when nobody has its pid."""
+        """Return whether the job is running. Raise `psutil.NoSuchProcess` if the PID is unused."""
         process = psutil.Process(self.pid)
-        at = process.create_time()
-        apart = min(abs(at - psutil.boot_time() - self.started), abs(at - self.started))
-        return apart <= START_TIME_TOLERANCE_S and process.status() != psutil.STATUS_ZOMBIE
+        created = process.create_time()
+        difference = min(
+            abs(created - psutil.boot_time() - self.started), abs(created - self.started)
+        )
+        return difference <= START_TIME_TOLERANCE_S and process.status() != psutil.STATUS_ZOMBIE
 
 
 def make_run_id_factory(
     cluster_id: str, random_id: Callable[[], str]
 ) -> Callable[[Item | None], str]:
-    """How a cluster names runs: selfplay by `fresh` digits, since no two games may have one name.
+    """Return a function that assigns a run ID to a work item, or to None for offline self-play.
 
-    A fit or match that is taken up after a kill has its own name again, and so goes on from its
-    checkpoint, or comes out the same; one that failed gets another, and with it other dice.
+    Kinds with `unique_run_id` use `random_id`. Other jobs keep their ID after an interruption, so
+    they resume from their checkpoint or reproduce the same result. A retry after a failure gets a
+    new ID, and therefore a new random seed.
     """
 
     def run_id(item: Item | None) -> str:
-        if item is None or item.kind == "selfplay":
+        if item is None or HANDLERS[item.kind].unique_run_id:
             return random_id()
-        named = f"{cluster_id} {item.id} {item.attempts}"
-        return hashlib.sha256(named.encode()).hexdigest()[:32]
+        key = f"{cluster_id} {item.id} {item.attempts}"
+        return hashlib.sha256(key.encode()).hexdigest()[:32]
 
     return run_id
 
 
 @dataclass(frozen=True, slots=True)
 class Workspace:
-    """Who works, where, and with what.
+    """The identity, storage and hooks that a node's jobs run with.
 
-    `devices` are the graphics cards of this machine.
-    `run_id` gives the 32 hex digits that name and seed a run of some work (`run_ids`), None being
-    games that nobody asked for. `publish` has a blob where others can fetch it, however long that
-    takes. `heard` is told every line of a child, before anything comes of it, and `ended` is called
-    when one has ended. `check_environment` returns why no job can run on this node, or None.
+    Attributes:
+        command: The command line that starts a job process.
+        run_id: Returns the 32 hex digits that identify and seed a run. See `make_run_id_factory`.
+        publish: Makes a blob available to other nodes. It may wait indefinitely.
+        on_job_line: Called with each line of job output before the worker handles it.
+        on_job_exit: Called after a job process exits.
+        devices: This machine's GPUs.
+        check_environment: Returns the reason that no job can run on this node, or None.
     """
 
     node_id: str
@@ -172,19 +185,19 @@ class Workspace:
     on_job_line: Callable[[Item, JobLine], object] = lambda _item, _line: None
     on_job_exit: Callable[[], object] = lambda: None
     devices: GpuAllocator = field(default_factory=lambda: GpuAllocator(()))
-    check_environment: Callable[[], Awaitable[str | None]] = _no_fault
+    check_environment: Callable[[], Awaitable[str | None]] = _assume_healthy
 
     def inference_loops(self) -> list[Loop]:
-        """What has the positions of each graphics card judged by one process."""
-        # By their ids some cards have longer names than gossip takes.
+        """Return one background loop per GPU to manage its inference server."""
+        # Name the loops by index, because some GPU UUIDs are too long for gossip.
         return [
-            Loop(f"evaluator-{number}", InferenceServerLauncher(self.directory, card).run)
-            for number, card in enumerate(self.devices.names)
+            Loop(f"evaluator-{number}", InferenceServerLauncher(self.directory, gpu).run)
+            for number, gpu in enumerate(self.devices.names)
         ]
 
     @property
     def cache_directory(self) -> Path:
-        """What children leave for the next ones (`jobs.job_for`); they can do without."""
+        """The directory for files that later jobs can reuse. It is safe to delete."""
         return self.directory / CACHE_DIRECTORY
 
 
@@ -198,33 +211,33 @@ class ClaimDirectory:
 
     @property
     def out(self) -> Path:
-        """Where the child writes."""
+        """The job's output directory."""
         return self.directory / OUTPUT_DIRECTORY
 
     def create(self) -> None:
-        """Create the directory, empty."""
+        """Create the directory, deleting any previous contents."""
         self.remove()
         create_directory(self.out)
         (self.directory / PROCESS_FILE).touch()
 
     def remove(self) -> None:
-        """Delete the directory and all in it."""
+        """Delete the directory and its contents."""
         with suppress(FileNotFoundError):
             shutil.rmtree(self.directory)
 
     def record_process(self, pid: int) -> None:
-        """Record the child, so that a later life can tell it from a stranger."""
+        """Record the job process so that the node can identify it after a restart."""
         with suppress(psutil.NoSuchProcess, FileNotFoundError):
             started = psutil.Process(pid).create_time() - psutil.boot_time()
             record = ProcessRecord(pid, started)
             (self.directory / PROCESS_FILE).write_bytes(msgspec.json.encode(record))
 
     def was_deleted(self) -> bool:
-        """Return whether the directory was deleted after `make`, even if the job recreated it."""
+        """Return whether the directory was deleted after `create`, even if it exists again."""
         return not (self.directory / PROCESS_FILE).exists()
 
     def signal_process(self, number: signal.Signals) -> bool:
-        """Signal the recorded child if it still runs; return whether it does."""
+        """Signal the recorded job process and return whether it was running."""
         try:
             content = (self.directory / PROCESS_FILE).read_bytes()
             record = json_decoder(ProcessRecord).decode(content)
@@ -232,23 +245,23 @@ class ClaimDirectory:
                 return False
             os.killpg(record.pid, number)
         except (FileNotFoundError, msgspec.DecodeError, psutil.NoSuchProcess, ProcessLookupError):
-            return False  # not recorded whole, or gone: nobody to signal
+            return False  # The record is incomplete, or the process has exited.
         except PermissionError:
-            return False  # so macOS says of a process that has ended, but is not reaped
+            return False  # macOS raises this for a zombie process.
         return True
 
     def shards(self) -> list[Path]:
-        """Finished shards that still lie here, oldest first."""
+        """Return the finished shards in the output directory, oldest first."""
         return sorted(self.out.glob("*.shard"), key=lambda path: path.stat().st_mtime_ns)
 
 
 def claim_directory(work: Path, item: int, claim: int) -> ClaimDirectory:
-    """Return the place of a claim, whether it exists or not."""
+    """Return a claim's directory without creating it."""
     return ClaimDirectory(item, claim, work / f"{item}-{claim}")
 
 
 def list_claim_directories(work: Path) -> Iterator[ClaimDirectory]:
-    """Yield every place there is; what is not named like one is left alone."""
+    """Yield the claim directories in `work`, ignoring all other entries."""
     if not work.is_dir():
         return
     for directory in sorted(work.iterdir()):
@@ -258,7 +271,7 @@ def list_claim_directories(work: Path) -> Iterator[ClaimDirectory]:
 
 
 def read_shard_facts(path: Path) -> ShardFacts:
-    """Read a shard whole and describe it as its maker would have. Raises `RecordError`."""
+    """Read and verify a shard and return its metadata. Raise `RecordError` if it is invalid."""
     sha256 = path.stem
     header, games = read_shard(path, sha256)
     facts = ShardFacts(
@@ -273,11 +286,11 @@ def read_shard_facts(path: Path) -> ShardFacts:
         steps=sum(len(game.moves) for game in games),
         source=header.source,
     )
-    # What a file says is believed only within the bounds of the log.
+    # Round-trip the metadata to enforce the same bounds as the Raft log.
     try:
         return msgpack_decoder(ShardFacts).decode(encode(facts))
     except msgspec.ValidationError as error:
-        raise RecordError(f"shard {path} says what cannot be true: {error}") from error
+        raise RecordError(f"shard {path} has invalid metadata: {error}") from error
 
 
 POLL_INTERVAL_S = 0.1
@@ -286,10 +299,10 @@ log: structlog.stdlib.BoundLogger = structlog.get_logger("worker")
 
 
 class JobRecovery:
-    """Clears the work directory before the first claim of a life, and after a child that died.
+    """Cleanup of the work directory at boot and after each job.
 
-    Shards that were written before `remembered_since_ms(config)` are not handed in: they may have
-    been counted, and the cluster has forgotten whether they were.
+    Shards written before `dedup_horizon_ms(config)` are discarded, because the cluster can no
+    longer determine whether it has already counted them.
     """
 
     def __init__(
@@ -299,69 +312,72 @@ class JobRecovery:
         clock: Clock,
         blocking: BlockingRunner,
         propose: Callable[[Command], Awaitable[CommitResult]],
-        remembered_since_ms: Callable[[str], int] = lambda config: 0,
+        dedup_horizon_ms: Callable[[str], int] = lambda config: 0,
     ) -> None:
-        self._home, self._settings, self._propose = workspace, settings, propose
+        self._workspace, self._settings, self._propose = workspace, settings, propose
         self._clock, self._blocking = clock, blocking
-        self._remembered_since_ms = remembered_since_ms
+        self._dedup_horizon_ms = dedup_horizon_ms
 
     async def recover_all(self) -> int:
-        """End what runs, register what was made, remove the rest; return the games recovered.
+        """Stop orphaned jobs, register their shards and delete their directories.
 
-        What was played without a leader is left to `OfflineSelfplay`, which may be playing now.
+        Directories of `OfflineSelfplay` are skipped, because they may be in use.
+
+        Returns:
+            The number of games recovered.
         """
         games = 0
-        for place in await self._blocking(self._claimed):
-            await self.stop_orphan(place)
-            games += await self.recover(place)
-            await self._blocking(place.remove)
+        for claim_dir in await self._blocking(self._list_directories):
+            await self.stop_orphan(claim_dir)
+            games += await self.recover(claim_dir)
+            await self._blocking(claim_dir.remove)
         return games
 
-    async def recover(self, place: ClaimDirectory) -> int:
-        """Register the finished shards that still lie at a place; return their games."""
+    async def recover(self, claim_dir: ClaimDirectory) -> int:
+        """Register the shards left in a claim directory and return the number of games."""
         games = 0
-        for path in await self._blocking(place.shards):
-            games += await self._register(place, path)
+        for path in await self._blocking(claim_dir.shards):
+            games += await self._register_shard(claim_dir, path)
         return games
 
-    def _claimed(self) -> list[ClaimDirectory]:
+    def _list_directories(self) -> list[ClaimDirectory]:
         return [
-            place
-            for place in list_claim_directories(self._home.directory)
-            if place.item != OFFLINE_ITEM
+            claim_dir
+            for claim_dir in list_claim_directories(self._workspace.directory)
+            if claim_dir.item != OFFLINE_ITEM
         ]
 
-    async def stop_orphan(self, place: ClaimDirectory) -> None:
-        """End the child of an earlier life that still runs at a place."""
-        if not await self._blocking(lambda: place.signal_process(signal.SIGTERM)):
+    async def stop_orphan(self, claim_dir: ClaimDirectory) -> None:
+        """Stop the job process that an earlier boot left running in a directory, if any."""
+        if not await self._blocking(lambda: claim_dir.signal_process(signal.SIGTERM)):
             return
-        log.warning("a child of an earlier life still runs", item=place.item)
+        log.warning("stopping a job from an earlier boot", item=claim_dir.item)
         deadline = self._clock.now() + self._settings.stop_grace_s
         while self._clock.now() < deadline:
             await self._clock.sleep(POLL_INTERVAL_S)
-            # SIGCONT changes nothing in a running child: this only asks whether it is there.
-            if not await self._blocking(lambda: place.signal_process(signal.SIGCONT)):
+            # SIGCONT has no effect on a running process, so it serves as a liveness check.
+            if not await self._blocking(lambda: claim_dir.signal_process(signal.SIGCONT)):
                 return
-        await self._blocking(lambda: place.signal_process(signal.SIGKILL))
+        await self._blocking(lambda: claim_dir.signal_process(signal.SIGKILL))
 
-    async def _register(self, place: ClaimDirectory, path: Path) -> int:
+    async def _register_shard(self, claim_dir: ClaimDirectory, path: Path) -> int:
         try:
             facts = await self._blocking(lambda: read_shard_facts(path))
         except RecordError as error:
-            log.error("a shard left behind is damaged", reason=str(error))
+            log.error("recovered shard is corrupt", reason=str(error))
             return 0
         written_ms = 1000 * (await self._blocking(path.stat)).st_mtime
-        if written_ms < self._remembered_since_ms(facts.config):
-            log.warning("a shard left behind is too old to be handed in", shard=path.stem)
+        if written_ms < self._dedup_horizon_ms(facts.config):
+            log.warning("recovered shard is too old to register", shard=path.stem)
             await self._blocking(path.unlink)
             return 0
-        await self._blocking(lambda: self._home.blobs.add(path, facts.sha256, facts.bytes))
-        await self._home.publish(facts.sha256)
-        command = RegisterShard(item=place.item, claim=place.claim, shard=facts)
+        await self._blocking(lambda: self._workspace.blobs.add(path, facts.sha256, facts.bytes))
+        await self._workspace.publish(facts.sha256)
+        command = RegisterShard(item=claim_dir.item, claim=claim_dir.claim, shard=facts)
         result = (await self._propose(command)).result
-        # The log knows of it, or never will: either way it is not to be asked again.
+        # A rejection is final, so the shard is never submitted again.
         await self._blocking(path.unlink)
         if isinstance(result, Refused):
-            log.warning("a shard left behind was refused", reason=result.reason)
+            log.warning("recovered shard was rejected", reason=result.reason)
             return 0
         return facts.games

@@ -1,0 +1,388 @@
+"""Run one claimed work item: fetch its inputs, run the job process and validate the result.
+
+Shards are registered as soon as they are written. Everything that depends on the kind of work is
+delegated to a handler from `kinds`.
+"""
+
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+
+import structlog
+from msgspec import UNSET, UnsetType
+from msgspec.structs import replace
+
+from ringrift.node.data.blobs import BlobError
+from ringrift.node.health.stages import FETCH_UNIT
+from ringrift.node.pipeline.expiry import EVICTION_BATCH_SIZE
+from ringrift.node.raft.replica import CommitResult, Replica
+from ringrift.node.runtime.clock import BlockingRunner, Clock
+from ringrift.node.runtime.limits import usable_memory
+from ringrift.node.runtime.settings import WorkerSettings
+from ringrift.node.state.commands import (
+    Command,
+    CommandError,
+    CompleteWork,
+    FailWork,
+    ForgetShards,
+    RegisterShard,
+    ReturnWork,
+    encode_command,
+    truncate_reason,
+)
+from ringrift.node.state.formats import LOST_FILES, REPLICA_TRACKING, SHARD_QUALITY
+from ringrift.node.state.results import Refused
+from ringrift.node.state.work import Item, Kind, Payload
+from ringrift.node.worker.admission import Slots
+from ringrift.node.worker.kinds import HANDLERS, input_files
+from ringrift.node.worker.kinds.base import JobContext, JobError, ResultContext
+from ringrift.node.worker.process import JobProcess, ProcessLimits
+from ringrift.node.worker.workspace import (
+    BlobLostError,
+    Fetch,
+    InputDownload,
+    JobRecovery,
+    Workspace,
+    claim_directory,
+)
+from ringrift.train.data.shards import read_quality
+from ringrift.wire.job import (
+    Failed,
+    Finished,
+    JobLine,
+    JobSpec,
+    Progress,
+    ShardWritten,
+)
+
+REGISTER_TIMEOUT_S = 20.0
+"""Time to wait for a file to be published and registered before continuing anyway."""
+SLOT_POLL_INTERVAL_S = 0.1
+MAX_THREADS = 256
+"""The limit that `wire.job` sets on the threads of one job."""
+
+Propose = Callable[[Command], Awaitable[CommitResult]]
+FinalCommand = CompleteWork | ReturnWork | FailWork
+"""A command that ends a claim."""
+
+log: structlog.stdlib.BoundLogger = structlog.get_logger("worker")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class AttemptContext:
+    """The services shared by all attempts of a worker.
+
+    Attributes:
+        awake_clock: A clock that does not advance while the node is suspended.
+        on_shard: Called with the kind of work and the game count after a shard is registered.
+    """
+
+    workspace: Workspace
+    replica: Replica
+    propose: Propose
+    fetch: Fetch
+    slots: Slots
+    recovery: JobRecovery
+    settings: WorkerSettings
+    clock: Clock
+    awake_clock: Clock
+    blocking: BlockingRunner
+    on_shard: Callable[[Kind, int], None]
+
+
+class Attempt:
+    """One attempt at a work item.
+
+    Attributes:
+        slots: The slots reserved for this attempt. They are freed when the job process exits.
+        started_at: The time of the claim on the awake clock.
+        progress: The latest progress report, received at `progress_at`.
+        stop_reason: The reason for the first stop request, if there was one.
+        environment_changed: Whether the item was released because of a change on this machine.
+    """
+
+    def __init__(self, context: AttemptContext, item: Item, claim: int, slots: int) -> None:
+        self.item, self.claim, self.slots = item, claim, slots
+        self.handler = HANDLERS[item.kind]
+        self.claim_dir = claim_directory(context.workspace.directory, item.id, claim)
+        self.started_at = context.awake_clock.now()
+        self.progress: Progress | None = None
+        self.progress_at = 0.0
+        self.stop_reason: str | None = None
+        self.environment_changed = False
+        self._context = context
+        self._workspace, self._blocking = context.workspace, context.blocking
+        self._download: InputDownload | None = None
+        self._process: JobProcess | None = None
+        self._verified_inputs: tuple[str, ...] = ()
+        self._registered_games = 0
+        self._has_unregistered_shards = False
+        self._preempted = False
+
+    @property
+    def is_preemptible(self) -> bool:
+        """Whether this is preemptible work that is not already stopping."""
+        return self.handler.preemptible and self.stop_reason is None
+
+    @property
+    def _state_format(self) -> int:
+        return self._context.replica.state.charter.current.format
+
+    def stop(self, reason: str) -> None:
+        """Request that the job save its results and exit, even if it has not started yet."""
+        if self.stop_reason is None:
+            self.stop_reason = reason
+        if self._download is not None:
+            self._download.stop()
+        if self._process is not None:
+            self._process.stop()
+
+    def preempt(self, reason: str) -> None:
+        """Stop the job. If it has registered any games, its item counts as completed."""
+        if self.stop_reason is None:
+            self._preempted = True
+        self.stop(reason)
+
+    async def run(self) -> FinalCommand:
+        """Run the job and return the command that ends its claim.
+
+        A failure caused by a change on this machine does not count against the item's attempts.
+        """
+        try:
+            reason = await self._workspace.check_environment()
+            if reason is None:
+                try:
+                    command = await self._run_job()
+                except* OSError:
+                    if (reason := await self._find_external_cause()) is None:
+                        raise
+                else:
+                    if not isinstance(command, FailWork):
+                        return command
+                    if (reason := await self._find_external_cause()) is None:
+                        return command
+        finally:
+            self._free_slots()
+        log.warning("released a job without counting an attempt", item=self.item.id, reason=reason)
+        self.environment_changed = True
+        return self._build_release(reason)
+
+    def _free_slots(self) -> None:
+        self._context.slots.busy -= self.slots
+        self.slots = 0
+
+    def _build_release(self, reason: str, checkpoint: str | UnsetType = UNSET) -> ReturnWork:
+        return ReturnWork(
+            item=self.item.id, claim=self.claim, reason=truncate_reason(reason), left=checkpoint
+        )
+
+    def _build_failure(self, reason: str) -> FailWork:
+        return FailWork(item=self.item.id, claim=self.claim, reason=truncate_reason(reason))
+
+    async def _find_external_cause(self) -> str | None:
+        """Return the change on this machine that explains the job's failure, if there is one."""
+        if (reason := await self._workspace.check_environment()) is not None:
+            return reason
+        if self._process is not None and await self._blocking(self.claim_dir.was_deleted):
+            return "the job's work directory was deleted"
+        # This also discards corrupt inputs, so the next claim fetches them again.
+        scrub = partial(self._workspace.blobs.scrub, self._verified_inputs)
+        with suppress(BlobError):
+            if lost := await self._blocking(scrub):
+                return f"input file {lost[0][:12]} was deleted or corrupted while the job ran"
+        return None
+
+    async def _run_job(self) -> FinalCommand:
+        run_id = self._workspace.run_id(self.item)
+        try:
+            payload = await self._fetch_inputs()
+            if self._download is not None and self.stop_reason is not None:
+                return self._build_release(self.stop_reason)
+            unavailable = () if self._download is None else self._download.failures
+            self._verified_inputs = tuple(
+                sha256 for sha256 in input_files(self.item) if sha256 not in unavailable
+            )
+            job = await self._blocking(partial(self._build_job, payload, run_id))
+        except (BlobError, JobError) as error:
+            return self._build_failure(str(error))
+        await self._blocking(self.claim_dir.create)
+        # Wait for preempted jobs to free the slots that this job reserved.
+        while self._context.slots.free < 0 and self.stop_reason is None:
+            await self._context.clock.sleep(SLOT_POLL_INTERVAL_S)
+        final_line = await self._run_process(job)
+        if self._has_unregistered_shards:
+            self._registered_games += await self._context.recovery.recover(self.claim_dir)
+        return await self._finish(job, final_line)
+
+    async def _fetch_inputs(self) -> Payload:
+        """Verify the local inputs and fetch those that are missing or corrupt.
+
+        Returns:
+            The item's payload, without any optional inputs that are unavailable.
+
+        Raises:
+            BlobError: A required input is unavailable.
+        """
+        payload = self.item.payload
+        missing = await self._blocking(lambda: self._workspace.blobs.scrub(input_files(self.item)))
+        if not missing:
+            return payload
+        download = self._download = InputDownload(
+            self._context.fetch,
+            missing,
+            lambda done, total: self._record_progress(Progress(done, total, FETCH_UNIT, None)),
+            optional=(*self.handler.list_optional_inputs(payload), self.item.left),
+        )
+        if self.stop_reason is None:
+            await download.run()
+        if not (failures := download.failures):
+            return payload
+        reason = str(next(iter(failures.values())))
+        log.warning("skipping unavailable input files", files=len(failures), reason=reason)
+        shards = self.handler.list_input_shards(payload)
+        lost = tuple(shard for shard in shards if isinstance(failures.get(shard), BlobLostError))
+        await self._forget_shards(lost)
+        return self.handler.drop_inputs(payload, failures)
+
+    async def _forget_shards(self, lost: tuple[str, ...]) -> None:
+        """Remove shards with no remaining replica from the index."""
+        if self._state_format >= LOST_FILES:
+            for start in range(0, len(lost), EVICTION_BATCH_SIZE):
+                batch = lost[start : start + EVICTION_BATCH_SIZE]
+                await self._context.propose(ForgetShards(shards=batch))
+
+    def _build_job(self, payload: Payload, run_id: str) -> JobSpec:
+        context = JobContext(
+            config=self.item.config,
+            run_id=run_id,
+            blobs=self._workspace.blobs,
+            out_dir=self.claim_dir.out,
+            cache_root=self._workspace.cache_directory,
+            threads=min(self.slots * self._context.slots.threads, MAX_THREADS),
+            memory_bytes=usable_memory().free_bytes,
+            checkpoint=None if self.item.left is UNSET else self.item.left,
+        )
+        return self.handler.build_job(payload, context)
+
+    async def _run_process(self, job: JobSpec) -> Finished | Failed:
+        workspace, context = self._workspace, self._context
+        limits = ProcessLimits(
+            silence_s=context.settings.heartbeat_timeout_s,
+            run_s=self.item.timeout_s,
+            grace_s=context.settings.stop_grace_s,
+        )
+        process = self._process = JobProcess(
+            workspace.command, job, self.claim_dir.directory, limits, context.awake_clock
+        )
+        process.on_exit = self._free_slots
+        if self.stop_reason is not None:
+            process.stop()
+
+        async def on_start(pid: int) -> None:
+            await self._blocking(partial(self.claim_dir.record_process, pid))
+
+        async def on_line(line: JobLine) -> None:
+            try:
+                workspace.on_job_line(self.item, line)
+                if isinstance(line, Progress):
+                    self._record_progress(line)
+                elif isinstance(line, ShardWritten):
+                    await self._register_shard(job, line)
+            except (BlobError, JobError) as error:
+                process.abort(str(error))
+
+        with workspace.devices.allocate(job) as gpus:
+            final_line = await process.run(on_start, on_line, gpus)
+            workspace.devices.record_result(gpus, final_line)
+        workspace.on_job_exit()
+        return final_line
+
+    def _record_progress(self, progress: Progress) -> None:
+        self.progress, self.progress_at = progress, self._context.clock.now()
+
+    async def _register_shard(self, job: JobSpec, line: ShardWritten) -> None:
+        facts = self.handler.describe_shard(job, line)
+        path = Path(line.path)
+        if path.parent != self.claim_dir.out:
+            raise JobError(f"shard was written to {path.parent}, outside the output directory")
+        if self._state_format >= SHARD_QUALITY:
+            quality = await self._blocking(partial(read_quality, path))
+            facts = replace(facts, quality=quality or UNSET)
+        command = RegisterShard(item=self.item.id, claim=self.claim, shard=facts)
+        _check_bounds(command)
+        await self._store_file(path, line.sha256, line.bytes)
+        result = None
+        with self._context.clock.move_on_after(REGISTER_TIMEOUT_S):
+            await self._workspace.publish(line.sha256)
+            result = (await self._context.propose(command)).result
+        if result is None:
+            # The shard stays in the output directory and is registered after the job exits.
+            self._has_unregistered_shards = True
+            return
+        if isinstance(result, Refused):
+            raise JobError(f"shard {line.sha256[:8]} was rejected: {result.reason}")
+        # Once the shard is registered, only the copy in the blob store is needed.
+        await self._blocking(partial(path.unlink, missing_ok=True))
+        self._registered_games += line.games
+        self._context.on_shard(self.item.kind, line.games)
+
+    async def _store_file(self, path: Path, sha256: str, size: int) -> None:
+        await self._blocking(partial(self._workspace.blobs.add, path, sha256, size))
+
+    async def _finish(self, job: JobSpec, final_line: Finished | Failed) -> FinalCommand:
+        """Decide whether to complete, release or fail the item."""
+        preempted = self._preempted and self._registered_games > 0
+        try:
+            if isinstance(final_line, Finished) and (preempted or not final_line.partial):
+                return await self._complete(job, final_line.result, preempted=preempted)
+            if self.stop_reason is not None:
+                return self._build_release(self.stop_reason, await self._publish_checkpoint(job))
+        except (BlobError, JobError) as error:
+            return self._build_failure(str(error))
+        if isinstance(final_line, Failed):
+            return self._build_failure(final_line.reason)
+        return self._build_failure("job stopped early without a stop request")
+
+    async def _complete(self, job: JobSpec, result: object, *, preempted: bool) -> CompleteWork:
+        """Validate the result and publish its output files."""
+        context = ResultContext(
+            out_dir=self.claim_dir.out,
+            state_format=self._state_format,
+            registered_games=self._registered_games,
+            preempted=preempted,
+        )
+        outcome = await self._blocking(partial(self.handler.validate_result, job, result, context))
+        command = CompleteWork(item=self.item.id, claim=self.claim, outcome=outcome)
+        _check_bounds(command)
+        for path, sha256, size in self.handler.list_outputs(result):
+            await self._store_file(self.claim_dir.out / Path(path).name, sha256, size)
+            await self._workspace.publish(sha256)
+        return command
+
+    async def _publish_checkpoint(self, job: JobSpec) -> str | UnsetType:
+        """Publish the job's checkpoint for other nodes. Return its hash, or UNSET if skipped."""
+        nodes = self._context.replica.state.members.nodes()
+        has_peers = any(row.is_schedulable and row.id != self._workspace.node_id for row in nodes)
+        if not has_peers or self._state_format < REPLICA_TRACKING:
+            return UNSET
+        try:
+            checkpoint = await self._blocking(partial(self.handler.find_checkpoint, job))
+            if checkpoint is None:
+                return UNSET
+            await self._store_file(Path(checkpoint.path), checkpoint.sha256, checkpoint.bytes)
+        except (BlobError, OSError) as error:
+            log.warning("cannot store the checkpoint; the job will start over", reason=str(error))
+            return UNSET
+        with self._context.clock.move_on_after(REGISTER_TIMEOUT_S):
+            await self._workspace.publish(checkpoint.sha256)
+        return checkpoint.sha256
+
+
+def _check_bounds(command: RegisterShard | CompleteWork) -> None:
+    """Raise `JobError` if the job reported a value that the Raft log does not accept."""
+    try:
+        encode_command(command)
+    except CommandError as error:
+        raise JobError(f"job returned an invalid result: {error}") from error

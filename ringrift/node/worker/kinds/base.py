@@ -1,0 +1,154 @@
+"""The interface between the worker and a kind of work."""
+
+from abc import ABC, abstractmethod
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import ClassVar, Generic, NamedTuple, TypeVar
+
+from ringrift.node.data.blobs import BlobError, BlobStore
+from ringrift.node.state.shards import ShardFacts
+from ringrift.node.state.state import ClusterState
+from ringrift.node.state.work import Outcome, Payload
+from ringrift.wire.job import JobSpec, ShardWritten, Weights
+
+WorkT = TypeVar("WorkT", bound=Payload)
+JobT = TypeVar("JobT", bound=JobSpec)
+ResultT = TypeVar("ResultT")
+
+
+class JobError(ValueError):
+    """A job cannot run on this node, or returned an invalid result."""
+
+
+class OutputFile(NamedTuple):
+    """A file written by a job."""
+
+    path: str
+    sha256: str
+    bytes: int
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class JobContext:
+    """The local paths and resources that go into a job spec.
+
+    Attributes:
+        config: The game configuration.
+        run_id: 32 hex digits that identify and seed the run.
+        blobs: The store that holds the input files.
+        out_dir: The job's output directory.
+        cache_root: The parent of every configuration's `cache_dir`.
+        threads: The number of compute threads.
+        memory_bytes: The memory that is currently free.
+        checkpoint: The hash of an earlier attempt's checkpoint. It may be missing from `blobs`.
+    """
+
+    config: str
+    run_id: str
+    blobs: BlobStore
+    out_dir: Path
+    cache_root: Path
+    threads: int
+    memory_bytes: int = 8 << 30
+    checkpoint: str | None = None
+
+    @property
+    def cache_dir(self) -> Path:
+        """The directory for files that later jobs of this configuration can reuse."""
+        return self.cache_root / self.config
+
+    def resolve(self, sha256: str) -> Weights:
+        """Return a reference to a local input file, or raise `JobError` if it is missing."""
+        if not self.blobs.has(sha256):
+            raise JobError(f"file {sha256} is not on this node")
+        return Weights(sha256=sha256, path=str(self.blobs.path(sha256)))
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ResultContext:
+    """The worker's own record of a finished job, used to check the job's result.
+
+    Attributes:
+        out_dir: The job's output directory.
+        state_format: The cluster's state format, which limits the fields an outcome may set.
+        registered_games: The number of games in the job's registered shards.
+        preempted: Whether the worker ended the job early and accepts a partial result.
+    """
+
+    out_dir: Path
+    state_format: int
+    registered_games: int = 0
+    preempted: bool = False
+
+
+class WorkHandler(ABC, Generic[WorkT, JobT, ResultT]):
+    """The inputs, job spec, result validation and scheduling policy of one kind of work.
+
+    The type parameters are the queued payload, the job spec and the job's result. Handlers are
+    stateless. `build_job`, `build_outcome` and `find_checkpoint` run in a thread and may block.
+
+    Attributes:
+        result_type: The type of result that the job must return.
+        preemptible: Whether jobs are background work that takes one slot and gives it up to other
+            kinds. Such work also stops before its timeout, and is the first to be declined under
+            memory pressure.
+        multi_slot: Whether an item may need several slots, and so must be claimed alone.
+        unique_run_id: Whether every start gets a random run ID, even after an interruption.
+    """
+
+    result_type: type[ResultT]
+    preemptible: ClassVar[bool] = False
+    multi_slot: ClassVar[bool] = False
+    unique_run_id: ClassVar[bool] = False
+
+    @abstractmethod
+    def list_inputs(self, work: WorkT, /) -> Sequence[str | None]:
+        """Return the hashes of the files that the job reads. None entries are ignored."""
+
+    @abstractmethod
+    def build_job(self, work: WorkT, context: JobContext, /) -> JobT:
+        """Build the job spec. Raise `JobError` if the job cannot run on this node."""
+
+    @abstractmethod
+    def build_outcome(self, job: JobT, result: ResultT, context: ResultContext, /) -> Outcome:
+        """Convert a result to the outcome to commit. Raise `JobError` if the result is invalid."""
+
+    def validate_result(self, job: JobT, result: object, context: ResultContext) -> Outcome:
+        """Check the type of a result, then pass it to `build_outcome`."""
+        if not isinstance(result, self.result_type):
+            actual = "no result" if result is None else type(result).__name__
+            raise JobError(f"job returned {actual}, expected {self.result_type.__name__}")
+        return self.build_outcome(job, result, context)
+
+    def list_optional_inputs(self, work: WorkT, /) -> Collection[str | None]:
+        """Return the inputs that the job can run without."""
+        return ()
+
+    def list_input_shards(self, work: WorkT, /) -> Sequence[str]:
+        """Return the optional inputs to remove from the shard index if they are lost."""
+        return ()
+
+    def drop_inputs(self, work: WorkT, failures: Mapping[str, BlobError], /) -> WorkT:
+        """Remove inputs that could not be fetched. Raise `BlobError` if too few remain."""
+        return work
+
+    def list_outputs(self, result: ResultT, /) -> Sequence[OutputFile]:
+        """Return the files to store and publish before the outcome is committed."""
+        return ()
+
+    def describe_shard(self, job: JobT, line: ShardWritten, /) -> ShardFacts:
+        """Return the metadata to register for a shard, or raise `JobError` to reject it."""
+        raise JobError(f"unexpected shard: a {type(job).__name__} does not produce games")
+
+    def find_checkpoint(self, job: JobT, /) -> OutputFile | None:
+        """Return the file from which another node can resume a stopped job, if there is one."""
+        return None
+
+    def check_outdated(self, work: WorkT, config: str, state: ClusterState, /) -> str | None:
+        """Return the reason that a running preemptible job is outdated, or None if it is not."""
+        return None
+
+    def max_reserved_gpus(self, job: JobT, /) -> int:
+        """Return how many GPUs the job can reserve. With 0, it shares the least loaded GPU."""
+        return 0

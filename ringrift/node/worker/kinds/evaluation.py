@@ -1,0 +1,58 @@
+"""Evaluation: play a candidate against a baseline or another model."""
+
+from collections.abc import Sequence
+
+from msgspec import UNSET
+
+from ringrift.node.state.work import EvaluationOutcome, EvaluationWork
+from ringrift.node.worker.kinds.base import JobContext, JobError, ResultContext, WorkHandler
+from ringrift.wire.job import EvaluationDone, EvaluationJob
+
+SHA256_DIGITS = 64
+
+
+class EvaluationHandler(WorkHandler[EvaluationWork, EvaluationJob, EvaluationDone]):
+    """Evaluation jobs, each of which plays all or part of a match."""
+
+    result_type = EvaluationDone
+
+    def list_inputs(self, work: EvaluationWork) -> Sequence[str | None]:
+        return [work.candidate, work.opponent if _is_model(work.opponent) else None]
+
+    def build_job(self, work: EvaluationWork, context: JobContext) -> EvaluationJob:
+        opponent_model = context.resolve(work.opponent) if _is_model(work.opponent) else None
+        return EvaluationJob(
+            config=context.config,
+            run_id=context.run_id,
+            candidate=context.resolve(work.candidate),
+            opponent=opponent_model or work.opponent,
+            openings=work.openings,
+            simulations=work.simulations,
+            threads=context.threads,
+            judge=opponent_model,
+            error=work.error,
+            # All parts of a match take their openings from the same sequence.
+            seed=work.candidate,
+            first_opening=0 if work.first_opening is UNSET else work.first_opening,
+        )
+
+    def build_outcome(
+        self, job: EvaluationJob, result: EvaluationDone, context: ResultContext
+    ) -> EvaluationOutcome:
+        opponent = job.opponent if isinstance(job.opponent, str) else job.opponent.sha256
+        seats = int(job.config[-2])
+        if result.opponent != opponent:
+            raise JobError(f"match was played against {result.opponent}, expected {opponent}")
+        min_openings = job.openings if job.error is None else 1
+        if result.rotations != seats or not min_openings <= len(result.blocks) <= job.openings:
+            raise JobError(
+                f"expected a match of {job.openings} openings and {seats} rotations, "
+                f"got {len(result.blocks)} and {result.rotations}"
+            )
+        if not all(0 <= wins <= seats for wins in result.blocks):
+            raise JobError(f"match reports {max(result.blocks)} wins in a block of {seats} games")
+        return EvaluationOutcome.from_result(result)
+
+
+def _is_model(opponent: str) -> bool:
+    return len(opponent) == SHA256_DIGITS

@@ -1,0 +1,77 @@
+"""Self-play: generate games and register them shard by shard while the job runs."""
+
+from collections.abc import Sequence
+
+from ringrift.node.state.shards import ShardFacts
+from ringrift.node.state.state import ClusterState
+from ringrift.node.state.work import SelfplayOutcome, SelfplayWork
+from ringrift.node.worker.kinds.base import JobContext, JobError, ResultContext, WorkHandler
+from ringrift.wire.job import SelfplayDone, SelfplayJob, ShardWritten
+
+UNTRAINED = "untrained"
+"""The source of shards that were generated without a trained model."""
+
+
+class SelfplayHandler(WorkHandler[SelfplayWork, SelfplayJob, SelfplayDone]):
+    """Self-play jobs, which resume the unfinished games that earlier jobs left in the cache."""
+
+    result_type = SelfplayDone
+    preemptible = True
+    unique_run_id = True  # Game IDs include the run ID and must never repeat.
+
+    def list_inputs(self, work: SelfplayWork) -> Sequence[str | None]:
+        return [work.weights]
+
+    def build_job(self, work: SelfplayWork, context: JobContext) -> SelfplayJob:
+        return SelfplayJob(
+            config=context.config,
+            run_id=context.run_id,
+            games=work.games,
+            out_dir=str(context.out_dir),
+            weights=None if work.weights is None else context.resolve(work.weights),
+            teacher=work.active_teacher,
+            threads=context.threads,
+            parallel_games=work.parallel_games,
+            games_per_shard=work.games_per_shard,
+            full_simulations=work.full_simulations,
+            full_considered=work.full_considered,
+            cheap_simulations=work.cheap_simulations,
+            cheap_considered=work.cheap_considered,
+            full_fraction=work.full_fraction,
+            carry=str(context.cache_dir / f"{context.run_id}.carry"),
+            adopt=tuple(map(str, sorted(context.cache_dir.glob("*.carry")))),
+            ongoing=True,
+        )
+
+    def build_outcome(
+        self, job: SelfplayJob, result: SelfplayDone, context: ResultContext
+    ) -> SelfplayOutcome:
+        min_games = 1 if context.preempted else job.games
+        if result.games != context.registered_games or result.games < min_games:
+            raise JobError(
+                f"game count mismatch: {job.games} requested, {result.games} reported, "
+                f"{context.registered_games} registered"
+            )
+        return SelfplayOutcome.from_result(result)
+
+    def describe_shard(self, job: SelfplayJob, line: ShardWritten) -> ShardFacts:
+        if line.run_id != job.run_id:
+            raise JobError(f"shard has run ID {line.run_id}, expected {job.run_id}")
+        return ShardFacts(
+            sha256=line.sha256,
+            bytes=line.bytes,
+            config=job.config,
+            run_id=line.run_id,
+            first_game=line.first_game,
+            games=line.games,
+            decisions=line.decisions,
+            full_rows=line.full_rows,
+            steps=line.steps,
+            source=UNTRAINED if job.weights is None else job.weights.sha256,
+        )
+
+    def check_outdated(self, work: SelfplayWork, config: str, state: ClusterState) -> str | None:
+        # Games from an older model are less useful for training.
+        if work.weights != state.configs.rows[config].generator:
+            return "the self-play model changed"
+        return None
