@@ -1,7 +1,7 @@
-"""What a node keeps on its own disk beside the log: blobs by content, history to draw.
+"""Local storage outside the Raft log: content-addressed blobs, backups and event history.
 
-A child writes a file, `blobs` checks its hash and takes it over; only then is it registered in the
-log. What another node made is fetched when it is needed: `transfer` says whom to ask and receives
-it, `fetch` drives that for all who ask, and sends what a node that nobody can reach has made;
-`server` is the other end of both. `history` follows the log into SQLite and publishes every event.
+A job's output is verified and added to `blobs` before it is registered in the Raft log. `fetch` and
+`transfer` download blobs from peers, `push` uploads them, and `server` handles both kinds of
+request. `replication` maintains the replicas that `placement` chooses. `history` records events in
+SQLite and publishes them to subscribers.
 """

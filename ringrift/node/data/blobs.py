@@ -1,9 +1,9 @@
-"""Stores files by content: what lies under a hash has that hash, and is on the disk for good.
+"""A content-addressed file store. Files are verified and synced to disk when they are added.
 
     blobs/<first two digits>/<sha256>
-    blobs/incoming/<sha256>-<pid>-<n>     on its way here: see `Incoming`
+    blobs/incoming/<sha256>-<pid>-<n>     a transfer in progress; see `BlobWriter`
 
-Everything here blocks; drivers run it off the event loop.
+All operations block, so call them outside the event loop.
 """
 
 import errno
@@ -27,15 +27,15 @@ _SHA256 = re.compile("[0-9a-f]{64}")
 
 
 class BlobError(Exception):
-    """A file that is not what it was said to be, or not there: one sentence."""
+    """A file is missing, unreadable or does not match its metadata."""
 
 
 class BlobCorruptError(BlobError):
-    """A file whose bytes are not those it was stored with."""
+    """A file's content does not match its hash."""
 
 
 def is_sha256(text: str) -> bool:
-    """Whether this is a hash as blobs are named by, and so nothing else that a path may mean."""
+    """Return whether `text` is a lowercase SHA-256 hex digest, and so is safe to use in a path."""
     return _SHA256.fullmatch(text) is not None
 
 
@@ -47,14 +47,15 @@ def read_blocks(path: Path) -> Iterator[bytes]:
 
 
 class BlobStore:
-    """The blobs of one node; what was on its way to it when an earlier boot ended is removed.
+    """The blobs of one node.
 
-    Not so if the node `runs`, and another program brings it a file.
+    Opening the store deletes incomplete transfers from earlier boots. Pass `shared=True` to keep
+    them when opening the store of a running node from another process.
     """
 
     def __init__(self, root: Path, *, shared: bool = False) -> None:
         self._root = root
-        self._arrivals = count()
+        self._transfer_ids = count()
         self._sources: dict[str, Path] = {}
         if not shared:
             with suppress(FileNotFoundError):
@@ -62,40 +63,40 @@ class BlobStore:
 
     @property
     def directory(self) -> Path:
-        """Where all of them lie; it is there."""
+        """The store's root directory, created on demand."""
         create_directory(self._root)
         return self._root
 
     def path(self, sha256: str) -> Path:
-        """Where the blob of this hash lies, or would lie."""
+        """Return the path of a blob, whether or not it exists."""
         return self._root / sha256[:2] / sha256
 
     def has(self, sha256: str) -> bool:
-        """Whether the blob is here; its bytes are not looked at (`verify` does)."""
+        """Return whether a blob exists, without verifying its content."""
         return self.path(sha256).is_file()
 
     def size(self, sha256: str) -> int | None:
-        """How many bytes the blob has, None when it is not here."""
+        """Return a blob's size in bytes, or None if it is missing."""
         try:
             return self.path(sha256).stat().st_size
         except FileNotFoundError:
             return None
 
     def hashes(self) -> set[str]:
-        """The hashes of all blobs here."""
+        """Return the hashes of all stored blobs."""
         return {entry.name for entry in self._entries()}
 
     def files(self) -> list[StoredFile]:
-        """All blobs here, with their length and when they came."""
+        """Return the metadata of all stored blobs."""
         for sha256, source in list(self._sources.items()):
             if not source.exists():
                 self._sources.pop(sha256, None)
         found: list[StoredFile] = []
         for entry in self._entries():
-            with suppress(FileNotFoundError):  # it may go while this looks
+            with suppress(FileNotFoundError):  # The file may be deleted during the scan.
                 status = entry.stat()
-                names = max(status.st_nlink, 2 if entry.name in self._sources else 1)
-                found.append(StoredFile(entry.name, status.st_size, status.st_mtime, names))
+                links = max(status.st_nlink, 2 if entry.name in self._sources else 1)
+                found.append(StoredFile(entry.name, status.st_size, status.st_mtime, links))
         return found
 
     def _entries(self) -> Iterator[os.DirEntry[str]]:
@@ -111,7 +112,7 @@ class BlobStore:
         Raises `BlobError` if the file is missing or its hash or size does not match.
         """
         target = self.path(sha256)
-        _check(source, sha256, size)
+        _verify_file(source, sha256, size)
         create_directory(target.parent)
         fsync_path(source)
         self._sources[sha256] = source
@@ -120,42 +121,44 @@ class BlobStore:
                 target.hardlink_to(source)
             except OSError:
                 self.copy(source, sha256)
-        # The name, and the directory it may have needed, are only safe once these are synced.
+        # Sync both levels, because the subdirectory may also be new.
         fsync_path(target.parent)
         fsync_path(self._root)
         return target
 
     def new_incoming_path(self, sha256: str) -> Path:
-        """Where to write a blob that comes in from elsewhere; makes the directory.
+        """Return a temporary path for an incoming blob, creating its directory.
 
-        A new name at each call: the same blob may be fetched and sent here at once.
+        Each path is unique, because a download and an upload of the same blob can overlap.
         """
         directory = self.directory / INCOMING
         directory.mkdir(exist_ok=True)
-        return directory / f"{sha256}-{os.getpid()}-{next(self._arrivals)}"
+        return directory / f"{sha256}-{os.getpid()}-{next(self._transfer_ids)}"
 
     def copy(self, source: Path, sha256: str) -> None:
-        """Have a copy of a file that stays where it is, durably or not at all.
+        """Copy a file into the store atomically and durably.
 
-        Raises `BlobError` when it does not have that hash (any more), and OSError.
+        Raises:
+            BlobError: The file does not match `sha256`.
+            OSError: Reading or writing failed.
         """
-        incoming = BlobWriter(self, sha256, source.stat().st_size)
+        writer = BlobWriter(self, sha256, source.stat().st_size)
         try:
             for block in read_blocks(source):
-                incoming.write(block)
-            incoming.finish()
+                writer.write(block)
+            writer.finish()
         finally:
-            incoming.discard()
+            writer.discard()
 
     def commit(self, source: Path, sha256: str) -> Path:
-        """Have what arrived in the store, durably; the caller computed its hash as it came in."""
+        """Move a file into the store durably. The caller must have verified its hash."""
         target = self.path(sha256)
         create_directory(target.parent)
         fsync_path(source)
         try:
             source.replace(target)
         except OSError as error:
-            if error.errno != errno.EXDEV:  # union file systems span disks within one store
+            if error.errno != errno.EXDEV:  # On a union file system, one store can span disks.
                 raise
             _copy_atomically(source, target)
             source.unlink()
@@ -164,18 +167,22 @@ class BlobStore:
         return target
 
     def remove(self, hashes: Iterable[str]) -> int:
-        """Delete those of these blobs that are here; returns how many that were."""
-        here = [sha256 for sha256 in hashes if self.has(sha256)]
-        for sha256 in here:
+        """Delete blobs and return how many of them existed."""
+        present = [sha256 for sha256 in hashes if self.has(sha256)]
+        for sha256 in present:
             self.path(sha256).unlink(missing_ok=True)
-        return len(here)
+        return len(present)
 
     def scrub(self, hashes: Iterable[str]) -> list[str]:
-        """Which of these are not here; all are read, and a damaged one goes, to come anew.
+        """Verify blobs, and delete corrupt ones so that they can be fetched again.
 
-        Raises `BlobError` for one that cannot be read.
+        Returns:
+            The hashes of the blobs that were missing or corrupt.
+
+        Raises:
+            BlobError: A blob exists but cannot be read.
         """
-        lacking: list[str] = []
+        missing: list[str] = []
         for sha256 in hashes:
             try:
                 if self.has(sha256):
@@ -183,13 +190,13 @@ class BlobStore:
                     continue
             except BlobCorruptError:
                 self.remove([sha256])
-            lacking.append(sha256)
-        return lacking
+            missing.append(sha256)
+        return missing
 
     def verify(self, sha256: str) -> Path:
-        """Return the path of a blob after reading all of it. Raises `BlobError`."""
+        """Check a blob's hash and return its path. Raise `BlobError` if the check fails."""
         path = self.path(sha256)
-        _check(path, sha256, None)
+        _verify_file(path, sha256, None)
         return path
 
 
@@ -203,41 +210,41 @@ def _copy_atomically(source: Path, target: Path) -> None:
         part.unlink(missing_ok=True)
 
 
-def _check(path: Path, sha256: str, size: int | None) -> None:
+def _verify_file(path: Path, sha256: str, size: int | None) -> None:
     digest = hashlib.sha256()
     try:
         with path.open("rb") as file:
             status = os.fstat(file.fileno())
             if not stat.S_ISREG(status.st_mode):
-                raise BlobError(f"{path.name} is no plain file")
+                raise BlobError(f"{path.name} is not a regular file")
             while block := file.read(READ_BYTES):
                 digest.update(block)
     except OSError as error:
         raise BlobError(f"{path.name} cannot be read: {error.strerror}") from error
     if size is not None and status.st_size != size:
-        raise BlobError(f"{path.name} has {status.st_size} bytes and not {size} as said")
+        raise BlobError(f"{path.name} has {status.st_size} bytes, expected {size}")
     if digest.hexdigest() != sha256:
-        raise BlobCorruptError(f"{path.name} does not have the sha256 {sha256}: its bytes changed")
+        raise BlobCorruptError(f"{path.name} is corrupt: expected SHA-256 {sha256}")
 
 
 class ContentMismatchError(BlobError):
-    """What another node sends is not the blob that was asked for; one sentence."""
+    """Received data does not match the expected hash or size."""
 
 
 class BlobWriter:
-    """The file of a blob of `most` bytes or fewer; `received` of them are here."""
+    """A temporary file for an incoming blob. `received` counts the bytes written so far."""
 
     def __init__(self, store: BlobStore, sha256: str, max_bytes: int) -> None:
         self.received = 0
-        self._store, self._sha256, self._most = store, sha256, max_bytes
+        self._store, self._sha256, self._max_bytes = store, sha256, max_bytes
         self._digest = hashlib.sha256()
         self._path = store.new_incoming_path(sha256)
         self._file = self._path.open("wb")
 
     def write(self, block: bytes) -> None:
-        """Take the next bytes. Raises `ContentMismatchError` when they are too many."""
-        if self.received + len(block) > self._most:
-            raise ContentMismatchError(f"it sends more than the {self._most} bytes there may be")
+        """Append data. Raise `ContentMismatchError` if the total would exceed `max_bytes`."""
+        if self.received + len(block) > self._max_bytes:
+            raise ContentMismatchError(f"received more than the limit of {self._max_bytes} bytes")
         self._file.write(block)
         self._digest.update(block)
         self.received += len(block)
@@ -249,14 +256,14 @@ class BlobWriter:
         self.received = 0
 
     def finish(self) -> Path:
-        """Take the blob into the store. Raises `ContentMismatchError` when it has another hash."""
+        """Move the blob into the store. Raise `ContentMismatchError` if its hash is wrong."""
         if self._digest.hexdigest() != self._sha256:
-            raise ContentMismatchError(f"it sent {self.received} bytes that have another sha256")
+            raise ContentMismatchError(f"SHA-256 mismatch after receiving {self.received} bytes")
         self._file.close()
         return self._store.commit(self._path, self._sha256)
 
     def discard(self) -> None:
-        """Remove what is left of it: nothing, when it was finished."""
+        """Delete the temporary file. This has no effect after `finish` succeeds."""
         self._path.unlink(missing_ok=True)
-        with suppress(OSError):  # a full disk may take no more of what is buffered
+        with suppress(OSError):  # Flushing the buffer fails if the disk is full.
             self._file.close()

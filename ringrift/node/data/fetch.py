@@ -1,7 +1,7 @@
 """Fetch blobs from other nodes.
 
-Every blob is asked of one node after the other until its bytes have the hash asked for. Who ask for
-the same blob at once share one transfer.
+Nodes are tried in turn until one returns data with the expected hash. Concurrent requests for the
+same blob share one transfer.
 """
 
 import random
@@ -34,7 +34,7 @@ from ringrift.wire.views import MetricValue
 
 MAX_CONCURRENT_FETCHES = 4
 MAX_BLOB_BYTES = 1 << 30
-"""Longest blob that is taken when nobody knows how long it is."""
+"""The size limit for a blob whose size is not recorded in the state."""
 CONNECT_TIMEOUT_S, READ_TIMEOUT_S, CLOSE_TIMEOUT_S, REPORT_INTERVAL_S = 5.0, 20.0, 1.0, 1.0
 RETRY_WINDOW_S: dict[Fault, float] = {
     "busy": 120.0,
@@ -42,7 +42,7 @@ RETRY_WINDOW_S: dict[Fault, float] = {
     "lacks": 0.0,
     "wrong": 0.0,
 }
-"""For how long a blob is asked again of a node that did not send it, by what was wrong."""
+"""How long to keep retrying a node after each kind of failure."""
 RETRY_INTERVAL_S = 1.0
 
 log: structlog.stdlib.BoundLogger = structlog.get_logger("blobs")
@@ -50,17 +50,18 @@ log: structlog.stdlib.BoundLogger = structlog.get_logger("blobs")
 
 @dataclass(slots=True)
 class Transfer:
-    """A blob on its way: ended without an error it is here, or whoever fetched it was stopped."""
+    """A fetch in progress. If it ends without an error, it either succeeded or was cancelled."""
 
     error: str | None = None
     ended: trio.Event = field(default_factory=trio.Event)
 
 
 class Fetcher:
-    """Fetches what is not here.
+    """A client that downloads missing blobs from peers.
 
-    `context` is the TLS of a client that speaks HTTP; `knows(subject)` says whether a certificate
-    is that of a member, as with streams of peers.
+    Args:
+        context: Returns the current TLS context for HTTPS requests.
+        is_member: Returns whether a certificate subject belongs to a cluster member.
     """
 
     def __init__(
@@ -76,9 +77,9 @@ class Fetcher:
         proxy: Proxy | None = None,
     ) -> None:
         self._store, self._sources, self._state = store, sources, state
-        self._context, self._knows, self._proxy = context, is_member, proxy
+        self._context, self._is_member, self._proxy = context, is_member, proxy
         self._clock, self._blocking, self._rng = clock, blocking, rng
-        self._room = trio.CapacityLimiter(MAX_CONCURRENT_FETCHES)
+        self._limiter = trio.CapacityLimiter(MAX_CONCURRENT_FETCHES)
         self._transfers: dict[str, Transfer] = {}
         self._client: httpx.AsyncClient | None = None
         self._users = 0
@@ -86,20 +87,20 @@ class Fetcher:
         self._last_error = ""
 
     def metrics(self) -> dict[str, MetricValue]:
-        """Blobs and bytes that came, connections that broke and were resumed, blobs that failed."""
+        """Count active, completed, resumed and failed transfers, and the bytes received."""
         return {"under_way": len(self._transfers), **self._counts}
 
-    async def run(self, pulse: LoopReporter) -> None:
-        """Say how it goes, until cancelled; a loop."""
+    async def run(self, reporter: LoopReporter) -> None:
+        """Report status until cancelled."""
         while True:
-            pulse.report(self.metrics(), self._last_error or "fetching what is asked for")
+            reporter.report(self.metrics(), self._last_error or "fetching files on demand")
             await self._clock.sleep(REPORT_INTERVAL_S)
 
     async def fetch(self, sha256: str) -> Path:
-        """Have a blob here; returns its path.
+        """Fetch a blob unless it is already stored, and return its path.
 
-        Raises `BlobError` when no node sends it, naming how many were asked, or when this node's
-        disk does not take it.
+        Raises:
+            BlobError: No node provided the blob, or it could not be written to disk.
         """
         while (transfer := self._transfers.get(sha256)) is not None:
             await transfer.ended.wait()
@@ -107,7 +108,7 @@ class Fetcher:
                 raise BlobError(transfer.error)
         transfer = self._transfers[sha256] = Transfer()
         try:
-            return await self._bring(sha256)
+            return await self._fetch_if_missing(sha256)
         except BlobError as error:
             transfer.error = self._last_error = str(error)
             self._counts["failed"] += 1
@@ -116,69 +117,69 @@ class Fetcher:
             del self._transfers[sha256]
             transfer.ended.set()
 
-    async def _bring(self, sha256: str) -> Path:
+    async def _fetch_if_missing(self, sha256: str) -> Path:
         if not is_sha256(sha256):
-            raise BlobError(f"{sha256[:80]!r} is no sha256 of 64 hex digits")
+            raise BlobError(f"invalid SHA-256 {sha256[:80]!r}: expected 64 hex digits")
         if await self._blocking(lambda: self._store.has(sha256)):
             return self._store.path(sha256)
         size = locate_blob(self._state(), sha256).bytes
-        async with self._connected() as client, self._room:
+        async with self._open_client() as client, self._limiter:
             try:
-                return await self._receive(client, sha256, size)
+                return await self._download(client, sha256, size)
             except OSError as error:
-                raise BlobError(f"the file {sha256} cannot be kept: {error.strerror}") from error
+                raise BlobError(f"cannot store file {sha256}: {error.strerror}") from error
 
-    async def _receive(self, client: httpx.AsyncClient, sha256: str, size: int | None) -> Path:
-        most = MAX_BLOB_BYTES if size is None else size
-        incoming = await self._blocking(lambda: BlobWriter(self._store, sha256, most))
-        receiving = BlobDownload(client, self._knows, self._blocking, incoming, sha256, size)
+    async def _download(self, client: httpx.AsyncClient, sha256: str, size: int | None) -> Path:
+        max_bytes = MAX_BLOB_BYTES if size is None else size
+        writer = await self._blocking(lambda: BlobWriter(self._store, sha256, max_bytes))
+        download = BlobDownload(client, self._is_member, self._blocking, writer, sha256, size)
         try:
-            path = await self._ask_around(receiving)
+            path = await self._try_sources(download)
         finally:
-            self._counts["resumed"] += receiving.resumed
+            self._counts["resumed"] += download.resumed
             with trio.CancelScope(shield=True):
-                await self._blocking(incoming.discard)
+                await self._blocking(writer.discard)
         self._counts["fetched"] += 1
-        self._counts["bytes"] += incoming.received
+        self._counts["bytes"] += writer.received
         self._last_error = ""
         return path
 
-    async def _ask_around(self, receiving: BlobDownload) -> Path:
-        """Ask one node after the other, and those that may only need a while again."""
-        sha256, begun = receiving.sha256, self._clock.now()
-        until: dict[str, float] = {}
+    async def _try_sources(self, download: BlobDownload) -> Path:
+        """Try each node in turn, and retry those whose failure may be transient."""
+        sha256, started_at = download.sha256, self._clock.now()
+        retry_until: dict[str, float] = {}
         reason = ""
         while True:
             now = self._clock.now()
             for source in self._sources.order(self._state(), sha256, now, self._rng):
-                if until.get(source.id, now) < now:
+                if retry_until.get(source.id, now) < now:
                     continue
                 try:
-                    return await receiving.fetch_from(source, self._sources.addresses(source))
+                    return await download.fetch_from(source, self._sources.addresses(source))
                 except SourceError as error:
                     reason = f"{source.id}: {error}"
-                    until[source.id] = begun + RETRY_WINDOW_S[error.fault]
-                    self._note(source.id, sha256, error)
-            if max(until.values(), default=now) <= self._clock.now():
+                    retry_until[source.id] = started_at + RETRY_WINDOW_S[error.fault]
+                    self._record_failure(source.id, sha256, error)
+            if max(retry_until.values(), default=now) <= self._clock.now():
                 break
             await self._clock.sleep(RETRY_INTERVAL_S * self._rng.uniform(0.5, 1.5))
-        if not until:
-            raise BlobError(f"the file {sha256} is not here, and no node can be asked for it")
-        many = "1 node" if len(until) == 1 else f"{len(until)} nodes"
-        raise BlobError(f"the file {sha256} did not come from the {many} asked ({reason})")
+        if not retry_until:
+            raise BlobError(f"cannot fetch file {sha256}: no peer accepts connections")
+        tried = "1 node" if len(retry_until) == 1 else f"{len(retry_until)} nodes"
+        raise BlobError(f"cannot fetch file {sha256}: tried {tried} ({reason})")
 
-    def _note(self, node: str, sha256: str, error: SourceError) -> None:
-        # Where the maker cannot be asked, most of the others have not got it: that is no news.
-        say = log.debug if error.fault in ("lacks", "busy") else log.info
-        say("a node sent no blob", node=node, sha256=sha256, reason=str(error))
+    def _record_failure(self, node: str, sha256: str, error: SourceError) -> None:
+        # Misses are expected when the node that produced the blob is unreachable.
+        emit = log.debug if error.fault in ("lacks", "busy") else log.info
+        emit("fetch from peer failed", node=node, sha256=sha256, reason=str(error))
         if error.fault == "lacks":
             self._sources.record_miss(node, sha256, self._clock.now())
         elif error.fault != "busy":
             self._sources.record_failure(node, self._clock.now())
 
     @asynccontextmanager
-    async def _connected(self) -> AsyncGenerator[httpx.AsyncClient, None]:
-        """One client for all that is fetched at a time: renewed certificates come with the next."""
+    async def _open_client(self) -> AsyncGenerator[httpx.AsyncClient, None]:
+        """Share one client among concurrent fetches. The next client uses renewed certificates."""
         if self._client is None:
             timeout = httpx.Timeout(READ_TIMEOUT_S, connect=CONNECT_TIMEOUT_S, pool=None)
             self._client = httpx.AsyncClient(

@@ -1,8 +1,8 @@
-"""Records events and games over time in a local SQLite file: to be looked at, never to decide by.
+"""Record events and game counts in a local SQLite database, for display only.
 
-Fed from the log, so that it can be lost: an entry is recorded once however often it comes (events
-are known by log index and ordinal), and a missing file is filled again from what the log still has.
-What only this node observed (a failed loop) is recorded beside it without an index.
+The database is disposable: it is rebuilt from the entries that remain in the Raft log. Recording is
+idempotent because events are keyed by log index and ordinal. Local events, such as a failed
+background loop, are stored without an index.
 """
 
 import sqlite3
@@ -37,8 +37,10 @@ from ringrift.wire.events import (
 from ringrift.wire.views import EventView, MetricValue
 
 MAX_EVENTS = 100_000
-"""Events kept however old; of older ones those that do not come with every item of work stay for
-`RETENTION_MS`, in all up to ten times as many."""
+"""The number of recent events that are kept regardless of age.
+
+Earlier events, except routine ones, are kept for `RETENTION_MS`, up to ten times this total.
+"""
 RETENTION_MS = 30 * 86_400_000
 TRIM_EVERY = 1_000
 
@@ -70,72 +72,75 @@ CREATE TABLE IF NOT EXISTS means (
 CREATE TABLE IF NOT EXISTS progress (one INTEGER PRIMARY KEY CHECK (one = 1), applied INTEGER);
 INSERT OR IGNORE INTO progress VALUES (1, 0);
 """
-_TOLD = "name || ' ' || ifnull(config, '') || ' ' || ifnull(node, '') || ' ' || text"
-_PASSING = ", ".join(
+_SEARCH_TEXT = "name || ' ' || ifnull(config, '') || ' ' || ifnull(node, '') || ' ' || text"
+_ROUTINE_EVENTS = ", ".join(
     f"'{kind.__struct_config__.tag}'"
     for kind in (WorkQueued, WorkClaimed, WorkCompleted, WorkReturned, ShardRegistered)
 )
-"""What comes with every item of work: by far most events, and nobody asks for them next month."""
+"""Events that every work item produces. They are the vast majority and have no long-term value."""
 PROMOTED = str(ModelPromoted.__struct_config__.tag)
 RATE_WINDOW_MS = 300_000
 MIN_RATE_SPAN_MS = 30_000
-"""Shortest measurement of a rate: children that began together hand in together, and the first few
-seconds would promise several times of what comes."""
+"""The shortest span over which a rate is reported.
+
+Jobs that start together also submit together, so a shorter span would overstate the rate.
+"""
 
 log: structlog.stdlib.BoundLogger = structlog.get_logger("history")
 _fields_decoder: msgspec.json.Decoder[dict[str, MetricValue]] = json_decoder(dict[str, MetricValue])
 T = TypeVar("T")
 
 MAX_CORRUPT_FILES = 3
-"""So many files that were damaged are kept."""
+"""The number of corrupt databases kept for inspection."""
 CORRUPTION_CODES = (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB)
-"""What SQLite says of a damaged file; it says other things of one that another program has locked,
-that this user may not write, or for which there is no room."""
+"""SQLite errors that indicate corruption, as opposed to a lock, a read-only file or a full disk."""
 
 
-def _is_damage(error: sqlite3.Error) -> bool:
+def _is_corruption(error: sqlite3.Error) -> bool:
     code: int | None = getattr(error, "sqlite_errorcode", None)
-    if code is None:  # a text that is none any more: Python says so, not SQLite
+    if code is None:  # Python, not SQLite, reports text that is not valid UTF-8.
         return isinstance(error, sqlite3.OperationalError)
     return code & 0xFF in CORRUPTION_CODES
 
 
 def open_history(path: Path) -> "History":
-    """Open the history; a damaged one is set aside, since the log can fill a new one.
+    """Open the history database, replacing it if it is corrupt.
 
-    One that cannot be used now stays as it is, and this boot keeps what happens in memory: the log
-    fills the file at the next start.
+    If the file is only temporarily unusable, leave it untouched and record in memory. The file
+    catches up from the Raft log at the next start.
     """
     try:
         return History(path)
     except sqlite3.Error as error:
-        # Tables that are not as they should be are an error of the question, elsewhere a defect.
-        if not _is_damage(error) and error.sqlite_errorcode & 0xFF != sqlite3.SQLITE_ERROR:
-            log.error("the history cannot be written until the next start", reason=str(error))
+        # SQLITE_ERROR while opening means a wrong schema. Anywhere else it would be a bug.
+        if not _is_corruption(error) and error.sqlite_errorcode & 0xFF != sqlite3.SQLITE_ERROR:
+            log.error(
+                "history file is unusable; recording in memory until restart", reason=str(error)
+            )
             return History(Path(":memory:"))
-        _set_aside(path, error)
+        _quarantine_file(path, error)
         return History(path)
 
 
-def _set_aside(path: Path, error: sqlite3.Error) -> None:
-    """Keep a damaged file beside the new one, and of those before it the newest."""
-    endings = (old.name.rpartition("-")[2] for old in path.parent.glob(f"{path.stem}.damaged-*"))
-    kept = sorted(int(ending) for ending in endings if ending.isdigit())
-    aside = path.with_suffix(f".damaged-{kept[-1] + 1 if kept else 1}")
+def _quarantine_file(path: Path, error: sqlite3.Error) -> None:
+    """Rename a corrupt database, keeping only the most recent `MAX_CORRUPT_FILES` of them."""
+    suffixes = (old.name.rpartition("-")[2] for old in path.parent.glob(f"{path.stem}.damaged-*"))
+    kept = sorted(int(suffix) for suffix in suffixes if suffix.isdigit())
+    target = path.with_suffix(f".damaged-{kept[-1] + 1 if kept else 1}")
     for number in kept[: -MAX_CORRUPT_FILES + 1]:
-        for ending in ("-wal", "-shm", ""):
-            Path(f"{path.with_suffix(f'.damaged-{number}')}{ending}").unlink(missing_ok=True)
-    # What SQLite keeps beside a file would be taken for a part of the next one.
-    for ending in ("-wal", "-shm", ""):
+        for suffix in ("-wal", "-shm", ""):
+            Path(f"{path.with_suffix(f'.damaged-{number}')}{suffix}").unlink(missing_ok=True)
+    # Move the WAL files too, or SQLite would apply them to the new database.
+    for suffix in ("-wal", "-shm", ""):
         with suppress(FileNotFoundError):
-            Path(f"{path}{ending}").replace(f"{aside}{ending}")
-    log.error("the history was damaged; another one is begun", kept=str(aside), reason=str(error))
+            Path(f"{path}{suffix}").replace(f"{target}{suffix}")
+    log.error("history file was corrupt and has been replaced", kept=str(target), reason=str(error))
 
 
 def _connect(path: Path) -> sqlite3.Connection:
-    # Calls come from changing threads, one at a time.
+    # Calls come from different threads, but never concurrently.
     db = sqlite3.connect(path, isolation_level="IMMEDIATE", check_same_thread=False)
-    # That of SQLite knows ASCII only.
+    # SQLite's lower() handles only ASCII.
     db.create_function("lowered", 1, str.lower, deterministic=True)
     try:
         db.executescript(SCHEMA)
@@ -146,59 +151,65 @@ def _connect(path: Path) -> sqlite3.Connection:
 
 
 class History:
-    """The history file of one node; `is_behind` when another file was begun and nobody fills it."""
+    """A node's history database.
+
+    Attributes:
+        is_behind: Whether the file was replaced and log replay has not yet restarted.
+    """
 
     def __init__(self, path: Path) -> None:
         self._path = path
         self._db = _connect(path)
         last = self._db.execute("SELECT seq FROM sqlite_sequence WHERE name = 'events'").fetchone()
-        self._newest = int(last[0]) if last else 0
+        self._last_seq = int(last[0]) if last else 0
         self.is_behind = False
 
     def close(self) -> None:
         self._db.close()
 
     def run_with_recovery(self, work: Callable[[], T]) -> T:
-        """Do something with this history, in another file if this one turns out to be damaged.
+        """Run a database operation. If it detects corruption, replace the file and retry once.
 
-        Damage in the middle of a file shows only when something is looked for there.
+        Corruption in the middle of a file is detected only when a query reads that page.
         """
         try:
             return work()
         except sqlite3.DatabaseError as error:
-            if not _is_damage(error):
+            if not _is_corruption(error):
                 raise
-            self._begin_another(error)
+            self._replace_database(error)
         return work()
 
-    def _begin_another(self, error: sqlite3.Error) -> None:
-        """Set the file aside and begin one whose numbers go on, for those who follow them."""
+    def _replace_database(self, error: sqlite3.Error) -> None:
+        """Replace the database, continuing its sequence numbers so that cursors stay valid."""
         self._db.close()
         self.is_behind = True
         try:
-            _set_aside(self._path, error)
+            _quarantine_file(self._path, error)
             self._db = _connect(self._path)
         except (sqlite3.Error, OSError) as reason:
-            log.error("the history cannot be written until the next start", reason=str(reason))
+            log.error(
+                "history file is unusable; recording in memory until restart", reason=str(reason)
+            )
             self._db = _connect(Path(":memory:"))
         with self._db:
-            self._db.execute("INSERT INTO sqlite_sequence VALUES ('events', ?)", (self._newest,))
+            self._db.execute("INSERT INTO sqlite_sequence VALUES ('events', ?)", (self._last_seq,))
 
     @property
     def applied_index(self) -> int:
-        """The newest log entry that is recorded here, 0 before the first."""
+        """The index of the last recorded log entry, or 0 if there is none."""
         (index,) = self._db.execute("SELECT applied FROM progress").fetchone()
         return int(index)
 
     def begin_replay(self) -> int:
-        """Have it filled by whoever calls, from the entry after the one that is returned."""
+        """Resume recording, and return the log index after which the caller must replay."""
         self.is_behind = False
         return self.applied_index
 
     def record(self, entries: Iterable[Applied]) -> list[EventView]:
-        """Record what log entries did; returns the events that were new, in order."""
+        """Record the events of applied log entries and return the new events in order."""
         if self.is_behind:
-            return []  # they come again, after the older ones
+            return []  # These entries will be replayed after the earlier ones.
         new: list[EventView] = []
         with self._db:
             for applied in entries:
@@ -207,12 +218,12 @@ class History:
                     new += [view] if view is not None else []
                     if isinstance(event, ShardRegistered):
                         self._insert_games(event.shard, applied.at_ms, event.config, event.games)
-                self._advance(applied.index)
+                self._advance_index(applied.index)
             self._trim(new)
         return new
 
     def record_local(self, event: AnyEvent, at_ms: int) -> EventView:
-        """Record what only this node knows of."""
+        """Record an event that does not come from the Raft log."""
         with self._db:
             view = self._insert(event, at_ms, None, None)
             assert view is not None
@@ -220,24 +231,27 @@ class History:
         return view
 
     def backfill(self, shards: Iterable[Shard], applied_index: int) -> None:
-        """Take the games from the state, when the log no longer reaches back to what is missing."""
+        """Restore game counts from the shard index when the missing log entries were compacted."""
         with self._db:
             for shard in shards:
                 facts = shard.facts
                 self._insert_games(facts.sha256, shard.at_ms, facts.config, facts.games)
-            self._advance(applied_index)
+            self._advance_index(applied_index)
 
     def recent(self, limit: int, after: int | None, search: str = "") -> tuple[EventView, ...]:
-        """Return at most `limit` events, oldest first: the first after `after`, or the newest.
+        """Return matching events, oldest first.
 
-        Only those in which every word of `wanted` occurs.
+        Args:
+            limit: The maximum number of events.
+            after: The sequence number to continue after, or None for the most recent events.
+            search: Words that must all occur in an event, ignoring case.
         """
         words = search.lower().split()
-        matching = "".join(f" AND instr(lowered({_TOLD}), ?)" for _ in words)
+        matching = "".join(f" AND instr(lowered({_SEARCH_TEXT}), ?)" for _ in words)
         order = "DESC" if after is None else "ASC"
         query = f"SELECT * FROM events WHERE seq > ?{matching} ORDER BY seq {order} LIMIT ?"
         rows = self._db.execute(query, (after or 0, *words, limit)).fetchall()
-        return tuple(_view(row) for row in (reversed(rows) if after is None else rows))
+        return tuple(_row_to_view(row) for row in (reversed(rows) if after is None else rows))
 
     def games_since(self, at_ms: int) -> list[tuple[str, int, int]]:
         """Return (config, at_ms, games) of the shards registered since `at_ms`, oldest first."""
@@ -247,17 +261,19 @@ class History:
     def read_series(
         self, first: int, end: int, step_ms: int
     ) -> tuple[list[tuple[str, int, int]], list[tuple[str, int, float]]]:
-        """Return (config, step, games) and (name, step, mean) of the steps `first` to `end`."""
+        """Return (config, step, games) and (name, step, mean) rows for steps in [first, end)."""
         games = (
             "SELECT config, at_ms / :ms, sum(games) FROM games"
             " WHERE at_ms >= :first * :ms AND at_ms < :end * :ms GROUP BY 1, 2"
         )
         means = "SELECT name, step, mean FROM means WHERE step >= :first AND step < :end"
-        asked = {"ms": step_ms, "first": first, "end": end}
-        return self._db.execute(games, asked).fetchall(), self._db.execute(means, asked).fetchall()
+        parameters = {"ms": step_ms, "first": first, "end": end}
+        return self._db.execute(games, parameters).fetchall(), self._db.execute(
+            means, parameters
+        ).fetchall()
 
     def store_means(self, step: int, means: Mapping[str, float], first: int, step_ms: int) -> None:
-        """Keep the means of a step, and neither these nor games from before the `first` one."""
+        """Store a step's means, and delete means and game counts from before step `first`."""
         rows = [(step, name, mean) for name, mean in means.items()]
         with self._db:
             self._db.executemany("INSERT OR REPLACE INTO means VALUES (?, ?, ?)", rows)
@@ -265,8 +281,7 @@ class History:
             self._db.execute("DELETE FROM games WHERE at_ms < ?", (first * step_ms,))
 
     def last_at_ms(self) -> dict[tuple[str, str | None], int]:
-        """Return when an event of each name was last recorded: of each config, and under None of
-        any."""
+        """Return the latest time of each (event name, config). A config of None covers them all."""
         query = "SELECT name, config, max(at_ms) FROM events GROUP BY name, config"
         found: dict[tuple[str, str | None], int] = {}
         for name, config, at_ms in self._db.execute(query):
@@ -275,7 +290,7 @@ class History:
         return found
 
     def promotions(self) -> list[tuple[str, int]]:
-        """Return (model, at_ms) of every network that became champion, oldest first."""
+        """Return (model, at_ms) for each promotion to champion, oldest first."""
         query = "SELECT fields, at_ms FROM events WHERE name = ? ORDER BY at_ms"
         found = self._db.execute(query, (PROMOTED,))
         return [(str(_fields_decoder.decode(fields)["model"]), at_ms) for fields, at_ms in found]
@@ -293,11 +308,11 @@ class History:
         )
         if cursor.rowcount == 0:
             return None
-        self._newest = cursor.lastrowid or self._newest
+        self._last_seq = cursor.lastrowid or self._last_seq
         found = self._db.execute("SELECT * FROM events WHERE seq = ?", (cursor.lastrowid,))
-        return _view(found.fetchone())
+        return _row_to_view(found.fetchone())
 
-    def _advance(self, index: int) -> None:
+    def _advance_index(self, index: int) -> None:
         self._db.execute("UPDATE progress SET applied = max(applied, ?)", (index,))
 
     def _insert_games(self, shard: str, at_ms: int, config: str, games: int) -> None:
@@ -309,18 +324,18 @@ class History:
         if any(view.seq % TRIM_EVERY == 0 for view in new):
             last, oldest_ms = new[-1].seq, int(new[-1].at * 1000) - RETENTION_MS
             self._db.execute(
-                f"DELETE FROM events WHERE seq <= ? AND (at_ms < ? OR name IN ({_PASSING}))",
+                f"DELETE FROM events WHERE seq <= ? AND (at_ms < ? OR name IN ({_ROUTINE_EVENTS}))",
                 (last - MAX_EVENTS, oldest_ms),
             )
             self._db.execute("DELETE FROM events WHERE seq <= ?", (last - 10 * MAX_EVENTS,))
 
 
 def event_name(event: AnyEvent) -> str:
-    """Return the name under which an event is known everywhere: its tag."""
+    """Return an event's public name, which is its serialization tag."""
     return str(event.__struct_config__.tag)
 
 
-def _view(
+def _row_to_view(
     row: tuple[int, int, str, str | None, str | None, int | None, int, str, str],
 ) -> EventView:
     seq, at_ms, name, config, node, index, _ordinal, text, fields = row
@@ -338,10 +353,14 @@ def _view(
 
 @dataclass(slots=True)
 class Recorder:
-    """Every event is recorded first and published to `recorded` then, with its number.
+    """The background loops that store events and then publish them.
 
-    `local` carries what this node observed itself; what the cluster decided comes from `replica`.
-    `promoted` says of each network when it became champion, as far as the history goes back.
+    Attributes:
+        replica: The source of committed cluster events.
+        local: The source of events that only this node observes.
+        recorded: Receives each stored event with its sequence number.
+        database_thread: Runs database calls one at a time, outside the event loop.
+        promoted: The recorded times at which each model became champion.
     """
 
     history: History
@@ -351,21 +370,21 @@ class Recorder:
     database_thread: BlockingRunner
     clock: Clock
     promoted: Mapping[str, tuple[int, ...]] = field(default_factory=dict[str, tuple[int, ...]])
-    _order: trio.Lock = field(default_factory=trio.Lock)
+    _publish_lock: trio.Lock = field(default_factory=trio.Lock)
     _games: dict[str, deque[tuple[int, int]]] = field(
         default_factory=dict[str, deque[tuple[int, int]]]
     )
     _last_at_ms: dict[tuple[str, str | None], int] = field(
         default_factory=dict[tuple[str, str | None], int]
     )
-    _filling: trio.CancelScope = field(default_factory=trio.CancelScope)
+    _replay_scope: trio.CancelScope = field(default_factory=trio.CancelScope)
     _published: int = 0
 
     def games_per_s(self, config: str) -> float | None:
-        """Games a second by the shards of the last five minutes.
+        """Return the games per second over the last five minutes.
 
-        None while fewer than two came, or the first of them less than half a minute ago, which
-        only starts the measurement: its own games began earlier.
+        The first shard only starts the measurement, because its games began earlier. The result is
+        None until there are two shards and the first is 30 seconds old.
         """
         shards = self._games.get(config, deque())
         now_ms = self.clock.wall_ms()
@@ -378,8 +397,7 @@ class Recorder:
         return 1000 * games / elapsed_ms if elapsed_ms >= MIN_RATE_SPAN_MS else None
 
     def last_at_ms(self, event: str, config: str | None = None) -> int | None:
-        """When an event of this name was last recorded, of one config or of any; None if it never
-        was."""
+        """Return when an event last occurred for `config` (default: any), or None if never."""
         return self._last_at_ms.get((event, config))
 
     async def recent(
@@ -387,45 +405,45 @@ class Recorder:
     ) -> tuple[EventView, ...]:
         return await self.execute(lambda: self.history.recent(limit, after, search))
 
-    async def execute(self, question: Callable[[], T]) -> T:
-        """Ask the history something in its thread; a damaged file is begun anew, and filled."""
-        answer = await self.database_thread(lambda: self.history.run_with_recovery(question))
+    async def execute(self, operation: Callable[[], T]) -> T:
+        """Run an operation in the database thread, and rebuild the database if it is corrupt."""
+        result = await self.database_thread(lambda: self.history.run_with_recovery(operation))
         if self.history.is_behind:
-            self._filling.cancel()  # and begun again, from the first entry that there is
-        return answer
+            self._replay_scope.cancel()  # Restart replay from the oldest available entry.
+        return result
 
-    async def run_feed(self, pulse: LoopReporter) -> None:
-        """Record what the log says, from where the file ends, until cancelled."""
+    async def run_feed(self, reporter: LoopReporter) -> None:
+        """Record events from the Raft log until cancelled."""
         while True:
-            with trio.CancelScope() as self._filling:
-                await self._fill(pulse)
+            with trio.CancelScope() as self._replay_scope:
+                await self._replay(reporter)
 
-    async def _fill(self, pulse: LoopReporter) -> None:
-        """Record what the log says, from where the file ends, until that is damaged."""
-        # First, so that damage which the next questions find begins this again, and only once.
+    async def _replay(self, reporter: LoopReporter) -> None:
+        """Reload the cached statistics, then follow the Raft log from the last recorded entry."""
+        # Do this first, so that corruption found by the queries below causes exactly one restart.
         index = await self.execute(self.history.begin_replay)
         since_ms = self.clock.wall_ms() - RATE_WINDOW_MS
         recorded = await self.execute(lambda: self.history.games_since(since_ms))
-        self._games.clear()  # after a restart all of them are among those recorded
+        self._games.clear()  # If this loop restarted, `recorded` already includes these games.
         for config, at_ms, games in recorded:
             self._count_games(config, at_ms, games)
         self._last_at_ms |= await self.execute(self.history.last_at_ms)
         self.promoted = {}
         for model, at_ms in await self.execute(self.history.promotions):
             self._count_promotion(model, at_ms)
-        pulse.ready("following the log")
+        reporter.ready("following the Raft log")
         try:
-            await self._follow(self.replica.feed(index), pulse)
+            await self._follow(self.replica.feed(index), reporter)
         except FeedBehindError as behind:
             shards = list(self.replica.state.shards.rows.values())
             oldest = behind.oldest
             await self.execute(lambda: self.history.backfill(shards, oldest))
-            await self._follow(self.replica.feed(oldest), pulse)
+            await self._follow(self.replica.feed(oldest), reporter)
 
-    async def _follow(self, feed: AsyncIterator[Applied], pulse: LoopReporter) -> None:
+    async def _follow(self, feed: AsyncIterator[Applied], reporter: LoopReporter) -> None:
         async for applied in feed:
             await self._record(applied)
-            pulse.report(
+            reporter.report(
                 {
                     "index": applied.index,
                     "events": self.recorded.published,
@@ -436,13 +454,13 @@ class Recorder:
 
     async def _record(self, applied: Applied) -> None:
         if not applied.events:
-            return  # recorded with the next entry that says something; a feed may repeat itself
-        async with self._order:
+            return  # The index is saved with the next event. Replaying this entry is harmless.
+        async with self._publish_lock:
             events = await self.execute(lambda: self.history.record([applied]))
-            is_news = applied.index > self._published
+            is_new = applied.index > self._published
             self._published = max(self._published, applied.index if events else 0)
             for event in events:
-                if is_news:
+                if is_new:
                     self.recorded.publish(event)
                 for config in (event.config, None):
                     self._last_at_ms[event.name, config] = applied.at_ms
@@ -452,20 +470,20 @@ class Recorder:
             if isinstance(event, ShardRegistered):
                 self._count_games(event.config, applied.at_ms, event.games)
 
-    async def run_local(self, pulse: LoopReporter) -> None:
-        """Record what this node observes itself, until cancelled."""
+    async def run_local(self, reporter: LoopReporter) -> None:
+        """Record local events until cancelled."""
         with self.local.subscribe() as events:
-            pulse.ready("waiting for events")
+            reporter.ready("waiting for events")
             async for event in events:
                 at_ms = self.clock.wall_ms()
-                async with self._order:
+                async with self._publish_lock:
                     record = partial(self.history.record_local, event, at_ms)
                     self.recorded.publish(await self.execute(record))
-                pulse.report({"events": self.local.published, "dropped": self.local.dropped})
+                reporter.report({"events": self.local.published, "dropped": self.local.dropped})
 
     def _count_games(self, config: str, at_ms: int, games: int) -> None:
         self._games.setdefault(config, deque(maxlen=10_000)).append((at_ms, games))
 
     def _count_promotion(self, model: str, at_ms: int) -> None:
-        # Another mapping each time: who holds the last one may compare the two.
+        # Copy on write, so that readers can detect changes by comparing with their old mapping.
         self.promoted = {**self.promoted, model: (*self.promoted.get(model, ()), at_ms)}

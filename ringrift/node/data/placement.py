@@ -1,8 +1,8 @@
-"""Decides which files this node is to copy from others, and which of its own may go. Pure.
+"""Pure decisions about which files a node replicates and which it deletes.
 
-A needed file is to lie on two machines, on three where there are five that could have it. Who takes
-a missing copy follows from the names of file and node, so that nodes agree without asking: training
-nodes first, since fits read most files.
+Each needed file has two replicas, or three if there are at least five eligible nodes. Replicas are
+placed by rendezvous hashing, so nodes agree without coordination. Training nodes are preferred
+because they read most files.
 """
 
 import zlib
@@ -16,12 +16,13 @@ from ringrift.node.state.files import NeededFile
 from ringrift.node.state.members import Member
 from ringrift.node.state.state import ClusterState
 
-MIN_REPLICAS, LARGE_CLUSTER_REPLICAS, LARGE_CLUSTER_NODES = 2, 3, 5
-"""Copies of a file, and with so many nodes one more."""
+MIN_REPLICAS = 2
+LARGE_CLUSTER_REPLICAS = 3
+LARGE_CLUSTER_NODES = 5
 MAX_HOLDERS = 5
-"""So many the state needs to know of; all nodes that train come to have most files."""
+"""The number of holders worth recording per file. Every training node ends up with most files."""
 MIN_RETENTION_S = 3600.0
-"""A file may be needed by something that the state does not know yet, if it is younger."""
+"""Minimum age for deletion. A newer file may be needed by work that is not yet in the state."""
 
 
 def is_ephemeral(row: Member) -> bool:
@@ -31,10 +32,13 @@ def is_ephemeral(row: Member) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class ReplicaPlacement:
-    """The nodes whose copies count: they work, and others can fetch from them.
+    """The nodes whose copies count as replicas.
 
-    Those that may vanish with their disks are not `lasting`. They count where there are fewer than
-    two others, but no file is to lie on them alone. Those that are `full` take no more.
+    Attributes:
+        eligible: Schedulable, reachable nodes that accept inbound connections. Ephemeral nodes are
+            included only if fewer than two nodes are durable.
+        durable: Eligible nodes that are not ephemeral. Each file needs a replica on one of them.
+        full: Nodes without disk space for new replicas.
     """
 
     eligible: dict[str, Member]
@@ -45,38 +49,38 @@ class ReplicaPlacement:
     def from_state(
         state: ClusterState, unreachable: AbstractSet[str], full: AbstractSet[str] = frozenset()
     ) -> "ReplicaPlacement":
-        """Choose them among the members; nobody can reach those that are `away`."""
-        able = [
+        """Select the eligible nodes from the cluster's members."""
+        candidates = [
             row
             for row in state.members.nodes()
             if row.is_schedulable and row.reach.inbound and row.id not in unreachable
         ]
-        lasting = [row for row in able if not is_ephemeral(row)]
-        chosen = lasting if len(lasting) >= MIN_REPLICAS else able
+        durable = [row for row in candidates if not is_ephemeral(row)]
+        eligible = durable if len(durable) >= MIN_REPLICAS else candidates
         return ReplicaPlacement(
-            {r.id: r for r in chosen}, frozenset(row.id for row in lasting), full
+            {row.id: row for row in eligible}, frozenset(row.id for row in durable), full
         )
 
     @property
     def replication_factor(self) -> int:
-        """How many copies there are to be of a file."""
+        """The target number of replicas per file."""
         return min(
             LARGE_CLUSTER_REPLICAS if len(self.eligible) >= LARGE_CLUSTER_NODES else MIN_REPLICAS,
             len(self.eligible),
         )
 
     def count_missing(self, holders: Iterable[str]) -> int:
-        """How many copies a file lacks that these nodes have."""
-        kept = [holder for holder in holders if holder in self.eligible]
-        on_none_that_lasts = bool(self.durable) and self.durable.isdisjoint(kept)
-        return max(self.replication_factor - len(kept), int(on_none_that_lasts))
+        """Return how many more replicas a file with these holders needs."""
+        replicas = [holder for holder in holders if holder in self.eligible]
+        needs_durable = bool(self.durable) and self.durable.isdisjoint(replicas)
+        return max(self.replication_factor - len(replicas), int(needs_durable))
 
     def choose_targets(self, sha256: str, holders: Iterable[str]) -> list[str]:
-        """Who takes the missing copies of a file."""
+        """Return the nodes that should store a file's missing replicas."""
 
         def rank(node: str) -> tuple[bool, bool, int]:
-            life = self.eligible[node].life
-            trains = life is not None and "training" in life.abilities.kinds
+            boot = self.eligible[node].life
+            trains = boot is not None and "training" in boot.abilities.kinds
             hashed = zlib.crc32(f"{node} {sha256}".encode())
             return node not in self.durable, not trains, hashed
 
@@ -86,13 +90,19 @@ class ReplicaPlacement:
 
 @dataclass(slots=True)
 class ReplicaScan:
-    """What a look at the needed files found, from the point of view of node `me`.
+    """The replication status of the needed files, as seen by node `me`.
 
-    `here` are the files that it has. `fetch` are those it is to copy, by how many copies there are,
-    `push` those that it must send since nobody can come for them, `has` and `lacks` what it has to
-    tell the others. By kind of file, `files` counts all, `few` those with too few copies, and
-    `unavailable` those that only machines have which are away. `alone` says of how many a node has the
-    only available copy. `awaiting_fetch` are local files that other nodes should fetch from here.
+    Attributes:
+        local: The files stored on this node.
+        fetch: (replica count, hash) of each file that this node should fetch.
+        push: Files to upload because peers cannot connect to this node.
+        awaiting_fetch: Local files that peers should fetch from this node.
+        has: Local files to report, because the state does not list this node as a holder.
+        lacks: Missing files that the state lists on this node.
+        files: The number of files of each kind.
+        under_replicated: The number of files of each kind that have too few replicas.
+        unavailable: The number of files of each kind that exist only on unreachable nodes.
+        sole_copies: The number of files for which each node has the only available copy.
     """
 
     state: ClusterState
@@ -111,7 +121,7 @@ class ReplicaScan:
     sole_copies: Counter[str] = field(default_factory=Counter[str])
 
     def add_files(self, files: Iterable[NeededFile]) -> None:
-        """Take in some of the files."""
+        """Classify a batch of files."""
         reachable = self.state.members.rows[self.me].reach.inbound
         members = {row.id for row in self.state.members.nodes()}
         for sha256, kind, holders in files:
@@ -119,10 +129,10 @@ class ReplicaScan:
             current = members.intersection(holders)
             if len(available := current - self.unreachable or current) == 1:
                 self.sole_copies.update(available)
-            is_here = sha256 in self.local
-            if is_here and self.me not in holders and self._should_report(holders):
+            is_local = sha256 in self.local
+            if is_local and self.me not in holders and self._should_report(holders):
                 self.has.append(sha256)
-            elif not is_here and self.me in holders:
+            elif not is_local and self.me in holders:
                 self.lacks.append(sha256)
             if not self.placement.count_missing(holders):
                 continue
@@ -130,7 +140,7 @@ class ReplicaScan:
             if not self.state.has_reachable_holder(holders, self.unreachable):
                 if self.state.has_reachable_holder(holders, frozenset()):
                     self.unavailable[kind] += 1
-            elif is_here:
+            elif is_local:
                 if self.placement.eligible.keys().isdisjoint(current - {self.me}):
                     if not reachable:
                         self.push.append(sha256)
@@ -147,7 +157,7 @@ class ReplicaScan:
 
 
 class StoredFile(NamedTuple):
-    """A file on this node's disk: its hash, its length, when it came, and how many names it has."""
+    """A local blob's hash, size, modification time and hard link count."""
 
     sha256: str
     bytes: int
@@ -157,8 +167,13 @@ class StoredFile(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class RetentionPolicy:
-    """What is to stay on a disk: all files that are `needed`, of the others `spare_bytes` at most,
-    and none that are `worthless`."""
+    """The files to keep on a node.
+
+    Attributes:
+        needed: Files that are always kept.
+        obsolete: Files that are deleted as soon as they are not needed.
+        spare_bytes: The size limit for all other files.
+    """
 
     needed: AbstractSet[str]
     obsolete: AbstractSet[str]
@@ -168,18 +183,17 @@ class RetentionPolicy:
 def select_for_deletion(
     files: Iterable[StoredFile], policy: RetentionPolicy, now_s: float
 ) -> list[str]:
-    """The files to delete: of those that nothing needs the worthless ones, and the oldest for which
-    there is no room.
+    """Return the obsolete files, and the oldest unneeded files that exceed the size limit.
 
-    One with another name is being handed in by whoever made it, or somebody keeps it.
+    A file with a second hard link is kept, because it is being submitted or is used elsewhere.
     """
-    spare = [file for file in files if file.sha256 not in policy.needed and file.links == 1]
-    kept, gone = 0, list[str]()
-    for file in sorted(spare, key=lambda file: file.at_s, reverse=True):
+    unneeded = [file for file in files if file.sha256 not in policy.needed and file.links == 1]
+    total_bytes, selected = 0, list[str]()
+    for file in sorted(unneeded, key=lambda file: file.at_s, reverse=True):
         if file.sha256 in policy.obsolete:
-            gone.append(file.sha256)
+            selected.append(file.sha256)
             continue
-        kept += file.bytes
-        if kept > policy.spare_bytes and now_s - file.at_s >= MIN_RETENTION_S:
-            gone.append(file.sha256)
-    return gone
+        total_bytes += file.bytes
+        if total_bytes > policy.spare_bytes and now_s - file.at_s >= MIN_RETENTION_S:
+            selected.append(file.sha256)
+    return selected

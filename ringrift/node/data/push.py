@@ -84,7 +84,7 @@ class Pusher:
         """Count accepted files and failed attempts."""
         return {"pushed": self._pushed, "refused": self._refused}
 
-    async def run(self, pulse: LoopReporter) -> None:
+    async def run(self, reporter: LoopReporter) -> None:
         """Report status and expire old failures until cancelled."""
         while True:
             cutoff = self.clock.now() - FAILURE_TTL_S
@@ -92,7 +92,7 @@ class Pusher:
             if not self._failed_at:
                 self.last_error, self._all_failed = "", False
             reason = self.last_error or f"files uploaded to peers: {self._pushed}"
-            pulse.report(self.metrics(), reason, healthy=not self._all_failed)
+            reporter.report(self.metrics(), reason, healthy=not self._all_failed)
             await self.clock.sleep(REPORT_INTERVAL_S)
 
     async def push(self, sha256: str, required: Callable[[], bool] = lambda: True) -> None:

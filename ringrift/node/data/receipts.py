@@ -33,11 +33,11 @@ class UploadReceipts:
             self._deadlines[sha256] = self.clock.now() + REGISTRATION_TIMEOUT_S
             self._wakeup.notify()
 
-    async def run(self, pulse: LoopReporter) -> None:
+    async def run(self, reporter: LoopReporter) -> None:
         """Report files until cancelled."""
         recorded = 0
         while True:
-            pulse.report({"recorded": recorded}, f"uploads recorded as replicas: {recorded}")
+            reporter.report({"recorded": recorded}, f"uploads recorded as replicas: {recorded}")
             await self._wakeup.wait(POLL_INTERVAL_S if self._deadlines else REGISTRATION_TIMEOUT_S)
             state, now = self.state(), self.clock.now()
             registered = {

@@ -1,12 +1,13 @@
-"""Keeps needed files on enough machines, and deletes those that nothing needs any more.
+"""Replicate needed files and delete unneeded ones.
 
-Every node looks at the replicated state for itself: what it is to have, it fetches, and it tells
-the others what it has. Both are slow on purpose, so that work has the network and the disk.
+Each node independently scans the replicated state, fetches the files assigned to it and reports the
+files that it holds. This is rate-limited to leave network and disk bandwidth for jobs.
 """
 
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field
+from functools import partial
 
 import trio
 
@@ -17,6 +18,7 @@ from ringrift.node.data.placement import (
     RetentionPolicy,
     select_for_deletion,
 )
+from ringrift.node.data.stranded import FILE_KIND_LABELS
 from ringrift.node.data.transfer import locate_blob
 from ringrift.node.raft.replica import CommitResult
 from ringrift.node.runtime.clock import BlockingRunner, Clock
@@ -28,15 +30,13 @@ from ringrift.node.state.state import ClusterState
 from ringrift.wire.views import MetricValue
 
 MIN_SCAN_INTERVAL_S, MAX_SCAN_INTERVAL_S = 5.0, 30.0
-"""Between two looks at what is needed."""
 FILES_PER_CHECKPOINT = 250
-"""Files that are looked at without letting others work."""
+"""The number of files to scan before yielding to the event loop."""
 MAX_TRANSFERS_PER_ROUND = 32
-"""Files of one round, after which the others hear of them."""
+"""The number of files to transfer before reporting the new replicas."""
 MAX_FILES_PER_REPORT = 512
-"""Files of one command."""
 REMOUNT_TIMEOUT_S = 600.0
-"""How long it waits, when most of its files are gone, before it says so: a disk may come back."""
+"""Delay before reporting that most local files are missing, in case a disk is remounted."""
 FETCH_OVERDUE_S = 20.0
 """A sole copy that no peer has fetched within this time is uploaded instead."""
 CONTACT_TIMEOUT_S = 30.0
@@ -45,16 +45,19 @@ CONTACT_TIMEOUT_S = 30.0
 
 @dataclass(slots=True)
 class Replication:
-    """Copies what this node is to have from the others, and says what it has.
+    """The background loop that fetches this node's replicas and reports them to the cluster.
 
-    `away()` are nodes that cannot be reached, `full()` those whose disks take no more, this one
-    among them. `fetch` has a file come here, at `bytes_per_s` on average, and `publish` uploads a
-    file and returns whether it succeeded. `unconfirmed()` returns the nodes whose liveness is
-    unknown, with the seconds for which it has been.
-
-    By the last look `needed` are all files that work may read, `worthless` the optimisers that no
-    fit goes on with, `alone` says of how many a node has the only copy, and `drained` are nodes
-    that nothing is left on which others could take, None while that is not known.
+    Attributes:
+        unreachable: Returns the nodes that cannot be reached.
+        full: Returns the nodes whose disks are full, which may include this node.
+        fetch: Downloads a file.
+        publish: Uploads a file and returns whether it succeeded.
+        bytes_per_s: The limit on the average transfer rate.
+        unconfirmed: Returns the nodes of unknown liveness, with the seconds it has been unknown.
+        needed: The files that work may read. Each scan updates this and the attributes below.
+        obsolete: Optimizer states that no training job will resume from.
+        sole_copies: The number of files for which each node has the only copy.
+        drained: Draining nodes with no work or files left to move, or None if unknown.
     """
 
     me: str
@@ -75,83 +78,85 @@ class Replication:
     sole_copies: dict[str, int] = field(default_factory=dict[str, int])
     drained: frozenset[str] | None = None
     _copied: int = 0
-    _looks: int = 0
+    _scans: int = 0
     _error: str = ""
     _failed: dict[str, int] = field(default_factory=dict[str, int])
     _waiting_since: dict[str, float] = field(default_factory=dict[str, float])
-    _gone_since: float | None = None
+    _missing_since: float | None = None
 
     def retention_policy(self, in_use: Iterable[str], spare_bytes: int) -> RetentionPolicy:
-        """What is to stay on this disk, with what is worked on `here` and so much that may go."""
+        """Return a policy that keeps needed files, those `in_use`, and `spare_bytes` of others."""
         return RetentionPolicy(self.needed.union(in_use), self.obsolete, spare_bytes)
 
-    async def run(self, pulse: LoopReporter) -> None:
-        """Look, tell and fetch, until cancelled."""
+    async def run(self, reporter: LoopReporter) -> None:
+        """Scan, report and transfer files until cancelled."""
         while True:
-            survey = await self._look()
-            unconfirmed = self._unconfirmed_keepers(survey)
+            scan = await self._scan()
+            unconfirmed = self._list_unconfirmed_nodes(scan)
             if self.state().charter.current.format < REPLICA_TRACKING:
-                pulse.report(reason="copies begin when every node of the cluster is upgraded")
+                reporter.report(reason="replication starts once all nodes are upgraded")
             else:
-                well = not survey.unavailable and self._gone_since is None
-                pulse.report(self._figures(survey), self._in_words(survey), healthy=well)
-                await self._tell(survey.has, await self._gone(survey))
+                healthy = not scan.unavailable and self._missing_since is None
+                reporter.report(
+                    self._collect_metrics(scan), self._describe_status(scan), healthy=healthy
+                )
+                await self._report_files(scan.has, await self._confirm_missing(scan))
                 self._error = ""
-                await self._push(survey)
-                await self._tell(await self._fetch(survey.fetch), [])
+                await self._push(scan)
+                await self._report_files(await self._fetch(scan.fetch), [])
             await self.clock.sleep(MIN_SCAN_INTERVAL_S)
             if not self._waiting_since and not unconfirmed:
                 await self.wakeup.wait(MAX_SCAN_INTERVAL_S)
 
-    async def _look(self) -> ReplicaScan:
+    async def _scan(self) -> ReplicaScan:
         silent = {node for node, age_s in self.unconfirmed().items() if age_s >= CONTACT_TIMEOUT_S}
-        state, away = self.state(), self.unreachable() | silent
+        state, unreachable = self.state(), self.unreachable() | silent
         idle = [
             row.id
             for row in state.members.nodes()
             if row.mode == "draining" and not any(True for _ in state.work.claimed_by(row.id))
         ]
-        # Of the same moment as what is needed: one that comes meanwhile may be the next fit's.
-        optimisers = {model.provenance.state for model in state.models.rows.values()}
-        # What a node handed in before it was idle is among the files that are looked at now.
+        # Read these together with the needed files: a state added during the scan is not obsolete.
+        optimizer_states = {model.provenance.state for model in state.models.rows.values()}
+        # List files after finding the idle nodes, so that their last results are included.
         files: list[NeededFile] = []
         for file in state.needed_files():
             files.append(file)
             if len(files) % FILES_PER_CHECKPOINT == 0:
                 await trio.lowlevel.checkpoint()
-        here = await self.blocking(self.store.hashes)
-        keepers = ReplicaPlacement.from_state(state, away, self.full())
-        survey = ReplicaScan(state, self.me, here, away, keepers)
-        for begin in range(0, len(files), FILES_PER_CHECKPOINT):
-            survey.add_files(files[begin : begin + FILES_PER_CHECKPOINT])
+        local = await self.blocking(self.store.hashes)
+        placement = ReplicaPlacement.from_state(state, unreachable, self.full())
+        scan = ReplicaScan(state, self.me, local, unreachable, placement)
+        for start in range(0, len(files), FILES_PER_CHECKPOINT):
+            scan.add_files(files[start : start + FILES_PER_CHECKPOINT])
             await trio.lowlevel.checkpoint()
         self.needed = frozenset(file.sha256 for file in files)
-        self.obsolete = frozenset(each for each in optimisers if each) - self.needed
+        self.obsolete = frozenset(filter(None, optimizer_states)) - self.needed
         if state.charter.current.format >= REPLICA_TRACKING:
-            self.sole_copies = dict(survey.sole_copies)
+            self.sole_copies = dict(scan.sole_copies)
             self.drained = frozenset(
                 node
                 for node in idle
-                if not survey.sole_copies[node] or not keepers.eligible.keys() - {node}
+                if not scan.sole_copies[node] or not placement.eligible.keys() - {node}
             )
-        await self._verify_one([file.sha256 for file in files if file.sha256 in here])
-        return survey
+        await self._verify_one([file.sha256 for file in files if file.sha256 in local])
+        return scan
 
     async def _verify_one(self, files: list[str]) -> None:
-        """Read one file after the other, look by look: a damaged one goes, and is copied anew."""
-        self._looks += 1
+        """Verify one file per scan, round-robin. A corrupt file is deleted and replicated again."""
+        self._scans += 1
         if files:
-            sha256 = files[self._looks % len(files)]
+            sha256 = files[self._scans % len(files)]
             try:
                 await self.blocking(lambda: self.store.scrub([sha256]))
             except BlobError as error:
                 self._error = str(error)
 
     async def _fetch(self, wanted: list[tuple[int, str]]) -> list[str]:
-        """Copy some files, those that failed before after the others; returns which came."""
-        came = list[str]()
+        """Fetch a batch of files, with previously failed ones last. Return the fetched hashes."""
+        fetched = list[str]()
         self._failed = {sha256: self._failed.get(sha256, 0) for _, sha256 in wanted}
-        order = sorted(wanted, key=lambda each: (self._failed[each[1]], *each))
+        order = sorted(wanted, key=lambda entry: (self._failed[entry[1]], *entry))
         for _, sha256 in order[:MAX_TRANSFERS_PER_ROUND]:
             if self.me in self.full():
                 break
@@ -161,83 +166,85 @@ class Replication:
                 self._error = str(error)
                 self._failed[sha256] += 1
                 continue
-            came.append(sha256)
+            fetched.append(sha256)
             self._copied += 1
             size = locate_blob(self.state(), sha256).bytes or 0
             await self.clock.sleep(size / self.bytes_per_s)
-        return came
+        return fetched
 
-    async def _push(self, survey: ReplicaScan) -> None:
+    async def _push(self, scan: ReplicaScan) -> None:
         """Upload files that peers cannot fetch, or have not fetched in time."""
         now = self.clock.now()
         self._waiting_since = {
-            sha256: self._waiting_since.get(sha256, now) for sha256 in survey.awaiting_fetch
+            sha256: self._waiting_since.get(sha256, now) for sha256 in scan.awaiting_fetch
         }
         overdue = [
             sha256 for sha256, at in self._waiting_since.items() if now - at >= FETCH_OVERDUE_S
         ]
-        for sha256 in [*survey.push, *overdue][:MAX_TRANSFERS_PER_ROUND]:
+        for sha256 in [*scan.push, *overdue][:MAX_TRANSFERS_PER_ROUND]:
             if await self.publish(sha256):
                 size = locate_blob(self.state(), sha256).bytes or 0
                 await self.clock.sleep(size / self.bytes_per_s)
             elif self.clock.now() - now >= MAX_SCAN_INTERVAL_S:
                 break
 
-    async def _tell(self, has: list[str], lacks: list[str]) -> None:
-        """Say what this node has, and what it has no longer."""
-        for begin in range(0, max(len(has), len(lacks)), MAX_FILES_PER_REPORT):
-            part = slice(begin, begin + MAX_FILES_PER_REPORT)
-            told = ReportFiles(node=self.me, has=tuple(has[part]), lacks=tuple(lacks[part]))
-            await self.propose(told)
+    async def _report_files(self, has: list[str], lacks: list[str]) -> None:
+        """Report the files that this node gained and lost."""
+        for start in range(0, max(len(has), len(lacks)), MAX_FILES_PER_REPORT):
+            part = slice(start, start + MAX_FILES_PER_REPORT)
+            command = ReportFiles(node=self.me, has=tuple(has[part]), lacks=tuple(lacks[part]))
+            await self.propose(command)
 
-    async def _gone(self, survey: ReplicaScan) -> list[str]:
-        """The files that are really gone, which is looked at once more; none while so many are that
-        it looks like a disk that comes back."""
-        gone = await self.blocking(
-            lambda: [sha256 for sha256 in survey.lacks if not self.store.has(sha256)]
+    async def _confirm_missing(self, scan: ReplicaScan) -> list[str]:
+        """Recheck and return the missing files, or none while the disk appears to be unmounted."""
+        missing = await self.blocking(
+            lambda: [sha256 for sha256 in scan.lacks if not self.store.has(sha256)]
         )
         now = self.clock.now()
-        self._gone_since = None if len(gone) <= len(survey.local) else self._gone_since or now
-        waits = self._gone_since is not None and now - self._gone_since < REMOUNT_TIMEOUT_S
-        return [] if waits else gone
-
-    def _unconfirmed_keepers(self, survey: ReplicaScan) -> list[str]:
-        return sorted(survey.placement.eligible.keys() & self.unconfirmed().keys())
-
-    def _figures(self, survey: ReplicaScan) -> dict[str, MetricValue]:
-        figures: dict[str, MetricValue] = {"copied": self._copied, "to_copy": len(survey.fetch)}
-        for kind, count in sorted(survey.files.items()):
-            figures[f"{kind}s"] = count
-            figures[f"{kind}s_with_few_copies"] = survey.under_replicated[kind]
-            figures[f"{kind}s_out_of_reach"] = survey.unavailable[kind]
-        return figures
-
-    def _in_words(self, survey: ReplicaScan) -> str:
-        away, few, wanted = (
-            survey.unavailable,
-            survey.under_replicated.total(),
-            survey.placement.replication_factor,
+        self._missing_since = (
+            None if len(missing) <= len(scan.local) else self._missing_since or now
         )
-        if self._gone_since is not None:
-            return f"{len(survey.lacks)} files of this node are gone from {self.store.directory}"
-        if away:
-            files = " and ".join(f"{count} {kind}s" for kind, count in sorted(away.items()))
-            return f"no node that can be reached has {files}; start the machines that are away"
-        if unconfirmed := self._unconfirmed_keepers(survey):
+        awaiting_remount = (
+            self._missing_since is not None and now - self._missing_since < REMOUNT_TIMEOUT_S
+        )
+        return [] if awaiting_remount else missing
+
+    def _list_unconfirmed_nodes(self, scan: ReplicaScan) -> list[str]:
+        return sorted(scan.placement.eligible.keys() & self.unconfirmed().keys())
+
+    def _collect_metrics(self, scan: ReplicaScan) -> dict[str, MetricValue]:
+        metrics: dict[str, MetricValue] = {"copied": self._copied, "to_copy": len(scan.fetch)}
+        for kind, count in sorted(scan.files.items()):
+            metrics[f"{kind}s"] = count
+            metrics[f"{kind}s_with_few_copies"] = scan.under_replicated[kind]
+            metrics[f"{kind}s_out_of_reach"] = scan.unavailable[kind]
+        return metrics
+
+    def _describe_status(self, scan: ReplicaScan) -> str:
+        if self._missing_since is not None:
+            return f"{len(scan.lacks)} files are missing from {self.store.directory}"
+        if scan.unavailable:
+            files = " and ".join(
+                f"{count} {FILE_KIND_LABELS[kind]}{'' if count == 1 else 's'}"
+                for kind, count in sorted(scan.unavailable.items())
+            )
+            return f"no reachable replica of {files}; start the unreachable nodes"
+        if unconfirmed := self._list_unconfirmed_nodes(scan):
             return f"replica counts are unknown: no contact yet with {', '.join(unconfirmed)}"
-        if wanted < 2:
-            return "no other node can take copies"
-        if few:
-            told = f"{few} of {survey.files.total()} files have fewer than {wanted} copies"
-            full = ", ".join(sorted(survey.placement.full))
-            why = self._error or (f"the disks of {full} are nearly full" if full else "")
-            return f"{told}: {why}" if why else told
-        return f"{survey.files.total()} files have {wanted} copies or more"
+        factor, total = scan.placement.replication_factor, scan.files.total()
+        if factor < 2:
+            return "no other node can store replicas"
+        if under_replicated := scan.under_replicated.total():
+            summary = f"{under_replicated} of {total} files have fewer than {factor} replicas"
+            full = ", ".join(sorted(scan.placement.full))
+            cause = self._error or (f"low disk space on {full}" if full else "")
+            return f"{summary}: {cause}" if cause else summary
+        return f"{total} files have at least {factor} replicas"
 
 
 @dataclass(slots=True)
 class Retention:
-    """Deletes files that nothing needs, as far as `wanted()` says; None: nothing may go now."""
+    """The background loop that deletes unneeded files. It pauses while `policy()` returns None."""
 
     store: BlobStore
     policy: Callable[[], RetentionPolicy | None]
@@ -245,19 +252,19 @@ class Retention:
     clock: Clock
     blocking: BlockingRunner
 
-    async def run(self, pulse: LoopReporter) -> None:
-        """Look and delete until cancelled."""
+    async def run(self, reporter: LoopReporter) -> None:
+        """Apply the retention policy periodically until cancelled."""
         removed = 0
         while True:
-            wanted = self.policy()
-            if wanted is None:
-                pulse.report(reason="nothing goes while this node may not know what is needed")
+            policy = self.policy()
+            if policy is None:
+                reporter.report(reason="paused: this node's cluster state may be out of date")
             else:
-                removed += await self.blocking(lambda wanted=wanted: self._let_go(wanted))
-                pulse.report({"removed": removed})
+                removed += await self.blocking(partial(self._delete_unneeded, policy))
+                reporter.report({"removed": removed})
             await self.clock.sleep(self.interval_s)
 
-    def _let_go(self, wanted: RetentionPolicy) -> int:
-        """Delete what may go, and return how many files that were; blocks."""
+    def _delete_unneeded(self, policy: RetentionPolicy) -> int:
+        """Delete the files that the policy does not keep and return their number. Blocks."""
         now_s = self.clock.wall_ms() / 1000
-        return self.store.remove(select_for_deletion(self.store.files(), wanted, now_s))
+        return self.store.remove(select_for_deletion(self.store.files(), policy, now_s))

@@ -1,10 +1,10 @@
-"""Serves blobs at the peers' port, and takes in those of nodes that nobody can reach.
+"""Serve blob downloads and uploads on the peer port.
 
-`GET /blobs/{sha256}`: a file goes out in blocks that are read off the event loop, so it is never in
-memory as a whole. A transfer ends when its member leaves, or takes nothing for a while.
+`GET /blobs/{sha256}` streams a file in blocks, which are read outside the event loop. The transfer
+ends if the client disconnects or stalls.
 
-`PUT /blobs/{sha256}`: what is sent must have the hash that it is sent under, so a node can fill the
-disk of another, down to the floor that its operator set, but not change what lies there.
+`PUT /blobs/{sha256}` accepts only content that matches the hash. A peer can therefore use disk
+space down to the configured minimum, but cannot modify stored files.
 """
 
 import shutil
@@ -28,22 +28,22 @@ from ringrift.node.net.access import RequestError, error_response, json_response
 from ringrift.node.runtime.clock import BlockingRunner, Clock
 
 MAX_DOWNLOADS = 8
-"""Blobs that leave at once; whoever comes then is asked to come back."""
+"""The limit on concurrent downloads. Further requests receive 503 with `Retry-After`."""
 RETRY_AFTER_S = 1
 BLOCK_BYTES = 256 * 1024
 STALL_TIMEOUT_S = 30.0
-"""A transfer of which not a block was taken for this long is ended: it keeps others waiting."""
+"""Time without progress after which a download is disconnected to free its slot."""
 MAX_UPLOADS = 4
 MAX_UPLOAD_BYTES = 1 << 30
 READ_TIMEOUT_S = 30.0
-"""How long a block may take to come."""
+"""Time to wait for the next chunk of an upload."""
 
 log: structlog.stdlib.BoundLogger = structlog.get_logger("blobs")
 
 
 @dataclass(slots=True)
 class Transfer:
-    """One blob on its way out: where it is read, how much of it is to go, and how it is ended."""
+    """A download in progress, with `remaining` bytes still to send."""
 
     file: BinaryIO
     remaining: int
@@ -51,61 +51,65 @@ class Transfer:
 
 
 class BlobServer:
-    """Hands out blobs over HTTPS; an ASGI endpoint."""
+    """The ASGI endpoint for blob downloads."""
 
     def __init__(self, store: BlobStore, blocking: BlockingRunner, clock: Clock) -> None:
         self._store, self._blocking, self._clock = store, blocking, clock
-        self._under_way = 0
+        self._active = 0
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         request = Request(scope)
         try:
-            with await self._opened(parse_blob_hash(request)) as file:
-                await self._answer(request, file, receive, send)
+            with await self._open_blob(parse_blob_hash(request)) as file:
+                await self._respond(request, file, receive, send)
         except RequestError as error:
-            answer = error_response(error.status, str(error))
+            response = error_response(error.status, str(error))
             if error.status == 503:
-                answer.headers["retry-after"] = str(RETRY_AFTER_S)
-            await answer(scope, receive, send)
+                response.headers["retry-after"] = str(RETRY_AFTER_S)
+            await response(scope, receive, send)
 
-    async def _opened(self, sha256: str) -> BinaryIO:
+    async def _open_blob(self, sha256: str) -> BinaryIO:
         try:
             return await self._blocking(lambda: self._store.path(sha256).open("rb"))
         except OSError as error:
             raise RequestError(404, f"{sha256} is not on this node") from error
 
-    async def _answer(self, request: Request, file: BinaryIO, receive: Receive, send: Send) -> None:
+    async def _respond(
+        self, request: Request, file: BinaryIO, receive: Receive, send: Send
+    ) -> None:
         size = fstat(file.fileno()).st_size
-        begin = parse_range_start(request.headers.get("range"))
-        first = begin or 0
-        if begin is not None and begin >= size:
-            raise RequestError(416, f"there is no byte {begin} in a file of {size}")
-        headers = {"accept-ranges": "bytes", "content-length": str(size - first)}
-        if begin is not None:
-            headers["content-range"] = f"bytes {begin}-{size - 1}/{size}"
+        range_start = parse_range_start(request.headers.get("range"))
+        offset = range_start or 0
+        if range_start is not None and range_start >= size:
+            raise RequestError(
+                416, f"range starts at byte {range_start}, but the file has {size} bytes"
+            )
+        headers = {"accept-ranges": "bytes", "content-length": str(size - offset)}
+        if range_start is not None:
+            headers["content-range"] = f"bytes {range_start}-{size - 1}/{size}"
         start = {
             "type": "http.response.start",
-            "status": 200 if begin is None else 206,
+            "status": 200 if range_start is None else 206,
             "headers": [(name.encode(), value.encode()) for name, value in headers.items()],
         }
         if request.method == "HEAD":
             await send(start)
             await send({"type": "http.response.body"})
             return
-        if self._under_way >= MAX_DOWNLOADS:
-            raise RequestError(503, f"{MAX_DOWNLOADS} transfers are under way; try again")
-        self._under_way += 1
+        if self._active >= MAX_DOWNLOADS:
+            raise RequestError(503, f"{MAX_DOWNLOADS} downloads are in progress; try again later")
+        self._active += 1
         try:
-            file.seek(first)
+            file.seek(offset)
             await send(start)
-            transfer = Transfer(file, size - first, request.state.hang_up)
+            transfer = Transfer(file, size - offset, request.state.hang_up)
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(_until_gone, receive, nursery.cancel_scope)
-                nursery.start_soon(self._until_stalled, transfer)
+                nursery.start_soon(_cancel_on_disconnect, receive, nursery.cancel_scope)
+                nursery.start_soon(self._disconnect_if_stalled, transfer)
                 await self._send_blocks(transfer, send)
                 nursery.cancel_scope.cancel()
         finally:
-            self._under_way -= 1
+            self._active -= 1
 
     async def _send_blocks(self, transfer: Transfer, send: Send) -> None:
         while transfer.remaining:
@@ -113,41 +117,41 @@ class BlobServer:
                 lambda: transfer.file.read(min(BLOCK_BYTES, transfer.remaining))
             )
             if not block:
-                # The length was promised already, so only a broken connection can take it back.
+                # Content-Length was already sent, so disconnecting is the only way to fail.
                 await transfer.disconnect()
                 return
             await send({"type": "http.response.body", "body": block, "more_body": True})
             transfer.remaining -= len(block)
         await send({"type": "http.response.body"})
 
-    async def _until_stalled(self, transfer: Transfer) -> None:
-        left = -1
-        while transfer.remaining != left:
-            left = transfer.remaining
+    async def _disconnect_if_stalled(self, transfer: Transfer) -> None:
+        remaining = -1
+        while transfer.remaining != remaining:
+            remaining = transfer.remaining
             await self._clock.sleep(STALL_TIMEOUT_S)
-        log.warning("a transfer stalled", left=left)
-        # The server shields what it sends: cancelling alone would not end it.
+        log.warning("disconnecting a stalled download", left=remaining)
+        # The HTTP server shields its writes, so cancellation alone would not stop the transfer.
         await transfer.disconnect()
 
 
 def parse_blob_hash(request: Request) -> str:
-    """Which blob is meant. Raises RequestError when none can be."""
+    """Return the hash in the request path. Raise `RequestError` if it is invalid."""
     sha256 = str(request.path_params["sha256"])
     if not is_sha256(sha256):
-        raise RequestError(400, f"{sha256[:80]!r} is no sha256 of 64 hex digits")
+        raise RequestError(400, f"invalid SHA-256 {sha256[:80]!r}: expected 64 hex digits")
     return sha256
 
 
-async def _until_gone(receive: Receive, scope: trio.CancelScope) -> None:
+async def _cancel_on_disconnect(receive: Receive, scope: trio.CancelScope) -> None:
     while (await receive())["type"] != "http.disconnect":
         pass
     scope.cancel()
 
 
 def parse_range_start(header: str | None) -> int | None:
-    """Where `Range: bytes=N-` begins; None for any other, which is answered as if there was none.
+    """Return N for the header `Range: bytes=N-`, or None for anything else.
 
-    (A server may ignore ranges; several, or ones with an end, are of no use here.)
+    HTTP allows a server to ignore ranges, and resuming a download needs no other form.
     """
     unit, _, rest = (header or "").partition("=")
     digits, dash, end = rest.partition("-")
@@ -160,63 +164,63 @@ def blob_route(server: BlobServer) -> Route:
 
 @dataclass(slots=True)
 class UploadHandler:
-    """Takes blobs in, as long as `floor_bytes` of the disk stay free."""
+    """The endpoint for blob uploads. It keeps at least `floor_bytes` of disk space free."""
 
     store: BlobStore
     blocking: BlockingRunner
     clock: Clock
     floor_bytes: int
     on_stored: Callable[[str], None] = lambda sha256: None
-    _under_way: set[str] = field(default_factory=set[str])
+    _active: set[str] = field(default_factory=set[str])
 
     async def put(self, request: Request) -> Response:
-        """Answer 201 when the blob was taken, 200 when it was here already."""
+        """Store an upload. Respond with 201, or with 200 if the blob already exists."""
         try:
-            sha256, size = self._announced(request)
-            self._under_way.add(sha256)
+            sha256, size = self._validate_request(request)
+            self._active.add(sha256)
             try:
                 if await self.blocking(partial(self.store.has, sha256)):
                     return json_response({"kept": False})
-                await self._require_room(size)
-                await self._take(request, sha256, size)
+                await self._check_free_space(size)
+                await self._store_upload(request, sha256, size)
                 self.on_stored(sha256)
             finally:
-                self._under_way.discard(sha256)
+                self._active.discard(sha256)
         except RequestError as error:
             return error_response(error.status, str(error))
         return json_response({"kept": True}, 201)
 
-    def _announced(self, request: Request) -> tuple[str, int]:
-        """Hash and length of what is to come. Raises RequestError when it is not to come."""
+    def _validate_request(self, request: Request) -> tuple[str, int]:
+        """Return the upload's hash and size, or raise `RequestError` to reject it."""
         sha256 = parse_blob_hash(request)
         size = parse_unsigned(request.headers.get("content-length", ""))
         if size is None:
-            raise RequestError(411, "say in content-length how long the blob is")
+            raise RequestError(411, "the Content-Length header is required")
         if size > MAX_UPLOAD_BYTES:
-            raise RequestError(413, f"a blob may have {MAX_UPLOAD_BYTES} bytes")
-        if sha256 in self._under_way or len(self._under_way) >= MAX_UPLOADS:
-            raise RequestError(503, "too much is coming in; try again")
+            raise RequestError(413, f"blob exceeds the limit of {MAX_UPLOAD_BYTES} bytes")
+        if sha256 in self._active or len(self._active) >= MAX_UPLOADS:
+            raise RequestError(503, "too many concurrent uploads; try again later")
         return sha256, size
 
-    async def _require_room(self, size: int) -> None:
+    async def _check_free_space(self, size: int) -> None:
         free = (await self.blocking(partial(shutil.disk_usage, self.store.directory))).free
         if free - size < self.floor_bytes:
-            raise RequestError(507, f"there is no room here for {size} bytes more")
+            raise RequestError(507, f"not enough disk space for {size} bytes")
 
-    async def _take(self, request: Request, sha256: str, size: int) -> None:
-        incoming = await self.blocking(partial(BlobWriter, self.store, sha256, size))
+    async def _store_upload(self, request: Request, sha256: str, size: int) -> None:
+        writer = await self.blocking(partial(BlobWriter, self.store, sha256, size))
         try:
-            await self._receive(request, incoming)
-            await self.blocking(incoming.finish)
+            await self._receive(request, writer)
+            await self.blocking(writer.finish)
         except ContentMismatchError as error:
             raise RequestError(422, str(error)) from error
         except OSError as error:
-            raise RequestError(507, f"it cannot be kept here: {error.strerror}") from error
+            raise RequestError(507, f"cannot store the blob: {error.strerror}") from error
         finally:
             with trio.CancelScope(shield=True):
-                await self.blocking(incoming.discard)
+                await self.blocking(writer.discard)
 
-    async def _receive(self, request: Request, incoming: BlobWriter) -> None:
+    async def _receive(self, request: Request, writer: BlobWriter) -> None:
         block = bytearray()
         async with aclosing(request.stream()) as parts:
             while True:
@@ -224,24 +228,23 @@ class UploadHandler:
                 with self.clock.move_on_after(READ_TIMEOUT_S):
                     part = await anext(parts, b"")
                 if part is None:
-                    raise RequestError(408, "nothing more came")
+                    raise RequestError(408, "timed out waiting for the request body")
                 block += part
                 if len(block) >= BLOCK_BYTES or (not part and block):
-                    await self.blocking(partial(incoming.write, bytes(block)))
+                    await self.blocking(partial(writer.write, bytes(block)))
                     block.clear()
                 if not part:
                     return
 
 
 def with_uploads(app: ASGIApp, handler: UploadHandler) -> ASGIApp:
-    """An app that also takes blobs in, which are longer than other bodies and take longer to come;
-    `app` answers everything else."""
-    taking = Starlette(routes=[Route("/blobs/{sha256:path}", handler.put, methods=["PUT"])])
+    """Route blob uploads around `app`, whose size and time limits are too strict for them."""
+    uploads = Starlette(routes=[Route("/blobs/{sha256:path}", handler.put, methods=["PUT"])])
 
-    async def either(scope: Scope, receive: Receive, send: Send) -> None:
-        sent = scope["type"] == "http" and scope["method"] == "PUT"
-        await (taking if sent and scope["path"].startswith("/blobs/") else app)(
+    async def dispatch(scope: Scope, receive: Receive, send: Send) -> None:
+        is_put = scope["type"] == "http" and scope["method"] == "PUT"
+        await (uploads if is_put and scope["path"].startswith("/blobs/") else app)(
             scope, receive, send
         )
 
-    return either
+    return dispatch

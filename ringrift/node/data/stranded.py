@@ -15,7 +15,7 @@ from ringrift.wire.text import printable
 
 REPORT_FILE = "stranded.json"
 MAX_PRINTED_FILES = 20
-_KINDS = {"shard": "shard", "network": "model", "optimiser": "optimizer state"}
+FILE_KIND_LABELS = {"shard": "shard", "network": "model", "optimiser": "optimizer state"}
 
 log: structlog.stdlib.BoundLogger = structlog.get_logger("blobs")
 
@@ -53,7 +53,10 @@ class StrandedReporter:
         if stranded.unrecorded:
             log.warning("uploads are not yet recorded as replicas", files=len(stranded.unrecorded))
         files = (
-            *((_KINDS[file.kind], self.store.path(file.sha256)) for file in stranded.files),
+            *(
+                (FILE_KIND_LABELS[file.kind], self.store.path(file.sha256))
+                for file in stranded.files
+            ),
             *(("unregistered shard", path) for path in stranded.unregistered),
         )
         if not files:

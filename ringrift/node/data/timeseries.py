@@ -1,7 +1,7 @@
-"""Keeps the last 24 hours of a cluster in steps of five minutes, for graphs of them.
+"""Record 24 hours of cluster metrics in five-minute steps for the dashboard's graphs.
 
-Games are counted from the history. The cluster's health and the load of its machines are kept as
-the means of what this node saw: it has heard by gossip how the others are.
+Game counts come from the history. Cluster health and CPU load are averages of this node's own
+samples, which rely on gossip for other nodes.
 """
 
 from collections import defaultdict
@@ -21,25 +21,28 @@ HEALTH, LOAD = "health", "load "
 
 
 class StepAverager:
-    """Takes the readings of a step one after the other, and gives their means when it is over."""
+    """An accumulator that averages the readings of each time step."""
 
     def __init__(self) -> None:
-        self._step = 0
+        self._current_step = 0
         self._readings: dict[str, list[float]] = {}
 
     def add(self, step: int, readings: Mapping[str, float]) -> tuple[int, dict[str, float]]:
-        """Take some readings; returns the step that they end and its means, if they end one."""
-        over: tuple[int, dict[str, float]] = (self._step, {})
-        if step != self._step:
-            over = self._step, {name: fmean(values) for name, values in self._readings.items()}
-            self._step, self._readings = step, {}
+        """Add readings. Return the previous step and its means, which are empty until it ends."""
+        completed: tuple[int, dict[str, float]] = (self._current_step, {})
+        if step != self._current_step:
+            completed = (
+                self._current_step,
+                {name: fmean(values) for name, values in self._readings.items()},
+            )
+            self._current_step, self._readings = step, {}
         for name, value in readings.items():
             self._readings.setdefault(name, []).append(value)
-        return over
+        return completed
 
 
 def extract_readings(status: StatusView) -> dict[str, float]:
-    """What is kept of one look at the cluster: shares from 0 to 1, where they are known."""
+    """Return the health score and CPU loads as fractions from 0 to 1, omitting unknown values."""
     loads = {LOAD + node.id: node.cpu_percent for node in status.nodes if node.alive}
     known = {name: load / 100 for name, load in loads.items() if load is not None}
     score = None if status.health is None else status.health.score
@@ -49,57 +52,63 @@ def extract_readings(status: StatusView) -> dict[str, float]:
 def build_day_view(
     now: int, games: Iterable[tuple[str, int, int]], means: Iterable[tuple[str, int, float]]
 ) -> DayView:
-    """The steps before `now`, of (config, step, games) and (reading, step, mean)."""
+    """Build the view of the 24 hours before step `now`.
+
+    Args:
+        now: The current step, which is excluded.
+        games: Rows of (configuration, step, game count).
+        means: Rows of (series name, step, mean).
+    """
     first = now - STEPS
-    counted: defaultdict[str, list[int]] = defaultdict(lambda: [0] * STEPS)
+    game_counts: defaultdict[str, list[int]] = defaultdict(lambda: [0] * STEPS)
     for config, step, count in games:
-        counted[config][step - first] = count
-    seen: defaultdict[str, list[float | None]] = defaultdict(lambda: [None] * STEPS)
+        game_counts[config][step - first] = count
+    series: defaultdict[str, list[float | None]] = defaultdict(lambda: [None] * STEPS)
     for name, step, mean in means:
-        seen[name][step - first] = round(mean, 3)
-    health = tuple(seen[HEALTH])
-    del seen[HEALTH]
+        series[name][step - first] = round(mean, 3)
+    health = tuple(series[HEALTH])
+    del series[HEALTH]
     return DayView(
         at=now * STEP_MS / 1000,
         step_s=STEP_MS // 1000,
-        games={config: tuple(counts) for config, counts in counted.items()},
+        games={config: tuple(counts) for config, counts in game_counts.items()},
         health=health,
-        load={name.removeprefix(LOAD): tuple(values) for name, values in seen.items()},
+        load={name.removeprefix(LOAD): tuple(values) for name, values in series.items()},
     )
 
 
 @dataclass(frozen=True, slots=True)
 class TimeSeries:
-    """Looks at the newest status again and again, and answers with the day so far."""
+    """The background loop that samples the cluster status and serves the last 24 hours."""
 
     status: Callable[[], StatusView | None]
     recorder: Recorder
     clock: Clock
 
     async def view(self) -> DayView:
-        """The last 24 hours without the five minutes that are not over."""
-        now, history = self._step(), self.recorder.history
-        # In the history's thread: of 200 machines it takes a tenth of a second.
+        """Return the last 24 hours, excluding the current, incomplete step."""
+        now, history = self._current_step(), self.recorder.history
+        # Build the view in the database thread, because it takes 0.1 s for 200 nodes.
         return await self.recorder.execute(
             lambda: build_day_view(now, *history.read_series(now - STEPS, now, STEP_MS))
         )
 
-    async def run(self, pulse: LoopReporter) -> None:
-        """Keep the means of every step until cancelled."""
+    async def run(self, reporter: LoopReporter) -> None:
+        """Sample the status and store each step's means, until cancelled."""
         means, history = StepAverager(), self.recorder.history
         while True:
             status = self.status()
             if status is not None:
-                now = self._step()
-                step, over = means.add(now, extract_readings(status))
-                if over:
-                    # A clock that was ahead for a moment must not end the day.
+                now = self._current_step()
+                step, completed = means.add(now, extract_readings(status))
+                if completed:
+                    # A brief forward jump of the clock must not delete the stored data.
                     first = min(step, now) - STEPS
                     await self.recorder.execute(
-                        partial(history.store_means, step, over, first, STEP_MS)
+                        partial(history.store_means, step, completed, first, STEP_MS)
                     )
-            pulse.report()
+            reporter.report()
             await self.clock.sleep(SAMPLE_INTERVAL_S)
 
-    def _step(self) -> int:
+    def _current_step(self) -> int:
         return self.clock.wall_ms() // STEP_MS

@@ -1,4 +1,4 @@
-"""Chooses which nodes to ask for a blob, and receives it from one of them."""
+"""Choose source nodes for a blob, and download it from one of them."""
 
 import random
 from collections.abc import Callable, Sequence
@@ -18,24 +18,24 @@ from ringrift.node.state.state import ClusterState
 from ringrift.wire.join import Place
 
 FAILURE_TTL_S = 60.0
-"""For this long a node that failed, or had not got a blob, is asked after the others."""
+"""How long a node is tried last after it failed or did not have a blob."""
 MAX_FAILURE_RECORDS = 10_000
-"""Nodes and blobs that are kept in mind; beyond, the oldest note is dropped."""
+"""The number of failures and misses to remember. The oldest are evicted first."""
 BLOCK_BYTES = 1 << 20
 MAX_RESUMES = 20
-"""Connections to one address that may break in the middle of one blob."""
+"""The limit on interrupted connections per address for one blob."""
 
 
 @dataclass(frozen=True, slots=True)
 class BlobLocation:
-    """What the cluster knows of a blob: the nodes that have it, and how many bytes it has."""
+    """A blob's holders and size, as recorded in the cluster state."""
 
     holders: tuple[str, ...] = ()
     bytes: int | None = None
 
 
 def locate_blob(state: ClusterState, sha256: str) -> BlobLocation:
-    """Who has a shard, a network or its optimiser; nobody that is known for any other hash."""
+    """Look up a shard, model or optimizer state. An unknown hash has no holders."""
     shard = state.shards.rows.get(sha256)
     if shard is not None:
         return BlobLocation(shard.holders, shard.facts.bytes)
@@ -47,13 +47,13 @@ def locate_blob(state: ClusterState, sha256: str) -> BlobLocation:
 
 
 class SourceSelector:
-    """The other nodes as sources of blobs, from the point of view of node `me`."""
+    """The ranking of peers as download sources for node `me`."""
 
     def __init__(
         self, me: str, known_addresses: Callable[[str], Sequence[Address]] = lambda _: ()
     ) -> None:
         self._me, self._known_addresses = me, known_addresses
-        self._noted: dict[tuple[str, str | None], float] = {}
+        self._failed_at: dict[tuple[str, str | None], float] = {}
 
     def addresses(self, source: Member) -> list[Place]:
         """Return a node's addresses, starting with the one that peer links prefer."""
@@ -61,28 +61,29 @@ class SourceSelector:
         return list(dict.fromkeys([*preferred, *source.reach.addresses]))
 
     def record_failure(self, node: str, now: float) -> None:
-        """Note that a node could not be reached, or sent what it should not."""
-        self._note((node, None), now)
+        """Record that a node was unreachable or sent an invalid response."""
+        self._record((node, None), now)
 
     def record_miss(self, node: str, sha256: str, now: float) -> None:
-        """Note that a node had not got a blob."""
-        self._note((node, sha256), now)
+        """Record that a node did not have a blob."""
+        self._record((node, sha256), now)
 
     def order(
         self, state: ClusterState, sha256: str, now: float, rng: random.Random
     ) -> list[Member]:
-        """Every node that can be asked, in the order to ask them.
+        """Return the peers that accept connections, best source first.
 
-        Those that said they have it first, then nodes that train, since blobs are sent to them
-        first, then the others; alike ones by chance, so that not all ask the same. Who lately
-        failed, or lacked it, last.
+        Known holders come first, followed by training nodes, which are preferred for replicas.
+        Nodes with a recent failure or miss come last. Ties are broken randomly to spread the load.
         """
         holders = locate_blob(state, sha256).holders
 
         def rank(row: Member) -> tuple[bool, bool, bool]:
-            bad = self._lately((row.id, None), now) or self._lately((row.id, sha256), now)
+            failed = self._failed_recently((row.id, None), now) or self._failed_recently(
+                (row.id, sha256), now
+            )
             trains = row.life is not None and "training" in row.life.abilities.kinds
-            return bad, row.id not in holders, not trains
+            return failed, row.id not in holders, not trains
 
         others = [
             row
@@ -91,21 +92,21 @@ class SourceSelector:
         ]
         return sorted(rng.sample(others, len(others)), key=rank)
 
-    def _note(self, what: tuple[str, str | None], now: float) -> None:
-        self._noted.pop(what, None)
-        self._noted[what] = now
-        if len(self._noted) > MAX_FAILURE_RECORDS:
-            del self._noted[next(iter(self._noted))]
+    def _record(self, key: tuple[str, str | None], now: float) -> None:
+        self._failed_at.pop(key, None)
+        self._failed_at[key] = now
+        if len(self._failed_at) > MAX_FAILURE_RECORDS:
+            del self._failed_at[next(iter(self._failed_at))]
 
-    def _lately(self, what: tuple[str, str | None], now: float) -> bool:
-        return now - self._noted.get(what, float("-inf")) < FAILURE_TTL_S
+    def _failed_recently(self, key: tuple[str, str | None], now: float) -> bool:
+        return now - self._failed_at.get(key, float("-inf")) < FAILURE_TTL_S
 
 
 Fault = Literal["busy", "lacks", "unreachable", "wrong"]
 
 
 class SourceError(Exception):
-    """Why a node did not send a blob: one sentence about "it", and what kind of fault that is."""
+    """A download from one node failed. `fault` determines whether the node is retried."""
 
     def __init__(self, fault: Fault, reason: str) -> None:
         super().__init__(reason)
@@ -114,9 +115,11 @@ class SourceError(Exception):
 
 @dataclass(slots=True)
 class BlobDownload:
-    """One blob that is to come: `size` is None when nobody knows it.
+    """The download of one blob.
 
-    `resumed` counts the connections that broke in the middle, and were gone on with.
+    Attributes:
+        size: The expected size in bytes, or None if it is unknown.
+        resumed: The number of interrupted connections that were resumed.
     """
 
     client: httpx.AsyncClient
@@ -129,18 +132,20 @@ class BlobDownload:
     _failure: ContentMismatchError | OSError | None = None
 
     async def fetch_from(self, source: Member, addresses: Sequence[Place]) -> Path:
-        """Have the blob in the store, sent by this node alone, so that it answers for every byte.
+        """Download the whole blob from one node, so that corrupt data can be attributed to it.
 
-        Raises `SourceError`, and OSError for this node's disk.
+        Raises:
+            SourceError: The node did not provide the blob.
+            OSError: Writing to the local disk failed.
         """
         self._failure = None
         await self.blocking(self.writer.restart)
-        reason = "it has no address"
+        reason = "no known address"
         for address in addresses:
             for _ in range(MAX_RESUMES):
                 before = self.writer.received
                 try:
-                    await self._from_address(address, source.id)
+                    await self._fetch_from_address(address, source.id)
                     return await self.blocking(self.writer.finish)
                 except ContentMismatchError as error:
                     raise SourceError("wrong", str(error)) from error
@@ -149,67 +154,71 @@ class BlobDownload:
                         raise
                     reason = str(error)
                 except (httpx.TransportError, httpx.InvalidURL, UnicodeError) as error:
-                    reason = f"it cannot be reached at {address}: {_why(error)}"
+                    reason = f"unreachable at {address}: {_describe_root_cause(error)}"
                 if self.writer.received <= before:
                     break
                 self.resumed += 1
         raise SourceError("unreachable", reason)
 
-    async def _from_address(self, address: Place, node: str) -> None:
+    async def _fetch_from_address(self, address: Place, node: str) -> None:
         path = f"/blobs/{self.sha256}"
         url = httpx.URL(scheme="https", host=address.host, port=address.port, path=path)
-        # Bytes as they lie there: what is packed could unpack to more than was said.
+        # Disable compression, because a compressed body could expand beyond the declared size.
         headers = {"accept-encoding": "identity"}
         if self.writer.received:
             headers["range"] = f"bytes={self.writer.received}-"
-        async with self.client.stream("GET", url, headers=headers) as answer:
-            self._check_peer(answer, node)
-            begin = self._begin(answer)
-            said = answer.headers.get("content-length", "no")
-            if self.size is not None and said != str(self.size - begin):
-                raise SourceError("wrong", f"it offers {said} bytes and not {self.size - begin}")
-            if begin < self.writer.received:
+        async with self.client.stream("GET", url, headers=headers) as response:
+            self._check_peer(response, node)
+            offset = self._parse_offset(response)
+            length = response.headers.get("content-length", "missing")
+            if self.size is not None and length != str(self.size - offset):
+                raise SourceError(
+                    "wrong", f"Content-Length is {length}, expected {self.size - offset}"
+                )
+            if offset < self.writer.received:
                 await self.blocking(self.writer.restart)
-            await self._take(answer)
+            await self._read_body(response)
 
-    def _check_peer(self, answer: httpx.Response, node: str) -> None:
-        # The request gave away no more than a hash; nothing that it says is looked at before this.
-        subject = read_server_subject(answer.extensions)
+    def _check_peer(self, response: httpx.Response, node: str) -> None:
+        # The request revealed only a hash. Authenticate the peer before using its response.
+        subject = read_server_subject(response.extensions)
         if subject is None or subject.node != node:
-            who = "nobody" if subject is None else subject.node
-            raise SourceError("unreachable", f"{answer.url.netloc.decode()} is {who}")
+            identity = "an unknown server" if subject is None else subject.node
+            raise SourceError(
+                "unreachable", f"{response.url.netloc.decode()} belongs to {identity}"
+            )
         if not self.is_member(subject):
-            raise SourceError("wrong", "its key is not its member's")
+            raise SourceError("wrong", "certificate does not match the member's key")
 
-    def _begin(self, answer: httpx.Response) -> int:
-        """Which byte of the blob an answer begins with."""
+    def _parse_offset(self, response: httpx.Response) -> int:
+        """Return the offset at which the response body starts, or raise `SourceError`."""
         received = self.writer.received
-        match answer.status_code:
+        match response.status_code:
             case 200:
                 return 0
-            case 206 if answer.headers.get("content-range", "").startswith(f"bytes {received}-"):
+            case 206 if response.headers.get("content-range", "").startswith(f"bytes {received}-"):
                 return received
             case 404:
-                raise SourceError("lacks", "it has not got it")
+                raise SourceError("lacks", "file not found")
             case 429 | 503:
-                raise SourceError("busy", "it is busy")
+                raise SourceError("busy", "server is busy")
             case status:
-                raise SourceError("wrong", f"it answers with status {status}")
+                raise SourceError("wrong", f"unexpected HTTP status {status}")
 
-    async def _take(self, answer: httpx.Response) -> None:
+    async def _read_body(self, response: httpx.Response) -> None:
         block = bytearray()
         with trio.CancelScope() as scope:
             try:
-                async for part in answer.aiter_raw():
+                async for part in response.aiter_raw():
                     block += part
                     if len(block) >= BLOCK_BYTES and not scope.cancel_called:
                         full, block = bytes(block), bytearray()
-                        # An error in here would leave httpx's generators to the garbage collector:
-                        # they end by what happens inside of them, so that is where they are ended.
+                        # Raising here would leave httpx's async generators to the garbage
+                        # collector. Cancellation unwinds them from the inside instead.
                         if not await self._write(full):
                             scope.cancel()
             finally:
-                # Also of a connection that broke: the next goes on from here.
+                # Keep the data even if the connection broke, so that the download can resume.
                 await self._write(bytes(block))
         if self._failure is not None:
             raise self._failure
@@ -224,8 +233,8 @@ class BlobDownload:
         return self._failure is None
 
 
-def _why(error: BaseException) -> str:
-    """What was wrong in the first place: those who pass it on say nothing, and hide the cause."""
+def _describe_root_cause(error: BaseException) -> str:
+    """Describe the root cause of an error, because its wrappers often have empty messages."""
     if isinstance(error, httpx.ProxyError):
         return str(error)
     while (cause := error.__cause__ or error.__context__) is not None:

@@ -70,21 +70,21 @@ class BackupFallback:
             if not await self._recover(sha256):
                 raise
 
-    async def run(self, pulse: LoopReporter) -> None:
+    async def run(self, reporter: LoopReporter) -> None:
         """Recover lost files until cancelled."""
-        pulse.ready()
+        reporter.ready()
         while True:
-            await self.recover_lost_files(pulse)
+            await self.recover_lost_files(reporter)
             await self.clock.sleep(POLL_INTERVAL_S)
 
-    async def recover_lost_files(self, pulse: LoopReporter) -> None:
+    async def recover_lost_files(self, reporter: LoopReporter) -> None:
         """Download the needed files that no reachable node holds, and report the new replicas."""
         lost, now, error = await self._lost_files(), self.clock.now(), ""
         self._retry_at = {sha256: at for sha256, at in self._retry_at.items() if at > now}
         due = [file for file in lost if file.sha256 not in self._retry_at]
         self.pending = bool(due)
         for done, file in enumerate(due):
-            pulse.report(reason=error or f"Recovering {len(due) - done} file(s)", healthy=False)
+            reporter.report(reason=error or f"Recovering {len(due) - done} file(s)", healthy=False)
             try:
                 if file.kind == "shard" and self.disk_is_full():
                     raise BlobError("Cannot recover games from the backup: the disk is nearly full")
@@ -106,7 +106,7 @@ class BackupFallback:
         absent = sum(file.sha256 in self._retry_at for file in lost)
         summary = f"{absent} lost file(s) are not in the backup" if absent else "No files are lost"
         advice = RECOVERY_BLOCKED if error else None
-        pulse.report(
+        reporter.report(
             {"recovered": self.recovered}, error or summary, healthy=not error, advice=advice
         )
 

@@ -101,9 +101,9 @@ class BackupService:
         self._wakeup.notify()
         return self.view()
 
-    async def run(self, pulse: LoopReporter) -> None:
+    async def run(self, reporter: LoopReporter) -> None:
         """Back up until cancelled, retrying failures with backoff."""
-        pulse.ready(self._view.message)
+        reporter.ready(self._view.message)
         writer, retry_s = self._writer, FIRST_RETRY_S
         with suppress(BackupError, OSError):  # the first run reports these
             location = normalize(writer.settings.to)
@@ -116,7 +116,7 @@ class BackupService:
             previous = self._view.state
             async with trio.open_nursery() as nursery:
                 progress = Progress()
-                nursery.start_soon(self._report_progress, pulse, progress)
+                nursery.start_soon(self._report_progress, reporter, progress)
                 await self._run_once(progress)
                 nursery.cancel_scope.cancel()
             view = self._view
@@ -124,11 +124,11 @@ class BackupService:
             advice = BACKUP_FAILED if view.state == previous != "ok" else None
             if view.state == "destination_lost":
                 advice = DESTINATION_LOST
-            pulse.report(self._figures, reason, healthy=view.state == "ok", advice=advice)
+            reporter.report(self._figures, reason, healthy=view.state == "ok", advice=advice)
             retry_s = FIRST_RETRY_S if view.state == "ok" else min(2 * retry_s, self._interval_s)
             await self._wakeup.wait(self._interval_s if view.state == "ok" else retry_s)
 
-    async def _report_progress(self, pulse: LoopReporter, progress: Progress) -> None:
+    async def _report_progress(self, reporter: LoopReporter, progress: Progress) -> None:
         """Keep a slow run from being reported as stalled while it makes progress."""
         reported = 0
         while True:
@@ -136,7 +136,7 @@ class BackupService:
             if progress.uploaded > reported:
                 reported = progress.uploaded
                 reason = f"Uploading: {progress.stored} of {progress.needed} files are stored"
-                pulse.report(reason=reason, healthy=not progress.error)
+                reporter.report(reason=reason, healthy=not progress.error)
 
     async def _run_once(self, progress: Progress) -> None:
         request, self._request, number = self._request, None, self._view.requested
