@@ -1,9 +1,14 @@
-"""The rules of RingRift for every board and 1..4 seats, in numpy and numba.
+"""The RingRift rules engine, written in NumPy and numba, for all boards and 1 to 4 seats.
 
-`config` says what is played, `state` how a position lies in one int16 row, `moves` how a choice is
-packed into one int64. `kernels` turn (tables, row) into legal choices, and a choice into the next
-row. `notation` is the canonical spelling of both, `game` a game in these texts, `heuristic` and
-`baselines` are players without a network, `verify` is the proof against recorded games. Positions
-come in as text or `new_state`, go through `legal_moves` / `apply_move` / `advance`, and leave as
-text, planes, indices and a ranking.
+Start with `game.Game`, which takes and returns positions and moves in text notation.
+
+- `config`: boards and game configurations.
+- `state`, `moves`: the layout of a position (one int16 array, a *row*) and of a move (one int64).
+- `kernels`: compiled move generation, move application, ranking and network encoding.
+- `notation`: the canonical text format of positions and moves.
+- `baselines`, `heuristic`: players that need no model.
+- `verify`: conformance checks against recorded games.
+
+A *choice* is a legal move or one part of a recovery move. A *decision* is a position with at least
+two choices. The *mover* is the seat to act. In kernels, `t` is the `Tables` and `s` is the row.
 """

@@ -1,8 +1,8 @@
-"""Baseline players by name: what every network is measured against.
+"""The registry of baseline players that models are evaluated against.
 
-A name carries strength and version. Any change to weights, sampling, budgets or tie-breaks makes a
-new player with a new rating: the next version of heuristic-2 is called heuristic-2v2, and
-heuristic-2 stays what it was or goes.
+A name identifies both strength and version. Any change to weights, sampling, budgets or tie-breaks
+creates a new player with its own rating: the next version of heuristic-2 is named heuristic-2v2,
+and heuristic-2 is either left unchanged or removed.
 """
 
 from collections.abc import Callable
@@ -26,12 +26,12 @@ RANDOM_NAME = "random-1"
 
 @kernel
 def random_choice(t: Tables, s: Row, moves: Moves, n: int, rng: Rng) -> int:
-    """Index of one of the n choices, uniformly."""
+    """Return a uniformly random index into the first `n` moves."""
     return randbelow(rng, n)
 
 
 class RandomPlayer:
-    """Every legal choice with the same probability."""
+    """A player that chooses uniformly among the legal moves."""
 
     def __init__(self, tables: Tables) -> None:
         self._tables = tables
@@ -41,12 +41,15 @@ class RandomPlayer:
 
 
 class Baseline(Protocol):
-    """A player that needs no network; one object serves one thread."""
+    """A player that needs no model. Instances are not thread-safe."""
 
     def choose(self, s: Row, moves: Moves, rng: Rng) -> int:
-        """Index of one of `moves`, all legal ones of `s`, of which no part of a move is chosen.
+        """Return the index of the chosen move. The result depends only on the arguments.
 
-        The same position, moves and generator choose the same; only the generator is changed.
+        Args:
+            s: The position. It must not contain a partially chosen recovery.
+            moves: All legal moves in that position.
+            rng: Random state. This is the only argument that is modified.
         """
         ...
 
@@ -59,13 +62,17 @@ _BASELINES: dict[str, Callable[[Tables], Baseline]] = {
 }
 
 BASELINES = tuple(_BASELINES)
-"""All names, the weakest first."""
+"""Baseline names, from weakest to strongest."""
 
 
 def find_baseline(name: str) -> Callable[[Tables], Baseline]:
-    """What makes the baseline of that name and version; raises EngineError for any other name."""
+    """Return the factory for the named baseline.
+
+    Raises:
+        EngineError: The name is not in `BASELINES`.
+    """
     if name not in _BASELINES:
         raise EngineError(
-            f"player {quote_truncated(name)} is unknown; use one of {', '.join(BASELINES)}."
+            f"Unknown player {quote_truncated(name)}: expected one of {', '.join(BASELINES)}."
         )
     return _BASELINES[name]

@@ -1,6 +1,6 @@
-"""How fast the rules are on one core: random play with every legal choice listed, and decisions.
+"""Benchmark the engine on one core, using random play with full move generation.
 
-CPU time is measured, so that other work on the machine counts as little as it can.
+Timings use CPU time to reduce the effect of other load on the machine.
 """
 
 import time
@@ -23,7 +23,7 @@ from ringrift.engine.kernels import (
 from ringrift.engine.rng import Rng, randbelow, seed_rng
 from ringrift.engine.state import Moves, Planes, Row, Scratch, Tables, new_state, tables_for
 
-_WARM_STEPS = 2_000
+_WARMUP_STEPS = 2_000
 
 REFERENCE_MOVES_PER_S = {
     "square8_2p": 2814,
@@ -39,16 +39,18 @@ REFERENCE_MOVES_PER_S = {
     "hexagonal_3p": 255,
     "hexagonal_4p": 229,
 }
-"""The reference engine (TypeScript, Node 20) in the same kind of play on a core of the machine that
-ringrift was developed on."""
+"""Single-core throughput of the reference engine (TypeScript, Node 20) on the same workload.
+
+These figures were measured on the machine that ringrift was developed on.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class Speed:
-    """One core's pace in one config.
+    """Single-core throughput for one game configuration.
 
-    A decision is a choice taken, forced steps folded, the next choices listed and their position
-    encoded as planes; `listing_us` is that without the planes.
+    `decision_us` is the time to apply a choice, play the forced moves, list the next choices and
+    encode the position as planes. `listing_us` excludes the encoding.
     """
 
     config: str
@@ -60,13 +62,15 @@ class Speed:
 
     @property
     def ratio(self) -> float:
-        """Moves a second over the reference engine's."""
+        """The speedup over the reference engine, in moves per second."""
         return self.moves_per_s / REFERENCE_MOVES_PER_S[self.config]
 
 
 @kernel
-def _walk(t: Tables, start: Row, s: Row, scratch: Scratch, rng: Rng, steps: int) -> tuple[int, int]:
-    """Play randomly for that many moves; (games begun anew, choices listed)."""
+def _play_random_moves(
+    t: Tables, start: Row, s: Row, scratch: Scratch, rng: Rng, steps: int
+) -> tuple[int, int]:
+    """Play `steps` random moves and return (games completed, choices listed)."""
     out = scratch.moves
     games = choices = 0
     s[:] = start
@@ -82,10 +86,10 @@ def _walk(t: Tables, start: Row, s: Row, scratch: Scratch, rng: Rng, steps: int)
 
 
 @kernel
-def _decide(
+def _play_random_decisions(
     t: Tables, start: Row, s: Row, scratch: Scratch, rng: Rng, steps: int, planes: Planes
 ) -> None:
-    """Take that many random decisions; planes of no size are not written."""
+    """Make `steps` random decisions, skipping the encoding if `planes` is empty."""
     out: Moves = scratch.moves
     s[:] = start
     n = list_choices(t, s, out, scratch)
@@ -100,33 +104,39 @@ def _decide(
 
 
 def measure(config: Config, seconds: float, seed: int) -> Speed:
-    """Measure one config for about `seconds` of CPU time; compiles first what is not yet."""
+    """Benchmark a game configuration for about `seconds` of CPU time, excluding compilation."""
     t, rng = tables_for(config), seed_rng(seed)
     scratch, start = new_scratch(t), new_state(t)
     s = start.copy()
     planes = np.zeros((t.planes, t.height, t.width), dtype=np.float32)
-    none = planes[:0]
+    no_planes = planes[:0]
     counts = (0, 0)
 
-    def walk(steps: int) -> None:
+    def play_moves(steps: int) -> None:
         nonlocal counts
-        counts = _walk(t, start, s, scratch, rng, steps)
+        counts = _play_random_moves(t, start, s, scratch, rng, steps)
 
-    def timed(work: Callable[[], object]) -> float:
-        began = time.process_time()
+    def measure_cpu_time(work: Callable[[], object]) -> float:
+        started = time.process_time()
         work()
-        return time.process_time() - began
+        return time.process_time() - started
 
-    walk(1)
-    _decide(t, start, s, scratch, rng, 1, planes)
-    steps = int(_WARM_STEPS / timed(lambda: walk(_WARM_STEPS)) * seconds / 3)
+    play_moves(1)
+    _play_random_decisions(t, start, s, scratch, rng, 1, planes)
+    steps = int(_WARMUP_STEPS / measure_cpu_time(lambda: play_moves(_WARMUP_STEPS)) * seconds / 3)
     half = max(1, steps // 2)
-    walked = timed(lambda: walk(2 * half))
+    elapsed = measure_cpu_time(lambda: play_moves(2 * half))
     return Speed(
         config.name,
-        moves_per_s=2 * half / walked,
-        games_per_s=counts[0] / walked,
-        choices_per_s=counts[1] / walked,
-        decision_us=1e6 * timed(lambda: _decide(t, start, s, scratch, rng, half, planes)) / half,
-        listing_us=1e6 * timed(lambda: _decide(t, start, s, scratch, rng, half, none)) / half,
+        moves_per_s=2 * half / elapsed,
+        games_per_s=counts[0] / elapsed,
+        choices_per_s=counts[1] / elapsed,
+        decision_us=1e6
+        * measure_cpu_time(lambda: _play_random_decisions(t, start, s, scratch, rng, half, planes))
+        / half,
+        listing_us=1e6
+        * measure_cpu_time(
+            lambda: _play_random_decisions(t, start, s, scratch, rng, half, no_planes)
+        )
+        / half,
     )

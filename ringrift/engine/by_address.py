@@ -1,12 +1,12 @@
-"""Hands kernels a NamedTuple of arrays as one address.
+"""Pass a NamedTuple of arrays to numba kernels as a single pointer.
 
-numba hands over a tuple as all that it is made of, hundreds of numbers for the tables of a board or
-the trees of a search, again at every call of a kernel by another. Here the arrays are described
-once, where Python calls a kernel, and kernels tell each other where that is: a search walks its
-tree more than twice as fast, and there is less to compile.
+numba flattens a tuple argument into its scalar members on every call between kernels. For board
+tables or search trees, that is hundreds of values. This extension builds one descriptor struct when
+Python calls a kernel, and nested calls pass only its address. Tree traversal is more than twice as
+fast as a result, and there is less code to compile.
 
-A kernel must not return such an array to Python: nothing would keep its memory. Those that say they
-do are refused.
+The arrays are borrowed, not reference-counted, so a kernel must not return one to Python.
+`jit.kernel` rejects kernels whose annotations indicate that they might.
 """
 
 import zlib
@@ -19,18 +19,18 @@ import numba.core.types
 import numba.core.typing.templates
 import numba.extending
 
-# None of them has types.
+# These modules have no type stubs.
 ir, cgutils = cast(Any, llvmlite.ir), cast(Any, numba.core.cgutils)
 types, templates = cast(Any, numba.core.types), cast(Any, numba.core.typing.templates)
 extending = cast(Any, numba.extending)
 
 _ADDRESS = ir.IntType(8).as_pointer()
-_KEPT_ALIVE_BY = 2
-"""So many members of numba's arrays say who owns their memory: here Python does, for the call."""
+_OWNERSHIP_MEMBERS = 2
+"""Leading members of numba's array struct that track ownership. The caller owns the memory here."""
 
 
-class _Described(types.Type):
-    """What numba knows of a NamedTuple whose fields are arrays, numbers and others of its kind."""
+class _TupleRefType(types.Type):
+    """The numba type of a NamedTuple of arrays, numbers and nested NamedTuples."""
 
     def __init__(self, kind: type, fields: tuple[Any, ...]) -> None:
         self.kind, self.fields = kind, fields
@@ -43,7 +43,7 @@ class _Described(types.Type):
 
     @property
     def mangling_args(self) -> tuple[str, tuple[()]]:
-        """What a kernel's name says of it: enough to tell two apart."""
+        """A short identifier that distinguishes this type in mangled symbol names."""
         return f"{self.kind.__name__}{zlib.crc32(self.name.encode()):08x}", ()
 
     @property
@@ -51,144 +51,149 @@ class _Described(types.Type):
         return cast(Any, self.kind)._fields
 
     def layout(self, context: Any) -> Any:
-        """How its description lies in memory."""
+        """Return the LLVM struct type of the descriptor."""
         return ir.LiteralStructType([context.get_value_type(field) for field in self.fields])
 
 
-class _Address(extending.models.PrimitiveModel):
-    def __init__(self, manager: Any, described: _Described) -> None:
+class _PointerModel(extending.models.PrimitiveModel):
+    def __init__(self, manager: Any, tuple_type: _TupleRefType) -> None:
         super().__init__(  # pyright: ignore[reportUnknownMemberType]
-            manager, described, _ADDRESS
+            manager, tuple_type, _ADDRESS
         )
 
 
-class _Fields(templates.AttributeTemplate):
-    key = _Described
+class _FieldResolver(templates.AttributeTemplate):
+    key = _TupleRefType
 
-    def generic_resolve(self, described: _Described, name: str) -> Any:
-        return dict(zip(described.names, described.fields, strict=True)).get(name)
+    def generic_resolve(self, tuple_type: _TupleRefType, name: str) -> Any:
+        return dict(zip(tuple_type.names, tuple_type.fields, strict=True)).get(name)
 
 
-def _read(build: Any, kind: Any, at: Any, *path: int) -> Any:
-    """Read what never changes while a kernel runs, and let the compiler know that it does not."""
+def _load_invariant(builder: Any, kind: Any, pointer: Any, *path: int) -> Any:
+    """Emit a load of a value that LLVM may treat as constant while the kernel runs."""
     if isinstance(kind, ir.ArrayType):
-        whole = ir.Constant(kind, ir.Undefined)
+        aggregate = ir.Constant(kind, ir.Undefined)
         for i in range(kind.count):
-            part = _read(build, kind.element, at, *path, i)
-            whole = build.insert_value(whole, part, i)
-        return whole
-    value = build.load(cgutils.gep_inbounds(build, at, 0, *path))
-    value.set_metadata("invariant.load", build.module.add_metadata([]))
+            part = _load_invariant(builder, kind.element, pointer, *path, i)
+            aggregate = builder.insert_value(aggregate, part, i)
+        return aggregate
+    value = builder.load(cgutils.gep_inbounds(builder, pointer, 0, *path))
+    value.set_metadata("invariant.load", builder.module.add_metadata([]))
     return value
 
 
-def _get(context: Any, build: Any, described: _Described, address: Any, name: str) -> Any:
-    """Read one field of a description."""
-    i = described.names.index(name)
-    at = build.bitcast(address, described.layout(context).as_pointer())
-    kind = context.get_value_type(described.fields[i])
-    if not isinstance(described.fields[i], types.Array):
-        return _read(build, kind, at, i)
+def _load_field(
+    context: Any, builder: Any, tuple_type: _TupleRefType, address: Any, name: str
+) -> Any:
+    """Emit a load of one descriptor field."""
+    i = tuple_type.names.index(name)
+    pointer = builder.bitcast(address, tuple_type.layout(context).as_pointer())
+    kind = context.get_value_type(tuple_type.fields[i])
+    if not isinstance(tuple_type.fields[i], types.Array):
+        return _load_invariant(builder, kind, pointer, i)
     array = ir.Constant(kind, None)
     for member, part in enumerate(kind.elements):
-        if member >= _KEPT_ALIVE_BY:
-            array = build.insert_value(array, _read(build, part, at, i, member), member)
+        if member >= _OWNERSHIP_MEMBERS:
+            array = builder.insert_value(
+                array, _load_invariant(builder, part, pointer, i, member), member
+            )
     return array
 
 
-def _write_array(c: Any, array: Any, at: Any) -> None:
+def _write_array(c: Any, array: Any, pointer: Any) -> None:
     kind = ir.FunctionType(ir.IntType(32), [c.pyapi.pyobj, _ADDRESS])
     describe = cgutils.get_or_insert_function(c.builder.module, kind, "numba_adapt_ndarray")
-    c.builder.call(describe, [array, at])
+    c.builder.call(describe, [array, pointer])
 
 
-def _write_integer(c: Any, number: Any, at: Any) -> None:
+def _write_integer(c: Any, number: Any, pointer: Any) -> None:
     value = c.pyapi.long_as_longlong(number)
-    c.builder.store(value, c.builder.bitcast(at, value.type.as_pointer()))
+    c.builder.store(value, c.builder.bitcast(pointer, value.type.as_pointer()))
 
 
-def _write_float(c: Any, number: Any, at: Any) -> None:
+def _write_float(c: Any, number: Any, pointer: Any) -> None:
     value = c.pyapi.float_as_double(number)
-    c.builder.store(value, c.builder.bitcast(at, value.type.as_pointer()))
+    c.builder.store(value, c.builder.bitcast(pointer, value.type.as_pointer()))
 
 
-def _writer(field: Any) -> Callable[[Any, Any, Any], None] | None:
-    """What writes a field of this type to an address; None if numba does that best."""
+def _select_writer(field: Any) -> Callable[[Any, Any, Any], None] | None:
+    """Return the function that stores this field type, or None to use numba's unboxing."""
     if isinstance(field, types.Array):
         return _write_array
     return {types.int64: _write_integer, types.float64: _write_float}.get(field)
 
 
-def _describe(described: _Described, given: Any, c: Any) -> Any:
-    """Write the description of a NamedTuple, where Python calls a kernel.
+def _unbox_tuple(tuple_type: _TupleRefType, py_tuple: Any, c: Any) -> Any:
+    """Emit code that builds the descriptor when Python calls a kernel.
 
-    A loop over the fields of each type is a tenth of the code that one after the other would be.
+    Looping over the fields of each type generates a tenth of the code that unrolling would.
     """
-    build, layout, count = c.builder, described.layout(c.context), ir.IntType(64)
-    room = cgutils.alloca_once(build, layout)
-    start = build.bitcast(room, _ADDRESS)
+    builder, layout, count = c.builder, tuple_type.layout(c.context), ir.IntType(64)
+    descriptor = cgutils.alloca_once(builder, layout)
+    start = builder.bitcast(descriptor, _ADDRESS)
     item = cgutils.get_or_insert_function(
-        build.module, ir.FunctionType(c.pyapi.pyobj, [c.pyapi.pyobj, count]), "PyTuple_GetItem"
+        builder.module, ir.FunctionType(c.pyapi.pyobj, [c.pyapi.pyobj, count]), "PyTuple_GetItem"
     )
-    writers = [_writer(field) for field in described.fields]
-    places = [ir.Constant(ir.IntType(32), i) for i in range(len(writers))]
-    nowhere = ir.Constant(layout.as_pointer(), None)
+    writers = [_select_writer(field) for field in tuple_type.fields]
+    indices = [ir.Constant(ir.IntType(32), i) for i in range(len(writers))]
+    null = ir.Constant(layout.as_pointer(), None)
     for write in dict.fromkeys(writers):
         fields = [i for i, each in enumerate(writers) if each is write]
         if write is None:
             for i in fields:
-                native = c.unbox(described.fields[i], c.pyapi.tuple_getitem(given, i))
-                build.store(native.value, cgutils.gep_inbounds(build, room, 0, i))
+                native = c.unbox(tuple_type.fields[i], c.pyapi.tuple_getitem(py_tuple, i))
+                builder.store(native.value, cgutils.gep_inbounds(builder, descriptor, 0, i))
             continue
         rows = [
             ir.Constant.literal_array(
-                [count(i), nowhere.gep([places[0], places[i]]).ptrtoint(count)]
+                [count(i), null.gep([indices[0], indices[i]]).ptrtoint(count)]
             )
             for i in fields
         ]
-        table = cgutils.global_constant(build, "fields", ir.Constant.literal_array(rows))
-        with cgutils.for_range(build, count(len(fields))) as loop:
-            row = build.load(cgutils.gep_inbounds(build, table, 0, loop.index))
-            value = build.call(item, [given, build.extract_value(row, 0)])
-            write(c, value, build.gep(start, [build.extract_value(row, 1)]))
-    # An instruction that does nothing: the compiler, which is told that what lies at an address
-    # never changes, must not see that this one was just written to.
-    kept = ir.FunctionType(_ADDRESS, [_ADDRESS])
-    address = build.asm(kept, "", "=r,0,~{memory}", [start], True)
+        table = cgutils.global_constant(builder, "fields", ir.Constant.literal_array(rows))
+        with cgutils.for_range(builder, count(len(fields))) as loop:
+            row = builder.load(cgutils.gep_inbounds(builder, table, 0, loop.index))
+            value = builder.call(item, [py_tuple, builder.extract_value(row, 0)])
+            write(c, value, builder.gep(start, [builder.extract_value(row, 1)]))
+    # Optimization barrier: loads from the descriptor are marked invariant, so LLVM must not see
+    # that this address was just written to.
+    barrier_type = ir.FunctionType(_ADDRESS, [_ADDRESS])
+    address = builder.asm(barrier_type, "", "=r,0,~{memory}", [start], True)
     return extending.NativeValue(
-        address, is_error=cgutils.is_not_null(build, c.pyapi.err_occurred())
+        address, is_error=cgutils.is_not_null(builder, c.pyapi.err_occurred())
     )
 
 
-extending.register_model(_Described)(_Address)
-extending.infer_getattr(_Fields)
-extending.lower_getattr_generic(_Described)(_get)
-extending.unbox(_Described)(_describe)
+extending.register_model(_TupleRefType)(_PointerModel)
+extending.infer_getattr(_FieldResolver)
+extending.lower_getattr_generic(_TupleRefType)(_load_field)
+extending.unbox(_TupleRefType)(_unbox_tuple)
 
-_known: set[type] = set()
+_registered: set[type] = set()
 
 
 def register_by_address(kind: object) -> bool:
-    """Have kernels take NamedTuples of this type, and those within, by their address.
+    """Register a NamedTuple class, and those nested in it, to be passed by pointer.
 
-    Anything that is no such type is left alone; returns whether it is one.
+    Returns:
+        Whether `kind` is a NamedTuple class. Other types are ignored.
     """
     if not (isinstance(kind, type) and hasattr(kind, "_fields")):
         return False
-    if kind in _known:
+    if kind in _registered:
         return True
-    _known.add(kind)
+    _registered.add(kind)
     for field in kind.__annotations__.values():
         register_by_address(field)
 
-    def typeof(value: tuple[Any, ...], purpose: Any) -> _Described:
+    def typeof(value: tuple[Any, ...], purpose: Any) -> _TupleRefType:
         fields = tuple(extending.typeof_impl(part, purpose) for part in value)
-        for field in fields:  # of all else nobody would count who uses it
-            if not isinstance(field, (types.Array, types.Number, types.Boolean, _Described)):
+        for field in fields:  # other types would need reference counting
+            if not isinstance(field, (types.Array, types.Number, types.Boolean, _TupleRefType)):
                 raise TypeError(
-                    f"{kind.__qualname__} has a field that kernels cannot take: {field}"
+                    f"{kind.__qualname__} has an unsupported field type for kernels: {field}"
                 )
-        return _Described(kind, fields)
+        return _TupleRefType(kind, fields)
 
     extending.typeof_impl.register(kind)(typeof)
     return True

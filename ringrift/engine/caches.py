@@ -1,7 +1,7 @@
-"""Finds a directory for what can be made anew, compiled kernels above all.
+"""Locate a writable cache directory, mainly for compiled kernels.
 
-That is the user's own, unless there is none: a container may run as a user without a home
-(`docker run --user`), or with one that cannot be written.
+The user's cache directory is preferred. Fallbacks are needed because a container may run without a
+home directory (`docker run --user`) or with a read-only one.
 """
 
 import os
@@ -14,21 +14,24 @@ CACHE_HOME_VARIABLE = "XDG_CACHE_HOME"
 
 
 class CacheError(ValueError):
-    """There is no directory for caches: one sentence that says what to set."""
+    """No usable cache directory exists. The message names the environment variable to set."""
 
 
 def cache_directory(spare: Path | None = None) -> Path:
-    """The user's directory for caches, else `spare`, else one in the system's temporary directory.
+    """Return the first writable of the user's cache, `spare` and a private temporary directory.
 
-    `spare` is made when it is needed, if the directory above it exists. Raises CacheError when
-    nothing can be written.
+    Args:
+        spare: Fallback directory. It need not exist yet, but its parent must.
+
+    Raises:
+        CacheError: None of the directories is usable.
     """
-    for own in _own():
-        if can_write(own):
-            return own
+    for candidate in _user_cache_candidates():
+        if can_write(candidate):
+            return candidate
     if spare is not None and os.access(spare.parent, os.F_OK) and can_write(spare):
         return spare
-    return _temporary()
+    return _create_temporary_cache()
 
 
 def kernel_directories() -> tuple[Path, ...]:
@@ -37,49 +40,53 @@ def kernel_directories() -> tuple[Path, ...]:
     Running ringrift once with sudo can leave a cache that only root can write to.
     """
     usual = cache_directory() / "ringrift" / "numba"
-    return (usual,) if can_write(usual) else (_temporary() / "ringrift" / "numba", usual)
+    return (
+        (usual,) if can_write(usual) else (_create_temporary_cache() / "ringrift" / "numba", usual)
+    )
 
 
 def build_cache_environment(environment: Mapping[str, str], spare: Path) -> dict[str, str]:
-    """The environment of a child that is to have its caches where `cache_directory` says."""
+    """Return a subprocess environment with `XDG_CACHE_HOME` set to `cache_directory(spare)`."""
     return {**environment, CACHE_HOME_VARIABLE: str(cache_directory(spare))}
 
 
 def can_write(directory: Path) -> bool:
-    """Whether this user can make files in a directory, which may have to be made first."""
+    """Return whether the current user can create files in `directory`, which need not exist."""
     while not os.access(directory, os.F_OK) and directory != directory.parent:
         directory = directory.parent
     return directory.is_dir() and os.access(directory, os.W_OK | os.X_OK)
 
 
 def temporary_cache_path() -> Path:
-    """The directory that is left to a user who can write in no other."""
+    """Return the path of the last-resort cache in the system's temporary directory."""
     return Path(tempfile.gettempdir()) / f"ringrift-{os.getuid()}"
 
 
-def _own() -> Iterator[Path]:
-    named = Path(os.environ.get(CACHE_HOME_VARIABLE, ""))
-    if named.is_absolute():  # others are to be ignored, says the standard
-        yield named
+def _user_cache_candidates() -> Iterator[Path]:
+    configured = Path(os.environ.get(CACHE_HOME_VARIABLE, ""))
+    if configured.is_absolute():  # the XDG specification requires ignoring relative paths
+        yield configured
     try:
         yield Path.home() / ".cache"
     except RuntimeError:
-        return  # neither HOME nor an entry in the list of users
+        return  # HOME is unset and the user has no passwd entry
 
 
-def _temporary() -> Path:
-    """Make that directory, for this user alone: code is loaded from it."""
+def _create_temporary_cache() -> Path:
+    """Create the temporary cache. It must be private because code is loaded from it."""
     directory = temporary_cache_path()
-    advice = f"set {CACHE_HOME_VARIABLE} to a directory that this user can write"
+    advice = f"Set {CACHE_HOME_VARIABLE} to a writable directory."
     try:
         directory.mkdir(0o700, exist_ok=True)
-        found = directory.lstat()
+        info = directory.lstat()
     except OSError as error:
         raise CacheError(
-            f"there is no place for compiled code: {directory} cannot be made "
-            f"({error.strerror}); {advice}"
+            f"Cannot create the kernel cache {directory} ({error.strerror}). {advice}"
         ) from error
-    ours = stat.S_ISDIR(found.st_mode) and found.st_uid == os.getuid()
-    if not ours or stat.S_IMODE(found.st_mode) & 0o077:
-        raise CacheError(f"{directory} is not this user's alone, so it takes no code; {advice}")
+    owned = stat.S_ISDIR(info.st_mode) and info.st_uid == os.getuid()
+    if not owned or stat.S_IMODE(info.st_mode) & 0o077:
+        raise CacheError(
+            f"Cannot use {directory} as the kernel cache: it must be a directory "
+            f"that only the current user can access. {advice}"
+        )
     return directory

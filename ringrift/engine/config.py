@@ -1,27 +1,32 @@
-"""Boards and seats as plain facts, and the one error that the engine raises for bad input.
+"""Boards, game configurations and the engine's exception type.
 
-Neither numpy nor numba is imported, so that the node's process may use both. Numbers are those of
-the rules: cells, rings per player, required line length, board adjacency.
+This module imports neither NumPy nor numba, so the node process can use it.
 """
 
 from dataclasses import dataclass
 
 
 class EngineError(ValueError):
-    """Bad input to the engine: one sentence that names the field and what would be right."""
+    """Invalid input to the engine. The message names the field and the expected value."""
 
 
 def quote_truncated(given: str, most: int = 40) -> str:
-    """Quote what was given, cut where it is longer than anybody reads."""
+    """Quote user input for an error message, truncated to `most` characters."""
     return repr(given if len(given) <= most else given[: most - 3] + "...")
 
 
 @dataclass(frozen=True, slots=True)
 class Board:
-    """Facts of one board.
+    """The dimensions and rule parameters of a board.
 
-    `radius` is 0 on square boards; `side` is the edge of the square grid that holds the board
-    (a hex board of radius r lies on a masked grid of side 2r + 1).
+    Attributes:
+        name: Board name, such as "hex8".
+        side: Side length of the enclosing square grid. For a hex board, this is 2 * radius + 1.
+        radius: Radius of a hex board, or 0 for a square board.
+        cells: Number of cells.
+        rings: Rings per player.
+        line_two_seats: Markers needed for a line with two players.
+        line_more_seats: Markers needed for a line with three or four players.
     """
 
     name: str
@@ -34,10 +39,11 @@ class Board:
 
     @property
     def is_hex(self) -> bool:
+        """Whether the board is hexagonal."""
         return self.radius > 0
 
     def line_length(self, players: int) -> int:
-        """Markers in a row that make a line; the shorter length starts with three seats."""
+        """Return the number of consecutive markers that form a line with this player count."""
         return self.line_more_seats if players >= 3 else self.line_two_seats
 
 
@@ -56,10 +62,14 @@ MAX_PLAYERS = 4
 
 @dataclass(frozen=True, slots=True)
 class Config:
-    """One board with a number of seats, e.g. hex8 with 2.
+    """A game configuration: a board and a number of players.
 
-    One seat is accepted (test vectors use it) but is not among CONFIGS. Raises EngineError on an
-    unknown board or a seat count outside 1..4.
+    Args:
+        board: "square8", "square19", "hex8" or "hexagonal".
+        players: 2, 3 or 4. One player is accepted for test vectors, but is not in `CONFIGS`.
+
+    Raises:
+        EngineError: The board is unknown or the number of players is out of range.
     """
 
     board: str
@@ -67,24 +77,38 @@ class Config:
 
     def __post_init__(self) -> None:
         if self.board not in BOARDS:
-            raise EngineError(f"board {self.board!r} is unknown; use one of {', '.join(BOARDS)}.")
+            raise EngineError(f"Unknown board {self.board!r}: expected one of {', '.join(BOARDS)}.")
         if not 1 <= self.players <= MAX_PLAYERS:
-            raise EngineError(f"players is {self.players}; it must be 2, 3 or 4.")
+            raise EngineError(f"Invalid number of players {self.players}: expected 2, 3 or 4.")
 
     @property
     def name(self) -> str:
+        """The configuration's name, such as "hex8_2p"."""
         return f"{self.board}_{self.players}p"
 
     @property
     def board_spec(self) -> Board:
+        """The board's dimensions and rule parameters."""
         return BOARDS[self.board]
 
     @staticmethod
     def parse(text: str) -> "Config":
-        """The config of that name among CONFIGS, e.g. "hex8_2p"; raises EngineError otherwise."""
+        """Look up a game configuration by name.
+
+        Args:
+            text: A name of the form `<board>_<players>p`, such as "hex8_2p".
+
+        Returns:
+            The matching entry of `CONFIGS`.
+
+        Raises:
+            EngineError: The name is unknown.
+        """
         found = _BY_NAME.get(text)
         if found is None:
-            raise EngineError(f"config {text!r} is unknown; use one of {', '.join(_BY_NAME)}.")
+            raise EngineError(
+                f"Unknown game configuration {text!r}: expected one of {', '.join(_BY_NAME)}."
+            )
         return found
 
 

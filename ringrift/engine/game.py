@@ -1,4 +1,4 @@
-"""A game as texts, with refusals in one sentence."""
+"""The high-level API for playing a game in text notation."""
 
 from dataclasses import dataclass
 
@@ -31,9 +31,15 @@ from ringrift.engine.state import (
 
 @dataclass(frozen=True, slots=True)
 class Result:
-    """How a game ended; seats are numbered from 1.
+    """The result of a finished game.
 
-    `reason` and `ranking` are None for a finished position read from text, which does not tell.
+    State notation records only the winner, so `reason` and `ranking` are None for a game that was
+    already over when it was parsed.
+
+    Attributes:
+        winner: The winning seat, numbered from 1.
+        reason: "elimination", "territory", "lps_rounds", "last_survivor" or "stalemate".
+        ranking: Each seat's rank, in seat order. The winner has rank 1 and tied seats share a rank.
     """
 
     winner: int
@@ -42,25 +48,41 @@ class Result:
 
 
 class Game:
-    """One running game. All positions and choices are canonical texts (docs/records.md)."""
+    """A mutable game whose positions and moves use the notation in docs/records.md.
+
+    Create a game with `Game.new` or `Game.from_text`. Instances are not thread-safe.
+
+    Args:
+        tables: Board geometry and rule parameters.
+        row: The starting position. It is modified in place.
+    """
 
     def __init__(self, tables: Tables, row: Row) -> None:
         self._tables = tables
         self._row = row
         self._scratch = new_scratch(tables)
         self._legal: dict[str, int] | None = None
-        self._before: list[Row] = []
+        self._history: list[Row] = []
 
     @classmethod
     def new(cls, config: str, *, swap: bool = False) -> "Game":
-        """A game from the normal start, e.g. Game.new("hex8_2p"); `swap` turns the pie rule on.
+        """Start a game from the standard initial position.
 
-        Raises EngineError when the config is unknown, or the pie rule is asked for with more than
-        two seats.
+        Args:
+            config: Name of a game configuration, such as "hex8_2p".
+            swap: Enable the pie rule, which allows seat 2 to swap sides on its first turn.
+
+        Returns:
+            A game with seat 1 to act.
+
+        Raises:
+            EngineError: `config` is unknown, or `swap` is set with more than two players.
         """
         parsed = Config.parse(config)
         if swap and parsed.players != 2:
-            raise EngineError(f"swap is on for {config}; the pie rule is for two seats only.")
+            raise EngineError(
+                f"Cannot enable swap for {config}: the pie rule requires two players."
+            )
         tables = tables_for(parsed)
         return cls(tables, new_state(tables, swap))
 
@@ -73,7 +95,21 @@ class Game:
         victory_threshold: int | None = None,
         lps_rounds: int = 3,
     ) -> "Game":
-        """A game from a state text, optionally with other rule numbers; raises EngineError."""
+        """Start a game from a position in state notation.
+
+        Args:
+            state: The position, as returned by `Game.state`.
+            rings_per_player: Rings each player started with. Defaults to the board's standard.
+            victory_threshold: Eliminated rings needed to win. Defaults to `rings_per_player *
+                (players + 1) / 3`, rounded.
+            lps_rounds: Consecutive rounds needed for a last-player-standing victory.
+
+        Returns:
+            A game with no undo history and its turn counter at 1.
+
+        Raises:
+            EngineError: The position is invalid or a rule parameter is out of range.
+        """
         tables, row = parse_state(
             state,
             rings_per_player=rings_per_player,
@@ -82,64 +118,80 @@ class Game:
         )
         return cls(tables, row)
 
-    def _choices(self) -> dict[str, int]:
+    def _get_legal_moves(self) -> dict[str, int]:
         if self._legal is None:
             self._legal = format_legal_moves(self._tables, self._row, self._scratch)
         return self._legal
 
     def legal(self) -> list[str]:
-        """Every legal choice of the seat to act, in the engine's fixed order; empty when over."""
-        return list(self._choices())
+        """List the legal moves of the seat to act.
+
+        Returns:
+            The moves in a deterministic order, or an empty list if the game is over.
+        """
+        return list(self._get_legal_moves())
 
     def play(self, text: str) -> None:
-        """Play one legal choice; raises EngineError and changes nothing otherwise."""
+        """Play one move. A turn consists of several moves, including forced ones.
+
+        Args:
+            text: One of the moves returned by `legal`.
+
+        Raises:
+            EngineError: The move is malformed or illegal. The game is left unchanged.
+        """
         check_grammar(self._tables, text)
-        code = self._choices().get(text)
+        code = self._get_legal_moves().get(text)
         if code is None:
             raise illegal_move_error(self._row, text)
-        self._before.append(self._row.copy())
+        self._history.append(self._row.copy())
         apply_move(self._tables, self._row, code, self._scratch)
         self._legal = None
 
     def undo(self) -> None:
-        """Take back the last `play`, bit for bit; raises EngineError when there is none."""
-        if not self._before:
-            raise EngineError("there is no move to take back; the game is at its start.")
-        self._row = self._before.pop()
+        """Restore the exact position before the last call to `play`.
+
+        Raises:
+            EngineError: There is no move to undo.
+        """
+        if not self._history:
+            raise EngineError("There is no move to undo.")
+        self._row = self._history.pop()
         self._legal = None
 
     @property
     def tables(self) -> Tables:
-        """The rule numbers that are played by."""
+        """The board geometry and rule parameters of this game."""
         return self._tables
 
     @property
     def row(self) -> Row:
-        """A copy of the position as the kernels know it."""
+        """A copy of the position in the array format used by kernels and search."""
         return self._row.copy()
 
     @property
     def turn(self) -> int:
-        """Number of the turn, from 1."""
+        """The current turn number, starting at 1."""
         return int(self._row[TURN])
 
     @property
     def seat(self) -> int:
-        """Seat to act, from 1; 0 when the game is over."""
+        """The seat to act, numbered from 1, or 0 if the game is over."""
         return int(self._row[SEAT]) + 1
 
     @property
     def phase(self) -> str:
+        """The name of the current phase, such as "ring_placement" or "game_over"."""
         return PHASE_NAMES[int(self._row[PHASE])]
 
     @property
     def state(self) -> str:
-        """The canonical state text."""
+        """The position in canonical state notation."""
         return format_state(self._tables, self._row)
 
     @property
     def result(self) -> Result | None:
-        """None while the game runs."""
+        """The result, or None if the game is still in progress."""
         winner = int(self._row[WINNER])
         if winner < 0:
             return None
@@ -155,5 +207,5 @@ class Game:
         result = self.result
         if result is not None:
             return f"<Game {name}: seat {result.winner} won by {result.reason or 'unknown means'}>"
-        choices = len(self._choices())
+        choices = len(self._get_legal_moves())
         return f"<Game {name}: seat {self.seat} in {self.phase}, {choices} choices>"

@@ -1,10 +1,12 @@
-"""The heuristic player in three strengths: a step, a whole turn, and the best reply to it.
+"""Three heuristic players that use a static evaluation instead of a model.
 
-There is no network and no search tree. Strength 1 judges every choice by where it leads at once.
-Strength 2 follows its own turn to all its ends and takes the first step towards the best. Strength
-3 takes, of the best ends of its own turn, the one that the best reply leaves best. The reply is the
-next seat's whole turn; with more than two seats it is what is best for that seat, and the seats
-after it are not asked. docs/heuristic.md has what each is worth.
+- heuristic-1 greedily plays the move with the best immediate evaluation.
+- heuristic-2 searches its whole turn and plays the first move towards the best end-of-turn
+  position.
+- heuristic-3 rescores its best end-of-turn positions after the next seat's best turn. With more
+  than two players, that seat maximizes its own score and later seats are not searched.
+
+See docs/heuristic.md.
 """
 
 from typing import NamedTuple
@@ -46,8 +48,9 @@ HEURISTIC_NAME = "heuristic-1"
 TURN_NAME = "heuristic-2"
 REPLY_NAME = "heuristic-3"
 
-# Weights of the evaluation, where the whole way to victory by eliminations is 100. Found by a
-# coarse coordinate search on the 2-seat small boards, against random and against earlier weights.
+# Evaluation weights of heuristic-1, scaled so that reaching the elimination threshold scores 100.
+# Tuned by coarse coordinate search on the small two-player boards, against random play and earlier
+# weights.
 _W_ELIMINATED = 100.0
 _W_TERRITORY = 60.0
 _W_STACK = 6.0
@@ -56,16 +59,16 @@ _W_MOBILITY = 0.1
 _W_PAIR = 1.2
 _W_ALIVE = 0.3
 WIN = 10_000.0
-"""Value of a won game: more than all that evaluations can add up to."""
+"""Score of a won game, larger than any static evaluation."""
 
-# With more choices than this a random subset is weighed: placements on the large boards are many
-# and alike.
-_MOST_WEIGHED = 96
+# Above this many moves, only a random sample is evaluated. Large boards have many similar
+# placements.
+_MAX_EVALUATED_MOVES = 96
 
 
 @kernel
-def _marker_pairs(t: Tables, s: Row, seat: int) -> int:
-    """Adjacent pairs of own markers along the line axes: lines in the making."""
+def _count_marker_pairs(t: Tables, s: Row, seat: int) -> int:
+    """Count the seat's adjacent marker pairs along line axes, as a measure of potential lines."""
     n = 0
     for c in range(t.cells):
         if s[CELLS + c] == MARKER + seat:
@@ -77,10 +80,8 @@ def _marker_pairs(t: Tables, s: Row, seat: int) -> int:
 
 
 @kernel
-def _reach(t: Tables, s: Row, cell: int) -> tuple[int, int]:
-    """(landings, threats) of the stack on `cell`, whoever is to act: ways to move or capture, and
-    opponents' stacks that it could capture.
-    """
+def _count_landings_and_threats(t: Tables, s: Row, cell: int) -> tuple[int, int]:
+    """Return (reachable cells, capturable enemy stacks) for a stack, regardless of the mover."""
     own, height, cap = s[CELLS + cell], int64(s[t.at_height + cell]), int64(s[t.at_cap + cell])
     landings = 0
     threats = 0
@@ -93,7 +94,7 @@ def _reach(t: Tables, s: Row, cell: int) -> tuple[int, int]:
             distance += 1
         if c < 0 or s[CELLS + c] < STACK or s[t.at_cap + c] > cap:
             continue
-        foreign = s[CELLS + c] != own
+        is_enemy = s[CELLS + c] != own
         reached = landings
         c = t.nbr[c, d]
         distance += 1
@@ -101,54 +102,54 @@ def _reach(t: Tables, s: Row, cell: int) -> tuple[int, int]:
             landings += 1 if distance >= height else 0
             c = t.nbr[c, d]
             distance += 1
-        threats += 1 if foreign and landings > reached else 0
+        threats += 1 if is_enemy and landings > reached else 0
     return landings, threats
 
 
 @kernel
-def _standing(t: Tables, s: Row, seat: int) -> float:
-    """How well `seat` stands, whoever is to act."""
+def _score_seat(t: Tables, s: Row, seat: int) -> float:
+    """Return the heuristic-1 score of `seat`, regardless of the mover."""
     score = _W_ELIMINATED * s[ELIM + seat] / t.threshold
     score += _W_TERRITORY * s[TERR + seat] / t.territory
     score += _W_ALIVE * (s[HAND + seat] + s[RINGS + seat])
-    covered = int64(s[RINGS + seat])  # what is left of them after all caps lies under others
+    covered = int64(s[RINGS + seat])  # subtracting the caps below leaves the buried rings
     for c in range(t.cells):
         if s[CELLS + c] != STACK + seat:
             continue
         covered -= int64(s[t.at_cap + c])
         score += _W_STACK
-        score += _W_MOBILITY * _reach(t, s, c)[0]
+        score += _W_MOBILITY * _count_landings_and_threats(t, s, c)[0]
     score += _W_BURIED * covered
-    return score + _W_PAIR * _marker_pairs(t, s, seat)
+    return score + _W_PAIR * _count_marker_pairs(t, s, seat)
 
 
 @kernel
 def evaluate_advantage(t: Tables, s: Row, seat: int) -> float:
-    """Advantage of `seat` over its best opponent; a decided game outweighs everything."""
+    """Return the seat's heuristic-1 lead over its best opponent, or ±WIN if the game is over."""
     if s[PHASE] == GAME_OVER:
         return WIN if s[WINNER] == seat else -WIN
     best = -WIN
     for q in range(t.players):
         if q != seat:
-            best = max(best, _standing(t, s, q))
-    return _standing(t, s, seat) - best
+            best = max(best, _score_seat(t, s, q))
+    return _score_seat(t, s, seat) - best
 
 
 @kernel
 def heuristic_choice(t: Tables, s: Row, moves: Moves, n: int, scratch: Scratch, rng: Rng) -> int:
-    """Index of the choice whose outcome, forced steps included, evaluates best; ties at random.
+    """Return the index of the move that scores best after any forced follow-up moves.
 
-    `moves` must not be scratch.moves, which is overwritten.
+    Ties are broken at random. `moves` must not be `scratch.moves`, which is overwritten.
     """
     seat = int64(s[SEAT])
     trial = scratch.rows[0]
-    weighed = min(n, _MOST_WEIGHED)
+    sample_size = min(n, _MAX_EVALUATED_MOVES)
     best = 0
     best_value = -2.0 * WIN
     ties = 1.0
-    for k in range(weighed):
-        # k-th of `weighed` strata, a random member of it: all of them when few.
-        low, high = k * n // weighed, (k + 1) * n // weighed
+    for k in range(sample_size):
+        # Stratified sampling. With few moves, each stratum holds exactly one.
+        low, high = k * n // sample_size, (k + 1) * n // sample_size
         i = low + randbelow(rng, high - low)
         copy(s, trial)
         apply_move(t, trial, moves[i], scratch)
@@ -164,7 +165,7 @@ def heuristic_choice(t: Tables, s: Row, moves: Moves, n: int, scratch: Scratch, 
 
 
 class StepwisePlayer:
-    """Strength 1 at the boards of one config."""
+    """heuristic-1: a greedy player that looks one move ahead."""
 
     def __init__(self, tables: Tables) -> None:
         self._tables = tables
@@ -176,28 +177,28 @@ class StepwisePlayer:
 
 Scores = NDArray[np.float64]
 
-_SMALL_RINGS = 18.0
+_SMALL_BOARD_RINGS = 18.0
 
 
 class Weights(NamedTuple):
-    """Points of a seat, where the whole way to victory by eliminations is 100 on a small board.
+    """Evaluation weights, scaled so that an elimination victory scores 100 on a small board.
 
-    On a large board, whose way has more rings, it is longer in proportion.
+    On large boards, the two victory terms grow in proportion to the number of rings.
     """
 
-    eliminated: float  # the whole way to victory by eliminations
-    territory: float  # the whole way to victory by territory
-    hand: float  # a ring in hand
-    buried: float  # a ring on the board that is in no cap of its owner's
-    stack: float  # a stack under control
-    cap: float  # a ring of its cap
-    mobility: float  # a cell where a stack could land, by move or capture
-    threat: float  # an opponent's stack that a stack could capture
-    strike: float  # besides, if its seat is the next to act
-    marker: float  # a marker
-    pair: float  # two adjacent markers on a line axis
-    triple: float  # three in a row on a line axis
-    bare: float  # to have neither a stack nor a ring in hand
+    eliminated: float  # for reaching the elimination threshold
+    territory: float  # for reaching the territory threshold
+    hand: float  # per ring in hand
+    buried: float  # per ring on the board that is not part of a cap
+    stack: float  # per controlled stack
+    cap: float  # per ring in a cap
+    mobility: float  # per cell that a stack can reach by moving or capturing
+    threat: float  # per enemy stack that a stack can capture
+    strike: float  # bonus per threat for the seat that acts next
+    marker: float  # per marker
+    pair: float  # per pair of adjacent markers on a line axis
+    triple: float  # per three consecutive markers on a line axis
+    bare: float  # for having no stacks and no rings in hand
 
 
 WEIGHTS = Weights(
@@ -215,23 +216,23 @@ WEIGHTS = Weights(
     triple=0.8,
     bare=-3.4,
 )
-"""Found by `benchmarks/tune_heuristic.py` (docs/heuristic.md says how)."""
+"""Default weights, tuned with `benchmarks/tune_heuristic.py`."""
 
 
 @kernel
-def _stack(t: Tables, s: Row, cell: int, w: Weights) -> float:
-    """What the stack on `cell` is worth to its controller."""
+def _score_stack(t: Tables, s: Row, cell: int, w: Weights) -> float:
+    """Return the value of the stack on `cell` to the seat that controls it."""
     threat = w.threat + (w.strike if s[CELLS + cell] == STACK + s[SEAT] else 0.0)
     score = w.stack + (w.cap - w.buried) * int64(s[t.at_cap + cell])
-    landings, threats = _reach(t, s, cell)
-    for _ in range(threats):  # a product would round differently, and make another player
+    landings, threats = _count_landings_and_threats(t, s, cell)
+    for _ in range(threats):  # multiplying would round differently and change the play
         score += threat
     return score + w.mobility * landings
 
 
 @kernel
-def _marker(t: Tables, s: Row, cell: int, w: Weights) -> float:
-    """What the marker on `cell` is worth to its owner, with those that follow it on line axes."""
+def _score_marker(t: Tables, s: Row, cell: int, w: Weights) -> float:
+    """Return the value of the marker on `cell`, including pairs and triples that start there."""
     own = s[CELLS + cell]
     score = w.marker
     for axis in range(t.axes):
@@ -247,27 +248,27 @@ def _marker(t: Tables, s: Row, cell: int, w: Weights) -> float:
 
 @kernel
 def evaluate(t: Tables, s: Row, seat: int, w: Weights, scores: Scores) -> float:
-    """Advantage of `seat` over its best opponent, in points; a decided game outweighs everything.
+    """Return the seat's lead over its best opponent, or ±WIN if the game is over.
 
-    `scores` has room for a number a seat.
+    `scores` is a scratch buffer with one entry per seat.
     """
     if s[PHASE] == GAME_OVER:
         return WIN if s[WINNER] == seat else -WIN
-    way = t.rings / _SMALL_RINGS
+    scale = t.rings / _SMALL_BOARD_RINGS
     for q in range(t.players):
-        score = way * w.eliminated * s[ELIM + q] / t.threshold
-        score += way * w.territory * s[TERR + q] / t.territory
+        score = scale * w.eliminated * s[ELIM + q] / t.threshold
+        score += scale * w.territory * s[TERR + q] / t.territory
         score += w.hand * s[HAND + q]
-        # A stack takes back what its cap is not: buried.
+        # Count every ring as buried. `_score_stack` cancels this for rings in caps.
         score += w.buried * s[RINGS + q]
         score += w.bare if s[STACKS + q] == 0 and s[HAND + q] == 0 else 0.0
         scores[q] = score
     for c in range(t.cells):
         content = int64(s[CELLS + c])
         if content >= STACK:
-            scores[content - STACK] += _stack(t, s, c, w)
+            scores[content - STACK] += _score_stack(t, s, c, w)
         elif MARKER <= content < COLLAPSED:
-            scores[content - MARKER] += _marker(t, s, c, w)
+            scores[content - MARKER] += _score_marker(t, s, c, w)
     best = -WIN
     for q in range(t.players):
         if q != seat:
@@ -276,39 +277,39 @@ def evaluate(t: Tables, s: Row, seat: int, w: Weights, scores: Scores) -> float:
 
 
 NO_CUTOFF = np.inf
-"""No end is good enough to stop the walk."""
+"""A cutoff value that never stops a turn search early."""
 
-_PLACEMENTS = 64
-# Regions take longer to find with more than two colours of borders.
-_PLACEMENTS_MANY = 40
-_NODES = 6_000
+_MAX_PLACEMENTS = 64
+# Region detection is slower with more than two border colours.
+_MAX_PLACEMENTS_MULTIPLAYER = 40
+_MAX_NODES = 6_000
 # A node costs several times as much on the large boards.
-_NODES_LARGE = 3_000
+_MAX_NODES_LARGE_BOARD = 3_000
 _LARGE_CELLS = 100
 
-# Less than any weight could make a difference: equal ends are told apart by chance.
-_TIE = 1e-6
+# Scale of the tie-breaking noise, smaller than the effect of any weight.
+_TIE_BREAK_NOISE = 1e-6
 
 
 class TurnSearch(NamedTuple):
-    """Work arrays of `search_turn` and what it found. All but the ends is meaningless between calls.
+    """Buffers and results of `search_turn`. Only the `end*` arrays are valid after a call.
 
-    No array can overflow: a row is stacked, and a hash kept, only for a node that is counted.
+    The buffers cannot overflow, because every stored row and hash counts against `nodes`.
     """
 
     weights: Weights
-    placements: int  # followed, of those that strength 1 likes best
-    nodes: int  # positions within the turn and at its end that are looked at
-    rows: NDArray[np.int16]  # [nodes + 1, state_size] still to be followed
-    first: Moves  # [nodes + 1] the turn's first move on the way to each of them
-    here: Row  # [state_size] the one that is followed
+    placements: int  # number of placements to explore, ranked by heuristic-1
+    nodes: int  # maximum number of positions to visit
+    rows: NDArray[np.int16]  # [nodes + 1, state_size] stack of unexpanded positions
+    first: Moves  # [nodes + 1] first move on the path to each of those positions
+    here: Row  # [state_size] the position being expanded
     choices: Moves  # [max_moves] its choices
-    values: Scores  # [3 x cells + 2] of placements: three counts a cell, to skip and to swap
-    seen: NDArray[np.uint64]  # [a power of two >= 2 x nodes] hash table of positions met; 0 is free
+    values: Scores  # [3 x cells + 2] placement scores: three per cell, plus skip and swap
+    seen: NDArray[np.uint64]  # [power of two >= 2 x nodes] visited hashes; 0 marks a free slot
     scores: Scores  # [players]
-    ends: NDArray[np.int16]  # [kept, state_size] the best first
-    end_moves: Moves  # [kept] the turn's first move on the way to each end
-    end_values: Scores  # [kept] points for the seat whose turn it is
+    ends: NDArray[np.int16]  # [kept, state_size] end-of-turn positions, best first
+    end_moves: Moves  # [kept] first move on the path to each end-of-turn position
+    end_values: Scores  # [kept] scores for the mover
 
 
 def new_turn_search(
@@ -319,11 +320,11 @@ def new_turn_search(
     placements: int | None = None,
     nodes: int | None = None,
 ) -> TurnSearch:
-    """Work arrays for turns of `t` that keep the `kept` best ends."""
+    """Allocate buffers for a turn search that retains the `kept` best end-of-turn positions."""
     if placements is None:
-        placements = _PLACEMENTS if t.players == 2 else _PLACEMENTS_MANY
+        placements = _MAX_PLACEMENTS if t.players == 2 else _MAX_PLACEMENTS_MULTIPLAYER
     if nodes is None:
-        nodes = _NODES if t.cells < _LARGE_CELLS else _NODES_LARGE
+        nodes = _MAX_NODES if t.cells < _LARGE_CELLS else _MAX_NODES_LARGE_BOARD
     return TurnSearch(
         weights=weights,
         placements=placements,
@@ -342,8 +343,8 @@ def new_turn_search(
 
 
 @kernel
-def _meet(seen: NDArray[np.uint64], h: np.uint64) -> bool:
-    """Remember a position; whether it was met before."""
+def _mark_visited(seen: NDArray[np.uint64], h: np.uint64) -> bool:
+    """Add a position hash to `seen` and return whether it was already present."""
     mask = np.uint64(len(seen) - 1)
     i = h & mask
     while seen[i] != np.uint64(0):
@@ -355,8 +356,8 @@ def _meet(seen: NDArray[np.uint64], h: np.uint64) -> bool:
 
 
 @kernel
-def _sift(w: TurnSearch, n: int) -> int:
-    """Sort the best placements of n choices to the front, to skip behind them; how many remain."""
+def _select_best_placements(w: TurnSearch, n: int) -> int:
+    """Sort the best placements to the front, followed by skip if legal, and return the count."""
     choices, values = w.choices, w.values
     skips = 1 if move_kind(choices[n - 1]) == SKIP_PLACEMENT else 0
     places = n - skips
@@ -373,8 +374,8 @@ def _sift(w: TurnSearch, n: int) -> int:
 
 
 @kernel
-def _keep(w: TurnSearch, found: int, end: Row, move: int, value: float) -> int:
-    """Insert an end among the best, if it is one; how many there are now."""
+def _insert_result(w: TurnSearch, found: int, end: Row, move: int, value: float) -> int:
+    """Insert an end-of-turn position into the sorted top results and return their new count."""
     kept = w.end_values.shape[0]
     if found == kept and value <= w.end_values[kept - 1]:
         return found
@@ -395,12 +396,14 @@ def _keep(w: TurnSearch, found: int, end: Row, move: int, value: float) -> int:
 def search_turn(
     t: Tables, s: Row, w: TurnSearch, scratch: Scratch, rng: Rng, enough: float
 ) -> tuple[int, int]:
-    """Follow the turn of a running game to its ends: (ends kept, at least one; nodes looked at).
+    """Search the rest of the current turn depth-first. The game must not be over.
 
-    An end is where another turn begins or the game is over; it is evaluated for the seat whose turn
-    it was. When the nodes run out, what has not been followed is left out, but for the last one,
-    which is evaluated as it stands. An end worth more than `enough` stops the walk. To swap sides
-    is no part of a turn and not followed.
+    Positions where the turn or game ends are scored for the mover and the best are stored in `w`.
+    When the node budget runs out, the last position is scored mid-turn and unexpanded positions are
+    dropped. A score above `enough` stops the search early. Swapping sides is not explored.
+
+    Returns:
+        The number of results stored (at least one) and the number of nodes visited.
     """
     turn, seat = int64(s[TURN]), int64(s[SEAT])
     w.seen[:] = np.uint64(0)
@@ -417,7 +420,7 @@ def search_turn(
         if move_kind(w.choices[n - 1]) == SWAP_SIDES:
             n -= 1
         ranking = w.here[PHASE] == RING_PLACEMENT
-        # Backwards, so that what is best comes to lie on top.
+        # Iterate in reverse so that the best choice ends up on top of the stack.
         i = n
         while i > 0 and nodes < w.nodes:
             i -= 1
@@ -428,70 +431,72 @@ def search_turn(
                 assert n <= len(w.values)
                 w.values[i] = evaluate_advantage(t, child, seat)
                 if i == 0:
-                    n = _sift(w, n)
+                    n = _select_best_placements(w, n)
                     i = n
                     ranking = False
                 continue
             if first != INCOMPLETE:
                 move = first
-            goes_on = False
+            has_decision = False
             while child[TURN] == turn and child[PHASE] != GAME_OVER:
-                goes_on = list_choices(t, child, scratch.moves, scratch) > 1
-                if goes_on:
+                has_decision = list_choices(t, child, scratch.moves, scratch) > 1
+                if has_decision:
                     break
                 forced = choose(t, child, scratch.moves[0], scratch)
                 if move == INCOMPLETE:
                     move = forced
-            if _meet(w.seen, position_hash(t, child)):
+            if _mark_visited(w.seen, position_hash(t, child)):
                 continue
             nodes += 1
-            if goes_on and nodes < w.nodes:
+            if has_decision and nodes < w.nodes:
                 w.first[top] = move
                 top += 1
                 assert top <= nodes < len(w.rows)
                 continue
-            value = evaluate(t, child, seat, w.weights, w.scores) + _TIE * uniform(rng)
-            found = _keep(w, found, child, move, value)
+            value = evaluate(t, child, seat, w.weights, w.scores) + _TIE_BREAK_NOISE * uniform(rng)
+            found = _insert_result(w, found, child, move, value)
             if value > enough:
                 return found, nodes
     return found, nodes
 
 
 def find_move_index(moves: Moves, move: int) -> int:
-    """Where `move` lies in `moves`, which have it."""
+    """Return the index of `move`, which must be present in `moves`."""
     return int(np.flatnonzero(moves == move)[0])
 
 
 def maybe_swap_sides(moves: Moves, move: int, value: float) -> int:
-    """`move`, or to swap sides where that is legal and the turn's best `value` is a disadvantage.
+    """Return swap_sides if it is legal and the turn's best `value` is negative, else `move`.
 
-    Who swaps leaves this turn and what comes of it to the opponent.
+    Swapping gives this turn, and therefore its disadvantage, to the opponent.
     """
     swap = int(encode(SWAP_SIDES))
     return swap if value < 0 and swap in moves else move
 
 
 class TurnPlayer:
-    """Strength 2 at the boards of one config."""
+    """heuristic-2: a player that searches to the end of its own turn."""
 
     def __init__(self, tables: Tables, weights: Weights = WEIGHTS) -> None:
         self._tables = tables
         self._scratch = new_scratch(tables)
-        self._walk = new_turn_search(tables, weights=weights)
+        self._search = new_turn_search(tables, weights=weights)
 
     def choose(self, s: Row, moves: Moves, rng: Rng) -> int:
-        search_turn(self._tables, s, self._walk, self._scratch, rng, NO_CUTOFF)
-        move, value = int(self._walk.end_moves[0]), float(self._walk.end_values[0])
+        search_turn(self._tables, s, self._search, self._scratch, rng, NO_CUTOFF)
+        move, value = int(self._search.end_moves[0]), float(self._search.end_values[0])
         return find_move_index(moves, maybe_swap_sides(moves, move, value))
 
 
-_ENDS = 16
+_REPLY_CANDIDATES = 16
 
 
 class ReplyPlayer:
-    """Strength 3 at the boards of one config."""
+    """heuristic-3: a player that also searches the next seat's reply."""
 
-    def __init__(self, tables: Tables, weights: Weights = WEIGHTS, ends: int = _ENDS) -> None:
+    def __init__(
+        self, tables: Tables, weights: Weights = WEIGHTS, ends: int = _REPLY_CANDIDATES
+    ) -> None:
         self._tables = tables
         self._scratch = new_scratch(tables)
         self._own = new_turn_search(tables, weights=weights, kept=ends)
@@ -504,18 +509,18 @@ class ReplyPlayer:
         for k in range(found):
             value = float(own.end_values[k])
             if not is_over(own.ends[k]) and own.ends[k, SEAT] != seat:
-                value = self._after_reply(own.ends[k], seat, rng, best_value)
+                value = self._score_after_reply(own.ends[k], seat, rng, best_value)
             if value > best_value:
                 best, best_value = k, value
             if best_value >= WIN:
                 break
         return find_move_index(moves, maybe_swap_sides(moves, int(own.end_moves[best]), best_value))
 
-    def _after_reply(self, end: Row, seat: int, rng: Rng, beaten: float) -> float:
-        """Points for `seat` after the best reply; some number <= `beaten` if they are not more."""
+    def _score_after_reply(self, end: Row, seat: int, rng: Rng, alpha: float) -> float:
+        """Return the seat's score after the best reply. Scores at or below `alpha` are inexact."""
         t, reply = self._tables, self._reply
-        # Between two seats, one's advantage is the other's disadvantage.
-        search_turn(t, end, reply, self._scratch, rng, -beaten if t.players == 2 else NO_CUTOFF)
+        # Two-player scores are zero-sum, which allows an alpha cutoff.
+        search_turn(t, end, reply, self._scratch, rng, -alpha if t.players == 2 else NO_CUTOFF)
         if t.players > 2:
             return float(evaluate(t, reply.ends[0], seat, reply.weights, reply.scores))
         value = -float(reply.end_values[0])

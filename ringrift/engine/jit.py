@@ -1,10 +1,10 @@
-"""Compiles the kernels: the only module that imports numba.
+"""Compile kernels with numba and cache the machine code on disk.
 
-numba's own cache looks only at the file of the compiled function: when a callee in another file
-changes, the caller's cached code is silently stale. Every cache folder is therefore named after a
-digest of all the sources that a kernel can call, the engine's and those beside the kernel itself,
-and of what compiled them. Where the sources lie does not matter, nor which processor of its level
-(x86-64-v2 to v4) this is: checkouts and machines with one home share what was compiled.
+numba's own cache checks only the file that defines a function, so cached code silently goes stale
+when a callee in another file changes. Each cache directory is therefore named after a digest of the
+compiler and of every source file that a kernel can call: the engine and the kernel's own package.
+The digest excludes absolute paths and identifies the CPU only by its level (x86-64-v2 to v4), so
+checkouts and machines that share a home directory also share compiled code.
 """
 
 import hashlib
@@ -29,22 +29,22 @@ from ringrift.engine.kernel_cache import KernelFiles
 ENGINE_FOLDER = Path(__file__).parent
 
 COMPILED_FOLDER = ENGINE_FOLDER.parent / "compiled"
-"""What a wheel brings of the cache, under the same names; a checkout has none."""
+"""Precompiled kernels shipped in a wheel, laid out like the cache. Absent in a checkout."""
 
-# Plain Python that no kernel imports: editing it must not throw compiled kernels away.
+# No kernel imports these files, so editing them must not invalidate the cache.
 NOT_COMPILED = frozenset(
     {"bench.py", "caches.py", "game.py", "kernel_cache.py", "notation.py", "terminal", "verify.py"}
 )
 
-# Row slots are int16, and int() keeps them so in compiled code: every kernel called with one would
-# be compiled a second time. In plain Python it keeps arithmetic on them from overflowing.
+# Row entries are int16, and int() does not widen them in compiled code, so passing one to a kernel
+# would compile a second specialization. Without JIT, this cast prevents int16 overflow.
 int64 = cast(Callable[[Any], int], np.int64)
 
 P = ParamSpec("P")
 R = TypeVar("R")
 
-# Never exported: a child would take our choice for a user's, and compile everything into it again.
-_CHOSEN_BY_USER = os.environ.get("NUMBA_CACHE_DIR")
+# Never set this variable: a subprocess would treat it as a user override and recompile everything.
+_USER_CACHE_DIR = os.environ.get("NUMBA_CACHE_DIR")
 
 
 def cache_root() -> Path:
@@ -58,13 +58,13 @@ def cache_root() -> Path:
 
 def cache_roots() -> tuple[Path, ...]:
     """Return the directories that kernels are loaded from. Only the first is written to."""
-    if not _CHOSEN_BY_USER:
+    if not _USER_CACHE_DIR:
         return (*kernel_directories(), COMPILED_FOLDER)
-    if not can_write(Path(_CHOSEN_BY_USER).absolute()):
+    if not can_write(Path(_USER_CACHE_DIR).absolute()):
         raise CacheError(
-            f"NUMBA_CACHE_DIR is {_CHOSEN_BY_USER}, where this user cannot write; choose another"
+            f"Cannot write to NUMBA_CACHE_DIR ({_USER_CACHE_DIR}). Set it to a writable directory."
         )
-    return Path(_CHOSEN_BY_USER), COMPILED_FOLDER
+    return Path(_USER_CACHE_DIR), COMPILED_FOLDER
 
 
 _LEVELS = {
@@ -72,11 +72,11 @@ _LEVELS = {
     "x86-64-v3": "avx2 bmi bmi2 f16c fma lzcnt movbe",
     "x86-64-v2": "cx16 popcnt sahf sse4.2 ssse3",
 }
-"""What a processor must be able to do, besides all that stands below it."""
+"""The CPU features that each x86-64 level requires in addition to the lower levels."""
 
 
 def detect_x86_level(features: Collection[str]) -> str | None:
-    """The highest level of x86-64 that a processor with these features has; None for others."""
+    """Return the highest x86-64 level that these CPU features satisfy, or None."""
     reached = None
     for level in reversed(_LEVELS):
         if not set(_LEVELS[level].split()) <= set(features):
@@ -85,58 +85,60 @@ def detect_x86_level(features: Collection[str]) -> str | None:
     return reached
 
 
-def _processor() -> str:
-    """Have numba compile for a level, where there is one and the user did not choose otherwise."""
+def _configure_cpu_target() -> str:
+    """Target the host's x86-64 level unless the user set a CPU, and return the target's name."""
     config = cast(Any, numba_config)
     if config.CPU_NAME is None:
-        able = [name for name, has in cast(Any, llvm).get_host_cpu_features().items() if has]
-        level = detect_x86_level(able)
+        host_features = [
+            name for name, enabled in cast(Any, llvm).get_host_cpu_features().items() if enabled
+        ]
+        level = detect_x86_level(host_features)
         if level is None:
             return str(cast(Any, llvm).get_host_cpu_name())
         config.CPU_NAME, config.CPU_FEATURES = level, ""
     return f"{config.CPU_NAME}{config.CPU_FEATURES}"
 
 
-COMPILER = f"python {sys.version_info[:2]} numba {numba.__version__} {_processor()}"
-"""What compiles kernels, and for which processors: its code is of no use to any other."""
+COMPILER = f"python {sys.version_info[:2]} numba {numba.__version__} {_configure_cpu_target()}"
+"""The compiler versions and CPU target. Cached code is valid only for an exact match."""
 
 
 @cache
 def sources_digest(*folders: Path) -> str:
-    """SHA-256 over names and bytes of the Python sources in `folders`, as 64 hex digits."""
+    """Return the SHA-256 hex digest of the names and contents of Python files in `folders`."""
     digest = hashlib.sha256()
     for folder in folders:
         for path in sorted(folder.rglob("*.py")):
-            inside = path.relative_to(folder)
-            if folder == ENGINE_FOLDER and inside.parts[0] in NOT_COMPILED:
+            relative = path.relative_to(folder)
+            if folder == ENGINE_FOLDER and relative.parts[0] in NOT_COMPILED:
                 continue
-            digest.update(inside.as_posix().encode() + b"\0")
+            digest.update(relative.as_posix().encode() + b"\0")
             digest.update(path.read_bytes() + b"\0")
     return digest.hexdigest()
 
 
-def _folder_of(source: Path = ENGINE_FOLDER) -> str:
-    """The folder's name for kernels of the modules in `source`."""
-    beside = () if source.is_relative_to(ENGINE_FOLDER) else (source,)
-    digest = hashlib.sha256(f"{COMPILER} {sources_digest(ENGINE_FOLDER, *beside)}".encode())
+def _compute_cache_key(source: Path = ENGINE_FOLDER) -> str:
+    """Return the cache directory name for kernels defined in the directory `source`."""
+    extra = () if source.is_relative_to(ENGINE_FOLDER) else (source,)
+    digest = hashlib.sha256(f"{COMPILER} {sources_digest(ENGINE_FOLDER, *extra)}".encode())
     return digest.hexdigest()
 
 
 def has_cached_kernels() -> bool:
-    """Whether kernels of these sources were compiled before."""
-    return any(os.access(root / _folder_of(), os.R_OK) for root in cache_roots())
+    """Return whether a kernel cache exists for the current engine sources."""
+    return any(os.access(root / _compute_cache_key(), os.R_OK) for root in cache_roots())
 
 
-class _BySources(cast(Any, caching)._CacheLocator):
-    """Tells numba where the machine code of a kernel lies; the folder's name says if it is new."""
+class _DigestCacheLocator(cast(Any, caching)._CacheLocator):
+    """A numba cache locator that uses the source digest, not timestamps, for invalidation."""
 
     def __init__(self, folder: Path, line: int) -> None:
         self._folder, self._line = folder, line
 
     @classmethod
-    def from_function(cls, function: Any, source: str) -> "_BySources":
-        beside = Path(source).parent
-        folder = cache_root() / _folder_of(beside) / beside.name
+    def from_function(cls, function: Any, source: str) -> "_DigestCacheLocator":
+        package = Path(source).parent
+        folder = cache_root() / _compute_cache_key(package) / package.name
         return cls(folder, function.__code__.co_firstlineno)
 
     def get_cache_path(self) -> str:
@@ -152,14 +154,14 @@ class _BySources(cast(Any, caching)._CacheLocator):
         return str(self._line)
 
 
-class _MachineCode(cast(Any, caching).CompileResultCacheImpl):
-    _locator_classes = (_BySources,)
+class _CacheImpl(cast(Any, caching).CompileResultCacheImpl):
+    _locator_classes = (_DigestCacheLocator,)
 
 
 class _SharedCache(cast(Any, caching).FunctionCache):
     """A kernel's cached machine code, shared between processes and verified before loading."""
 
-    _impl_class = _MachineCode
+    _impl_class = _CacheImpl
 
     def __init__(self, function: Any) -> None:
         super().__init__(function)  # pyright: ignore[reportUnknownMemberType]
@@ -180,22 +182,25 @@ class _SharedCache(cast(Any, caching).FunctionCache):
 
 
 def kernel(function: Callable[P, R]) -> Callable[P, R]:
-    """Compile `function` on first call: machine code, without the GIL, cached on disk."""
-    given = [register_by_address(kind) for kind in function.__annotations__.values()]
-    if any(given) and get_origin(function.__annotations__.get("return")) is np.ndarray:
-        raise TypeError(f"{function.__qualname__} returns an array that nothing may keep")
+    """Decorate `function` to be compiled on first call, cached on disk and run without the GIL."""
+    by_pointer = [register_by_address(kind) for kind in function.__annotations__.values()]
+    if any(by_pointer) and get_origin(function.__annotations__.get("return")) is np.ndarray:
+        raise TypeError(
+            f"{function.__qualname__} cannot return an array: "
+            "it may borrow memory from a NamedTuple argument"
+        )
     compiled = cast(Any, numba).njit(nogil=True, no_cfunc_wrapper=True)(function)
-    if compiled is not function:  # as it is where users turn numba off
+    if compiled is not function:  # njit returns the function itself if JIT is disabled
         compiled._cache = _SharedCache(function)
     return cast(Callable[P, R], compiled)
 
 
 @kernel
 def copy(source: NDArray[Any], target: NDArray[Any]) -> None:
-    """Write `source` over `target`, which is as long.
+    """Copy `source` into `target`, which must have the same length.
 
-    `target[:] = source` says the same, but numba needs six seconds of each process that compiles it
-    for a message about lengths that differ.
+    This is equivalent to `target[:] = source`, but numba spends six seconds per process compiling
+    that statement's shape-mismatch error message.
     """
     for i in range(target.shape[0]):
         target[i] = source[i]

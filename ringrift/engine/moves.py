@@ -1,4 +1,4 @@
-"""How one choice is packed into an int64: kind in the low 5 bits, then four fields of 10 bits.
+"""The int64 encoding of a choice: its kind in the low 5 bits, followed by four 10-bit fields.
 
 | kind | a | b | c | d |
 | --- | --- | --- | --- | --- |
@@ -9,12 +9,12 @@
 | RECOVER_WINDOW | from | to | first cell | direction + 8 x axis |
 | LINE, LINE_WHOLE, LINE_WINDOW | first cell | length | axis | |
 | PAY | cell | pending cost (state.PEND_*) | | |
-| REGION | lowest cell | border seat + 1, 0 for a region bounded by walls alone | | |
+| REGION | lowest cell | border seat + 1, or 0 if bounded only by collapsed cells | | |
 | FORCED | cell | | | |
 
-All other kinds have no fields. First and lowest are in cell order.
+All other kinds have no fields. "First" and "lowest" refer to cell order.
 
-Parts of a recovery slide, which are choices of a position but no moves (`kernels.position`):
+The following choices are parts of a recovery, not complete moves (see `kernels.position`):
 
 | kind | a | b |
 | --- | --- | --- |
@@ -56,8 +56,8 @@ EXTRACT = 26
 
 @kernel
 def encode(kind: int, a: int = 0, b: int = 0, c: int = 0, d: int = 0) -> int:
-    """The code of a choice; fields must be in 0..1023."""
-    # int first: in plain-Python runs the fields are int16 scalars and would overflow.
+    """Pack a choice into an int64. Each field must be in the range 0 to 1023."""
+    # Widen before shifting: without JIT, the fields are int16 scalars and would overflow.
     return kind | (int64(a) << 5) | (int64(b) << 15) | (int64(c) << 25) | (int64(d) << 35)
 
 

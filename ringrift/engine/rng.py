@@ -1,8 +1,8 @@
-"""splitmix64, a small seeded generator that kernels can carry in a one-element uint64 array.
+"""splitmix64, a random number generator for kernels whose state is a one-element uint64 array.
 
-Source: Steele, Lea, Flood, "Fast splittable pseudorandom number generators" (2014); constants of
-the public-domain reference implementation. Every constant is wrapped in uint64: mixed with plain
-ints the shifts would become arithmetic ones.
+See Steele, Lea and Flood, "Fast splittable pseudorandom number generators" (2014). The constants
+come from the public-domain reference implementation. They are wrapped in uint64 because mixing in
+plain ints would turn logical shifts into arithmetic shifts.
 """
 
 import numpy as np
@@ -22,13 +22,13 @@ _S11 = np.uint64(11)
 
 
 def seed_rng(seed: int) -> Rng:
-    """A generator whose whole future follows from `seed` (any int; taken modulo 2**64)."""
+    """Create a generator state from any integer seed, taken modulo 2**64."""
     return np.array([seed & 0xFFFF_FFFF_FFFF_FFFF], dtype=np.uint64)
 
 
 @kernel
 def next_u64(rng: Rng) -> np.uint64:
-    """The next 64 random bits."""
+    """Return the next 64 random bits."""
     rng[0] += _GAMMA
     z = rng[0]
     z = (z ^ (z >> _S30)) * _MIX_1
@@ -38,11 +38,11 @@ def next_u64(rng: Rng) -> np.uint64:
 
 @kernel
 def uniform(rng: Rng) -> float:
-    """Uniform in [0, 1), 53 bits."""
+    """Return a uniform float in [0, 1) with 53 bits of precision."""
     return float(next_u64(rng) >> _S11) * (1.0 / 9007199254740992.0)
 
 
 @kernel
 def randbelow(rng: Rng, n: int) -> int:
-    """Uniform integer in 0..n-1 for n >= 1 (bias below n / 2**53)."""
+    """Return a uniform integer in [0, n) for n >= 1. The bias is less than n / 2**53."""
     return int(uniform(rng) * n)

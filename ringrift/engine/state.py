@@ -1,12 +1,12 @@
-"""The arrays that kernels work on: a config's tables, a state's row, and room to work in.
+"""The data structures used by kernels: position rows, lookup tables and scratch buffers.
 
-A state is one flat C-contiguous int16 row: copying a state is copying a row, a batch is
-int16[N, state_size]. Rings are a pool of singly linked nodes (owner, ring below), so a stack may
-be as tall as there are rings, and placing, losing the top ring and capturing under the bottom are
-O(1). Counters of stacks, markers and rings on board are kept beside the cells they count.
+A position is a flat, C-contiguous int16 array (a *row*), and a batch is int16[N, state_size]. Rings
+are singly linked nodes (owner, ring below) allocated from a pool. Stacks therefore have no height
+limit, and pushing, popping and adding at the bottom are O(1). The row also caches each seat's
+stack, marker and ring counts.
 
-Two rows of equal state text may differ in the order of pool nodes and in the turn number; compare
-positions by their text.
+Rows for the same position can differ in pool order and turn number, so compare positions by their
+notation.
 """
 
 from functools import lru_cache
@@ -27,31 +27,31 @@ SEAT = 1
 WINNER = 2
 TURN = 3
 REASON = 4
-MUST = 5
-PEND = 6
-REC = 7
-ACT = 8
-LPS_FIRST = 9
+MUST = 5  # cell of the stack that must move
+PEND = 6  # pending cost (PEND_*)
+REC = 7  # whether the mover made a recovery this turn
+ACT = 8  # whether the mover changed the board this turn
+LPS_FIRST = 9  # seat that started the last-player-standing round
 LPS_HOLDER = 10
 LPS_ROUNDS = 11
 SWAP = 12
-FREE = 13
-# What search has chosen of a recovery: 1 + 8 x from + direction of the slide (0: nothing), and
-# whether the whole of its line; both are 0 between moves (`kernels.position`).
+FREE = 13  # head of the ring pool's free list
+# A partially chosen recovery (see `kernels.position`). PART is 1 + 8 x origin + direction, and
+# OPTION is 1 if the whole line was selected. Both are 0 between moves.
 PART = 14
 OPTION = 15
 
-# Four slots each, one a seat; unused seats stay 0.
+# Per-seat fields, four slots each. Unused seats stay 0.
 HAND = 16
 ELIM = 20
 TERR = 24
-GONE = 28  # turn at whose end the seat was first seen without rings; 0 while it has some
-LPS_MASK = 32  # -1 not yet seen this round, else whether a real action was available
+GONE = 28  # turn in which the seat lost its last ring, or 0
+LPS_MASK = 32  # whether the seat had a real action this round; -1 before its turn
 STACKS = 36
 MARKERS = 40
 RINGS = 44
 
-# One slot a cell from here; the other per-cell and pool sections follow at Tables.at_*.
+# Start of the cell contents. The other per-cell and pool sections start at Tables.at_*.
 CELLS = 48
 
 # Content of a cell: EMPTY, or one of the three bases + seat.
@@ -94,7 +94,7 @@ REASON_NAMES = (None, "elimination", "territory", "lps_rounds", "last_survivor",
 
 
 def empty_row(t: "Tables") -> Row:
-    """A row without any rings, markers or hands, seat 0 to place, every pool node free."""
+    """Return a position with an empty board, empty hands and seat 0 to place."""
     row = np.zeros(t.state_size, dtype=np.int16)
     row[WINNER] = -1
     row[TURN] = 1
@@ -109,7 +109,7 @@ def empty_row(t: "Tables") -> Row:
 
 
 def new_state(t: "Tables", swap: bool = False) -> Row:
-    """The normal start position; `swap` turns the pie rule on (it takes effect with two seats)."""
+    """Return the initial position. `swap` enables the pie rule in two-player games."""
     row = empty_row(t)
     row[HAND : HAND + t.players] = t.rings
     row[SWAP] = int(swap and t.players == 2)
@@ -124,27 +124,28 @@ MAX_POOL = 10_000
 _SQUARE_DIRECTIONS = ((1, 0), (0, 1), (1, 1), (1, -1), (-1, 0), (0, -1), (-1, -1), (-1, 1))
 _HEX_DIRECTIONS = ((1, 0), (1, -1), (0, 1), (-1, 0), (-1, 1), (0, -1))
 
-# Their order decides between equally long lines of a recovery. A line's first cell is its lowest
-# in cell order, so hex (0,-1,1) is walked as (0,1,-1): the same line.
+# Axis order breaks ties between equally long recovery lines. Lines start at their lowest cell, so
+# the hex axis (0,-1,1) is stored as the equivalent (0,1,-1).
 _SQUARE_AXES = ((1, 0), (0, 1), (1, 1), (1, -1))
 _HEX_AXES = ((1, 0), (1, -1), (0, 1))
 
-# Policy planes besides moves: placements by count, eliminations, and the six of `kernels.encoding`.
+# Policy planes for placements and for choices without a cell (see `kernels.encoding`).
 PLACE_PLANES = 3
 SCALAR_PLANES = 6
 
-# Feature planes of `kernels.encoding`: a seat's, one a phase, and those about the turn.
+# Input plane counts: per seat, for the phase and for the turn (see `kernels.encoding`).
 SEAT_PLANES = 13
 PHASE_PLANES = 7
 TURN_PLANES = 11
 
 
 class Tables(NamedTuple):
-    """Geometry, rule numbers, row layout and encoding sizes of one config: every kernel's first
-    argument. All configs share this type with identical dtypes, so that each kernel compiles once.
+    """Geometry, rule parameters, row layout and encoding sizes for one game configuration.
 
-    Cells are numbered by x, then y. `height` x `width` is the grid of planes (a hex board lies on a
-    masked square grid); `grid[cell]` is the flat place of a cell on it.
+    All configurations use identical dtypes, so each kernel is compiled only once.
+
+    Cells are numbered by x, then y. Planes use a `height` x `width` grid, which is masked for hex
+    boards, and `grid[cell]` is a cell's flat index on that grid.
     """
 
     players: int
@@ -156,14 +157,14 @@ class Tables(NamedTuple):
     actions: int  # size of the policy index space, a multiple of height * width
     planes: int  # feature planes
     rings: int  # rings per player at the start
-    threshold: int  # credited eliminations that win
-    territory: int  # collapsed cells that win
+    threshold: int  # eliminations needed to win
+    territory: int  # collapsed cells needed to win
     lps_rounds: int
     line: int  # markers in a row that make a line
     directions: int
     distances: int  # longest ray in steps
     axes: int
-    pool: int  # ring nodes of a row
+    pool: int  # size of the ring pool
     at_height: int
     at_cap: int
     at_top: int
@@ -171,19 +172,19 @@ class Tables(NamedTuple):
     at_owner: int
     at_below: int
     is_hex: int
-    spreads: int  # whether the border of a region goes on over markers that touch
+    spreads: int  # whether a region's border extends through connected markers
     radius: int
     nbr: NDArray[np.int16]  # [cells, 8] next cell in a direction, -1 off the board
     axis: NDArray[np.int16]  # [4, 2] forward and backward direction of a line axis
     xy: NDArray[np.int16]  # [cells, 2]
     grid: NDArray[np.int16]  # [cells]
-    cell_at: NDArray[np.int16]  # [height * width] the cell on a place of the grid, -1 none
-    rows: NDArray[np.uint64]  # [height] the cells of the board as bits (`kernels.board`)
+    cell_at: NDArray[np.int16]  # [height * width] cell at each grid index, or -1
+    rows: NDArray[np.uint64]  # [height] bitboard of all cells (see `kernels.board`)
     board: NDArray[np.float32]  # [height * width] 1 on the board, 0 outside
 
 
 def board_cells(config: Config) -> tuple[tuple[int, int], ...]:
-    """All cells as (x, y) in cell order."""
+    """Return the (x, y) coordinates of all cells, in cell order."""
     board = config.board_spec
     if not board.is_hex:
         return tuple((x, y) for x in range(board.side) for y in range(board.side))
@@ -195,47 +196,49 @@ Offsets = tuple[tuple[int, int], ...]
 
 
 def board_directions(config: Config) -> Offsets:
-    """Of movement, capture, lines and recovery, in the order of their numbers."""
+    """Return the (dx, dy) offsets for moves, captures, lines and slides, by direction index."""
     return _HEX_DIRECTIONS if config.board_spec.is_hex else _SQUARE_DIRECTIONS
 
 
 def line_axes(config: Config) -> Offsets:
-    """In their binding order, each walked from its lowest cell on."""
+    """Return the line axes in tie-break order, each pointing towards higher-numbered cells."""
     return _HEX_AXES if config.board_spec.is_hex else _SQUARE_AXES
 
 
 def spread_offsets(config: Config) -> Offsets:
-    """The neighbourhood over which the border of a claimed region spreads (docs/rules.md 6)."""
+    """Return the offsets along which a region's border spreads (docs/rules.md, section 6)."""
     return () if config.board == "hexagonal" else _SQUARE_DIRECTIONS
 
 
-def _neighbours(cells: Offsets, offsets: Offsets) -> NDArray[np.int16]:
+def _build_neighbour_table(cells: Offsets, offsets: Offsets) -> NDArray[np.int16]:
     number = {cell: i for i, cell in enumerate(cells)}
-    none = [-1] * (8 - len(offsets))
-    return _frozen(
-        [[*(number.get((x + dx, y + dy), -1) for dx, dy in offsets), *none] for x, y in cells]
+    padding = [-1] * (8 - len(offsets))
+    return _read_only_array(
+        [[*(number.get((x + dx, y + dy), -1) for dx, dy in offsets), *padding] for x, y in cells]
     )
 
 
-def _frozen(values: object, dtype: type[np.generic] = np.int16) -> NDArray[Any]:
+def _read_only_array(values: object, dtype: type[np.generic] = np.int16) -> NDArray[Any]:
     table = np.ascontiguousarray(np.array(values, dtype=dtype))
     table.setflags(write=False)
     return table
 
 
-def _axes(directions: Offsets, axes: Offsets) -> NDArray[np.int16]:
+def _build_axis_table(directions: Offsets, axes: Offsets) -> NDArray[np.int16]:
     rows = [(directions.index((x, y)), directions.index((-x, -y))) for x, y in axes]
-    return _frozen(rows + [(-1, -1)] * (4 - len(rows)))
+    return _read_only_array(rows + [(-1, -1)] * (4 - len(rows)))
 
 
-def _max_moves(cells: int, directions: int, pool: int, longest: int) -> int:
-    """A bound on the legal choices of any state.
+def _compute_max_moves(cells: int, directions: int, pool: int, longest: int) -> int:
+    """Return an upper bound on the number of legal moves in any position.
 
-    Movement: looking back from a landing cell in one direction, only the first stack can have moved
-    there and only the second can have captured over the first: 2 x directions x cells. Recovery: a
-    slide is an adjacent pair (marker, no marker), at most directions x cells / 2 of them, each with
-    at most one choice per stack of two rings or more and one per window of a line. Every other
-    phase has less.
+    Movement: from a given direction, only the nearest stack can move to a cell and only the second
+    nearest can reach it by capturing, which gives 2 x directions x cells.
+
+    Recovery: a slide is an adjacent (marker, non-marker) pair, so there are at most directions x
+    cells / 2. Each has at most one move per stack of two or more rings and one per line window.
+
+    All other phases have fewer moves.
     """
     recovery = directions * (cells // 2) * (min(pool // 2, cells) + longest)
     return max(2 * directions * cells, recovery) + 2
@@ -243,13 +246,13 @@ def _max_moves(cells: int, directions: int, pool: int, longest: int) -> int:
 
 def _check_overrides(rings: int, threshold: int, lps_rounds: int, pool: int) -> None:
     if not 1 <= rings <= MAX_POOL:
-        raise EngineError(f"rings_per_player is {rings}; it must be 1 to {MAX_POOL}.")
+        raise EngineError(f"Invalid rings_per_player {rings}: expected 1 to {MAX_POOL}.")
     if pool > MAX_POOL:
-        raise EngineError(f"rings in play are {pool}; they must be at most {MAX_POOL} in all.")
+        raise EngineError(f"Too many rings in play: {pool} exceeds the limit of {MAX_POOL}.")
     if not 1 <= threshold <= MAX_POOL:
-        raise EngineError(f"victory_threshold is {threshold}; it must be 1 to {MAX_POOL}.")
+        raise EngineError(f"Invalid victory_threshold {threshold}: expected 1 to {MAX_POOL}.")
     if not 1 <= lps_rounds <= MAX_POOL:
-        raise EngineError(f"lps_rounds is {lps_rounds}; it must be 1 to {MAX_POOL}.")
+        raise EngineError(f"Invalid lps_rounds {lps_rounds}: expected 1 to {MAX_POOL}.")
 
 
 def tables_for(
@@ -260,12 +263,18 @@ def tables_for(
     lps_rounds: int = 3,
     rings_in_play: int = 0,
 ) -> Tables:
-    """The tables of `config`, built once and shared.
+    """Return the cached, read-only tables for a game configuration.
 
-    `rings_in_play` makes room for a position that holds more rings than the rules allow.
+    Args:
+        config: The board and number of players.
+        rings_per_player: Initial rings per player. Defaults to the board's standard.
+        victory_threshold: Eliminated rings needed to win. For R rings and n players, the default is
+            R x (2/3 + (n - 1)/3) = R (n + 1) / 3, rounded (never a tie).
+        lps_rounds: Consecutive rounds needed for a last-player-standing victory.
+        rings_in_play: Minimum ring pool size, for positions with more rings than the rules allow.
 
-    The standard threshold is round(R x (2/3 + (n-1)/3)) = round(R (n+1) / 3), never a tie.
-    Raises EngineError when an override is out of range.
+    Raises:
+        EngineError: An override is out of range.
     """
     rings = config.board_spec.rings if rings_per_player is None else rings_per_player
     threshold = round(rings * (config.players + 1) / 3)
@@ -273,11 +282,11 @@ def tables_for(
         threshold = victory_threshold
     pool = max(config.players * rings, rings_in_play)
     _check_overrides(rings, threshold, lps_rounds, pool)
-    return _tables(config, rings, threshold, lps_rounds, pool)
+    return _build_tables(config, rings, threshold, lps_rounds, pool)
 
 
 @lru_cache(maxsize=256)
-def _tables(config: Config, rings: int, threshold: int, lps_rounds: int, pool: int) -> Tables:
+def _build_tables(config: Config, rings: int, threshold: int, lps_rounds: int, pool: int) -> Tables:
     board, n = config.board_spec, config.players
     cells = board_cells(config)
     count = len(cells)
@@ -293,7 +302,7 @@ def _tables(config: Config, rings: int, threshold: int, lps_rounds: int, pool: i
         + SCALAR_PLANES
     )
     shift = board.radius
-    grid = _frozen([(x + shift) * board.side + y + shift for x, y in cells])
+    grid = _read_only_array([(x + shift) * board.side + y + shift for x, y in cells])
     places = np.full(board.side**2, -1)
     places[grid] = np.arange(count)
     inside = places >= 0
@@ -303,7 +312,7 @@ def _tables(config: Config, rings: int, threshold: int, lps_rounds: int, pool: i
         height=board.side,
         width=board.side,
         state_size=after_cells + 2 * pool,
-        max_moves=_max_moves(count, len(directions), pool, board.side),
+        max_moves=_compute_max_moves(count, len(directions), pool, board.side),
         actions=policy_planes * board.side * board.side,
         planes=SEAT_PLANES * n + PHASE_PLANES + TURN_PLANES,
         rings=rings,
@@ -324,42 +333,41 @@ def _tables(config: Config, rings: int, threshold: int, lps_rounds: int, pool: i
         is_hex=int(board.is_hex),
         spreads=int(len(spread_offsets(config)) > 0),
         radius=board.radius,
-        nbr=_neighbours(cells, directions),
-        axis=_axes(directions, axes),
-        xy=_frozen(cells),
+        nbr=_build_neighbour_table(cells, directions),
+        axis=_build_axis_table(directions, axes),
+        xy=_read_only_array(cells),
         grid=grid,
-        cell_at=_frozen(places),
-        rows=_frozen(inside.reshape(board.side, -1) @ (1 << np.arange(board.side)), np.uint64),
-        board=_frozen(inside, np.float32),
+        cell_at=_read_only_array(places),
+        rows=_read_only_array(
+            inside.reshape(board.side, -1) @ (1 << np.arange(board.side)), np.uint64
+        ),
+        board=_read_only_array(inside, np.float32),
     )
 
 
 class Scratch(NamedTuple):
-    """Work arrays of the kernels, one set a thread, so that no kernel allocates.
-
-    Contents are meaningless between calls.
-    """
+    """Per-thread buffers that keep kernels allocation-free. Any kernel may overwrite them."""
 
     queue: NDArray[np.int16]  # [cells] the cells of a region, with or without its border
-    bits: NDArray[np.uint64]  # [13, height] the cells of every content
+    bits: NDArray[np.uint64]  # [13, height] one bitboard per cell content
     areas: NDArray[np.uint64]  # [4, height]
-    regions: NDArray[np.uint64]  # [regions, height] those that may be claimed
+    regions: NDArray[np.uint64]  # [regions, height] claimable regions
     payers: NDArray[np.int16]  # [cells] stacks that can pay
     moves: NDArray[np.int64]  # [max_moves] choices that only need counting
     rows: NDArray[np.int16]  # [2, state_size] positions tried by heuristic-1
-    log: NDArray[np.int64]  # [LOG] forced steps that nobody records
+    log: NDArray[np.int64]  # [FORCED_LOG_SIZE] forced moves that the caller discards
 
 
 FORCED_LOG_SIZE = 256
 
 
 def new_scratch(t: Tables) -> Scratch:
-    """Work arrays that fit every state of `t`."""
+    """Allocate scratch buffers large enough for any position with these tables."""
     return Scratch(
         queue=np.zeros(t.cells, dtype=np.int16),
         bits=np.zeros((13, t.height), dtype=np.uint64),
         areas=np.zeros((4, t.height), dtype=np.uint64),
-        # Of the areas that one border colour leaves, no two are neighbours.
+        # Areas with the same border colour are never adjacent, which bounds their number.
         regions=np.zeros(((t.players + 1) * (t.cells // 2 + 1), t.height), dtype=np.uint64),
         payers=np.zeros(t.cells, dtype=np.int16),
         moves=np.zeros(t.max_moves, dtype=np.int64),

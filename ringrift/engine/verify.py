@@ -1,4 +1,4 @@
-"""Proof against recorded games: replay every step and compare what docs/records.md says."""
+"""Verify the engine by replaying recorded games and test vectors (docs/records.md)."""
 
 import json
 import zlib
@@ -26,90 +26,97 @@ T = TypeVar("T")
 
 @dataclass
 class Report:
-    """What a file held and how far the engine differs from it."""
+    """Counts of the records checked in one file and of the differences found."""
 
     path: str
     games: int = 0
     steps: int = 0
-    choices: int = 0  # legal choices enumerated over all steps
+    choices: int = 0  # legal moves enumerated over all steps
     vectors_held: int = 0  # applied, with the recorded outcome
-    vectors_refused: int = 0  # recorded as illegal, and refused
+    vectors_refused: int = 0  # recorded as illegal and correctly rejected
     vectors_skipped: int = 0  # recorded as unusable
     differences: int = 0
     examples: list[str] = field(default_factory=list[str])
 
     def add_difference(self, where: str, what: str, got: object, want: object) -> None:
-        """Count one difference, and keep the first few in words."""
+        """Count a difference and store its description, up to `MAX_EXAMPLES`."""
         self.differences += 1
         if len(self.examples) < MAX_EXAMPLES:
-            self.examples.append(f"{where}: {what} is {got}, recorded {want}")
+            self.examples.append(f"{where}: {what} is {got}, expected {want}")
 
     def expect(self, where: str, what: str, got: object, want: object) -> bool:
-        """Compare one fact; whether it holds."""
+        """Return whether `got` equals `want`, recording a difference if it does not."""
         if got != want:
             self.add_difference(where, what, got, want)
         return got == want
 
 
 def short_hash(text: str) -> str:
-    """First 16 hex digits of SHA-256 over the UTF-8 bytes."""
+    """Return the first 16 hex digits of the SHA-256 of the UTF-8 text."""
     return sha256(text.encode()).hexdigest()[:16]
 
 
 def legal_hash(texts: list[str]) -> str:
-    """Hash of a legal set, from its sorted texts."""
+    """Hash a sorted list of legal moves."""
     return short_hash("\n".join(texts))
 
 
-_KINDS: dict[type, str] = {str: "a text", list: "a list", dict: "an object"}
+_TYPE_NAMES: dict[type, str] = {str: "a string", list: "a list", dict: "an object"}
 
 
 def get_field(record: Record, name: str, kind: type[T]) -> T:
-    """A field of that kind. Raises EngineError naming one of another kind, KeyError without it."""
+    """Return a record's field after checking its type.
+
+    Raises:
+        KeyError: The field is missing.
+        EngineError: The field has the wrong type.
+    """
     value = record[name]
     if not isinstance(value, kind):
-        raise EngineError(f"{name} is {quote_truncated(str(value))}; it must be {_KINDS[kind]}.")
+        raise EngineError(
+            f"Invalid {name}: expected {_TYPE_NAMES[kind]}, got {quote_truncated(str(value))}."
+        )
     return value
 
 
 def get_object(record: Record, name: str) -> Record:
-    """An object in a record; raises as `get_field`."""
+    """Return a field that must be a JSON object. See `get_field` for errors."""
     return cast(Record, get_field(record, name, dict))
 
 
 def get_integer(record: Record, name: str) -> int:
-    """A whole number, also one that was saved as text or as 18.0; raises as `get_field`."""
+    """Return an integer field, accepting forms like "18" and 18.0. See `get_field` for errors."""
     value = record[name]
     if isinstance(value, int | str) or (isinstance(value, float) and value.is_integer()):
         try:
             return int(value)
         except ValueError:
             pass
-    raise EngineError(f"{name} is {quote_truncated(str(value))}; it must be a whole number.")
+    raise EngineError(f"Invalid {name}: expected an integer, got {quote_truncated(str(value))}.")
 
 
 def get_steps(game: Record) -> list[Record]:
-    """Every step of a recorded game; raises as `get_field`."""
+    """Return the steps of a recorded game. See `get_field` for errors."""
     steps = cast(list[object], get_field(game, "steps", list))
     if not all(isinstance(step, dict) for step in steps):
-        raise EngineError("steps holds something else; it must hold objects.")
+        raise EngineError("Invalid steps: expected a list of objects.")
     return cast(list[Record], steps)
 
 
 def _check_step(report: Report, where: str, t: Tables, s: Row, step: Record, w: Scratch) -> bool:
-    """Compare one step and play it; False when the game cannot go on."""
+    """Check and play one recorded step. Return False if its move is illegal."""
     legal = format_legal_moves(t, s, w)
     texts = sorted(legal)
     report.choices += len(texts)
     report.expect(where, "seat", int(s[state.SEAT]) + 1, get_integer(step, "p"))
     report.expect(where, "phase", state.PHASE_NAMES[int(s[state.PHASE])], step["ph"])
-    report.expect(where, "number of legal choices", len(texts), get_integer(step, "n"))
-    report.expect(where, "hash of legal choices", legal_hash(texts), step["lh"])
+    report.expect(where, "number of legal moves", len(texts), get_integer(step, "n"))
+    report.expect(where, "hash of legal moves", legal_hash(texts), step["lh"])
     if "legal" in step:
-        report.expect(where, "legal choices", texts, step["legal"])
+        report.expect(where, "legal moves", texts, step["legal"])
     code = legal.get(get_field(step, "m", str))
     if code is None:
-        report.add_difference(where, f"move {step['m']!r}", "refused", "played")
+        report.add_difference(where, f"move {step['m']!r}", "illegal", "legal")
         return False
     apply_move(t, s, code, w)
     after = format_state(t, s)
@@ -120,7 +127,7 @@ def _check_step(report: Report, where: str, t: Tables, s: Row, step: Record, w: 
 
 
 def _check_game(report: Report, game: Record) -> None:
-    """Replay one game; its result is null when it was left before its end."""
+    """Replay and check one game. An unfinished game has a null result."""
     rules = get_object(game, "rules")
     t, s = parse_state(
         get_field(game, "init", str),
@@ -140,7 +147,7 @@ def _check_game(report: Report, game: Record) -> None:
             return
     result = None if game["result"] is None else get_object(game, "result")
     report.expect(
-        name, "whether it is over", int(s[state.PHASE]) == state.GAME_OVER, result is not None
+        name, "game-over flag", int(s[state.PHASE]) == state.GAME_OVER, result is not None
     )
     if result is None or s[state.PHASE] != state.GAME_OVER:
         return
@@ -158,11 +165,11 @@ def _play_vector(report: Report, vector: Record, t: Tables, s: Row, legal: dict[
         return
     move = get_field(vector, "move", str)
     if move not in legal:
-        report.add_difference(name, f"move {move!r}", "refused", "played")
+        report.add_difference(name, f"move {move!r}", "illegal", "legal")
         return
     w = new_scratch(t)
     apply_move(t, s, legal[move], w)
-    held = report.expect(name, "state after", format_state(t, s), vector["after"])
+    passed = report.expect(name, "state after", format_state(t, s), vector["after"])
     for forced in vector.get("thenBookkeeping") or ():
         choices = format_legal_moves(t, s, w)
         if not report.expect(name, "forced step", list(choices), [forced]):
@@ -170,8 +177,8 @@ def _play_vector(report: Report, vector: Record, t: Tables, s: Row, legal: dict[
         apply_move(t, s, choices[forced], w)
     if vector.get("afterBookkeeping") is not None:
         want = vector["afterBookkeeping"]
-        held = report.expect(name, "state after bookkeeping", format_state(t, s), want) and held
-    report.vectors_held += held
+        passed = report.expect(name, "state after bookkeeping", format_state(t, s), want) and passed
+    report.vectors_held += passed
 
 
 def _check_vector(report: Report, vector: Record) -> None:
@@ -179,13 +186,13 @@ def _check_vector(report: Report, vector: Record) -> None:
     if status == "unusable":
         report.vectors_skipped += 1
         return
-    own = vector.get("victoryThreshold") is not None
+    has_threshold = vector.get("victoryThreshold") is not None
     t, s = parse_state(
         get_field(vector, "before", str),
-        victory_threshold=get_integer(vector, "victoryThreshold") if own else None,
+        victory_threshold=get_integer(vector, "victoryThreshold") if has_threshold else None,
     )
     legal = format_legal_moves(t, s, new_scratch(t))
-    report.expect(name, "legal choices", sorted(legal), vector["legal"])
+    report.expect(name, "legal moves", sorted(legal), vector["legal"])
     if status != "illegal":
         _play_vector(report, vector, t, s, legal)
     elif vector["move"] is not None and get_field(vector, "move", str) in legal:
@@ -203,39 +210,45 @@ def _check_record(report: Report, record: Record) -> None:
         raise KeyError("steps or status")
 
 
-def _bad_file(path: Path, why: str) -> EngineError:
-    return EngineError(f"file {path} {why}; give a JSON-lines file of games or vectors.")
+def _file_error(path: Path, reason: str) -> EngineError:
+    return EngineError(
+        f"File {path} {reason}; expected games or test vectors in JSON Lines format."
+    )
 
 
 def verify_file(path: Path, progress: Progress) -> Report:
-    """Replay every game or vector of a (gzip-compressed) JSON-lines file.
+    """Replay every game and test vector in a file and return the report.
 
-    `progress` is called with the running report after each record. Raises EngineError when the
-    file is not such a file.
+    Args:
+        path: A JSON Lines file, optionally gzip-compressed.
+        progress: Called with the report after each record.
+
+    Raises:
+        EngineError: The file is unreadable, empty or malformed.
     """
     report = Report(str(path))
-    at = 0
+    line_number = 0
     try:
         with open_text(path) as file:
             lines = bounded_lines(file)
-            for at, line in json_lines(lines):  # noqa: B007 (it is told when something is wrong)
+            for line_number, line in json_lines(lines):  # noqa: B007 (used in error messages)
                 record: object = json.loads(line)
                 if not isinstance(record, dict):
-                    raise EngineError("this is no object; each line must hold a game or a vector.")
+                    raise EngineError("Expected a JSON object containing a game or a test vector.")
                 _check_record(report, cast(Record, record))
                 progress(report)
     except OSError as error:
-        raise _bad_file(path, f"cannot be read ({error.strerror or error})") from error
+        raise _file_error(path, f"cannot be read ({error.strerror or error})") from error
     except (EOFError, UnicodeDecodeError, zlib.error) as error:
-        raise _bad_file(path, f"is cut off or not text after line {at}") from error
+        raise _file_error(path, f"is truncated or corrupt after line {line_number}") from error
     except (json.JSONDecodeError, RecursionError) as error:
-        raise _bad_file(path, f"is not JSON on line {at}") from error
+        raise _file_error(path, f"has invalid JSON on line {line_number}") from error
     except KeyError as error:
-        raise _bad_file(path, f"lacks {error} on line {at}") from error
+        raise _file_error(path, f"is missing {error} on line {line_number}") from error
     except EngineError as error:
-        raise EngineError(f"file {path}, line {at}: {error}") from error
+        raise EngineError(f"File {path}, line {line_number}: {error}") from error
     except ValueError as error:  # such as an integer with thousands of digits
-        raise _bad_file(path, f"has an invalid value on line {at}") from error
-    if at == 0:
-        raise _bad_file(path, "is empty")
+        raise _file_error(path, f"has an invalid value on line {line_number}") from error
+    if line_number == 0:
+        raise _file_error(path, "is empty")
     return report

@@ -1,9 +1,10 @@
-"""The rules as compiled functions over (tables, row, ...).
+"""The game rules as compiled functions of the form `f(tables, row, ...)`.
 
-`board` alone changes what lies on the cells. `territory` and `movement` list the choices of their
-phases and carry out their effects, `phases` joins them into one machine, `position` lets search
-choose a recovery in parts. `symmetry` and `encoding` are what learning reads. Callers import from
-here; kernels of other packages may call all of these.
+Only `board` modifies cell contents. `movement` and `territory` generate and apply the moves of
+their phases, and `phases` combines them into the turn state machine. `position` splits recovery
+moves into parts for search. `symmetry` and `encoding` produce network inputs.
+
+Import kernels from this package. All of them can be called from other packages' kernels.
 """
 
 from ringrift.engine.kernels.encoding import action_index, write_planes

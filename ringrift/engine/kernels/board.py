@@ -1,8 +1,8 @@
-"""Cells, stacks and areas: the only code that changes what lies on the board.
+"""Primitives for cells, stacks and bitboards. No other module modifies cell contents.
 
-Writers keep every counter of the row in step. An area is a set of cells as bits, a uint64 a row of
-the plane grid, and is grown a row at a time: cell (x, y) is bit y of row x. Every constant is
-wrapped in uint64: mixed with plain ints, shifts would be arithmetic ones.
+Every mutation keeps the position's counters consistent. An *area* is a bitboard with one uint64 per
+grid row, where cell (x, y) is bit y of row x. Constants are wrapped in uint64 because mixing in
+plain ints would turn logical shifts into arithmetic shifts.
 """
 
 import numpy as np
@@ -33,19 +33,19 @@ ONE = np.uint64(1)
 
 @kernel
 def cell_bit(t: Tables, cell: int) -> np.uint64:
-    """The bit of a cell in its row."""
+    """Return the mask of `cell` within its bitboard row."""
     return ONE << np.uint64(int64(t.xy[cell, 1]) + t.radius)
 
 
 @kernel
 def cell_row(t: Tables, cell: int) -> int:
-    """The row of a cell."""
+    """Return the bitboard row that contains `cell`."""
     return int64(t.xy[cell, 0]) + t.radius
 
 
 @kernel
 def build_bitboards(t: Tables, s: Row, bits: Bits) -> None:
-    """Write the cells of every content: bits[content, row] for EMPTY .. STACK + 3."""
+    """Fill `bits[content]` with a bitboard for each cell content from EMPTY to STACK + 3."""
     bits[:] = ZERO
     for c in range(t.cells):
         bits[int64(s[CELLS + c]), cell_row(t, c)] |= cell_bit(t, c)
@@ -53,7 +53,7 @@ def build_bitboards(t: Tables, s: Row, bits: Bits) -> None:
 
 @kernel
 def list_cells(t: Tables, area: Bits, out: Row) -> int:
-    """Write the cells of an area in cell order; their number."""
+    """Write the cells of `area` to `out` in cell order and return the count."""
     n = 0
     for x in range(t.height):
         rest = area[x]
@@ -68,10 +68,10 @@ def list_cells(t: Tables, area: Bits, out: Row) -> int:
 
 
 @kernel
-def _along(seeds: np.uint64, inside: np.uint64) -> np.uint64:
-    """All runs of `inside` that hold a seed; seeds must be inside."""
-    # Adding a seed carries through the rest of its run and clears it; there is no such trick for
-    # the other way, but seldom far to go.
+def _fill_runs(seeds: np.uint64, inside: np.uint64) -> np.uint64:
+    """Return the runs of set bits in `inside` that contain a seed. `seeds` must be a subset."""
+    # Adding a seed carries through the higher bits of its run and clears them. The lower bits need
+    # a loop, which is usually short.
     found = seeds | (inside & ~(inside + seeds))
     new = (found >> ONE) & inside & ~found
     while new != ZERO:
@@ -81,25 +81,25 @@ def _along(seeds: np.uint64, inside: np.uint64) -> np.uint64:
 
 
 @kernel
-def _grow_row(t: Tables, inside: Bits, area: Bits, x: int, ahead: int) -> bool:
-    """Let row `x` take what touches the row `ahead` of it; whether it took anything."""
-    touched = area[x + ahead]
+def _grow_row(t: Tables, inside: Bits, area: Bits, x: int, offset: int) -> bool:
+    """Extend the area from row `x + offset` into row `x` and return whether it grew."""
+    touched = area[x + offset]
     if t.is_hex == 1:
-        # Rows above lean to one side, rows below to the other.
-        touched |= touched >> ONE if ahead < 0 else touched << ONE
+        # Hex neighbours are shifted in opposite directions in the rows above and below.
+        touched |= touched >> ONE if offset < 0 else touched << ONE
     new = touched & inside[x] & ~area[x]
     if new == ZERO:
         return False
-    area[x] = _along(new | area[x], inside[x])
+    area[x] = _fill_runs(new | area[x], inside[x])
     return True
 
 
 @kernel
 def flood_fill(t: Tables, inside: Bits, area: Bits) -> None:
-    """Grow an area, which must lie inside, to all that is connected with it inside."""
+    """Flood-fill `area` in place within `inside`. The area must start as a subset of `inside`."""
     for x in range(t.height):
         if area[x] != ZERO:
-            area[x] = _along(area[x], inside[x])
+            area[x] = _fill_runs(area[x], inside[x])
     grew = True
     while grew:
         grew = False
@@ -111,7 +111,7 @@ def flood_fill(t: Tables, inside: Bits, area: Bits) -> None:
 
 @kernel
 def write_open_cells(t: Tables, bits: Bits, border: int, inside: Bits) -> None:
-    """Write where regions may lie: no wall, and no marker of content `border` (-1: any may)."""
+    """Fill `inside` with all cells except collapsed ones and `border` markers (-1 for none)."""
     for x in range(t.height):
         inside[x] = t.rows[x]
         for k in range(t.players):
@@ -121,8 +121,8 @@ def write_open_cells(t: Tables, bits: Bits, border: int, inside: Bits) -> None:
 
 
 @kernel
-def _beside(t: Tables, area: Bits, x: int) -> np.uint64:
-    """The cells of row `x` with a neighbour in the area, by territory adjacency."""
+def _adjacent_mask(t: Tables, area: Bits, x: int) -> np.uint64:
+    """Return the cells of row `x` that share a side with a cell of `area`."""
     found = (area[x] << ONE) | (area[x] >> ONE)
     if x > 0:
         found |= area[x - 1]
@@ -136,8 +136,8 @@ def _beside(t: Tables, area: Bits, x: int) -> np.uint64:
 
 
 @kernel
-def _around(t: Tables, area: Bits, x: int) -> np.uint64:
-    """The cells of row `x` in or next to the area on the square grid, corners included."""
+def _dilate_row(t: Tables, area: Bits, x: int) -> np.uint64:
+    """Return the cells of row `x` in or next to `area` on the square grid, diagonals included."""
     found = area[x]
     if x > 0:
         found |= area[x - 1]
@@ -148,21 +148,21 @@ def _around(t: Tables, area: Bits, x: int) -> np.uint64:
 
 @kernel
 def write_border(t: Tables, bits: Bits, area: Bits, border: Bits) -> None:
-    """Write the border of a region: markers next to it, and those they touch (docs/rules.md 6)."""
+    """Fill `border` with a region's adjacent and connected markers (docs/rules.md, section 6)."""
     for x in range(t.height):
-        border[x] = _beside(t, area, x) & _markers(bits, x) & ~area[x]
+        border[x] = _adjacent_mask(t, area, x) & _marker_mask(bits, x) & ~area[x]
     grew = t.spreads == 1
     while grew:
         grew = False
         for x in range(t.height):
-            new = _around(t, border, x) & _markers(bits, x) & ~area[x] & ~border[x]
+            new = _dilate_row(t, border, x) & _marker_mask(bits, x) & ~area[x] & ~border[x]
             if new != ZERO:
                 border[x] |= new
                 grew = True
 
 
 @kernel
-def _markers(bits: Bits, x: int) -> np.uint64:
+def _marker_mask(bits: Bits, x: int) -> np.uint64:
     found = ZERO
     for content in range(MARKER, COLLAPSED):
         found |= bits[content, x]
@@ -171,7 +171,7 @@ def _markers(bits: Bits, x: int) -> np.uint64:
 
 @kernel
 def push_top(t: Tables, s: Row, cell: int, seat: int) -> None:
-    """Put one new ring of `seat` on top of what stands on `cell` (a stack or nothing)."""
+    """Place a ring of `seat` on top of `cell`, which must be empty or hold a stack."""
     ring = s[FREE]
     s[FREE] = s[t.at_below + ring]
     s[t.at_owner + ring] = seat
@@ -198,7 +198,7 @@ def push_top(t: Tables, s: Row, cell: int, seat: int) -> None:
 
 @kernel
 def count_cap(t: Tables, s: Row, cell: int) -> int:
-    """Equal rings from the top of the stack on `cell`, by walking them."""
+    """Count the consecutive rings of one colour at the top of the stack on `cell`."""
     ring = s[t.at_top + cell]
     owner = s[t.at_owner + ring]
     cap = 0
@@ -210,7 +210,7 @@ def count_cap(t: Tables, s: Row, cell: int) -> int:
 
 @kernel
 def pop_top(t: Tables, s: Row, cell: int) -> int:
-    """Take the top ring off the board and return its owner; an emptied stack disappears."""
+    """Remove a stack's top ring and return its owner. Removing the last ring empties the cell."""
     ring = s[t.at_top + cell]
     owner = int64(s[t.at_owner + ring])
     under = s[t.at_below + ring]
@@ -237,7 +237,7 @@ def pop_top(t: Tables, s: Row, cell: int) -> int:
 
 @kernel
 def slide_under(t: Tables, s: Row, cell: int, seat: int) -> None:
-    """Put one new ring of `seat` under the bottom of the stack on `cell`."""
+    """Add a ring of `seat` to the bottom of the stack on `cell`."""
     ring = s[FREE]
     s[FREE] = s[t.at_below + ring]
     s[t.at_owner + ring] = seat
@@ -252,7 +252,7 @@ def slide_under(t: Tables, s: Row, cell: int, seat: int) -> None:
 
 @kernel
 def has_buried_ring(t: Tables, s: Row, cell: int, seat: int) -> bool:
-    """Whether the stack on `cell` holds a ring of `seat` below its top ring."""
+    """Return whether the stack on `cell` contains a ring of `seat` below its top ring."""
     ring = s[t.at_below + s[t.at_top + cell]]
     while ring >= 0:
         if s[t.at_owner + ring] == seat:
@@ -263,7 +263,7 @@ def has_buried_ring(t: Tables, s: Row, cell: int, seat: int) -> bool:
 
 @kernel
 def extract_bottommost(t: Tables, s: Row, cell: int, seat: int, keep_top: bool) -> None:
-    """Take the bottommost ring of `seat` out of the stack on `cell`; `keep_top` spares the top."""
+    """Remove the seat's lowest ring from a stack, ignoring the top ring if `keep_top` is set."""
     above = -1
     found_above = -1
     found = -1
@@ -292,7 +292,7 @@ def extract_bottommost(t: Tables, s: Row, cell: int, seat: int, keep_top: bool) 
 
 @kernel
 def relocate(t: Tables, s: Row, start: int, end: int) -> None:
-    """Carry the stack from `start` to the empty cell `end`."""
+    """Move the stack on `start` to the empty cell `end`."""
     s[CELLS + end] = s[CELLS + start]
     s[t.at_height + end] = s[t.at_height + start]
     s[t.at_cap + end] = s[t.at_cap + start]
@@ -320,7 +320,7 @@ def clear_marker(s: Row, cell: int) -> None:
 
 @kernel
 def collapse(s: Row, cell: int, seat: int) -> None:
-    """Make a cell that holds a marker or nothing territory of `seat`."""
+    """Convert an empty or marker cell into territory owned by `seat`."""
     content = s[CELLS + cell]
     if content != EMPTY:
         s[MARKERS + content - MARKER] -= 1

@@ -1,6 +1,6 @@
-"""Placing rings, moving and capturing with stacks, and recovery slides.
+"""Generate and apply placements, stack moves, captures and recovery slides.
 
-A seat that controls no stack but has markers and buried rings recovers: it slides a marker.
+A seat that has markers and buried rings but controls no stack can recover by sliding a marker.
 """
 
 from ringrift.engine import moves
@@ -44,7 +44,7 @@ from ringrift.engine.state import (
 
 @kernel
 def can_capture(t: Tables, s: Row, cell: int, height: int, cap: int) -> bool:
-    """Whether a stack of that height and cap standing on `cell` would have a capture."""
+    """Return whether a stack with this height and cap could capture from `cell`."""
     for d in range(t.directions):
         target = t.nbr[cell, d]
         distance = 1
@@ -65,7 +65,7 @@ def can_capture(t: Tables, s: Row, cell: int, height: int, cap: int) -> bool:
 
 @kernel
 def longest_open_run(t: Tables, s: Row, cell: int, enough: int) -> int:
-    """Longest run of empty or marker cells from `cell` in any direction, counted up to `enough`."""
+    """Return the longest ray of empty or marker cells from `cell`, capped at `enough`."""
     best = 0
     for d in range(t.directions):
         run = 0
@@ -81,13 +81,13 @@ def longest_open_run(t: Tables, s: Row, cell: int, enough: int) -> int:
 
 @kernel
 def can_move_or_capture(t: Tables, s: Row, cell: int, height: int, cap: int) -> bool:
-    """Whether a stack of that height and cap standing on `cell` could move or capture."""
+    """Return whether a stack with this height and cap could move or capture from `cell`."""
     return longest_open_run(t, s, cell, height) >= height or can_capture(t, s, cell, height, cap)
 
 
 @kernel
 def has_move_or_capture(t: Tables, s: Row, seat: int) -> bool:
-    """Whether any stack that `seat` controls could move or capture."""
+    """Return whether any stack controlled by `seat` can move or capture."""
     for c in range(t.cells):
         if s[CELLS + c] == STACK + seat and can_move_or_capture(
             t, s, c, int64(s[t.at_height + c]), int64(s[t.at_cap + c])
@@ -98,9 +98,9 @@ def has_move_or_capture(t: Tables, s: Row, seat: int) -> bool:
 
 @kernel
 def list_stack_moves(t: Tables, s: Row, cell: int, out: Moves, n: int) -> int:
-    """Append what the stack on `cell` may do in this phase; the new count.
+    """Append the moves and captures of the stack on `cell` to `out` and return the new count.
 
-    Moves are for movement alone, captures for movement, capture and chain_capture.
+    Non-capturing moves are included only in the movement phase.
     """
     moving = s[PHASE] == MOVEMENT
     capture = moves.CAPTURE_NEXT if s[PHASE] == CHAIN_CAPTURE else moves.CAPTURE_FIRST
@@ -131,7 +131,7 @@ def list_stack_moves(t: Tables, s: Row, cell: int, out: Moves, n: int) -> int:
 
 @kernel
 def list_movement(t: Tables, s: Row, out: Moves) -> int:
-    """All moves and first captures of the stacks the mover may use."""
+    """Write the moves and initial captures of the mover's eligible stacks; return the count."""
     if s[MUST] >= 0:
         return list_stack_moves(t, s, int64(s[MUST]), out, 0)
     n = 0
@@ -142,8 +142,8 @@ def list_movement(t: Tables, s: Row, out: Moves) -> int:
 
 
 @kernel
-def _cross(t: Tables, s: Row, start: int, end: int, d: int) -> bool:
-    """Carry a stack along direction `d`; whether a marker was landed on (and removed)."""
+def _move_across_markers(t: Tables, s: Row, start: int, end: int, d: int) -> bool:
+    """Move a stack, update the markers on its path and return whether it landed on a marker."""
     seat = int64(s[SEAT])
     c = int64(t.nbr[start, d])
     while c != end:
@@ -164,12 +164,12 @@ def _cross(t: Tables, s: Row, start: int, end: int, d: int) -> bool:
 
 @kernel
 def apply_stack_move(t: Tables, s: Row, move: int) -> None:
-    """Effects of MOVE, CAPTURE_FIRST and CAPTURE_NEXT on the board (docs/rules.md 2, 3)."""
+    """Apply MOVE, CAPTURE_FIRST or CAPTURE_NEXT to the board (docs/rules.md, sections 2 and 3)."""
     start, end = field_a(move), field_b(move)
     captured = -1
     if move_kind(move) != moves.MOVE:
         captured = pop_top(t, s, field_c(move))
-    landed = _cross(t, s, start, end, field_d(move))
+    landed = _move_across_markers(t, s, start, end, field_d(move))
     if captured >= 0:
         slide_under(t, s, end, captured)
     if landed:
@@ -178,7 +178,7 @@ def apply_stack_move(t: Tables, s: Row, move: int) -> None:
 
 @kernel
 def can_capture_from(t: Tables, s: Row, cell: int) -> bool:
-    """Whether the mover controls a stack on `cell` that has a capture."""
+    """Return whether the mover controls a stack on `cell` that can capture."""
     return s[CELLS + cell] == STACK + s[SEAT] and can_capture(
         t, s, cell, int64(s[t.at_height + cell]), int64(s[t.at_cap + cell])
     )
@@ -186,12 +186,12 @@ def can_capture_from(t: Tables, s: Row, cell: int) -> bool:
 
 @kernel
 def can_recover(s: Row, seat: int) -> bool:
-    """No stack, a marker, and a ring on the board (then necessarily a buried one)."""
+    """Return whether `seat` has a marker and a buried ring but controls no stack."""
     return s[STACKS + seat] == 0 and s[MARKERS + seat] > 0 and s[RINGS + seat] > 0
 
 
 @kernel
-def _can_add_one(t: Tables, s: Row, cell: int, seat: int) -> bool:
+def _can_place_on_stack(t: Tables, s: Row, cell: int, seat: int) -> bool:
     cap = 1
     if s[CELLS + cell] == STACK + seat:
         cap += int64(s[t.at_cap + cell])
@@ -200,22 +200,22 @@ def _can_add_one(t: Tables, s: Row, cell: int, seat: int) -> bool:
 
 @kernel
 def list_placements(t: Tables, s: Row, seat: int, out: Moves, limit: int) -> int:
-    """Placements of `seat` in cell order, by rising count; stops once `limit` are found."""
-    most = min(3, int64(s[HAND + seat]))
+    """Write placements by cell, then ring count, until `limit` is reached; return the count."""
+    max_rings = min(3, int64(s[HAND + seat]))
     n = 0
-    if most <= 0:
+    if max_rings <= 0:
         return n
     for c in range(t.cells):
         if n >= limit:
             break
         content = s[CELLS + c]
         if content == EMPTY:
-            run = longest_open_run(t, s, c, most)
-            for count in range(1, most + 1):
+            run = longest_open_run(t, s, c, max_rings)
+            for count in range(1, max_rings + 1):
                 if count <= run or can_capture(t, s, c, count, count):
                     out[n] = encode(moves.PLACE, c, count)
                     n += 1
-        elif content >= STACK and _can_add_one(t, s, c, seat):
+        elif content >= STACK and _can_place_on_stack(t, s, c, seat):
             out[n] = encode(moves.PLACE, c, 1)
             n += 1
     return n
@@ -223,7 +223,7 @@ def list_placements(t: Tables, s: Row, seat: int, out: Moves, limit: int) -> int
 
 @kernel
 def list_placement_phase(t: Tables, s: Row, out: Moves) -> int:
-    """Everything the mover may choose in ring_placement (docs/rules.md 1)."""
+    """Write the legal moves in ring_placement and return the count (docs/rules.md, section 1)."""
     seat = int64(s[SEAT])
     n = list_placements(t, s, seat, out, t.max_moves)
     if n > 0 and (has_move_or_capture(t, s, seat) or can_recover(s, seat)):
@@ -240,13 +240,13 @@ def list_placement_phase(t: Tables, s: Row, out: Moves) -> int:
 
 @kernel
 def has_real_action(t: Tables, s: Row, seat: int, spare: Moves) -> bool:
-    """Whether `seat` has a placement, move or capture now, whoever's turn it is."""
+    """Return whether `seat` could place, move or capture, regardless of whose turn it is."""
     return has_move_or_capture(t, s, seat) or list_placements(t, s, seat, spare, int64(1)) > 0
 
 
 @kernel
 def list_buried(t: Tables, s: Row, seat: int, out: Row) -> int:
-    """Cells of the stacks that hold a ring of `seat` below the top, in cell order."""
+    """Write the cells where `seat` has a buried ring, in cell order, and return the count."""
     n = 0
     for c in range(t.cells):
         if s[CELLS + c] >= STACK and has_buried_ring(t, s, c, seat):
@@ -257,9 +257,9 @@ def list_buried(t: Tables, s: Row, seat: int, out: Row) -> int:
 
 @kernel
 def find_run_after_slide(t: Tables, s: Row, start: int, end: int) -> tuple[int, int, int]:
-    """First cell, length and axis of the longest run through `end` once the marker has slid there.
+    """Return (first cell, length, axis) of the longest run formed by sliding a marker to `end`.
 
-    Ties go to the earlier axis. The row is as before the slide.
+    Ties go to the earlier axis. `s` is the position before the slide and is restored on return.
     """
     marker = int64(s[CELLS + start])
     s[CELLS + start] = EMPTY
@@ -282,9 +282,9 @@ def find_run_after_slide(t: Tables, s: Row, start: int, end: int) -> tuple[int, 
 
 @kernel
 def slide_end(t: Tables, s: Row, start: int, d: int, lines: bool) -> int:
-    """Where the marker on `start` may slide in direction `d`, or -1; with `lines` only to make one.
+    """Return the destination of a slide from `start` in direction `d`, or -1 if it is illegal.
 
-    It slides to an empty cell, or strikes a stack.
+    A marker can slide to an empty cell or strike a stack. If `lines` is set, it must form a line.
     """
     end = int64(t.nbr[start, d])
     if end < 0 or EMPTY < s[CELLS + end] < STACK:
@@ -296,9 +296,9 @@ def slide_end(t: Tables, s: Row, start: int, d: int, lines: bool) -> int:
 
 @kernel
 def list_recovery(t: Tables, s: Row, out: Moves, scratch: Scratch) -> int:
-    """All slides of an eligible mover, and skip_recovery (docs/rules.md 5)."""
+    """Write all recovery moves and skip_recovery; return the count (docs/rules.md, section 5)."""
     seat, payers = int64(s[SEAT]), scratch.payers
-    paying = list_buried(t, s, seat, payers)
+    payer_count = list_buried(t, s, seat, payers)
     n = 0
     for lines in (True, False):
         for start in range(t.cells):
@@ -311,7 +311,7 @@ def list_recovery(t: Tables, s: Row, out: Moves, scratch: Scratch) -> int:
                 kind = moves.RECOVER_LINE if lines else moves.RECOVER_FALLBACK
                 if s[CELLS + end] != EMPTY:
                     kind = moves.RECOVER_STRIKE
-                for i in range(paying):
+                for i in range(payer_count):
                     out[n] = encode(kind, start, end, int64(payers[i]), d)
                     n += 1
                 if not lines:
@@ -331,7 +331,7 @@ def list_recovery(t: Tables, s: Row, out: Moves, scratch: Scratch) -> int:
 
 @kernel
 def apply_recovery(t: Tables, s: Row, move: int) -> None:
-    """Effects of the four recovery slides on the board."""
+    """Apply any of the four kinds of recovery move to the board."""
     kind, start, end = move_kind(move), field_a(move), field_b(move)
     seat = int64(s[SEAT])
     if kind == moves.RECOVER_STRIKE:

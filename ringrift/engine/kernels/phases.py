@@ -1,6 +1,6 @@
-"""The phases of a turn as one machine: what is legal now, what follows, and who won.
+"""The turn state machine: legal moves, phase transitions and victory conditions.
 
-Between turns lie the victory tests, the last-player-standing counter and the rotation of seats.
+Victory checks, the last-player-standing counter and seat rotation run between turns.
 """
 
 from ringrift.engine import moves
@@ -76,19 +76,19 @@ from ringrift.engine.state import (
 
 
 @kernel
-def _credit(s: Row, seat: int) -> int:
+def _credited_eliminations(s: Row, seat: int) -> int:
     if s[REASON] == REASON_STALEMATE:
         return int64(s[ELIM + seat]) + int64(s[HAND + seat])
     return int64(s[ELIM + seat])
 
 
 @kernel
-def _better(s: Row, a: int, b: int) -> bool:
-    """Whether seat `a` compares better than `b`: territory, eliminations, markers, time."""
+def _outranks(s: Row, a: int, b: int) -> bool:
+    """Return whether `a` outranks `b` by territory, eliminations, markers, then survival time."""
     if s[TERR + a] != s[TERR + b]:
         return s[TERR + a] > s[TERR + b]
-    if _credit(s, a) != _credit(s, b):
-        return _credit(s, a) > _credit(s, b)
+    if _credited_eliminations(s, a) != _credited_eliminations(s, b):
+        return _credited_eliminations(s, a) > _credited_eliminations(s, b)
     if s[MARKERS + a] != s[MARKERS + b]:
         return s[MARKERS + a] > s[MARKERS + b]
     if s[GONE + a] == 0 or s[GONE + b] == 0:
@@ -98,9 +98,9 @@ def _better(s: Row, a: int, b: int) -> bool:
 
 @kernel
 def ranking(t: Tables, s: Row, out: Moves) -> None:
-    """Write the rank of every seat of a finished game: 1 for the winner, ties share a rank.
+    """Write each seat's final rank to `out`. The winner has rank 1 and ties share a rank.
 
-    When a seat lost its last ring is known from the turns played on this row.
+    The survival tie-break uses only the turns played on this row; state notation omits it.
     """
     winner = int64(s[WINNER])
     for a in range(t.players):
@@ -108,19 +108,19 @@ def ranking(t: Tables, s: Row, out: Moves) -> None:
         if a != winner:
             rank = 2
             for b in range(t.players):
-                if winner != b != a and _better(s, b, a):
+                if winner != b != a and _outranks(s, b, a):
                     rank += 1
         out[a] = rank
 
 
 @kernel
 def has_rings(s: Row, seat: int) -> bool:
-    """Whether `seat` still has a ring in hand or anywhere on the board."""
+    """Return whether `seat` has any ring in hand or on the board."""
     return s[HAND + seat] > 0 or s[RINGS + seat] > 0
 
 
 @kernel
-def _finish(s: Row, winner: int, reason: int) -> None:
+def _end_game(s: Row, winner: int, reason: int) -> None:
     s[PHASE] = GAME_OVER
     s[SEAT] = -1
     s[WINNER] = winner
@@ -137,25 +137,25 @@ def _finish(s: Row, winner: int, reason: int) -> None:
 
 
 @kernel
-def _reach_thresholds(t: Tables, s: Row) -> bool:
-    """Victory by eliminations, then by territory."""
+def _check_threshold_victory(t: Tables, s: Row) -> bool:
+    """End the game and return True if a seat has won by eliminations or else by territory."""
     for q in range(t.players):
         if s[ELIM + q] >= t.threshold:
-            _finish(s, q, REASON_ELIMINATION)
+            _end_game(s, q, REASON_ELIMINATION)
             return True
     total = 0
     for q in range(t.players):
         total += int64(s[TERR + q])
     for q in range(t.players):
         if s[TERR + q] >= t.territory and 2 * s[TERR + q] > total:
-            _finish(s, q, REASON_TERRITORY)
+            _end_game(s, q, REASON_TERRITORY)
             return True
     return False
 
 
 @kernel
-def _survive(t: Tables, s: Row) -> bool:
-    """Victory of the only seat that controls a stack when no other seat has any ring."""
+def _check_last_survivor(t: Tables, s: Row) -> bool:
+    """End the game and return True if one seat controls a stack and no other seat has rings."""
     survivor = -1
     for q in range(t.players):
         if s[STACKS + q] > 0:
@@ -167,17 +167,17 @@ def _survive(t: Tables, s: Row) -> bool:
     for q in range(t.players):
         if q != survivor and has_rings(s, q):
             return False
-    _finish(s, survivor, REASON_LAST_SURVIVOR)
+    _end_game(s, survivor, REASON_LAST_SURVIVOR)
     return True
 
 
 @kernel
-def _bare_board_playable(t: Tables, s: Row) -> bool:
-    """Whether some seat could place a ring that can move, on a board without stacks."""
-    holding = 0
+def _is_bare_board_playable(t: Tables, s: Row) -> bool:
+    """Return whether any seat has a legal placement on a board with no stacks."""
+    rings_in_hand = 0
     for q in range(t.players):
-        holding += int64(s[HAND + q])
-    if holding == 0:
+        rings_in_hand += int64(s[HAND + q])
+    if rings_in_hand == 0:
         return False
     for c in range(t.cells):
         if s[CELLS + c] != EMPTY:
@@ -190,36 +190,36 @@ def _bare_board_playable(t: Tables, s: Row) -> bool:
 
 
 @kernel
-def _rung_score(s: Row, seat: int, rung: int) -> int:
-    if rung == 0:
+def _tie_break_score(s: Row, seat: int, level: int) -> int:
+    if level == 0:
         return int64(s[TERR + seat])
-    if rung == 1:
+    if level == 1:
         return int64(s[ELIM + seat]) + int64(s[HAND + seat])
     return int64(s[MARKERS + seat])
 
 
 @kernel
-def _stalemate(t: Tables, s: Row) -> None:
-    """Tie-breaks on a dead bare board; the mover is the seat whose turn just ended."""
+def _resolve_stalemate(t: Tables, s: Row) -> None:
+    """End a stalemated game by tie-breaks. SEAT must be the seat whose turn just ended."""
     tied = (1 << t.players) - 1
-    for rung in range(3):
+    for level in range(3):
         best = -1
         for q in range(t.players):
             if (tied >> q) & 1:
-                best = max(best, _rung_score(s, q, rung))
+                best = max(best, _tie_break_score(s, q, level))
         for q in range(t.players):
-            if (tied >> q) & 1 and _rung_score(s, q, rung) < best:
+            if (tied >> q) & 1 and _tie_break_score(s, q, level) < best:
                 tied &= ~(1 << q)
-    # One seat left or several: either way the first one met going backwards.
+    # The winner is the first remaining seat in reverse turn order.
     q = int64(s[SEAT])
     while not (tied >> q) & 1:
         q = (q + t.players - 1) % t.players
-    _finish(s, q, REASON_STALEMATE)
+    _end_game(s, q, REASON_STALEMATE)
 
 
 @kernel
-def _count_round(t: Tables, s: Row, seat: int) -> None:
-    """Begin or complete a round of last player standing (docs/rules.md 8)."""
+def _update_lps_round(t: Tables, s: Row, seat: int) -> None:
+    """Start or complete a last-player-standing round (docs/rules.md, section 8)."""
     first, holder = int64(s[LPS_FIRST]), int64(s[LPS_HOLDER])
     seen = False
     for q in range(t.players):
@@ -251,9 +251,9 @@ def _count_round(t: Tables, s: Row, seat: int) -> None:
 
 @kernel
 def start_turn(t: Tables, s: Row, scratch: Scratch) -> None:
-    """Counter update and its win test for the seat now to act."""
+    """Update the last-player-standing counter and end the game if the mover has won by it."""
     seat = int64(s[SEAT])
-    _count_round(t, s, seat)
+    _update_lps_round(t, s, seat)
     real = has_real_action(t, s, seat, scratch.moves)
     s[LPS_MASK + seat] = 1 if real else 0
     if s[LPS_ROUNDS] < t.lps_rounds or s[LPS_HOLDER] != seat or not real:
@@ -261,22 +261,22 @@ def start_turn(t: Tables, s: Row, scratch: Scratch) -> None:
     for q in range(t.players):
         if q != seat and has_rings(s, q) and has_real_action(t, s, q, scratch.moves):
             return
-    _finish(s, seat, REASON_LPS_ROUNDS)
+    _end_game(s, seat, REASON_LPS_ROUNDS)
 
 
 @kernel
 def end_turn(t: Tables, s: Row, scratch: Scratch) -> None:
-    """Victory tests, then the next seat that has rings begins its turn (docs/rules.md 8)."""
+    """Check for victory, then pass the turn to the next seat with rings."""
     for q in range(t.players):
         if s[GONE + q] == 0 and not has_rings(s, q):
             s[GONE + q] = s[TURN]
-    if _reach_thresholds(t, s) or _survive(t, s):
+    if _check_threshold_victory(t, s) or _check_last_survivor(t, s):
         return
     stacks = 0
     for q in range(t.players):
         stacks += int64(s[STACKS + q])
-    if stacks == 0 and not _bare_board_playable(t, s):
-        _stalemate(t, s)
+    if stacks == 0 and not _is_bare_board_playable(t, s):
+        _resolve_stalemate(t, s)
         return
     seat = (int64(s[SEAT]) + 1) % t.players
     while not has_rings(s, seat):
@@ -303,7 +303,7 @@ def _list_movement_phase(t: Tables, s: Row, out: Moves, scratch: Scratch) -> int
 
 
 @kernel
-def _list_forced(t: Tables, s: Row, out: Moves) -> int:
+def _list_forced_eliminations(t: Tables, s: Row, out: Moves) -> int:
     n = 0
     for c in range(t.cells):
         if s[CELLS + c] == STACK + s[SEAT]:
@@ -314,9 +314,9 @@ def _list_forced(t: Tables, s: Row, out: Moves) -> int:
 
 @kernel
 def legal_moves(t: Tables, s: Row, out: Moves, scratch: Scratch) -> int:
-    """Write every legal choice to `out` in a fixed order and return their number; 0 when over.
+    """Write the legal moves in a fixed order and return the count, or 0 if the game is over.
 
-    `out` holds at least t.max_moves.
+    `out` must have at least `t.max_moves` entries.
     """
     phase = s[PHASE]
     if phase == RING_PLACEMENT:
@@ -334,28 +334,28 @@ def legal_moves(t: Tables, s: Row, out: Moves, scratch: Scratch) -> int:
     if phase == TERRITORY_PROCESSING:
         return list_territory_phase(t, s, out, scratch)
     if phase == FORCED_ELIMINATION:
-        return _list_forced(t, s, out)
+        return _list_forced_eliminations(t, s, out)
     return 0
 
 
 @kernel
-def _enter_lines(s: Row) -> None:
+def _enter_line_phase(s: Row) -> None:
     s[PHASE] = LINE_PROCESSING
     s[MUST] = -1
 
 
 @kernel
-def _after_travel(t: Tables, s: Row, move: int) -> None:
+def _advance_phase_after_move(t: Tables, s: Row, move: int) -> None:
     end = field_b(move)
     if can_capture_from(t, s, end):
         s[PHASE] = CAPTURE if move_kind(move) == moves.MOVE else CHAIN_CAPTURE
         s[MUST] = end
     else:
-        _enter_lines(s)
+        _enter_line_phase(s)
 
 
 @kernel
-def _after_line(t: Tables, s: Row, kind: int) -> None:
+def _advance_phase_after_line(t: Tables, s: Row, kind: int) -> None:
     if kind != moves.LINE_WINDOW and s[STACKS + s[SEAT]] > 0:
         s[PEND] = PEND_LINE
     elif not has_line(t, s):
@@ -363,7 +363,7 @@ def _after_line(t: Tables, s: Row, kind: int) -> None:
 
 
 @kernel
-def _pay(t: Tables, s: Row, move: int, scratch: Scratch) -> None:
+def _apply_payment(t: Tables, s: Row, move: int, scratch: Scratch) -> None:
     cell, pend, seat = field_a(move), field_b(move), int64(s[SEAT])
     s[PEND] = PEND_NONE
     s[ACT] = 1
@@ -380,7 +380,7 @@ def _pay(t: Tables, s: Row, move: int, scratch: Scratch) -> None:
 
 
 @kernel
-def _place(t: Tables, s: Row, move: int) -> None:
+def _apply_placement(t: Tables, s: Row, move: int) -> None:
     seat, cell, count = int64(s[SEAT]), field_a(move), field_b(move)
     for _ in range(count):
         push_top(t, s, cell, seat)
@@ -392,27 +392,27 @@ def _place(t: Tables, s: Row, move: int) -> None:
 
 @kernel
 def apply_move(t: Tables, s: Row, move: int, scratch: Scratch) -> None:
-    """Play `move`, which must be legal, on the row in place: effects, next phase, next seat."""
+    """Apply a legal move in place, updating the board, the phase and the seat to act."""
     kind = move_kind(move)
     if s[SEAT] == 1:
         s[SWAP] = 0
     if kind == moves.PLACE:
-        _place(t, s, move)
+        _apply_placement(t, s, move)
     elif moves.MOVE <= kind <= moves.CAPTURE_NEXT:
         s[ACT] = 1
         apply_stack_move(t, s, move)
-        _after_travel(t, s, move)
+        _advance_phase_after_move(t, s, move)
     elif moves.RECOVER_LINE <= kind <= moves.RECOVER_STRIKE:
         s[ACT] = 1
         s[REC] = 1
         apply_recovery(t, s, move)
-        _enter_lines(s)
+        _enter_line_phase(s)
     elif moves.LINE <= kind <= moves.LINE_WINDOW:
         s[ACT] = 1
         collapse_line(t, s, move)
-        _after_line(t, s, kind)
+        _advance_phase_after_line(t, s, kind)
     elif kind == moves.PAY:
-        _pay(t, s, move, scratch)
+        _apply_payment(t, s, move, scratch)
     elif kind == moves.REGION:
         s[ACT] = 1
         claim_region(t, s, move, scratch)
@@ -429,16 +429,16 @@ def apply_move(t: Tables, s: Row, move: int, scratch: Scratch) -> None:
     elif s[PHASE] == TERRITORY_PROCESSING:
         end_turn(t, s, scratch)
     else:
-        _enter_lines(s)
+        _enter_line_phase(s)
 
 
 @kernel
 def advance(t: Tables, s: Row, out: Moves, log: Moves, scratch: Scratch) -> tuple[int, int]:
-    """Apply forced single-choice steps until a decision or the end.
+    """Play forced moves until the next decision or the end of the game.
 
-    Returns (n_legal, n_forced): the choices of the decision lie in `out`, the forced steps in
-    `log`. n_legal is 0 when the game is over. Should `log` fill up, it stops early with n_legal 1,
-    the next forced step in `out`; call again.
+    Returns:
+        (n_legal, n_forced): the number of legal moves in `out` and of forced moves in `log`.
+            n_legal is 0 if the game is over. It is 1 if `log` filled up; call again to continue.
     """
     forced = 0
     n = legal_moves(t, s, out, scratch)

@@ -1,8 +1,9 @@
-"""Positions as search sees them: a state, and what of a recovery has been chosen so far.
+"""Split recovery moves into a sequence of smaller choices for search.
 
-A recovery is one canonical move with up to 574 spellings, so search chooses it in parts: the slide,
-then the whole line or a window of it where that is open, then the stack that pays. Parts lie in the
-row (PART, OPTION); the last one completes the move. Everything else is chosen as a whole.
+A recovery is a single move with up to 574 variants. Search chooses it in parts: the slide, then the
+whole line or a window of it (if the line is overlong), then the stack that pays. Partial selections
+are stored in the row's PART and OPTION slots, and the last part applies the move. All other moves
+are a single choice.
 """
 
 from ringrift.engine import moves
@@ -32,24 +33,24 @@ from ringrift.engine.state import (
 )
 
 INCOMPLETE = -1
-"""Instead of a move: what was chosen is only part of one."""
+"""Returned in place of a move when a choice does not complete one."""
 
 
 @kernel
 def slide_start(s: Row) -> int:
-    """The marker that the chosen slide takes; PART must be set."""
+    """Return the origin cell of the selected recovery slide. PART must be set."""
     return int64(s[PART] - 1) >> 3
 
 
 @kernel
 def slide_direction(s: Row) -> int:
-    """The direction of the chosen slide; PART must be set."""
+    """Return the direction of the selected recovery slide. PART must be set."""
     return int64(s[PART] - 1) & 7
 
 
 @kernel
 def _list_slides(t: Tables, s: Row, out: Moves) -> int:
-    """The slides of an eligible mover: those that make a line, or all others if none does."""
+    """Write the line-forming slides, or all slides if there are none, and return the count."""
     marker = MARKER + int64(s[SEAT])
     n = 0
     for lines in (True, False):
@@ -66,8 +67,8 @@ def _list_slides(t: Tables, s: Row, out: Moves) -> int:
 
 
 @kernel
-def _list_rest(t: Tables, s: Row, out: Moves, scratch: Scratch) -> int:
-    """What is still open once the slide is chosen."""
+def _list_recovery_options(t: Tables, s: Row, out: Moves, scratch: Scratch) -> int:
+    """Write the choices that follow the selected slide and return the count."""
     start = slide_start(s)
     end = int64(t.nbr[start, slide_direction(s)])
     n = 0
@@ -89,12 +90,12 @@ def _list_rest(t: Tables, s: Row, out: Moves, scratch: Scratch) -> int:
 
 @kernel
 def list_choices(t: Tables, s: Row, out: Moves, scratch: Scratch) -> int:
-    """Write every choice of a position to `out` and return their number; 0 when over.
+    """Write the position's choices to `out` and return the count, or 0 if the game is over.
 
-    They are legal moves, or parts of recoveries. `out` holds at least t.max_moves.
+    A choice is a legal move or part of a recovery. `out` must have at least `t.max_moves` entries.
     """
     if s[PART] != 0:
-        return _list_rest(t, s, out, scratch)
+        return _list_recovery_options(t, s, out, scratch)
     if s[PHASE] == MOVEMENT and can_recover(s, int64(s[SEAT])):
         n = _list_slides(t, s, out)
         out[n] = encode(moves.SKIP_RECOVERY)
@@ -103,7 +104,7 @@ def list_choices(t: Tables, s: Row, out: Moves, scratch: Scratch) -> int:
 
 
 @kernel
-def _completed(t: Tables, s: Row, choice: int) -> int:
+def _build_recovery_move(t: Tables, s: Row, choice: int) -> int:
     start, d = slide_start(s), slide_direction(s)
     end = int64(t.nbr[start, d])
     if move_kind(choice) == moves.SLIDE_WINDOW:
@@ -120,9 +121,9 @@ def _completed(t: Tables, s: Row, choice: int) -> int:
 
 @kernel
 def choose(t: Tables, s: Row, choice: int, scratch: Scratch) -> int:
-    """Take a choice of the position in place; the move that it is or completes, else INCOMPLETE.
+    """Apply a choice in place and return the move it completes, or INCOMPLETE.
 
-    A legal move may also be given whole, as long as no part of one is chosen.
+    A complete recovery move is also accepted if no part has been selected yet.
     """
     kind = move_kind(choice)
     if kind == moves.SLIDE:
@@ -133,7 +134,7 @@ def choose(t: Tables, s: Row, choice: int, scratch: Scratch) -> int:
         return INCOMPLETE
     move = choice
     if kind in (moves.SLIDE_WINDOW, moves.EXTRACT):
-        move = _completed(t, s, choice)
+        move = _build_recovery_move(t, s, choice)
         s[PART] = 0
         s[OPTION] = 0
     apply_move(t, s, move, scratch)
@@ -142,7 +143,7 @@ def choose(t: Tables, s: Row, choice: int, scratch: Scratch) -> int:
 
 @kernel
 def next_choice_for_move(t: Tables, s: Row, move: int) -> int:
-    """The choice of this position that leads to a legal move."""
+    """Return the next choice to make in this position in order to play the legal `move`."""
     kind = move_kind(move)
     if not moves.RECOVER_LINE <= kind <= moves.RECOVER_STRIKE:
         return move
@@ -159,16 +160,16 @@ def next_choice_for_move(t: Tables, s: Row, move: int) -> int:
 
 @kernel
 def settle(t: Tables, s: Row, out: Moves, log: Moves, scratch: Scratch) -> tuple[int, int]:
-    """Take single choices until a decision or the end.
+    """Apply forced choices until the next decision or the end of the game.
 
-    Returns (n_choices, n_forced): the choices of the decision lie in `out`, the moves that the
-    forced ones completed in `log`. n_choices is 0 when the game is over. Should `log` fill up, it
-    stops early with n_choices 1; call again.
+    Returns:
+        (n_choices, n_forced): the number of choices in `out` and of completed moves in `log`.
+            n_choices is 0 if the game is over. It is 1 if `log` filled up; call again to continue.
     """
     forced = 0
     n = list_choices(t, s, out, scratch)
     while n == 1 and forced < log.shape[0]:
-        # A slide, and which of its options, are never without an alternative: this completes.
+        # Slides and line options are never forced, so this always completes a move.
         log[forced] = choose(t, s, out[0], scratch)
         forced += 1
         n = list_choices(t, s, out, scratch)

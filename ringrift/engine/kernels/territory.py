@@ -1,7 +1,7 @@
-"""Lines and regions: how they are found, what claiming them does, and who pays.
+"""Find and claim lines and regions, and list the ways to pay for them.
 
-A line is a run of the mover's markers. A region is an area cut off by one colour's markers and
-collapsed cells.
+A line is a run of the mover's markers. A region is an area enclosed by collapsed cells and markers
+of one colour.
 """
 
 import numpy as np
@@ -47,7 +47,7 @@ from ringrift.engine.state import (
 
 @kernel
 def run_length(t: Tables, s: Row, cell: int, d: int, marker: int) -> int:
-    """Cells holding exactly `marker` from `cell` onwards in direction `d`, `cell` included."""
+    """Count consecutive cells containing `marker`, starting at `cell` in direction `d`."""
     n = 0
     c = int64(cell)
     while c >= 0 and s[CELLS + c] == marker:
@@ -57,8 +57,8 @@ def run_length(t: Tables, s: Row, cell: int, d: int, marker: int) -> int:
 
 
 @kernel
-def _maximal_run(t: Tables, s: Row, cell: int, axis: int, marker: int) -> int:
-    """Length of the run that begins on `cell` along `axis`; 0 if it begins elsewhere."""
+def _maximal_run_length(t: Tables, s: Row, cell: int, axis: int, marker: int) -> int:
+    """Return the length of the run that starts at `cell` along `axis`, or 0 if none does."""
     before = int64(t.nbr[cell, t.axis[axis, 1]])
     if before >= 0 and s[CELLS + before] == marker:
         return 0
@@ -67,21 +67,21 @@ def _maximal_run(t: Tables, s: Row, cell: int, axis: int, marker: int) -> int:
 
 @kernel
 def has_line(t: Tables, s: Row) -> bool:
-    """Whether the mover has a line of the required length or longer."""
+    """Return whether the mover has a line of at least the required length."""
     seat = int64(s[SEAT])
     if s[MARKERS + seat] < t.line:
         return False
     for c in range(t.cells):
         if s[CELLS + c] == MARKER + seat:
             for axis in range(t.axes):
-                if _maximal_run(t, s, c, axis, MARKER + seat) >= t.line:
+                if _maximal_run_length(t, s, c, axis, MARKER + seat) >= t.line:
                     return True
     return False
 
 
 @kernel
 def list_windows(t: Tables, first: int, length: int, axis: int, out: Moves, n: int) -> int:
-    """Append a LINE_WINDOW for each stretch of the required length; the new count."""
+    """Append a LINE_WINDOW for each segment of the required length and return the new count."""
     c = first
     for _ in range(length - t.line + 1):
         out[n] = encode(moves.LINE_WINDOW, c, t.line, axis)
@@ -92,7 +92,7 @@ def list_windows(t: Tables, first: int, length: int, axis: int, out: Moves, n: i
 
 @kernel
 def list_payments(t: Tables, s: Row, pend: int, out: Moves) -> int:
-    """One payment for each stack the mover controls."""
+    """Write one PAY move for each stack that the mover controls and return the count."""
     n = 0
     for c in range(t.cells):
         if s[CELLS + c] == STACK + s[SEAT]:
@@ -103,7 +103,7 @@ def list_payments(t: Tables, s: Row, pend: int, out: Moves) -> int:
 
 @kernel
 def list_line_phase(t: Tables, s: Row, out: Moves) -> int:
-    """Everything the mover may choose in line_processing (docs/rules.md 4)."""
+    """Write the legal moves in line_processing and return the count (docs/rules.md, section 4)."""
     if s[PEND] == PEND_LINE:
         return list_payments(t, s, PEND_LINE, out)
     marker = MARKER + int64(s[SEAT])
@@ -113,7 +113,7 @@ def list_line_phase(t: Tables, s: Row, out: Moves) -> int:
             if s[CELLS + c] != marker:
                 continue
             for axis in range(t.axes):
-                length = _maximal_run(t, s, c, axis, marker)
+                length = _maximal_run_length(t, s, c, axis, marker)
                 if length == t.line:
                     out[n] = encode(moves.LINE, c, length, axis)
                     n += 1
@@ -128,7 +128,7 @@ def list_line_phase(t: Tables, s: Row, out: Moves) -> int:
 
 @kernel
 def collapse_run(t: Tables, s: Row, first: int, length: int, axis: int) -> None:
-    """Make `length` cells from `first` along `axis` territory of the mover."""
+    """Collapse `length` cells, starting at `first` along `axis`, into the mover's territory."""
     c = first
     for _ in range(length):
         collapse(s, c, int64(s[SEAT]))
@@ -137,13 +137,13 @@ def collapse_run(t: Tables, s: Row, first: int, length: int, axis: int) -> None:
 
 @kernel
 def collapse_line(t: Tables, s: Row, move: int) -> None:
-    """Effect of LINE, LINE_WHOLE and LINE_WINDOW on the board."""
+    """Apply LINE, LINE_WHOLE or LINE_WINDOW to the board."""
     collapse_run(t, s, field_a(move), field_b(move), field_c(move))
 
 
 NO_BORDER = -1
 
-# Places in scratch.areas.
+# Indices into scratch.areas.
 PAYERS = 0
 INSIDE = 1
 LEFT = 2
@@ -152,7 +152,7 @@ AREA = 3
 
 @kernel
 def _write_payers(t: Tables, s: Row, scratch: Scratch) -> bool:
-    """Write the stacks that can pay for a region; whether there are any."""
+    """Build the bitboard of stacks that can pay for a region and return whether any exist."""
     payers = scratch.areas[PAYERS]
     payers[:] = ZERO
     any_payer = False
@@ -168,8 +168,8 @@ def _write_payers(t: Tables, s: Row, scratch: Scratch) -> bool:
 
 
 @kernel
-def _claimable(t: Tables, area: Bits, active: int, scratch: Scratch) -> bool:
-    """Whether an area misses an active colour, and leaves a payer outside."""
+def _is_claimable(t: Tables, area: Bits, active: int, scratch: Scratch) -> bool:
+    """Return whether an active colour has no stack in `area` and a stack outside it can pay."""
     payers = scratch.areas[PAYERS]
     missing = active
     paid = False
@@ -182,8 +182,8 @@ def _claimable(t: Tables, area: Bits, active: int, scratch: Scratch) -> bool:
 
 
 @kernel
-def _listed(area: Bits, n: int, scratch: Scratch) -> bool:
-    """Whether an earlier border colour gave exactly this area."""
+def _is_duplicate_region(area: Bits, n: int, scratch: Scratch) -> bool:
+    """Return whether the same area was already found with an earlier border colour."""
     for i in range(n):
         same = True
         for x in range(area.shape[0]):
@@ -196,8 +196,8 @@ def _listed(area: Bits, n: int, scratch: Scratch) -> bool:
 
 
 @kernel
-def _lowest(t: Tables, area: Bits) -> int:
-    """The lowest cell of an area that is not empty."""
+def _lowest_cell(t: Tables, area: Bits) -> int:
+    """Return the lowest-numbered cell of a non-empty area."""
     x = 0
     while area[x] == ZERO:
         x += 1
@@ -208,10 +208,10 @@ def _lowest(t: Tables, area: Bits) -> int:
 
 
 @kernel
-def _next_area(t: Tables, x: int, inside: Bits, left: Bits, area: Bits) -> bool:
-    """Move the area of the first cell left in row `x` from `left` to `area`.
+def _pop_next_area(t: Tables, x: int, inside: Bits, left: Bits, area: Bits) -> bool:
+    """Move the connected area of the first remaining cell in row `x` from `left` to `area`.
 
-    Whether there are others: an area that is all there is leaves no payer outside.
+    Return whether other areas exist. If none do, no stack outside this area could pay for it.
     """
     area[:] = ZERO
     area[x] = left[x] & (~left[x] + ONE)
@@ -225,10 +225,10 @@ def _next_area(t: Tables, x: int, inside: Bits, left: Bits, area: Bits) -> bool:
 
 @kernel
 def list_regions(t: Tables, s: Row, out: Moves, scratch: Scratch, limit: int) -> int:
-    """Regions the mover may claim; stops once `limit` are found (docs/rules.md 6).
+    """Write up to `limit` claimable regions and return the count (docs/rules.md, section 6).
 
-    Border colours are tried in the order none, mover, then the seats after the mover; a cell set
-    that several give is listed once, under the first.
+    Borders are tried in order: no colour, the mover's, then the following seats'. A region that
+    several borders produce is listed only under the first.
     """
     seat = int64(s[SEAT])
     if s[REC] == 0 and s[STACKS + seat] == 0:
@@ -255,12 +255,12 @@ def list_regions(t: Tables, s: Row, out: Moves, scratch: Scratch, limit: int) ->
         copy(inside, left)
         for x in range(t.height):
             while left[x] != ZERO:
-                others = _next_area(t, x, inside, left, area)
-                if not others or not _claimable(t, area, active, scratch):
+                others = _pop_next_area(t, x, inside, left, area)
+                if not others or not _is_claimable(t, area, active, scratch):
                     continue
-                if not _listed(area, n, scratch):
+                if not _is_duplicate_region(area, n, scratch):
                     copy(area, scratch.regions[n])
-                    out[n] = encode(moves.REGION, _lowest(t, area), colour)
+                    out[n] = encode(moves.REGION, _lowest_cell(t, area), colour)
                     n += 1
                     if n >= limit:
                         return n
@@ -269,7 +269,7 @@ def list_regions(t: Tables, s: Row, out: Moves, scratch: Scratch, limit: int) ->
 
 @kernel
 def list_recovery_payments(t: Tables, s: Row, out: Moves) -> int:
-    """One recovery payment for each stack holding a buried ring of the mover."""
+    """Write one PAY move per stack that holds a buried ring of the mover; return the count."""
     n = 0
     for c in range(t.cells):
         if s[CELLS + c] >= STACK and has_buried_ring(t, s, c, int64(s[SEAT])):
@@ -280,7 +280,7 @@ def list_recovery_payments(t: Tables, s: Row, out: Moves) -> int:
 
 @kernel
 def list_territory_phase(t: Tables, s: Row, out: Moves, scratch: Scratch) -> int:
-    """Everything the mover may choose in territory_processing (docs/rules.md 6)."""
+    """Write the legal moves in territory_processing and return the count."""
     if s[PEND] == PEND_RECOVERY:
         return list_recovery_payments(t, s, out)
     if s[PEND] != PEND_NONE:
@@ -291,8 +291,8 @@ def list_territory_phase(t: Tables, s: Row, out: Moves, scratch: Scratch) -> int
 
 
 @kernel
-def _region(t: Tables, s: Row, move: int, scratch: Scratch) -> None:
-    """Write the area of a REGION to scratch.areas[AREA]."""
+def _build_region_bitboard(t: Tables, s: Row, move: int, scratch: Scratch) -> None:
+    """Write the area of a REGION move to `scratch.areas[AREA]`."""
     cell = field_a(move)
     border = NO_BORDER
     if field_b(move) > 0:
@@ -307,16 +307,16 @@ def _region(t: Tables, s: Row, move: int, scratch: Scratch) -> None:
 
 @kernel
 def fill_region(t: Tables, s: Row, move: int, scratch: Scratch) -> int:
-    """List the cells of a REGION in scratch.queue, in cell order; their number."""
-    _region(t, s, move, scratch)
+    """Write the cells of a REGION move to `scratch.queue` in cell order and return the count."""
+    _build_region_bitboard(t, s, move, scratch)
     return list_cells(t, scratch.areas[AREA], scratch.queue)
 
 
 @kernel
 def claim_region(t: Tables, s: Row, move: int, scratch: Scratch) -> None:
-    """Effect of REGION on the board, and the cost it leaves pending (docs/rules.md 6)."""
+    """Apply a REGION move and record its pending cost (docs/rules.md, section 6)."""
     seat = int64(s[SEAT])
-    _region(t, s, move, scratch)
+    _build_region_bitboard(t, s, move, scratch)
     area, border = scratch.areas[AREA], scratch.areas[LEFT]
     write_border(t, scratch.bits, area, border)
     for x in range(t.height):

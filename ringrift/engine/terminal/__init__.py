@@ -1,7 +1,6 @@
-"""A game at the terminal: people and baseline players at one board.
+"""Interactive terminal play between humans and baseline players.
 
-`session` is the game with its seats and everything that a typed line can ask for, `trace` turns it
-into a recorded game and back. `textfile` reads what people typed or saved, here and elsewhere.
-`board` draws a position and the account of its seats. `screen` joins them, understands keys, and is
-the driver that owns the terminal or the pipe; all else is pure.
+`session` holds the game and handles commands, `trace` converts games to and from records, and
+`board` renders the position and scoreboard. `screen` handles keys and owns the terminal or pipe.
+`textfile` decodes user-supplied text, for this package and others.
 """

@@ -1,7 +1,7 @@
-"""The board as a picture, and the account of its seats beside or below it.
+"""Render the board and scoreboard as styled text.
 
-The picture is drawn from a state text as large as the room allows; on a small screen it is a window
-onto the board. Coloured text is plain data: runs of characters with the SGR numbers to write them.
+The board is scaled to the available space and scrolls on small screens. A styled line is a list of
+(text, ANSI SGR codes) runs.
 """
 
 from dataclasses import dataclass
@@ -12,35 +12,35 @@ from ringrift.engine.config import BOARDS, Board
 from ringrift.engine.notation import cell_names
 from ringrift.engine.state import Tables
 
-Run = tuple[str, str]  # text, numbers joined with ";"
+Run = tuple[str, str]  # text, SGR codes separated by ";"
 Line = list[Run]
 
 PLAIN, BOLD, DIM, UNDERLINE, REVERSE = "", "1", "2", "4", "7"
-_LAST_WITHOUT_COLOUR = 9
+_MAX_NON_COLOUR_SGR = 9
 
 
 def seat_style(seat: int) -> str:
-    """The colour of a seat: told apart by the colour-blind too, by brightness."""
+    """Return a seat's text colour. The colours differ in brightness for colour-blind users."""
     return ("96", "93", "95", "92")[seat - 1]
 
 
 def territory_style(seat: int) -> str:
-    """The ground of a seat's territory."""
+    """Return the background style of a seat's territory."""
     return "30;" + ("46", "43", "45", "42")[seat - 1]
 
 
 def join_styles(*styles: str) -> str:
-    """Both styles at once."""
+    """Combine SGR styles into one."""
     return ";".join(style for style in styles if style)
 
 
 def line_width(line: Line) -> int:
-    """How many columns a line takes."""
+    """Return the width of a line in columns."""
     return sum(len(text) for text, _ in line)
 
 
 def fit_to_width(line: Line, columns: int) -> Line:
-    """The line cut or padded to so many columns."""
+    """Truncate or pad a line to exactly `columns` columns."""
     fitted: Line = []
     left = columns
     for text, style in line:
@@ -50,26 +50,26 @@ def fit_to_width(line: Line, columns: int) -> Line:
 
 
 def to_ansi(line: Line, colour: bool) -> str:
-    """The line as a terminal wants it; without colour bold, dim and reverse remain."""
+    """Render a line with ANSI escapes. Bold, dim and reverse are kept even without `colour`."""
     out: list[str] = []
     for text, style in line:
-        numbers = [n for n in style.split(";") if n and (colour or int(n) <= _LAST_WITHOUT_COLOUR)]
+        numbers = [n for n in style.split(";") if n and (colour or int(n) <= _MAX_NON_COLOUR_SGR)]
         out.append(f"\x1b[{';'.join(numbers)}m{text}\x1b[0m" if text and numbers else text)
     return "".join(out)
 
 
 def to_plain_text(line: Line) -> str:
-    """The characters alone."""
+    """Return a line's text without styles or trailing spaces."""
     return "".join(text for text, _ in line).rstrip()
 
 
-def _owners(text: str) -> dict[str, str]:
+def _parse_owners(text: str) -> dict[str, str]:
     return dict(item.split(":") for item in text.split(";") if item)
 
 
 @dataclass(frozen=True, slots=True)
 class Position:
-    """Cells by name; rings of a stack from the bottom to the top, a digit each."""
+    """A position parsed for display. Stacks are strings of seat digits, from bottom to top."""
 
     board: Board
     phase: str
@@ -86,7 +86,7 @@ class Position:
 
     @staticmethod
     def read(state: str) -> "Position":
-        """The position in a valid state text."""
+        """Parse state notation, which must already be valid."""
         _, board, _, *fields = state.split("|")
         value = dict(field.split("=", 1) for field in fields)
         return Position(
@@ -96,9 +96,9 @@ class Position:
             tuple(value["hand"].split(",")),
             tuple(value["elim"].split(",")),
             tuple(value["terr"].split(",")),
-            _owners(value["S"]),
-            _owners(value["M"]),
-            _owners(value["C"]),
+            _parse_owners(value["S"]),
+            _parse_owners(value["M"]),
+            _parse_owners(value["C"]),
             value["must"],
             value["pend"],
             value["win"],
@@ -106,12 +106,12 @@ class Position:
 
     @property
     def coordinates(self) -> dict[str, tuple[int, int]]:
-        """The x and y of each cell."""
+        """A mapping from cell names to (x, y) coordinates."""
         names = ((name, name.split(",")) for name in cell_names(self.board.name))
         return {name: (int(words[0]), int(words[1])) for name, words in names}
 
     def describe(self, cell: str) -> str:
-        """What lies on a cell, in words."""
+        """Describe the contents of a cell."""
         if rings := self.stacks.get(cell):
             words = f"stack of seat {rings[-1]}, height {len(rings)}, cap {cap_height(rings)}"
             return f"{words}, rings from the bottom {rings}"
@@ -123,28 +123,28 @@ class Position:
 
 
 def cap_height(rings: str) -> int:
-    """The run of the owner's rings at the top of a stack."""
+    """Count the consecutive rings of one colour at the top of a stack."""
     return len(rings) - len(rings.rstrip(rings[-1]))
 
 
 STACKS, MARKERS = "●○▲△", "•◦▴▵"
-_SMALL = str.maketrans("0123456789", "⁰¹²³⁴⁵⁶⁷⁸⁹")
-_MARGIN = 4  # columns left of the board, for the number of the row
-_SQUARE_WIDTHS, _HEX_WIDTHS = (7, 6, 5, 4), (8, 6, 4)  # of a cell; hex rows shift by half of it
+_SUPERSCRIPTS = str.maketrans("0123456789", "⁰¹²³⁴⁵⁶⁷⁸⁹")
+_MARGIN = 4  # columns reserved for row labels
+_SQUARE_WIDTHS, _HEX_WIDTHS = (7, 6, 5, 4), (8, 6, 4)  # per cell; hex rows shift by half a cell
 
 
 @dataclass(frozen=True, slots=True)
 class Highlights:
-    """What to point at; cells by name."""
+    """The names of the cells to highlight."""
 
     cursor: str = ""
     picked: frozenset[str] = frozenset()
     last: frozenset[str] = frozenset()
-    open: frozenset[str] = frozenset()  # what may be picked
+    open: frozenset[str] = frozenset()  # selectable cells
 
 
 class _Canvas:
-    """Characters by row and column; what is not painted is blank."""
+    """A sparse grid of styled characters. Unset positions are blank."""
 
     def __init__(self) -> None:
         self._painted: dict[tuple[int, int], Run] = {}
@@ -161,27 +161,29 @@ class _Canvas:
         ]
 
 
-def _stack(rings: str, room: int) -> str:
+def _format_stack(rings: str, available: int) -> str:
     height, top = len(rings), cap_height(rings)
-    tall = f"{STACKS[int(rings[-1]) - 1]}{height}"
+    label = f"{STACKS[int(rings[-1]) - 1]}{height}"
     if top == height:
-        return tall
-    forms = (f"{tall}/{top}", tall + str(top).translate(_SMALL), tall)
-    return next((form for form in forms if len(form) <= room), tall)
+        return label
+    forms = (f"{label}/{top}", label + str(top).translate(_SUPERSCRIPTS), label)
+    return next((form for form in forms if len(form) <= available), label)
 
 
-def _content(p: Position, cell: str, can: bool, room: int) -> Run:
-    under = UNDERLINE if can else PLAIN
+def _render_cell(p: Position, cell: str, selectable: bool, available: int) -> Run:
+    under = UNDERLINE if selectable else PLAIN
     if rings := p.stacks.get(cell):
-        return _stack(rings, room), join_styles(BOLD, under, seat_style(int(rings[-1])))
+        return _format_stack(rings, available), join_styles(BOLD, under, seat_style(int(rings[-1])))
     if owner := p.markers.get(cell):
-        return MARKERS[int(owner) - 1] + "+" * can, join_styles(under, seat_style(int(owner)))
+        return MARKERS[int(owner) - 1] + "+" * selectable, join_styles(
+            under, seat_style(int(owner))
+        )
     if owner := p.collapsed.get(cell):
-        return f"{owner:▒^{room}}", territory_style(int(owner))
-    return ("+", BOLD) if can else ("·", DIM)
+        return f"{owner:▒^{available}}", territory_style(int(owner))
+    return ("+", BOLD) if selectable else ("·", DIM)
 
 
-def _brackets(p: Position, cell: str, marks: Highlights) -> str:
+def _select_brackets(p: Position, cell: str, marks: Highlights) -> str:
     if cell == marks.cursor:
         return "[]"
     if cell in marks.picked:
@@ -193,49 +195,49 @@ def _brackets(p: Position, cell: str, marks: Highlights) -> str:
 
 @dataclass(frozen=True, slots=True)
 class _Grid:
-    """Where cells lie on the canvas: `width` columns and `pitch` rows apart."""
+    """The layout of cells on the canvas, spaced `width` columns and `pitch` rows apart."""
 
     board: Board
     width: int
     pitch: int
 
     @staticmethod
-    def within(board: Board, columns: int, rows: int) -> "_Grid":
-        """The largest that fits, or the smallest there is."""
+    def best_fit(board: Board, columns: int, rows: int) -> "_Grid":
+        """Return the largest layout that fits, or the smallest layout if none does."""
         widths = _HEX_WIDTHS if board.is_hex else _SQUARE_WIDTHS
         width = next((w for w in widths if board.side * w < columns - _MARGIN), widths[-1])
         return _Grid(board, width, 2 if 2 * board.side <= rows else 1)
 
-    def at(self, x: int, y: int) -> tuple[int, int]:
-        """Row and column of a cell; a hex row is shifted by half a cell against the next."""
+    def locate(self, x: int, y: int) -> tuple[int, int]:
+        """Return a cell's canvas (row, column). Adjacent hex rows are offset by half a cell."""
         r = self.board.radius
         return (y + r) * self.pitch, (x + r) * self.width + (y * self.width // 2 if r else 0)
 
 
 def _paint_cells(canvas: _Canvas, grid: _Grid, p: Position, marks: Highlights) -> None:
     for cell, (x, y) in p.coordinates.items():
-        row, column = grid.at(x, y)
-        text, style = _content(p, cell, cell in marks.open, grid.width - 1)
-        lit = REVERSE if cell == marks.cursor else PLAIN
-        canvas.put(row, column + 1, text, join_styles(style, lit))
+        row, column = grid.locate(x, y)
+        text, style = _render_cell(p, cell, cell in marks.open, grid.width - 1)
+        highlight = REVERSE if cell == marks.cursor else PLAIN
+        canvas.put(row, column + 1, text, join_styles(style, highlight))
         for bracket, at in zip(
-            _brackets(p, cell, marks), (column, column + 1 + len(text)), strict=False
+            _select_brackets(p, cell, marks), (column, column + 1 + len(text)), strict=False
         ):
-            canvas.put(row, at, bracket, join_styles(BOLD, lit))
+            canvas.put(row, at, bracket, join_styles(BOLD, highlight))
 
 
-def _paint_files(canvas: _Canvas, grid: _Grid) -> None:
-    """The numbers of x: above a square board, at the upper left edge of a hex one."""
+def _paint_column_labels(canvas: _Canvas, grid: _Grid) -> None:
+    """Draw x labels above a square board or along the upper left edge of a hex board."""
     r = grid.board.radius
     for x in range(-r, grid.board.side - r):
-        row, column = grid.at(x, max(-r, -r - x) if r else 0)
+        row, column = grid.locate(x, max(-r, -r - x) if r else 0)
         back = grid.width // (2 * grid.pitch) if r else 0
         canvas.put(row - 1, max(0, column + 1 - back), f"{x}", DIM)
 
 
-def _from(centre: int, room: int, size: int) -> int:
-    """Where a window of that room begins."""
-    return max(0, min(centre - room // 2, size - room))
+def _viewport_start(centre: int, available: int, size: int) -> int:
+    """Return the offset of a viewport centred on `centre` and clamped to `size`."""
+    return max(0, min(centre - available // 2, size - available))
 
 
 def draw_board(
@@ -247,67 +249,69 @@ def draw_board(
     centre: str = "",
     whole: bool = False,
 ) -> list[Line]:
-    """The board in so many columns and rows, or the part of it around the cell `centre`.
+    """Render the board within `columns` x `rows`, scrolling to the cell `centre` if necessary.
 
-    With `whole` all of it is drawn, even where that takes more room.
+    If `whole` is set, render the entire board even if it exceeds that size.
     """
-    grid, canvas = _Grid.within(p.board, columns, rows), _Canvas()
+    grid, canvas = _Grid.best_fit(p.board, columns, rows), _Canvas()
     _paint_cells(canvas, grid, p, marks)
-    _paint_files(canvas, grid)
+    _paint_column_labels(canvas, grid)
     side, r = p.board.side, p.board.radius
     size = (side * grid.width + 1, (side - 1) * grid.pitch + 1)
-    room, height = size if whole else (min(columns - _MARGIN, size[0]), min(rows - 1, size[1]))
-    row, column = grid.at(*p.coordinates.get(centre, (side // 2 - r, side // 2 - r)))
-    left, top = _from(column, room, size[0]), _from(row, height, size[1])
+    available, height = size if whole else (min(columns - _MARGIN, size[0]), min(rows - 1, size[1]))
+    row, column = grid.locate(*p.coordinates.get(centre, (side // 2 - r, side // 2 - r)))
+    left, top = _viewport_start(column, available, size[0]), _viewport_start(row, height, size[1])
     left -= left % (grid.width // 2 if r else grid.width)
-    # The numbers of square files stay in sight, those of hex ones belong to their row.
+    # Column labels are pinned on square boards and scroll with their row on hex boards.
     shown = [-1 + (top if r else 0), *range(top, top + height)]
     lines: list[Line] = []
     for at in shown:
         y, rest = divmod(at, grid.pitch)
         number = "" if rest or at < 0 else f"y{y - r}" if r else f"{y:>3}"
-        first = grid.at(max(-r, -r - (y - r)), y - r)[1] - grid.width - _MARGIN if r else 0
+        first = grid.locate(max(-r, -r - (y - r)), y - r)[1] - grid.width - _MARGIN if r else 0
         if first > left:
             canvas.put(at, first, number, DIM)
             number = ""
-        lines.append([(f"{number:<{_MARGIN}}", DIM), *canvas.line(at, range(left, left + room))])
+        lines.append(
+            [(f"{number:<{_MARGIN}}", DIM), *canvas.line(at, range(left, left + available))]
+        )
     return lines
 
 
-_ACCOUNT = 40  # columns
+_SCOREBOARD_WIDTH = 40  # columns
 
 
 def render_scoreboard(p: Position, t: Tables, names: tuple[str, ...], columns: int) -> list[Line]:
-    """Of every seat: rings in hand, eliminated of what wins, territory of what wins."""
+    """Render each seat's rings in hand and its progress towards both victory thresholds."""
     rows = [("", "hand", "elim", "terr")]
     for q, name in enumerate(names):
-        out, land = f"{p.eliminated[q]}/{t.threshold}", f"{p.territory[q]}/{t.territory}"
-        rows.append((name, p.hand[q], out, land))
+        out, territory_text = f"{p.eliminated[q]}/{t.threshold}", f"{p.territory[q]}/{t.territory}"
+        rows.append((name, p.hand[q], out, territory_text))
     widths = [1 + max(len(row[at]) for row in rows) for at in (1, 2, 3)]
-    room = columns - 5 - sum(widths)
+    available = columns - 5 - sum(widths)
     lines: list[Line] = []
-    for q, (name, *figures) in enumerate(rows):
-        row_text = "".join(f"{text:>{w}}" for text, w in zip(figures, widths, strict=True))
+    for q, (name, *values) in enumerate(rows):
+        row_text = "".join(f"{text:>{w}}" for text, w in zip(values, widths, strict=True))
         if q == 0:
-            lines.append([(f"     {'seat':<{room}}{row_text}", DIM)])
+            lines.append([(f"     {'seat':<{available}}{row_text}", DIM)])
             continue
         acting = q == p.seat
-        who = f"{STACKS[q - 1]} {q} {name[:room]:<{room}}"
+        seat_label = f"{STACKS[q - 1]} {q} {name[:available]:<{available}}"
         lines.append(
-            [("▶" if acting else " ", BOLD), (who, seat_style(q)), (row_text, BOLD * acting)]
+            [("▶" if acting else " ", BOLD), (seat_label, seat_style(q)), (row_text, BOLD * acting)]
         )
     return lines
 
 
 def wrap_paragraph(text: str, columns: int, style: str = PLAIN) -> list[Line]:
-    """A text broken into lines."""
+    """Wrap text into styled lines with a hanging indent."""
     return [[(line, style)] for line in wrap(text, columns, subsequent_indent="  ")]
 
 
 def render_position(
     state: str, t: Tables, names: tuple[str, ...], columns: int = 120
 ) -> list[Line]:
-    """The whole board above the account of its seats, for where there is no screen."""
+    """Render the entire board above the scoreboard, for line-based output."""
     p = Position.read(state)
     board = draw_board(p, Highlights(), columns, p.board.side + 1, whole=True)
-    return [*board, [], *render_scoreboard(p, t, names, _ACCOUNT)]
+    return [*board, [], *render_scoreboard(p, t, names, _SCOREBOARD_WIDTH)]

@@ -1,4 +1,4 @@
-"""The screen of a session and its keys, on a terminal or as plain lines through a pipe."""
+"""The full-screen and line-based interfaces to a game session."""
 
 import os
 import re
@@ -46,55 +46,55 @@ from ringrift.engine.terminal.session import (
 )
 from ringrift.engine.terminal.textfile import normalize_input
 
-MIN_PANEL_WIDTH = 34  # columns of the panel, at least
+MIN_PANEL_WIDTH = 34  # columns
 MIN_SCREEN_SIZE = (60, 16)
-_BETWEEN_TURNS = 0.7
-_BETWEEN_STEPS = 0.35
-_NOTHING: frozenset[str] = frozenset()
-_MOST_MARKED = 4  # cells of a step that are pointed at afterwards; a territory shows by itself
-_STEPS = {"left": (-1, 0), "right": (1, 0), "up": (0, -1), "down": (0, 1)}
-_KEYS = "arrows space Enter · Tab list · ? help · h hint · u undo · r resign · s FILE · q"
-_WATCH_KEYS = "space next turn · a go on alone · u back · s FILE save · ? help · q quit"
+_TURN_DELAY_S = 0.7
+_MOVE_DELAY_S = 0.35
+_NO_CELLS: frozenset[str] = frozenset()
+_MAX_HIGHLIGHTED_CELLS = 4  # moves with more cells, such as territory claims, stand out anyway
+_ARROW_OFFSETS = {"left": (-1, 0), "right": (1, 0), "up": (0, -1), "down": (0, 1)}
+_KEY_HINTS = "arrows space Enter · Tab list · ? help · h hint · u undo · r resign · s FILE · q"
+_SPECTATOR_KEY_HINTS = "space next turn · a autoplay · u undo · s FILE save · ? help · q quit"
 
 
 class View:
-    """Cursor, picked cells, list and input line over a session."""
+    """The full-screen interface state: cursor, selected cells, move list and input line."""
 
     def __init__(self, session: Session) -> None:
         self.session = session
         self.cursor = ""
         self.picked: list[str] = []
         self.listing = False
-        self.at = 0  # of the list
+        self.at = 0  # selected index in the move list
         self.input = ""
         self.message = ""
         self.helping = False
         self.paused = session.is_spectating
-        self.alone = False  # watched turns follow each other
+        self.alone = False  # autoplay while spectating
         self._seen: tuple[int, bool] = (-1, False)
-        self._page = 10
-        self._sync()
+        self._page_size = 10
+        self._sync_selection()
 
     @property
     def key_timeout(self) -> float | None:
-        """How long to wait for a key before `tick`; None: as long as it takes."""
+        """Seconds to wait for a key before calling `tick`, or None to wait indefinitely."""
         waiting = self.session.waiting_for
         busy = self.helping or self.input or self.session.asking_for_file
         if busy or waiting in ("person", "over"):
             return None
         if self.session.is_spectating and self.paused:
-            return _BETWEEN_TURNS if self.alone else None
-        return 0.0 if waiting == "forced" or self.session.is_spectating else _BETWEEN_STEPS
+            return _TURN_DELAY_S if self.alone else None
+        return 0.0 if waiting == "forced" or self.session.is_spectating else _MOVE_DELAY_S
 
     def tick(self) -> None:
-        """Nobody pressed a key for that long: the game goes on."""
+        """Play the next forced or computer move after the key timeout expires."""
         turn = self.session.game.turn
         self.session.step()
         self.paused = self.session.game.turn != turn
-        self._sync()
+        self._sync_selection()
 
-    def _sync(self) -> None:
-        """Begin every new decision with nothing picked and the cursor on something to pick."""
+    def _sync_selection(self) -> None:
+        """Reset the selection and move the cursor to a selectable cell if the position changed."""
         now = (len(self.session.played), self.session.resigned is not None)
         if now == self._seen:
             return
@@ -103,48 +103,48 @@ class View:
         if self.session.waiting_for != "person":
             return
         legal = self.session.legal
-        can = selectable_cells(legal, [])
-        if len(can) == 1 and all(selection_steps(text) for text in legal):
-            self.picked = list(can)
-            can = selectable_cells(legal, self.picked)
-        self._attend(can)
+        selectable = selectable_cells(legal, [])
+        if len(selectable) == 1 and all(selection_steps(text) for text in legal):
+            self.picked = list(selectable)
+            selectable = selectable_cells(legal, self.picked)
+        self._focus_nearest(selectable)
 
-    def _attend(self, can: frozenset[str]) -> None:
-        """Put the cursor on the nearest of these cells; with none of them, go to the list."""
+    def _focus_nearest(self, selectable: frozenset[str]) -> None:
+        """Move the cursor to the nearest selectable cell, or focus the list if there is none."""
         places = Position.read(self.session.game.state).coordinates
-        x, y = places.get(self.cursor, next(iter(places.values())) if can else (0, 0))
-        if not self.cursor and can:
+        x, y = places.get(self.cursor, next(iter(places.values())) if selectable else (0, 0))
+        if not self.cursor and selectable:
             x = y = sum(x for x, _ in places.values()) // len(places)
-        self.listing = not can
-        if can and self.cursor not in can:
+        self.listing = not selectable
+        if selectable and self.cursor not in selectable:
             self.cursor = min(
-                sorted(can), key=lambda c: (places[c][0] - x) ** 2 + (places[c][1] - y) ** 2
+                sorted(selectable), key=lambda c: (places[c][0] - x) ** 2 + (places[c][1] - y) ** 2
             )
 
     def handle_key(self, name: str) -> None:
-        """One key: a character, or the name of another key."""
+        """Handle a key press, given as a character or a key name such as "enter"."""
         session = self.session
         if self.helping:
             self.helping = False
         elif name == "ctrl-c":
-            self._command("" if session.asking_for_file else "q")
+            self._run_command("" if session.asking_for_file else "q")
         elif session.asking_for_file or self.input:
-            self._edit(name)
+            self._edit_input(name)
         elif name in ("?", "h", "u", "q"):
-            self._command(name)
+            self._run_command(name)
         elif session.is_spectating and name in (" ", "enter", "a"):
             self.alone = name == "a" and not self.alone
             self.paused = False
         elif len(name) == 1 and name != " ":
             self.input = name
         elif session.waiting_for == "person":
-            self._choose(name)
-        self._sync()
+            self._handle_selection_key(name)
+        self._sync_selection()
 
-    def _edit(self, name: str) -> None:
+    def _edit_input(self, name: str) -> None:
         if name == "enter":
             line, self.input = self.input, ""
-            self._command(line)
+            self._run_command(line)
         elif name == "esc":
             self.input, self.session.asking_for_file = "", False
         elif name == "backspace":
@@ -154,7 +154,7 @@ class View:
         elif len(name) == 1:
             self.input += name
 
-    def _command(self, line: str) -> None:
+    def _run_command(self, line: str) -> None:
         self.helping = line == "?"
         narrowed = self.session.narrowed
         replies = self.session.run_command(line)
@@ -165,38 +165,38 @@ class View:
         if self.session.narrowed is not narrowed:
             self.picked, self.at = [], 0
 
-    def _choose(self, name: str) -> None:
-        move: dict[str, Callable[[], None]] = {
-            "enter": self._enter,
-            " ": self._jump,
-            "esc": self._take_back,
+    def _handle_selection_key(self, name: str) -> None:
+        handlers: dict[str, Callable[[], None]] = {
+            "enter": self._confirm_selection,
+            " ": self._jump_to_selectable,
+            "esc": self._undo_selection,
             "tab": lambda: setattr(self, "listing", not self.listing),
-            "pgup": lambda: self._scroll(-self._page),
-            "pgdn": lambda: self._scroll(self._page),
+            "pgup": lambda: self._scroll(-self._page_size),
+            "pgdn": lambda: self._scroll(self._page_size),
         }
-        if name in move:
+        if name in handlers:
             self.message = ""
-            move[name]()
-        elif name in _STEPS and self.listing:
-            self._scroll(sum(_STEPS[name]))
-        elif name in _STEPS:
-            self._walk(*_STEPS[name])
+            handlers[name]()
+        elif name in _ARROW_OFFSETS and self.listing:
+            self._scroll(sum(_ARROW_OFFSETS[name]))
+        elif name in _ARROW_OFFSETS:
+            self._move_cursor(*_ARROW_OFFSETS[name])
 
     def _scroll(self, by: int) -> None:
         self.at = max(0, min(self.at + by, len(self.session.listed_moves) - 1))
 
-    def _walk(self, dx: int, dy: int) -> None:
+    def _move_cursor(self, dx: int, dy: int) -> None:
         p = Position.read(self.session.game.state)
         names = {place: cell for cell, place in p.coordinates.items()}
         x, y = p.coordinates[self.cursor]
-        ways = [(x + dx, y + dy)]
+        targets = [(x + dx, y + dy)]
         if p.board.is_hex and dy:
             # Up and down zigzag, so that the cursor keeps its column.
-            ways.insert((y % 2 == 0) == (dy > 0), (x - dy, y + dy))
-        self.cursor = next((names[way] for way in ways if way in names), self.cursor)
+            targets.insert((y % 2 == 0) == (dy > 0), (x - dy, y + dy))
+        self.cursor = next((names[target] for target in targets if target in names), self.cursor)
 
-    def _jump(self) -> None:
-        """To the next cell that can be picked."""
+    def _jump_to_selectable(self) -> None:
+        """Move the cursor to the next selectable cell."""
         cells = sorted(
             selectable_cells(self.session.listed_moves, self.picked),
             key=list(Position.read(self.session.game.state).coordinates).index,
@@ -206,36 +206,37 @@ class View:
             here = cells.index(self.cursor) if self.cursor in cells else -1
             self.cursor = cells[(here + 1) % len(cells)]
 
-    def _take_back(self) -> None:
+    def _undo_selection(self) -> None:
         self.picked = self.picked[:-1]
         self.session.narrowed = (
             filter_by_selection(self.session.legal, self.picked) if self.picked else []
         )
-        self._attend(selectable_cells(self.session.listed_moves, self.picked))
+        self._focus_nearest(selectable_cells(self.session.listed_moves, self.picked))
 
-    def _enter(self) -> None:
+    def _confirm_selection(self) -> None:
         session = self.session
         if self.listing:
             session.play_or_narrow([session.listed_moves[self.at]])
             return
         picked = [*self.picked, self.cursor]
         found = filter_by_selection(session.listed_moves, picked)
-        if not found and self.picked:  # another stack instead of the one picked before
+        if not found and self.picked:  # try replacing the previous selection
             picked = [*self.picked[:-1], self.cursor]
             found = filter_by_selection(session.legal, picked)
         if not found:
-            self.message = f"{self.cursor} cannot be picked here"
+            self.message = f"Cannot select {self.cursor}"
             return
         session.play_or_narrow(found)
         if session.narrowed:
             self.picked, self.at = picked, 0
-            self._attend(selectable_cells(found, picked))
+            self._focus_nearest(selectable_cells(found, picked))
 
     def render(self, columns: int, rows: int) -> list[Line]:
-        """The whole screen, every line as wide as asked."""
+        """Render the screen, padding every line to `columns`."""
         if columns < MIN_SCREEN_SIZE[0] or rows < MIN_SCREEN_SIZE[1]:
-            words = f"{columns}x{rows} is too small; {MIN_SCREEN_SIZE[0]}x{MIN_SCREEN_SIZE[1]} is needed"
-            return [fit_to_width([(words, PLAIN)], columns)]
+            min_columns, min_rows = MIN_SCREEN_SIZE
+            warning = f"Terminal too small: {columns}x{rows} (minimum {min_columns}x{min_rows})"
+            return [fit_to_width([(warning, PLAIN)], columns)]
         p = Position.read(self.session.game.state)
         if self.helping:
             body = [
@@ -245,90 +246,96 @@ class View:
             ]
         else:
             board = draw_board(
-                p, self._marks(), columns - MIN_PANEL_WIDTH - 1, rows - 4, centre=self._centre()
+                p,
+                self._build_highlights(),
+                columns - MIN_PANEL_WIDTH - 1,
+                rows - 4,
+                centre=self._viewport_centre(),
             )
             left = max(line_width(line) for line in board)
-            panel = self._panel(p, columns - left - 1, rows - 4)
+            panel = self._render_panel(p, columns - left - 1, rows - 4)
             beside = zip_longest(board, panel, fillvalue=Line())
-            body = [[*fit_to_width(drawn, left + 1), *said] for drawn, said in beside]
+            body = [[*fit_to_width(drawn, left + 1), *content] for drawn, content in beside]
         body += [[]] * (rows - 4 - len(body))
-        lines = [[(self._title(p), REVERSE)], *body[: rows - 4], [], *self._foot()]
+        lines = [[(self._format_title(p), REVERSE)], *body[: rows - 4], [], *self._render_footer()]
         return [fit_to_width(line, columns) for line in lines]
 
-    def _title(self, p: Position) -> str:
+    def _format_title(self, p: Position) -> str:
         game = self.session.game
         phase = p.phase.replace("_", " ")
         config = f"{get_board_name(game.tables)}_{game.tables.players}p"
         return f" {config} · turn {game.turn} · {self.session.result_text or phase}".ljust(500)
 
-    def _foot(self) -> list[Line]:
+    def _render_footer(self) -> list[Line]:
         session = self.session
-        said = self.message or session.result_text
+        content = self.message or session.result_text
         if self.input or session.asking_for_file:
-            return [[(said, BOLD)], [("> ", BOLD), (self.input, PLAIN), (" ", REVERSE)]]
-        keys = _WATCH_KEYS if session.is_spectating else _KEYS
-        over = "u take back · s FILE save · ? help · q quit"
-        return [[(said, BOLD)], [(over if session.waiting_for == "over" else keys, DIM)]]
+            return [[(content, BOLD)], [("> ", BOLD), (self.input, PLAIN), (" ", REVERSE)]]
+        keys = _SPECTATOR_KEY_HINTS if session.is_spectating else _KEY_HINTS
+        over = "u undo · s FILE save · ? help · q quit"
+        return [[(content, BOLD)], [(over if session.waiting_for == "over" else keys, DIM)]]
 
-    def _centre(self) -> str:
-        """The cell that a small screen must show."""
+    def _viewport_centre(self) -> str:
+        """Return the cell to keep visible when the board is larger than the screen."""
         if self.session.waiting_for == "person" and not self.listing:
             return self.cursor
-        pointed = self._pointed()
-        return min(pointed) if pointed else self.cursor
+        focused = self._focused_cells()
+        return min(focused) if focused else self.cursor
 
-    def _pointed(self) -> frozenset[str]:
-        """The cells of the choice in question, or else of the last step."""
+    def _focused_cells(self) -> frozenset[str]:
+        """Return the cells of the current selection or hint, or of the last move when waiting."""
         if self.session.waiting_for == "person":
             if self.listing:
                 return extract_cells(self.session.listed_moves[self.at])
             return frozenset(self.picked) or extract_cells(self.session.hinted)
         steps = (extract_cells(played.text) for played in reversed(self.session.played))
-        return next((cells for cells in steps if cells), _NOTHING)
+        return next((cells for cells in steps if cells), _NO_CELLS)
 
-    def _marks(self) -> Highlights:
+    def _build_highlights(self) -> Highlights:
         session = self.session
-        person = session.waiting_for == "person"
+        human_turn = session.waiting_for == "person"
         since = session.game.turn - session.game.tables.players + 1
         recent = [extract_cells(played.text) for played in session.played if played.turn >= since]
         return Highlights(
-            cursor=self.cursor if person and not self.listing else "",
-            picked=self._pointed() if person else _NOTHING,
-            last=_NOTHING.union(*(cells for cells in recent if len(cells) <= _MOST_MARKED)),
-            open=selectable_cells(session.listed_moves, self.picked) if person else _NOTHING,
+            cursor=self.cursor if human_turn and not self.listing else "",
+            picked=self._focused_cells() if human_turn else _NO_CELLS,
+            last=_NO_CELLS.union(
+                *(cells for cells in recent if len(cells) <= _MAX_HIGHLIGHTED_CELLS)
+            ),
+            open=selectable_cells(session.listed_moves, self.picked) if human_turn else _NO_CELLS,
         )
 
-    def _asked(self, p: Position) -> str:
+    def _format_prompt(self, p: Position) -> str:
         session = self.session
         if session.waiting_for == "over":
             return session.result_text
         if session.waiting_for != "person":
-            return f"Seat {p.seat} ({session.player(p.seat)}) is to act"
+            return f"Seat {p.seat} ({session.player(p.seat)}) to move"
         if self.listing and session.narrowed:
-            return "Which of these?"
+            return "Choose a move"
         if self.picked:
-            return f"From {self.picked[0]}: where to?"
+            return f"From {self.picked[0]}: choose a destination"
         return build_prompt(p.phase, p.pending, session.legal)
 
-    def _panel(self, p: Position, columns: int, rows: int) -> list[Line]:
+    def _render_panel(self, p: Position, columns: int, rows: int) -> list[Line]:
         session = self.session
         lines = [*render_scoreboard(p, session.game.tables, session.players, columns), []]
-        lines += wrap_paragraph(self._asked(p), columns, BOLD)
+        lines += wrap_paragraph(self._format_prompt(p), columns, BOLD)
         if session.waiting_for == "person":
             lines += wrap_paragraph(f"{self.cursor}: {p.describe(self.cursor)}", columns, DIM)
-            lines += [[], *self._list(columns, (rows - len(lines) - 2) * 2 // 3)]
+            lines += [[], *self._render_move_list(columns, (rows - len(lines) - 2) * 2 // 3)]
         log: list[Line] = []
         for seat, text in format_turns(session.played[-rows:]):
             log += wrap_paragraph(text, columns, seat_style(seat))
         room = rows - len(lines) - 1
         return [*lines, [], *(log[-room:] if room > 0 else [])]
 
-    def _list(self, columns: int, rows: int) -> list[Line]:
+    def _render_move_list(self, columns: int, rows: int) -> list[Line]:
         texts = self.session.listed_moves
-        self._page = max(1, rows - 1)
-        first = self.at // self._page * self._page
-        shown = texts[first : first + self._page]
-        shown_range = f"choices {first + 1}-{first + len(shown)} of {len(texts)}"
+        self._page_size = max(1, rows - 1)
+        first = self.at // self._page_size * self._page_size
+        shown = texts[first : first + self._page_size]
+        shown_range = f"moves {first + 1}-{first + len(shown)} of {len(texts)}"
         lines: list[Line] = [[(shown_range, DIM)]]
         for at, text in enumerate(shown, first):
             here = REVERSE if self.listing and at == self.at else PLAIN
@@ -336,10 +343,10 @@ class View:
         return lines
 
 
-_REST_OF_KEY = 0.05
+_ESCAPE_TIMEOUT_S = 0.05
 _ENTER_SCREEN, _LEAVE_SCREEN = "\x1b[?1049h\x1b[?25l", "\x1b[0m\x1b[?25h\x1b[?1049l"
 _KEY = re.compile(r"\x1b(?:\[[0-9;?]*[A-Za-z~]|O[A-Z])|.", re.DOTALL)
-_NAMES = {
+_KEY_NAMES = {
     **{
         f"\x1b{kind}{letter}": name
         for kind in "[O"
@@ -359,54 +366,57 @@ _NAMES = {
 
 
 def parse_keys(text: str) -> list[str]:
-    """The keys in what a terminal sent; what is no key of ours is left out."""
+    """Split terminal input into key names, dropping unrecognized control sequences."""
     found = (match.group() for match in _KEY.finditer(text))
-    return [name for each in found if (name := _NAMES.get(each, each)).isprintable()]
+    return [name for each in found if (name := _KEY_NAMES.get(each, each)).isprintable()]
 
 
 def run_line_mode(session: Session, lines: Iterable[str], out: TextIO) -> None:
-    """Play by lines: print what happened and what is asked, read what to do."""
+    """Run a session in line mode, reading commands from `lines` and printing to `out`."""
 
-    def say(*texts: str) -> None:
+    def print_lines(*texts: str) -> None:
         for text in texts:
             out.write(text + "\n")
         out.flush()
 
     def draw() -> None:
         game = session.game
-        say(*map(to_plain_text, render_position(game.state, game.tables, session.players)))
+        print_lines(*map(to_plain_text, render_position(game.state, game.tables, session.players)))
 
-    given, seen = iter(lines), (0, "")
+    commands, seen = iter(lines), (0, "")
     while not session.left:
         while session.waiting_for in ("forced", "computer"):
-            say(format_step(session.step()))
+            print_lines(format_step(session.step()))
         now = (session.game.turn, session.result_text)
         if now != seen:
             seen = now
             draw()
         if not session.asking_for_file:
             p = Position.read(session.game.state)
-            asked = f"seat {p.seat}, {p.phase}: {build_prompt(p.phase, p.pending, session.legal)}"
-            say(session.result_text or f"{asked}. {len(session.listed_moves)} choices; ? helps")
-        line = next(given, None)
+            prompt = f"seat {p.seat}, {p.phase}: {build_prompt(p.phase, p.pending, session.legal)}"
+            print_lines(
+                session.result_text
+                or f"{prompt}. {len(session.listed_moves)} moves; type ? for help"
+            )
+        line = next(commands, None)
         if line is None:
             return
         if normalize_input(line).strip().lower() == "b":
             draw()
         else:
-            say(*session.run_command(line))
+            print_lines(*session.run_command(line))
 
 
 @contextmanager
-def _screen(fd: int) -> Generator[int]:
-    """The terminal to ourselves; yields what becomes readable when its size changes."""
+def _raw_terminal(fd: int) -> Generator[int]:
+    """Enter raw mode on the alternate screen. Yield a descriptor that is readable on resize."""
     before = termios.tcgetattr(fd)
     resized, wake = os.pipe()
     os.set_blocking(wake, False)
     os.set_blocking(resized, False)
 
     signal.signal(signal.SIGTERM, lambda _signal, _frame: sys.exit(143))
-    # To be ignored it must have a handler, or none wakes.
+    # Only signals that have a handler write to the wakeup descriptor.
     signal.signal(signal.SIGWINCH, lambda _signal, _frame: None)
     signal.set_wakeup_fd(wake)
     try:
@@ -424,20 +434,20 @@ def _write(text: str) -> None:
     sys.stdout.flush()
 
 
-def _read(fd: int) -> list[str] | None:
-    """The keys that are there; None when the terminal is gone."""
+def _read_keys(fd: int) -> list[str] | None:
+    """Read pending key presses, or return None if the terminal was closed."""
     data = os.read(fd, 4096)
     if not data:
         return None
-    while data.endswith(b"\x1b") and select.select([fd], [], [], _REST_OF_KEY)[0]:
+    while data.endswith(b"\x1b") and select.select([fd], [], [], _ESCAPE_TIMEOUT_S)[0]:
         data += os.read(fd, 4096)
     return parse_keys(data.decode(errors="ignore"))
 
 
 def run_full_screen(session: Session, colour: bool) -> None:
-    """Play on the terminal until the person leaves."""
+    """Run a session in full-screen mode until the user quits."""
     view, fd = View(session), sys.stdin.fileno()
-    with _screen(fd) as resized:
+    with _raw_terminal(fd) as resized:
         while not session.left:
             size = os.get_terminal_size(sys.stdout.fileno())
             lines = view.render(size.columns, size.lines)
@@ -448,11 +458,11 @@ def run_full_screen(session: Session, colour: bool) -> None:
             elif not ready:
                 view.tick()
             else:
-                pressed = _read(fd)
+                pressed = _read_keys(fd)
                 if pressed is None:
                     return
                 for name in pressed:
                     view.handle_key(name)
-    print(session.result_text or f"Left in turn {session.game.turn}.")
+    print(session.result_text or f"Exited on turn {session.game.turn}.")
     if view.message:
         print(view.message)

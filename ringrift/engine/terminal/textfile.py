@@ -1,8 +1,7 @@
-"""Reads text as people hand it over: files as their editors saved them, lines as they typed them.
+"""Read user-supplied text regardless of the editor or keyboard that produced it.
 
-Everything that a person writes or passes on comes in through here: profiles, recorded games, raw
-results, moves. An editor may add a byte-order mark, save as UTF-16 or end lines as Windows does; a
-keyboard may write full-width digits, a word processor other quotes and dashes.
+Profiles, recorded games, match results and typed moves are all read through this module. It handles
+byte-order marks, UTF-16, Windows line endings, full-width digits and typographic punctuation.
 """
 
 import gzip
@@ -21,11 +20,11 @@ MAX_RECORD_BYTES = 16 * MIB
 MAX_RECORD_LINES = 1_000_000
 """Limit for the lines of one indented record, including the blank lines before it."""
 
-_GZIP = b"\x1f\x8b"
-_MARK = "\ufeff"  # the byte-order mark, where files were joined also at the start of later lines
-_PLAIN: Final = str.maketrans(
+_GZIP_MAGIC = b"\x1f\x8b"
+_BOM = "\ufeff"  # concatenated files can have a byte-order mark at the start of any line
+_ASCII_REPLACEMENTS: Final = str.maketrans(
     {**dict.fromkeys("“”„‟«»", '"'), **dict.fromkeys("‘’‚‛", "'")}
-    | {**dict.fromkeys("‐‒–−", "-"), "—": "--", _MARK: None, "\u200b": None, "\u00ad": None}
+    | {**dict.fromkeys("‐‒–−", "-"), "—": "--", _BOM: None, "\u200b": None, "\u00ad": None}
 )
 
 
@@ -44,7 +43,7 @@ def open_text(path: Path, max_bytes: int | None = None) -> Generator[TextIO]:
         OSError: The file cannot be read, is a device or exceeds the limit.
     """
     with open_bounded(path, max_bytes, pipes=True) as file:
-        source = gzip.GzipFile(fileobj=file) if file.peek(2)[:2] == _GZIP else file
+        source = gzip.GzipFile(fileobj=file) if file.peek(2)[:2] == _GZIP_MAGIC else file
         if max_bytes is not None:
             content = source.read(max_bytes + 1)
             if len(content) > max_bytes:
@@ -62,55 +61,55 @@ def bounded_lines(text: TextIO) -> Iterator[str]:
 
 
 def decode_stream(file: BinaryIO | gzip.GzipFile) -> TextIO:
-    """The text of an open file or pipe, whose first bytes tell its encoding."""
+    """Wrap a binary stream for reading text, detecting the encoding from its first bytes."""
     start = cast(io.BufferedReader, file).peek(4)[:4]
     return io.TextIOWrapper(file, json.detect_encoding(start), "surrogateescape")
 
 
 def read_input_lines(file: BinaryIO) -> Iterator[str]:
-    """The lines of a pipe; it is not looked at before the first is wanted."""
+    """Yield decoded lines from a stream. Nothing is read until the first line is requested."""
     yield from bounded_lines(decode_stream(file))
 
 
 def json_lines(lines: Iterable[str]) -> Iterator[tuple[int, str]]:
-    """Every record of a JSON-lines text, with the number of the line on which it begins.
+    """Yield (starting line number, text) for each record in JSON Lines input.
 
-    Blank lines are left out, and so is a title: a first line without any bracket, before a record.
+    Blank lines are skipped. So is a title: a first line without brackets that precedes a record.
     """
-    found = _records(lines)
-    for first in found:
+    records = _split_records(lines)
+    for first in records:
         if set("{}[]").isdisjoint(first[1]):
-            second = next(found, None)
+            second = next(records, None)
             if second is None or not second[1].startswith("{"):
                 yield first
             if second is not None:
                 yield second
         else:
             yield first
-        yield from found
+        yield from records
 
 
-def _records(lines: Iterable[str]) -> Iterator[tuple[int, str]]:
-    spread: list[str] = []  # an editor that formats JSON spreads a record over many lines
-    begun = previous_end = size = 0
+def _split_records(lines: Iterable[str]) -> Iterator[tuple[int, str]]:
+    pending: list[str] = []  # lines of a pretty-printed record
+    start_line = previous_end = size = 0
     for number, line in enumerate(lines, 1):
         size += len(line)
         if size > MAX_RECORD_BYTES or number - previous_end > MAX_RECORD_LINES:
             raise UnsuitableFileError(f"the record from line {previous_end + 1} is too long")
-        text = line.strip(f"{_MARK} \t\n")
-        if spread or text == "{":
-            begun = begun if spread else number
-            spread.append(text)
+        text = line.strip(f"{_BOM} \t\n")
+        if pending or text == "{":
+            start_line = start_line if pending else number
+            pending.append(text)
             if line.startswith("}"):
-                yield begun, " ".join(spread)
-                spread, previous_end, size = [], number, 0
+                yield start_line, " ".join(pending)
+                pending, previous_end, size = [], number, 0
         elif text:
             yield number, text
             previous_end, size = number, 0
-    if spread:
-        yield begun, " ".join(spread)
+    if pending:
+        yield start_line, " ".join(pending)
 
 
 def normalize_input(text: str) -> str:
-    """The text in the signs of a plain keyboard: `３，４` is `3,4`, and `−1` is `-1`."""
-    return unicodedata.normalize("NFKC", text.translate(_PLAIN))
+    """Normalize full-width and typographic characters: `３，４` becomes `3,4`."""
+    return unicodedata.normalize("NFKC", text.translate(_ASCII_REPLACEMENTS))

@@ -1,4 +1,4 @@
-"""A game as a recorded game (docs/records.md), and back."""
+"""Convert games to and from the recorded-game format (docs/records.md)."""
 
 import json
 import zlib
@@ -25,7 +25,7 @@ _STEPS_BETWEEN_STATES = 25
 
 @dataclass(frozen=True, slots=True)
 class Start:
-    """From where a game is played, and under which numbers."""
+    """A game's starting position and rule overrides."""
 
     state: str
     kind: str = "initial"
@@ -33,13 +33,13 @@ class Start:
     lps_rounds: int = 3
 
     def game(self) -> Game:
-        """A game at this start; raises EngineError."""
+        """Create a game at this position. Raise EngineError if the position is invalid."""
         return Game.from_text(self.state, rings_per_player=self.rings, lps_rounds=self.lps_rounds)
 
 
 @dataclass(frozen=True, slots=True)
 class Trace:
-    """What a file holds of a game; `seats` and `seed` only when this program wrote it."""
+    """A loaded game record. `seats` and `seed` are None if the record does not include them."""
 
     start: Start
     moves: tuple[str, ...]
@@ -48,11 +48,11 @@ class Trace:
 
 
 def new_start(config: str, swap: bool) -> Start:
-    """The normal start; raises EngineError."""
+    """Return the standard starting position. Raise EngineError as `Game.new` does."""
     return Start(Game.new(config, swap=swap).state)
 
 
-def _steps(start: Start, moves: list[str]) -> tuple[Game, list[dict[str, Any]]]:
+def _replay_steps(start: Start, moves: list[str]) -> tuple[Game, list[dict[str, Any]]]:
     game, steps = start.game(), list[dict[str, Any]]()
     for number, move in enumerate(moves, 1):
         legal = sorted(game.legal())
@@ -71,13 +71,13 @@ def _steps(start: Start, moves: list[str]) -> tuple[Game, list[dict[str, Any]]]:
 def build_record(
     start: Start, moves: list[str], *, seats: tuple[str, ...], seed: int, resigned: int | None
 ) -> dict[str, Any]:
-    """The recorded game; its result is null, and `resigned` is the seat that gave up."""
-    game, steps = _steps(start, moves)
+    """Build a game record. An unfinished game has a null result, even if a seat `resigned`."""
+    game, steps = _replay_steps(start, moves)
     t, result = game.tables, game.result
     board = get_board_name(t)
-    over = None
+    outcome = None
     if result is not None:
-        over = {"winner": result.winner, "reason": result.reason, "ranking": result.ranking}
+        outcome = {"winner": result.winner, "reason": result.reason, "ranking": result.ranking}
     return {
         "id": f"play-{board}-{t.players}p-{seed}",
         "board": board,
@@ -96,43 +96,47 @@ def build_record(
             "swap": "|swap=1|" in start.state,
         },
         "init": start.state,
-        "result": over,
+        "result": outcome,
         "resigned": resigned,
-        # A turn that is won by rounds ends before it began.
+        # A last-player-standing win occurs at the start of a turn, so that turn does not count.
         "turns": game.turn - (result is None or result.reason == "lps_rounds"),
         "n_steps": len(steps),
         "steps": steps,
     }
 
 
-def _first_record(path: Path) -> Record:
+def _read_first_record(path: Path) -> Record:
     with open_text(path) as file:
         lines = bounded_lines(file)
-        found: object = json.loads(next(json_lines(lines), (0, ""))[1])
-    if not isinstance(found, dict):
-        raise ValueError("no object")
-    return cast(Record, found)
+        data: object = json.loads(next(json_lines(lines), (0, ""))[1])
+    if not isinstance(data, dict):
+        raise ValueError("expected a JSON object")
+    return cast(Record, data)
 
 
 def load(path: Path) -> Trace:
-    """The first game of a (gzip-compressed) JSON-lines file; raises EngineError in one sentence."""
+    """Load and validate the first game in a JSON Lines file, which may be gzip-compressed.
+
+    Raises:
+        EngineError: The file is unreadable or does not start with a valid game record.
+    """
     try:
-        found = _first_record(path)
-        moves = tuple(get_field(step, "m", str) for step in get_steps(found))
-        rules, seats, seed = get_object(found, "rules"), found.get("seats"), found.get("seed")
+        data = _read_first_record(path)
+        moves = tuple(get_field(step, "m", str) for step in get_steps(data))
+        rules, seats, seed = get_object(data, "rules"), data.get("seats"), data.get("seed")
         rings, rounds = get_integer(rules, "ringsPerPlayer"), get_integer(rules, "lpsRounds")
-        start = Start(get_field(found, "init", str), get_field(found, "start", str), rings, rounds)
+        start = Start(get_field(data, "init", str), get_field(data, "start", str), rings, rounds)
         game = start.game()
         for move in moves:
             game.play(move)
     except OSError as error:
-        raise EngineError(f"file {path} cannot be read ({error.strerror or error}).") from error
+        raise EngineError(f"Cannot read {path}: {error.strerror or error}.") from error
     except EngineError as error:
-        raise EngineError(f"file {path} holds no playable game: {error}") from error
+        raise EngineError(f"Invalid game in {path}: {error}") from error
     except (ValueError, KeyError, RecursionError) as error:
-        raise EngineError(f"file {path} holds no recorded game, or only a part of one.") from error
+        raise EngineError(f"File {path} does not contain a complete game record.") from error
     except (EOFError, zlib.error) as error:
-        raise EngineError(f"file {path} is cut off or damaged.") from error
+        raise EngineError(f"File {path} is truncated or corrupt.") from error
     return Trace(
         start,
         moves,

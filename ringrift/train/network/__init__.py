@@ -1,9 +1,11 @@
-"""The network: feature planes in; a policy over the action index and each seat's prospects out.
+"""The policy and value network.
 
-`architecture` has the one table of sizes and decides every tensor's shape; it travels with the
-weights. `network` puts a trunk before the heads, both made of `layers`. `folding` makes the copy
-that only evaluates, with each norm merged into its filter and packed for oneDNN; `fused`
-evaluates a small one by `tile`s. `outlook` adds to the planes what following `turns` finds.
+- `architecture`: presets and hyperparameters, which are stored with the weights.
+- `network`, `layers`: the PyTorch modules.
+- `weights`: model, optimizer state and checkpoint files.
+- `lookahead`, `turns`: extra input features computed by searching the current turn.
+- `folding`: inference copies with folded batch norm and oneDNN-packed weights.
+- `fused`, `winograd`, `tile`, `vectors`: SIMD kernels that run small networks on one CPU core.
 """
 
 from ringrift.train.network.architecture import (

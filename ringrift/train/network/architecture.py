@@ -1,7 +1,7 @@
-"""What decides the shapes of a network's tensors, and how a config and a preset give it.
+"""Network hyperparameters and named presets.
 
-Every policy is a convolution onto the engine's action planes, and every network of three or four
-seats has the rank head. docs/networks.md says what each preset is for.
+The policy head is always convolutional, and networks for three or four players always have a rank
+head. See docs/networks.md for guidance on choosing a preset.
 """
 
 from collections.abc import Mapping
@@ -59,22 +59,40 @@ PRESETS: Mapping[str, Preset] = {
 LOOKAHEAD_BOARD_BY_SIDE = {BOARDS[board].side: board for board in LOOKAHEAD_BOARDS}
 
 Size = Annotated[int, Meta(ge=1, le=2048)]
-# 0 switches a part off.
+# 0 disables the component.
 Count = Annotated[int, Meta(ge=0, le=128)]
 
 
 class ArchitectureError(ValueError):
-    """A preset or size that cannot be: one sentence that names the field."""
+    """An invalid preset or hyperparameter. The message names the field."""
 
 
 class Architecture(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Everything that decides the shapes of a network's tensors; a part is absent where 0 or False.
+    """The hyperparameters that determine a network's tensor shapes.
 
-    `planes` to `players` follow from the config. `stem` is the width of the first filters;
-    `squeeze` the ratio of squeeze-excite; every `pooling_every`-th block has KataGo's global
-    pooling; `attention` counts the transformer blocks at the end of the trunk; `scalars` is the
-    length of the vector that conditions the trunk by FiLM. `owner` and `eliminations` are the
-    auxiliary heads. With an `outlook` the trunk is told what each choice can gain in this turn.
+    Use `architecture_for` to fill in `planes` through `players` from a game configuration. Optional
+    components are disabled by 0 or False.
+
+    Attributes:
+        blocks: Number of residual blocks.
+        channels: Width of the trunk.
+        planes: Number of input planes.
+        policy_planes: Number of policy planes.
+        height: Height of each plane.
+        width: Width of each plane.
+        players: Number of players.
+        stem: Kernel size of the first convolution. Must be odd.
+        squeeze: Squeeze-and-excitation reduction ratio.
+        pooling_every: Add KataGo-style global pooling to every nth block.
+        attention: Number of transformer blocks at the end of the trunk.
+        attention_heads: Heads per transformer block. Must divide `channels`.
+        scalars: Length of the vector that conditions the trunk through FiLM.
+        dropout: Dropout probability in the transformer blocks.
+        value_channels: Channels in the value head's convolution.
+        value_hidden: Size of the value head's hidden layer.
+        owner: Add an auxiliary head that predicts final cell ownership.
+        eliminations: Add an auxiliary head that predicts final elimination counts.
+        outlook: Add lookahead features to the input. Supported on hex8 and square8 only.
     """
 
     blocks: Count
@@ -99,43 +117,52 @@ class Architecture(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     def __post_init__(self) -> None:
         if self.stem % 2 == 0:
-            raise ArchitectureError(f"stem is {self.stem}; filters need an odd width.")
+            raise ArchitectureError(f"Invalid stem {self.stem}: the kernel size must be odd.")
         if self.outlook and self.height not in LOOKAHEAD_BOARD_BY_SIDE:
             raise ArchitectureError(
-                f"outlook is only for {' and '.join(LOOKAHEAD_BOARDS)}; on larger boards use a "
-                "preset without it, such as tiny."
+                f"Lookahead features (outlook) support only {' and '.join(LOOKAHEAD_BOARDS)}. "
+                "On larger boards, use a preset without them, such as tiny."
             )
         if self.squeeze > self.channels:
             raise ArchitectureError(
-                f"squeeze is {self.squeeze}; at most the {self.channels} channels can be divided."
+                f"Invalid squeeze {self.squeeze}: must not exceed channels ({self.channels})."
             )
         if self.attention and self.channels % self.attention_heads:
             raise ArchitectureError(
-                f"attention_heads is {self.attention_heads}; it must divide the {self.channels} "
-                "channels."
+                f"Invalid attention_heads {self.attention_heads}: "
+                f"must divide channels ({self.channels})."
             )
 
 
 def architecture_for(
     config: Config, preset: str = "tiny", **changes: int | float | bool
 ) -> Architecture:
-    """The architecture of a preset, with some of its fields changed, on the planes of `config`.
+    """Build the architecture of a preset for a game configuration.
 
-    Raises ArchitectureError for an unknown preset or field, or a value out of range.
+    Args:
+        config: The game configuration, which determines the input and output sizes.
+        preset: A key of `PRESETS`.
+        **changes: Overrides for other `Architecture` fields.
+
+    Returns:
+        The validated architecture.
+
+    Raises:
+        ArchitectureError: The preset or a field is unknown, or an override is invalid.
     """
     if preset not in PRESETS:
-        raise ArchitectureError(f"preset {preset!r} is unknown; use one of {', '.join(PRESETS)}.")
+        raise ArchitectureError(f"Unknown preset {preset!r}: expected one of {', '.join(PRESETS)}.")
     tables = tables_for(config)
-    given = {
+    derived = {
         "planes": tables.planes,
         "policy_planes": tables.actions // (tables.height * tables.width),
         "height": tables.height,
         "width": tables.width,
         "players": tables.players,
     }
-    for field in given.keys() & changes.keys():
-        raise ArchitectureError(f"{field} follows from {config.name}; leave it out.")
+    for field in derived.keys() & changes.keys():
+        raise ArchitectureError(f"Cannot override {field}: it is determined by {config.name}.")
     try:
-        return convert({**PRESETS[preset], **changes, **given}, Architecture)
+        return convert({**PRESETS[preset], **changes, **derived}, Architecture)
     except msgspec.ValidationError as error:
-        raise ArchitectureError(f"Preset {preset!r} cannot be changed so: {error}.") from error
+        raise ArchitectureError(f"Invalid architecture for preset {preset!r}: {error}") from error

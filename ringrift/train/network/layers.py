@@ -1,8 +1,8 @@
-"""The network's parts: layers over the cells of a board, the trunk, and the heads on it.
+"""Board-aware layers, the trunk and the output heads.
 
-Features are `[B, cells, C]`, in the engine's order of the cells. There is nothing off the board: no
-layer computes, norms or pools places that do not exist. On a square board that order of memory is a
-grid in channels_last, so that filters there are torch's.
+Features have shape `[B, cells, C]` in the engine's cell order, so off-board grid positions never
+affect convolutions, normalization or pooling. On square boards, this layout is equivalent to
+channels_last, which allows the use of standard PyTorch convolutions.
 """
 
 from dataclasses import dataclass
@@ -20,11 +20,10 @@ from ringrift.train.network.lookahead import lookahead_size
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Board:
-    """A board on the grid of its planes.
+    """The layout of a board's cells on the plane grid.
 
-    `xy` int64[cells, 2] is row and column of each cell on that grid, in the engine's order. On a
-    hexagonal board the columns are slanted: (row, column) and (row + 1, column - 1) touch, while
-    (row + 1, column + 1) is two steps away.
+    `xy` int64[cells, 2] holds each cell's row and column, in the engine's cell order. Hex grids are
+    skewed: (row, column) is adjacent to (row + 1, column - 1) but not to (row + 1, column + 1).
     """
 
     height: int
@@ -38,21 +37,21 @@ class Board:
 
     @property
     def grid_indices(self) -> Tensor:
-        """int64[cells]: where each cell lies on the flat grid."""
+        """Each cell's index on the flattened grid, as int64[cells]."""
         return self.xy[:, 0] * self.width + self.xy[:, 1]
 
     def neighbour_indices(self, size: int) -> Tensor:
-        """int64[cells, K] the cells within (size - 1) / 2 steps of each on a hexagonal board.
+        """Return int64[cells, K]: the hex cells within (size - 1) / 2 steps of each cell.
 
-        `cells` stands for what is off the board. Place k is the mirror image of place K - 1 - k:
-        if b is the k-th around a, then a is the (K - 1 - k)-th around b.
+        Off-board neighbours have the index `cells`. The order is symmetric: if b is neighbour k of
+        a, then a is neighbour K - 1 - k of b.
         """
-        reach = size // 2
-        steps = range(-reach, reach + 1)
-        offsets = [(x, y) for x in steps for y in steps if abs(x + y) <= reach]
-        # The border makes every step end on the grid.
-        grid = torch.full((self.height + 2 * reach, self.width + 2 * reach), self.cells)
-        rows, columns = (self.xy + reach).T
+        radius = size // 2
+        steps = range(-radius, radius + 1)
+        offsets = [(x, y) for x in steps for y in steps if abs(x + y) <= radius]
+        # Pad the grid so that every offset stays in bounds.
+        grid = torch.full((self.height + 2 * radius, self.width + 2 * radius), self.cells)
+        rows, columns = (self.xy + radius).T
         grid[rows, columns] = torch.arange(self.cells)
         return torch.stack([grid[rows + x, columns + y] for x, y in offsets], dim=1)
 
@@ -63,17 +62,18 @@ def build_board(tables: Tables) -> Board:
 
 
 def gather_neighbours(x: Tensor, near: Tensor) -> Tensor:
-    """`[B, cells, K C]`: what lies around each cell by `near` int64[cells, K], 0 off the board."""
+    """Gather the neighbours `near` [cells, K] into `[B, cells, K * C]`, with 0 off the board."""
     batch, cells, channels = x.shape
-    # The cell after the last stands for what is off the board.
-    edged = functional.pad(x, (0, 0, 0, 1))
-    return edged.index_select(1, near.flatten()).reshape(batch, cells, near.shape[1] * channels)
+    # Append a zero cell for off-board neighbours.
+    padded = functional.pad(x, (0, 0, 0, 1))
+    return padded.index_select(1, near.flatten()).reshape(batch, cells, near.shape[1] * channels)
 
 
-class _Filtered(torch.autograd.Function):
-    """`surroundings(x) @ weight.T` whose gradient gathers too; torch's would scatter, far slower.
+class _HexConvFunction(torch.autograd.Function):
+    """`gather_neighbours(x) @ weight.T` with a gather-based backward pass.
 
-    Nothing but `x` is kept for it: gathering anew costs less than the memory.
+    Autograd's default would scatter, which is much slower. The gathered input is recomputed in the
+    backward pass because that is cheaper than storing it.
     """
 
     @staticmethod
@@ -86,19 +86,19 @@ class _Filtered(torch.autograd.Function):
         x, weight, near = cast(tuple[Tensor, Tensor, Tensor], ctx.saved_tensors)
         grad = grads[0]
         outputs, size = len(weight), near.shape[1]
-        to_weight = grad.flatten(0, 1).T @ gather_neighbours(x, near).flatten(0, 1)
+        weight_grad = grad.flatten(0, 1).T @ gather_neighbours(x, near).flatten(0, 1)
         if not ctx.needs_input_grad[0]:
-            return None, to_weight, None
-        # By `Board.around`'s symmetry a cell gets its gradient from its own surroundings.
+            return None, weight_grad, None
+        # Neighbour order is symmetric, so each cell can gather its gradient from its neighbours.
         mirrored = weight.reshape(outputs, size, -1).flip(1).permute(2, 1, 0).flatten(1)
-        return functional.linear(gather_neighbours(grad, near), mirrored), to_weight, None
+        return functional.linear(gather_neighbours(grad, near), mirrored), weight_grad, None
 
 
 class HexFilter(nn.Module):
-    """A convolution of a hexagonal board: one product over each cell and those around it.
+    """A hexagonal convolution, computed as one matrix product over each cell's neighbourhood.
 
-    Seven cells instead of the nine of a 3 x 3 filter on the slanted grid, of which two are no
-    neighbours; and 61 of the 81 places of hex8. docs/networks.md has what that gains.
+    Compared with a 3 x 3 convolution on the skewed grid, this uses seven taps instead of nine and,
+    on hex8, 61 positions instead of 81.
     """
 
     near: Tensor
@@ -110,16 +110,16 @@ class HexFilter(nn.Module):
         self.product = nn.Linear(near.shape[1] * inputs, outputs, bias=False)
 
     def forward(self, x: Tensor) -> Tensor:
-        """`[B, cells, inputs]` to `[B, cells, outputs]`."""
+        """Map `[B, cells, inputs]` to `[B, cells, outputs]`."""
         weight, kind = self.product.weight, x.device.type
         if torch.amp.is_autocast_available(kind) and torch.is_autocast_enabled(kind):
             dtype = torch.get_autocast_dtype(kind)
             x, weight = x.to(dtype), weight.to(dtype)
-        return cast(Any, _Filtered).apply(x, weight, self.near)
+        return cast(Any, _HexConvFunction).apply(x, weight, self.near)
 
 
 class GridFilter(nn.Module):
-    """A convolution of a square board."""
+    """A convolution on a square board."""
 
     def __init__(self, inputs: int, outputs: int, size: int, board: Board) -> None:
         super().__init__()
@@ -127,22 +127,22 @@ class GridFilter(nn.Module):
         self.convolution = nn.Conv2d(inputs, outputs, size, padding=size // 2, bias=False)
 
     def forward(self, x: Tensor) -> Tensor:
-        """`[B, cells, inputs]` to `[B, cells, outputs]`."""
+        """Map `[B, cells, inputs]` to `[B, cells, outputs]`."""
         return from_grid(self.convolution(to_grid(x, self.board)))
 
 
 def to_grid(x: Tensor, board: tuple[int, int]) -> Tensor:
-    """`[B, cells, C]` of a square board of (height, width) seen as `[B, C, H, W]`."""
+    """View `[B, cells, C]` as `[B, C, H, W]` for a square board of size (H, W)."""
     return x.reshape(len(x), *board, x.shape[2]).permute(0, 3, 1, 2)
 
 
 def from_grid(x: Tensor) -> Tensor:
-    """The reverse of `to_grid`."""
+    """Convert `[B, C, H, W]` to `[B, cells, C]`."""
     return x.permute(0, 2, 3, 1).flatten(1, 2)
 
 
 class BoardConvolution(nn.Module):
-    """A filter, batch norm, a residual if given, relu unless off."""
+    """A convolution and batch norm, followed by an optional residual addition and ReLU."""
 
     def __init__(
         self, inputs: int, outputs: int, size: int, board: Board, *, relu: bool = True
@@ -159,7 +159,7 @@ class BoardConvolution(nn.Module):
 
     def forward(self, x: Tensor, residual: Tensor | None = None) -> Tensor:
         out: Tensor = self.filter(x)
-        # As a grid of one place: the kernels for two dimensions are the quick ones.
+        # Treat each cell as a 1 x 1 image, because the 2D kernels are faster.
         out = self.norm(out.reshape(-1, out.shape[2], 1, 1)).reshape(out.shape)
         if residual is not None:
             out = out + residual
@@ -167,19 +167,19 @@ class BoardConvolution(nn.Module):
 
 
 def board_mean(x: Tensor) -> Tensor:
-    """`[B, cells, C]` to `[B, C]`."""
-    return x.sum(1) * (1 / x.shape[1])  # half the time of `mean`
+    """Average `[B, cells, C]` over the cells, giving `[B, C]`."""
+    return x.sum(1) * (1 / x.shape[1])  # twice as fast as `mean`
 
 
 def board_pool(x: Tensor) -> Tensor:
-    """`[B, cells, C]` to `[B, 2 C]`: each channel's mean over the cells, then its maximum."""
-    # As a grid of one column, whose pool a processor has a quick kernel for.
+    """Concatenate the mean and maximum of `[B, cells, C]` over the cells, giving `[B, 2 * C]`."""
+    # Use a one-column image, because 2D max pooling has a fast CPU kernel.
     column = x.unsqueeze(2).permute(0, 3, 1, 2)
     return torch.cat([board_mean(x), functional.adaptive_max_pool2d(column, 1).flatten(1)], dim=1)
 
 
 class SqueezeExcite(nn.Module):
-    """Scales each channel by what all channels hold in the mean (Hu et al. 2018)."""
+    """Squeeze-and-excitation: channel gating from globally averaged features (Hu et al. 2018)."""
 
     def __init__(self, channels: int, ratio: int) -> None:
         super().__init__()
@@ -192,7 +192,7 @@ class SqueezeExcite(nn.Module):
 
 
 class GlobalBias(nn.Module):
-    """Adds to each channel what pooled channels of their own say (Wu 2019, section 4.1)."""
+    """A per-channel bias computed from a globally pooled side branch (Wu 2019, section 4.1)."""
 
     def __init__(self, channels: int, board: Board) -> None:
         super().__init__()
@@ -201,16 +201,16 @@ class GlobalBias(nn.Module):
         self.bias = nn.Linear(2 * pooled, channels)
 
     def forward(self, x: Tensor, inner: Tensor) -> Tensor:
-        """`inner` with the bias that follows from `x`."""
+        """Add the bias computed from `x` to `inner`."""
         return inner + self.bias(board_pool(self.convolution(x)))[:, None]
 
 
-_WIDENING = 4
-_PLACE_SCALE = 0.02
+_MLP_RATIO = 4
+_POSITION_EMBEDDING_STD = 0.02
 
 
 class AttentionBlock(nn.Module):
-    """Self-attention, then a two-layer perceptron, each normed first and added (pre-norm)."""
+    """A pre-norm transformer block: self-attention followed by a two-layer MLP."""
 
     def __init__(self, channels: int, heads: int, dropout: float) -> None:
         super().__init__()
@@ -219,12 +219,12 @@ class AttentionBlock(nn.Module):
         self.mix = nn.Linear(channels, 3 * channels)
         self.mixed = nn.Linear(channels, channels)
         self.second_norm = nn.LayerNorm(channels)
-        self.widen = nn.Linear(channels, _WIDENING * channels)
-        self.narrow = nn.Linear(_WIDENING * channels, channels)
+        self.widen = nn.Linear(channels, _MLP_RATIO * channels)
+        self.narrow = nn.Linear(_MLP_RATIO * channels, channels)
         self.dropout = nn.Dropout(dropout)
 
     def forward(self, x: Tensor) -> Tensor:
-        """`x[B, cells, C]`."""
+        """Transform `[B, cells, C]`, preserving its shape."""
         batch, cells, channels = x.shape
         parts = self.mix(self.first_norm(x)).reshape(batch, cells, 3, self._heads, -1)
         query, key, value = parts.permute(2, 0, 3, 1, 4)
@@ -235,7 +235,7 @@ class AttentionBlock(nn.Module):
 
 
 class BoardAttention(nn.Module):
-    """Some attention blocks on `[B, cells, C]`; each cell has an embedding of its place."""
+    """A stack of transformer blocks over `[B, cells, C]` with learned positional embeddings."""
 
     def __init__(self, blocks: int, channels: int, heads: int, dropout: float, cells: int) -> None:
         super().__init__()
@@ -244,7 +244,7 @@ class BoardAttention(nn.Module):
         self.norm = nn.LayerNorm(channels)
 
     def initialise(self, generator: torch.Generator) -> None:
-        nn.init.normal_(self.places, std=_PLACE_SCALE, generator=generator)
+        nn.init.normal_(self.places, std=_POSITION_EMBEDDING_STD, generator=generator)
 
     def forward(self, x: Tensor) -> Tensor:
         tokens = x + self.places
@@ -254,9 +254,10 @@ class BoardAttention(nn.Module):
 
 
 class ResidualBlock(nn.Module):
-    """Two convolutions around which the input is added (He et al. 2016).
+    """Two convolutions with a skip connection (He et al. 2016).
 
-    With `pooling` the first is biased by global pools; with `squeeze` the second is scaled.
+    `pooling` adds a global bias after the first convolution, and `squeeze` adds
+    squeeze-and-excitation after the second.
     """
 
     def __init__(self, channels: int, squeeze: int, pooling: bool, board: Board) -> None:
@@ -276,7 +277,7 @@ class ResidualBlock(nn.Module):
 
 
 class Film(nn.Module):
-    """Scales and shifts each channel by what a vector of scalars says (Perez et al. 2018)."""
+    """Feature-wise linear modulation, conditioned on a vector of scalars (Perez et al. 2018)."""
 
     def __init__(self, scalars: int, channels: int) -> None:
         super().__init__()
@@ -289,7 +290,7 @@ class Film(nn.Module):
 
 
 class Trunk(nn.Module):
-    """`planes[B, cells, P]`, and `scalars[B, S]` where there is FiLM, to `[B, cells, C]`."""
+    """The shared trunk, from planes `[B, cells, P]` and optional scalars to `[B, cells, C]`."""
 
     def __init__(self, a: Architecture, board: Board) -> None:
         super().__init__()
@@ -321,7 +322,7 @@ class Trunk(nn.Module):
 
 
 class ValueHead(nn.Module):
-    """Features to a description of the whole position, and that to wins and ranks of the seats."""
+    """The head that pools trunk features and predicts the winner and each seat's rank."""
 
     def __init__(self, a: Architecture, board: Board) -> None:
         super().__init__()
@@ -332,9 +333,10 @@ class ValueHead(nn.Module):
         self.ranks = nn.Linear(a.value_hidden, a.players**2) if a.players > 2 else None
 
     def forward(self, x: Tensor) -> tuple[Tensor, Tensor, Tensor | None]:
-        """(hidden `[B, value_hidden]`, wins `[B, n]`, ranks `[B, n, n]` if n > 2), the last logits.
+        """Return hidden features `[B, value_hidden]`, win logits `[B, n]` and rank logits.
 
-        `ranks[b, i, k]` is of seat i ending in place k + 1.
+        `ranks[b, i, k]` is the logit for seat i finishing in place k + 1. With two players, `ranks`
+        is None.
         """
         hidden = functional.relu(self.hidden(board_pool(self.convolution(x))))
         ranks = None if self.ranks is None else self.ranks(hidden)
@@ -344,7 +346,7 @@ class ValueHead(nn.Module):
 
 
 class AuxiliaryHeads(nn.Module):
-    """Targets that only sharpen the trunk; each is absent where the architecture says so."""
+    """Optional heads that provide extra training signal to the trunk."""
 
     def __init__(self, a: Architecture) -> None:
         super().__init__()
@@ -352,7 +354,7 @@ class AuxiliaryHeads(nn.Module):
         self.eliminations = nn.Linear(a.value_hidden, a.players) if a.eliminations else None
 
     def forward(self, x: Tensor, hidden: Tensor) -> tuple[Tensor | None, Tensor | None]:
-        """(owner, eliminations) as in `Outputs`."""
+        """Return (owner, eliminations), as described in `Outputs`."""
         return (
             None if self.owner is None else self.owner(x),
             None if self.eliminations is None else self.eliminations(hidden),

@@ -1,20 +1,20 @@
-"""Tells a network what each choice can gain before the turn is over: its outlook.
+"""Lookahead features: the most that each choice can gain before the end of the turn.
 
-Most games on the small boards end with the claim of nearly the whole board, at the end of one turn
-among thousands. Filters of 3 x 3 cells cannot tell whether an area is cut off, so a network that
-sees only the board takes such a position for an even one. As KataGo is told of ladders (Wu 2019),
-it is told what the rules allow here, and learns by itself what that is worth.
+Most small-board games end with a claim of nearly the whole board, which is one of thousands of ways
+to finish a turn. A 3 x 3 convolution cannot detect enclosed areas, so a network that sees only the
+board rates such positions as even. Like KataGo's ladder features (Wu 2019), these features supply
+the consequences of the rules and leave the network to learn their value.
 
-The outlook follows from the engine's planes alone. A cell has, in this order:
+The features are computed from the input planes alone. For each cell they are, in order:
 
-- the `turns.GAINS` of each kind of choice there: to place 1 ring, to place 2, to move the stack or
-  claim the area that begins there, to land there;
-- whether the mover's markers cut it off, and whether those of another seat do;
-- as all other cells: the gains of the best choice, and of declining to place or to capture; and of
-  each seat its stacks, whether there is none, whether there is one, its markers, its rings on the
-  board, and whether its hand is empty.
+- `turns.GAINS` values for each kind of choice: placing one ring, placing two, moving the stack (or
+  claiming the area that starts at this cell), and landing here;
+- whether the cell is enclosed by the mover's markers, and whether it is enclosed by an opponent's;
+- global gains of the best choice, and of skipping the placement or capture;
+- global values per seat: stack count, has no stack, has one stack, marker count, rings on the board
+  and has an empty hand.
 
-Trained networks depend on what each number means. To change that, add a field to `Architecture`.
+Trained models depend on these definitions. To change one, add a field to `Architecture`.
 """
 
 import math
@@ -47,20 +47,20 @@ KINDS = 4
 CUT_OFF = KINDS * GAINS
 BEST = CUT_OFF + 2
 DECLINED = BEST + GAINS
-_FIRST_SEAT, _OF_A_SEAT = DECLINED + GAINS, 6
+_FIRST_SEAT, _FEATURES_PER_SEAT = DECLINED + GAINS, 6
 
-# The planes of a seat, and of the turn, in `engine.kernels.encoding`.
-_CONTROLS, _HEIGHT, _CAP, _BURIED, _HEIR, _MARKER, _WALL, _HAND, _ELIMINATED = range(9)
+# Offsets within the seat planes and the turn planes of `engine.kernels.encoding`.
+_CONTROLS, _HEIGHT, _CAP, _BURIED, _NEXT_OWNER, _MARKER, _WALL, _HAND, _ELIMINATED = range(9)
 _MUST, _OWES_RING, _OWES_CAP = 1, 2, 3
 
 
 def lookahead_size(players: int) -> int:
-    """How many numbers the outlook has for a cell."""
-    return _FIRST_SEAT + _OF_A_SEAT * players
+    """Return the number of lookahead features per cell."""
+    return _FIRST_SEAT + _FEATURES_PER_SEAT * players
 
 
 class LookaheadScratch(NamedTuple):
-    """What one thread needs to write outlooks of one configuration."""
+    """Per-thread buffers for computing lookahead features in one game configuration."""
 
     tables: Tables
     turn: Turn
@@ -70,7 +70,7 @@ class LookaheadScratch(NamedTuple):
 
 
 def new_lookahead_scratch(config: Config) -> LookaheadScratch:
-    """Room for the outlooks of a board of up to `turns.MOST_CELLS`."""
+    """Allocate lookahead buffers for a board with at most `turns.MAX_CELLS` cells."""
     t = tables_for(config)
     gains = np.zeros((KINDS, t.cells, GAINS), np.int64)
     return LookaheadScratch(t, turns.new_turn(config), gains, *np.zeros((2, GAINS), np.int64))
@@ -78,21 +78,21 @@ def new_lookahead_scratch(config: Config) -> LookaheadScratch:
 
 @kernel
 def write_lookahead_features(look: LookaheadScratch, rows: Floats) -> None:
-    """Write the outlook of each cell behind its planes, in `rows` [B, cells, planes + outlook]."""
+    """Fill the trailing lookahead channels of `rows` [B, cells, planes + features] in place."""
     for position in range(len(rows)):
-        _write_outlook(look, rows[position])
+        _write_position_features(look, rows[position])
 
 
 @kernel
-def _write_outlook(look: LookaheadScratch, rows: Floats) -> None:
+def _write_position_features(look: LookaheadScratch, rows: Floats) -> None:
     t, turn = look.tables, look.turn
-    _read_board(t, turn, rows)
-    _try_choices(look, rows)
+    _decode_board(t, turn, rows)
+    _explore_choices(look, rows)
     start, first = turn.steps[START], t.planes
-    even = turns.LEAD_OFFSET + popcount(start[HELD])
+    current_lead = turns.LEAD_OFFSET + popcount(start[HELD])
     own, other = turns.find_enclosed_cells(turn, start[turns.WALLS] | turn.markers[0]), 0
     for seat in range(1, t.players):
-        even -= popcount(start[HELD + seat])
+        current_lead -= popcount(start[HELD + seat])
         other |= turns.find_enclosed_cells(turn, start[turns.WALLS] | turn.markers[seat])
     for cell in range(t.cells):
         out = rows[cell, first:]
@@ -101,14 +101,14 @@ def _write_outlook(look: LookaheadScratch, rows: Floats) -> None:
         for kind in range(KINDS):
             if look.gains[kind, cell, turns.POSSIBLE]:
                 merge_max(look.gains[kind, cell], look.best)
-                _write_gains(look.gains[kind, cell], even, out[kind * GAINS :])
+                _write_gains(look.gains[kind, cell], current_lead, out[kind * GAINS :])
         out[CUT_OFF], out[CUT_OFF + 1] = own >> cell & 1, other >> cell & 1
     merge_max(look.declined, look.best)
-    _write_gains(look.best, even, rows[0, first + BEST :])
-    _write_gains(look.declined, even, rows[0, first + DECLINED :])
+    _write_gains(look.best, current_lead, rows[0, first + BEST :])
+    _write_gains(look.declined, current_lead, rows[0, first + DECLINED :])
     for seat in range(t.players):
         out, stacks = (
-            rows[0, first + _FIRST_SEAT + _OF_A_SEAT * seat :],
+            rows[0, first + _FIRST_SEAT + _FEATURES_PER_SEAT * seat :],
             popcount(start[HELD + seat]),
         )
         out[0], out[1], out[2] = stacks / 4, stacks == 0, stacks == 1
@@ -122,27 +122,27 @@ def _write_outlook(look: LookaheadScratch, rows: Floats) -> None:
 
 
 @kernel
-def _write_gains(gains: Integers, even: int, out: Floats) -> None:
-    """Write gains as numbers of about 1; the lead counts from what is `even` with the present."""
+def _write_gains(gains: Integers, current_lead: int, out: Floats) -> None:
+    """Write gains scaled to roughly unit range, with the stack lead relative to `current_lead`."""
     out[turns.POSSIBLE] = gains[turns.POSSIBLE]
     out[turns.WINS] = gains[turns.WINS]
     out[turns.RINGS] = math.sqrt(gains[turns.RINGS]) / 2
     out[turns.TERRITORY] = math.sqrt(gains[turns.TERRITORY]) / 4
-    out[turns.LEAD] = gains[turns.POSSIBLE] * (gains[turns.LEAD] - even) / 2
+    out[turns.LEAD] = gains[turns.POSSIBLE] * (gains[turns.LEAD] - current_lead) / 2
 
 
 @kernel
-def _whole(share: float, of: int) -> int:
-    """The number that a plane shows as a share of another."""
-    return int64(share * of + 0.5)
+def _denormalize(fraction: float, scale: int) -> int:
+    """Recover the integer that a plane stores as a fraction of `scale`."""
+    return int64(fraction * scale + 0.5)
 
 
 @kernel
-def _read_board(t: Tables, turn: Turn, rows: Floats) -> None:
-    """Make the position that planes show the start of `turn`."""
+def _decode_board(t: Tables, turn: Turn, rows: Floats) -> None:
+    """Reconstruct the starting position of `turn` from the input planes."""
     start, lead, territory = turn.steps[START], 0, 0
-    for room in (start, turn.piles, turn.heights, turn.markers, turn.rings):
-        room.fill(0)
+    for buffer in (start, turn.piles, turn.heights, turn.markers, turn.rings):
+        buffer.fill(0)
     for cell in range(t.cells):
         for seat in range(t.players):
             first, bit = SEAT_PLANES * seat, turn.bit[cell]
@@ -155,31 +155,31 @@ def _read_board(t: Tables, turn: Turn, rows: Floats) -> None:
                 lead += -1 if seat else 1
             elif rows[cell, first + _CONTROLS] > 0:
                 start[HELD + seat] |= bit
-                _read_stack(turn, rows[cell], cell, seat)
+                _decode_stack(turn, rows[cell], cell, seat)
                 break
     start[turns.CELL] = -1
-    turn.lacking[turns.RINGS] = t.threshold - _whole(rows[0, _ELIMINATED], t.threshold)
+    turn.lacking[turns.RINGS] = t.threshold - _denormalize(rows[0, _ELIMINATED], t.threshold)
     turn.lacking[turns.TERRITORY] = max(t.territory - territory, 1 - lead)
 
 
 @kernel
-def _read_stack(turn: Turn, planes: Floats, cell: int, holder: int) -> None:
-    """Pile up the cap and the ring below it; planes do not show the order of the others."""
+def _decode_stack(turn: Turn, planes: Floats, cell: int, holder: int) -> None:
+    """Reconstruct a stack. The planes give the exact order only for the cap and the next ring."""
     players = len(turn.markers)
-    cap = max(1, _whole(planes[SEAT_PLANES * holder + _CAP], int64(10)))
-    _put_under(turn, cell, holder, cap)
-    heir = holder
+    cap = max(1, _denormalize(planes[SEAT_PLANES * holder + _CAP], int64(10)))
+    _add_rings_below(turn, cell, holder, cap)
+    next_owner = holder
     for seat in range(players):
-        if planes[SEAT_PLANES * seat + _HEIR] > 0:
-            heir = seat
+        if planes[SEAT_PLANES * seat + _NEXT_OWNER] > 0:
+            next_owner = seat
     for i in range(players):
-        seat = (heir + i) % players
-        buried = _whole(planes[SEAT_PLANES * seat + _BURIED], int64(5))
-        _put_under(turn, cell, seat, buried - (cap - 1 if seat == holder else 0))
+        seat = (next_owner + i) % players
+        buried = _denormalize(planes[SEAT_PLANES * seat + _BURIED], int64(5))
+        _add_rings_below(turn, cell, seat, buried - (cap - 1 if seat == holder else 0))
 
 
 @kernel
-def _put_under(turn: Turn, cell: int, seat: int, rings: int) -> None:
+def _add_rings_below(turn: Turn, cell: int, seat: int, rings: int) -> None:
     for _ in range(min(rings, turns.MAX_RINGS - turn.heights[cell])):
         turn.piles[cell] |= seat << 2 * turn.heights[cell]
         turn.heights[cell] += 1
@@ -187,20 +187,20 @@ def _put_under(turn: Turn, cell: int, seat: int, rings: int) -> None:
 
 
 @kernel
-def _try_choices(look: LookaheadScratch, rows: Floats) -> None:
-    """Find the gains of every choice of the phase, and of declining."""
+def _explore_choices(look: LookaheadScratch, rows: Floats) -> None:
+    """Compute the gains of every choice in the current phase, including skipping."""
     t, turn, gains = look.tables, look.turn, look.gains
     start, phases = turn.steps[START], rows[0, SEAT_PLANES * t.players :]
     gains.fill(0)
     look.best.fill(0)
     look.declined.fill(0)
-    places = phases[RING_PLACEMENT] > 0
-    moves = places or phases[MOVEMENT] > 0
+    can_place = phases[RING_PLACEMENT] > 0
+    can_move = can_place or phases[MOVEMENT] > 0
     must = 0
     for cell in range(t.cells):
         if rows[cell, SEAT_PLANES * t.players + PHASE_PLANES + _MUST] > 0:
             must = turn.bit[cell]
-    if not (moves or phases[CHAIN_CAPTURE] > 0):
+    if not (can_move or phases[CHAIN_CAPTURE] > 0):
         if phases[PHASE_PLANES + _OWES_RING] > 0:
             start[turns.ELIMINATED] = 1
         if phases[PHASE_PLANES + _OWES_CAP] > 0:
@@ -216,43 +216,47 @@ def _try_choices(look: LookaheadScratch, rows: Floats) -> None:
     for cell in range(t.cells):
         if movers & turn.bit[cell]:
             turns.explore_stack(
-                turn, cell, int64(0), moves, turns.YES, gains[LEAVE, cell], gains[LAND]
+                turn, cell, int64(0), can_move, turns.YES, gains[LEAVE, cell], gains[LAND]
             )
-            if places:
+            if can_place:
                 merge_max(gains[LEAVE, cell], look.declined)
-    if places:
-        _try_placements(turn, _whole(rows[0, _HAND], t.rings), gains)
+    if can_place:
+        _explore_placements(turn, _denormalize(rows[0, _HAND], t.rings), gains)
 
 
 @kernel
-def _try_placements(turn: Turn, hand: int, gains: Integers) -> None:
-    """Find the gains of placing a ring on each stack, and of the likeliest new stacks.
+def _explore_placements(turn: Turn, hand: int, gains: Integers) -> None:
+    """Compute the gains of placing on each existing stack and of the likeliest new stacks.
 
-    Nearly all ends of a turn are those of new stacks. A large claim needs an area in which some
-    seat has no stack, so they are followed in depth only when a seat is about to have one or none.
+    New stacks account for nearly all ways to finish a turn. A large claim needs an area where some
+    seat has no stack, so new stacks are searched in depth only if the mover has no stack or an
+    opponent has at most one.
     """
     start = turn.steps[START]
-    sharp = start[HELD] == 0
+    tactical = start[HELD] == 0
     for seat in range(1, len(turn.markers)):
-        sharp |= turn.rings[seat] > 0 and popcount(start[HELD + seat]) <= 1
+        tactical |= turn.rings[seat] > 0 and popcount(start[HELD + seat]) <= 1
     taken = start[turns.WALLS] | start[turns.OWN_MARKERS] | start[turns.OTHER_MARKERS]
     for cell in range(len(turn.bit)):
         if taken & turn.bit[cell] == 0:
             is_new = turn.heights[cell] == 0
-            for kind in range(min(hand, 2 if sharp and is_new else 1)):
-                deep = sharp or not is_new
+            for kind in range(min(hand, 2 if tactical and is_new else 1)):
+                deep = tactical or not is_new
                 turns.explore_stack(
                     turn, cell, kind + 1, turns.YES, deep, gains[kind, cell], gains[LAND]
                 )
 
 
 class Lookahead(nn.Module):
-    """Puts the outlook behind the planes of each cell, and makes logits of what cells say.
+    """The module that appends lookahead features to the input and assembles policy logits.
 
-    The outlook of a move lies where it starts and where it lands, so its logit is the sum of an
-    output of each. A cell has `outputs`: these two, then the engine's other planes of choices.
-    `terms` int64[2, actions] are the places of both summands in the flat [cells + 1, outputs],
-    whose last row is 0.
+    A move's features are stored at its origin and destination, so its logit is the sum of one
+    output from each of those cells.
+
+    Attributes:
+        outputs: Policy outputs per cell: origin, destination, then the non-movement policy planes.
+        terms: int64[2, actions] indices of both summands in the flattened [cells + 1, outputs]
+            array, whose last row is 0.
     """
 
     terms: Tensor
@@ -276,19 +280,22 @@ class Lookahead(nn.Module):
         self.register_buffer("terms", torch.as_tensor(terms).flatten(1), persistent=False)
 
     def forward(self, planes: Tensor) -> Tensor:
-        """`[B, cells, P]` to `[B, cells, P + outlook]`, by way of the processor."""
+        """Extend `[B, cells, P]` to `[B, cells, P + features]`. This always runs on the CPU."""
         t = tables_for(self.config)
-        if planes.shape[1:] != (t.cells, t.planes):  # the kernel would write beyond them
-            raise ValueError(f"planes are not those of {self.config.name}; use `write_planes`.")
+        if planes.shape[1:] != (t.cells, t.planes):  # the kernel would write out of bounds
+            raise ValueError(
+                f"Input planes have the wrong shape for {self.config.name}. "
+                "Encode positions with `write_planes`."
+            )
         rows = planes.detach().float().cpu().contiguous()
         rows = functional.pad(rows, (0, lookahead_size(t.players)))
         write_lookahead_features(new_lookahead_scratch(self.config), rows.numpy())
         return rows.to(planes)
 
     def logits(self, said: Tensor) -> Tensor:
-        """`[B, cells, outputs]` to `[B, actions]`."""
-        # An output's gradient is a sum over many moves, too fine for bfloat16.
+        """Convert per-cell outputs `[B, cells, outputs]` to policy logits `[B, actions]`."""
+        # Each output's gradient sums over many moves, which needs more precision than bfloat16.
         said = said.to(torch.promote_types(said.dtype, torch.float32))
         flat = functional.pad(said, (0, 0, 0, 1)).flatten(1)
-        one, other = (flat.gather(1, places.expand(len(flat), -1)) for places in self.terms)
+        one, other = (flat.gather(1, indices.expand(len(flat), -1)) for indices in self.terms)
         return one + other

@@ -1,4 +1,4 @@
-"""The whole network, and how it starts."""
+"""The complete network and its weight initialization."""
 
 from typing import NamedTuple
 
@@ -26,16 +26,20 @@ from ringrift.train.network.layers import (
 )
 from ringrift.train.network.lookahead import Lookahead
 
-_SMALL = 0.1
+_OUTPUT_INIT_SCALE = 0.1
 
 
 class Outputs(NamedTuple):
-    """What the network says of B positions with n seats, index 0 the mover, the others after it.
+    """Network outputs for B positions with n seats, in turn order starting with the mover.
 
-    `policy[B, actions]` and `wins[B, n]` are logits, and so is `ranks[B, n, n]` (seat, place - 1),
-    None for two seats. Auxiliary, None unless asked for and there: `owner[B, cells, 1 + n]` logits
-    of who owns each cell at the end (0 nobody); `eliminations[B, n]` rings a seat will have
-    eliminated / the threshold. Policy logits of illegal choices mean nothing.
+    Auxiliary outputs are None unless the network has the head and is called with `auxiliary=True`.
+
+    Attributes:
+        policy: [B, actions] policy logits. Entries for illegal choices are undefined.
+        wins: [B, n] logits for the winning seat.
+        ranks: [B, n, n] logits indexed by (seat, place - 1), or None with two players.
+        owner: Auxiliary [B, cells, 1 + n] logits for each cell's final owner. Class 0 is unowned.
+        eliminations: Auxiliary [B, n] final eliminations as a fraction of the victory threshold.
     """
 
     policy: Tensor
@@ -46,7 +50,14 @@ class Outputs(NamedTuple):
 
 
 class Network(nn.Module):
-    """Planes as of `engine.kernels.planes`, policy indices as of `engine.kernels.encoding`."""
+    """The policy and value network. `engine.kernels.encoding` defines its inputs and actions.
+
+    Create one with `initial_network` or `weights.load_weights`.
+
+    Args:
+        architecture: The network's hyperparameters.
+        board: The cell layout, from `build_board`.
+    """
 
     places: Tensor | None
 
@@ -54,7 +65,7 @@ class Network(nn.Module):
         super().__init__()
         a = self.architecture = architecture
         self.cells = board.cells
-        # Of each cell on the grid; None where the grid has no others.
+        # Grid index of each cell, or None if the board fills the grid.
         places = board.grid_indices if board.cells < board.height * board.width else None
         self.register_buffer("places", places, persistent=False)
         self.trunk = Trunk(a, board)
@@ -69,29 +80,38 @@ class Network(nn.Module):
     def forward(
         self, planes: Tensor, scalars: Tensor | None = None, *, auxiliary: bool = False
     ) -> Outputs:
-        """`planes[B, P, H, W]`, and `scalars[B, S]` exactly where the architecture has them.
+        """Evaluate a batch of positions.
 
-        Raises ArchitectureError otherwise: without its scalars such a network plays badly, and
-        nothing else would tell.
+        Args:
+            planes: Input planes of shape [B, P, H, W].
+            scalars: Conditioning features [B, S]. Pass them only if the architecture uses them.
+            auxiliary: Also compute the auxiliary heads.
+
+        Returns:
+            The policy, value and auxiliary outputs.
+
+        Raises:
+            ArchitectureError: `scalars` does not match the architecture. Ignoring a mismatch would
+                silently weaken play.
         """
         expected = self.architecture.scalars
         if (0 if scalars is None else scalars.shape[1]) != expected:
             raise ArchitectureError(
-                f"scalars: this network needs {expected} a position; hand in as many, or use one "
-                "with scalars=0."
+                f"This network expects {expected} scalars per position. "
+                "Pass exactly that many, or omit them and use a network with scalars=0."
             )
         rows = from_grid(planes.contiguous(memory_format=torch.channels_last))
         if self.places is not None:
             rows = rows.index_select(1, self.places)
         x = self.trunk(rows if self.outlook is None else self.outlook(rows), scalars)
         hidden, wins, ranks = self.value(x)
-        policy = self._index(self.policy(x))
+        policy = self._flatten_policy(self.policy(x))
         if not auxiliary:
             return Outputs(policy, wins, ranks)
         return Outputs(policy, wins, ranks, *self.auxiliary(x, hidden))
 
-    def _index(self, x: Tensor) -> Tensor:
-        """What action planes say of each cell, `[B, cells, planes]`, in the order of actions."""
+    def _flatten_policy(self, x: Tensor) -> Tensor:
+        """Convert per-cell policy outputs `[B, cells, planes]` to logits `[B, actions]`."""
         if self.outlook is not None:
             return self.outlook.logits(x)
         if self.places is not None:
@@ -104,27 +124,37 @@ class Network(nn.Module):
 def initial_network(
     config: Config, seed: int, preset: str = "tiny", **changes: int | float | bool
 ) -> Network:
-    """An untrained network that follows from `seed` and its architecture alone.
+    """Create an untrained network with deterministic weights.
 
-    He's initialisation (2015). The policy head starts small, so that it plays close to uniformly;
-    the value head starts at zero, so that it holds every position for even. With small random
-    values instead, whether its search beats a random player is a lottery of the seed. What adds to
-    a running sum in attention starts small, and FiLM starts as doing nothing.
+    Layers use He initialization (He et al. 2015). The policy head is scaled down to be nearly
+    uniform. The value head starts at zero: with small random values, whether search beats a random
+    player would depend on the seed. Attention output layers are scaled down, and FiLM starts as the
+    identity.
 
-    Raises ArchitectureError as `architecture_for`, which takes the same changes.
+    Args:
+        config: The game configuration.
+        seed: Random seed for the weights.
+        preset: A key of `PRESETS`.
+        **changes: Overrides for `Architecture` fields.
+
+    Returns:
+        The network, on the CPU and in training mode.
+
+    Raises:
+        ArchitectureError: The preset or an override is invalid.
     """
     architecture = architecture_for(config, preset, **changes)
     network = Network(architecture, build_board(tables_for(config)))
     generator = torch.Generator().manual_seed(seed % 2**63)
     with torch.no_grad():
         for module in network.modules():
-            _initialise(module, generator)
+            _init_weights(module, generator)
         for part in network.modules():
-            _calm(part)
+            _shrink_output_layers(part)
     return network
 
 
-def _initialise(module: nn.Module, generator: torch.Generator) -> None:
+def _init_weights(module: nn.Module, generator: torch.Generator) -> None:
     if isinstance(module, nn.Conv2d | nn.Linear):
         nn.init.kaiming_normal_(module.weight, nonlinearity="relu", generator=generator)
         if module.bias is not None:
@@ -133,21 +163,21 @@ def _initialise(module: nn.Module, generator: torch.Generator) -> None:
         module.initialise(generator)
 
 
-def _calm(part: nn.Module) -> None:
-    """Shrink or clear the last layers, which say something before they know anything."""
+def _shrink_output_layers(part: nn.Module) -> None:
+    """Scale down or zero the output layers so that initial predictions are neutral."""
     if isinstance(part, Network):
-        part.policy.weight.mul_(_SMALL)
+        part.policy.weight.mul_(_OUTPUT_INIT_SCALE)
     elif isinstance(part, ValueHead):
         part.wins.weight.zero_()
         if part.ranks is not None:
             part.ranks.weight.zero_()
     elif isinstance(part, AuxiliaryHeads):
         if part.owner is not None:
-            part.owner.weight.mul_(_SMALL)
+            part.owner.weight.mul_(_OUTPUT_INIT_SCALE)
         if part.eliminations is not None:
             part.eliminations.weight.zero_()
     elif isinstance(part, AttentionBlock):
-        part.mixed.weight.mul_(_SMALL)
-        part.narrow.weight.mul_(_SMALL)
+        part.mixed.weight.mul_(_OUTPUT_INIT_SCALE)
+        part.narrow.weight.mul_(_OUTPUT_INIT_SCALE)
     elif isinstance(part, Film):
         part.out.weight.zero_()

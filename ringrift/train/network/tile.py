@@ -1,7 +1,7 @@
-"""Multiplies and sums matrices a tile at a time, within the processor's registers.
+"""Register-tiled matrix multiplication and reductions.
 
-Of a plain loop LLVM makes one that writes every sum back to memory. Here the sums of a tile stay
-where they are from the bias to the relu, and each weight that is read serves several rows.
+For a plain loop, LLVM writes every partial sum back to memory. These kernels keep a tile's
+accumulators in registers from the bias to the ReLU and reuse each loaded weight for several rows.
 """
 
 import math
@@ -21,17 +21,17 @@ from ringrift.train.network.vectors import (
 )
 
 MAX_LANES = 16
-_LINE = 64
-"""Bytes of a line of the cache; vectors that begin within one are read twice."""
+_CACHE_LINE_BYTES = 64
+"""Buffer alignment. A vector that straddles two cache lines needs two loads."""
 
 
 def make_tile(rows: int, vectors: int, lanes: int) -> Tile:
-    """The tile of so many sums; with weights and one input they are to fit into the registers."""
+    """Create a tile shape. Its accumulators, weights and one input should fit in registers."""
     return (0,) * rows, (0,) * vectors, (0,) * lanes
 
 
 def select_tile(channels: int) -> Tile:
-    """The tile that fills the registers and computes the fewest outputs that are not there."""
+    """Select the tile shape for this CPU that needs the least padding for `channels` outputs."""
     if torch.backends.cpu.get_cpu_capability().startswith("AVX512"):
         tiles = [make_tile(8, 3, 16), make_tile(6, 4, 16), make_tile(8, 2, 16)]
     else:
@@ -40,27 +40,27 @@ def select_tile(channels: int) -> Tile:
 
 
 def tile_width(tile: Tile) -> int:
-    """The outputs of each row of a tile."""
+    """Return the number of outputs in each row of a tile."""
     return len(tile[1]) * len(tile[2])
 
 
 def split_into_strips(weight: NDArray[np.floating], tile: Tile) -> Floats:
-    """Cut [..., inputs, outputs] into [..., strips, inputs, width], padding outputs with 0."""
+    """Split [..., inputs, outputs] into [..., strips, inputs, width], zero-padding the outputs."""
     width = tile_width(tile)
     padded = np.pad(weight, [(0, 0)] * (weight.ndim - 1) + [(0, -weight.shape[-1] % width)])
     return aligned_copy(padded.reshape(*weight.shape[:-1], -1, width).swapaxes(-2, -3))
 
 
 def aligned_empty(*shape: int) -> Floats:
-    """Room for floats that begins with a line of the cache."""
+    """Allocate an uninitialized float32 array aligned to a cache line."""
     size = 4 * math.prod(shape)
-    room = np.empty(size + _LINE, np.uint8)
-    begin = -room.ctypes.data % _LINE
-    return room[begin : begin + size].view(np.float32).reshape(shape)
+    buffer = np.empty(size + _CACHE_LINE_BYTES, np.uint8)
+    begin = -buffer.ctypes.data % _CACHE_LINE_BYTES
+    return buffer[begin : begin + size].view(np.float32).reshape(shape)
 
 
 def aligned_copy(values: NDArray[np.floating]) -> Floats:
-    """A copy in such room."""
+    """Return a float32 copy aligned to a cache line."""
     out = aligned_empty(*values.shape)
     out[...] = values
     return out
@@ -75,16 +75,17 @@ def multiply(
     bias: Array | None = None,
     floor: Scalar | None = None,
 ) -> None:
-    """Write out = max(x @ weight + bias, floor) for all rows of x, which has a tile's at least.
+    """Compute out = max(x @ weight + bias, floor).
 
-    `weight` is `split_into_strips`, and `bias` and `out` are padded as that is. `out` must not overlap x.
+    `x` must have at least as many rows as the tile and must not overlap `out`. `weight` comes from
+    `split_into_strips`, and `bias` and `out` must be padded to match it.
     """
     strips, inputs, width = weight.shape
     columns = code.columns
     with code.loop(strips) as strip, code.loop(x.shape[0], code.rows) as top:
         left = code.build.mul(strip, width)
-        firsts = [code.zero if bias is None else bias.shifted(left)[c].vector() for c in columns]
-        sums = [[Accumulator(first) for first in firsts] for _ in range(code.rows)]
+        biases = [code.zero if bias is None else bias.shifted(left)[c].vector() for c in columns]
+        sums = [[Accumulator(first) for first in biases] for _ in range(code.rows)]
         with code.loop(inputs) as i:
             weights = [weight[strip][i][column].vector() for column in columns]
             for row, totals in enumerate(sums):
@@ -99,7 +100,7 @@ def multiply(
                 out.shifted(top)[row].shifted(left)[column].store(result)
 
 
-# Rows of all that follows are padded to whole tiles.
+# The functions below require rows padded to a multiple of the tile width.
 
 
 @simd_intrinsic
@@ -129,5 +130,9 @@ def add_scaled(code: Emitter, x: Array, scale: Array, out: Array) -> None:
     """Write out = relu(out + x * scale), with a scale for each column."""
     with code.loop(x.shape[0]) as row, code.loop(x.shape[1], code.columns.stop) as left:
         for column in code.columns:
-            more, times, to = (it.shifted(left)[column] for it in (x[row], scale, out[row]))
-            to.store((more.vector() * times.vector() + to.vector()).clamp_min(code.zero))
+            value, multiplier, target = (
+                array.shifted(left)[column] for array in (x[row], scale, out[row])
+            )
+            target.store(
+                (value.vector() * multiplier.vector() + target.vector()).clamp_min(code.zero)
+            )

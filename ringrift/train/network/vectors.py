@@ -1,8 +1,9 @@
-"""Lets a kernel say which vector instructions it is made of, where no compiler would find them.
+"""Emit explicit SIMD instructions from numba kernels where auto-vectorization falls short.
 
-A function marked `@instructions` runs once, while its caller is compiled: each load, sum and store
-in it writes an instruction. So its loops in Python are unrolled, and its lists lie in registers.
-LLVM splits vectors that are wider than the processor's, so what is written runs on any.
+A function decorated with `@simd_intrinsic` runs once, while its caller is being compiled, and each
+load, arithmetic operation and store emits LLVM IR. Python loops are therefore unrolled, and lists
+of vectors become registers. LLVM splits vectors that are too wide for the CPU, so the code is
+portable.
 """
 
 from collections.abc import Callable, Generator
@@ -17,7 +18,7 @@ from numba.core import types
 from numba.extending import intrinsic
 from numpy.typing import NDArray
 
-# Neither has types.
+# These modules have no type stubs.
 ir, cgutils = cast(Any, llvmlite.ir), cast(Any, numba.core.cgutils)
 
 Floats = NDArray[np.float32]
@@ -25,16 +26,18 @@ Integers = NDArray[np.int64]
 Scalar = Any
 """An integer or a float that is known only when the kernel runs."""
 Tile = tuple[tuple[int, ...], tuple[int, ...], tuple[int, ...]]
-"""What fits into the registers: as many numbers as there are rows, vectors in a row, and floats in
-a vector. Only the three lengths count: they are what the compiler knows of a tuple."""
+"""A register tile shape: (rows, vectors per row, lanes per vector).
 
-_BYTES = 4
-_FUSE = ("contract",)  # a product and a sum may become one instruction
+Each size is encoded as a tuple's length, because numba knows tuple lengths at compile time.
+"""
+
+_FLOAT_BYTES = 4
+_FMA_FLAGS = ("contract",)  # allow fused multiply-add
 
 
 @dataclass(frozen=True, slots=True)
 class Emitter:
-    """The instructions being written, and the size of their `Tile`."""
+    """An LLVM IR builder together with the dimensions of the current `Tile`."""
 
     build: Any
     rows: int
@@ -43,12 +46,12 @@ class Emitter:
 
     @property
     def vector_type(self) -> Any:
-        """LLVM's type of a vector."""
+        """The LLVM type of one SIMD vector."""
         return ir.VectorType(ir.FloatType(), self.lanes)
 
     @property
     def columns(self) -> range:
-        """Where the vectors of a row begin; `stop` is its width."""
+        """The offsets of the vectors in a tile row. `stop` is the row's width."""
         return range(0, self.vectors * self.lanes, self.lanes)
 
     @property
@@ -57,7 +60,7 @@ class Emitter:
         return Vector(self.build, self.vector_type(None))
 
     def broadcast(self, number: Scalar) -> "Vector":
-        """The vector that has this float in every lane."""
+        """Return a vector with `number` in every lane."""
         lane = ir.IntType(32)
         number = self.build.fptrunc(number, ir.FloatType())
         first = self.build.insert_element(self.vector_type(ir.Undefined), number, lane(0))
@@ -66,9 +69,9 @@ class Emitter:
 
     @contextmanager
     def loop(self, length: Scalar, step: int = 1) -> Generator[Scalar]:
-        """Repeat the instructions within for each part of `step` in `length`, given its start.
+        """Emit a runtime loop over chunks of size `step` and yield the chunk's start index.
 
-        The last part overlaps the one before rather than reach beyond; so one part must fit.
+        The last chunk overlaps the previous one to stay in bounds, so `length` must be >= `step`.
         """
         build, index = self.build, length.type
         last = build.sub(length, index(step))
@@ -82,47 +85,47 @@ class Emitter:
 
 @dataclass(frozen=True, slots=True)
 class Vector:
-    """Floats in a register."""
+    """A SIMD vector of float32 values."""
 
     build: Any
     value: Any
 
     def __add__(self, other: "Vector") -> "Vector":
-        return Vector(self.build, self.build.fadd(self.value, other.value, flags=_FUSE))
+        return Vector(self.build, self.build.fadd(self.value, other.value, flags=_FMA_FLAGS))
 
     def __sub__(self, other: "Vector") -> "Vector":
-        return Vector(self.build, self.build.fsub(self.value, other.value, flags=_FUSE))
+        return Vector(self.build, self.build.fsub(self.value, other.value, flags=_FMA_FLAGS))
 
     def __mul__(self, other: "Vector | float") -> "Vector":
         kind = self.value.type
         factor = other.value if isinstance(other, Vector) else kind([other] * kind.count)
-        return Vector(self.build, self.build.fmul(self.value, factor, flags=_FUSE))
+        return Vector(self.build, self.build.fmul(self.value, factor, flags=_FMA_FLAGS))
 
     def clamp_min(self, floor: "Vector") -> "Vector":
-        """The larger one in each lane; what is not a number stays so."""
+        """Clamp each lane to at least `floor`, preserving NaNs."""
         below = self.build.fcmp_ordered("<", self.value, floor.value)
         return Vector(self.build, self.build.select(below, floor.value, self.value))
 
 
 class Accumulator:
-    """A vector that grows from one round of a loop to the next; LLVM keeps it in a register."""
+    """A vector sum carried across loop iterations, which LLVM keeps in a register."""
 
     def __init__(self, first: Vector) -> None:
         self._build = first.build
         self._variable = cgutils.alloca_once_value(first.build, first.value)
 
     def add(self, more: Vector) -> None:
-        """Add to it."""
+        """Add a vector to the sum."""
         self._build.store((self.load() + more).value, self._variable)
 
     def load(self) -> Vector:
-        """What it is now."""
+        """Return the current sum."""
         return Vector(self._build, self._build.load(self._variable))
 
 
 @dataclass(frozen=True, slots=True)
 class Array:
-    """An argument whose last axis is contiguous, or a part of it. No index is checked."""
+    """A view of an array argument whose last axis is contiguous. Indices are not bounds-checked."""
 
     code: Emitter
     pointer: Any
@@ -133,26 +136,26 @@ class Array:
         return Array(self.code, self.shifted(index).pointer, self.shape[1:], self.strides[1:])
 
     def shifted(self, index: Scalar) -> "Array":
-        """The same with `index` of its first axis as 0; `shape` still counts what lies before."""
+        """Return a view that starts at `index` on the first axis. `shape` is not adjusted."""
         build = self.code.build
         index = ir.IntType(64)(index) if isinstance(index, int) else index
         pointer = build.gep(self.pointer, [build.mul(index, self.strides[0])], inbounds=True)
         return Array(self.code, pointer, self.shape, self.strides)
 
     def scalar(self) -> Scalar:
-        """Load its first number."""
+        """Load the first element."""
         return self.code.build.load(self.pointer)
 
     def vector(self) -> Vector:
-        """Load its first floats."""
-        return Vector(self.code.build, self.code.build.load(self._as_vector(), align=_BYTES))
+        """Load one vector from the start of the view."""
+        return Vector(self.code.build, self.code.build.load(self._as_vector(), align=_FLOAT_BYTES))
 
     def store(self, vector: Vector) -> None:
-        """Write over its first floats."""
-        self.code.build.store(vector.value, self._as_vector(), align=_BYTES)
+        """Store one vector at the start of the view."""
+        self.code.build.store(vector.value, self._as_vector(), align=_FLOAT_BYTES)
 
     def add_lanes(self, vector: Vector) -> None:
-        """Add all floats of a vector to its first number."""
+        """Add the horizontal sum of `vector` to the first element."""
         build, number = self.code.build, ir.FloatType()
         kind = ir.FunctionType(number, [number, self.code.vector_type])
         name = f"llvm.vector.reduce.fadd.v{self.code.lanes}f32"
@@ -165,24 +168,28 @@ class Array:
 
 
 def simd_intrinsic(write: Callable[..., None]) -> Callable[..., None]:
-    """Make of `write(code, *arguments)` what kernels call as `write(tile, *arguments)`."""
+    """Wrap `write(emitter, *args)` as an intrinsic that kernels call as `write(tile, *args)`."""
 
-    def typed(_typing: Any, tile: Any, *kinds: Any) -> Any:
-        def generate(context: Any, build: Any, _signature: Any, given: Any) -> Any:
+    def resolve_types(_typing: Any, tile: Any, *kinds: Any) -> Any:
+        def generate(context: Any, build: Any, _signature: Any, arguments: Any) -> Any:
             code = Emitter(build, *(part.count for part in tile.types))
-            values = zip(kinds, cgutils.unpack_tuple(build, given[1]), strict=True)
-            write(code, *(_argument(context, code, kind, value) for kind, value in values))
+            values = zip(kinds, cgutils.unpack_tuple(build, arguments[1]), strict=True)
+            write(code, *(_wrap_argument(context, code, kind, value) for kind, value in values))
             return context.get_dummy_value()
 
         return types.void(tile, cast(Any, types).StarArgTuple.from_types(kinds)), generate
 
-    return cast(Any, intrinsic)(typed)
+    return cast(Any, intrinsic)(resolve_types)
 
 
-def _argument(context: Any, code: Emitter, kind: Any, value: Any) -> Array | Scalar:
+def _wrap_argument(context: Any, code: Emitter, kind: Any, value: Any) -> Array | Scalar:
     if not hasattr(kind, "ndim"):
         return value
     array, index = context.make_array(kind)(context, code.build, value), ir.IntType(64)
-    shape, strides = (cgutils.unpack_tuple(code.build, it) for it in (array.shape, array.strides))
-    numbers = [code.build.udiv(each, index(kind.dtype.bitwidth // 8)) for each in strides[:-1]]
-    return Array(code, array.data, shape, [*numbers, index(1)])
+    shape, strides = (
+        cgutils.unpack_tuple(code.build, field) for field in (array.shape, array.strides)
+    )
+    element_strides = [
+        code.build.udiv(each, index(kind.dtype.bitwidth // 8)) for each in strides[:-1]
+    ]
+    return Array(code, array.data, shape, [*element_strides, index(1)])

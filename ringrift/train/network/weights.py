@@ -1,9 +1,9 @@
-"""Weights, optimiser states and checkpoints on disk, each saying what network it belongs to.
+"""Save and load model weights, optimizer state and training checkpoints.
 
-All are safetensors: nothing in a file is ever executed, and equal contents give equal bytes.
-Weights keep their facts as one JSON value of the metadata (safetensors writes several in random
-order), states and checkpoints as a JSON tensor of bytes. A network of another board, size or
-encoding is refused, never bent.
+All files use safetensors, so loading never executes code and equal contents produce identical
+bytes. Weights files store their metadata under a single JSON key, because safetensors writes
+multiple keys in random order. State and checkpoint files store it as JSON in a byte tensor. Models
+with a mismatched board, size or encoding are rejected, never adapted.
 """
 
 import json
@@ -29,25 +29,29 @@ from ringrift.train.base.artifacts import (
 from ringrift.train.network import Architecture, Network, architecture_for, build_board
 from ringrift.wire.decoding import convert, json_decoder
 
-# What planes and policy indices mean; counts up whenever the engine's encoding changes either.
+# Increment this whenever the meaning of the input planes or policy indices changes.
 ENCODING_VERSION = 2
 _METADATA_KEY = "ringrift"
-# What a network cannot choose: fields that `architecture_for` takes from the config.
-_OF_THE_CONFIG = ("planes", "policy_planes", "height", "width", "players")
+# Architecture fields that are determined by the game configuration.
+_CONFIG_FIELDS = ("planes", "policy_planes", "height", "width", "players")
 _LENGTH_BYTES = 8
 _SMALL_NETWORK = 1 << 20  # parameters; cheap to build, which gives a more precise error
 
 
 class WeightsError(ValueError):
-    """Weights that cannot be used: one sentence that names the file and the mismatch."""
+    """A weights file is unreadable, invalid or incompatible. The message names the file."""
 
 
 class WeightsInfo(msgspec.Struct, frozen=True, kw_only=True):
-    """What a weights file says of itself.
+    """The metadata stored in a weights file.
 
-    `parent` is the sha256 of the weights it continued from, None for a network from noise; `run_id`
-    is the training run that made it. `budget` says how the decisions were searched that it learned
-    from; None for a network that learned nothing. The file's own sha256 is its name.
+    Attributes:
+        config: Name of the game configuration, such as "hex8_2p".
+        architecture: The network's hyperparameters.
+        parent: SHA-256 of the model that training started from, or None for random initialization.
+        run_id: ID of the training run that produced the model.
+        budget: Description of the search budget behind the training data, or None if untrained.
+        encoding: Version of the input and policy encoding.
     """
 
     config: str
@@ -59,17 +63,29 @@ class WeightsInfo(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def save_weights(directory: Path, network: Network, info: WeightsInfo) -> Artifact:
-    """Write `<sha256>.safetensors`; equal weights and info give equal bytes."""
-    tensors = _plain(network.state_dict())
+    """Save a model as `<sha256>.safetensors`. Equal inputs produce identical files.
+
+    Args:
+        directory: The destination directory, which is created if necessary.
+        network: The network whose parameters and buffers are saved.
+        info: The metadata. Its architecture must match `network` for the file to be loadable.
+
+    Returns:
+        The saved file's path and SHA-256.
+
+    Raises:
+        OSError: The file cannot be written.
+    """
+    tensors = _make_contiguous(network.state_dict())
     facts = msgspec.to_builtins(info)
     if not info.architecture.outlook:
-        del facts["architecture"]["outlook"]  # nodes of earlier versions would refuse the file
+        del facts["architecture"]["outlook"]  # older nodes reject unknown fields
     metadata = {_METADATA_KEY: msgspec.json.encode(facts, order="sorted").decode()}
     return write_artifact(directory, "safetensors", lambda out: out.write(save(tensors, metadata)))
 
 
-def _plain(tensors: dict[str, Tensor]) -> dict[str, Tensor]:
-    # safetensors refuses channels_last tensors.
+def _make_contiguous(tensors: dict[str, Tensor]) -> dict[str, Tensor]:
+    # safetensors does not accept channels_last tensors.
     return {
         name: tensor.detach().contiguous(memory_format=torch.contiguous_format)
         for name, tensor in tensors.items()
@@ -79,81 +95,103 @@ def _plain(tensors: dict[str, Tensor]) -> dict[str, Tensor]:
 def load_weights(
     path: Path, config: Config, sha256: str | None = None
 ) -> tuple[WeightsInfo, Network]:
-    """The network in a file, which must be one of `config` and hash to `sha256` where given.
+    """Load and validate a model.
 
-    Raises WeightsError on a missing or damaged file, another config or encoding, an architecture
-    that cannot be or tensors that do not fit it, or numbers that are not finite.
+    Args:
+        path: A file written by `save_weights`.
+        config: The game configuration that the model must be for.
+        sha256: The file's expected hex digest, or None to skip that check.
+
+    Returns:
+        The metadata and the network, on the CPU. Call `eval()` on the network before inference.
+
+    Raises:
+        WeightsError: The file is missing or corrupt, has a different configuration or encoding, has
+            an invalid architecture or mismatched tensors, or contains NaN or infinite values.
     """
     try:
         content = read_artifact(path, sha256)
-        info = convert(_metadata(content), WeightsInfo)
+        info = convert(_read_metadata(content), WeightsInfo)
         tensors = load(content)
     except ArtifactError as error:
         raise WeightsError(str(error)) from error
     except (SafetensorError, ValueError, KeyError, TypeError, RecursionError) as error:
         raise WeightsError(f"{path} is not a ringrift weights file ({error}).") from error
-    _refuse_mismatch(path, info, config)
-    _refuse_oversized(path, info.architecture, tensors)
+    _check_compatible(path, info, config)
+    _check_declared_size(path, info.architecture, tensors)
     network = Network(info.architecture, build_board(tables_for(config)))
-    _refuse_tensors(path, tensors, network.state_dict())
+    _check_tensors(path, tensors, network.state_dict())
     network.load_state_dict(tensors)
     if not all(torch.isfinite(tensor).all() for tensor in tensors.values()):
-        raise WeightsError(f"{path} holds numbers that are not finite; train from its parent.")
+        raise WeightsError(
+            f"{path} contains NaN or infinite weights. Retrain from its parent model."
+        )
     return info, network
 
 
-def _metadata(content: bytes) -> object:
+def _read_metadata(content: bytes) -> object:
     length = int.from_bytes(content[:_LENGTH_BYTES], "little")
     header = json.loads(content[_LENGTH_BYTES : _LENGTH_BYTES + length])
     return json.loads(cast(dict[str, Any], header)["__metadata__"][_METADATA_KEY])
 
 
-def _refuse_mismatch(path: Path, info: WeightsInfo, config: Config) -> None:
+def _check_compatible(path: Path, info: WeightsInfo, config: Config) -> None:
     if info.config != config.name:
-        raise WeightsError(f"{path} is a network of {info.config}, not of {config.name}.")
+        raise WeightsError(f"{path} is a model for {info.config}, not {config.name}.")
     if info.encoding != ENCODING_VERSION:
         raise WeightsError(
-            f"{path} has encoding version {info.encoding}; this ringrift speaks "
-            f"{ENCODING_VERSION}: train anew."
+            f"{path} uses encoding version {info.encoding}, but this version of ringrift "
+            f"requires {ENCODING_VERSION}. Retrain the model."
         )
-    ours = architecture_for(config)
-    if any(getattr(info.architecture, field) != getattr(ours, field) for field in _OF_THE_CONFIG):
-        raise WeightsError(f"{path} has other planes or actions than {config.name}: train anew.")
+    reference = architecture_for(config)
+    if any(
+        getattr(info.architecture, field) != getattr(reference, field) for field in _CONFIG_FIELDS
+    ):
+        raise WeightsError(
+            f"{path} has the wrong input or output shape for {config.name}. Retrain the model."
+        )
 
 
-def _refuse_oversized(path: Path, declared: Architecture, tensors: dict[str, Tensor]) -> None:
+def _check_declared_size(path: Path, declared: Architecture, tensors: dict[str, Tensor]) -> None:
     """Reject a header that would allocate a far larger network than the file holds."""
-    at_least = max(1, declared.blocks + declared.attention) * declared.channels**2
-    if at_least > max(_SMALL_NETWORK, sum(tensor.numel() for tensor in tensors.values())):
+    min_parameters = max(1, declared.blocks + declared.attention) * declared.channels**2
+    if min_parameters > max(_SMALL_NETWORK, sum(tensor.numel() for tensor in tensors.values())):
         raise WeightsError(f"{path} is damaged: it is too small for the architecture it declares.")
 
 
-def _refuse_tensors(path: Path, found: dict[str, Tensor], expected: dict[str, Tensor]) -> None:
-    reason = f"{path} holds other tensors than its architecture names"
+def _check_tensors(path: Path, found: dict[str, Tensor], expected: dict[str, Tensor]) -> None:
+    reason = f"The tensors in {path} do not match its architecture"
     for name in sorted(found.keys() ^ expected.keys()):
-        found_out = "missing" if name in expected else "unknown"
-        raise WeightsError(f"{reason} ({name} is {found_out}): train anew.")
+        problem = "missing" if name in expected else "unexpected"
+        raise WeightsError(f"{reason}: {name} is {problem}. Retrain the model.")
     for name, tensor in found.items():
         wanted = expected[name]
         if tensor.shape != wanted.shape or tensor.dtype != wanted.dtype:
             raise WeightsError(
-                f"{reason} ({name} is {_described(tensor)}, not {_described(wanted)}): train anew."
+                f"{reason}: {name} is {_describe_tensor(tensor)}, "
+                f"expected {_describe_tensor(wanted)}. Retrain the model."
             )
 
 
-def _described(tensor: Tensor) -> str:
+def _describe_tensor(tensor: Tensor) -> str:
     return f"{str(tensor.dtype).removeprefix('torch.')}{list(tensor.shape)}"
 
 
-_FACTS = "facts"
+_METADATA_TENSOR = "facts"
 
 
 class CheckpointError(ValueError):
-    """A state or checkpoint that cannot be used: one sentence that names the file."""
+    """An optimizer state or checkpoint file is unreadable or invalid."""
 
 
 class TrainingStateInfo(msgspec.Struct, frozen=True, kw_only=True):
-    """A training state: that of the published `weights`, after `rows` of its optimiser."""
+    """The metadata of an optimizer state file.
+
+    Attributes:
+        config: Name of the game configuration.
+        weights: SHA-256 of the published model that the state belongs to.
+        rows: Number of samples that the optimizer has processed.
+    """
 
     config: str
     weights: str
@@ -161,9 +199,15 @@ class TrainingStateInfo(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class CheckpointInfo(msgspec.Struct, frozen=True, kw_only=True):
-    """A fit `step` steps in: losses of the steps that count, and what the monitor remembers.
+    """The progress of a training job, stored in its checkpoint.
 
-    `dataset` names the games that it learns from, "" in checkpoints of earlier versions.
+    Attributes:
+        step: Number of completed steps.
+        rows: Number of samples that the optimizer has processed.
+        sums: Loss sums of the steps included in the reported losses.
+        counts: The denominators for `sums`.
+        monitor: State of the loss monitor.
+        dataset: Identifier of the training data. Empty in checkpoints from older versions.
     """
 
     step: int
@@ -178,38 +222,50 @@ Facts = TypeVar("Facts", TrainingStateInfo, CheckpointInfo)
 
 
 def save_state(directory: Path, tensors: dict[str, Tensor], facts: TrainingStateInfo) -> Artifact:
-    """Write `<sha256>.state`."""
-    content = _packed(tensors, facts)
+    """Save optimizer state as `<sha256>.state` and return the file's path and hash."""
+    content = _serialize_state(tensors, facts)
     return write_artifact(directory, "state", lambda out: out.write(content))
 
 
 def load_state(path: Path, sha256: str) -> tuple[dict[str, Tensor], TrainingStateInfo]:
-    """Tensors and facts of a state; raises CheckpointError."""
-    return _read(path, sha256, TrainingStateInfo)
+    """Return the tensors and metadata of an optimizer state file.
+
+    Raises:
+        CheckpointError: The file is unreadable or invalid, or does not match `sha256`.
+    """
+    return _read_state(path, sha256, TrainingStateInfo)
 
 
 def save_checkpoint(path: Path, tensors: dict[str, Tensor], facts: CheckpointInfo) -> None:
-    """Replace the checkpoint of a fit: after any kill the old or the new one is there, whole."""
-    content = _packed(tensors, facts)
+    """Atomically replace a training job's checkpoint."""
+    content = _serialize_state(tensors, facts)
     write_file(path, lambda out: out.write(content))
 
 
 def load_checkpoint(path: Path) -> tuple[dict[str, Tensor], CheckpointInfo]:
-    """Tensors and facts of a checkpoint that is there; raises CheckpointError."""
-    return _read(path, None, CheckpointInfo)
+    """Return the tensors and metadata of a checkpoint.
+
+    Raises:
+        CheckpointError: The file is missing, unreadable or invalid.
+    """
+    return _read_state(path, None, CheckpointInfo)
 
 
-def _packed(tensors: dict[str, Tensor], facts: TrainingStateInfo | CheckpointInfo) -> bytes:
+def _serialize_state(
+    tensors: dict[str, Tensor], facts: TrainingStateInfo | CheckpointInfo
+) -> bytes:
     text = np.frombuffer(msgspec.json.encode(facts, order="sorted"), dtype=np.uint8)
-    return save(_plain(tensors) | {_FACTS: torch.tensor(text)})
+    return save(_make_contiguous(tensors) | {_METADATA_TENSOR: torch.tensor(text)})
 
 
-def _read(path: Path, sha256: str | None, kind: type[Facts]) -> tuple[dict[str, Tensor], Facts]:
+def _read_state(
+    path: Path, sha256: str | None, kind: type[Facts]
+) -> tuple[dict[str, Tensor], Facts]:
     try:
         tensors = load(read_artifact(path, sha256))
-        facts = json_decoder(kind).decode(tensors.pop(_FACTS).numpy().tobytes())
+        facts = json_decoder(kind).decode(tensors.pop(_METADATA_TENSOR).numpy().tobytes())
     except ArtifactError as error:
         raise CheckpointError(str(error)) from error
     except (SafetensorError, ValueError, KeyError, TypeError, RecursionError) as error:
-        raise CheckpointError(f"{path} holds no state of training ({error}).") from error
+        raise CheckpointError(f"{path} is not a valid training state file ({error}).") from error
     return tensors, facts

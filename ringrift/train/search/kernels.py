@@ -1,11 +1,10 @@
-"""The compiled steps of a search: begin, walk, encode, absorb, read.
+"""The compiled stages of search: root setup, leaf selection, encoding, backup and readout.
 
-Those that go over many slots or rows go over a range of them, so that threads can share the work.
+Batched kernels take a range of slots or batch entries so that threads can divide the work.
 
-A leaf is judged under a random symmetry of the board, so that no orientation is preferred. The
-symmetry follows from the position and the salt of its game, not from when it is asked for: the same
-position of a game is always judged alike. Only `exact` symmetries are used: under the others the
-rules do not quite treat the image like the position.
+Leaves are evaluated under a random board symmetry to avoid orientation bias. The symmetry depends
+only on the position and the game's salt, so a position always gets the same evaluation within a
+game. Only `exact` symmetries are used, because the others do not fully preserve the rules.
 """
 
 import math
@@ -55,15 +54,15 @@ from ringrift.train.search.tree import (
 
 
 class LeafSymmetries(NamedTuple):
-    """The symmetries of a board that leaves may be judged under."""
+    """The board symmetries available for leaf evaluation."""
 
     symmetries: Symmetries
-    used: NDArray[np.int32]  # only the identity when leaves are judged as they are
-    action: NDArray[np.int32]  # [symmetries, actions] action of an action's image, -1 not yet known
+    used: NDArray[np.int32]  # indices of the symmetries to sample from
+    action: NDArray[np.int32]  # [symmetries, actions] cached transformed indices; -1 if unset
 
 
 def build_leaf_symmetries(t: Tables, symmetric: bool) -> LeafSymmetries:
-    """All exact symmetries of the board of `t`, or, unless `symmetric`, the identity alone."""
+    """Select all exact symmetries of the board if `symmetric`, or else only the identity."""
     symmetries = symmetries_for(Config(get_board_name(t), t.players))
     used = np.flatnonzero(symmetries.exact) if symmetric else np.zeros(1)
     action = np.full((len(symmetries.exact) if symmetric else 1, t.actions), -1, dtype=np.int32)
@@ -72,7 +71,7 @@ def build_leaf_symmetries(t: Tables, symmetric: bool) -> LeafSymmetries:
 
 @kernel
 def transform_leaf(f: Forest, t: Tables, m: LeafSymmetries, w: SearchScratch, g: int) -> None:
-    """Draw the symmetry of the slot's leaf and write the leaf's image under it."""
+    """Sample a symmetry for the slot's leaf and store the transformed position."""
     f.turned[g] = 0
     if m.used.shape[0] == 1:
         return
@@ -85,9 +84,9 @@ def transform_leaf(f: Forest, t: Tables, m: LeafSymmetries, w: SearchScratch, g:
 
 
 @kernel
-def _follows_from_index(kind: int) -> bool:
-    # The image of a line starts at its other end, that of a region has another lowest cell: where
-    # depends on the position. All other indices say all there is to know of a choice.
+def _is_transform_cacheable(kind: int) -> bool:
+    # A symmetry can change a line's first cell or a region's lowest cell in a way that depends on
+    # the position. For other choices, the policy index alone determines the transformed index.
     return not (
         moves.LINE <= kind <= moves.LINE_WINDOW
         or kind in (moves.REGION, moves.SLIDE_WHOLE, moves.SLIDE_WINDOW)
@@ -95,40 +94,40 @@ def _follows_from_index(kind: int) -> bool:
 
 
 @kernel
-def _image_action(
+def _transform_action(
     f: Forest, t: Tables, m: LeafSymmetries, w: SearchScratch, g: int, k: int, edge: int
 ) -> int:
     row = f.state[g, f.leaf[g]]
-    turned = transform_choice(t, m.symmetries, k, row, f.move[g, edge], w.scratch)
-    return action_index(t, f.image[g], turned)
+    transformed = transform_choice(t, m.symmetries, k, row, f.move[g, edge], w.scratch)
+    return action_index(t, f.image[g], transformed)
 
 
 @kernel
-def _judged_action(
+def _get_logit_index(
     f: Forest, t: Tables, m: LeafSymmetries, w: SearchScratch, g: int, edge: int
 ) -> int:
-    """The action whose logit is the edge's, as the leaf was turned."""
+    """Return the edge's policy index under the symmetry applied to the leaf."""
     k = int64(f.turned[g])
     action = int64(f.action[g, edge])
     if k == 0:
         return action
-    if not _follows_from_index(move_kind(f.move[g, edge])):
-        return _image_action(f, t, m, w, g, k, edge)
-    known = int64(m.action[k, action])
-    if known < 0:
-        known = _image_action(f, t, m, w, g, k, edge)
-        m.action[k, action] = known
-    return known
+    if not _is_transform_cacheable(move_kind(f.move[g, edge])):
+        return _transform_action(f, t, m, w, g, k, edge)
+    cached = int64(m.action[k, action])
+    if cached < 0:
+        cached = _transform_action(f, t, m, w, g, k, edge)
+        m.action[k, action] = cached
+    return cached
 
 
 @kernel
 def read_logits(
     f: Forest, t: Tables, m: LeafSymmetries, w: SearchScratch, g: int, logits: NDArray[np.float32]
 ) -> None:
-    """Give every choice of the slot's leaf the logit of its image, as the leaf was turned."""
+    """Copy the network's logits to the leaf's edges, undoing the symmetry."""
     first = int64(f.first[g, f.leaf[g]])
     for e in range(first, first + int64(f.choices[g, f.leaf[g]])):
-        f.logit[g, e] = logits[_judged_action(f, t, m, w, g, e)]
+        f.logit[g, e] = logits[_get_logit_index(f, t, m, w, g, e)]
 
 
 @kernel
@@ -140,16 +139,16 @@ def list_legal_logit_indices(
     slots: NDArray[np.int64],
     wanted: NDArray[np.int64],
 ) -> int:
-    """Write where `absorb` will look in logits[row, action], as places in the flat array.
+    """Write the flat indices of the logits that `apply_evaluations` needs and return the count.
 
-    Row r belongs to slots[r], whose leaf is encoded. Returns how many places there are.
+    Batch entry r belongs to `slots[r]`, whose leaf must already be encoded.
     """
     n = int64(0)
     for r in range(slots.shape[0]):
         g = slots[r]
         first = int64(f.first[g, f.leaf[g]])
         for e in range(first, first + int64(f.choices[g, f.leaf[g]])):
-            wanted[n] = r * t.actions + _judged_action(f, t, m, w, g, e)
+            wanted[n] = r * t.actions + _get_logit_index(f, t, m, w, g, e)
             n += 1
     return n
 
@@ -166,11 +165,11 @@ def begin(
     noisy: bool,
     rng: Rng,
 ) -> int:
-    """Make `state` the root of slot `g`; returns its number of legal choices.
+    """Set `state` as the root of slot `g` and return its number of legal choices.
 
-    If that exceeds the slot's edges nothing is done: make room and call again. With `reuse` the
-    evaluations that the slot's last tree holds of what lies below `state` are kept. With `noisy`,
-    one Gumbel variate a choice is drawn from `rng`; otherwise `rng` is left alone.
+    If that exceeds the edge capacity, nothing changes; call `grow_edge_arrays` and retry. `reuse`
+    keeps the previous tree's evaluations under `state`. `noisy` draws one Gumbel sample per choice
+    from `rng`, which is otherwise unused.
     """
     kept = find_node(f, g, state) if reuse else -1
     if kept >= 0:
@@ -192,23 +191,24 @@ def begin(
 
 @kernel
 def _descend(f: Forest, t: Tables, w: SearchScratch, g: int) -> int:
-    # Simulates until a leaf awaits the network or the budget is spent. Returns edges wanted, or 0.
+    # Simulate until a leaf needs inference or the budget is used. Return 0, or the required edge
+    # capacity if the arrays are full.
     node = ROOT
     while f.spent[g] < f.budget[g]:
         if not f.judged[g, node]:
             f.leaf[g] = node
             f.status[g] = WAITING
             return 0
-        ends = f.seat[g, node] < 0 or (node > 0 and f.proof[g, node] >= 0)
-        if ends or f.visits[g, node] == 0:
+        is_resolved = f.seat[g, node] < 0 or (node > 0 and f.proof[g, node] >= 0)
+        if is_resolved or f.visits[g, node] == 0:
             back_up(f, g, node)
             node = ROOT
             continue
         edge = next_root_edge(f, w, g) if node == 0 else next_edge(f, w, g, node)
         if f.child[g, edge] < 0:
-            wanted = expand(f, t, w, g, node, edge)
-            if wanted > 0:
-                return wanted
+            capacity = expand(f, t, w, g, node, edge)
+            if capacity > 0:
+                return capacity
         node = int64(f.child[g, edge])
     f.status[g] = DONE
     return 0
@@ -216,15 +216,16 @@ def _descend(f: Forest, t: Tables, w: SearchScratch, g: int) -> int:
 
 @kernel
 def select_leaves(f: Forest, t: Tables, w: SearchScratch, low: int, high: int) -> int:
-    """Take every searching slot of low..high-1 to its next leaf; returns edges wanted, or 0.
+    """Advance each searching slot in [low, high) to its next unevaluated leaf.
 
-    When edges are wanted, make room and call again: slots that wait already are left alone.
+    Return 0, or the required edge capacity if the arrays are full. In that case, call
+    `grow_edge_arrays` and retry; slots that already have a leaf are skipped.
     """
     for g in range(low, high):
         if f.status[g] == SEARCHING:
-            wanted = _descend(f, t, w, g)
-            if wanted > 0:
-                return wanted
+            capacity = _descend(f, t, w, g)
+            if capacity > 0:
+                return capacity
     return 0
 
 
@@ -239,7 +240,7 @@ def encode(
     low: int,
     high: int,
 ) -> None:
-    """Write planes[r] of the leaf that slots[r] waits for, for each row r of low..high-1."""
+    """Encode the pending leaf of `slots[r]` into `planes[r]` for each r in [low, high)."""
     for r in range(low, high):
         g = slots[r]
         transform_leaf(f, t, m, w, g)
@@ -259,9 +260,9 @@ def apply_evaluations(
     low: int,
     high: int,
 ) -> None:
-    """Give the leaves of rows low..high-1 their evaluation and back it up.
+    """Store and back up the evaluations of batch entries in [low, high).
 
-    logits[row, action], values[row, players] relative to the mover.
+    `logits` is [batch, actions], and `values` is [batch, players] relative to the mover.
     """
     for r in range(low, high):
         g = slots[r]
@@ -289,10 +290,9 @@ def read_root(
     visits: NDArray[np.int32],
     value: NDArray[np.float64],
 ) -> int:
-    """Write the root's improved policy, visits and value of each seat; returns the winning edge.
+    """Write the root's improved policy, visit counts and values, and return the selected edge.
 
-    The value of a seat is the mean of completed Q under the improved policy: what the position is
-    worth if the mover plays by it.
+    Each seat's value is the expected completed Q-value under the improved policy.
     """
     winner = winning_root_edge(f, w, g)
     write_scores(f, g, ROOT, policy)

@@ -1,7 +1,7 @@
-"""Which edge next: the improved policy of Gumbel AlphaZero, at the root and below it.
+"""Gumbel AlphaZero action selection at the root and at interior nodes.
 
-Values lie in [0, 1] and are used as they are, without min-max rescaling: a position in which
-everything is equally good must not blow noise up into preferences.
+Values are in [0, 1] and are not min-max normalized, because that would amplify noise in positions
+where all choices are equally good.
 """
 
 import math
@@ -13,28 +13,28 @@ from numpy.typing import NDArray
 from ringrift.engine.jit import int64, kernel
 from ringrift.train.search.tree import ROOT, Forest, SearchScratch
 
-# Visits added before values are trusted over priors; Danihelka et al. 2022, section 5.
+# Visit offset in the value scaling (Danihelka et al. 2022, section 5).
 C_VISIT = 50.0
 
-# Score of a proven win, and, negative, of a proven loss: beyond all logits, values and noise.
-_DECIDED = 1e6
+# Bonus for a proven win and penalty for a proven loss. It dominates logits, values and noise.
+_PROVEN_SCORE = 1e6
 
-_TINY = 1e-30
+_MIN_PRIOR = 1e-30
 
 
 @kernel
 def edge_visits(f: Forest, g: int, edge: int) -> int:
-    """How often this search went through `edge`; a kept node behind it may be unvisited still."""
+    """Return the edge's visit count in this search. A reused child may have no visits yet."""
     child = f.child[g, edge]
     return int64(f.visits[g, child]) if child >= 0 else 0
 
 
 @kernel
 def mixed_value(f: Forest, g: int, node: int, seat: int) -> float:
-    """The value that unvisited edges of `node` are given, for one seat.
+    """Return the value estimate that `seat` assigns to the unvisited edges of `node`.
 
-    Equation 33 of Danihelka et al. 2022: the node's own evaluation and the prior-weighted mean
-    of its visited edges, weighed by their visits.
+    This interpolates, by visit count, between the node's own evaluation and the prior-weighted mean
+    of its visited edges (Danihelka et al. 2022, equation 33).
     """
     first = int64(f.first[g, node])
     visits = 0
@@ -43,7 +43,7 @@ def mixed_value(f: Forest, g: int, node: int, seat: int) -> float:
     for e in range(first, first + int64(f.choices[g, node])):
         n = edge_visits(f, g, e)
         if n > 0:
-            p = max(float(f.prior[g, e]), _TINY)
+            p = max(float(f.prior[g, e]), _MIN_PRIOR)
             visits += n
             weight += p
             weighted += p * f.total[g, f.child[g, e], seat] / n
@@ -55,19 +55,19 @@ def mixed_value(f: Forest, g: int, node: int, seat: int) -> float:
 
 @kernel
 def write_scores(f: Forest, g: int, node: int, out: NDArray[np.float64]) -> None:
-    """logit + sigma(completed Q) of each edge, for the seat to move at `node`.
+    """Write logit + sigma(completed Q) for each edge, from the perspective of the node's mover.
 
-    sigma(q) = (C_VISIT + most visits of an edge) * c_scale * q (equation 8 of the same paper).
-    Proven wins stand above and proven losses below all else. The softmax of these scores is the
-    improved policy.
+    sigma(q) = (C_VISIT + maximum edge visits) * c_scale * q (Danihelka et al. 2022, equation 8).
+    Proven wins score highest and proven losses lowest. The softmax of the scores is the improved
+    policy.
     """
     seat = int64(f.seat[g, node])
     first = int64(f.first[g, node])
     count = int64(f.choices[g, node])
-    most = 0
+    max_visits = 0
     for i in range(count):
-        most = max(most, edge_visits(f, g, first + i))
-    scale = (C_VISIT + most) * f.c_scale
+        max_visits = max(max_visits, edge_visits(f, g, first + i))
+    scale = (C_VISIT + max_visits) * f.c_scale
     unvisited = scale * mixed_value(f, g, node, seat)
     for i in range(count):
         e = first + i
@@ -78,7 +78,7 @@ def write_scores(f: Forest, g: int, node: int, out: NDArray[np.float64]) -> None
         child = f.child[g, e]
         out[i] = f.logit[g, e] + scale * (f.total[g, child, seat] / n)
         if f.proof[g, child] >= 0:
-            out[i] += _DECIDED if f.proof[g, child] == seat else -_DECIDED
+            out[i] += _PROVEN_SCORE if f.proof[g, child] == seat else -_PROVEN_SCORE
 
 
 @kernel
@@ -97,17 +97,17 @@ def softmax(scores: NDArray[np.float64], n: int) -> None:
 
 @kernel
 def next_root_edge(f: Forest, w: SearchScratch, g: int) -> int:
-    """The root edge of the next simulation: the best of those whose turn it is by the schedule.
+    """Return the best root edge whose visit count matches the sequential halving schedule.
 
-    Once the root is won it is the win, whose turn it always is.
+    Once the root is a proven win, the winning edge is selected regardless of the schedule.
     """
     write_scores(f, g, ROOT, w.score)
     won = f.proof[g, 0] == f.seat[g, 0]
-    wanted = f.schedule[g, f.spent[g]]
+    scheduled_visits = f.schedule[g, f.spent[g]]
     best = -1
     best_score = -np.inf
     for e in range(int64(f.choices[g, 0])):
-        if won or edge_visits(f, g, e) == wanted:
+        if won or edge_visits(f, g, e) == scheduled_visits:
             score = f.noise[g, e] + w.score[e]
             if score > best_score:
                 best = e
@@ -118,7 +118,7 @@ def next_root_edge(f: Forest, w: SearchScratch, g: int) -> int:
 
 @kernel
 def proof_rank(f: Forest, g: int, edge: int) -> int:
-    """Of a root edge: 2 a proven win, 1 open, 0 a proven loss."""
+    """Return 2 if a root edge is a proven win, 0 if it is a proven loss, and 1 otherwise."""
     child = f.child[g, edge]
     if child < 0 or f.proof[g, child] < 0:
         return 1
@@ -127,27 +127,27 @@ def proof_rank(f: Forest, g: int, edge: int) -> int:
 
 @kernel
 def winning_root_edge(f: Forest, w: SearchScratch, g: int) -> int:
-    """The edge that sequential halving ends with: the best of the most visited.
+    """Return the result of sequential halving: the best of the most visited root edges.
 
-    A proven win is taken before them, and a proven loss only when nothing else is left.
+    A proven win takes priority, and a proven loss is selected only if there is no alternative.
     """
     write_scores(f, g, ROOT, w.score)
-    best, best_rank, most = 0, -1, 0
+    best, best_rank, max_visits = 0, -1, 0
     best_score = -np.inf
     for e in range(int64(f.choices[g, 0])):
         rank = proof_rank(f, g, e)
         n = edge_visits(f, g, e)
         score = f.noise[g, e] + w.score[e]
-        if rank < best_rank or (rank == best_rank and n < most):
+        if rank < best_rank or (rank == best_rank and n < max_visits):
             continue
-        if rank > best_rank or n > most or score > best_score:
-            best, best_rank, most, best_score = e, rank, n, score
+        if rank > best_rank or n > max_visits or score > best_score:
+            best, best_rank, max_visits, best_score = e, rank, n, score
     return best
 
 
 @kernel
 def next_edge(f: Forest, w: SearchScratch, g: int, node: int) -> int:
-    """The edge below the root whose visits lag its improved policy most (equation 14)."""
+    """Return the non-root edge most under-visited relative to the improved policy (equation 14)."""
     n = int64(f.choices[g, node])
     write_scores(f, g, node, w.score)
     softmax(w.score, n)
@@ -166,11 +166,11 @@ def next_edge(f: Forest, w: SearchScratch, g: int, node: int) -> int:
 
 @lru_cache(maxsize=256)
 def considered_visits(considered: int, simulations: int) -> tuple[int, ...]:
-    """For each simulation, the visit count of the root edges among which it chooses.
+    """Return the sequential halving schedule as one required visit count per simulation.
 
-    `considered` edges start; each phase gives every survivor the same number of visits and drops
-    the worse half, down to two (Danihelka et al. 2022, algorithm 2). Choosing always the best edge
-    *of that visit count* carries this out without a list of survivors.
+    Starting with `considered` edges, each phase visits the survivors equally and drops the worse
+    half, until two remain (Danihelka et al. 2022, algorithm 2). Always selecting the best edge with
+    the scheduled visit count achieves this without tracking the survivors.
     """
     if considered < 1 or simulations < 1:
         raise ValueError("considered and simulations must be at least 1.")

@@ -1,7 +1,7 @@
-"""Monte-Carlo tree search without a network: a leaf is worth what a random game from it comes to.
+"""Monte Carlo tree search that evaluates leaves with random rollouts instead of a model.
 
-UCT (Kocsis and Szepesvari, "Bandit based Monte-Carlo planning", 2006) with the trees, utilities and
-proofs of this package: a node maximises the component of its own seat.
+This is UCT (Kocsis and Szepesvari, "Bandit based Monte-Carlo planning", 2006) on this package's
+trees, utilities and proofs. Each node maximizes its own seat's utility.
 """
 
 import math
@@ -15,13 +15,13 @@ from ringrift.engine.state import Tables
 from ringrift.train.search.policy import edge_visits, proof_rank
 from ringrift.train.search.tree import ROOT, Forest, SearchScratch, back_up, expand, write_utilities
 
-# The one slot of its forest, typed like `tree.ROOT`.
+# The forest's only slot. It is an int64 for the same reason as `tree.ROOT`.
 _SLOT = int64(0)
 
 
 @kernel
-def _play_out(f: Forest, t: Tables, w: SearchScratch, node: int, rng: Rng) -> None:
-    """Evaluate a new node of slot 0, whose choices lie in w.legal, by one random game."""
+def _run_rollout(f: Forest, t: Tables, w: SearchScratch, node: int, rng: Rng) -> None:
+    """Evaluate a new node with one random game. Its choices must already be in `w.legal`."""
     row = w.scratch.rows[0]
     copy(f.state[0, node], row)
     legal = int64(f.choices[0, node])
@@ -33,14 +33,14 @@ def _play_out(f: Forest, t: Tables, w: SearchScratch, node: int, rng: Rng) -> No
 
 
 @kernel
-def _next(f: Forest, node: int, rng: Rng) -> int:
-    """A random unvisited edge, or else the one with the highest upper confidence bound (UCB1)."""
+def _select_edge(f: Forest, node: int, rng: Rng) -> int:
+    """Return a random unvisited edge, or else the edge with the highest UCB1 score."""
     seat = int64(f.seat[0, node])
     first = int64(f.first[0, node])
     best = first
     best_score = -np.inf
     unvisited = 0
-    doubt = 2.0 * math.log(max(int64(f.visits[0, node]), 1))
+    exploration = 2.0 * math.log(max(int64(f.visits[0, node]), 1))
     for e in range(first, first + int64(f.choices[0, node])):
         n = edge_visits(f, _SLOT, e)
         if n == 0:
@@ -48,7 +48,7 @@ def _next(f: Forest, node: int, rng: Rng) -> int:
             if uniform(rng) * unvisited < 1.0:
                 best = e
         elif unvisited == 0:
-            score = f.total[0, f.child[0, e], seat] / n + math.sqrt(doubt / n)
+            score = f.total[0, f.child[0, e], seat] / n + math.sqrt(exploration / n)
             if score > best_score:
                 best, best_score = e, score
     return best
@@ -56,21 +56,21 @@ def _next(f: Forest, node: int, rng: Rng) -> int:
 
 @kernel
 def simulate(f: Forest, t: Tables, w: SearchScratch, rng: Rng) -> int:
-    """Spend the budget of slot 0; returns edges wanted, or 0 when it is spent or the root proven.
+    """Run simulations in slot 0 until the budget is used or the root is proven.
 
-    When edges are wanted, make room and call again.
+    Return 0, or the required edge capacity if the caller must grow the arrays and retry.
     """
     node = ROOT
     while f.spent[0] < f.budget[0] and f.proof[0, 0] < 0:
-        edge = _next(f, node, rng)
+        edge = _select_edge(f, node, rng)
         child = int64(f.child[0, edge])
         if child < 0:
-            wanted = expand(f, t, w, _SLOT, node, edge)
-            if wanted > 0:
-                return wanted
+            capacity = expand(f, t, w, _SLOT, node, edge)
+            if capacity > 0:
+                return capacity
             child = int64(f.child[0, edge])
             if f.choices[0, child] > 0:
-                _play_out(f, t, w, child, rng)
+                _run_rollout(f, t, w, child, rng)
             back_up(f, _SLOT, child)
             node = ROOT
         elif f.choices[0, child] == 0 or f.proof[0, child] >= 0:
@@ -83,7 +83,7 @@ def simulate(f: Forest, t: Tables, w: SearchScratch, rng: Rng) -> int:
 
 @kernel
 def most_visited(f: Forest) -> int:
-    """The root edge to play: the most visited of the proven wins, or else of those not lost."""
+    """Return the most visited root edge, preferring proven wins and avoiding proven losses."""
     best = 0
     for e in range(1, int64(f.choices[0, 0])):
         rank, top = proof_rank(f, _SLOT, e), proof_rank(f, _SLOT, best)

@@ -1,4 +1,4 @@
-"""Runs the kernels: slots in, one evaluator call a step, decisions out."""
+"""The `Search` API and the evaluator protocols that it accepts."""
 
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -23,36 +23,43 @@ from ringrift.train.search.tree import (
     new_search_scratch,
 )
 
-# Weight of values against priors (`policy.write_scores`). Measured on hex8_2p with a young network,
-# 60 openings of two games at 32 simulations: 1.0 scored .617 ± .085 against 0.3 and .583 ± .085
-# against 0.1, 0.3 scored .583 ± .085 against 0.1 (95 %).
+# Weight of values relative to priors (see `policy.write_scores`). On hex8_2p with an early model
+# (60 openings, two games each, 32 simulations), 1.0 scored 0.617 against 0.3 and 0.583 against 0.1,
+# and 0.3 scored 0.583 against 0.1. All 95% intervals are ±0.085.
 C_SCALE = 1.0
 
-_LEAST_CHANCE = 1e-6  # of a choice, where policies are compared
-_SALT_BITS = 0xFFFF_FFFF_FFFF_FFFF
+_MIN_PROBABILITY = 1e-6  # lower clamp in the KL divergence
+_SALT_MASK = 0xFFFF_FFFF_FFFF_FFFF
 
 R = TypeVar("R")
 
 
 class SearchEvaluator(Protocol):
-    """Whatever judges positions: a network, or a hash in tests."""
+    """A source of policy logits and values for search, usually backed by a model."""
 
     def evaluate(
         self, planes: NDArray[np.float32]
     ) -> tuple[NDArray[np.float32], NDArray[np.float32]]:
-        """(logits[B, actions], utilities[B, players]) of planes[B, P, H, W].
+        """Evaluate a batch of positions.
 
-        Utilities are relative to the mover: index 0 is the seat to move, the others
-        follow in seat order.
+        Args:
+            planes: Input planes of shape [B, P, H, W].
+
+        Returns:
+            Logits [B, actions] and utilities [B, players]. Utilities are in [0, 1] and in turn
+                order, starting with the mover.
         """
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class InputBuffer:
-    """Where a group of slots hands in positions: `planes` as for `SearchEvaluator`, and what is `wanted`.
+    """The buffers through which a group of slots submits positions for inference.
 
-    Those are the places of legal choices in the flat logits[B, actions], all of them if None.
+    Attributes:
+        planes: Input planes of shape [B, P, H, W].
+        wanted: Indices of the legal choices in the flattened logits [B, actions], or None if the
+            evaluator always computes every logit.
     """
 
     planes: NDArray[np.float32]
@@ -61,41 +68,41 @@ class InputBuffer:
 
 @runtime_checkable
 class PipelinedEvaluator(SearchEvaluator, Protocol):
-    """An evaluator that judges the positions of some slots while others are searched."""
+    """An evaluator that runs inference for one group of slots while others are searched."""
 
     @property
     def desks(self) -> tuple[InputBuffer, ...]:
-        """One a group; together they have room for all slots."""
+        """One input buffer per group. Together they must have capacity for all slots."""
         ...
 
     def ask(self, group: int, rows: int, wanted: int) -> None:
-        """Have the first `rows` positions on a group's desk judged, for so many wanted logits."""
+        """Submit the first `rows` positions and `wanted` logit indices in a group's buffer."""
         ...
 
     def answer(self, group: int) -> tuple[NDArray[np.float32], NDArray[np.float32]]:
-        """Wait for what was asked; like `evaluate`, but only the wanted logits mean something."""
+        """Wait for a group's (logits, utilities). Logits that were not requested are undefined."""
         ...
 
 
 @runtime_checkable
 class SparseEvaluator(SearchEvaluator, Protocol):
-    """An evaluator that can save itself the logits of illegal choices."""
+    """An evaluator that can skip computing the logits of illegal choices."""
 
     def evaluate_wanted(
         self, planes: NDArray[np.float32], wanted: NDArray[np.int64]
     ) -> tuple[NDArray[np.float32], NDArray[np.float32]]:
-        """Like `evaluate`, but only the logits that are `wanted` as on a `Desk` mean something."""
+        """Evaluate a batch, computing only the logits at the flat indices in `wanted`."""
         ...
 
 
-class _AtOnce:
-    """Any other evaluator: one group, judged when its answer is needed."""
+class _SynchronousAdapter:
+    """A single-group pipeline for a plain evaluator, which runs when the result is requested."""
 
     def __init__(self, evaluator: SearchEvaluator, tables: Tables, slots: int) -> None:
         self._evaluator, self._rows, self._wanted = evaluator, 0, 0
         shape = (slots, tables.planes, tables.height, tables.width)
-        picks = isinstance(evaluator, SparseEvaluator)
-        wanted = np.empty(slots * tables.actions, np.int64) if picks else None
+        is_sparse = isinstance(evaluator, SparseEvaluator)
+        wanted = np.empty(slots * tables.actions, np.int64) if is_sparse else None
         self.desks = (InputBuffer(np.zeros(shape, dtype=np.float32), wanted),)
 
     def ask(self, _group: int, rows: int, wanted: int) -> None:
@@ -105,13 +112,18 @@ class _AtOnce:
         planes, wanted = self.desks[group].planes[: self._rows], self.desks[group].wanted
         if wanted is None:
             return self._evaluator.evaluate(planes)
-        picky = cast(SparseEvaluator, self._evaluator)
-        return picky.evaluate_wanted(planes, wanted[: self._wanted])
+        sparse = cast(SparseEvaluator, self._evaluator)
+        return sparse.evaluate_wanted(planes, wanted[: self._wanted])
 
 
 @dataclass(frozen=True, slots=True)
 class Budget:
-    """How hard to search: simulations, and how many choices the root starts from."""
+    """The budget for searching one position.
+
+    Attributes:
+        simulations: Number of simulations, at least 1.
+        considered: Maximum number of root choices that enter sequential halving, at least 1.
+    """
 
     simulations: int
     considered: int
@@ -119,12 +131,18 @@ class Budget:
 
 @dataclass(frozen=True, slots=True)
 class Decision:
-    """What a search found, one entry a legal choice unless said otherwise.
+    """The result of searching one position.
 
-    `policy` is the improved policy, `winner` the index of the choice sequential halving ended
-    with. `root_value` (mean completed Q under the improved policy) and `raw_value` (the evaluator's
-    own) give each absolute seat's utility. `surprise` is KL(policy || the evaluator's prior) in
-    nats.
+    Attributes:
+        moves: The legal choices, as engine move codes.
+        actions: The policy index of each choice.
+        policy: The improved policy's probability for each choice.
+        visits: The visit count of each choice.
+        winner: The index of the choice selected by sequential halving.
+        root_value: Expected completed Q-value under `policy`, indexed by absolute seat.
+        raw_value: The evaluator's utilities for the root, indexed by absolute seat.
+        surprise: KL divergence of `policy` from the evaluator's prior, in nats.
+        simulations: The number of simulations run.
     """
 
     moves: NDArray[np.int64]
@@ -139,12 +157,29 @@ class Decision:
 
 
 class Search:
-    """Searches of up to `slots` games of one config, each of up to `simulations`.
+    """Batched Gumbel AlphaZero search for games of one configuration.
 
-    What a slot finds depends on its position, budget, noise, salt and the evaluator only, never on
-    the other slots, on `threads` or on what the slot searched before, as far as the evaluator's
-    answers do not depend on the rest of its batch. With `symmetric` every leaf is judged under a
-    random symmetry of the board.
+    Call `begin` for each position, call `step` until it returns that slot, then call `result`.
+
+    If the evaluator's outputs are independent of the rest of the batch, a result depends only on
+    the position, budget, noise and salt. Other slots, the thread count and the slot's previous
+    searches do not affect it.
+
+    Args:
+        tables: The game's tables, from `Game.tables` or `tables_for`.
+        evaluator: Provides policy logits and values for leaf positions.
+        slots: Number of positions that can be searched concurrently.
+        simulations: The largest `Budget.simulations` to allocate memory for.
+        c_scale: Weight of values relative to policy logits.
+        symmetric: Evaluate each leaf under a random board symmetry.
+        threads: Number of threads for tree traversal and encoding.
+
+    Attributes:
+        evaluations: Total number of positions sent to the evaluator.
+        simulations: Total number of simulations in the results collected so far.
+
+    Raises:
+        ValueError: A pipelined evaluator's buffers are too small for `slots`.
     """
 
     def __init__(
@@ -159,17 +194,17 @@ class Search:
         threads: int = 1,
     ) -> None:
         self._tables = tables
-        later = isinstance(evaluator, PipelinedEvaluator)
-        self._evaluator = evaluator if later else _AtOnce(evaluator, tables, slots)
-        desks = self._evaluator.desks
-        self._edges = [slots * i // len(desks) for i in range(len(desks) + 1)]
-        if slots > len(desks) * min(len(desk.planes) for desk in desks):
-            raise ValueError(f"slots is {slots}; the evaluator was asked for fewer.")
-        self._turn = 0
-        self._asked: dict[int, NDArray[np.int64]] = {}  # slots being judged, by group
+        pipelined = isinstance(evaluator, PipelinedEvaluator)
+        self._evaluator = evaluator if pipelined else _SynchronousAdapter(evaluator, tables, slots)
+        buffers = self._evaluator.desks
+        self._group_bounds = [slots * i // len(buffers) for i in range(len(buffers) + 1)]
+        if slots > len(buffers) * min(len(buffer.planes) for buffer in buffers):
+            raise ValueError(f"The evaluator's input buffers are too small for {slots} slots.")
+        self._next_group = 0
+        self._pending: dict[int, NDArray[np.int64]] = {}  # slots awaiting inference, by group
         self._forest = new_forest(tables, slots=slots, simulations=simulations, c_scale=c_scale)
-        self._images = build_leaf_symmetries(tables, symmetric)
-        self._works = [new_search_scratch(tables, simulations) for _ in range(threads)]
+        self._symmetries = build_leaf_symmetries(tables, symmetric)
+        self._scratches = [new_search_scratch(tables, simulations) for _ in range(threads)]
         self._pool = ThreadPoolExecutor(threads) if threads > 1 else None
         self._reusable = np.zeros(slots, dtype=np.bool_)  # slots that have searched before
         self._no_rng = seed_rng(0)
@@ -178,113 +213,133 @@ class Search:
 
     @property
     def slots(self) -> int:
+        """The number of positions that can be searched concurrently."""
         return self._forest.status.shape[0]
 
     def begin(
         self, slot: int, state: Row, budget: Budget, rng: Rng | None, *, salt: int = 0
     ) -> None:
-        """Start a search of `state`, a decision, in `slot`.
+        """Start searching a position, replacing any search in progress in the slot.
 
-        With `rng` the root gets Gumbel noise drawn from it; None means noiseless. `salt`, one a
-        game, varies the symmetries under which a game's positions are judged. Where `state` follows
-        from what the slot searched last, judgements are reused; what is found stays the same.
-        Raises ValueError when the budget exceeds the search's or the state is no decision.
+        If the position is in the slot's previous tree, its subtree's evaluations are reused.
+
+        Args:
+            slot: The slot index, in [0, `slots`).
+            state: A position with at least two legal choices, such as `Game.row`. It is copied.
+            budget: The number of simulations and of root choices to consider.
+            rng: Random state for Gumbel noise at the root, or None for no noise.
+            salt: Seed for the leaf symmetries. Use the same value throughout a game.
+
+        Raises:
+            ValueError: The budget is out of range, or the position has fewer than two choices.
         """
         f = self._forest
         if budget.simulations > f.schedule.shape[1]:
             raise ValueError(
-                f"simulations is {budget.simulations}; this search was made for at most "
+                f"A budget of {budget.simulations} simulations exceeds this search's limit of "
                 f"{f.schedule.shape[1]}."
             )
-        legal = self._plant(slot, state, budget, rng)
+        legal = self._init_root(slot, state, budget, rng)
         if legal > f.move.shape[1]:
             self._forest = f = grow_edge_arrays(f, legal)
-            legal = self._plant(slot, state, budget, rng)
+            legal = self._init_root(slot, state, budget, rng)
         if legal < 2:
             f.status[slot] = IDLE
-            raise ValueError("state is no decision: it has fewer than two legal choices.")
-        f.salt[slot] = salt & _SALT_BITS
+            raise ValueError("Cannot search a position with fewer than two legal choices.")
+        f.salt[slot] = salt & _SALT_MASK
         schedule = considered_visits(min(budget.considered, legal), budget.simulations)
         f.schedule[slot, : budget.simulations] = schedule
 
-    def _plant(self, slot: int, state: Row, budget: Budget, rng: Rng | None) -> int:
+    def _init_root(self, slot: int, state: Row, budget: Budget, rng: Rng | None) -> int:
         reuse = bool(self._reusable[slot])
         self._reusable[slot] = True
-        f, t, w, simulations = self._forest, self._tables, self._works[0], budget.simulations
+        f, t, w, simulations = self._forest, self._tables, self._scratches[0], budget.simulations
         noise = self._no_rng if rng is None else rng
         return kernels.begin(f, t, w, slot, state, simulations, reuse, rng is not None, noise)
 
     def step(self) -> list[int]:
-        """Take busy slots one evaluation further; returns the slots whose search is done.
+        """Advance the active slots by one leaf evaluation each.
 
-        All of them, or, where the evaluator has several desks, a group in turn: while one is
-        judged, the others are searched.
+        With a pipelined evaluator, each call advances one group of slots in rotation, so that tree
+        traversal overlaps inference.
+
+        Returns:
+            The slots whose searches are finished and have not been collected with `result`.
         """
-        group = self._turn
-        self._turn = (group + 1) % len(self._evaluator.desks)
-        low, high = self._edges[group : group + 2]
-        self._walk(low, high)
+        group = self._next_group
+        self._next_group = (group + 1) % len(self._evaluator.desks)
+        low, high = self._group_bounds[group : group + 2]
+        self._select_leaves(low, high)
         slots = low + np.flatnonzero(self._forest.status[low:high] == WAITING)
         if len(slots) > 0:
-            self._ask(group, slots)
+            self._submit_leaves(group, slots)
             self.evaluations += len(slots)
-        if self._turn in self._asked:
-            self._absorb(self._turn, self._asked.pop(self._turn))
+        if self._next_group in self._pending:
+            self._apply_evaluations(self._next_group, self._pending.pop(self._next_group))
         return np.flatnonzero(self._forest.status == DONE).tolist()
 
-    def _walk(self, low: int, high: int) -> None:
-        def part(w: SearchScratch, start: int, end: int) -> int:
+    def _select_leaves(self, low: int, high: int) -> None:
+        def task(w: SearchScratch, start: int, end: int) -> int:
             return kernels.select_leaves(self._forest, self._tables, w, low + start, low + end)
 
-        while (wanted := max(self._shared(high - low, part))) > 0:
-            self._forest = grow_edge_arrays(self._forest, wanted)
+        while (capacity := max(self._run_parallel(high - low, task))) > 0:
+            self._forest = grow_edge_arrays(self._forest, capacity)
 
-    def _ask(self, group: int, slots: NDArray[np.int64]) -> None:
-        f, t, m, desk = self._forest, self._tables, self._images, self._evaluator.desks[group]
-        self._shared(
+    def _submit_leaves(self, group: int, slots: NDArray[np.int64]) -> None:
+        f, t, m, buffer = self._forest, self._tables, self._symmetries, self._evaluator.desks[group]
+        self._run_parallel(
             len(slots),
-            lambda w, low, high: kernels.encode(f, t, m, w, slots, desk.planes, low, high),
+            lambda w, low, high: kernels.encode(f, t, m, w, slots, buffer.planes, low, high),
         )
         wanted = 0
-        if desk.wanted is not None:
-            wanted = kernels.list_legal_logit_indices(f, t, m, self._works[0], slots, desk.wanted)
+        if buffer.wanted is not None:
+            wanted = kernels.list_legal_logit_indices(
+                f, t, m, self._scratches[0], slots, buffer.wanted
+            )
         self._evaluator.ask(group, len(slots), wanted)
-        self._asked[group] = slots
+        self._pending[group] = slots
 
-    def _absorb(self, group: int, slots: NDArray[np.int64]) -> None:
-        f, t, m = self._forest, self._tables, self._images
-        judged = self._evaluator.answer(group)
-        logits, values = (np.ascontiguousarray(a, dtype=np.float32) for a in judged)
-        left = f.status[slots] != WAITING  # its search was abandoned for another
-        if left.any():
-            slots, logits, values = slots[~left], logits[~left], values[~left]
-        self._shared(
+    def _apply_evaluations(self, group: int, slots: NDArray[np.int64]) -> None:
+        f, t, m = self._forest, self._tables, self._symmetries
+        outputs = self._evaluator.answer(group)
+        logits, values = (np.ascontiguousarray(a, dtype=np.float32) for a in outputs)
+        abandoned = f.status[slots] != WAITING  # `begin` replaced these searches
+        if abandoned.any():
+            slots, logits, values = slots[~abandoned], logits[~abandoned], values[~abandoned]
+        self._run_parallel(
             len(slots),
             lambda w, low, high: kernels.apply_evaluations(
                 f, t, m, w, slots, logits, values, low, high
             ),
         )
 
-    def _shared(self, count: int, part: Callable[[SearchScratch, int, int], R]) -> list[R]:
-        """Call `part` for ranges that make up 0..count-1, one a thread."""
+    def _run_parallel(self, count: int, task: Callable[[SearchScratch, int, int], R]) -> list[R]:
+        """Split [0, count) into one range per thread and map `task` over the ranges."""
         if self._pool is None:
-            return [part(self._works[0], 0, count)]
-        edges = [count * i // len(self._works) for i in range(len(self._works) + 1)]
-        return list(self._pool.map(part, self._works, edges[:-1], edges[1:]))
+            return [task(self._scratches[0], 0, count)]
+        bounds = [count * i // len(self._scratches) for i in range(len(self._scratches) + 1)]
+        return list(self._pool.map(task, self._scratches, bounds[:-1], bounds[1:]))
 
     def result(self, slot: int) -> Decision:
-        """What the finished search in `slot` found; the slot is free again afterwards.
+        """Collect the result of a finished search and free its slot.
 
-        Raises ValueError when no finished search is there.
+        Args:
+            slot: A slot returned by `step`.
+
+        Returns:
+            The selected choice, improved policy and values. The arrays are copies.
+
+        Raises:
+            ValueError: The slot has no finished search.
         """
         f = self._forest
         if f.status[slot] != DONE:
-            raise ValueError(f"slot {slot} holds no finished search.")
+            raise ValueError(f"Slot {slot} has no finished search.")
         n = int(f.choices[slot, 0])
         policy = np.zeros(n)
         visits = np.zeros(n, dtype=np.int32)
         value = np.zeros(self._tables.players)
-        winner = kernels.read_root(f, self._works[0], slot, policy, visits, value)
+        winner = kernels.read_root(f, self._scratches[0], slot, policy, visits, value)
         f.status[slot] = IDLE
         self.simulations += int(f.budget[slot])
         return Decision(
@@ -295,12 +350,12 @@ class Search:
             winner=int(winner),
             root_value=value,
             raw_value=f.own[slot, 0].copy(),
-            surprise=_divergence(policy, f.prior[slot, :n]),
+            surprise=_kl_divergence(policy, f.prior[slot, :n]),
             simulations=int(f.budget[slot]),
         )
 
 
-def _divergence(improved: NDArray[np.float64], prior: NDArray[np.float32]) -> float:
-    """KL(improved || prior) in nats; a choice that either all but excludes adds next to nothing."""
-    p, q = (np.maximum(x.astype(np.float64), _LEAST_CHANCE) for x in (improved, prior))
+def _kl_divergence(improved: NDArray[np.float64], prior: NDArray[np.float32]) -> float:
+    """Return KL(improved || prior) in nats, clamping probabilities away from zero."""
+    p, q = (np.maximum(x.astype(np.float64), _MIN_PROBABILITY) for x in (improved, prior))
     return max(0.0, float((p * np.log(p / q)).sum()))

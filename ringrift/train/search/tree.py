@@ -1,21 +1,21 @@
-"""Search trees in flat arrays: how they grow, what is backed up, and what is proven.
+"""Search trees stored in flat arrays: expansion, subtree reuse, backup and proofs.
 
-Each slot has one row of every array. Edges of a node are `first .. first + choices - 1` of its
-slot; the visits of a node are also those of the edge that leads to it. Node 0 is the root, and a
-node comes after its parent. Slots share nothing, so what happens in one cannot depend on its
-neighbours.
+Every array is indexed first by slot (`g` in the kernels), and slots are independent. Node 0 is the
+root, and a node always comes after its parent. A node's edges are [first, first + choices), and an
+edge's visit count is stored in its child.
 
-With two seats every value that comes from a finished game is exact, and so is what follows from it
-(Winands, Bjornsson and Saito, "Monte-Carlo tree search solver", 2008):
+Two-player searches propagate exact results (Winands, Bjornsson and Saito, "Monte-Carlo tree search
+solver", 2008):
 
-- An end that was reached is proven for its winner.
-- A node is proven for its mover as soon as one edge leads to a node proven for that seat.
-- A node is proven for the other seat once every edge leads to a node proven for that seat.
-- When a node becomes proven, everything backed up through it so far is replaced, in it and in all
-  nodes above it, by its exact value. A simulation that comes to it again ends there.
-- Choosing prefers a proven win to everything, and everything to a proven loss (`policy`).
+- A terminal node is a proven win for its winner.
+- A node is a proven win for its mover if any child is a proven win for that seat.
+- A node is a proven loss for its mover if every child is a proven win for the opponent.
+- When a node is proven, its exact value replaces all values backed up through it, including in its
+  ancestors. Later simulations stop at that node.
+- Selection ranks proven wins first and proven losses last (see `policy`).
 
-With more seats nothing is proven: what is best for one seat does not settle the others' values.
+With more players nothing is proven, because one seat's best result does not determine the others'
+values.
 """
 
 from typing import NamedTuple
@@ -38,50 +38,50 @@ from ringrift.engine.state import (
     new_scratch,
 )
 
-# The first node of every tree. Typed, for a bare 0 would have numba compile every kernel that is
-# called with it a second time.
+# Index of every tree's root. It is an int64 because a literal 0 would make numba compile a second
+# specialization of each kernel that receives it.
 ROOT = int64(0)
 
-IDLE = 0  # holds no search
-SEARCHING = 1  # may be walked
+IDLE = 0  # no search in progress
+SEARCHING = 1  # ready for leaf selection
 WAITING = 2  # `leaf` awaits its evaluation
-DONE = 3  # budget spent, may be read
+DONE = 3  # the result is ready
 
-# Legal choices a node has room for at first; edge arrays double when a tree needs more.
+# Initial edge capacity per node. The edge arrays double when a tree outgrows them.
 _EDGES_PER_NODE = 64
 
-# Room for counts 0..3 of rings placed at once.
+# Cache entries per cell for placements, indexed by ring count (0 to 3).
 KNOWN_COUNTS = PLACE_PLANES + 1
 
 _EDGE_ARRAYS = ("move", "action", "child", "logit", "prior", "noise")
 
 
 class Forest(NamedTuple):
-    """Arrays of G slots with N nodes and E edges each, for searches of S simulations at most.
+    """Tree storage for G slots, each with N nodes, E edges and up to S simulations.
 
-    A search adds S nodes to its root at most; N leaves as much room again for kept ones.
+    A search adds at most S nodes, and N leaves space for as many reused nodes.
     """
 
     c_scale: float
     status: NDArray[np.int8]  # [G]
-    budget: NDArray[np.int32]  # [G] simulations wanted
+    budget: NDArray[np.int32]  # [G] simulations requested
     spent: NDArray[np.int32]  # [G] simulations backed up
     nodes: NDArray[np.int32]  # [G] used
     edges: NDArray[np.int32]  # [G] used
     leaf: NDArray[np.int32]  # [G] node that awaits its evaluation
-    salt: NDArray[np.uint64]  # [G] what symmetries are drawn from, with the position
-    turned: NDArray[np.int32]  # [G] symmetry under which the leaf is judged
-    image: NDArray[np.int16]  # [G, state_size] the leaf under it, unless that is the identity
-    schedule: NDArray[np.int32]  # [G, S] visit count of the root edges next in turn
+    salt: NDArray[np.uint64]  # [G] combined with the position hash to select a symmetry
+    turned: NDArray[np.int32]  # [G] symmetry applied to the leaf
+    image: NDArray[np.int16]  # [G, state_size] the transformed leaf; unused for the identity
+    schedule: NDArray[np.int32]  # [G, S] sequential halving schedule
     state: NDArray[np.int16]  # [G, N, state_size]
     seat: NDArray[np.int8]  # [G, N] to move, -1 at the end of a game
     parent: NDArray[np.int32]  # [G, N]
     first: NDArray[np.int32]  # [G, N]
     choices: NDArray[np.int32]  # [G, N]
-    visits: NDArray[np.int32]  # [G, N]; 0 in a kept node that this search has not come to
-    judged: NDArray[np.bool_]  # [G, N] whether `own`, `logit` and `prior` are there
+    visits: NDArray[np.int32]  # [G, N] 0 for a reused node that this search has not visited
+    judged: NDArray[np.bool_]  # [G, N] whether `own`, `logit` and `prior` are set
     proof: NDArray[np.int8]  # [G, N] seat that is proven to win, -1 none
-    own: NDArray[np.float64]  # [G, N, players] the node's evaluation, or utilities of the end
+    own: NDArray[np.float64]  # [G, N, players] the node's evaluation or terminal utilities
     total: NDArray[np.float64]  # [G, N, players] sum of everything backed up through the node
     move: NDArray[np.int64]  # [G, E]
     action: NDArray[np.int32]  # [G, E]
@@ -92,39 +92,39 @@ class Forest(NamedTuple):
 
 
 class SearchScratch(NamedTuple):
-    """Work space of the kernels, one a thread; all but `known` is meaningless between calls."""
+    """Per-thread scratch buffers for search. Only the `known` cache persists between calls."""
 
     scratch: Scratch
     legal: Moves  # [max_moves]
     score: NDArray[np.float64]  # [max_moves]
     ranks: Moves  # [players]
-    place: NDArray[np.int32]  # [N] where a kept node goes
+    place: NDArray[np.int32]  # [N] new index of each reused node
     draw: Rng
-    # [cells * (cells + KNOWN_COUNTS)] actions met so far, else -1: of moves and captures by start,
-    # then landing; of placements by cell, then count behind the landings
+    # [cells * (cells + KNOWN_COUNTS)] cached policy indices, or -1. Each origin cell has one entry
+    # per destination (moves and captures), followed by one per ring count (placements).
     known: NDArray[np.int32]
 
 
-def _nodes(simulations: int) -> int:
+def _node_capacity(simulations: int) -> int:
     return 2 * simulations + 1
 
 
 def new_search_scratch(t: Tables, simulations: int) -> SearchScratch:
-    """Work space for forests of `t` whose searches spend up to `simulations`."""
+    """Allocate one thread's scratch buffers for searches of up to `simulations` simulations."""
     return SearchScratch(
         scratch=new_scratch(t),
         legal=np.zeros(t.max_moves, dtype=np.int64),
         score=np.zeros(t.max_moves),
         ranks=np.zeros(t.players, dtype=np.int64),
-        place=np.zeros(_nodes(simulations), dtype=np.int32),
+        place=np.zeros(_node_capacity(simulations), dtype=np.int32),
         draw=seed_rng(0),
         known=np.full(t.cells * (t.cells + KNOWN_COUNTS), -1, dtype=np.int32),
     )
 
 
 def new_forest(t: Tables, *, slots: int, simulations: int, c_scale: float) -> Forest:
-    """An empty forest whose slots can each spend up to `simulations`."""
-    nodes = _nodes(simulations)
+    """Allocate `slots` empty trees, each sized for `simulations` simulations."""
+    nodes = _node_capacity(simulations)
     edges = _EDGES_PER_NODE * nodes
 
     def ints(*shape: int) -> NDArray[np.int32]:
@@ -162,10 +162,10 @@ def new_forest(t: Tables, *, slots: int, simulations: int, c_scale: float) -> Fo
 
 
 def grow_edge_arrays(f: Forest, edges: int) -> Forest:
-    """The same forest with room for at least `edges` edges a slot (doubling, so rarely needed)."""
-    have = f.move.shape[1]
-    want = max(edges, 2 * have)
-    padding = ((0, 0), (0, want - have))
+    """Return the forest with its per-slot edge capacity doubled, or raised to `edges` if larger."""
+    capacity = f.move.shape[1]
+    new_capacity = max(edges, 2 * capacity)
+    padding = ((0, 0), (0, new_capacity - capacity))
     grown = {name: np.pad(getattr(f, name), padding) for name in _EDGE_ARRAYS}
     return f._replace(**grown)
 
@@ -174,25 +174,25 @@ def grow_edge_arrays(f: Forest, edges: int) -> Forest:
 def absolute_values(
     relative: NDArray[np.float32], seat: int, absolute: NDArray[np.float64]
 ) -> None:
-    """Write a network's values into `absolute`, indexed by seat.
+    """Convert mover-relative values to values indexed by absolute seat.
 
-    relative[0] belongs to `seat`, the one to move; the others follow in seat order, cyclically.
+    `relative[0]` belongs to the mover, `seat`, and the other seats follow in turn order.
     """
     players = absolute.shape[0]
     for i in range(players):
         absolute[(seat + i) % players] = relative[i]
 
 
-# With more than two seats the order behind the winner counts too, a little.
+# Share of the utility awarded for winning. The remainder depends on the final rank.
 WIN_SHARE = 0.8
 
 
 @kernel
 def write_utilities(ranks: Moves, out: NDArray[np.float64]) -> None:
-    """Utility in [0, 1] of each seat of a finished game, from its rank (1 the winner).
+    """Convert final ranks (1 for the winner) to utilities in [0, 1].
 
-    WIN_SHARE for winning plus the rest times (n - rank) / (n - 1), where tied seats share the mean
-    of the ranks they take up. With two seats that is 1 and 0.
+    The utility is WIN_SHARE for a win plus (1 - WIN_SHARE) * (n - rank) / (n - 1). Tied seats use
+    the mean of the ranks they span. With two players, the utilities are 1 and 0.
     """
     n = ranks.shape[0]
     for seat in range(n):
@@ -207,8 +207,8 @@ def write_utilities(ranks: Moves, out: NDArray[np.float64]) -> None:
 
 
 @kernel
-def _place(cells: int, move: int) -> int:
-    """Where in `Work.known` the action of a placement, move or capture stands; -1 for others."""
+def _action_cache_index(cells: int, move: int) -> int:
+    """Return the index of a placement, move or capture in `SearchScratch.known`, or else -1."""
     kind = move_kind(move)
     if kind == PLACE:
         return field_a(move) * (cells + KNOWN_COUNTS) + cells + field_b(move)
@@ -221,30 +221,30 @@ def _place(cells: int, move: int) -> int:
 def _write_actions(
     f: Forest, t: Tables, w: SearchScratch, g: int, row: Row, first: int, legal: int
 ) -> None:
-    # Placements, moves and captures are nearly all choices, and their index follows from two
-    # fields. Looking it up is ten times cheaper than working it out, as long as the loop calls
-    # nothing with the tables as arguments: hence the second loop.
+    # Nearly all choices are placements, moves or captures, whose policy index depends on only two
+    # fields. A cache lookup is ten times faster than computing the index, provided that the loop
+    # never passes the tables to a function. Cache misses are therefore handled in a second loop.
     cells = t.cells
-    unknown = 0
+    misses = 0
     for i in range(legal):
-        place = _place(cells, w.legal[i])
-        action = int64(w.known[place]) if place >= 0 else -1
+        cache_index = _action_cache_index(cells, w.legal[i])
+        action = int64(w.known[cache_index]) if cache_index >= 0 else -1
         f.action[g, first + i] = action
         if action < 0:
-            unknown += 1
-    if unknown == 0:
+            misses += 1
+    if misses == 0:
         return
     for i in range(legal):
         if f.action[g, first + i] < 0:
             f.action[g, first + i] = action_index(t, row, w.legal[i])
-            place = _place(cells, w.legal[i])
-            if place >= 0:
-                w.known[place] = f.action[g, first + i]
+            cache_index = _action_cache_index(cells, w.legal[i])
+            if cache_index >= 0:
+                w.known[cache_index] = f.action[g, first + i]
 
 
 @kernel
 def _add_node(f: Forest, t: Tables, w: SearchScratch, g: int, parent: int, legal: int) -> None:
-    # The node's state is in place and its `legal` choices are listed in w.legal.
+    # The caller has already written the node's state and listed its choices in `w.legal`.
     node = f.nodes[g]
     row = f.state[g, node]
     first = f.edges[g]
@@ -270,9 +270,9 @@ def _add_node(f: Forest, t: Tables, w: SearchScratch, g: int, parent: int, legal
 
 @kernel
 def init_root(f: Forest, t: Tables, w: SearchScratch, g: int, state: Row) -> int:
-    """Make `state` the root of an otherwise empty tree; returns its number of legal choices.
+    """Start a new tree at `state` and return the root's number of legal choices.
 
-    If that exceeds the slot's edges nothing is done: make room and call again.
+    If that exceeds the edge capacity, nothing changes; call `grow_edge_arrays` and retry.
     """
     legal = list_choices(t, state, w.legal, w.scratch)
     if legal <= f.move.shape[1]:
@@ -285,9 +285,10 @@ def init_root(f: Forest, t: Tables, w: SearchScratch, g: int, state: Row) -> int
 
 @kernel
 def expand(f: Forest, t: Tables, w: SearchScratch, g: int, node: int, edge: int) -> int:
-    """Add the node that `edge` of `node` leads to, forced steps taken.
+    """Add the child reached by playing `edge` and any forced moves that follow.
 
-    Returns the edges wanted when there is no room for its own (then nothing changed), else 0.
+    Return 0 on success. If the edge arrays are full, leave the tree unchanged and return the
+    required capacity.
     """
     new = f.nodes[g]
     row = f.state[g, new]
@@ -304,7 +305,7 @@ def expand(f: Forest, t: Tables, w: SearchScratch, g: int, node: int, edge: int)
 
 
 @kernel
-def _same(a: Row, b: Row) -> bool:
+def _rows_equal(a: Row, b: Row) -> bool:
     for i in range(a.shape[0]):  # noqa: SIM110
         if a[i] != b[i]:
             return False
@@ -313,17 +314,17 @@ def _same(a: Row, b: Row) -> bool:
 
 @kernel
 def find_node(f: Forest, g: int, state: Row) -> int:
-    """The first node of the slot's tree that stands at exactly `state`, or -1."""
+    """Return the first node in the slot's tree whose row equals `state`, or -1."""
     for node in range(int64(f.nodes[g])):
-        if _same(f.state[g, node], state):
+        if _rows_equal(f.state[g, node], state):
             return node
     return -1
 
 
 @kernel
 def _move_node(f: Forest, g: int, node: int, to: int, parent: int) -> None:
-    # Its edges go behind those of the nodes before `to`. Nothing is overwritten that is still
-    # needed, since nodes and edges lie in the order in which they came and only move forward.
+    # Compact in place. Nodes and edges are stored in creation order and only move to lower indices,
+    # so live data is never overwritten.
     old, first = int64(f.first[g, node]), int64(f.edges[g])
     count = int64(f.choices[g, node])
     if to != node:
@@ -349,19 +350,19 @@ def _move_node(f: Forest, g: int, node: int, to: int, parent: int) -> None:
 
 @kernel
 def reuse_subtree(f: Forest, w: SearchScratch, g: int, root: int, most: int) -> None:
-    """Make node `root` the root and drop all but its subtree, of which the first `most` nodes stay.
+    """Re-root the tree at `root`, keeping only the first `most` nodes of its subtree.
 
-    What was evaluated stays evaluated; visits, totals and proofs start afresh. The next search
-    therefore takes the same path as one that knows nothing, and only asks less.
+    Evaluations are preserved, while visits, totals and proofs are reset. The next search therefore
+    matches a fresh search but needs less inference.
     """
     kept = int64(0)
     f.edges[g] = 0
     for node in range(int64(f.nodes[g])):
         w.place[node] = -1
-        up = int64(w.place[f.parent[g, node]]) if node > root else -1
-        if kept < most and (node == root or up >= 0):
+        ancestor = int64(w.place[f.parent[g, node]]) if node > root else -1
+        if kept < most and (node == root or ancestor >= 0):
             w.place[node] = kept
-            _move_node(f, g, node, kept, up)
+            _move_node(f, g, node, kept, ancestor)
             kept += 1
     f.nodes[g] = kept
     for e in range(f.edges[g]):
@@ -370,15 +371,15 @@ def reuse_subtree(f: Forest, w: SearchScratch, g: int, root: int, most: int) -> 
 
 
 @kernel
-def _value(f: Forest, g: int, node: int, seat: int) -> float:
+def _node_value(f: Forest, g: int, node: int, seat: int) -> float:
     if f.proof[g, node] >= 0:
         return 1.0 if f.proof[g, node] == seat else 0.0
     return f.own[g, node, seat]
 
 
 @kernel
-def _follows(f: Forest, g: int, node: int) -> int:
-    """The seat for which the children of `node` prove it, or -1."""
+def _find_proven_winner(f: Forest, g: int, node: int) -> int:
+    """Return the seat that the children of `node` prove to be the winner, or -1."""
     seat = int64(f.seat[g, node])
     first = int64(f.first[g, node])
     lost = 0
@@ -392,44 +393,44 @@ def _follows(f: Forest, g: int, node: int) -> int:
 
 
 @kernel
-def _settle_value(f: Forest, g: int, node: int) -> None:
-    """Replace what was backed up through a node that has become proven by its exact value."""
+def _apply_proven_value(f: Forest, g: int, node: int) -> None:
+    """Replace the values backed up through a newly proven node with its exact value."""
     for seat in range(f.own.shape[2]):
-        exact = f.visits[g, node] * _value(f, g, node, seat)
+        exact = f.visits[g, node] * _node_value(f, g, node, seat)
         change = exact - f.total[g, node, seat]
         f.total[g, node, seat] = exact
-        up = f.parent[g, node]
-        while up >= 0:
-            f.total[g, up, seat] += change
-            up = f.parent[g, up]
+        ancestor = f.parent[g, node]
+        while ancestor >= 0:
+            f.total[g, ancestor, seat] += change
+            ancestor = f.parent[g, ancestor]
 
 
 @kernel
-def _prove_from(f: Forest, g: int, end: int) -> None:
+def _propagate_proof(f: Forest, g: int, end: int) -> None:
     f.proof[g, end] = f.state[g, end, WINNER]
     node = int64(f.parent[g, end])
     while node >= 0 and f.proof[g, node] < 0:
-        winner = _follows(f, g, node)
+        winner = _find_proven_winner(f, g, node)
         if winner < 0:
             return
         f.proof[g, node] = winner
-        _settle_value(f, g, node)
+        _apply_proven_value(f, g, node)
         node = int64(f.parent[g, node])
 
 
 @kernel
 def back_up(f: Forest, g: int, leaf: int) -> None:
-    """Count a visit of `leaf` and of all nodes above it, with the value of the leaf for each seat.
+    """Add one visit and the leaf's utilities to `leaf` and all of its ancestors.
 
-    Unless the leaf is the root this completes a simulation.
+    This counts as a completed simulation unless the leaf is the root.
     """
     node = leaf
     while node >= 0:
         f.visits[g, node] += 1
         for seat in range(f.own.shape[2]):
-            f.total[g, node, seat] += _value(f, g, leaf, seat)
+            f.total[g, node, seat] += _node_value(f, g, leaf, seat)
         node = int64(f.parent[g, node])
     if leaf > 0:
         f.spent[g] += 1
     if f.seat[g, leaf] < 0 and f.own.shape[2] == 2:
-        _prove_from(f, g, leaf)
+        _propagate_proof(f, g, leaf)
