@@ -1,14 +1,14 @@
-"""Who lives, and how each node is: SWIM with Lifeguard, and soft state.
+"""Failure detection and node status: SWIM with Lifeguard, plus gossiped soft state.
 
-    swim        `Gossip`, the pure core: each call returns what to send
-    beliefs     what is known of each member, who may observe whom, what is to be passed on
-    probing     pings, by others where the direct way fails, and what a failure means
-    timing      every duration, timers, and how much of the cluster is seen
-    driver      the core under a clock and on streams
-    discovery   where nodes may be found: `addresses`, `mdns`
+    swim          `Gossip`, the protocol without I/O; each call returns messages to send
+    member_state  member states, the probe topology and broadcast queues
+    probing       the failure detector: direct and indirect probes
+    timing        timeouts, timers, local health and partition detection
+    driver        runs the protocol on a clock and peer connections
+    discovery     finds peer addresses, using `addresses` and `mdns`
 
-A member is probed by whoever may have a stream with it. A failed probe makes a suspicion, which
-spreads as a rumour; other observers probe the suspect soon, each failure of theirs shortens its
-time, and each message to it says so. It denies by a higher incarnation, or is declared dead by an
-observer, and all believe that.
+A member's probers are the nodes that can have a connection to it. A failed probe starts a
+suspicion, which spreads by gossip and is included in every message to the suspect. Other probers
+then probe it early, and each confirmation shortens the suspicion timeout. The suspect either
+refutes the suspicion with a higher incarnation or is declared dead by a prober.
 """

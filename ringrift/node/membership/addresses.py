@@ -1,10 +1,11 @@
-"""Where nodes may be reached: this machine's own addresses, and hints of where others are.
+"""Node addresses: this machine's own addresses and hints about where peers can be reached.
 
-Hints come from sources that anybody may write to, so they are bounded, and what has been proven by
-a connection outlives any flood of what was merely said. An address whose node is not known yet is
-kept apart, to be asked who is there. Time is handed in, in the clock's seconds. Two sources are
-read here: places that an operator wrote down (HOST, HOST:PORT or [IPV6]:PORT), and the machines of
-the same tailnet that are on.
+Hints come from untrusted sources, so their number is bounded and a flood of hints cannot evict an
+address verified by a connection. Addresses with no known node are stored separately until they are
+identified. Callers pass in the time, in seconds.
+
+This module also reads two hint sources: static seeds (HOST, HOST:PORT or [IPV6]:PORT) and the
+online machines in the tailnet.
 """
 
 import ipaddress
@@ -32,12 +33,12 @@ Address = tuple[str, int]
 MAX_HINTS = 1_024
 MAX_PER_NODE = 16
 HINT_TTL_S = 3_600.0
-"""A sighting that is not repeated for so long is forgotten."""
+"""Time after which a hint expires unless it is seen again."""
 PRUNE_INTERVAL_S = 60.0
 MIN_BACKOFF_S = 1.0
 MAX_BACKOFF_S = 30.0
 MAX_TAILSCALE_BACKOFF_S = 600.0
-"""Longest pause for a machine that is only known to be in the same tailnet."""
+"""Maximum backoff for an address that is known only from Tailscale."""
 
 _K = TypeVar("_K")
 _TRUST: dict[Source, int] = {"members": 4, "static": 3, "seeds": 2, "mdns": 1, "tailscale": 0}
@@ -45,7 +46,7 @@ _TRUST: dict[Source, int] = {"members": 4, "static": 3, "seeds": 2, "mdns": 1, "
 
 @dataclass(frozen=True, slots=True)
 class Hint:
-    """`node` may be found at this host and port, says `source`; None: some node may be."""
+    """A possible address of `node`, according to `source`. `node` is None if unknown."""
 
     host: str
     port: int
@@ -55,10 +56,10 @@ class Hint:
 
 @dataclass(slots=True)
 class _Entry:
-    """What is known of one address of one node; never is an infinite time ago."""
+    """The history of one address of one node. A time of negative infinity means never."""
 
     seen: dict[Source, float] = field(default_factory=dict[Source, float])
-    worked_at: float = -math.inf
+    last_success: float = -math.inf
     failures: int = 0
     due_at: float = -math.inf
 
@@ -68,102 +69,108 @@ class _Entry:
 
     @property
     def known_at(self) -> float:
-        """When it was last seen, or last worked."""
-        return max([self.worked_at, *self.seen.values()])
+        """The time of the latest hint or successful connection."""
+        return max([self.last_success, *self.seen.values()])
 
     @property
-    def is_proven(self) -> bool:
-        """Whether the node was there when this address was last tried."""
-        return self.worked_at > -math.inf and not self.failures
+    def is_verified(self) -> bool:
+        """Whether the latest connection attempt reached the expected node."""
+        return self.last_success > -math.inf and not self.failures
 
-    def keeps(self, now: float) -> bool:
+    def is_fresh(self, now: float) -> bool:
         return now - self.known_at <= HINT_TTL_S
 
-    def worth(self) -> tuple[bool, int, float]:
-        """What is worth less is forgotten first when there is too much."""
-        return (self.worked_at > -math.inf, self.trust, self.known_at)
+    def eviction_key(self) -> tuple[bool, int, float]:
+        """Return the eviction key. Entries with lower keys are evicted first."""
+        return (self.last_success > -math.inf, self.trust, self.known_at)
 
-    def order(self) -> tuple[float, int, int]:
-        """Smaller is tried first: what worked last, what failed least, who is to be believed."""
-        return (-self.worked_at, self.failures, -self.trust)
+    def dial_key(self) -> tuple[float, int, int]:
+        """Return the dial order: latest success, then fewest failures, then most trusted source."""
+        return (-self.last_success, self.failures, -self.trust)
 
 
-_Places = dict[Address, _Entry]
+_AddressEntries = dict[Address, _Entry]
 
 
 class AddressBook:
-    """All hints, by node; `None` stands for whoever it may be."""
+    """Address hints by node ID. Unidentified addresses are stored under `None`."""
 
     def __init__(self) -> None:
-        self._nodes: dict[str | None, _Places] = {}
-        self._forgot_at = -math.inf
+        self._nodes: dict[str | None, _AddressEntries] = {}
+        self._pruned_at = -math.inf
 
     def __len__(self) -> int:
         return sum(map(len, self._nodes.values()))
 
     def add(self, hints: Iterable[Hint], now: float) -> bool:
-        """Note sightings, which fade; returns whether any tells of a new address."""
-        return self._note(hints, now, now)
+        """Add expiring hints and return whether any address is new."""
+        return self._add_hints(hints, now, now)
 
     def replace(self, source: Source, hints: Iterable[Hint], now: float) -> bool:
-        """Note all that a source knows: it does not fade, and what it said before is void.
+        """Replace all hints from `source` with hints that do not expire.
 
-        Returns whether any tells of a new address. Raises ValueError for hints of another source.
+        Returns whether any address is new. Raises ValueError if a hint has a different source.
         """
         hints = tuple(hints)
         if any(hint.source != source for hint in hints):
-            raise ValueError(f"not all of these hints are of {source}")
-        new = self._note(hints, math.inf, now)
+            raise ValueError(f"all hints must have source {source}")
+        new = self._add_hints(hints, math.inf, now)
         listed = {(hint.node, (hint.host, hint.port)) for hint in hints}
-        for node, places in self._nodes.items():
-            for address, entry in places.items():
+        for node, by_address in self._nodes.items():
+            for address, entry in by_address.items():
                 if (node, address) not in listed:
                     entry.seen.pop(source, None)
-        self._forget(now)
+        self._prune(now)
         return new
 
     def record_success(self, node: str, address: Address, now: float) -> None:
-        """Note that `node` proved to be at an address; say so when a link begins and ends."""
+        """Record that `node` was verified at `address`. Call on both connect and disconnect."""
         entry = self._nodes.setdefault(node, {}).setdefault(address, _Entry())
-        entry.worked_at, entry.failures, entry.due_at = now, 0, -math.inf
-        self._make_room({node}, now)
+        entry.last_success, entry.failures, entry.due_at = now, 0, -math.inf
+        self._enforce_limits({node}, now)
 
     def record_failure(self, node: str | None, address: Address, now: float) -> None:
-        """Note that nobody answered there, or (with a `node`) somebody else did."""
+        """Back off from an address that did not respond or belonged to a different node."""
         entry = self._nodes.get(node, {}).get(address)
         if entry is not None:
             entry.failures += 1
-            guess = entry.seen.keys() <= {"tailscale"}
-            longest = MAX_TAILSCALE_BACKOFF_S if guess else MAX_BACKOFF_S
-            entry.due_at = now + min(MIN_BACKOFF_S * 2.0 ** min(entry.failures - 1, 30), longest)
+            tailscale_only = entry.seen.keys() <= {"tailscale"}
+            max_backoff = MAX_TAILSCALE_BACKOFF_S if tailscale_only else MAX_BACKOFF_S
+            entry.due_at = now + min(
+                MIN_BACKOFF_S * 2.0 ** min(entry.failures - 1, 30), max_backoff
+            )
 
     def nodes(self, now: float) -> tuple[str, ...]:
-        """The nodes of which an address is known."""
+        """Return the nodes that have at least one known address."""
         return tuple(node for node in self._nodes if node is not None and self.addresses(node, now))
 
     def addresses(self, node: str, now: float) -> tuple[Address, ...]:
-        """All addresses of a node in the order in which to try them."""
-        return self._ordered(node, lambda entry: entry.keeps(now))
+        """Return a node's addresses in dial order."""
+        return self._select_addresses(node, lambda entry: entry.is_fresh(now))
 
     def unidentified_addresses(self, now: float) -> tuple[Address, ...]:
-        """Addresses to be asked now who is there; none where somebody has proven to be.
+        """Return the addresses that are due for an identification attempt.
 
-        A claim that a node is there is no proof, so it does not keep anybody from asking.
+        Addresses with a verified node are excluded. An unverified hint does not exclude an address.
         """
-        proven = {
+        verified = {
             address
-            for node, places in self._nodes.items()
-            for address, entry in places.items()
-            if node is not None and entry.is_proven and entry.keeps(now)
+            for node, by_address in self._nodes.items()
+            for address, entry in by_address.items()
+            if node is not None and entry.is_verified and entry.is_fresh(now)
         }
-        due = self._ordered(None, lambda entry: entry.keeps(now) and entry.due_at <= now)
-        return tuple(address for address in due if address not in proven)
+        due = self._select_addresses(
+            None, lambda entry: entry.is_fresh(now) and entry.due_at <= now
+        )
+        return tuple(address for address in due if address not in verified)
 
-    def _ordered(self, node: str | None, wanted: Callable[[_Entry], bool]) -> tuple[Address, ...]:
-        found = [item for item in self._nodes.get(node, {}).items() if wanted(item[1])]
-        return tuple(address for address, _ in sorted(found, key=lambda item: item[1].order()))
+    def _select_addresses(
+        self, node: str | None, predicate: Callable[[_Entry], bool]
+    ) -> tuple[Address, ...]:
+        found = [item for item in self._nodes.get(node, {}).items() if predicate(item[1])]
+        return tuple(address for address, _ in sorted(found, key=lambda item: item[1].dial_key()))
 
-    def _note(self, hints: Iterable[Hint], until: float, now: float) -> bool:
+    def _add_hints(self, hints: Iterable[Hint], seen_at: float, now: float) -> bool:
         new = False
         nodes: set[str | None] = set()
         for hint in hints:
@@ -171,60 +178,64 @@ class AddressBook:
             entry = self._nodes.setdefault(hint.node, {}).setdefault(
                 (hint.host, hint.port), _Entry()
             )
-            new |= not entry.keeps(now)
-            entry.seen[hint.source] = until
-        self._make_room(nodes, now)
+            new |= not entry.is_fresh(now)
+            entry.seen[hint.source] = seen_at
+        self._enforce_limits(nodes, now)
         return new
 
-    def _make_room(self, nodes: Iterable[str | None], now: float) -> None:
-        """Drop what is worth least, if there is too much of one of these nodes or in all."""
+    def _enforce_limits(self, nodes: Iterable[str | None], now: float) -> None:
+        """Evict the lowest-priority entries to enforce the per-node and total limits."""
         for node in nodes:
-            if node is not None and len(places := self._nodes[node]) > MAX_PER_NODE:
-                for address in _least(places.items(), len(places) - MAX_PER_NODE):
-                    del places[address]
-        if len(self) > MAX_HINTS or now - self._forgot_at >= PRUNE_INTERVAL_S:
-            self._forget(now)
+            if node is not None and len(by_address := self._nodes[node]) > MAX_PER_NODE:
+                for address in _select_evictions(
+                    by_address.items(), len(by_address) - MAX_PER_NODE
+                ):
+                    del by_address[address]
+        if len(self) > MAX_HINTS or now - self._pruned_at >= PRUNE_INTERVAL_S:
+            self._prune(now)
         if (excess := len(self) - MAX_HINTS) > 0:
             entries = [
                 ((node, address), entry)
-                for node, places in self._nodes.items()
-                for address, entry in places.items()
+                for node, by_address in self._nodes.items()
+                for address, entry in by_address.items()
             ]
-            # Some more go, so that a flood does not cost this for each of its drops.
-            for node, address in _least(entries, excess + MAX_HINTS // 8):
+            # Evict extra entries, so that a flood does not cause a sort for every hint.
+            for node, address in _select_evictions(entries, excess + MAX_HINTS // 8):
                 del self._nodes[node][address]
-            self._forget(now)
+            self._prune(now)
 
-    def _forget(self, now: float) -> None:
-        self._forgot_at = now
-        for places in self._nodes.values():
-            for address in [address for address, entry in places.items() if not entry.keeps(now)]:
-                del places[address]
-        self._nodes = {node: places for node, places in self._nodes.items() if places}
+    def _prune(self, now: float) -> None:
+        self._pruned_at = now
+        for by_address in self._nodes.values():
+            for address in [
+                address for address, entry in by_address.items() if not entry.is_fresh(now)
+            ]:
+                del by_address[address]
+        self._nodes = {node: by_address for node, by_address in self._nodes.items() if by_address}
 
 
-def _least(entries: Iterable[tuple[_K, _Entry]], count: int) -> list[_K]:
-    """The keys of what is worth least."""
-    return [key for key, _ in sorted(entries, key=lambda item: item[1].worth())[:count]]
+def _select_evictions(entries: Iterable[tuple[_K, _Entry]], count: int) -> list[_K]:
+    """Return the keys of the `count` lowest-priority entries."""
+    return [key for key, _ in sorted(entries, key=lambda item: item[1].eviction_key())[:count]]
 
 
 MAX_ADDRESSES = 8
 _TAILSCALE = (ipaddress.ip_network("100.64.0.0/10"), ipaddress.ip_network("fd7a:115c:a1e0::/48"))
 _BRIDGES = ("docker", "br-", "veth", "virbr", "cni", "lxc", "podman")
-"""Interfaces with such names lead to containers of this machine, mostly to nowhere from others."""
+"""Name prefixes of container bridges, which are usually unreachable from other machines."""
 
 
 def list_local_addresses(listen: str) -> tuple[str, ...]:
-    """Say where a node that listens on `listen` can be reached: at most 8, see `ranked`.
+    """Return up to 8 addresses of a node that listens on `listen`; see `rank_addresses`.
 
-    That is `listen` itself, unless it means all interfaces: ``0.0.0.0`` every IPv4 address, ``::``
-    or nothing those of both kinds. Blocks for some milliseconds.
+    A specific address is returned as is. ``0.0.0.0`` expands to all IPv4 addresses; ``::`` and the
+    empty string expand to both families. Blocks for a few milliseconds.
     """
     try:
-        meant = ipaddress.ip_address(listen or "::")
+        bind_address = ipaddress.ip_address(listen or "::")
     except ValueError:
         return (listen,)
-    if not meant.is_unspecified:
+    if not bind_address.is_unspecified:
         return (listen,)
     up = {name for name, stats in psutil.net_if_stats().items() if stats.isup}
     found = [
@@ -233,16 +244,16 @@ def list_local_addresses(listen: str) -> tuple[str, ...]:
         for address in addresses
         if name in up
     ]
-    return rank_addresses(found, only_v4=meant.version == 4)
+    return rank_addresses(found, only_v4=bind_address.version == 4)
 
 
 def rank_addresses(
     interfaces: Iterable[tuple[str, str]], *, only_v4: bool = False
 ) -> tuple[str, ...]:
-    """Order (interface, address) pairs: private LAN, Tailscale, public, bridges to containers.
+    """Rank (interface, address) pairs and return the best 8 addresses.
 
-    IPv4 comes before IPv6 within each. What no other machine can use (loopback, link-local) and
-    what is no IP address (hardware addresses) is left out; at most 8 are returned.
+    The order is private LAN, Tailscale, public, then container bridges, with IPv4 first in each
+    group. Loopback, link-local and hardware addresses are omitted.
     """
     found: dict[str, tuple[int, int]] = {}
     for name, text in interfaces:
@@ -259,7 +270,7 @@ def rank_addresses(
 
 
 def is_unicast(address: ipaddress.IPv4Address | ipaddress.IPv6Address) -> bool:
-    """Whether one machine may be meant by it."""
+    """Return whether the address identifies a single host."""
     return not (address.is_multicast or address.is_unspecified)
 
 
@@ -274,45 +285,48 @@ _NAME = re.compile(r"(?=.{1,253}$)[A-Za-z0-9_]([A-Za-z0-9_.-]*[A-Za-z0-9_.])?")
 
 
 class InvalidSeedError(ValueError):
-    """An entry that is no place; one sentence that names it and the fix."""
+    """A seed address is malformed."""
 
 
 def parse_seeds(entries: Iterable[str], default_port: int) -> tuple[Hint, ...]:
-    """Read entries; without a port they mean `default_port`. Raises `InvalidSeedError`."""
-    return tuple(Hint(*_place(entry.strip(), default_port), None, "static") for entry in entries)
+    """Parse seed addresses, using `default_port` if omitted. Raises `InvalidSeedError`."""
+    return tuple(
+        Hint(*_parse_address(entry.strip(), default_port), None, "static") for entry in entries
+    )
 
 
-def _place(entry: str, default_port: int) -> tuple[str, int]:
-    found = _ENTRY.fullmatch(entry)
-    if found is None:
+def _parse_address(entry: str, default_port: int) -> tuple[str, int]:
+    match = _ENTRY.fullmatch(entry)
+    if match is None:
         raise InvalidSeedError(
-            f"{entry!r} is no place of a node: write HOST, HOST:PORT or [IPV6]:PORT, "
-            "with an IPv6 address in brackets"
+            f"invalid seed address {entry!r}: expected HOST, HOST:PORT or [IPV6]:PORT"
         )
-    return _host(entry, found["v6"], found["host"]), _port(entry, found["port"], default_port)
+    return _parse_host(entry, match["v6"], match["host"]), _parse_port(
+        entry, match["port"], default_port
+    )
 
 
-def _host(entry: str, v6: str | None, host: str | None) -> str:
+def _parse_host(entry: str, v6: str | None, host: str | None) -> str:
     try:
         if v6 is not None:
             return str(ipaddress.IPv6Address(v6))
-        # What is written in digits is meant as an address, and the resolver guesses at wrong ones.
+        # Validate numeric hosts as IPv4, because the resolver would accept malformed addresses.
         if host and re.fullmatch(r"[0-9.]+", host):
             return str(ipaddress.IPv4Address(host))
     except ValueError as error:
-        raise InvalidSeedError(f"{entry!r} has no valid IP address: {error}; correct it") from error
+        raise InvalidSeedError(f"invalid IP address in {entry!r}: {error}") from error
     if host is None or not _NAME.fullmatch(host):
         raise InvalidSeedError(
-            f"{entry!r} has no valid host name: write one of letters, digits, dots and hyphens"
+            f"invalid host name in {entry!r}: expected letters, digits, dots and hyphens"
         )
     return host.lower()
 
 
-def _port(entry: str, port: str | None, default: int) -> int:
+def _parse_port(entry: str, port: str | None, default: int) -> int:
     if port is None:
         return default
     if not re.fullmatch(r"[0-9]{1,5}", port) or not 1 <= int(port) <= 65_535:
-        raise InvalidSeedError(f"{entry!r} has no valid port: write a number from 1 to 65535")
+        raise InvalidSeedError(f"invalid port in {entry!r}: expected a number from 1 to 65535")
     return int(port)
 
 
@@ -321,20 +335,20 @@ MAX_STATUS_BYTES = 4 << 20
 MAX_MACHINES = 2_000
 EXIT_NODE_SUFFIX = ".mullvad.ts.net."
 MAX_TAILNET_ADDRESSES = 2
-"""Of one machine; it has one of each kind."""
+"""Maximum addresses per tailnet machine: one IPv4 and one IPv6."""
 TAILSCALE_TIMEOUT_S = 10.0
 
 _STATES = {
     "NeedsLogin": "logged out",
-    "NeedsMachineAuth": "waiting for an administrator to admit this machine",
-    "Stopped": "switched off",
+    "NeedsMachineAuth": "waiting for an administrator to approve this machine",
+    "Stopped": "stopped",
     "Starting": "starting",
     "NoState": "starting",
 }
 
 
 class TailscaleError(Exception):
-    """Why the program's answer is of no use; one sentence."""
+    """The tailscale command failed or returned invalid output."""
 
 
 class _Machine(msgspec.Struct):
@@ -352,10 +366,14 @@ class _Status(msgspec.Struct):
 
 @dataclass(frozen=True, slots=True)
 class Tailnet:
-    """What is known of the tailnet: in a few words how it is, and where nodes may be.
+    """The status of the tailnet.
 
-    `machines` are the others that belong to it, `online` those of them that are on.
-    In userspace mode no interface has this machine's tailnet addresses; `userspace_ips` lists them.
+    Attributes:
+        reason: A short status message.
+        machines: Number of other machines in the tailnet.
+        online: Number of those machines that are online.
+        userspace_ips: This machine's tailnet addresses in userspace mode, where no interface has
+            them.
     """
 
     reason: str
@@ -367,61 +385,60 @@ class Tailnet:
 
 
 def parse_tailscale_status(data: bytes, port: int) -> Tailnet:
-    """Read what ``tailscale status --json`` printed; `port` is where nodes accept streams.
+    """Parse the output of ``tailscale status --json``, using `port` as the peer port.
 
-    Raises `TailscaleError`.
+    Raises:
+        TailscaleError: The output is too large or malformed.
     """
     if len(data) > MAX_STATUS_BYTES:
-        raise TailscaleError(
-            f"tailscale printed more than {MAX_STATUS_BYTES >> 20} MiB as its status"
-        )
+        raise TailscaleError(f"tailscale status returned more than {MAX_STATUS_BYTES >> 20} MiB")
     try:
         status = json_decoder(_Status).decode(data)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-        raise TailscaleError(f"tailscale printed no status that is understood: {error}") from error
+        raise TailscaleError(f"cannot parse tailscale status: {error}") from error
     if status.state != "Running":
-        return Tailnet(_STATES.get(status.state, f"in the unknown state {status.state[:40]!r}"))
-    mine = set(_addresses(status.me))
+        return Tailnet(_STATES.get(status.state, f"unknown state {status.state[:40]!r}"))
+    local = set(_parse_machine_ips(status.me))
     machines = (status.peers or {}).values()
     online = [machine for machine in machines if machine.online]
-    # Exit nodes for rent may be many hundreds, and none of them is anybody's node.
-    own = [machine for machine in online if not machine.name.endswith(EXIT_NODE_SUFFIX)]
+    # Skip commercial exit nodes: there can be hundreds, and none run ringrift.
+    candidates = [machine for machine in online if not machine.name.endswith(EXIT_NODE_SUFFIX)]
     hints = tuple(
         Hint(address, port, None, "tailscale")
-        for machine in own[:MAX_MACHINES]
-        for address in _addresses(machine)
-        if address not in mine
+        for machine in candidates[:MAX_MACHINES]
+        for address in _parse_machine_ips(machine)
+        if address not in local
     )
-    reason = f"{len(online)} of {len(machines)} other machines in the tailnet are on"
+    reason = f"{len(online)} of {len(machines)} other machines in the tailnet are online"
     if status.tun:
         return Tailnet(reason, hints, len(machines), len(online))
     reason += "; in userspace mode they are reachable only through peers.proxy"
-    own_ips = tuple(_addresses(status.me))
+    own_ips = tuple(_parse_machine_ips(status.me))
     return Tailnet(reason, hints, len(machines), len(online), userspace=True, userspace_ips=own_ips)
 
 
 async def query_tailscale(
     port: int, clock: Clock, programs: Sequence[str] = TAILSCALE_PROGRAMS
 ) -> Tailnet:
-    """Ask the first of these programs that there is. Raises `TailscaleError`."""
+    """Query the tailnet with the first installed program in `programs`. Raises `TailscaleError`."""
     program = next(filter(None, map(shutil.which, programs)), None)
     if program is None:
         return Tailnet("not installed")
     with clock.move_on_after(TAILSCALE_TIMEOUT_S):
         try:
-            code, data = await _output((program, "status", "--json"))
+            code, data = await _capture_output((program, "status", "--json"))
         except* OSError as errors:
             reason = errors.exceptions[0]
-            raise TailscaleError(f"{program} cannot be run: {reason}") from reason
-        # Without its service the program fails, and says so on the other stream.
+            raise TailscaleError(f"cannot run {program}: {reason}") from reason
+        # If the daemon is not running, the command fails and writes only to stderr.
         if code != 0 and not data:
-            return Tailnet("its service is not running")
+            return Tailnet("daemon is not running")
         return parse_tailscale_status(data, port)
-    raise TailscaleError(f"{program} did not answer within {TAILSCALE_TIMEOUT_S:.0f} s")
+    raise TailscaleError(f"{program} did not respond within {TAILSCALE_TIMEOUT_S:.0f} s")
 
 
-async def _output(command: Sequence[str]) -> tuple[int | None, bytes]:
-    """Run a program; return its exit code and output, of which no more is read than is of use."""
+async def _capture_output(command: Sequence[str]) -> tuple[int | None, bytes]:
+    """Run a command and return its exit code and stdout, stopping at the size limit."""
     data = bytearray()
     async with trio.open_nursery() as nursery:
         run = partial(
@@ -429,7 +446,7 @@ async def _output(command: Sequence[str]) -> tuple[int | None, bytes]:
             stdout=subprocess.PIPE,
             stderr=subprocess.DEVNULL,
             check=False,
-            # On a Mac the program is the app, and would open its window.
+            # On macOS the CLI is the app binary, which would otherwise open a window.
             env=os.environ | {"TAILSCALE_BE_CLI": "1"},
         )
         process: trio.Process = await nursery.start(run, command)
@@ -441,7 +458,7 @@ async def _output(command: Sequence[str]) -> tuple[int | None, bytes]:
     return process.returncode, bytes(data)
 
 
-def _addresses(machine: _Machine | None) -> list[str]:
+def _parse_machine_ips(machine: _Machine | None) -> list[str]:
     found: list[str] = []
     for text in ((machine and machine.ips) or [])[:MAX_TAILNET_ADDRESSES]:
         try:

@@ -1,7 +1,7 @@
-"""Looks for other nodes all the time: fills the book of hints, and rings when there is news.
+"""Continuous peer discovery: fill the address book and report new addresses.
 
-Hints are never liveness and never identity: who answers at an address is proven by its certificate
-once connected, and noted in the book.
+A hint proves neither liveness nor identity. The node at an address is identified by its certificate
+after connecting, and the result is recorded in the address book.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -27,14 +27,19 @@ MIN_BACKOFF_S = 5.0
 MAX_BACKOFF_S = 120.0
 LOOPBACK = ("127.0.0.1", "::1")
 MAX_QUERIES_PER_ROUND = 32
-"""Names whose records are asked for in one round, one after the other."""
+"""Maximum number of mDNS names resolved, sequentially, in one round."""
 
 
 class Discovery:
-    """Both sources that are asked again and again, and the operator's own list.
+    """Peer discovery through mDNS, Tailscale and static seeds.
 
-    `me` is what is announced, `listen` the address where streams are accepted, `found` is rung when
-    an address is new, and must not block. Making one raises `InvalidSeedError` for a wrong seed.
+    Args:
+        me: This node's mDNS announcement.
+        listen: The address that the peer port listens on.
+        on_new_address: Called when a new address is discovered. It must not block.
+
+    Raises:
+        InvalidSeedError: A configured seed is malformed.
     """
 
     def __init__(
@@ -49,22 +54,22 @@ class Discovery:
         programs: Sequence[str] = tailscale.TAILSCALE_PROGRAMS,
     ) -> None:
         self._me, self._listen, self._settings = me, listen, settings
-        self._book, self._found = book, on_new_address
+        self._book, self._on_new_address = book, on_new_address
         self._clock, self._blocking, self._programs = clock, blocking, programs
         self.userspace_ips: tuple[str, ...] = ()
         """This machine's tailnet addresses, if Tailscale runs without a network interface."""
         book.replace("static", parse_seeds(settings.seeds, me.port), clock.now())
 
     def loops(self) -> list[Loop]:
-        """What is to be kept alive: a loop for each source that the settings want."""
-        wanted = (
+        """Return a background loop for each enabled discovery source."""
+        sources = (
             (self._settings.mdns, "mdns", self.run_mdns),
             (self._settings.tailscale, "tailscale", self.run_tailscale),
         )
-        return [Loop(name, body, POLL_INTERVAL_S) for is_on, name, body in wanted if is_on]
+        return [Loop(name, body, POLL_INTERVAL_S) for enabled, name, body in sources if enabled]
 
     async def run_tailscale(self, pulse: LoopReporter) -> None:
-        """Ask which machines are on, until cancelled."""
+        """Poll Tailscale for online machines until cancelled."""
         pulse.ready()
         while True:
             try:
@@ -73,69 +78,69 @@ class Discovery:
                 pulse.report(reason=str(error), healthy=False)
             else:
                 self.userspace_ips = net.userspace_ips
-                self._note(net.hints)
+                self._add_hints(net.hints)
                 pulse.report({"machines": net.machines, "online": net.online}, net.reason)
             await self._clock.sleep(POLL_INTERVAL_S)
 
     async def run_mdns(self, pulse: LoopReporter) -> None:
-        """Be announced and listen, until cancelled; what fails is tried again."""
+        """Announce this node and browse for peers until cancelled, backing off on errors."""
         pulse.ready("announcing this node")
-        pause_s = MIN_BACKOFF_S
+        backoff_s = MIN_BACKOFF_S
         while True:
             try:
-                await self._be_announced(pulse)
-                pause_s = MIN_BACKOFF_S
+                await self._announce_and_browse(pulse)
+                backoff_s = MIN_BACKOFF_S
             except MdnsError as error:
                 pulse.report(reason=str(error), healthy=False)
-                await self._clock.sleep(pause_s)
-                pause_s = min(2 * pause_s, MAX_BACKOFF_S)
+                await self._clock.sleep(backoff_s)
+                backoff_s = min(2 * backoff_s, MAX_BACKOFF_S)
 
-    async def _be_announced(self, pulse: LoopReporter) -> None:
-        """Be announced and listen for as long as this node's addresses stay the same."""
-        addresses = await self._own_addresses()
+    async def _announce_and_browse(self, pulse: LoopReporter) -> None:
+        """Announce and browse until this node's addresses change."""
+        addresses = await self._list_addresses()
         if not addresses:
-            raise MdnsError("this machine is in no network; connect it to one")
-        around, bell = ServiceCache(self._me), Wakeup()
+            raise MdnsError("this machine has no network address; connect it to a network")
+        cache, wakeup = ServiceCache(self._me), Wakeup()
         token = trio.lowlevel.current_trio_token()
 
-        def hear(name: str, gone: bool) -> None:
-            around.on_change(name, gone=gone)
-            bell.notify()
+        def on_change(name: str, gone: bool) -> None:
+            cache.on_change(name, gone=gone)
+            wakeup.notify()
 
-        changed = partial(token.run_sync_soon, hear)
-        interfaces = self._interfaces(addresses)
+        changed = partial(token.run_sync_soon, on_change)
+        interfaces = self._select_interfaces(addresses)
         mdns = await self._blocking(partial(Mdns, self._me, addresses, interfaces, changed))
         try:
-            asked_at = self._clock.now()
-            # An interface that comes later is only listened to after a new start.
-            while await self._own_addresses() == addresses:
-                if self._clock.now() - asked_at >= POLL_INTERVAL_S:
-                    asked_at = self._clock.now()
-                    around.retry_unresolved()
-                for name in around.take_queries(MAX_QUERIES_PER_ROUND):
-                    around.record_response(name, await self._blocking(partial(mdns.resolve, name)))
-                self._note(around.hints())
-                figures = around.metrics()
-                pulse.report(figures, _in_words(figures))
-                await bell.wait(0.0 if around.has_pending_queries else POLL_INTERVAL_S)
+            retried_at = self._clock.now()
+            # mDNS must be restarted to listen on a new interface.
+            while await self._list_addresses() == addresses:
+                if self._clock.now() - retried_at >= POLL_INTERVAL_S:
+                    retried_at = self._clock.now()
+                    cache.retry_unresolved()
+                for name in cache.take_queries(MAX_QUERIES_PER_ROUND):
+                    cache.record_response(name, await self._blocking(partial(mdns.resolve, name)))
+                self._add_hints(cache.hints())
+                metrics = cache.metrics()
+                pulse.report(metrics, _format_status(metrics))
+                await wakeup.wait(0.0 if cache.has_pending_queries else POLL_INTERVAL_S)
         finally:
             with trio.CancelScope(shield=True):
                 await self._blocking(mdns.close)
 
-    async def _own_addresses(self) -> tuple[str, ...]:
+    async def _list_addresses(self) -> tuple[str, ...]:
         return await self._blocking(partial(list_local_addresses, self._listen))
 
-    def _interfaces(self, addresses: Sequence[str]) -> Sequence[str]:
-        """Where to multicast: what only this machine can reach is not told to others."""
+    def _select_interfaces(self, addresses: Sequence[str]) -> Sequence[str]:
+        """Return the multicast interfaces. A loopback-only node announces only on loopback."""
         local = all(address in LOOPBACK for address in addresses)
         return self._settings.interfaces or (addresses if local else ())
 
-    def _note(self, hints: Sequence[Hint]) -> None:
+    def _add_hints(self, hints: Sequence[Hint]) -> None:
         if self._book.add(hints, self._clock.now()):
-            self._found()
+            self._on_new_address()
 
 
-def _in_words(figures: Mapping[str, int]) -> str:
-    nodes, foreign = figures["nodes"], figures["foreign_clusters"]
+def _format_status(metrics: Mapping[str, int]) -> str:
+    nodes, foreign = metrics["nodes"], metrics["foreign_clusters"]
     others = f", and nodes of {foreign} other cluster(s)" if foreign else ""
     return f"{nodes} other node(s) of this cluster on this network{others}"

@@ -1,7 +1,7 @@
-"""The core of gossip under a clock, speaking through the streams of the mesh.
+"""Run the gossip protocol on a clock and the mesh's peer connections.
 
-Whoever owns the streams tells what comes (`receive`) and what becomes of them (`linked`, `lost`,
-`redial_failed`), and `look`s when the member table changed. None of these blocks.
+The owner of the connections calls `receive`, `on_connected`, `on_disconnected` and
+`on_redial_failed`, and calls `refresh_members` when the member table changes. None of these block.
 """
 
 import random
@@ -25,9 +25,12 @@ HEARTBEAT_REPLY = GossipPacket(Ack(0), (), ())
 
 
 class GossipDriver:
-    """Gossip of the node `me` in its life `boot`; `send` queues a message for a linked peer.
+    """The gossip service for one boot of node `me`.
 
-    `members` gives the member table, and `soft_state` how this node is now.
+    Args:
+        send: Queues a message for a connected peer and returns False if it was dropped.
+        members: Returns the member table.
+        soft_state: Returns this node's current soft state.
     """
 
     def __init__(
@@ -48,64 +51,64 @@ class GossipDriver:
         self.soft_states, self.counters = self._core.soft_states, self._core.counters
         self._table: dict[str, Peer] = {}
         self._links: set[str] = set()
-        self._heard_at: dict[str, float] = {}
+        self._last_contact: dict[str, float] = {}
 
     def receive(self, peer: str, message: GossipMessage) -> None:
-        """A linked peer has said something."""
-        now = self._heard_at[peer] = self._clock.now()
+        """Process a message from a connected peer."""
+        now = self._last_contact[peer] = self._clock.now()
         if message == HEARTBEAT:
             self._send(peer, HEARTBEAT_REPLY)
         elif message != HEARTBEAT_REPLY:
-            self._carry(self._core.receive(peer, message, now))
+            self._send_and_wake(self._core.receive(peer, message, now))
 
     def last_contact_ages(self) -> dict[str, float]:
         """Return the age in seconds of the last message from each peer."""
         now = self._clock.now()
-        return {peer: now - at for peer, at in self._heard_at.items()}
+        return {peer: now - at for peer, at in self._last_contact.items()}
 
     def on_connected(self, peer: str) -> None:
-        """There is a stream to a peer now."""
+        """Handle a new connection to a peer."""
         self._links.add(peer)
         self._send(peer, HEARTBEAT)
-        self._carry(self._core.on_connected(peer, self._clock.now()))
+        self._send_and_wake(self._core.on_connected(peer, self._clock.now()))
 
     def on_disconnected(self, peer: str) -> None:
-        """The stream to a peer has ended."""
+        """Handle the loss of a peer connection."""
         self._links.discard(peer)
-        self._carry(self._core.on_disconnected(peer, self._clock.now()))
+        self._send_and_wake(self._core.on_disconnected(peer, self._clock.now()))
 
     def on_redial_failed(self, peer: str) -> None:
-        """A peer whose stream had ended could not be dialled."""
-        self._carry(self._core.on_redial_failed(peer, self._clock.now()))
+        """Handle a failed attempt to reconnect to a peer."""
+        self._send_and_wake(self._core.on_redial_failed(peer, self._clock.now()))
 
     def refresh_members(self) -> None:
-        """The member table may have changed."""
+        """Reload the member table and apply any changes."""
         table = build_peer_table(self._members())
         if table != self._table:
             for departed in self._table.keys() - table.keys():
-                self._heard_at.pop(departed, None)
+                self._last_contact.pop(departed, None)
             self._table = table
-            self._carry(self._core.set_members(table, self._clock.now()))
+            self._send_and_wake(self._core.set_members(table, self._clock.now()))
 
     async def run(self, pulse: LoopReporter) -> None:
-        """Probe, tell and compare until cancelled."""
-        looks_at = publishes_at = self._clock.now()
+        """Run probes, gossip and anti-entropy until cancelled."""
+        refresh_at = publish_at = self._clock.now()
         while True:
             now = self._clock.now()
-            if now >= looks_at:
-                looks_at = now + REFRESH_INTERVAL_S
+            if now >= refresh_at:
+                refresh_at = now + REFRESH_INTERVAL_S
                 self.refresh_members()
                 self._send_heartbeats()
-                self._report(pulse, now)
-            if now >= publishes_at:
-                publishes_at = now + PUBLISH_INTERVAL_S
-                self._say(self._core.publish(self._soft_state(), now))
-            self._say(self._core.tick(now))
-            due = min(looks_at, publishes_at, self._core.next_at)
+                self._report_health(pulse, now)
+            if now >= publish_at:
+                publish_at = now + PUBLISH_INTERVAL_S
+                self._send_all(self._core.publish(self._soft_state(), now))
+            self._send_all(self._core.tick(now))
+            due = min(refresh_at, publish_at, self._core.next_at)
             await self._wakeup.wait(max(0.0, due - self._clock.now()))
 
     def member_statuses(self) -> dict[str, MemberStatus]:
-        """What is believed of every other member."""
+        """Return this node's view of every other member."""
         return self._core.member_statuses(self._clock.now())
 
     def _send_heartbeats(self) -> None:
@@ -114,25 +117,25 @@ class GossipDriver:
             if peer not in self._table or self._table[peer].is_voter:
                 self._send(peer, HEARTBEAT)
 
-    def _report(self, pulse: LoopReporter, now: float) -> None:
-        core, standings = self._core, self._core.member_statuses(now)
-        seen = Counter(standing.status for standing in standings.values())
-        figures: dict[str, MetricValue] = {**seen, "ill_health": core.health.score}
-        figures |= asdict(core.counters)
+    def _report_health(self, pulse: LoopReporter, now: float) -> None:
+        core, statuses = self._core, self._core.member_statuses(now)
+        counts = Counter(member.status for member in statuses.values())
+        metrics: dict[str, MetricValue] = {**counts, "ill_health": core.health.score}
+        metrics |= asdict(core.counters)
         # Only voters count: any number of workers may be down without a partition.
         voters = [node for node, peer in self._table.items() if peer.is_voter]
-        down = sum(node in standings and standings[node].status == "dead" for node in voters)
+        down = sum(node in statuses and statuses[node].status == "dead" for node in voters)
         if voters and 2 * down >= len(voters):
             reason = f"partitioned: {down} of {len(voters)} voters are unreachable"
-            pulse.report(figures, reason, healthy=False)
+            pulse.report(metrics, reason, healthy=False)
         else:
-            pulse.report(figures, f"{seen['alive']} of {len(standings)} peers are alive")
+            pulse.report(metrics, f"{counts['alive']} of {len(statuses)} peers are alive")
 
-    def _carry(self, sends: OutgoingMessages) -> None:
-        """Say what an event from outside calls for; it may also call for an earlier tick."""
-        self._say(sends)
+    def _send_and_wake(self, messages: OutgoingMessages) -> None:
+        """Send messages and wake the loop, because the next tick may now be earlier."""
+        self._send_all(messages)
         self._wakeup.notify()
 
-    def _say(self, sends: OutgoingMessages) -> None:
-        for peer, message in sends:
+    def _send_all(self, messages: OutgoingMessages) -> None:
+        for peer, message in messages:
             self._core.counters.dropped += not self._send(peer, message)

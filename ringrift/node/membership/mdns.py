@@ -1,8 +1,8 @@
-"""Multicast DNS: announces this node on the local network and hears who else is announced.
+"""Multicast DNS: announce this node on the local network and browse for other nodes.
 
-Anybody on that network may say anything, so all of it is bounded and checked, and what does not fit
-is counted, not believed. The library has threads of its own: `Mdns` blocks, so it is called through
-a `BlockingRunner`, and only `changed` is called by a thread of the library.
+Announcements are untrusted, so they are bounded and validated; invalid ones are only counted. The
+zeroconf library runs its own threads. `Mdns` methods block and must be called through a `Blocking`.
+Only the `changed` callback runs on a zeroconf thread.
 """
 
 import ipaddress
@@ -19,7 +19,7 @@ import psutil
 from ringrift.node.membership.addresses import MAX_ADDRESSES, Hint, is_unicast
 
 MAX_NAMES = 128
-"""Announcements that are kept in mind; more are not looked at until some are withdrawn."""
+"""Maximum number of cached service names."""
 
 _FIELDS = {
     b"incarnation": re.compile(rb"[0-9a-f]{32}"),
@@ -30,7 +30,7 @@ _FIELDS = {
 
 @dataclass(frozen=True, slots=True)
 class Announcement:
-    """I am `node` of the cluster `incarnation`, run `version` and accept streams at `port`."""
+    """A node's announced ID, cluster ID, software version and peer port."""
 
     node: str
     cluster_id: str
@@ -38,141 +38,167 @@ class Announcement:
     port: int
 
     def txt(self) -> dict[str, str]:
-        """What the TXT record says; the port is the SRV record's."""
+        """Return the TXT record, in which `incarnation` is the cluster ID. SRV has the port."""
         return {"incarnation": self.cluster_id, "node": self.node, "version": self.version}
 
 
 @dataclass(frozen=True, slots=True)
 class ServiceRecords:
-    """What the records of one announced name said."""
+    """The DNS records of one service name."""
 
     txt: Mapping[bytes, bytes | None]
     addresses: tuple[str, ...]
     port: int | None
 
 
-def parse_records(answer: ServiceRecords) -> tuple[Announcement, tuple[str, ...]] | None:
-    """Return who announces, and at which addresses (at most 8); None when it makes no sense."""
+def parse_records(records: ServiceRecords) -> tuple[Announcement, tuple[str, ...]] | None:
+    """Return the announcement and up to 8 of its addresses, or None if the records are invalid."""
     values: dict[bytes, str] = {}
     for name, pattern in _FIELDS.items():
-        value = answer.txt.get(name) or b""
+        value = records.txt.get(name) or b""
         if not pattern.fullmatch(value):
             return None
         values[name] = value.decode("ascii")
-    if answer.port is None or not 1 <= answer.port <= 65_535:
+    if records.port is None or not 1 <= records.port <= 65_535:
         return None
-    who = Announcement(values[b"node"], values[b"incarnation"], values[b"version"], answer.port)
-    return who, tuple(_usable(answer.addresses))[:MAX_ADDRESSES]
+    announcement = Announcement(
+        values[b"node"], values[b"incarnation"], values[b"version"], records.port
+    )
+    return announcement, tuple(_filter_usable(records.addresses))[:MAX_ADDRESSES]
 
 
-def _usable(addresses: Iterable[str]) -> Iterable[str]:
+def _filter_usable(addresses: Iterable[str]) -> Iterable[str]:
     for text in addresses:
         try:
             address = ipaddress.ip_address(text)
         except ValueError:
             continue
-        # A link-local IPv6 address means nothing without the interface it was heard on.
+        # A link-local IPv6 address is unusable without its interface.
         if is_unicast(address) and not (address.version == 6 and address.is_link_local):
             yield str(address)
 
 
 @dataclass(frozen=True, slots=True)
-class _Heard:
-    """What is known behind a name; not yet anything, while nobody answered for it."""
+class _Service:
+    """The cached result for one service name. Empty until the name is resolved."""
 
-    answered: bool = False
-    who: Announcement | None = None
+    resolved: bool = False
+    announcement: Announcement | None = None
     hints: tuple[Hint, ...] = ()
 
 
 @dataclass(slots=True)
 class ServiceCache:
-    """All that is announced on this network now, by announced name."""
+    """The services currently announced on the local network, by name."""
 
     me: Announcement
-    _heard: dict[str, _Heard] = field(default_factory=dict[str, _Heard])
-    _asked: dict[str, None] = field(default_factory=dict[str, None])
+    _services: dict[str, _Service] = field(default_factory=dict[str, _Service])
+    _pending: dict[str, None] = field(default_factory=dict[str, None])
 
     def on_change(self, name: str, *, gone: bool) -> None:
-        """A name was announced, changed or (`gone`) withdrawn."""
+        """Handle a service being added, updated or, if `gone` is set, removed."""
         if gone:
             self._drop(name)
             return
-        if name not in self._heard and len(self._heard) >= MAX_NAMES:
-            useless = (n for n, heard in self._heard.items() if not self._is_ours(heard))
-            self._drop(next(useless, name))
-        if name in self._heard or len(self._heard) < MAX_NAMES:
-            self._heard.setdefault(name, _Heard())
-            self._asked[name] = None
+        if name not in self._services and len(self._services) >= MAX_NAMES:
+            evictable = (n for n, service in self._services.items() if not self._is_peer(service))
+            self._drop(next(evictable, name))
+        if name in self._services or len(self._services) < MAX_NAMES:
+            self._services.setdefault(name, _Service())
+            self._pending[name] = None
 
-    def take_queries(self, at_most: int) -> tuple[str, ...]:
-        """Take names whose records are to be asked for, the longest waiting first."""
-        names = tuple(self._asked)[:at_most]
+    def take_queries(self, limit: int) -> tuple[str, ...]:
+        """Remove and return the next names to resolve, oldest first."""
+        names = tuple(self._pending)[:limit]
         for name in names:
-            del self._asked[name]
+            del self._pending[name]
         return names
 
-    def record_response(self, name: str, answer: ServiceRecords | None) -> None:
-        """Take the records of a name, unless it was withdrawn meanwhile; None: nobody answered."""
-        if name in self._heard and answer is not None:
-            who, addresses = parse_records(answer) or (None, ())
-            self._heard[name] = _Heard(
-                True, who, tuple(Hint(a, who.port, who.node, "mdns") for a in addresses if who)
+    def record_response(self, name: str, records: ServiceRecords | None) -> None:
+        """Cache a name's records, unless the query failed (None) or the name has been removed."""
+        if name in self._services and records is not None:
+            announcement, addresses = parse_records(records) or (None, ())
+            self._services[name] = _Service(
+                True,
+                announcement,
+                tuple(
+                    Hint(a, announcement.port, announcement.node, "mdns")
+                    for a in addresses
+                    if announcement
+                ),
             )
 
     @property
     def has_pending_queries(self) -> bool:
-        """Whether there are names to ask for."""
-        return bool(self._asked)
+        """Whether any names are waiting to be resolved."""
+        return bool(self._pending)
 
     def retry_unresolved(self) -> None:
-        """Let the names that nobody answered for be asked for once more."""
-        self._asked |= {name: None for name, heard in self._heard.items() if not heard.answered}
+        """Queue all unresolved names again."""
+        self._pending |= {
+            name: None for name, service in self._services.items() if not service.resolved
+        }
 
     def hints(self) -> list[Hint]:
-        """Where other nodes of this cluster say they are."""
+        """Return the addresses announced by other nodes in this cluster."""
         return [
-            hint for heard in self._heard.values() if self._is_ours(heard) for hint in heard.hints
+            hint
+            for service in self._services.values()
+            if self._is_peer(service)
+            for hint in service.hints
         ]
 
     def metrics(self) -> dict[str, int]:
-        """Counts: other nodes of this cluster, other clusters and their nodes, what is no node."""
-        heard = self._heard.values()
-        others = {(h.who.cluster_id, h.who.node) for h in heard if h.who and not self._is_ours(h)}
+        """Count peers, foreign nodes, foreign clusters and invalid announcements."""
+        services = self._services.values()
+        others = {
+            (s.announcement.cluster_id, s.announcement.node)
+            for s in services
+            if s.announcement and not self._is_peer(s)
+        }
         others.discard((self.me.cluster_id, self.me.node))
         return {
-            "nodes": len({h.who.node for h in heard if h.who and self._is_ours(h)}),
+            "nodes": len(
+                {s.announcement.node for s in services if s.announcement and self._is_peer(s)}
+            ),
             "foreign_nodes": len(others),
-            "foreign_clusters": len({incarnation for incarnation, _ in others}),
-            "unreadable": sum(h.answered and h.who is None for h in heard),
+            "foreign_clusters": len({cluster_id for cluster_id, _ in others}),
+            "unreadable": sum(s.resolved and s.announcement is None for s in services),
         }
 
-    def _is_ours(self, heard: _Heard) -> bool:
-        """Whether another node of this cluster is behind it."""
-        who, me = heard.who, self.me
-        return who is not None and who.cluster_id == me.cluster_id and who.node != me.node
+    def _is_peer(self, service: _Service) -> bool:
+        """Return whether the service is another node in this cluster."""
+        announcement, me = service.announcement, self.me
+        return (
+            announcement is not None
+            and announcement.cluster_id == me.cluster_id
+            and announcement.node != me.node
+        )
 
     def _drop(self, name: str) -> None:
-        self._heard.pop(name, None)
-        self._asked.pop(name, None)
+        self._services.pop(name, None)
+        self._pending.pop(name, None)
 
 
 SERVICE = "_ringrift._tcp.local."
 MAX_LABEL = 60
-"""Characters of a name in DNS (63), less those that tell two of the same name apart."""
+"""The DNS label limit (63), minus space for a suffix that resolves name conflicts."""
 QUERY_TIMEOUT_MS = 1_000
-"""How long the records of an announced name are waited for."""
+"""Timeout for resolving one service name."""
 
 
 class MdnsError(Exception):
-    """Why nothing can be announced or heard; one sentence."""
+    """Announcing or browsing over mDNS failed."""
 
 
 class Mdns:
-    """An announcement that stands, and an ear, until `close`.
+    """An mDNS registration and browser, active until `close`.
 
-    Making one blocks for about two seconds. `interfaces` are addresses or names of interfaces, none
-    means all; `changed(name, gone)` must not block. Raises `MdnsError`.
+    The constructor blocks for about two seconds and raises `MdnsError` on failure.
+
+    Args:
+        interfaces: Interface names or addresses. Empty means all interfaces.
+        changed: Called with (name, gone) when a service changes. It must not block.
     """
 
     def __init__(
@@ -182,21 +208,21 @@ class Mdns:
         interfaces: Sequence[str],
         changed: Callable[[str, bool], None],
     ) -> None:
-        # A node that needs no mDNS need not pay for this import.
+        # Import lazily, so that nodes without mDNS avoid the cost.
         import zeroconf as z
 
-        def tell(*, name: str, state_change: z.ServiceStateChange, **_: Any) -> None:
+        def on_change(*, name: str, state_change: z.ServiceStateChange, **_: Any) -> None:
             changed(name, state_change is z.ServiceStateChange.Removed)
 
         self._z = z
         try:
             self._zeroconf = z.Zeroconf(
-                select_multicast_interfaces(interfaces, _own(), sys.platform)
+                select_multicast_interfaces(interfaces, _list_interfaces(), sys.platform)
             )
         except (OSError, RuntimeError) as error:
             raise MdnsError(
-                f"this machine cannot multicast on {', '.join(interfaces) or 'any interface'}: "
-                f"{error}; correct [discovery] interfaces, or set mdns = false"
+                f"cannot multicast on {', '.join(interfaces) or 'any interface'}: {error}; check "
+                "[discovery] interfaces, or set mdns = false"
             ) from error
         try:
             service = z.ServiceInfo(
@@ -206,16 +232,16 @@ class Mdns:
                 properties=me.txt(),
                 parsed_addresses=list(addresses),
             )
-            # The name is for people; who it is, the TXT record says.
+            # The name is only for display. The TXT record identifies the node.
             self._zeroconf.register_service(service, allow_name_change=True)
-            self._browser = z.ServiceBrowser(self._zeroconf, SERVICE, [tell])
+            self._browser = z.ServiceBrowser(self._zeroconf, SERVICE, [on_change])
         except (OSError, RuntimeError, z.Error) as error:
             self._zeroconf.close()
             reason = str(error) or type(error).__name__
-            raise MdnsError(f"this node cannot be announced: {reason}") from error
+            raise MdnsError(f"cannot announce this node: {reason}") from error
 
     def resolve(self, name: str) -> ServiceRecords | None:
-        """Ask for the records of an announced name; None when there is no answer."""
+        """Query the records of a service name, or return None if there is no response."""
         with suppress(OSError, self._z.Error):
             service = self._z.ServiceInfo(SERVICE, name)
             if service.request(self._zeroconf, QUERY_TIMEOUT_MS):
@@ -225,52 +251,51 @@ class Mdns:
         return None
 
     def close(self) -> None:
-        """Withdraw the announcement and end the library's threads; takes a quarter of a second."""
-        # A browser that is not cancelled first leaves its thread behind.
+        """Withdraw the announcement and stop zeroconf's threads. Takes about 0.25 s."""
+        # Cancel the browser first, or its thread leaks.
         self._browser.cancel()
         self._zeroconf.close()
 
 
 InterfaceTable = Mapping[str, tuple[int, Sequence[str]]]
-"""The interfaces of a machine by name: each with its number and its addresses."""
+"""The index and addresses of each network interface, by name."""
 
 
 def select_multicast_interfaces(
-    wanted: Sequence[str], own: InterfaceTable, platform: str
+    requested: Sequence[str], available: InterfaceTable, platform: str
 ) -> list[str | int]:
-    """Where to multicast: an interface by its IPv4 addresses, and by its number for IPv6.
+    """Return the interfaces to multicast on: addresses for IPv4 and indexes for IPv6.
 
-    `wanted` are names or addresses, none means all interfaces. Raises `MdnsError` for one that is
-    not there.
+    `requested` lists names or addresses; empty means all interfaces. Raises `MdnsError` if a
+    requested interface does not exist.
     """
-    places: list[str | int] = []
-    for each in wanted or own:
-        number, addresses = own.get(each, (0, ()))
-        if not addresses and not any(each in known for _, known in own.values()):
+    selected: list[str | int] = []
+    for interface in requested or available:
+        number, addresses = available.get(interface, (0, ()))
+        if not addresses and not any(interface in known for _, known in available.values()):
             raise MdnsError(
-                f"there is no interface {each!r} with an address, there are "
-                f"{', '.join(sorted(own))}; correct [discovery] interfaces"
+                f"interface {interface!r} does not exist or has no address (available: "
+                f"{', '.join(sorted(available))}); check [discovery] interfaces"
             )
-        places += [a for a in addresses if ":" not in a] if addresses else [each]
-        places += [number] if any(map(_is_global_6, addresses)) else []
-    if wanted and not places:
+        selected += [a for a in addresses if ":" not in a] if addresses else [interface]
+        selected += [number] if any(map(_is_routable_ipv6, addresses)) else []
+    if requested and not selected:
         raise MdnsError(
-            f"{', '.join(wanted)} has no address that others can be told; correct [discovery] "
-            "interfaces"
+            f"{', '.join(requested)} has no routable address; check [discovery] interfaces"
         )
-    old = [place for place in places if isinstance(place, str) and ":" not in place]
-    # There a socket for both takes part in no multicast of IPv4.
-    one_family = platform == "darwin" and any(not place.startswith("127.") for place in old)
-    return [*old] if one_family else places
+    ipv4 = [item for item in selected if isinstance(item, str) and ":" not in item]
+    # On macOS, a dual-stack socket cannot join IPv4 multicast groups.
+    ipv4_only = platform == "darwin" and any(not item.startswith("127.") for item in ipv4)
+    return [*ipv4] if ipv4_only else selected
 
 
-def _is_global_6(text: str) -> bool:
-    """Whether it is an IPv6 address that others can be told; every container's cable has others."""
+def _is_routable_ipv6(text: str) -> bool:
+    """Return whether this is a routable IPv6 address. Container interfaces have link-local ones."""
     address = ipaddress.ip_address(text)
     return address.version == 6 and not address.is_link_local and not address.is_loopback
 
 
-def _own() -> dict[str, tuple[int, list[str]]]:
+def _list_interfaces() -> dict[str, tuple[int, list[str]]]:
     numbers = {name: number for number, name in socket.if_nameindex()}
     known = {
         name: [a.address for a in addresses if a.family in (socket.AF_INET, socket.AF_INET6)]

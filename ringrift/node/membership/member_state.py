@@ -1,12 +1,13 @@
-"""What is known of each member, and what is still to be passed on.
+"""Member states, broadcast queues and the probe topology.
 
-`MemberStates` keeps the strongest statement heard. Statements are ordered by (boot, incarnation, alive <
-suspect < dead): a later boot beats all that was said of an earlier one, a denial beats the
-suspicion that it answers, and death within one incarnation is final. Taking the greatest is
-commutative, associative and idempotent, so nodes that heard the same believe the same.
+`MemberStates` keeps the highest-precedence statement about each member, ordered by (boot,
+incarnation, alive < suspect < dead). A later boot overrides earlier boots, a refutation overrides a
+suspicion, and death is final within an incarnation. The merge is commutative, associative and
+idempotent, so nodes that receive the same statements converge.
 
-`Peers` says who may judge whom. Nodes that accept connections have streams with one another, the
-others with their anchors only; whoever may have a stream with a member observes it, nobody else.
+`Topology` determines which nodes may probe and suspect a member: those that can have a connection
+to it. Nodes that accept inbound connections form a full mesh; the rest connect only to their
+relays.
 """
 
 from collections.abc import Iterable, Mapping
@@ -18,22 +19,26 @@ from ringrift.wire.peer import MemberUpdate, SoftState, SoftStateUpdate, Status
 
 _RANK: dict[Status, int] = {"alive": 0, "suspect": 1, "dead": 2}
 MAX_ACCUSERS = 4
-"""Of more who suspect the same, none is noted: its time is at its shortest then."""
+"""Maximum accusers recorded per suspicion. At this count the timeout is already at its minimum."""
 
 Precedence = tuple[int, int, int]
 
 
 def precedence(statement: MemberUpdate) -> Precedence:
-    """What statements are compared by; the greater is believed."""
+    """Return the sort key of a statement. A higher key overrides a lower one."""
     return statement.boot, statement.incarnation, _RANK[statement.status]
 
 
 @dataclass(slots=True)
 class MemberState:
-    """`statement` since `since` (the caller's clock), and `lived` (the timers').
+    """The current statement about one member.
 
-    `accusers` are who made it, in order. `cut` is True when this node saw the member's stream
-    break, could not dial it again, and others who answer could not reach it either.
+    Attributes:
+        since: When the statement was accepted, on the caller's clock.
+        since_active: The same instant in `Timers.active_time`.
+        accusers: The nodes that made the statement, in order of arrival.
+        disconnected: The connection broke, redialing failed, and responsive peers could not reach
+            the member either.
     """
 
     statement: MemberUpdate
@@ -48,26 +53,26 @@ class MemberState:
 
 
 class MemberStates:
-    """Beliefs by member."""
+    """The state of each member, by node ID."""
 
     def __init__(self) -> None:
         self.by_node: dict[str, MemberState] = {}
 
     def merge(
-        self, said: MemberUpdate, now: float, lived: float
+        self, statement: MemberUpdate, now: float, active_time: float
     ) -> Literal["new", "confirmed", "known"]:
-        """Take a statement in: it changed the belief, confirmed a suspicion, or neither."""
-        belief = self.by_node.get(said.about)
-        if belief is None or precedence(said) > precedence(belief.statement):
-            self.by_node[said.about] = MemberState(said, now, lived, [said.by])
+        """Merge a statement and return whether it was new, a confirmation or already known."""
+        state = self.by_node.get(statement.about)
+        if state is None or precedence(statement) > precedence(state.statement):
+            self.by_node[statement.about] = MemberState(statement, now, active_time, [statement.by])
             return "new"
         if (
-            said.status == "suspect"
-            and precedence(said) == precedence(belief.statement)
-            and said.by not in belief.accusers
-            and len(belief.accusers) < MAX_ACCUSERS
+            statement.status == "suspect"
+            and precedence(statement) == precedence(state.statement)
+            and statement.by not in state.accusers
+            and len(state.accusers) < MAX_ACCUSERS
         ):
-            belief.accusers.append(said.by)
+            state.accusers.append(statement.by)
             return "confirmed"
         return "known"
 
@@ -75,65 +80,73 @@ class MemberStates:
 T = TypeVar("T")
 
 BroadcastKey = tuple[str, str]
-"""Whom a rumour is about, and who began it."""
+"""The subject and the originator of a broadcast."""
 
 
 @dataclass(slots=True)
-class _Rumour(Generic[T]):
+class _Broadcast(Generic[T]):
     item: T
-    left: int
-    told: dict[str, int] = field(default_factory=dict[str, int])
+    remaining: int
+    sent: dict[str, int] = field(default_factory=dict[str, int])
 
 
 class BroadcastQueue(Generic[T]):
-    """Rumours by key; each is told to a bounded number of peers once, and to each of `always`,
-    who have few that tell them anything, `repeats` times."""
+    """A queue of gossip broadcasts with limited retransmission.
+
+    Each broadcast is sent once each to a bounded number of peers. It is also sent `repeats` times
+    to every peer in `dependents`, because those peers have few other sources.
+    """
 
     def __init__(self, repeats: int) -> None:
         self.dependents: frozenset[str] = frozenset()
         self._repeats = repeats
-        self._rumours: dict[BroadcastKey, _Rumour[T]] = {}
+        self._broadcasts: dict[BroadcastKey, _Broadcast[T]] = {}
 
     def put(self, key: BroadcastKey, item: T, times: int) -> None:
-        """Tell something so many times, in place of what there was under its key."""
-        self._rumours[key] = _Rumour(item, times)
+        """Queue an item for `times` transmissions, replacing any item with the same key."""
+        self._broadcasts[key] = _Broadcast(item, times)
 
     def drop(self, key: BroadcastKey) -> None:
-        self._rumours.pop(key, None)
+        self._broadcasts.pop(key, None)
 
     def mark_known(self, peer: str, key: BroadcastKey) -> None:
-        """A peer has told what is under the key, so it need not be told."""
-        rumour = self._rumours.get(key)
-        if rumour is not None:
-            rumour.told[peer] = self._repeats
+        """Record that a peer already has a broadcast, so that it is not sent there."""
+        broadcast = self._broadcasts.get(key)
+        if broadcast is not None:
+            broadcast.sent[peer] = self._repeats
 
     def pending_peers(self, peers: Iterable[str]) -> list[str]:
-        """Those of the peers to whom there is something to tell."""
-        rumours = self._rumours.values()
-        return [peer for peer in peers if any(self._wanted(peer, r) for r in rumours)]
+        """Return the subset of `peers` that have pending broadcasts."""
+        broadcasts = self._broadcasts.values()
+        return [peer for peer in peers if any(self._should_send(peer, b) for b in broadcasts)]
 
-    def take(self, peer: str, most: int) -> list[T]:
-        """What to tell a peer now, what was told least first; counted as told."""
-        chosen = [r for r in self._rumours.values() if self._wanted(peer, r)]
-        chosen.sort(key=lambda rumour: -rumour.left)
-        for rumour in chosen[:most]:
-            rumour.told[peer] = rumour.told.get(peer, 0) + 1
-            rumour.left -= 1
-        self._forget_old()
-        return [rumour.item for rumour in chosen[:most]]
+    def take(self, peer: str, limit: int) -> list[T]:
+        """Return up to `limit` items for a peer, least transmitted first, and mark them as sent."""
+        chosen = [b for b in self._broadcasts.values() if self._should_send(peer, b)]
+        chosen.sort(key=lambda broadcast: -broadcast.remaining)
+        for broadcast in chosen[:limit]:
+            broadcast.sent[peer] = broadcast.sent.get(peer, 0) + 1
+            broadcast.remaining -= 1
+        self._prune()
+        return [broadcast.item for broadcast in chosen[:limit]]
 
-    def _wanted(self, peer: str, rumour: _Rumour[T]) -> bool:
-        told = rumour.told.get(peer, 0)
-        return told < self._repeats if peer in self.dependents else told == 0 and rumour.left > 0
+    def _should_send(self, peer: str, broadcast: _Broadcast[T]) -> bool:
+        sent = broadcast.sent.get(peer, 0)
+        return (
+            sent < self._repeats
+            if peer in self.dependents
+            else sent == 0 and broadcast.remaining > 0
+        )
 
-    def _forget_old(self) -> None:
+    def _prune(self) -> None:
         old = [
             key
-            for key, rumour in self._rumours.items()
-            if rumour.left <= 0 and not any(self._wanted(peer, rumour) for peer in self.dependents)
+            for key, broadcast in self._broadcasts.items()
+            if broadcast.remaining <= 0
+            and not any(self._should_send(peer, broadcast) for peer in self.dependents)
         ]
         for key in old:
-            del self._rumours[key]
+            del self._broadcasts[key]
 
 
 _MAX_AGE_MS = 2**53
@@ -141,7 +154,7 @@ _MAX_AGE_MS = 2**53
 
 @dataclass(frozen=True, slots=True)
 class SoftStateRecord:
-    """A node's soft state of (`boot`, `version`), said at `said_at` on this node's clock."""
+    """One version of a node's soft state. `published_at` is on the local clock."""
 
     boot: int
     version: int
@@ -149,34 +162,34 @@ class SoftStateRecord:
     state: SoftState
 
     def to_message(self, node: str, now: float) -> SoftStateUpdate:
-        """The state as it is told to others now."""
+        """Build the wire message for this record, including its current age."""
         age_ms = min(_MAX_AGE_MS, int(1000 * max(0.0, now - self.published_at)))
         return SoftStateUpdate(node, self.boot, self.version, age_ms, self.state)
 
 
 class SoftStates:
-    """Soft states by node: the last writer, which is always the node itself, wins."""
+    """Soft state by node ID. Each node writes only its own, and the latest version wins."""
 
     def __init__(self) -> None:
         self.by_node: dict[str, SoftStateRecord] = {}
 
     def merge(self, soft: SoftStateUpdate, now: float) -> bool:
-        """Take a state in; whether it was newer than what there was."""
+        """Merge a soft state and return whether it was newer than the stored one."""
         if self.version(soft.node) >= (soft.boot, soft.version):
             return False
-        said_at = now - soft.age_ms / 1000
-        self.by_node[soft.node] = SoftStateRecord(soft.boot, soft.version, said_at, soft.state)
+        published_at = now - soft.age_ms / 1000
+        self.by_node[soft.node] = SoftStateRecord(soft.boot, soft.version, published_at, soft.state)
         return True
 
     def version(self, node: str) -> tuple[int, int]:
-        """What is known of a node, as (boot, version); smaller than any when nothing is."""
-        kept = self.by_node.get(node)
-        return (-1, -1) if kept is None else (kept.boot, kept.version)
+        """Return the stored (boot, version) of a node, or (-1, -1) if there is none."""
+        record = self.by_node.get(node)
+        return (-1, -1) if record is None else (record.boot, record.version)
 
 
 @dataclass(frozen=True, slots=True)
 class Peer:
-    """One member: whether it votes, accepts connections, or else through whom it is reached."""
+    """A member's role and reachability. `relays` applies if it accepts no inbound connections."""
 
     is_voter: bool = False
     inbound: bool = True
@@ -184,12 +197,12 @@ class Peer:
 
     @property
     def is_witness(self) -> bool:
-        """Whether its word on a stream that broke is enough to have others look at once."""
+        """Whether a failed redial by this node triggers an immediate indirect probe."""
         return self.is_voter or self.inbound
 
 
 def build_peer_table(members: Iterable[Member]) -> dict[str, Peer]:
-    """The places of those members that are nodes and have ever lived."""
+    """Build the peer table from the members that are nodes and have booted at least once."""
     return {
         row.id: Peer(row.role == "voter", row.life.reach.inbound, frozenset(row.life.reach.anchors))
         for row in members
@@ -198,27 +211,27 @@ def build_peer_table(members: Iterable[Member]) -> dict[str, Peer]:
 
 
 class Topology:
-    """The member table, and what follows from it for one node."""
+    """The member table and the probe relationships derived from it, as seen by one node."""
 
     def __init__(self, me: str, table: Mapping[str, Peer]) -> None:
         self.table = dict(table)
-        inbound = frozenset(name for name, place in table.items() if place.inbound)
-        self._observers: dict[str, frozenset[str]] = {
-            name: (inbound if place.inbound else place.relays & inbound) - {name}
-            for name, place in table.items()
+        inbound = frozenset(name for name, peer in table.items() if peer.inbound)
+        self._probers: dict[str, frozenset[str]] = {
+            name: (inbound if peer.inbound else peer.relays & inbound) - {name}
+            for name, peer in table.items()
         }
         clients: dict[str, set[str]] = {}
-        for name, place in table.items():
-            if not place.inbound:
-                for anchor in place.relays & inbound:
-                    clients.setdefault(anchor, set()).add(name)
-        for anchor, names in clients.items():
-            self._observers[anchor] |= names
-        self.probe_targets = frozenset(n for n, who in self._observers.items() if me in who)
-        """Whom this node observes."""
+        for name, peer in table.items():
+            if not peer.inbound:
+                for relay in peer.relays & inbound:
+                    clients.setdefault(relay, set()).add(name)
+        for relay, names in clients.items():
+            self._probers[relay] |= names
+        self.probe_targets = frozenset(n for n, probers in self._probers.items() if me in probers)
+        """The members that this node probes."""
         self.relay_clients = frozenset(clients.get(me, ()))
-        """Who depends on this node, and two others, to hear anything."""
+        """The members that use this node as one of their three relays."""
 
     def probers(self, member: str) -> frozenset[str]:
-        """Who may judge a member; nobody, of one that is not there."""
-        return self._observers.get(member, frozenset())
+        """Return the nodes that may probe and suspect `member`. Empty for an unknown member."""
+        return self._probers.get(member, frozenset())

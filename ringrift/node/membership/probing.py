@@ -1,8 +1,8 @@
-"""Pings: whom this node probes when, by what ways, and what it concludes.
+"""The SWIM failure detector: probe scheduling, direct pings and indirect pings.
 
-A probe goes over the stream to the member, and when that stays unanswered for a while, or there is
-no stream, through others. Who is asked to ping for somebody answers in any case, by a `Nack` if it
-must: silence of those who are asked tells this node that the fault may be its own.
+A probe first pings the member directly. If that times out or there is no connection, it asks other
+nodes to ping the member. These helpers always reply, with a `Nack` if necessary, so missing replies
+suggest that the fault is local (Lifeguard).
 """
 
 import random
@@ -20,39 +20,42 @@ from ringrift.node.membership.timing import (
 from ringrift.wire.peer import Ack, IndirectPing, Nack, Ping, ProbeMessage, Status
 
 INDIRECT_PROBES = 3
-"""How many are asked to ping for this node."""
+"""Number of peers asked to ping a target indirectly."""
 MAX_FORWARDED_PINGS = 256
-"""Most pings for others under way; beyond, the answer is a `Nack` at once."""
+"""Maximum concurrent pings on behalf of other nodes. Further requests get an immediate `Nack`."""
 NACK_TIMEOUT_FRACTION = 0.5
-"""After this share of the asker's patience it is told that there was no answer yet."""
+"""Fraction of the requester's timeout after which a helper sends a `Nack`."""
 
 
 @dataclass(slots=True)
 class _Probe:
-    """`silent` are those of the `asked` who have said nothing yet."""
+    """A probe in progress. `pending` holds the `helpers` that have not replied yet."""
 
     number: int
     target: str
-    cut: bool
-    asked: frozenset[str] = frozenset()
-    silent: set[str] = field(default_factory=set[str])
+    disconnected: bool
+    helpers: frozenset[str] = frozenset()
+    pending: set[str] = field(default_factory=set[str])
 
 
 @dataclass(frozen=True, slots=True)
-class _Relay:
-    """A ping to `target` on behalf of `asker`, under the asker's number."""
+class _ForwardedPing:
+    """A ping to `target` on behalf of `requester`. `number` is the requester's probe number."""
 
-    asker: str
+    requester: str
     number: int
     target: str
 
 
 class FailureDetector:
-    """The probes of one node.
+    """The failure detector of one node.
 
-    `links` are the peers there is a stream to, `speak` says a word to one of them, `believed` is
-    what is believed of a member, and `failed` is called with one that could not be reached, and
-    whether it is cut off.
+    Args:
+        links: The connected peers, kept up to date by the caller.
+        send: Sends a probe message to a connected peer.
+        get_status: Returns a member's current status, if known.
+        on_failure: Called with the target of a failed probe and whether its disconnection was
+            confirmed.
     """
 
     def __init__(
@@ -70,140 +73,150 @@ class FailureDetector:
     ) -> None:
         self._timing, self._timers, self._rng = timing, timers, rng
         self._health, self._counters, self._links = health, counters, links
-        self._speak, self._believed, self._failed = send, get_status, on_failure
-        self._places = Topology("", {})
+        self._send, self._get_status, self._on_failure = send, get_status, on_failure
+        self._topology = Topology("", {})
         self._due: dict[str, float] = {}
-        self._numbers = 0
+        self._last_number = 0
         self._probes: dict[int, _Probe] = {}
-        self._of: dict[str, _Probe] = {}
-        self._relays: dict[int, _Relay] = {}
+        self._by_target: dict[str, _Probe] = {}
+        self._forwarded: dict[int, _ForwardedPing] = {}
 
-    def set_topology(self, places: Topology) -> None:
-        """Observe the members that this node has to, and nobody else."""
-        self._places = places
-        for target in [target for target in self._due if target not in places.probe_targets]:
+    def set_topology(self, topology: Topology) -> None:
+        """Update the probe schedule to cover exactly this node's probe targets."""
+        self._topology = topology
+        for target in [target for target in self._due if target not in topology.probe_targets]:
             del self._due[target]
-            self._end(target)
-        for target in sorted(places.probe_targets - self._due.keys()):
-            self._plan(target, self._rng.random() * self._period(target))
+            self._remove_probe(target)
+        for target in sorted(topology.probe_targets - self._due.keys()):
+            self._schedule_probe(target, self._rng.random() * self._next_probe_delay(target))
 
     def probe_soon(self, target: str) -> None:
-        """Probe a suspect soon, so that in one interval enough observers do to settle it.
+        """Schedule an extra probe of a suspect, so enough confirmations arrive in one interval.
 
-        The usual probes keep their times: observers that all began anew would all wait together.
+        Regular probes keep their schedule, because resetting it would synchronize the probers.
         """
-        everyone = len(self._places.probers(target))
-        within = self._timing.probe_interval * max(1.0, everyone / (2 * CONFIRMATIONS))
-        self._timers.call_later(self._rng.random() * within, self._look_again, target)
+        probers = len(self._topology.probers(target))
+        within = self._timing.probe_interval * max(1.0, probers / (2 * CONFIRMATIONS))
+        self._timers.call_later(self._rng.random() * within, self._probe_if_suspect, target)
 
-    def probe_now(self, target: str, *, cut: bool = False) -> None:
-        """Probe a member at once, in place of a probe that is under way.
+    def probe_now(self, target: str, *, disconnected: bool = False) -> None:
+        """Probe a member immediately, replacing any probe in progress.
 
-        `cut` says that the stream to it is gone for good, as far as this node can tell.
+        `disconnected` means that the connection closed and redialing failed.
         """
-        under_way = self._of.get(target)
-        if target not in self._due or (cut and under_way is not None and under_way.cut):
+        current = self._by_target.get(target)
+        if target not in self._due or (
+            disconnected and current is not None and current.disconnected
+        ):
             return
-        self._end(target)
-        self._numbers += 1
+        self._remove_probe(target)
+        self._last_number += 1
         self._counters.probes += 1
-        probe = _Probe(self._numbers, target, cut)
-        self._probes[probe.number] = self._of[target] = probe
-        factor = self._health.multiplier
-        self._timers.call_later(self._timing.probe_interval * factor, self._give_up, probe)
+        probe = _Probe(self._last_number, target, disconnected)
+        self._probes[probe.number] = self._by_target[target] = probe
+        multiplier = self._health.multiplier
+        self._timers.call_later(self._timing.probe_interval * multiplier, self._fail_probe, probe)
         if target in self._links:
-            self._speak(target, Ping(probe.number))
-            self._timers.call_later(self._timing.ping_timeout * factor, self._ask_others, probe)
+            self._send(target, Ping(probe.number))
+            self._timers.call_later(
+                self._timing.ping_timeout * multiplier, self._probe_indirectly, probe
+            )
         else:
-            self._ask_others(probe)
+            self._probe_indirectly(probe)
 
-    def receive(self, peer: str, word: ProbeMessage) -> None:
-        """Take in a word of probing."""
-        match word:
+    def receive(self, peer: str, message: ProbeMessage) -> None:
+        """Process a ping, indirect ping request, ack or nack."""
+        match message:
             case Ping(probe=number):
-                self._speak(peer, Ack(number))
+                self._send(peer, Ack(number))
             case IndirectPing():
-                self._ping_for(peer, word)
+                self._forward_ping(peer, message)
             case Ack(probe=number):
-                self._acked(peer, number)
+                self._on_ack(peer, number)
             case Nack(probe=number):
                 probe = self._probes.get(number)
                 if probe is not None:
-                    probe.silent.discard(peer)
-                    # Without a stream of one's own, nothing more can come.
-                    if probe.cut and probe.asked and not probe.silent:
-                        self._give_up(probe)
+                    probe.pending.discard(peer)
+                    # All helpers sent a nack and there is no direct connection, so fail early.
+                    if probe.disconnected and probe.helpers and not probe.pending:
+                        self._fail_probe(probe)
 
-    def _period(self, target: str) -> float:
-        observers = max(1, len(self._places.probers(target)))
+    def _next_probe_delay(self, target: str) -> float:
+        probers = max(1, len(self._topology.probers(target)))
         jitter = 0.75 + 0.5 * self._rng.random()
-        return self._timing.probe_interval * observers * self._health.multiplier * jitter
+        return self._timing.probe_interval * probers * self._health.multiplier * jitter
 
-    def _plan(self, target: str, seconds: float) -> None:
+    def _schedule_probe(self, target: str, seconds: float) -> None:
         self._due[target] = self._timers.active_time + seconds
-        self._timers.call_later(seconds, self._round, target, self._due[target])
+        self._timers.call_later(seconds, self._run_scheduled_probe, target, self._due[target])
 
-    def _round(self, target: str, planned: float) -> None:
+    def _run_scheduled_probe(self, target: str, planned: float) -> None:
         if self._due.get(target) == planned:
-            self._plan(target, self._period(target))
-            reachable = target in self._links or self._believed(target) in ("alive", "suspect")
-            if target not in self._of and reachable:
+            self._schedule_probe(target, self._next_probe_delay(target))
+            reachable = target in self._links or self._get_status(target) in ("alive", "suspect")
+            if target not in self._by_target and reachable:
                 self.probe_now(target)
 
-    def _look_again(self, target: str) -> None:
-        if target not in self._of and self._believed(target) == "suspect":
+    def _probe_if_suspect(self, target: str) -> None:
+        if target not in self._by_target and self._get_status(target) == "suspect":
             self.probe_now(target)
 
-    def _end(self, target: str) -> None:
-        probe = self._of.pop(target, None)
+    def _remove_probe(self, target: str) -> None:
+        probe = self._by_target.pop(target, None)
         if probe is not None:
             del self._probes[probe.number]
 
-    def _ask_others(self, probe: _Probe) -> None:
-        if self._of.get(probe.target) is not probe:
+    def _probe_indirectly(self, probe: _Probe) -> None:
+        if self._by_target.get(probe.target) is not probe:
             return
-        helpers = sorted(
+        candidates = sorted(
             peer
-            for peer in self._places.probers(probe.target) & self._links
-            if self._believed(peer) == "alive"
+            for peer in self._topology.probers(probe.target) & self._links
+            if self._get_status(peer) == "alive"
         )
-        chosen = self._rng.sample(helpers, min(INDIRECT_PROBES, len(helpers)))
-        probe.asked, probe.silent = frozenset(chosen), set(chosen)
+        chosen = self._rng.sample(candidates, min(INDIRECT_PROBES, len(candidates)))
+        probe.helpers, probe.pending = frozenset(chosen), set(chosen)
         self._counters.indirect += bool(chosen)
-        left = (self._timing.probe_interval - self._timing.ping_timeout) * self._health.multiplier
+        remaining = (
+            self._timing.probe_interval - self._timing.ping_timeout
+        ) * self._health.multiplier
         for helper in chosen:
-            self._speak(helper, IndirectPing(probe.number, probe.target, int(1000 * left)))
+            self._send(helper, IndirectPing(probe.number, probe.target, int(1000 * remaining)))
 
-    def _give_up(self, probe: _Probe) -> None:
-        if self._of.get(probe.target) is not probe:
+    def _fail_probe(self, probe: _Probe) -> None:
+        if self._by_target.get(probe.target) is not probe:
             return
-        self._end(probe.target)
+        self._remove_probe(probe.target)
         self._counters.failed += 1
-        self._health.record_failure(len(probe.silent) if probe.asked else 1)
-        self._failed(probe.target, probe.cut and len(probe.silent) < len(probe.asked))
+        self._health.record_failure(len(probe.pending) if probe.helpers else 1)
+        self._on_failure(
+            probe.target, probe.disconnected and len(probe.pending) < len(probe.helpers)
+        )
 
-    def _acked(self, peer: str, number: int) -> None:
-        relay = self._relays.get(number)
-        if relay is not None and peer == relay.target:
-            del self._relays[number]
-            self._speak(relay.asker, Ack(relay.number))
+    def _on_ack(self, peer: str, number: int) -> None:
+        forwarded = self._forwarded.get(number)
+        if forwarded is not None and peer == forwarded.target:
+            del self._forwarded[number]
+            self._send(forwarded.requester, Ack(forwarded.number))
         probe = self._probes.get(number)
-        if probe is not None and (peer == probe.target or peer in probe.asked):
-            self._end(probe.target)
+        if probe is not None and (peer == probe.target or peer in probe.helpers):
+            self._remove_probe(probe.target)
             self._health.record_success()
 
-    def _ping_for(self, asker: str, word: IndirectPing) -> None:
-        if word.target not in self._links or len(self._relays) >= MAX_FORWARDED_PINGS:
-            self._speak(asker, Nack(word.probe))
+    def _forward_ping(self, requester: str, message: IndirectPing) -> None:
+        if message.target not in self._links or len(self._forwarded) >= MAX_FORWARDED_PINGS:
+            self._send(requester, Nack(message.probe))
             return
-        self._numbers += 1
-        self._relays[self._numbers] = _Relay(asker, word.probe, word.target)
-        patience = word.patience_ms / 1000
-        self._timers.call_later(NACK_TIMEOUT_FRACTION * patience, self._nack, self._numbers)
-        self._timers.call_later(2 * patience, self._relays.pop, self._numbers, None)
-        self._speak(word.target, Ping(self._numbers))
+        self._last_number += 1
+        self._forwarded[self._last_number] = _ForwardedPing(
+            requester, message.probe, message.target
+        )
+        timeout = message.patience_ms / 1000
+        self._timers.call_later(NACK_TIMEOUT_FRACTION * timeout, self._send_nack, self._last_number)
+        self._timers.call_later(2 * timeout, self._forwarded.pop, self._last_number, None)
+        self._send(message.target, Ping(self._last_number))
 
-    def _nack(self, number: int) -> None:
-        relay = self._relays.get(number)
-        if relay is not None:
-            self._speak(relay.asker, Nack(relay.number))
+    def _send_nack(self, number: int) -> None:
+        forwarded = self._forwarded.get(number)
+        if forwarded is not None:
+            self._send(forwarded.requester, Nack(forwarded.number))

@@ -1,4 +1,4 @@
-"""Gossip of one node as a pure machine: told what happened and when, it returns what to send."""
+"""The SWIM protocol without I/O: takes events and the time, and returns messages to send."""
 
 import random
 from collections.abc import Iterable, Mapping
@@ -43,24 +43,24 @@ from ringrift.wire.peer import (
 )
 
 OutgoingMessages = list[tuple[str, GossipMessage]]
-"""What to send, as (peer, message)."""
+"""Messages to send, as (peer, message) pairs."""
 
 FANOUT = 3
-"""How many peers are told at once."""
+"""Number of peers contacted per gossip round."""
 RETRANSMIT_MULTIPLIER = 3
-"""A statement is told so many times the logarithm of the members, by each who hears it."""
+"""Each node retransmits a statement this many times log2 of the cluster size."""
 SOFT_STATE_TRANSMITS = 3
-"""A soft state is told so many times by each: nearly all hear it, comparing does the rest."""
+"""Transmissions of a soft state per node. Anti-entropy reaches the few nodes that miss it."""
 NEW_MEMBER_SYNC_S = 10.0
-"""So long others are asked again and again of a new member of which nothing is known."""
+"""How long to sync at a faster rate while a new member's status is unknown."""
 MAX_INCARNATION = 2**53
 
 
 @dataclass(frozen=True, slots=True)
 class MemberStatus:
-    """What this node believes of a member, for `since_s` seconds.
+    """This node's view of a member, unchanged for `since_s` seconds.
 
-    A member of which nobody has said anything, or nobody is left who might, is unknown.
+    The status is unknown if there is no statement about the member or all its probers are dead.
     """
 
     status: Status | Literal["unknown"]
@@ -71,10 +71,10 @@ class MemberStatus:
 
 
 class Gossip:
-    """Membership and soft state as `me` sees them, in its life `boot`.
+    """Membership and soft state as seen by one boot of node `me`.
 
-    Every call takes the time, in seconds that never go back, and returns what to send; `next_at`
-    says when `tick` has something to do. Only members that are linked are ever sent anything.
+    Each input method takes a monotonic time in seconds and returns the messages to send. Call
+    `tick` by `next_at`. Messages are addressed only to connected members.
     """
 
     def __init__(
@@ -86,338 +86,381 @@ class Gossip:
         self._rng, self._now = rng, now
         self._timers = Timers(now, timing.pause_threshold, timing.ping_timeout)
         self._links: set[str] = set()
-        self._places = Topology(me, {})
-        self._met: dict[str, float] = {}
-        self._beliefs, self._soft, self.sync_schedule = MemberStates(), SoftStates(), SyncSchedule()
+        self._topology = Topology(me, {})
+        self._added_at: dict[str, float] = {}
+        self._members, self._soft, self.sync_schedule = MemberStates(), SoftStates(), SyncSchedule()
         self._statements: BroadcastQueue[MemberUpdate] = BroadcastQueue(2)
-        self._news: BroadcastQueue[str] = BroadcastQueue(1)
-        self._telling, self._compare_at, self._said = False, 0.0, 0
-        self._sends: OutgoingMessages = []
-        self._probing = FailureDetector(
-            timing, self._timers, rng, self.health, self.counters, self._links,
-            send=self._speak, get_status=self._believed, on_failure=self._failed,
-        )  # fmt: skip
-        self._plan_compare(rng.random() * self.sync_schedule.interval)
+        self._soft_broadcasts: BroadcastQueue[str] = BroadcastQueue(1)
+        self._gossip_scheduled, self._sync_at, self._soft_version = False, 0.0, 0
+        self._outbox: OutgoingMessages = []
+        self._detector = FailureDetector(
+            timing,
+            self._timers,
+            rng,
+            self.health,
+            self.counters,
+            self._links,
+            send=self._send_with_updates,
+            get_status=self._get_status,
+            on_failure=self._on_probe_failed,
+        )
+        self._schedule_sync(rng.random() * self.sync_schedule.interval)
 
     @property
     def next_at(self) -> float:
-        """When `tick` is to be called, at the latest."""
+        """The time by which `tick` must next be called."""
         return self._timers.next_at
 
     def set_members(self, table: Mapping[str, Peer], now: float) -> OutgoingMessages:
-        """Know the members as they are now; who is not among them is forgotten."""
-        self._enter(now)
-        old = self._places.table
-        self._places = Topology(self.me, table)
-        for gone in old.keys() - table.keys():
-            self._forget(gone)
-        self._met = {n: self._met.get(n, now) for n in table if n != self.me}
-        self._depend()
-        self._probing.set_topology(self._places)
-        for belief in list(self._beliefs.by_node.values()):
-            if belief.status == "suspect":
-                self._await_death(belief)
+        """Replace the member table, discarding the state of removed members."""
+        self._advance_time(now)
+        old = self._topology.table
+        self._topology = Topology(self.me, table)
+        for removed in old.keys() - table.keys():
+            self._remove_member(removed)
+        self._added_at = {n: self._added_at.get(n, now) for n in table if n != self.me}
+        self._update_dependents()
+        self._detector.set_topology(self._topology)
+        for member_state in list(self._members.by_node.values()):
+            if member_state.status == "suspect":
+                self._start_suspicion_timer(member_state)
         for new in sorted(table.keys() - old.keys() - {self.me}):
             if new in self._links:
-                self._probing.probe_now(new)
-        if self._wonders():
-            self._plan_compare(self._rng.random() * self.timing.probe_interval)
-        return self._leave()
+                self._detector.probe_now(new)
+        if self._has_unknown_new_member():
+            self._schedule_sync(self._rng.random() * self.timing.probe_interval)
+        return self._drain_outbox()
 
     def on_connected(self, peer: str, now: float) -> OutgoingMessages:
-        """There is a stream to a peer now."""
-        self._enter(now)
+        """Handle a new connection to a peer."""
+        self._advance_time(now)
         self._links.add(peer)
-        self._depend()
-        self._probing.probe_now(peer)
+        self._update_dependents()
+        self._detector.probe_now(peer)
         if self.sync_schedule.mode == "partitioned":
-            self._compare(peer)
-        return self._leave()
+            self._start_sync(peer)
+        return self._drain_outbox()
 
     def on_disconnected(self, peer: str, now: float) -> OutgoingMessages:
-        """There is no stream to a peer any more."""
-        self._enter(now)
+        """Handle the loss of a peer connection."""
+        self._advance_time(now)
         self._links.discard(peer)
-        self._depend()
-        return self._leave()
+        self._update_dependents()
+        return self._drain_outbox()
 
     def on_redial_failed(self, peer: str, now: float) -> OutgoingMessages:
-        """A peer whose stream ended could not be dialled; a voter or anchor has others look."""
-        self._enter(now)
-        belief, mine = self._beliefs.by_node.get(peer), self._places.table.get(self.me)
+        """Handle a failed reconnect. A voter or relay starts an indirect probe immediately."""
+        self._advance_time(now)
+        member_state, own_entry = self._members.by_node.get(peer), self._topology.table.get(self.me)
         if (
-            belief is not None and belief.status != "dead" and not belief.disconnected
-            and mine is not None and mine.is_witness and peer not in self._links
-        ):  # fmt: skip
-            self._probing.probe_now(peer, cut=True)
-        return self._leave()
+            member_state is not None
+            and member_state.status != "dead"
+            and not member_state.disconnected
+            and own_entry is not None
+            and own_entry.is_witness
+            and peer not in self._links
+        ):
+            self._detector.probe_now(peer, disconnected=True)
+        return self._drain_outbox()
 
     def publish(self, state: SoftState, now: float) -> OutgoingMessages:
-        """Have everybody know how this node is."""
-        self._enter(now)
-        self._said += 1
-        self._hear_soft(SoftStateUpdate(self.me, self._own.boot, self._said, 0, state), self.me)
-        return self._leave()
+        """Publish a new version of this node's soft state."""
+        self._advance_time(now)
+        self._soft_version += 1
+        self._merge_soft_state(
+            SoftStateUpdate(self.me, self._own.boot, self._soft_version, 0, state), self.me
+        )
+        return self._drain_outbox()
 
     def receive(self, peer: str, message: GossipMessage, now: float) -> OutgoingMessages:
-        """Take in what a peer said."""
-        self._enter(now)
-        for said in message.statements:
-            self._hear(said, peer)
+        """Process a message from a peer."""
+        self._advance_time(now)
+        for statement in message.statements:
+            self._merge_statement(statement, peer)
         if not isinstance(message, SyncRequest):
             for soft in message.soft:
-                if soft.node != self.me and soft.node in self._places.table:
-                    self._hear_soft(soft, peer)
+                if soft.node != self.me and soft.node in self._topology.table:
+                    self._merge_soft_state(soft, peer)
         match message:
-            case GossipPacket(word=word):
-                if word is not None:
-                    self._probing.receive(peer, word)
+            case GossipPacket(word=probe):
+                if probe is not None:
+                    self._detector.receive(peer, probe)
             case SyncRequest():
-                self._fill(peer, message)
+                self._reply_to_sync(peer, message)
             case SyncReply(wants=wants):
                 if wants:
-                    self._send(peer, SyncReply((self._own,), self._told(wants)))
-        return self._leave()
+                    self._send(peer, SyncReply((self._own,), self._build_soft_messages(wants)))
+        return self._drain_outbox()
 
     def tick(self, now: float) -> OutgoingMessages:
-        self._enter(now)
+        self._advance_time(now)
         self._timers.run_due()
-        return self._leave()
+        return self._drain_outbox()
 
     def member_statuses(self, now: float) -> dict[str, MemberStatus]:
-        """What is believed of every other member."""
-        return {name: self._standing(name, now) for name in self._met}
+        """Return this node's view of every other member."""
+        return {name: self._build_member_status(name, now) for name in self._added_at}
 
     def soft_states(self) -> dict[str, SoftStateRecord]:
-        """The newest soft state of every member that has told one, this node among them."""
+        """Return the latest soft state of each member, including this node."""
         return dict(self._soft.by_node)
 
     def partition(self, now: float) -> Partition:
-        """How much of the cluster is seen."""
-        standings = (self._standing(name, now) for name in self._met)
-        # A suspect has not been missed yet.
-        return classify_partition((s.status in ("alive", "suspect"), s.since_s) for s in standings)
+        """Classify how much of the cluster this node can reach."""
+        statuses = (self._build_member_status(name, now) for name in self._added_at)
+        # Suspects still count as reachable.
+        return classify_partition((s.status in ("alive", "suspect"), s.since_s) for s in statuses)
 
-    def _standing(self, name: str, now: float) -> MemberStatus:
-        belief = self._beliefs.by_node.get(name)
-        if belief is None:
-            return MemberStatus("unknown", now - self._met[name])
-        status: Status | Literal["unknown"] = belief.status
-        observers = self._places.probers(name)
+    def _build_member_status(self, name: str, now: float) -> MemberStatus:
+        member_state = self._members.by_node.get(name)
+        if member_state is None:
+            return MemberStatus("unknown", now - self._added_at[name])
+        status: Status | Literal["unknown"] = member_state.status
+        probers = self._topology.probers(name)
         if (
-            status != "dead" and observers and self.me not in observers
-            and all(self._believed(anchor) == "dead" for anchor in observers)
-        ):  # fmt: skip
+            status != "dead"
+            and probers
+            and self.me not in probers
+            and all(self._get_status(prober) == "dead" for prober in probers)
+        ):
             status = "unknown"
-        said = belief.statement
-        accusers = () if belief.status == "alive" else tuple(belief.accusers)
-        return MemberStatus(status, now - belief.since, said.boot, said.incarnation, accusers)
+        statement = member_state.statement
+        accusers = () if member_state.status == "alive" else tuple(member_state.accusers)
+        return MemberStatus(
+            status, now - member_state.since, statement.boot, statement.incarnation, accusers
+        )
 
-    def _believed(self, name: str) -> Status | None:
-        belief = self._beliefs.by_node.get(name)
-        return None if belief is None else belief.status
+    def _get_status(self, name: str) -> Status | None:
+        member_state = self._members.by_node.get(name)
+        return None if member_state is None else member_state.status
 
-    def _enter(self, now: float) -> None:
+    def _advance_time(self, now: float) -> None:
         self._now = now
         if self._timers.advance(now):
             self.counters.stopped += 1
             self.health.record_failure()
 
-    def _leave(self) -> OutgoingMessages:
-        sends, self._sends = self._sends, []
-        return sends
+    def _drain_outbox(self) -> OutgoingMessages:
+        messages, self._outbox = self._outbox, []
+        return messages
 
     def _send(self, peer: str, message: GossipMessage) -> None:
-        if peer in self._links and peer in self._places.table:
-            self._sends.append((peer, message))
+        if peer in self._links and peer in self._topology.table:
+            self._outbox.append((peer, message))
 
-    def _speak(self, peer: str, word: ProbeMessage | None) -> None:
-        """Say a word, and what news there is for the peer, that it is itself accused first."""
+    def _send_with_updates(self, peer: str, probe: ProbeMessage | None) -> None:
+        """Send a message with piggybacked updates, putting any suspicion of the recipient first."""
         statements = [self._own]
-        belief = self._beliefs.by_node.get(peer)
-        if belief is not None and belief.status != "alive":
-            statements.append(belief.statement)
-        told = self._statements.take(peer, MAX_GOSSIP_UPDATES - len(statements))
-        statements += [said for said in told if said is not self._own]
-        # Soft state makes no traffic of its own: it rides on the pings.
-        soft = () if word is None else self._told(self._news.take(peer, MAX_GOSSIP_SOFT_STATES))
-        self._send(peer, GossipPacket(word, tuple(statements), soft))
+        member_state = self._members.by_node.get(peer)
+        if member_state is not None and member_state.status != "alive":
+            statements.append(member_state.statement)
+        updates = self._statements.take(peer, MAX_GOSSIP_UPDATES - len(statements))
+        statements += [statement for statement in updates if statement is not self._own]
+        # Soft state is only piggybacked on probe messages, so it adds no messages.
+        soft = (
+            ()
+            if probe is None
+            else self._build_soft_messages(self._soft_broadcasts.take(peer, MAX_GOSSIP_SOFT_STATES))
+        )
+        self._send(peer, GossipPacket(probe, tuple(statements), soft))
 
-    def _depend(self) -> None:
-        always = self._places.relay_clients & self._links
-        self._statements.dependents = self._news.dependents = always
+    def _update_dependents(self) -> None:
+        dependents = self._topology.relay_clients & self._links
+        self._statements.dependents = self._soft_broadcasts.dependents = dependents
 
-    def _forget(self, member: str) -> None:
-        belief = self._beliefs.by_node.pop(member, None)
-        if belief is not None:
-            self._drop(belief)
+    def _remove_member(self, member: str) -> None:
+        member_state = self._members.by_node.pop(member, None)
+        if member_state is not None:
+            self._cancel_broadcasts(member_state)
         self._soft.by_node.pop(member, None)
-        self._news.drop((member, ""))
+        self._soft_broadcasts.drop((member, ""))
 
-    def _hear(self, said: MemberUpdate, source: str) -> None:
-        if said.about == self.me:
-            self._hear_of_me(said)
+    def _merge_statement(self, statement: MemberUpdate, source: str) -> None:
+        if statement.about == self.me:
+            self._maybe_refute(statement)
             return
-        observers = self._places.probers(said.about)
-        if said.about not in self._places.table or (
-            said.by != said.about if said.status == "alive" else said.by not in observers
+        probers = self._topology.probers(statement.about)
+        if statement.about not in self._topology.table or (
+            statement.by != statement.about
+            if statement.status == "alive"
+            else statement.by not in probers
         ):
             self.counters.ignored += 1
             return
-        before = self._beliefs.by_node.get(said.about)
-        change = self._beliefs.merge(said, self._now, self._timers.active_time)
+        previous = self._members.by_node.get(statement.about)
+        change = self._members.merge(statement, self._now, self._timers.active_time)
         if change == "known":
-            self._statements.mark_known(source, (said.about, said.by))
+            self._statements.mark_known(source, (statement.about, statement.by))
             return
-        belief = self._beliefs.by_node[said.about]
-        if change == "new" and before is not None:
-            self._drop(before)
-        self._spread(said)
-        self._statements.mark_known(source, (said.about, said.by))
-        if said.status == "suspect":
-            self._await_death(belief)
-            if change == "new" and said.by != self.me:
-                self._probing.probe_soon(said.about)
-        before_s = self.sync_schedule.interval
+        member_state = self._members.by_node[statement.about]
+        if change == "new" and previous is not None:
+            self._cancel_broadcasts(previous)
+        self._broadcast(statement)
+        self._statements.mark_known(source, (statement.about, statement.by))
+        if statement.status == "suspect":
+            self._start_suspicion_timer(member_state)
+            if change == "new" and statement.by != self.me:
+                self._detector.probe_soon(statement.about)
+        previous_interval = self.sync_schedule.interval
         self.sync_schedule.update(self.partition(self._now))
-        if self.sync_schedule.interval < before_s:
-            self._plan_compare(self._rng.random() * self.sync_schedule.interval)
+        if self.sync_schedule.interval < previous_interval:
+            self._schedule_sync(self._rng.random() * self.sync_schedule.interval)
 
-    def _hear_of_me(self, said: MemberUpdate) -> None:
+    def _maybe_refute(self, statement: MemberUpdate) -> None:
         own = self._own
         if (
-            said.status != "alive" and said.boot == own.boot
-            and own.incarnation <= said.incarnation < MAX_INCARNATION
-        ):  # fmt: skip
-            self._own = MemberUpdate(self.me, own.boot, said.incarnation + 1, "alive", self.me)
+            statement.status != "alive"
+            and statement.boot == own.boot
+            and own.incarnation <= statement.incarnation < MAX_INCARNATION
+        ):
+            self._own = MemberUpdate(self.me, own.boot, statement.incarnation + 1, "alive", self.me)
             self.counters.denied += 1
             self.health.record_failure()
-            self._spread(self._own)
+            self._broadcast(self._own)
 
-    def _spread(self, said: MemberUpdate) -> None:
-        times = RETRANSMIT_MULTIPLIER * max(1, len(self._places.table).bit_length())
-        key = (said.about, said.by)
-        self._statements.put(key, said, times)
-        if said.status == "alive":
-            self._statements.mark_known(said.about, key)
-        self._tell_soon()
+    def _broadcast(self, statement: MemberUpdate) -> None:
+        times = RETRANSMIT_MULTIPLIER * max(1, len(self._topology.table).bit_length())
+        key = (statement.about, statement.by)
+        self._statements.put(key, statement, times)
+        if statement.status == "alive":
+            self._statements.mark_known(statement.about, key)
+        self._schedule_gossip()
 
-    def _drop(self, belief: MemberState) -> None:
-        for accuser in belief.accusers:
-            self._statements.drop((belief.statement.about, accuser))
+    def _cancel_broadcasts(self, member_state: MemberState) -> None:
+        for accuser in member_state.accusers:
+            self._statements.drop((member_state.statement.about, accuser))
 
-    def _tell_soon(self) -> None:
-        if not self._telling:
-            self._telling = True
-            self._timers.call_later(self._rng.random() * self.timing.gossip_interval, self._tell)
+    def _schedule_gossip(self) -> None:
+        if not self._gossip_scheduled:
+            self._gossip_scheduled = True
+            self._timers.call_later(
+                self._rng.random() * self.timing.gossip_interval, self._run_gossip_round
+            )
 
-    def _tell(self) -> None:
-        waiting = self._statements.pending_peers(sorted(self._links & self._places.table.keys()))
-        accused = [peer for peer in waiting if self._believed(peer) in ("suspect", "dead")]
+    def _run_gossip_round(self) -> None:
+        waiting = self._statements.pending_peers(sorted(self._links & self._topology.table.keys()))
+        accused = [peer for peer in waiting if self._get_status(peer) in ("suspect", "dead")]
         others = [peer for peer in waiting if peer not in accused]
         self._rng.shuffle(others)
         for peer in accused[:1] + others[:FANOUT]:
-            self._speak(peer, None)
-        self._telling = False
+            self._send_with_updates(peer, None)
+        self._gossip_scheduled = False
         if len(others) > FANOUT or len(accused) > 1:
-            self._telling = True
-            self._timers.call_later(self.timing.gossip_interval, self._tell)
+            self._gossip_scheduled = True
+            self._timers.call_later(self.timing.gossip_interval, self._run_gossip_round)
 
-    def _failed(self, target: str, cut: bool) -> None:
-        """This node could not reach a member: accuse it, if anything is known of it at all."""
-        belief = self._beliefs.by_node.get(target)
-        if belief is None or belief.status == "dead":
+    def _on_probe_failed(self, target: str, disconnected: bool) -> None:
+        """Suspect a member after a failed probe, unless it is unknown or already dead."""
+        member_state = self._members.by_node.get(target)
+        if member_state is None or member_state.status == "dead":
             return
-        said = belief.statement
-        self.counters.accused += self.me not in belief.accusers
-        self._hear(MemberUpdate(target, said.boot, said.incarnation, "suspect", self.me), self.me)
-        belief = self._beliefs.by_node[target]
-        if cut and belief.status == "suspect":
-            belief.disconnected = True
-            self._await_death(belief)
+        statement = member_state.statement
+        self.counters.accused += self.me not in member_state.accusers
+        self._merge_statement(
+            MemberUpdate(target, statement.boot, statement.incarnation, "suspect", self.me), self.me
+        )
+        member_state = self._members.by_node[target]
+        if disconnected and member_state.status == "suspect":
+            member_state.disconnected = True
+            self._start_suspicion_timer(member_state)
 
-    def _await_death(self, belief: MemberState) -> None:
-        about = belief.statement.about
-        if self.me in self._places.probers(about):
-            left = self._dies_at(belief) - self._timers.active_time
-            self._timers.call_later(max(0.0, left), self._bury, about, belief)
+    def _start_suspicion_timer(self, member_state: MemberState) -> None:
+        about = member_state.statement.about
+        if self.me in self._topology.probers(about):
+            remaining = self._compute_suspicion_deadline(member_state) - self._timers.active_time
+            self._timers.call_later(
+                max(0.0, remaining), self._on_suspicion_timeout, about, member_state
+            )
 
-    def _dies_at(self, belief: MemberState) -> float:
-        others = len(self._places.probers(belief.statement.about)) - 1
+    def _compute_suspicion_deadline(self, member_state: MemberState) -> float:
+        others = len(self._topology.probers(member_state.statement.about)) - 1
         wanted = max(0, min(CONFIRMATIONS, others))
-        lasts = self.timing.suspicion_timeout(
-            len(self._places.table), len(belief.accusers) - 1, wanted
+        timeout = self.timing.suspicion_timeout(
+            len(self._topology.table), len(member_state.accusers) - 1, wanted
         )
-        return belief.since_active + (
-            min(lasts, self.timing.disconnect_timeout) if belief.disconnected else lasts
+        return member_state.since_active + (
+            min(timeout, self.timing.disconnect_timeout) if member_state.disconnected else timeout
         )
 
-    def _bury(self, about: str, belief: MemberState) -> None:
-        if self._beliefs.by_node.get(about) is not belief:
+    def _on_suspicion_timeout(self, about: str, member_state: MemberState) -> None:
+        if self._members.by_node.get(about) is not member_state:
             return
-        if self._timers.active_time < self._dies_at(belief) - EPSILON_S:
-            # The cluster has grown meanwhile.
-            self._await_death(belief)
+        if self._timers.active_time < self._compute_suspicion_deadline(member_state) - EPSILON_S:
+            # The cluster has grown since the timer was set, which extends the timeout.
+            self._start_suspicion_timer(member_state)
             return
-        said = belief.statement
+        statement = member_state.statement
         self.counters.declared += 1
-        self._hear(MemberUpdate(about, said.boot, said.incarnation, "dead", self.me), self.me)
+        self._merge_statement(
+            MemberUpdate(about, statement.boot, statement.incarnation, "dead", self.me), self.me
+        )
 
-    def _hear_soft(self, soft: SoftStateUpdate, source: str) -> None:
+    def _merge_soft_state(self, soft: SoftStateUpdate, source: str) -> None:
         if self._soft.merge(soft, self._now):
-            self._news.put((soft.node, ""), soft.node, SOFT_STATE_TRANSMITS)
+            self._soft_broadcasts.put((soft.node, ""), soft.node, SOFT_STATE_TRANSMITS)
         if self._soft.version(soft.node) == (soft.boot, soft.version):
-            self._news.mark_known(source, (soft.node, ""))
+            self._soft_broadcasts.mark_known(source, (soft.node, ""))
 
-    def _plan_compare(self, seconds: float) -> None:
-        self._compare_at = self._timers.call_later(seconds, self._round)
+    def _schedule_sync(self, seconds: float) -> None:
+        self._sync_at = self._timers.call_later(seconds, self._run_sync_round)
 
-    def _round(self) -> None:
-        if self._timers.active_time < self._compare_at:
+    def _run_sync_round(self) -> None:
+        if self._timers.active_time < self._sync_at:
             return
-        wonders = self._wonders()
-        judge = self.sync_schedule.update if wonders else self.sync_schedule.finish_round
-        judge(self.partition(self._now))
-        peers = sorted(self._links & self._places.probe_targets)
+        catching_up = self._has_unknown_new_member()
+        update = self.sync_schedule.update if catching_up else self.sync_schedule.finish_round
+        update(self.partition(self._now))
+        peers = sorted(self._links & self._topology.probe_targets)
         if peers:
-            self._compare(self._rng.choice(peers))
-        every_s = self.timing.probe_interval if wonders else self.sync_schedule.interval
-        self._plan_compare(every_s * (1.0 + 0.2 * self._rng.random()))
+            self._start_sync(self._rng.choice(peers))
+        interval_s = self.timing.probe_interval if catching_up else self.sync_schedule.interval
+        self._schedule_sync(interval_s * (1.0 + 0.2 * self._rng.random()))
 
-    def _wonders(self) -> bool:
-        """Whether a new member is unknown: what was said of it before was not believed."""
+    def _has_unknown_new_member(self) -> bool:
+        """Return whether a new member has no status. Statements before it joined were ignored."""
         recent = self._now - NEW_MEMBER_SYNC_S
         return any(
-            at > recent and name not in self._beliefs.by_node for name, at in self._met.items()
+            at > recent and name not in self._members.by_node for name, at in self._added_at.items()
         )
 
-    def _compare(self, peer: str) -> None:
+    def _start_sync(self, peer: str) -> None:
         self.counters.compared += 1
         versions = tuple(
-            (node, kept.boot, kept.version) for node, kept in self._soft.by_node.items()
+            (node, record.boot, record.version) for node, record in self._soft.by_node.items()
         )
-        self._send(peer, SyncRequest(self._everything(), versions))
+        self._send(peer, SyncRequest(self._list_statements(), versions))
 
-    def _everything(self) -> tuple[MemberUpdate, ...]:
-        return self._own, *(belief.statement for belief in self._beliefs.by_node.values())
+    def _list_statements(self) -> tuple[MemberUpdate, ...]:
+        return self._own, *(
+            member_state.statement for member_state in self._members.by_node.values()
+        )
 
-    def _fill(self, peer: str, theirs: SyncRequest) -> None:
-        """Answer with what the other lacked, a random part of it when it is much."""
-        heard = {said.about: precedence(said) for said in theirs.statements}
+    def _reply_to_sync(self, peer: str, request: SyncRequest) -> None:
+        """Reply with the state that the peer lacks, sampling soft states if there are too many."""
+        remote = {statement.about: precedence(statement) for statement in request.statements}
         statements = tuple(
-            said
-            for said in self._everything()
-            if said.about not in heard or precedence(said) > heard[said.about]
+            statement
+            for statement in self._list_statements()
+            if statement.about not in remote or precedence(statement) > remote[statement.about]
         )
-        versions = {node: (boot, version) for node, boot, version in theirs.versions}
+        versions = {node: (boot, version) for node, boot, version in request.versions}
         newer = [n for n in self._soft.by_node if self._soft.version(n) > versions.get(n, (-1, -1))]
         older = [n for n in versions if versions[n] > self._soft.version(n)]
-        wanted = [node for node in older if node in self._places.table]
-        self._send(peer, SyncReply(statements, self._told(self._some(newer)), self._some(wanted)))
+        wanted = [node for node in older if node in self._topology.table]
+        self._send(
+            peer,
+            SyncReply(
+                statements,
+                self._build_soft_messages(self._sample_nodes(newer)),
+                self._sample_nodes(wanted),
+            ),
+        )
 
-    def _some(self, nodes: list[str]) -> tuple[str, ...]:
+    def _sample_nodes(self, nodes: list[str]) -> tuple[str, ...]:
         return tuple(self._rng.sample(nodes, min(MAX_SYNC_SOFT_STATES, len(nodes))))
 
-    def _told(self, nodes: Iterable[str]) -> tuple[SoftStateUpdate, ...]:
-        kept = ((node, self._soft.by_node.get(node)) for node in nodes)
-        return tuple(state.to_message(node, self._now) for node, state in kept if state is not None)
+    def _build_soft_messages(self, nodes: Iterable[str]) -> tuple[SoftStateUpdate, ...]:
+        records = ((node, self._soft.by_node.get(node)) for node in nodes)
+        return tuple(
+            state.to_message(node, self._now) for node, state in records if state is not None
+        )

@@ -1,8 +1,8 @@
-"""Every duration of gossip, what is due when, and how slowly this node itself observes.
+"""Gossip timeouts, timers, partition detection and local health.
 
-A process that was stopped (starved of its processor, a laptop asleep) finds everything overdue when
-it goes on, before it has read what came meanwhile. The time that it slept through counts for
-nothing here, or it would blame others for its own silence.
+A process that resumes from a pause (CPU starvation or system sleep) would find all its timers
+overdue before reading the messages that arrived meanwhile. Timers therefore exclude paused time, so
+that a node does not suspect its peers because of its own pause.
 """
 
 import heapq
@@ -16,27 +16,31 @@ from ringrift.node.raft.timing import Timing
 SyncMode = Literal["partitioned", "recovering", "stable"]
 
 SYNC_INTERVALS_S: dict[SyncMode, float] = {"partitioned": 5.0, "recovering": 10.0, "stable": 30.0}
-"""Between two comparisons of all that is known with a random peer."""
+"""Interval between full state syncs (anti-entropy) with a random peer."""
 PUBLISH_INTERVAL_S = 10.0
-"""Between two looks at a node's own soft state."""
+"""Interval at which a node publishes its soft state."""
 CONFIRMATIONS = 3
-"""So many observers who confirm a suspicion leave it its shortest time."""
+"""Number of independent confirmations that reduce the suspicion timeout to its minimum."""
 SUSPICION_MULTIPLIER = 2.5
-"""The shortest time of a suspicion in a cluster of ten, in probing intervals."""
+"""Minimum suspicion timeout in a ten-node cluster, in probe intervals."""
 MAX_SUSPICION_MULTIPLIER = 6.0
-"""An unconfirmed suspicion lasts so many times the shortest."""
+"""Ratio of the unconfirmed suspicion timeout to the minimum timeout."""
 REDIAL_TIMEOUT_S = 1.0
-"""A stream that closed has been dialled again within this, and refused, where a host still runs."""
+"""Expected time to redial a closed connection and be refused, if the host is still up."""
 
 
 @dataclass(frozen=True, slots=True)
 class GossipTiming:
-    """Seconds. All observers of a member together probe it about once every `probe`.
+    """Gossip timing, in seconds.
 
-    A direct ping has `answer`, the way through others the rest of `probe`. News waits at most
-    `rumour` between two tellings. Both times of probing are multiplied by the observer's own
-    ill health, from 1 to 1 + `worst`; who finds itself `late` by more was not running. A suspicion
-    of a member whose stream closed and could not be dialled again lasts `cut`.
+    Attributes:
+        probe_interval: Average time between probes of a member, across all its probers.
+        ping_timeout: Timeout of a direct ping. Indirect pings get the rest of `probe_interval`.
+        gossip_interval: Maximum delay between transmissions of a broadcast.
+        disconnect_timeout: Suspicion timeout after a connection closes and redialing fails.
+        pause_threshold: A timer that is later than this means that the process was paused.
+        max_health_score: Limit of the local health score. `probe_interval` and `ping_timeout` are
+            multiplied by 1 + the score.
     """
 
     probe_interval: float
@@ -50,77 +54,76 @@ class GossipTiming:
         assert 0 < 2 * self.ping_timeout <= self.probe_interval, self
         assert 0 < self.gossip_interval <= self.ping_timeout < self.pause_threshold, self
         assert 0 < REDIAL_TIMEOUT_S + self.probe_interval + self.disconnect_timeout < 5.0, self
-        assert all(10 * self.gossip_interval < every for every in SYNC_INTERVALS_S.values()), self
+        assert all(
+            10 * self.gossip_interval < interval for interval in SYNC_INTERVALS_S.values()
+        ), self
         for members in (2, 50, 1_000):
-            # A rumour triples in each round; the denial travels as far as the suspicion did.
-            there_and_back = 2 * self.gossip_interval * math.log(members, 3)
-            assert there_and_back < self.suspicion_timeout(members, CONFIRMATIONS, CONFIRMATIONS), (
-                self
-            )
+            # A broadcast's reach triples each round, and a refutation must travel back as far.
+            round_trip = 2 * self.gossip_interval * math.log(members, 3)
+            assert round_trip < self.suspicion_timeout(members, CONFIRMATIONS, CONFIRMATIONS), self
 
-    def suspicion_timeout(self, members: int, confirmed: int, wanted: int) -> float:
-        """How long a member may be suspect of which `confirmed` of `wanted` others are also."""
-        shortest = SUSPICION_MULTIPLIER * max(1.0, math.log10(members)) * self.probe_interval
-        if confirmed >= wanted:
-            return shortest
-        share = math.log(confirmed + 1) / math.log(wanted + 1)
-        return shortest * (MAX_SUSPICION_MULTIPLIER - (MAX_SUSPICION_MULTIPLIER - 1.0) * share)
+    def suspicion_timeout(self, members: int, confirmed: int, expected: int) -> float:
+        """Return the suspicion timeout, given `confirmed` of `expected` confirmations."""
+        minimum = SUSPICION_MULTIPLIER * max(1.0, math.log10(members)) * self.probe_interval
+        if confirmed >= expected:
+            return minimum
+        fraction = math.log(confirmed + 1) / math.log(expected + 1)
+        return minimum * (MAX_SUSPICION_MULTIPLIER - (MAX_SUSPICION_MULTIPLIER - 1.0) * fraction)
 
 
 def gossip_timing(timing: Timing) -> GossipTiming:
-    """The durations that go with those of consensus."""
-    # On one machine or in one room a node that computes beside others may still have to wait for a
-    # processor for this long.
-    answer = max(0.3, timing.heartbeat)
+    """Derive gossip timing from the Raft timing profile."""
+    # Even on a fast network, a node on a busy machine may wait this long for a CPU.
+    ping_timeout = max(0.3, timing.heartbeat)
     probe = max(1.0, 2.5 * timing.heartbeat)
     return GossipTiming(
         probe_interval=probe,
-        ping_timeout=answer,
+        ping_timeout=ping_timeout,
         gossip_interval=probe / 5,
         disconnect_timeout=2 * probe,
-        pause_threshold=2 * answer,
+        pause_threshold=2 * ping_timeout,
     )
 
 
 EPSILON_S = 1e-6
-"""By so much two sums of the same times may differ."""
+"""Tolerance for floating-point error when comparing times."""
 
 
 class Timers:
-    """Actions by lived time (seconds), in order of entry at equal times."""
+    """A timer queue that excludes process pauses. Ties run in the order they were scheduled."""
 
-    def __init__(self, now: float, late: float, grace: float) -> None:
+    def __init__(self, now: float, pause_threshold: float, grace: float) -> None:
         self.active_time = now
         self.paused_time = 0.0
-        self._late, self._grace = late, grace
+        self._pause_threshold, self._grace = pause_threshold, grace
         self._heap: list[tuple[float, int, Callable[..., object], tuple[Any, ...]]] = []
-        self._entered = 0
+        self._sequence = 0
 
     @property
     def next_at(self) -> float:
-        """When there is something to do, on the caller's clock."""
+        """The time of the next timer, on the caller's clock."""
         return self._heap[0][0] + self.paused_time if self._heap else float("inf")
 
     def advance(self, now: float) -> bool:
-        """Take note of the time; True when this process has been stopped until just now.
+        """Advance the clock and return whether the process has just resumed from a pause.
 
-        Nothing is due for a `grace` then, in which what came meanwhile can be read.
+        After a pause, timers are delayed by `grace` seconds so that queued messages can be read.
         """
-        stopped = now - self.next_at > self._late
-        if stopped:
+        paused = now - self.next_at > self._pause_threshold
+        if paused:
             self.paused_time = now - self.active_time + self._grace
         self.active_time = max(self.active_time, now - self.paused_time)
-        return stopped
+        return paused
 
     def call_later(self, seconds: float, action: Callable[..., object], *arguments: Any) -> float:
-        """Have `action(*arguments)` happen some lived seconds from now; returns when that is."""
-        self._entered += 1
+        """Schedule `action(*arguments)` after `seconds` of active time and return its deadline."""
+        self._sequence += 1
         at = self.active_time + seconds
-        heapq.heappush(self._heap, (at, self._entered, action, arguments))
+        heapq.heappush(self._heap, (at, self._sequence, action, arguments))
         return at
 
     def run_due(self) -> None:
-        """Do what is due."""
+        """Run all timers that are due."""
         heap = self._heap
         while heap and heap[0][0] <= self.active_time + EPSILON_S:
             _, _, action, arguments = heapq.heappop(heap)
@@ -128,86 +131,92 @@ class Timers:
 
 
 Partition = Literal["none", "minority", "isolated"]
-"""More than half of the members are seen alive, more than a fifth, or fewer."""
+"""Partition severity: over half of the members are alive, over a fifth, or at most a fifth."""
 
 RETIRE_AFTER_S = 300.0
-"""A member that was not alive for so long counts no more."""
+"""Time after which a member that is not alive is excluded from partition detection."""
 HEALTHY_ROUNDS = 5
 
 
 def classify_partition(others: Iterable[tuple[bool, float]]) -> Partition:
-    """How much is seen of the other members, each (alive, seconds since that began).
+    """Classify this node's partition from each other member's (alive, seconds in that state).
 
-    This node counts as seen. With nobody left to see it is isolated, unless it is the cluster.
+    This node counts as alive. If it has peers but all are retired, it is isolated.
     """
-    everyone = list(others)
-    relevant = [alive for alive, since in everyone if alive or since <= RETIRE_AFTER_S]
+    members = list(others)
+    relevant = [alive for alive, since in members if alive or since <= RETIRE_AFTER_S]
     if not relevant:
-        return "isolated" if everyone else "none"
-    seen, all_of_them = 1 + sum(relevant), 1 + len(relevant)
-    if 2 * seen > all_of_them:
+        return "isolated" if members else "none"
+    reachable, total = 1 + sum(relevant), 1 + len(relevant)
+    if 2 * reachable > total:
         return "none"
-    return "minority" if 5 * seen > all_of_them else "isolated"
+    return "minority" if 5 * reachable > total else "isolated"
 
 
 class SyncSchedule:
-    """Partitioned, recovering, or, after five healthy rounds of comparing, stable."""
+    """The anti-entropy rate: partitioned, recovering, or stable after five healthy rounds."""
 
     def __init__(self) -> None:
         self.mode: SyncMode = "partitioned"
-        self._healthy = 0
+        self._healthy_rounds = 0
 
     @property
     def interval(self) -> float:
-        """Seconds between two comparisons."""
+        """Seconds between full state syncs."""
         return SYNC_INTERVALS_S[self.mode]
 
     def update(self, partition: Partition) -> None:
-        """See how the cluster looks, also between two rounds."""
+        """Update the mode from the current partition state. Can be called between rounds."""
         if partition != "none":
-            self.mode, self._healthy = "partitioned", 0
+            self.mode, self._healthy_rounds = "partitioned", 0
         elif self.mode == "partitioned":
             self.mode = "recovering"
 
     def finish_round(self, partition: Partition) -> None:
-        """End a round."""
+        """Record a completed sync round."""
         self.update(partition)
         if self.mode != "partitioned":
-            self._healthy += 1
-            if self._healthy >= HEALTHY_ROUNDS:
+            self._healthy_rounds += 1
+            if self._healthy_rounds >= HEALTHY_ROUNDS:
                 self.mode = "stable"
 
 
 class LocalHealth:
-    """Lifeguard's local health: 0 is well, `worst` is worst; durations are multiplied by it."""
+    """Lifeguard's local health score, from 0 (healthy) to `max_score`."""
 
-    def __init__(self, worst: int) -> None:
+    def __init__(self, max_score: int) -> None:
         self.score = 0
-        self._worst = worst
+        self._max_score = max_score
 
     @property
     def multiplier(self) -> int:
-        """By how much this node's times of probing are stretched."""
+        """The factor applied to this node's probe interval and timeouts."""
         return 1 + self.score
 
     def record_success(self) -> None:
-        """A probe was answered in time."""
+        """Lower the score after a successful probe."""
         self.score = max(0, self.score - 1)
 
     def record_failure(self, by: int = 1) -> None:
-        """Something failed that a node in good health would not have failed at."""
-        self.score = min(self._worst, self.score + by)
+        """Raise the score after an event that suggests a local problem."""
+        self.score = min(self._max_score, self.score + by)
 
 
 @dataclass(slots=True)
 class Counters:
-    """Since the node's start.
+    """Gossip metrics since the node started.
 
-    `failed` probes of `probes` were answered neither directly nor by the `indirect` way; each such
-    failure made or confirmed a suspicion (`accused`), or told nothing new. `declared` deaths are
-    this node's own judgement, `denied` accusations were of this node. `stopped` is how often it was
-    not running for a while. `ignored` statements were of no member, or by none who may judge it;
-    `dropped` messages found no room on their stream.
+    Attributes:
+        probes: Probes started.
+        indirect: Probes that fell back to indirect pings.
+        failed: Probes that received no ack.
+        accused: Suspicions that this node started or confirmed.
+        declared: Members that this node declared dead.
+        denied: Suspect or dead statements about this node that it refuted.
+        compared: Full state syncs started.
+        stopped: Process pauses detected.
+        ignored: Statements about unknown members or from unauthorized nodes.
+        dropped: Messages dropped because a send queue was full.
     """
 
     probes: int = 0

@@ -1,15 +1,14 @@
-"""Raft: how commands become agreed, durable entries, and how every node comes to hold them.
+"""Raft consensus: replicate commands as durable, committed log entries on every node.
 
-    core, leader, ready     the pure machine: messages, time and confirmations in, one `Ready` out
-    voter_core              Raft, the state it feeds, proposals and snapshots: pure, too
-    storage, log            what a voter keeps on disk
-    voter                   the trio driver of a voter: one task turns it, one uses the disk
-    observer                a node without a vote: its state comes by the log stream
-    replica                 what the rest of a node sees of either
-    proposer                how the rest of a node has commands decided
-    autopilot               who should vote and lead, and when the state's format is raised
+    core, leader, ready   the Raft algorithm, without I/O; emits work in `Ready` batches
+    voter_core            Raft plus the cluster state, proposals and snapshots, without I/O
+    storage, log          a voter's persistent state
+    voter                 the trio driver: one task steps the core, another does disk I/O
+    observer              a non-voter that builds its state from the log stream
+    replica               the interface shared by voters and observers
+    proposer              client sessions and retries
+    autopilot             voter changes, leadership transfers and state format upgrades
 
-A proposal goes from `Proposer.propose` (session, repetition) by the gateway of `node/net` to the
-leader's `Voter.commit`, `VoterCore.append` and `Raft.propose`. docs/log.md says why the log is as
-it is.
+A proposal travels from `Proposer.propose` through the gateway in `node/net` to the leader's
+`Voter.commit`, `VoterCore.propose` and `Raft.propose`. See docs/log.md for the storage design.
 """

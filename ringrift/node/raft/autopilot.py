@@ -1,12 +1,12 @@
-"""Decides who should vote, and when the format of the replicated state is raised.
+"""Plan voter changes, leadership transfers and upgrades of the replicated state format.
 
-A node that an operator made voter-eligible becomes a voter once it is linked; a voter that lost its
-role leaves. One change at a time; Raft itself sees to that. An even number of voters bears no more
-failures than the odd one below it, but a node that runs as a voter and is not named is sent
-nothing, so none is kept waiting for another.
+A node with the voter role is added once it is connected, and a voter that loses the role is
+removed. Raft enforces one change at a time. An even number of voters adds no fault tolerance, but
+nodes are never held back to keep the count odd: a node running as a voter receives no entries until
+it is in the configuration.
 
-The format is raised once all who hold the state understand the next one. A dead node that has no
-vote does not hold it up; when it returns, it says that it must be upgraded.
+The format is upgraded once every replica supports the next one. A dead non-voter does not block the
+upgrade; when it returns, it reports that it must be upgraded.
 """
 
 from collections.abc import Set as AbstractSet
@@ -22,14 +22,14 @@ from ringrift.wire.raft import MAX_VOTERS, Voters
 
 @dataclass(frozen=True, slots=True)
 class VoterChange:
-    """Let these decide from now on: one more, or one less."""
+    """A plan to switch to `voters`, which adds or removes one voter."""
 
     voters: Voters
 
 
 @dataclass(frozen=True, slots=True)
 class LeadershipTransfer:
-    """Let another voter lead: this one is to leave."""
+    """A plan to transfer leadership to another voter."""
 
     to: str
 
@@ -41,52 +41,60 @@ def plan_voter_change(
     linked: AbstractSet[str],
     low_memory: AbstractSet[str] = frozenset(),
 ) -> VoterChange | LeadershipTransfer | None:
-    """What `me`, who leads in `term` and has streams to `linked`, should change; None when all is
-    well.
+    """Return the next change that the leader should make, or None if none is needed.
 
-    Nothing that a majority of the next voters could not decide now. An operator's wish for another
-    leader comes first. A leader among the `strained`, which may be killed for want of memory at any
-    moment, hands over before that.
+    A transfer requested by an operator takes priority. A voter change is planned only if a majority
+    of the new configuration is connected.
+
+    Args:
+        me: The leader's node ID.
+        term: The leader's term.
+        linked: Nodes connected to the leader.
+        low_memory: Nodes at risk of an out-of-memory kill. Leadership is moved away from them.
     """
     voters = state.voters
     transfer = state.charter.current.transfer
     if transfer is not None and transfer.term == term:
-        heirs = [v for v in voters if v != me and v in linked and transfer.to in (None, v)]
-        if heirs:
-            return LeadershipTransfer(heirs[0])
-    spared = [v for v in voters if v in linked and v not in low_memory]
-    if me in low_memory and spared:
-        return LeadershipTransfer(spared[0])
+        targets = [v for v in voters if v != me and v in linked and transfer.to in (None, v)]
+        if targets:
+            return LeadershipTransfer(targets[0])
+    healthy = [v for v in voters if v in linked and v not in low_memory]
+    if me in low_memory and healthy:
+        return LeadershipTransfer(healthy[0])
     eligible = {row.id for row in state.members.nodes() if row.role == "voter"}
-    here = linked | {me}
+    reachable = linked | {me}
     for voter in voters:
         if voter not in eligible:
-            kept = tuple(other for other in voters if other != voter)
-            if not kept or not _is_majority(kept, here):
+            remaining = tuple(other for other in voters if other != voter)
+            if not remaining or not _is_majority(remaining, reachable):
                 continue
             if voter != me:
-                return VoterChange(kept)
-            successors = [other for other in kept if other in linked and other in eligible]
+                return VoterChange(remaining)
+            successors = [other for other in remaining if other in linked and other in eligible]
             return LeadershipTransfer(successors[0]) if successors else None
-    waiting = sorted((eligible & here) - set(voters))
-    if not waiting or len(voters) == MAX_VOTERS or not _is_majority((*voters, waiting[0]), here):
+    waiting = sorted((eligible & reachable) - set(voters))
+    if (
+        not waiting
+        or len(voters) == MAX_VOTERS
+        or not _is_majority((*voters, waiting[0]), reachable)
+    ):
         return None
     return VoterChange(tuple(sorted((*voters, waiting[0]))))
 
 
-def _is_majority(voters: Voters, here: AbstractSet[str]) -> bool:
-    return 2 * sum(voter in here for voter in voters) > len(voters)
+def _is_majority(voters: Voters, reachable: AbstractSet[str]) -> bool:
+    return 2 * sum(voter in reachable for voter in voters) > len(voters)
 
 
 NAME = "format"
 
 
 def plan_format_upgrade(state: ClusterState, dead: AbstractSet[str]) -> list[RaiseFormat]:
-    """The command that raises the format by one, unless a voter or a live node is not ready."""
-    wanted = state.charter.current.format + 1
-    if wanted > formats.NEWEST:
+    """Return the command to upgrade the format by one, if all voters and live nodes support it."""
+    target = state.charter.current.format + 1
+    if target > formats.NEWEST:
         return []
-    behind = state.members.outdated_nodes(wanted, state.voters)
+    behind = state.members.outdated_nodes(target, state.voters)
     if any(node in state.voters or node not in dead for node in behind):
         return []
-    return [RaiseFormat(format=wanted, without=tuple(behind) or UNSET, by=NAME)]
+    return [RaiseFormat(format=target, without=tuple(behind) or UNSET, by=NAME)]

@@ -1,17 +1,18 @@
-"""Raft as a pure machine (Ongaro's thesis): messages, time and confirmations in, a `Ready` out.
+"""The Raft algorithm as a state machine without I/O, following Ongaro's thesis.
 
-Nothing here knows a disk, a socket, a clock or what a command means. Whoever drives `Raft` hands it
-(sender, message, now), takes `ready()`, does what it says in the order it says, and calls `synced`
-when a write is durable.
+This module has no access to disks, sockets or clocks, and treats commands as opaque. The driver
+passes in messages and the time, executes each batch from `ready()` in order, and calls
+`mark_durable` once a write is on disk.
 
-    follower ──silence──▶ pre_candidate ──majority would──▶ candidate ──majority did──▶ leader
-       ▲                       │  ▲                            │                          │
-       │                       └──┘ silence                    │ silence: pre_candidate   │
-       └──── a leader of this term, a higher term, or (leader) no majority heard, a stalled disk
+    follower ──timeout──▶ pre_candidate ──pre-vote quorum──▶ candidate ──vote quorum──▶ leader
 
-Thesis: chapter 3 (the algorithm), 4.2 (voters change one at a time, the newest entry that names
-them counts), 9.6 (pre-vote), 6.2 (a leader steps down when it hears no majority), 4.2.3 (a voter
-that hears a leader refuses to depose it), 3.10 (handing over).
+A pre-candidate or candidate that times out starts another pre-vote. A node becomes a follower when
+it sees a higher term or a leader of its own term. A leader also steps down if it loses contact with
+a quorum or its disk stalls.
+
+Thesis references: chapter 3 (basic algorithm), 3.10 (leadership transfer), 4.2 (single-server
+membership changes, effective on append), 4.2.3 (leader stickiness), 6.2 (check quorum) and 9.6
+(pre-vote).
 """
 
 import random
@@ -40,21 +41,21 @@ from ringrift.wire.raft import (
 Role = Literal["follower", "pre_candidate", "candidate", "leader"]
 
 MAX_UNCOMMITTED_ENTRIES = 4_096
-"""Most entries a leader's log may be ahead of what is decided."""
+"""Maximum number of uncommitted entries in a leader's log."""
 MAX_APPLY_ENTRIES = 256
-"""Most entries handed out for applying at once."""
+"""Maximum number of entries to apply per `Ready`."""
 
 
 class ProposalDroppedError(Exception):
-    """This node may not decide now."""
+    """The request was dropped because this node is not the leader or is transferring leadership."""
 
 
 class ChangeRefusedError(Exception):
-    """A change of voters, or a handover, that may not happen now; one sentence that says why."""
+    """A membership change or leadership transfer is not allowed. The message gives the reason."""
 
 
 class Proposal(NamedTuple):
-    """A proposal: an entry without its place in the log."""
+    """The contents of an entry that has no index or term yet."""
 
     at_ms: int
     session: int
@@ -64,7 +65,7 @@ class Proposal(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class InitialState:
-    """What a node knows when it starts: all of it is durable. `blank` is a new leader's command."""
+    """The durable state that a node starts from. A new leader appends `noop_command` first."""
 
     hard_state: HardState
     origin: SnapshotMetadata
@@ -73,167 +74,185 @@ class InitialState:
 
 
 class Raft:
-    """One voter (or one that hopes to be named). `now` never goes back between calls."""
+    """The Raft state machine of a current or prospective voter. `now` must be monotonic."""
 
     def __init__(
-        self, node: str, timing: Timing, rng: random.Random, start: InitialState, now: float
+        self, node: str, timing: Timing, rng: random.Random, initial: InitialState, now: float
     ) -> None:
         self.node = node
-        self.term = start.hard_state.term
-        self.voted_for = start.hard_state.voted_for
+        self.term = initial.hard_state.term
+        self.voted_for = initial.hard_state.voted_for
         self.role: Role = "follower"
         self.leader: str | None = None
-        self.log = MemoryLog(start.origin, start.entries)
+        self.log = MemoryLog(initial.origin, initial.entries)
         self.leader_state: LeaderState | None = None
-        self._blank = start.noop_command
+        self._noop_command = initial.noop_command
         self._timing, self._rng = timing, rng
-        self._out = Outbox(self.log.last_index)
+        self._outbox = Outbox(self.log.last_index)
         self._votes: dict[str, bool] = {}
-        # Who starts cannot know whether a leader is about, so it first behaves as if.
+        # A starting node cannot know whether there is a leader, so it assumes there is one.
         self.last_leader_contact = now
-        self._deadline = self._draw(now)
+        self._election_deadline = self._next_election_deadline(now)
         if self.log.voters == (node,):
-            # It is its own majority: what it has durably is decided, and it need not wait.
+            # A single voter is its own quorum: its durable entries are committed, and it can
+            # campaign immediately.
             self.log.commit_to(self.log.last_index)
-            self._deadline = now
+            self._election_deadline = now
 
     @property
     def next_tick(self) -> float:
-        """When `tick` has something to do at the latest."""
-        return self._deadline if self.leader_state is None else self.leader_state.next_heartbeat
+        """The time by which `tick` must next be called."""
+        return (
+            self._election_deadline
+            if self.leader_state is None
+            else self.leader_state.next_heartbeat
+        )
 
     @property
     def durable_index(self) -> int:
-        """Our log up to here is on disk."""
-        return self._out.durable
+        """The highest local log index that is on disk."""
+        return self._outbox.durable
 
     @property
     def proposal_capacity(self) -> int:
-        """How many more entries a leader may have undecided."""
+        """Number of proposals that fit before the limit on uncommitted entries is reached."""
         return MAX_UNCOMMITTED_ENTRIES - (self.log.last_index - self.log.commit)
 
     @property
     def can_propose(self) -> bool:
-        """Whether this node leads, and is not about to hand over."""
+        """Whether this node is the leader and is not transferring leadership."""
         return self.leader_state is not None and self.leader_state.pending_transfer is None
 
     @property
     def is_caught_up_leader(self) -> bool:
-        """Whether this node leads and has handed out all that was decided before its term."""
+        """Whether this node is the leader and has applied all entries from earlier terms."""
         return self.leader_state is not None and self.log.applied >= self.leader_state.first_index
 
-    # What is put in.
+    # Inputs.
 
     def receive(self, sender: str, message: RaftMessage, now: float) -> None:
-        """Take a message of an authenticated node of this cluster."""
+        """Process a message from an authenticated member of this cluster."""
         if isinstance(message, RequestVote):
             self._on_request_vote(sender, message, now)
             return
         granted_pre_vote = isinstance(message, VoteReply) and message.pre and message.granted
         if message.term > self.term and not granted_pre_vote:
-            self._follow(message.term, None, now)
+            self._become_follower(message.term, None, now)
         if message.term < self.term:
-            self._on_stale(sender, message)
+            self._on_stale_message(sender, message)
             return
         match message:
             case VoteReply():
                 self._on_vote_reply(sender, message, now)
             case Append():
-                self._hear(sender, now)
+                self._record_leader_contact(sender, now)
                 self._on_append(sender, message)
             case AppendReply():
                 if self.leader_state is not None:
                     self.leader_state.handle_append_reply(sender, message, now)
-                    self._decide(now)
+                    self._advance_commit(now)
             case SnapshotChunk():
-                self._hear(sender, now)
-                self._out.add_snapshot_message(sender, message)
+                self._record_leader_contact(sender, now)
+                self._outbox.add_snapshot_message(sender, message)
             case SnapshotAck():
                 if self.leader_state is not None:
-                    self._out.add_snapshot_message(sender, message)
+                    self._outbox.add_snapshot_message(sender, message)
             case TimeoutNow():
                 if self.role == "follower" and self.log.can_campaign(self.node):
                     self._campaign(now, forced=True)
 
     def tick(self, now: float) -> None:
-        """Let time pass; call it at `next_tick`, and as often as you like."""
+        """Run the election and heartbeat timers. Calls before `next_tick` have no effect."""
         if now < self.next_tick:
             return
-        leading = self.leader_state
-        if leading is None:
-            self._deadline = self._draw(now)
-            if self.log.can_campaign(self.node) and not self._disk_is_stalled(now):
+        leader_state = self.leader_state
+        if leader_state is None:
+            self._election_deadline = self._next_election_deadline(now)
+            if self.log.can_campaign(self.node) and not self._is_disk_stalled(now):
                 self._pre_campaign(now)
-        elif not leading.is_quorum_active(now) or self._disk_is_stalled(now):
-            self._follow(self.term, None, now)
+        elif not leader_state.is_quorum_active(now) or self._is_disk_stalled(now):
+            self._become_follower(self.term, None, now)
         else:
-            if leading.pending_transfer is not None and now >= leading.pending_transfer.deadline:
-                leading.pending_transfer = None
-            leading.broadcast_heartbeat(now)
+            if (
+                leader_state.pending_transfer is not None
+                and now >= leader_state.pending_transfer.deadline
+            ):
+                leader_state.pending_transfer = None
+            leader_state.broadcast_heartbeat(now)
 
-    def propose(self, drafts: Sequence[Proposal]) -> int:
-        """Append proposals, at most `room`; returns the index of the first.
+    def propose(self, proposals: Sequence[Proposal]) -> int:
+        """Append up to `proposal_capacity` proposals and return the index of the first.
 
-        Whether each is decided, `apply` tells. Raises NotLeadingError when this node does not lead
-        or hands over; nothing was appended then.
+        Entries appear in `Ready.apply` if they commit.
+
+        Raises:
+            ProposalDroppedError: This node is not the leader or is transferring leadership. Nothing
+                was appended.
         """
         if self.leader_state is None or self.leader_state.pending_transfer is not None:
             raise ProposalDroppedError
-        assert len(drafts) <= self.proposal_capacity, (len(drafts), self.proposal_capacity)
+        assert len(proposals) <= self.proposal_capacity, (len(proposals), self.proposal_capacity)
         first = self.log.last_index + 1
-        self._append([Entry(first + i, self.term, *draft) for i, draft in enumerate(drafts)])
+        self._append(
+            [Entry(first + i, self.term, *proposal) for i, proposal in enumerate(proposals)]
+        )
         self.leader_state.replicate()
         return first
 
-    def change_voters(self, voters: Voters, draft: Proposal, now: float) -> int:
-        """Append an entry that names the voters from now on; returns its index.
+    def change_voters(self, voters: Voters, proposal: Proposal, now: float) -> int:
+        """Append a configuration entry, effective immediately, and return its index.
 
-        Raises NotLeadingError, or ChangeRefusedError: one at a time, one node at a time, and not
-        before this leader has decided an entry of its term.
+        Raises:
+            ProposalDroppedError: This node is not the leader or is transferring leadership.
+            ChangeRefusedError: Another change is uncommitted, the change is not of exactly one
+                voter, or the leader has not yet committed an entry in its term.
         """
-        leading = self.leader_state
-        if leading is None or leading.pending_transfer is not None:
+        leader_state = self.leader_state
+        if leader_state is None or leader_state.pending_transfer is not None:
             raise ProposalDroppedError
-        if not leading.has_committed_in_term:
-            raise ChangeRefusedError("The leader is new and has decided nothing yet; try again.")
+        if not leader_state.has_committed_in_term:
+            raise ChangeRefusedError("The new leader has not committed an entry yet; try again.")
         if self.log.voters_index > self.log.commit:
-            raise ChangeRefusedError("An earlier change of voters is still undecided; try again.")
+            raise ChangeRefusedError("A previous voter change is still uncommitted; try again.")
         if tuple(sorted(set(voters))) != voters or not 1 <= len(voters) <= MAX_VOTERS:
-            raise ChangeRefusedError(f"A cluster has 1 to {MAX_VOTERS} distinct voters.")
+            raise ChangeRefusedError(f"A cluster must have 1 to {MAX_VOTERS} distinct voters.")
         if len(set(voters) ^ set(self.log.voters)) != 1:
-            raise ChangeRefusedError("Exactly one voter is added or removed at a time.")
+            raise ChangeRefusedError("A change must add or remove exactly one voter.")
         index = self.log.last_index + 1
-        self._append([Entry(index, self.term, *draft, voters=voters)])
-        leading.track_new_voters(now)
-        leading.replicate()
+        self._append([Entry(index, self.term, *proposal, voters=voters)])
+        leader_state.track_new_voters(now)
+        leader_state.replicate()
         return index
 
     def read_index(self, token: int) -> None:
-        """Ask for a linearizable read; a later `Ready` answers. Raises NotLeadingError."""
+        """Request a linearizable read, answered in a later `Ready`. Raises ProposalDroppedError."""
         if self.leader_state is None:
             raise ProposalDroppedError
         self.leader_state.read_index(token)
 
     def transfer_leadership(self, to: str, now: float) -> None:
-        """Give leadership to another voter, soon. Raises NotLeadingError, ChangeRefusedError."""
+        """Start a leadership transfer. Raises ProposalDroppedError or ChangeRefusedError."""
         if self.leader_state is None:
             raise ProposalDroppedError
         if to == self.node or to not in self.log.voters:
-            raise ChangeRefusedError(f"{to} is not another voter; leadership goes to a voter.")
+            raise ChangeRefusedError(
+                f"Cannot transfer leadership to {to}: it is not another voter."
+            )
         self.leader_state.transfer_leadership(to, now)
 
     def mark_durable(self, number: int, now: float) -> None:
-        """All writes of the `Ready`s up to that number are durable."""
-        self._out.mark_durable(number)
-        if self.role == "candidate" and self._out.hard_state_is_durable:
+        """Record that the writes of all `Ready` batches up to `number` are durable."""
+        self._outbox.mark_durable(number)
+        if self.role == "candidate" and self._outbox.hard_state_is_durable:
             self._on_vote_reply(self.node, VoteReply(self.term, True), now)
-        self._decide(now)
+        self._advance_commit(now)
 
     def restore(self, origin: SnapshotMetadata) -> bool:
-        """A snapshot from the leader is durable here; whether it takes the place of the log.
+        """Restore from a leader's snapshot that is already durable on this node.
 
-        When it does, the driver takes its state from it, before it applies anything more. When not,
-        the log has all that the snapshot has, and goes on.
+        Returns:
+            True if the snapshot replaces the log; the driver must then load it before applying more
+                entries. False if the log already covers the snapshot.
         """
         if origin.index <= self.log.commit:
             return False
@@ -241,122 +260,125 @@ class Raft:
             self.log.commit_to(origin.index)
             return False
         self.log.reset(origin)
-        self._out.reset(origin)
+        self._outbox.reset(origin)
         return True
 
-    def acknowledge_chunk(self, sender: str, sent: SnapshotChunk, number: int) -> None:
-        """Tell who sent a part that all below `number` are here, if it leads still.
+    def acknowledge_chunk(self, sender: str, chunk: SnapshotChunk, number: int) -> None:
+        """Acknowledge all snapshot chunks below `number`, if the sender is still the leader.
 
-        Another leader's snapshot of the same entry may be cut into other parts.
+        Another leader may split a snapshot of the same index into different chunks.
         """
-        if self.leader == sender and self.leader_state is None and self.term == sent.term:
-            self._out.send(sender, SnapshotAck(self.term, sent.index, number))
+        if self.leader == sender and self.leader_state is None and self.term == chunk.term:
+            self._outbox.send(sender, SnapshotAck(self.term, chunk.index, number))
 
     def report_snapshot(self, peer: str, index: int | None, now: float) -> None:
-        """A follower has installed our snapshot up to an index, or (None) its transfer failed."""
+        """Record that a follower installed the snapshot at `index`, or failed to if it is None."""
         if self.leader_state is not None:
             self.leader_state.report_snapshot(peer, index)
-            self._decide(now)
+            self._advance_commit(now)
 
     def compact(self, through: int) -> None:
-        """Forget applied entries up to an index that a durable snapshot holds."""
+        """Discard applied entries up to `through`, which a durable snapshot must cover."""
         self.log.compact(through)
 
-    # What comes out.
+    # Outputs.
 
     def ready(self, now: float) -> Ready | None:
-        """All there is to do since the last call; None when there is nothing."""
-        tail = self.log
+        """Return the work accumulated since the last call, or None if there is none."""
+        log = self.log
         apply: tuple[Entry, ...] = ()
-        if tail.commit > tail.applied:
-            through = min(tail.commit, self._out.durable, tail.applied + MAX_APPLY_ENTRIES)
-            if through > tail.applied:
-                apply = tail.entries_between(tail.applied, through)
-                tail.applied = through
-        return self._out.take_ready(apply, tail.last_index, now)
+        if log.commit > log.applied:
+            through = min(log.commit, self._outbox.durable, log.applied + MAX_APPLY_ENTRIES)
+            if through > log.applied:
+                apply = log.entries_between(log.applied, through)
+                log.applied = through
+        return self._outbox.take_ready(apply, log.last_index, now)
 
     # Terms and elections.
 
-    def _on_stale(self, sender: str, message: RaftMessage) -> None:
-        """Let a leader of an earlier term know that it is none."""
+    def _on_stale_message(self, sender: str, message: RaftMessage) -> None:
+        """Reject an append from an older term, so that its sender steps down."""
         if isinstance(message, Append):
             prev_index, round_number = message.prev_index, message.round
-            refusal = AppendReply(self.term, False, prev_index, round_number, 0)
-            self._out.send(sender, refusal)
+            rejection = AppendReply(self.term, False, prev_index, round_number, 0)
+            self._outbox.send(sender, rejection)
 
-    def _draw(self, now: float) -> float:
+    def _next_election_deadline(self, now: float) -> float:
         return now + self._timing.election * (1.0 + self._rng.random())
 
-    def _disk_is_stalled(self, now: float) -> bool:
-        """Whether others had better lead; a sole voter can only wait for its disk."""
+    def _is_disk_stalled(self, now: float) -> bool:
+        """Return whether a stalled disk rules out leading. A single voter has to wait instead."""
         others = self.log.voters != (self.node,)
-        return others and self._out.is_stalled(now, self._timing.leader_timeout)
+        return others and self._outbox.is_stalled(now, self._timing.leader_timeout)
 
-    def _follow(self, term: int, leader: str | None, now: float) -> None:
+    def _become_follower(self, term: int, leader: str | None, now: float) -> None:
         if term > self.term:
             self.term, self.voted_for = term, None
-            self._out.set_hard_state(HardState(term, None))
+            self._outbox.set_hard_state(HardState(term, None))
         if self.leader_state is not None:
             self.leader_state.fail_pending_reads()
             self.leader_state = None
         self.role, self.leader = "follower", leader
-        self._deadline = self._draw(now)
+        self._election_deadline = self._next_election_deadline(now)
 
-    def _hear(self, leader: str, now: float) -> None:
-        """A leader of this term is about."""
-        assert self.role != "leader", f"{leader} leads term {self.term}, as {self.node} does"
+    def _record_leader_contact(self, leader: str, now: float) -> None:
+        """Record contact with the leader of the current term and reset the election timer."""
+        assert self.role != "leader", f"{leader} and {self.node} both lead term {self.term}"
         if self.role != "follower" or self.leader != leader:
-            self._follow(self.term, leader, now)
+            self._become_follower(self.term, leader, now)
         self.last_leader_contact = now
-        self._deadline = self._draw(now)
+        self._election_deadline = self._next_election_deadline(now)
 
     def _pre_campaign(self, now: float) -> None:
         self.role, self.leader = "pre_candidate", None
         self._votes = {}
-        self._ask_for_votes(self.term + 1, pre=True)
+        self._request_votes(self.term + 1, pre=True)
         self._on_vote_reply(self.node, VoteReply(self.term + 1, True, pre=True), now)
 
     def _campaign(self, now: float, *, forced: bool = False) -> None:
         self.role, self.leader = "candidate", None
         self.term, self.voted_for = self.term + 1, self.node
-        self._out.set_hard_state(HardState(self.term, self.node))
+        self._outbox.set_hard_state(HardState(self.term, self.node))
         self._votes = {}
-        self._deadline = self._draw(now)
-        self._ask_for_votes(self.term, forced=forced)
+        self._election_deadline = self._next_election_deadline(now)
+        self._request_votes(self.term, forced=forced)
 
-    def _ask_for_votes(self, term: int, *, pre: bool = False, forced: bool = False) -> None:
-        ask = RequestVote(term, self.log.last_index, self.log.last_term, pre, forced)
+    def _request_votes(self, term: int, *, pre: bool = False, forced: bool = False) -> None:
+        request = RequestVote(term, self.log.last_index, self.log.last_term, pre, forced)
         for voter in self.log.voters:
             if voter != self.node:
-                self._out.send(voter, ask)
+                self._outbox.send(voter, request)
 
-    def _on_request_vote(self, sender: str, ask: RequestVote, now: float) -> None:
-        hears = (
+    def _on_request_vote(self, sender: str, request: RequestVote, now: float) -> None:
+        leader_active = (
             self.leader_state is not None or now - self.last_leader_contact < self._timing.election
         )
-        loyal = hears and not ask.forced
-        log_is_new = (ask.last_term, ask.last_index) >= (self.log.last_term, self.log.last_index)
-        if ask.pre:
-            granted = ask.term > self.term and log_is_new and not loyal
-            reply = VoteReply(ask.term if granted else self.term, granted, pre=True)
-            self._out.send(sender, reply)
+        in_lease = leader_active and not request.forced
+        up_to_date = (request.last_term, request.last_index) >= (
+            self.log.last_term,
+            self.log.last_index,
+        )
+        if request.pre:
+            granted = request.term > self.term and up_to_date and not in_lease
+            reply = VoteReply(request.term if granted else self.term, granted, pre=True)
+            self._outbox.send(sender, reply)
             return
-        if ask.term > self.term and not loyal:
-            self._follow(ask.term, None, now)
-        free = self.voted_for in (None, sender)
-        granted = ask.term == self.term and free and log_is_new
+        if request.term > self.term and not in_lease:
+            self._become_follower(request.term, None, now)
+        can_vote = self.voted_for in (None, sender)
+        granted = request.term == self.term and can_vote and up_to_date
         if granted and self.voted_for is None:
             self.voted_for = sender
-            self._out.set_hard_state(HardState(self.term, sender))
-        # A late copy of the request that elected our leader is no reason to forget who leads.
+            self._outbox.set_hard_state(HardState(self.term, sender))
+        # A delayed duplicate of the current leader's vote request must not clear the leader.
         if granted and self.leader is None:
-            self._follow(self.term, None, now)
-        self._out.send(sender, VoteReply(self.term, granted))
+            self._become_follower(self.term, None, now)
+        self._outbox.send(sender, VoteReply(self.term, granted))
 
     def _on_vote_reply(self, sender: str, reply: VoteReply, now: float) -> None:
-        asking: Role = "pre_candidate" if reply.pre else "candidate"
-        asked_term = self.term + 1 if reply.pre and reply.granted else self.term
-        if self.role != asking or reply.term != asked_term:
+        expected_role: Role = "pre_candidate" if reply.pre else "candidate"
+        expected_term = self.term + 1 if reply.pre and reply.granted else self.term
+        if self.role != expected_role or reply.term != expected_term:
             return
         self._votes[sender] = reply.granted
         voters = self.log.voters
@@ -365,73 +387,73 @@ class Raft:
         if reply.pre:
             self._campaign(now)
         else:
-            self._lead(now)
+            self._become_leader(now)
 
-    def _lead(self, now: float) -> None:
+    def _become_leader(self, now: float) -> None:
         self.role, self.leader = "leader", self.node
         self.leader_state = LeaderState(
-            self.node, self.term, self.log, self._out, self._timing, now
+            self.node, self.term, self.log, self._outbox, self._timing, now
         )
-        blank = Proposal(self.log.last_at_ms, NO_SESSION, 0, self._blank)
-        self._append([Entry(self.log.last_index + 1, self.term, *blank)])
+        noop = Proposal(self.log.last_at_ms, NO_SESSION, 0, self._noop_command)
+        self._append([Entry(self.log.last_index + 1, self.term, *noop)])
         self.leader_state.broadcast_heartbeat(now)
-        self._decide(now)
+        self._advance_commit(now)
 
-    # The log.
+    # Log replication.
 
     def _append(self, entries: Sequence[Entry]) -> None:
         self.log.append(entries)
-        self._out.append(entries)
+        self._outbox.append(entries)
 
     def _on_append(self, sender: str, append: Append) -> None:
-        tail = self.log
+        log = self.log
         last = append.prev_index + len(append.entries)
-        # What lies before our log is decided, so it agrees with every leader's.
-        known = tail.origin.index - append.prev_index
-        if known <= 0 and tail.term_at(append.prev_index) != append.prev_term:
-            index, term = tail.find_conflict_by_term(append.prev_index, append.prev_term)
-            refusal = AppendReply(self.term, False, append.prev_index, append.round, index, term)
-            self._out.send(sender, refusal)
+        # Compacted entries are committed, so they match every leader's log.
+        compacted = log.origin.index - append.prev_index
+        if compacted <= 0 and log.term_at(append.prev_index) != append.prev_term:
+            index, term = log.find_conflict_by_term(append.prev_index, append.prev_term)
+            rejection = AppendReply(self.term, False, append.prev_index, append.round, index, term)
+            self._outbox.send(sender, rejection)
             return
-        fresh = self._take_entries(append.entries[max(known, 0) :])
-        tail.commit_to(min(append.commit, last))
-        if fresh:
+        appended = self._merge_entries(append.entries[max(compacted, 0) :])
+        log.commit_to(min(append.commit, last))
+        if appended:
             reply = AppendReply(self.term, True, append.prev_index, append.round, last)
-            self._out.send_when_durable(sender, reply)
+            self._outbox.send_when_durable(sender, reply)
         else:
-            durable = min(last, self._out.durable)
+            durable = min(last, self._outbox.durable)
             reply = AppendReply(self.term, True, append.prev_index, append.round, durable)
-            self._out.send(sender, reply)
+            self._outbox.send(sender, reply)
 
-    def _take_entries(self, entries: Sequence[Entry]) -> bool:
-        """Append what is new of a leader's entries, over what differs; whether anything was."""
-        tail = self.log
-        for place, entry in enumerate(entries):
-            here = tail.term_at(entry.index)
-            if here == entry.term:
+    def _merge_entries(self, entries: Sequence[Entry]) -> bool:
+        """Append the leader's entries, overwriting conflicts. Return whether any were new."""
+        log = self.log
+        for offset, entry in enumerate(entries):
+            local_term = log.term_at(entry.index)
+            if local_term == entry.term:
                 continue
-            if here is not None:
-                tail.truncate(entry.index - 1)
-                self._out.truncate(entry.index - 1)
-            self._append(entries[place:])
+            if local_term is not None:
+                log.truncate(entry.index - 1)
+                self._outbox.truncate(entry.index - 1)
+            self._append(entries[offset:])
             return True
         return False
 
-    def _decide(self, now: float) -> None:
-        """Count what the majority has; tell and obey what that decides."""
-        leading = self.leader_state
-        if leading is None or self.log.commit == self.log.last_index:
+    def _advance_commit(self, now: float) -> None:
+        """Advance the commit index to the quorum's match index and finish any membership change."""
+        leader_state = self.leader_state
+        if leader_state is None or self.log.commit == self.log.last_index:
             return
-        index = leading.quorum_match_index(self._out.durable)
-        # Only an entry of its own term tells a leader what is decided (thesis, figure 3.7).
-        if index < leading.first_index or not self.log.commit_to(index):
+        index = leader_state.quorum_match_index(self._outbox.durable)
+        # A leader may count replicas only for entries of its own term (thesis, figure 3.7).
+        if index < leader_state.first_index or not self.log.commit_to(index):
             return
-        leading.broadcast_commit()
+        leader_state.broadcast_commit()
         if self.log.voters_index > index:
             return
         if self.node not in self.log.voters:
-            self._out.send(leading.choose_successor(), TimeoutNow(self.term))
-            self._follow(self.term, None, now)
+            self._outbox.send(leader_state.choose_successor(), TimeoutNow(self.term))
+            self._become_follower(self.term, None, now)
             return
-        leading.drop_removed_voters()
-        leading.maybe_start_read_round()
+        leader_state.drop_removed_voters()
+        leader_state.maybe_start_read_round()

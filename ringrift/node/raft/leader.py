@@ -1,15 +1,15 @@
-"""What a Raft leader does: replicates, counts, proves reads, sends snapshots, hands over.
+"""Raft leader logic: replication, quorum tracking, reads, snapshots and leadership transfer.
 
-Its knowledge of a follower (`Progress`) is in one of three states:
+Each follower's `Progress` is in one of three states:
 
-    probe      one append at a time, until it is known where the logs agree
-    replicate  appends are sent ahead of their answers, a bounded number
-    snapshot   what the follower needs is forgotten here; a snapshot is on its way
+    probe      send one append at a time until the logs are known to match
+    replicate  pipeline a bounded number of appends
+    snapshot   the required entries were compacted, so a snapshot is being sent
 
-A read may be answered with the leader's commit index of a moment after it was asked for, once a
-majority has answered a broadcast that began after that moment (thesis, 6.4); one broadcast serves
-all reads that were waiting when it began. Parts of a snapshot are acknowledged by the number of the
-next one wanted, the last one when the snapshot is installed.
+Reads use ReadIndex (thesis, 6.4): the leader records its commit index after the request arrives,
+then waits for a quorum to acknowledge a later heartbeat round. One round serves all reads queued
+before it started. A snapshot acknowledgement carries the number of the next expected chunk; the
+final chunk is acknowledged after the snapshot is installed.
 """
 
 from collections import deque
@@ -23,15 +23,20 @@ from ringrift.wire.raft import Append, AppendReply, Entry, SnapshotChunk, Timeou
 
 N = TypeVar("N", int, float)
 MAX_IN_FLIGHT = 8
-"""Most appends with entries that may be unanswered at once."""
+"""Maximum number of unacknowledged non-empty appends per follower."""
 
 
 @dataclass(slots=True)
 class Progress:
-    """Follower's log equals ours up to `match`, durably; `next` is the entry to send next.
+    """The leader's view of one follower's replication progress.
 
-    `heard` is when it last answered, `round` the newest broadcast that it answered, `learned` the
-    newest one when we learned of `match`. What it answered to one before `since` counts no more.
+    Attributes:
+        next: Index of the next entry to send.
+        last_contact: Time of the follower's last reply.
+        match: Highest index known to be durably replicated.
+        match_round: The heartbeat round in which `match` last advanced.
+        min_round: Replies to earlier rounds are ignored.
+        round: The latest round that the follower has acknowledged.
     """
 
     next: int
@@ -46,51 +51,52 @@ class Progress:
 
     @property
     def can_send(self) -> bool:
-        """Whether another append with entries may leave now."""
+        """Whether another non-empty append can be sent now."""
         if self.state == "replicate":
             return len(self.in_flight) < MAX_IN_FLIGHT
         return self.state == "probe" and not self.probe_sent
 
     def record_sent(self, last_index: int) -> None:
-        """An append with entries up to `last_index` has left."""
+        """Record that entries up to `last_index` were sent."""
         if self.state == "replicate":
             self.next = last_index + 1
             self.in_flight.append(last_index)
         else:
             self.probe_sent = True
 
-    def handle_accept(self, prev_index: int, index: int, now: int) -> None:
-        """It agrees at `prev_index`, and is durable up to `index`; the newest round is `now`."""
+    def handle_accept(self, prev_index: int, index: int, current_round: int) -> None:
+        """Record that the follower matches at `prev_index` and is durable up to `index`."""
         if self.state == "probe" and prev_index == self.next - 1:
             self.state, self.probe_sent = "replicate", False
-        self.update_match(index, now)
+        self.update_match(index, current_round)
         self.next = max(self.next, self.match + 1)
         while self.in_flight and self.in_flight[0] <= index:
             self.in_flight.popleft()
 
-    def update_match(self, index: int, now: int) -> None:
-        """It is known to have our log up to `index`, durably."""
+    def update_match(self, index: int, current_round: int) -> None:
+        """Advance `match` to `index` if that is higher."""
         if index > self.match:
-            self.match, self.match_round = index, now
+            self.match, self.match_round = index, current_round
 
     def has_lost_entries(self, prev_index: int, round_number: int) -> bool:
-        """Whether its refusal says that its disk lost what it had made durable.
+        """Return whether a rejection shows that the follower lost acknowledged entries.
 
-        Answers may come late, but this one is to a question that we asked when we knew of `match`.
+        Replies can be delayed, so only a round sent after `match` was recorded is evidence.
         """
-        asked_since = round_number > self.match_round
-        return self.state != "snapshot" and prev_index <= self.match and asked_since
+        sent_after_match = round_number > self.match_round
+        return self.state != "snapshot" and prev_index <= self.match and sent_after_match
 
-    def handle_reject(self, prev_index: int, agreement: int) -> bool:
-        """It disagrees at `prev_index`, and agrees at `agreement` at the most; whether it is news.
+    def handle_reject(self, prev_index: int, match_hint: int) -> bool:
+        """Back off after a rejection at `prev_index`. Return False if the rejection is stale.
 
-        Answers may come late or twice: what was matched stays so.
+        `match_hint` is the highest index that may still match. Replies can be delayed or
+        duplicated, so `match` never decreases here.
         """
         if self.state == "snapshot" or prev_index <= self.match:
             return False
         if self.state == "probe" and prev_index != self.next - 1:
             return False
-        self.become_probe(max(self.match, min(agreement, prev_index - 1)) + 1)
+        self.become_probe(max(self.match, min(match_hint, prev_index - 1)) + 1)
         return True
 
     def become_probe(self, next_index: int) -> None:
@@ -103,71 +109,71 @@ class Progress:
 
 
 class ReadIndexQueue:
-    """Reads `waiting` for a round to begin, and those `flying` in one."""
+    """Pending ReadIndex requests, either queued or in flight in a heartbeat round."""
 
     def __init__(self) -> None:
-        self._waiting: list[int] = []
-        self._flying: list[int] = []
+        self._queued: list[int] = []
+        self._in_flight: list[int] = []
         self._round = 0
         self._index = 0
 
     @property
     def needs_round(self) -> bool:
-        return bool(self._waiting) and not self._flying
+        return bool(self._queued) and not self._in_flight
 
     @property
     def in_flight(self) -> bool:
-        """Whether a round is on its way."""
-        return bool(self._flying)
+        """Whether a round is awaiting acknowledgement."""
+        return bool(self._in_flight)
 
     def add(self, token: int) -> None:
-        self._waiting.append(token)
+        self._queued.append(token)
 
     def start_round(self, round_number: int, commit: int) -> None:
-        """All that wait fly with a round that begins now."""
-        assert not self._flying
-        self._flying, self._waiting = self._waiting, []
+        """Assign all queued reads to the round that starts now."""
+        assert not self._in_flight
+        self._in_flight, self._queued = self._queued, []
         self._round, self._index = round_number, commit
 
     def confirm(self, round_number: int) -> list[ReadState]:
-        """The reads that a majority's answers to a round, or a later one, settle."""
-        if not self._flying or round_number < self._round:
+        """Remove and return the reads confirmed by a quorum acknowledging `round_number`."""
+        if not self._in_flight or round_number < self._round:
             return []
-        answered = [ReadState(token, self._index) for token in self._flying]
-        self._flying = []
-        return answered
+        confirmed = [ReadState(token, self._index) for token in self._in_flight]
+        self._in_flight = []
+        return confirmed
 
     def fail_all(self) -> list[ReadState]:
-        """Every read unanswered, for the end of a leadership."""
-        return [ReadState(token, None) for token in (*self._flying, *self._waiting)]
+        """Return a failed result for every pending read, after losing leadership."""
+        return [ReadState(token, None) for token in (*self._in_flight, *self._queued)]
 
 
 MAX_CHUNKS_IN_FLIGHT = 4
-"""Most parts that may be unacknowledged at once."""
+"""Maximum number of unacknowledged snapshot chunks per follower."""
 
 
 class SnapshotSender:
-    """A transfer of `parts` parts to one follower; it has failed when nothing moves for long."""
+    """The state of a snapshot transfer to one follower."""
 
-    def __init__(self, index: int, parts: int, timing: Timing, now: float) -> None:
-        self.index, self.chunk_count = index, parts
+    def __init__(self, index: int, chunk_count: int, timing: Timing, now: float) -> None:
+        self.index, self.chunk_count = index, chunk_count
         self._timing = timing
-        self._acknowledged = self._sent = self._wanted = 0
-        self._moved = self._sent_at = now
+        self._acknowledged = self._sent = self._expected = 0
+        self._last_progress = self._sent_at = now
 
     @property
     def done(self) -> bool:
         return self._acknowledged == self.chunk_count
 
     def has_timed_out(self, now: float) -> bool:
-        """Whether the follower has been silent for longer than an installation may take."""
-        return now - self._moved > 10 * self._timing.election
+        """Return whether the transfer has stalled for longer than an installation may take."""
+        return now - self._last_progress > 10 * self._timing.election
 
     def take_due_chunks(self, now: float) -> range:
-        """The parts to send now; they count as sent."""
+        """Return the chunk numbers to send now and mark them as sent."""
         if now >= self.next_retry():
-            # A follower that lost what it had wants less than it once acknowledged.
-            self._sent = self._acknowledged = self._wanted
+            # A follower that lost its partial snapshot requests chunks it already acknowledged.
+            self._sent = self._acknowledged = self._expected
         first, self._sent = (
             self._sent,
             min(self.chunk_count, self._acknowledged + MAX_CHUNKS_IN_FLIGHT),
@@ -177,25 +183,29 @@ class SnapshotSender:
         return range(first, max(first, self._sent))
 
     def next_retry(self) -> float:
-        """When `due` has something new even if nothing is acknowledged."""
+        """Return the time at which unacknowledged chunks are resent."""
         return self._sent_at + self._timing.chunk_retry_interval
 
     def handle_ack(self, number: int, now: float) -> None:
-        """The follower wants part `number` next."""
+        """Record that the follower expects chunk `number` next."""
         if number > self.chunk_count:
             return
-        self._wanted = number
+        self._expected = number
         if number > self._acknowledged:
             self._acknowledged = number
             self._sent = max(self._sent, number)
-            self._moved = self._sent_at = now
+            self._last_progress = self._sent_at = now
 
 
 @dataclass(frozen=True, slots=True)
 class ChunkAction:
-    """What to do with a part: `first` begins a snapshot anew, `store` keeps it, `last` ends it.
+    """How to handle a received snapshot chunk.
 
-    `acknowledge` is the next part wanted, or None: the last one waits for `installed`.
+    Attributes:
+        first: The chunk starts a new snapshot.
+        store: The chunk should be stored.
+        last: The chunk completes the snapshot.
+        acknowledge: The next expected chunk, or None while installation is pending.
     """
 
     first: bool = False
@@ -205,123 +215,123 @@ class ChunkAction:
 
 
 class SnapshotReceiver:
-    """The snapshot that this follower is receiving, if any."""
+    """The state of a follower's incoming snapshot transfer."""
 
     def __init__(self) -> None:
-        self._from: tuple[str, int, int] | None = None
-        self._wanted = 0
+        self._transfer: tuple[str, int, int] | None = None
+        self._expected = 0
         self._installing = False
         self._installed: tuple[str, int, int] | None = None
 
-    def is_busy(self, decided: int) -> bool:
-        """Whether a snapshot is being installed, or coming in and ahead of what is decided here.
+    def is_busy(self, commit_index: int) -> bool:
+        """Return whether a snapshot is being installed, or received and ahead of `commit_index`.
 
-        One that is not was overtaken by appends, and its leader need not ever finish it.
+        A transfer that appends have overtaken does not count: the leader may never finish it.
         """
-        return self._installing or (self._from is not None and self._from[2] > decided)
+        return self._installing or (self._transfer is not None and self._transfer[2] > commit_index)
 
     def receive(self, sender: str, chunk: SnapshotChunk) -> ChunkAction:
-        """Judge a part that came from the leader of its term."""
+        """Decide how to handle a chunk from the current leader."""
         transfer = (sender, chunk.term, chunk.index)
         if transfer == self._installed:
-            return ChunkAction(acknowledge=self._wanted)
+            return ChunkAction(acknowledge=self._expected)
         if self._installing:
             return ChunkAction()
-        first = transfer != self._from
+        first = transfer != self._transfer
         if first:
             if chunk.number != 0:
                 return ChunkAction(acknowledge=0)
-            self._from, self._wanted = transfer, 0
-        if chunk.number != self._wanted:
-            return ChunkAction(acknowledge=self._wanted)
-        self._wanted += 1
+            self._transfer, self._expected = transfer, 0
+        if chunk.number != self._expected:
+            return ChunkAction(acknowledge=self._expected)
+        self._expected += 1
         self._installing = chunk.final
-        acknowledge = None if chunk.final else self._wanted
+        acknowledge = None if chunk.final else self._expected
         return ChunkAction(first, store=True, last=chunk.final, acknowledge=acknowledge)
 
     def mark_installed(self) -> int:
-        """The last part's snapshot is in use, or is not needed; returns what to acknowledge."""
-        self._installed, self._from, self._installing = self._from, None, False
-        return self._wanted
+        """Finish the transfer, even if it was redundant, and return the number to acknowledge."""
+        self._installed, self._transfer, self._installing = self._transfer, None, False
+        return self._expected
 
     def abort(self) -> None:
-        """What came is damaged: it is wanted from the beginning again."""
-        self._from, self._installing = None, False
+        """Abort the transfer, so that it restarts from the first chunk."""
+        self._transfer, self._installing = None, False
 
 
 @dataclass(frozen=True, slots=True)
 class PendingTransfer:
-    """Leadership is on its way to a voter; given up at `until`."""
+    """A leadership transfer in progress. It is aborted at `deadline`."""
 
     to: str
     deadline: float
 
 
 def quorum(voters: Voters) -> int:
-    """A majority of all configured voters, alive or not."""
+    """Return the size of a majority of the configured voters, reachable or not."""
     return len(voters) // 2 + 1
 
 
 class LeaderState:
-    """One node's leadership of one term; it ends with the object.
+    """The volatile state of a leader for one term.
 
-    `first_index` is the term's first entry: only once it is decided does the leader know what was
-    decided before it, so before that it answers no read and changes no voters.
+    `first_index` is the first entry of the term. Until it commits, the leader does not know the
+    true commit index, so it serves no reads and accepts no membership changes.
     """
 
     def __init__(
-        self, node: str, term: int, tail: MemoryLog, out: Outbox, timing: Timing, now: float
+        self, node: str, term: int, log: MemoryLog, outbox: Outbox, timing: Timing, now: float
     ) -> None:
         self.node, self.term = node, term
-        self.first_index = tail.last_index + 1
+        self.first_index = log.last_index + 1
         self.peers: dict[str, Progress] = {}
         self.pending_transfer: PendingTransfer | None = None
         self.next_heartbeat = now + timing.heartbeat
-        self._tail, self._out, self._timing = tail, out, timing
+        self._log, self._outbox, self._timing = log, outbox, timing
         self._reads = ReadIndexQueue()
         self._round = 0
         self.track_new_voters(now)
 
     @property
     def has_committed_in_term(self) -> bool:
-        """Whether an entry of this term is decided."""
-        return self._tail.commit >= self.first_index
+        """Whether an entry of the current term has been committed."""
+        return self._log.commit >= self.first_index
 
     def track_new_voters(self, now: float) -> None:
-        """Follow a change of voters: replicate to every one of them from now on.
+        """Start replicating to newly added voters.
 
-        One that was removed is served until its removal is decided, so that it may learn of it.
+        A removed voter is tracked until its removal commits, so that it can learn of the removal.
         """
-        for voter in self._tail.voters:
+        for voter in self._log.voters:
             if voter != self.node and voter not in self.peers:
-                self.peers[voter] = Progress(self._tail.last_index + 1, now)
+                self.peers[voter] = Progress(self._log.last_index + 1, now)
 
     def drop_removed_voters(self) -> None:
-        """Forget those whose removal is decided."""
-        for peer in [peer for peer in self.peers if peer not in self._tail.voters]:
+        """Stop tracking voters whose removal has been committed."""
+        for peer in [peer for peer in self.peers if peer not in self._log.voters]:
             del self.peers[peer]
 
     # Replication.
 
     def replicate(self) -> None:
-        """Send every follower what it lacks, as far as it may be sent."""
+        """Send missing entries to every follower, subject to flow control."""
         for peer in self.peers:
             self._replicate_to(peer)
 
     def _replicate_to(self, peer: str) -> None:
         progress = self.peers[peer]
-        while progress.can_send and progress.next <= self._tail.last_index:
-            if not self._append_to(peer, progress):
+        while progress.can_send and progress.next <= self._log.last_index:
+            if not self._send_next_entries(peer, progress):
                 return
 
-    def _append_to(self, peer: str, progress: Progress) -> bool:
-        """Send the next entries, even none; False when it needs a snapshot instead."""
-        prev_term = self._tail.term_at(progress.next - 1)
+    def _send_next_entries(self, peer: str, progress: Progress) -> bool:
+        """Send the next append, possibly empty. Return False if a snapshot is needed instead."""
+        prev_term = self._log.term_at(progress.next - 1)
         if prev_term is None:
             self._send_snapshot(peer, progress)
             return False
-        entries = self._tail.next_batch(progress.next - 1)
-        self._say(peer, progress.next - 1, prev_term, entries)
+        entries = self._log.next_batch(progress.next - 1)
+        self._send_append(peer, progress.next - 1, prev_term, entries)
         if entries:
             progress.record_sent(entries[-1].index)
         else:
@@ -330,46 +340,46 @@ class LeaderState:
 
     def _send_snapshot(self, peer: str, progress: Progress) -> None:
         progress.become_snapshot()
-        self._out.request_snapshot(peer)
+        self._outbox.request_snapshot(peer)
 
-    def _say(
+    def _send_append(
         self, peer: str, prev_index: int, prev_term: int, entries: tuple[Entry, ...] = ()
     ) -> None:
-        message = Append(self.term, prev_index, prev_term, self._tail.commit, self._round, entries)
-        self._out.send(peer, message)
+        message = Append(self.term, prev_index, prev_term, self._log.commit, self._round, entries)
+        self._outbox.send(peer, message)
 
     def broadcast_heartbeat(self, now: float) -> None:
-        """Let every follower hear of us; this also finds what was lost."""
+        """Send a heartbeat to every follower. The replies also reveal lost appends."""
         self.next_heartbeat = now + self._timing.heartbeat
         self._round += 1
         for peer, progress in self.peers.items():
             untried = progress.state == "probe" and progress.can_send
-            if not untried or not self._append_to(peer, progress):
-                self._ping(peer, progress)
-        self._begin_reads()
+            if not untried or not self._send_next_entries(peer, progress):
+                self._send_heartbeat(peer, progress)
+        self._start_reads()
 
-    def _ping(self, peer: str, progress: Progress) -> None:
-        """Ask whether it agrees where its next entries begin, without sending them once more."""
-        prev_term = self._tail.term_at(progress.next - 1)
+    def _send_heartbeat(self, peer: str, progress: Progress) -> None:
+        """Send an empty append to check that the follower's log matches at `next - 1`."""
+        prev_term = self._log.term_at(progress.next - 1)
         if progress.state != "snapshot" and prev_term is not None:
-            self._say(peer, progress.next - 1, prev_term)
+            self._send_append(peer, progress.next - 1, prev_term)
             return
         if progress.state != "snapshot":
-            # It was silent, or slow, while what it needs next was forgotten.
+            # The entries it needs were compacted while it was slow or unreachable.
             self._send_snapshot(peer, progress)
-        # Nothing is known to agree here; the beginning of all logs always does.
-        self._say(peer, 0, 0)
+        # No index is known to match, but all logs match at index 0.
+        self._send_append(peer, 0, 0)
 
     def broadcast_commit(self) -> None:
-        """Tell those who have everything how much of it is decided."""
+        """Send the commit index to followers that have been sent every entry."""
         for peer, progress in self.peers.items():
-            if progress.state == "replicate" and progress.next > self._tail.last_index:
-                self._ping(peer, progress)
+            if progress.state == "replicate" and progress.next > self._log.last_index:
+                self._send_heartbeat(peer, progress)
 
-    # Answers.
+    # Replies.
 
     def handle_append_reply(self, peer: str, reply: AppendReply, now: float) -> None:
-        """Take a follower's answer of this term."""
+        """Process a follower's append reply from the current term."""
         progress = self.peers.get(peer)
         if progress is None or reply.round < progress.min_round:
             return
@@ -378,20 +388,20 @@ class LeaderState:
         if reply.accepted:
             progress.handle_accept(reply.prev_index, reply.index, self._round)
         else:
-            agreement, _ = self._tail.find_conflict_by_term(reply.index, reply.hint_term)
+            match_hint, _ = self._log.find_conflict_by_term(reply.index, reply.hint_term)
             if progress.has_lost_entries(reply.prev_index, reply.round):
                 self._round += 1
-                after = min(agreement, reply.prev_index - 1) + 1
-                self.peers[peer] = Progress(after, now, min_round=self._round)
+                next_index = min(match_hint, reply.prev_index - 1) + 1
+                self.peers[peer] = Progress(next_index, now, min_round=self._round)
             else:
-                progress.handle_reject(reply.prev_index, agreement)
-        self._settle_reads()
+                progress.handle_reject(reply.prev_index, match_hint)
+        self._confirm_reads()
         self.maybe_start_read_round()
-        self._hand_over_when_level()
+        self._maybe_send_timeout_now()
         self._replicate_to(peer)
 
     def report_snapshot(self, peer: str, index: int | None) -> None:
-        """A follower has the snapshot up to an index, or (None) its transfer failed."""
+        """Record that a follower installed the snapshot at `index`, or failed to if it is None."""
         progress = self.peers.get(peer)
         if progress is None or progress.state != "snapshot":
             return
@@ -401,66 +411,68 @@ class LeaderState:
             self._replicate_to(peer)
 
     def quorum_match_index(self, durable: int) -> int:
-        """The newest entry that a majority of the voters has durably."""
-        return self._reached(durable, lambda follower: follower.match)
+        """Return the highest index that is durable on a quorum."""
+        return self._compute_quorum_value(durable, lambda follower: follower.match)
 
     def is_quorum_active(self, now: float) -> bool:
-        """Whether most voters, we among them, were heard of within the leader's patience."""
-        heard = self._reached(now, lambda follower: follower.last_contact)
-        return heard >= now - self._timing.leader_timeout
+        """Return whether a quorum, counting this node, has replied within the leader timeout."""
+        last_contact = self._compute_quorum_value(now, lambda follower: follower.last_contact)
+        return last_contact >= now - self._timing.leader_timeout
 
-    def _reached(self, ours: N, theirs: Callable[[Progress], N]) -> N:
-        """What a majority of the voters has reached, each by its own count."""
-        voters = self._tail.voters
-        counts = [ours if each == self.node else theirs(self.peers[each]) for each in voters]
-        return sorted(counts, reverse=True)[quorum(voters) - 1]
+    def _compute_quorum_value(self, own_value: N, get_value: Callable[[Progress], N]) -> N:
+        """Return the highest value that a quorum of voters has reached."""
+        voters = self._log.voters
+        values = [
+            own_value if voter == self.node else get_value(self.peers[voter]) for voter in voters
+        ]
+        return sorted(values, reverse=True)[quorum(voters) - 1]
 
     # Reads.
 
     def read_index(self, token: int) -> None:
-        """Have a read proven; the answer is in a later `Ready`."""
+        """Queue a ReadIndex request. The result appears in a later `Ready`."""
         self._reads.add(token)
         self.maybe_start_read_round()
 
     def maybe_start_read_round(self) -> None:
-        """Begin a round for the reads that wait, unless one is on its way or it is too early."""
+        """Start a round for queued reads, if none is in flight and this term has a commit."""
         if self.has_committed_in_term and self._reads.needs_round:
             self._round += 1
             for peer, progress in self.peers.items():
-                self._ping(peer, progress)
-            self._begin_reads()
+                self._send_heartbeat(peer, progress)
+            self._start_reads()
 
     def fail_pending_reads(self) -> None:
-        """Leadership ends: no read can be proven any more."""
+        """Fail all pending reads when stepping down."""
         for read in self._reads.fail_all():
-            self._out.add_read_state(read)
+            self._outbox.add_read_state(read)
 
-    def _begin_reads(self) -> None:
+    def _start_reads(self) -> None:
         if self.has_committed_in_term and self._reads.needs_round:
-            self._reads.start_round(self._round, self._tail.commit)
-        self._settle_reads()
+            self._reads.start_round(self._round, self._log.commit)
+        self._confirm_reads()
 
-    def _settle_reads(self) -> None:
+    def _confirm_reads(self) -> None:
         if self._reads.in_flight:
-            answered = self._reached(self._round, lambda follower: follower.round)
-            for read in self._reads.confirm(answered):
-                self._out.add_read_state(read)
+            confirmed = self._compute_quorum_value(self._round, lambda follower: follower.round)
+            for read in self._reads.confirm(confirmed):
+                self._outbox.add_read_state(read)
 
-    # Handing over.
+    # Leadership transfer.
 
     def transfer_leadership(self, to: str, now: float) -> None:
-        """Give leadership to a voter: no proposals until it campaigns, or we give it up."""
+        """Start a transfer. Proposals are blocked until the target campaigns or it times out."""
         self.pending_transfer = PendingTransfer(to, now + self._timing.election)
-        self._hand_over_when_level()
+        self._maybe_send_timeout_now()
 
-    def _hand_over_when_level(self) -> None:
+    def _maybe_send_timeout_now(self) -> None:
         if self.pending_transfer is None:
             return
         progress = self.peers.get(self.pending_transfer.to)
-        if progress is not None and progress.match == self._tail.last_index:
-            self._out.send(self.pending_transfer.to, TimeoutNow(self.term))
+        if progress is not None and progress.match == self._log.last_index:
+            self._outbox.send(self.pending_transfer.to, TimeoutNow(self.term))
 
     def choose_successor(self) -> str:
-        """The other voter with most of the log; the smallest id among equals. There must be one."""
-        others = [voter for voter in self._tail.voters if voter != self.node]
+        """Return the most up-to-date other voter (one must exist). The lowest ID breaks ties."""
+        others = [voter for voter in self._log.voters if voter != self.node]
         return max(others, key=lambda peer: self.peers[peer].match)

@@ -1,22 +1,21 @@
-"""The durable log: append-only segments behind a `Disk`, checked whole before a node trusts it.
+"""The write-ahead log: append-only segments on a `Disk`, fully verified at startup.
 
-segment = header, record, record, …          named by its first index: 00000000000000000001.log
-    header  = magic, format, incarnation, first index, checksum of the record before, checksum
-    record  = magic, payload length, index, term, synced, checksum of the record before, checksum,
-              payload
+    segment = header, record, record, …       named after its first index: 00000000000000000001.log
+    header  = magic, format, cluster ID, first index, previous record's checksum, checksum
+    record  = magic, payload length, index, term, synced, previous checksum, checksum, payload
     payload = msgpack of (at_ms, session, seq, command, voters)
 
-Numbers are big-endian. A checksum covers everything of its header or record but itself. `synced` is
-the newest index that was durable when the record was written: an intact record therefore proves
-that everything up to its `synced` was once whole on this disk. So damage is told from a tear: a bad
-end of the newest segment that nothing shows to have been synced was never acknowledged and is cut;
-anything else that is wrong is corruption, and the node must not go on.
+Integers are big-endian. A checksum covers the rest of its header or record. `synced` is the highest
+index that was durable when the record was written, so an intact record proves that all entries up
+to `synced` were once intact on this disk. This distinguishes torn writes from corruption. A damaged
+tail of the newest segment is treated as unacknowledged and truncated, unless there is evidence that
+it was synced. Any other damage is corruption, and the node must not use the log.
 
-Checksums are CRC-32 (zlib): crc32c would need a dependency, and a table-driven one in Python was
-measured at 4 MB/s where zlib does 2,000 MB/s; both find every burst of up to 32 bits.
+Checksums use zlib's CRC-32. CRC-32C would need a dependency (a table-driven Python version ran at 4
+MB/s, against 2,000 MB/s for zlib), and both detect all burst errors of up to 32 bits.
 
-Callers append a batch, then `sync`. A `DiskFullError` of `append` leaves all as it was; any other
-error of any method leaves the log unusable, end the process.
+Callers append a batch and then call `sync`. A `DiskFullError` from `append` leaves the log
+unchanged. Any other error leaves it unusable, and the process must exit.
 """
 
 import struct
@@ -49,7 +48,7 @@ _decode_payload = msgpack_decoder(_Payload).decode
 
 @dataclass(frozen=True, slots=True)
 class SegmentHeader:
-    """What a segment says of itself; `previous` is the checksum of the record before its first."""
+    """A segment header. `previous` is the checksum of the previous segment's last record."""
 
     cluster_id: bytes
     first_index: int
@@ -59,7 +58,7 @@ class SegmentHeader:
 
 @dataclass(frozen=True, slots=True)
 class Record:
-    """A record read back: its entry, `synced`, own and previous checksum, and where it ends."""
+    """A decoded record. `previous` is the preceding record's checksum; `end` is its end offset."""
 
     entry: Entry
     synced: int
@@ -76,20 +75,20 @@ def pack_header(header: SegmentHeader) -> bytes:
 
 
 def read_header(data: bytes) -> SegmentHeader | None:
-    """The header at the start of a segment, None when it is cut short or damaged."""
+    """Parse a segment header, or return None if it is truncated or corrupt."""
     if len(data) < HEADER_BYTES:
         return None
     (checksum,) = _CHECKSUM.unpack_from(data, _HEADER.size)
     if zlib.crc32(data[: _HEADER.size]) != checksum:
         return None
-    magic, version, incarnation, first_index, previous = _HEADER.unpack_from(data)
+    magic, version, cluster_id, first_index, previous = _HEADER.unpack_from(data)
     if magic != _SEGMENT_MAGIC:
         return None
-    return SegmentHeader(incarnation, first_index, previous, version)
+    return SegmentHeader(cluster_id, first_index, previous, version)
 
 
 def pack_record(entry: Entry, synced: int, previous: int) -> tuple[bytes, int]:
-    """The bytes of a record and its checksum, which the next record repeats."""
+    """Encode a record and return it with its checksum, which the next record includes."""
     payload = _encode_payload((entry.at_ms, entry.session, entry.seq, entry.command, entry.voters))
     assert len(payload) <= MAX_PAYLOAD_BYTES
     prefix = _RECORD.pack(RECORD_MAGIC, len(payload), entry.index, entry.term, synced, previous)
@@ -98,7 +97,7 @@ def pack_record(entry: Entry, synced: int, previous: int) -> tuple[bytes, int]:
 
 
 def read_record(data: bytes, offset: int) -> Record | None:
-    """The record at `offset`, None when it is cut short or damaged."""
+    """Parse the record at `offset`, or return None if it is truncated or corrupt."""
     start = offset + _PREFIX_BYTES
     if start > len(data):
         return None
@@ -116,29 +115,29 @@ def read_record(data: bytes, offset: int) -> Record | None:
 
 
 def find_max_synced_index(data: bytes, offset: int) -> int:
-    """The highest `synced` of any intact record at or after `offset`, 0 when there is none."""
+    """Return the highest `synced` value in any intact record from `offset` onward, or 0."""
     newest = 0
-    place = data.find(RECORD_MAGIC, offset)
-    while place >= 0:
-        record = read_record(data, place)
+    position = data.find(RECORD_MAGIC, offset)
+    while position >= 0:
+        record = read_record(data, position)
         if record is not None:
             newest = max(newest, record.synced)
-        place = data.find(RECORD_MAGIC, place + 1)
+        position = data.find(RECORD_MAGIC, position + 1)
     return newest
 
 
 SEGMENT_SUFFIX = ".log"
-CORRUPTION_ADVICE = "restore the directory from a copy or found a new one"
+CORRUPTION_ADVICE = "restore the directory from a backup or create a new one"
 SEGMENT_BYTES = 4 * 1024 * 1024
 
 
 class LogCorruptError(Exception):
-    """Durable state that cannot be trusted; one sentence that says where and what to do."""
+    """Persistent Raft state is corrupt. The message gives the location and how to recover."""
 
 
 @dataclass(slots=True)
 class _Segment:
-    """A sound segment: its entries are `first_index` to `last_index`, in `size` bytes."""
+    """A verified segment holding entries `first_index` to `last_index` in `size` bytes."""
 
     name: str
     first_index: int
@@ -148,7 +147,7 @@ class _Segment:
 
 @dataclass(slots=True)
 class Log:
-    """Entries `first_index` … `last_index`; empty when first = last + 1."""
+    """The on-disk entries `first_index` to `last_index`. Empty when first = last + 1."""
 
     disk: Disk
     cluster_id: bytes
@@ -156,11 +155,11 @@ class Log:
     last_index: int = 0
     synced_index: int = 0
     torn: bool = False
-    """Whether recovery cut something that a crash had left unfinished."""
+    """Whether recovery truncated a torn write."""
     _checksum: int = 0
     _segments: list[_Segment] = field(default_factory=list[_Segment])
     _terms: list[tuple[int, int]] = field(default_factory=lambda: [(0, 0)])
-    """Where each term begins, as (index, term); the first pair may be before `first_index`."""
+    """The (index, term) at which each term starts. The first index may precede `first_index`."""
 
     @property
     def first_index(self) -> int:
@@ -171,64 +170,69 @@ class Log:
         return self._terms[-1][1]
 
     def term_at(self, index: int) -> int:
-        """The term of the entry at `index`; 0 for index 0, and for an entry that is not known."""
-        place = bisect_right(self._terms, (index + 1,)) - 1
-        return self._terms[place][1] if place >= 0 and index <= self.last_index else 0
+        """Return the term of the entry at `index`, or 0 for index 0 and unknown entries."""
+        position = bisect_right(self._terms, (index + 1,)) - 1
+        return self._terms[position][1] if position >= 0 and index <= self.last_index else 0
 
     @staticmethod
     def recover(
         disk: Disk,
-        incarnation: bytes,
+        cluster_id: bytes,
         *,
         sealed: int,
         cut_after: int | None = None,
         segment_bytes: int = SEGMENT_BYTES,
     ) -> "Log":
-        """Read the log of a directory, cutting the tear of a crash; what remains is durable.
+        """Open and verify the log, truncate any torn write and sync the rest.
 
-        A crash may have come while everything above `cut_after` was being cut: damage there is its.
+        Args:
+            sealed: An index known to have been durable. The log must reach it.
+            cut_after: If set, entries after this index were being truncated, so damage to them is
+                attributed to a crash.
 
-        Raises LogCorruptError, with nothing changed, when anything else is wrong, when the log is
-        of another incarnation, or when it ends before `sealed`.
+        Raises:
+            LogCorruptError: The log is corrupt, belongs to another cluster or ends before `sealed`.
+                Nothing is modified.
         """
-        log = Log(disk, incarnation, segment_bytes)
+        log = Log(disk, cluster_id, segment_bytes)
         names = [name for name in disk.names() if name.endswith(SEGMENT_SUFFIX)]
-        torn = [log._scan(name, name == names[-1], cut_after) for name in names]
+        torn = [log._scan_segment(name, name == names[-1], cut_after) for name in names]
         if log.last_index < sealed:
             raise LogCorruptError(
                 f"The log ends at entry {log.last_index}, but entry {sealed} was acknowledged; "
                 f"{CORRUPTION_ADVICE}."
             )
         if torn and torn[-1]:
-            log._cut(names[-1])
+            log._truncate_torn_tail(names[-1])
             log.torn = True
         if log._segments:
-            # What a killed process left in the page cache was read, but may not be durable yet.
+            # After a process kill, the data just read may exist only in the page cache.
             disk.fsync(log._segments[-1].name)
             disk.fsync_dir()
         log.synced_index = log.last_index
         return log
 
     def append(self, entries: Iterable[Entry]) -> None:
-        """Write entries after the last; not durable, and not to be acknowledged, before `sync`.
+        """Append entries. They are not durable, and must not be acknowledged, until `sync`.
 
-        Raises DiskFullError, with nothing changed, when there is no room for all of them.
+        Raises:
+            DiskFullError: The entries do not all fit. The log is unchanged.
         """
-        written: list[bytes] = []
+        records: list[bytes] = []
         checksum, index, term = self._checksum, self.last_index, self.last_term
-        begun: list[tuple[int, int]] = []
+        new_terms: list[tuple[int, int]] = []
         for entry in entries:
             assert entry.index == index + 1, (entry.index, index)
             assert entry.term >= term, (entry.term, term)
             data, checksum = pack_record(entry, self.synced_index, checksum)
-            written.append(data)
+            records.append(data)
             if entry.term > term:
-                begun.append((entry.index, entry.term))
+                new_terms.append((entry.index, entry.term))
             index, term = entry.index, entry.term
-        if not written:
+        if not records:
             return
-        segment = self._segment_for_more()
-        data = b"".join(written)
+        segment = self._get_writable_segment()
+        data = b"".join(records)
         try:
             self.disk.append(segment.name, data)
         except DiskFullError:
@@ -237,80 +241,80 @@ class Log:
         segment.size += len(data)
         segment.last_index = self.last_index = index
         self._checksum = checksum
-        self._terms += begun
+        self._terms += new_terms
 
     def sync(self) -> None:
-        """Make all that was appended durable."""
+        """Make all appended entries durable."""
         if self._segments:
             self.disk.fsync(self._segments[-1].name)
             self.synced_index = self.last_index
 
     def entries(self, after_index: int) -> Iterator[Entry]:
-        """The entries after `after_index`, read from disk one segment at a time."""
+        """Yield the entries after `after_index`, reading one segment at a time."""
         for segment in list(self._segments):
             if segment.last_index <= after_index:
                 continue
             data = self.disk.read(segment.name, 0, segment.size)
             offset = HEADER_BYTES
             while offset < segment.size:
-                record = self._read(segment, data, offset)
+                record = self._require_record(segment, data, offset)
                 offset = record.end
                 if record.entry.index > after_index:
                     yield record.entry
 
     def compact(self, through_index: int) -> None:
-        """Forget whole segments, never the newest, whose entries are all at or below an index."""
+        """Delete segments that end at or before `through_index`, except the newest segment."""
         while len(self._segments) > 1 and self._segments[0].last_index <= through_index:
-            self._remove(self._segments.pop(0))
+            self._remove_segment(self._segments.pop(0))
         while len(self._terms) > 1 and self._terms[1][0] < self.first_index:
             self._terms.pop(0)
 
     def truncate(self, after_index: int) -> None:
-        """Forget all entries above an index, durably; a crash leaves a longer beginning.
+        """Durably delete the entries after `after_index`. A crash leaves a longer prefix.
 
-        When entries that are durable go, the vote file must say so first: see `recover`.
+        Truncation of durable entries must first be recorded in the vote file; see `recover`.
         """
         assert self.first_index - 1 <= after_index <= self.last_index, after_index
         if after_index == self.last_index:
             return
         while self._segments and self._segments[-1].first_index > after_index:
-            self._remove(self._segments.pop())
+            self._remove_segment(self._segments.pop())
         self._checksum = 0
         if self._segments:
-            self._cut_segment(self._segments[-1], after_index)
+            self._truncate_segment(self._segments[-1], after_index)
         self.last_index = self.synced_index = after_index
         while self._terms[-1][0] > after_index:
             self._terms.pop()
 
     def reset(self, index: int, term: int) -> None:
-        """Forget everything, durably; the next entry follows a snapshot of (`index`, `term`)."""
+        """Durably delete all entries and continue after the snapshot at (`index`, `term`)."""
         while self._segments:
-            self._remove(self._segments.pop())
+            self._remove_segment(self._segments.pop())
         self.last_index = self.synced_index = index
         self._terms = [(index, term)]
         self._checksum = 0
 
     def set_base_term(self, index: int, term: int) -> None:
-        """Learn the term of the entry before the first, which nothing in the log tells."""
+        """Set the term of the entry before `first_index`, which the log does not store."""
         assert index == self.first_index - 1, (index, self.first_index)
         if len(self._terms) > 1 and self._terms[1][1] < term:
             raise LogCorruptError(
-                f"Entry {index + 1} of the log is of term {self._terms[1][1]}, but the snapshot "
-                f"before it of term {term}; {CORRUPTION_ADVICE}."
+                f"Log entry {index + 1} has term {self._terms[1][1]}, but the preceding snapshot "
+                f"has term {term}; {CORRUPTION_ADVICE}."
             )
         self._terms[0] = (index, term)
 
-    def _segment_for_more(self) -> _Segment:
-        """The newest segment, or a new one: only when all before it is durable may it begin."""
+    def _get_writable_segment(self) -> _Segment:
+        """Return the segment to append to, rotating only when all earlier entries are durable."""
         if not self._segments:
-            return self._begin(self.last_index + 1)
+            return self._create_segment(self.last_index + 1)
         newest = self._segments[-1]
         if newest.size >= self.segment_bytes and self.synced_index == self.last_index:
-            return self._begin(self.last_index + 1)
+            return self._create_segment(self.last_index + 1)
         return newest
 
-    def _begin(self, first_index: int) -> _Segment:
-        # The header is durable before any record follows it, so a torn header has no records.
+    def _create_segment(self, first_index: int) -> _Segment:
+        # Sync the header before writing records, so a torn header is never followed by records.
         name = f"{first_index:020d}{SEGMENT_SUFFIX}"
         header = pack_header(SegmentHeader(self.cluster_id, first_index, self._checksum))
         try:
@@ -326,49 +330,49 @@ class Log:
         self._segments.append(segment)
         return segment
 
-    def _remove(self, segment: _Segment) -> None:
-        # One by one, so that a crash leaves no gap between those that remain.
+    def _remove_segment(self, segment: _Segment) -> None:
+        # Sync after each removal, so a crash cannot leave a gap between segments.
         self.disk.remove(segment.name)
         self.disk.fsync_dir()
 
-    def _cut_segment(self, segment: _Segment, after_index: int) -> None:
-        """Cut what follows entry `after_index` of the segment, and go on from its checksum."""
+    def _truncate_segment(self, segment: _Segment, after_index: int) -> None:
+        """Truncate a segment after `after_index` and resume the checksum chain from there."""
         data = self.disk.read(segment.name, 0, segment.size)
         size, index = HEADER_BYTES, segment.first_index - 1
         while index < after_index:
-            record = self._read(segment, data, size)
+            record = self._require_record(segment, data, size)
             size, index, self._checksum = record.end, record.entry.index, record.checksum
         if size < segment.size:
             self.disk.truncate(segment.name, size)
             self.disk.fsync(segment.name)
             segment.size, segment.last_index = size, after_index
 
-    def _read(self, segment: _Segment, data: bytes, offset: int) -> Record:
+    def _require_record(self, segment: _Segment, data: bytes, offset: int) -> Record:
         record = read_record(data, offset)
         if record is None:
             raise LogCorruptError(
-                f"{segment.name} changed under the node at byte {offset}; {CORRUPTION_ADVICE}."
+                f"{segment.name} was modified at byte {offset} while in use; {CORRUPTION_ADVICE}."
             )
         return record
 
-    def _scan(self, name: str, newest: bool, cut_after: int | None) -> bool:
-        """Take a segment's records; whether it ends in what a crash left unfinished."""
+    def _scan_segment(self, name: str, newest: bool, cut_after: int | None) -> bool:
+        """Load and verify a segment. Return whether it ends in a torn write."""
         data = self.disk.read(name)
         header = read_header(data)
         if header is None:
             if newest and len(data) <= HEADER_BYTES:
                 return True
             raise LogCorruptError(f"The header of {name} is damaged; {CORRUPTION_ADVICE}.")
-        self._link(name, header)
+        self._verify_header(name, header)
         segment = _Segment(name, header.first_index, HEADER_BYTES, self.last_index)
         self._segments.append(segment)
         while segment.size < len(data):
             record = read_record(data, segment.size)
-            if record is None or not self._follows(record):
+            if record is None or not self._is_next_record(record):
                 lost = self.last_index + 1
-                forgotten = cut_after is not None and lost > cut_after
+                truncating = cut_after is not None and lost > cut_after
                 if not newest or (
-                    find_max_synced_index(data, segment.size) >= lost and not forgotten
+                    find_max_synced_index(data, segment.size) >= lost and not truncating
                 ):
                     raise LogCorruptError(
                         f"Entry {lost} at byte {segment.size} of {name} is damaged and was "
@@ -381,20 +385,21 @@ class Log:
             segment.size, segment.last_index = record.end, self.last_index
         return False
 
-    def _link(self, name: str, header: SegmentHeader) -> None:
-        """Check that a segment continues the log as far as it was read."""
+    def _verify_header(self, name: str, header: SegmentHeader) -> None:
+        """Verify that a segment continues the log read so far."""
         if header.version != FORMAT:
             raise LogCorruptError(
-                f"{name} has format {header.version}, this version reads {FORMAT}; "
+                f"{name} has format {header.version}, but this version reads {FORMAT}; "
                 "run the version that wrote it."
             )
         if header.cluster_id != self.cluster_id:
             raise LogCorruptError(
-                f"{name} is of cluster {header.cluster_id.hex()}, not of this one; {CORRUPTION_ADVICE}."
+                f"{name} belongs to another cluster ({header.cluster_id.hex()}); "
+                f"{CORRUPTION_ADVICE}."
             )
         if name != f"{header.first_index:020d}{SEGMENT_SUFFIX}":
             raise LogCorruptError(
-                f"{name} begins with entry {header.first_index}; {CORRUPTION_ADVICE}."
+                f"{name} unexpectedly begins with entry {header.first_index}; {CORRUPTION_ADVICE}."
             )
         if not self._segments:
             self.last_index = header.first_index - 1
@@ -405,17 +410,17 @@ class Log:
             )
         self._checksum = header.previous
 
-    def _follows(self, record: Record) -> bool:
+    def _is_next_record(self, record: Record) -> bool:
         return (
             record.entry.index == self.last_index + 1
             and record.previous == self._checksum
             and record.entry.term >= self.last_term
         )
 
-    def _cut(self, name: str) -> None:
-        sound = self._segments[-1] if self._segments else None
-        if sound is not None and sound.name == name:
-            self.disk.truncate(name, sound.size)
+    def _truncate_torn_tail(self, name: str) -> None:
+        verified = self._segments[-1] if self._segments else None
+        if verified is not None and verified.name == name:
+            self.disk.truncate(name, verified.size)
             self.disk.fsync(name)
         else:
             self.disk.remove(name)

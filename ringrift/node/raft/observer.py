@@ -1,7 +1,7 @@
-"""A node without a vote: it follows the log stream of any node that has more.
+"""Observers: non-voters that follow the log stream of any node that is ahead of them.
 
-`Copy` is pure: what a source says goes in, the state moves on in turns that are short enough for an
-event loop. `Observer` lets it be read and waited for like any `Replica`.
+`ObserverCore` does no I/O. It applies stream messages in batches short enough not to stall the
+event loop. `Observer` exposes it through the `Replica` interface.
 """
 
 import math
@@ -27,117 +27,122 @@ from ringrift.wire.peer import LogBatch, LogSnapshotChunk
 from ringrift.wire.raft import Entry, Voters
 
 APPLY_BATCH_ENTRIES = 32
-"""Entries applied between two checkpoints."""
+"""Maximum number of entries applied between checkpoints."""
 
 
 class FeedError(ReplicaError):
-    """Why nothing more is taken from this source of the feed; one sentence. Another may do."""
+    """The log stream from this source is invalid. Another source may work."""
 
 
 @dataclass(frozen=True, slots=True)
 class AppliedBatch:
-    """What one turn did; `restored` tells that `Copy.state` is another one."""
+    """The result of one batch. `restored` means that a snapshot replaced `ObserverCore.state`."""
 
     applied: list[Applied] = field(default_factory=list[Applied])
     restored: bool = False
 
 
 class ObserverCore:
-    """The state as fed by one source at a time; `begin` with each, then `hear` and `take`.
+    """Cluster state built from one log stream at a time.
 
-    Any source will do at any moment: what is known already is skipped, and an entry is taken only
-    in its place. So a source may break off anywhere, be behind, or repeat itself.
+    Call `reset_stream` for each new source, then `receive` and `apply` for each message. The source
+    can change at any time: duplicates are skipped and entries are applied only in order, so a
+    source may disconnect, lag or resend.
     """
 
-    def __init__(self, incarnation: str) -> None:
+    def __init__(self, cluster_id: str) -> None:
         self.state = ClusterState()
         self.leader: str | None = None
         self.last_contact = -math.inf
-        self._incarnation = incarnation
+        self._cluster_id = cluster_id
         self._commit = self._term = 0
-        self._listening = False
+        self._stream_open = False
         self._loader: Loader | None = None
-        self._parts = 0
+        self._next_chunk = 0
 
     @property
     def commit(self) -> int:
-        """The last entry known to be decided."""
+        """The highest index known to be committed."""
         return max(self._commit, self.state.index)
 
     @property
     def term(self) -> int:
-        """The term that the source is in; never below that of the last entry."""
+        """The source's term, or the term of the last applied entry if that is higher."""
         return max(self._term, self.state.term)
 
     def reset_stream(self) -> None:
-        """A source is being asked for what follows `state.index`; nothing counts before its
-        opening."""
-        self._listening, self._loader = False, None
+        """Prepare for a new stream after `state.index`, ignoring messages until it opens."""
+        self._stream_open, self._loader = False, None
 
     def receive(self, message: LogBatch | LogSnapshotChunk, now: float) -> bool:
-        """Note at once what the source knows; whether the message is one to `take`, in order."""
+        """Record the source's term, leader and commit index.
+
+        Returns whether the message should be queued for `apply`.
+        """
         if isinstance(message, LogBatch):
-            self._listening |= message.opening
-            if self._listening:
+            self._stream_open |= message.opening
+            if self._stream_open:
                 self._commit, self._term = max(self._commit, message.commit), message.term
-                # A node that is behind this one cannot know who leads now.
+                # A source in an older term cannot know the current leader.
                 self.leader = message.leader if message.term >= self.state.term else None
                 self.last_contact = now - message.age_ms / 1000
-        return self._listening
+        return self._stream_open
 
     def apply(self, message: LogBatch | LogSnapshotChunk) -> Iterator[AppliedBatch]:
-        """Take over what a message brings, turn by turn.
+        """Apply a message in batches. The state stays consistent even if this raises.
 
-        Raises FeedError or SnapshotError when it cannot be followed: `begin` with another source
-        (or the same) then. Raises CommandError for a command this version does not know: what is
-        decided cannot be followed any more. The state is sound in any case.
+        Raises:
+            FeedError, SnapshotError: The stream is invalid. Resubscribe to any source.
+            CommandError: This version does not support a committed command and cannot continue.
         """
         try:
             if isinstance(message, LogSnapshotChunk):
-                yield from self._load(message)
+                yield from self._load_chunk(message)
             else:
                 if message.opening:
                     self._loader = None
-                yield from self._apply(message)
+                yield from self._apply_entries(message)
         except (FeedError, SnapshotError):
             self.reset_stream()
             raise
 
-    def _apply(self, message: LogBatch) -> Iterator[AppliedBatch]:
-        turn = AppliedBatch()
-        before: int | None = None
+    def _apply_entries(self, message: LogBatch) -> Iterator[AppliedBatch]:
+        batch = AppliedBatch()
+        previous: int | None = None
         for entry in message.entries:
             try:
-                if before is not None and entry.index != before + 1:
-                    raise FeedError(f"Entry {entry.index} came after entry {before}.")
-                before = entry.index
+                if previous is not None and entry.index != previous + 1:
+                    raise FeedError(
+                        f"Received entry {entry.index} out of order, after entry {previous}."
+                    )
+                previous = entry.index
                 if entry.index > self.state.index:
-                    turn.applied.append(self._follow(entry))
+                    batch.applied.append(self._apply_entry(entry))
             except (FeedError, CommandError):
-                yield turn
+                yield batch
                 raise
-            if len(turn.applied) == APPLY_BATCH_ENTRIES:
-                yield turn
-                turn = AppliedBatch()
-        yield turn
+            if len(batch.applied) == APPLY_BATCH_ENTRIES:
+                yield batch
+                batch = AppliedBatch()
+        yield batch
 
-    def _follow(self, entry: Entry) -> Applied:
-        due, term = self.state.index + 1, self.state.term
-        if entry.index != due:
-            raise FeedError(f"Entry {entry.index} came when {due} was due.")
+    def _apply_entry(self, entry: Entry) -> Applied:
+        expected, term = self.state.index + 1, self.state.term
+        if entry.index != expected:
+            raise FeedError(f"Received entry {entry.index}, expected entry {expected}.")
         if entry.term < term:
-            raise FeedError(f"Entry {entry.index} is of term {entry.term}, before {term}.")
+            raise FeedError(f"Entry {entry.index} has term {entry.term}, expected at least {term}.")
         return self.state.apply(entry)
 
-    def _load(self, part: LogSnapshotChunk) -> Iterator[AppliedBatch]:
-        if part.number == 0:
-            self._loader, self._parts = Loader(self._incarnation), 0
-        if self._loader is None or part.number != self._parts:
-            raise FeedError(f"Part {part.number} of a snapshot came out of order.")
-        self._loader.feed(part.data)
-        self._parts += 1
+    def _load_chunk(self, chunk: LogSnapshotChunk) -> Iterator[AppliedBatch]:
+        if chunk.number == 0:
+            self._loader, self._next_chunk = Loader(self._cluster_id), 0
+        if self._loader is None or chunk.number != self._next_chunk:
+            raise FeedError(f"Received snapshot chunk {chunk.number} out of order.")
+        self._loader.feed(chunk.data)
+        self._next_chunk += 1
         yield AppliedBatch()
-        if not part.final:
+        if not chunk.final:
             return
         loader, self._loader = self._loader, None
         state = ClusterState.from_snapshot(loader)
@@ -150,84 +155,82 @@ class ObserverCore:
 
 
 class Observer(Replica):
-    """A `Replica` without a vote. `begin`, `hear` and `take` are for whoever follows a source."""
+    """A non-voting `Replica`, fed by the log stream through `receive` and `apply`."""
 
     def __init__(self, cluster_id: str, clock: Clock, leader_timeout_s: float) -> None:
-        """`patience_s` is how long a voter bears to hear nothing of its leader."""
-        self._incarnation, self._clock, self._patience_s = cluster_id, clock, leader_timeout_s
-        self._copy = ObserverCore(cluster_id)
+        """Create an observer that forgets the leader after `leader_timeout_s` without contact."""
+        self._cluster_id, self._clock, self._leader_timeout_s = cluster_id, clock, leader_timeout_s
+        self._core = ObserverCore(cluster_id)
         self._window = EntryWindow(0)
         self._failed = trio.Event()
         self._failure: CommandError | None = None
 
-    # The replica as others see it.
+    # Replica interface.
 
     @property
     def state(self) -> ClusterState:
-        return self._copy.state
+        return self._core.state
 
     @property
     def commit_index(self) -> int:
-        return self._copy.commit
+        return self._core.commit
 
     @property
     def term(self) -> int:
-        return self._copy.term
+        return self._core.term
 
     @property
     def leader_id(self) -> str | None:
-        """The node that leads in `term`; None too when that was said too long ago."""
-        return self._copy.leader if self.age_s <= self._patience_s else None
+        """The leader of `term`, or None if it is unknown or the information is stale."""
+        return self._core.leader if self.age_s <= self._leader_timeout_s else None
 
     @property
     def voters(self) -> Voters:
-        """Those whose majority decides, as of `applied_index`."""
-        return self._copy.state.voters
+        """The voters as of `applied_index`."""
+        return self._core.state.voters
 
     @property
     def lag(self) -> int:
-        """Decided entries that are known of, and not applied here yet."""
-        return self._copy.commit - self._copy.state.index
+        """Number of entries known to be committed but not yet applied."""
+        return self._core.commit - self._core.state.index
 
     @property
     def age_s(self) -> float:
-        """Seconds since what a voter said last came here; infinite before it ever did."""
-        return self._clock.now() - self._copy.last_contact
+        """Age in seconds of the latest update from a voter. Infinite until the first update."""
+        return self._clock.now() - self._core.last_contact
 
     def feed(self, after_index: int) -> EntryCursor:
-        """See `Replica.feed`; after a start the window reaches back to where the first source was
-        asked to begin."""
+        """See `Replica.feed`. After startup, the window begins where the first stream began."""
         return EntryCursor(self._window, after_index)
 
     def snapshot(self) -> Iterator[bytes]:
-        return self._copy.state.snapshot(self._incarnation)
+        return self._core.state.snapshot(self._cluster_id)
 
-    # What comes from a source.
+    # Log stream input.
 
     def reset_stream(self) -> None:
-        self._copy.reset_stream()
+        self._core.reset_stream()
 
     def receive(self, message: LogBatch | LogSnapshotChunk) -> bool:
-        return self._copy.receive(message, self._clock.now())
+        return self._core.receive(message, self._clock.now())
 
     async def apply(self, message: LogBatch | LogSnapshotChunk) -> None:
-        """See `Copy.take`; raises ReplicaStoppedError when nothing can be followed any more."""
+        """See `ObserverCore.apply`. Raises ReplicaStoppedError on an unsupported command."""
         try:
-            for turn in self._copy.apply(message):
-                if turn.restored:
-                    self._window.reset(self._copy.state.index)
-                for applied in turn.applied:
+            for batch in self._core.apply(message):
+                if batch.restored:
+                    self._window.reset(self._core.state.index)
+                for applied in batch.applied:
                     self._window.add(applied)
                 await trio.lowlevel.checkpoint()
         except CommandError as error:
             self._failure = error
             self._window.close()
             self._failed.set()
-            raise ReplicaStoppedError(f"The feed cannot be followed: {error}") from error
+            raise ReplicaStoppedError(f"Cannot apply the log stream: {error}") from error
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Be there until cancelled; raises CommandError when a command was decided that this
-        version does not know."""
+        """Run until cancelled. Raises CommandError if an unsupported command is committed."""
         try:
             task_status.started()
             await self._failed.wait()

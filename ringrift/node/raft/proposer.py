@@ -1,5 +1,4 @@
-"""Proposes commands: numbers them in a session, so that each runs once, and repeats them until a
-leader answers."""
+"""Propose commands with retries, using session sequence numbers so that each runs only once."""
 
 from dataclasses import dataclass, field
 
@@ -19,73 +18,75 @@ from ringrift.node.state.results import SessionLost, SessionOpened
 from ringrift.wire.raft import NO_SESSION
 
 RETRY_INTERVAL_S = 0.05
-"""Between two tries; an election of the fastest profile takes some six of them."""
+"""Delay between attempts: about a sixth of the shortest election timeout."""
 
 
 class SessionLostError(ReplicaError):
-    """A later boot of this session's owner proposes now; the command did not run."""
+    """A later boot of the session's owner has replaced the session. The command did not run."""
 
 
 @dataclass(slots=True, eq=False)
 class _Session:
     number: int
-    last: int = 0
+    last_seq: int = 0
     outstanding: set[int] = field(default_factory=set[int])
-    room: trio.lowlevel.ParkingLot = field(default_factory=trio.lowlevel.ParkingLot)
+    waiters: trio.lowlevel.ParkingLot = field(default_factory=trio.lowlevel.ParkingLot)
 
 
 class Proposer:
-    """Proposes for `owner` in its boot `boot`, from any number of tasks.
+    """A client that proposes commands for one boot of `owner`. Safe for concurrent tasks.
 
-    All share one session, opened when it is needed, and again when it was lost: an idle one
-    expires. It keeps within the numbers that the state remembers of a session.
+    All tasks share one session, which is opened on demand and reopened if it expires while idle.
+    Outstanding sequence numbers stay within the state machine's deduplication window.
     """
 
     def __init__(self, log: CommandLog, clock: Clock, owner: str, boot: int) -> None:
         self._log, self._clock = log, clock
-        self._opens = OpenSession(owner=owner, boot=boot)
+        self._open_command = OpenSession(owner=owner, boot=boot)
         self._session: _Session | None = None
-        self._opening = trio.Lock()
+        self._open_lock = trio.Lock()
 
     async def propose(self, command: Command) -> CommitResult:
-        """Have a command decided, however long there is no leader.
+        """Commit a command, retrying indefinitely while there is no leader.
 
-        Raises CommandError, ReplicaStoppedError and SessionLostError.
+        Raises CommandError, ReplicaStoppedError or SessionLostError.
         """
-        session = await self._open()
-        proposed = await self._commit_in(session, command)
-        if isinstance(proposed.result, SessionLost):
-            # It did not run, so it may run in a new session.
+        session = await self._ensure_session()
+        committed = await self._commit_in_session(session, command)
+        if isinstance(committed.result, SessionLost):
+            # The command did not run, so it is safe to retry in a new session.
             if self._session is session:
                 self._session = None
-            proposed = await self._commit_in(await self._open(), command)
-        if isinstance(proposed.result, SessionLost):
-            raise SessionLostError(proposed.result.reason)
-        return proposed
+            committed = await self._commit_in_session(await self._ensure_session(), command)
+        if isinstance(committed.result, SessionLost):
+            raise SessionLostError(committed.result.reason)
+        return committed
 
-    async def _open(self) -> _Session:
-        async with self._opening:
+    async def _ensure_session(self) -> _Session:
+        async with self._open_lock:
             if self._session is None:
-                # One that is repeated may leave a session that nobody uses, which expires.
-                opened = (await self._commit(NO_SESSION, 0, self._opens)).result
+                # A retry may leave an unused session behind, which eventually expires.
+                opened = (await self._commit_with_retry(NO_SESSION, 0, self._open_command)).result
                 if not isinstance(opened, SessionOpened):
-                    raise SessionLostError(f"No session for {self._opens.owner}: {opened}.")
+                    raise SessionLostError(
+                        f"Cannot open a session for {self._open_command.owner}: {opened}."
+                    )
                 self._session = _Session(opened.session)
             return self._session
 
-    async def _commit_in(self, session: _Session, command: Command) -> CommitResult:
-        while session.outstanding and session.last + 1 - min(session.outstanding) >= WINDOW:
-            await session.room.park()
-        session.last += 1
-        seq = session.last
+    async def _commit_in_session(self, session: _Session, command: Command) -> CommitResult:
+        while session.outstanding and session.last_seq + 1 - min(session.outstanding) >= WINDOW:
+            await session.waiters.park()
+        session.last_seq += 1
+        seq = session.last_seq
         session.outstanding.add(seq)
         try:
-            return await self._commit(session.number, seq, command)
+            return await self._commit_with_retry(session.number, seq, command)
         finally:
             session.outstanding.discard(seq)
-            session.room.unpark_all()
+            session.waiters.unpark_all()
 
-    async def _commit(self, session: int, seq: int, command: Command) -> CommitResult:
+    async def _commit_with_retry(self, session: int, seq: int, command: Command) -> CommitResult:
         while True:
             try:
                 return await self._log.commit(session, seq, command)

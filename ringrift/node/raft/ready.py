@@ -1,10 +1,9 @@
-"""What a Raft machine keeps in memory (`Tail`), and what it wants done, in which order (`Ready`).
+"""Raft's in-memory log (`MemoryLog`) and its output to the driver (`Ready` and disk tasks).
 
-Entries up to the tail's origin are forgotten: a snapshot holds them. The newest entry that names
-voters counts from the moment it is here, decided or not; when it is truncated, the one before
-counts again. Nothing that depends on a term or a vote leaves before they are durable. A driver has
-all disk tasks that wait done in a worker thread, with one `fsync` for all writes among them, and
-hands every outcome back.
+Entries up to the log's origin have been compacted into a snapshot. A configuration entry takes
+effect as soon as it is appended; truncating it restores the previous configuration. No message is
+sent until the term and vote that it depends on are durable. The driver runs pending disk tasks in a
+worker thread, with one `fsync` per batch, and reports each result back.
 """
 
 from collections import deque
@@ -24,7 +23,7 @@ from ringrift.wire.raft import (
 
 @dataclass(frozen=True, slots=True)
 class HardState:
-    """What must be durable before anybody hears of it: the term, and the vote given in it."""
+    """The current term and vote, which must be durable before any message depends on them."""
 
     term: int = 0
     voted_for: str | None = None
@@ -32,7 +31,7 @@ class HardState:
 
 @dataclass(frozen=True, slots=True)
 class SnapshotMetadata:
-    """Where a log begins: the entry just before its first, and the voters as of then."""
+    """The last index, term and voters covered by a snapshot. The log continues after it."""
 
     index: int = 0
     term: int = 0
@@ -41,7 +40,7 @@ class SnapshotMetadata:
 
 @dataclass(frozen=True, slots=True)
 class Envelope:
-    """A message and the node it is for."""
+    """A message and its recipient."""
 
     to: str
     message: RaftMessage
@@ -49,9 +48,10 @@ class Envelope:
 
 @dataclass(frozen=True, slots=True)
 class ReadState:
-    """Everything decided before the read `token` was asked for is at or below `index`.
+    """The result of the ReadIndex request identified by `token`.
 
-    `index` is None when leadership was lost before that could be shown: ask the new leader.
+    `index` covers every entry committed before the request. It is None if leadership was lost
+    first; retry on the new leader.
     """
 
     token: int
@@ -60,15 +60,20 @@ class ReadState:
 
 @dataclass(slots=True)
 class Ready:
-    """One batch of work for the driver, in this order; several may be under way at once.
+    """A batch of work for the driver. Several batches can be in progress concurrently.
 
-    Write, one batch after the other, and then sync: `hard_state`; `restart` (forget the log, it
-    begins after a snapshot that is durable already); `truncate_after` (forget what follows); then
-    append `entries`. When all of it is durable, call `Raft.synced(number)` and only then send
-    `send_durable`. `send` may leave at once. `apply` holds decided entries that are durable here,
-    in order, each exactly once. `reads` are answered once entries up to their index are applied.
-    `snapshots_to` are followers that need the newest snapshot; `transfers` are messages of a
-    transfer that are valid now, for `leader.Outgoing` and `leader.Incoming`.
+    Write batches in order. Within a batch, write `hard_state`, `reset_to`, `truncate_after` and
+    `entries`, in that order. Then sync and call `Raft.mark_durable(number)`.
+
+    Attributes:
+        reset_to: Discard the log and continue after this snapshot, which is already durable.
+        truncate_after: Discard the entries after this index.
+        send: Messages that can be sent immediately.
+        send_durable: Messages to send only after `mark_durable`.
+        apply: Committed, locally durable entries, delivered in order and exactly once.
+        reads: Reads to complete once their index has been applied.
+        snapshots_to: Followers that need the newest snapshot.
+        snapshot_messages: Current-term messages for `SnapshotSender` and `SnapshotReceiver`.
     """
 
     number: int
@@ -85,20 +90,20 @@ class Ready:
 
     @property
     def has_writes(self) -> bool:
-        """Whether there is anything to make durable."""
+        """Whether the batch has anything to persist."""
         return bool(
             self.hard_state or self.reset_to or self.truncate_after is not None or self.entries
         )
 
 
 class MemoryLog:
-    """Entries `first_index` … `last_index`; `commit` of them are decided, `applied` handed out."""
+    """The entries after the snapshot at `origin`, with the commit and applied indexes."""
 
     def __init__(self, origin: SnapshotMetadata, entries: Sequence[Entry] = ()) -> None:
         self.origin = origin
         self.commit = self.applied = origin.index
         self._entries: list[Entry] = []
-        self._named: list[tuple[int, Voters]] = []
+        self._configs: list[tuple[int, Voters]] = []
         self.append(entries)
 
     @property
@@ -115,63 +120,63 @@ class MemoryLog:
 
     @property
     def last_at_ms(self) -> int:
-        """The wall clock of the newest entry in memory, 0 when there is none."""
+        """The wall-clock timestamp of the last entry in memory, or 0 if there is none."""
         return self._entries[-1].at_ms if self._entries else 0
 
     @property
     def voters(self) -> Voters:
-        """Those whose majority decides now; empty when none were ever named here."""
-        return self._named[-1][1] if self._named else self.origin.voters
+        """The voters in the latest configuration, or empty if no configuration is known."""
+        return self._configs[-1][1] if self._configs else self.origin.voters
 
     @property
     def voters_index(self) -> int:
-        """The entry that named them, or that of the origin."""
-        return self._named[-1][0] if self._named else self.origin.index
+        """The index of the latest configuration entry, or of the origin if there is none."""
+        return self._configs[-1][0] if self._configs else self.origin.index
 
     def can_campaign(self, node: str) -> bool:
-        """Whether a node is a voter, or was one before a change that is not known to be decided.
+        """Return whether `node` is a voter, or its removal is not yet known to be committed.
 
-        A log with its owner's removal may be newer than all others (thesis, 4.2.2): unless the
-        owner leads once more, without a vote of its own, nobody can.
+        A node that appended its own removal may have the most up-to-date log (thesis, 4.2.2). It is
+        then the only electable node, so it must campaign without counting its own vote.
         """
         if node in self.voters or self.voters_index <= self.commit:
             return node in self.voters
-        before = self._named[-2][1] if len(self._named) > 1 else self.origin.voters
-        return node in before
+        previous = self._configs[-2][1] if len(self._configs) > 1 else self.origin.voters
+        return node in previous
 
     def term_at(self, index: int) -> int | None:
-        """The term of an entry; None when it is forgotten or still to come."""
+        """Return the term at `index`, or None if it is compacted or past the end of the log."""
         if index == self.origin.index:
             return self.origin.term
-        place = index - self.first_index
-        return self._entries[place].term if 0 <= place < len(self._entries) else None
+        offset = index - self.first_index
+        return self._entries[offset].term if 0 <= offset < len(self._entries) else None
 
     def entries_between(self, after: int, through: int) -> tuple[Entry, ...]:
-        """The entries after one index up to another, both within the log."""
+        """Return the entries in the range (`after`, `through`], which must be within the log."""
         start = self.first_index
         return tuple(self._entries[after + 1 - start : through + 1 - start])
 
     def next_batch(self, after: int) -> tuple[Entry, ...]:
-        """As many entries after an index as fit into one append."""
+        """Return as many entries following `after` as fit in one append."""
         size = 0
         start = after + 1 - self.first_index
-        for place in range(start, min(len(self._entries), start + MAX_APPEND_ENTRIES)):
-            size += len(self._entries[place].command)
+        for offset in range(start, min(len(self._entries), start + MAX_APPEND_ENTRIES)):
+            size += len(self._entries[offset].command)
             if size >= MAX_APPEND_BYTES:
-                return tuple(self._entries[start : place + 1])
+                return tuple(self._entries[start : offset + 1])
         return tuple(self._entries[start : start + MAX_APPEND_ENTRIES])
 
     def find_conflict_by_term(self, index: int, term: int) -> tuple[int, int]:
-        """The newest (index, term) here, at or below `index`, whose term is at most `term`.
+        """Return the last (index, term) at or below `index` whose term is at most `term`.
 
-        A log that differs from ours at `index`, of `term` there, cannot agree with it above this.
+        A log with a conflicting entry of `term` at `index` cannot match this log beyond that point.
         """
         index = max(min(index, self.last_index), self.origin.index)
         while index > self.origin.index:
-            here = self.term_at(index)
-            assert here is not None
-            if here <= term:
-                return index, here
+            local_term = self.term_at(index)
+            assert local_term is not None
+            if local_term <= term:
+                return index, local_term
             index -= 1
         return self.origin.index, self.origin.term
 
@@ -181,37 +186,37 @@ class MemoryLog:
             assert entry.term >= self.last_term, (entry.term, self.last_term)
             self._entries.append(entry)
             if entry.voters is not None:
-                self._named.append((entry.index, entry.voters))
+                self._configs.append((entry.index, entry.voters))
 
     def truncate(self, after: int) -> None:
-        """Forget the entries after an index, none of which is decided."""
+        """Delete the entries following `after`. They must be uncommitted."""
         assert after >= self.commit, (after, self.commit)
         del self._entries[after + 1 - self.first_index :]
-        while self._named and self._named[-1][0] > after:
-            self._named.pop()
+        while self._configs and self._configs[-1][0] > after:
+            self._configs.pop()
 
     def compact(self, through: int) -> None:
-        """Forget handed-out entries up to an index, which a snapshot holds."""
+        """Discard applied entries up to `through`, which a snapshot must cover."""
         assert through <= self.applied, (through, self.applied)
         term = self.term_at(through)
         if term is None or through == self.origin.index:
             return
         voters = self.origin.voters
-        while self._named and self._named[0][0] <= through:
-            voters = self._named.pop(0)[1]
+        while self._configs and self._configs[0][0] <= through:
+            voters = self._configs.pop(0)[1]
         del self._entries[: through + 1 - self.first_index]
         self.origin = SnapshotMetadata(through, term, voters)
 
     def reset(self, origin: SnapshotMetadata) -> None:
-        """Forget everything; the log begins after a snapshot."""
+        """Discard all entries and continue after a snapshot."""
         assert origin.index > self.commit, (origin, self.commit)
         self.origin = origin
         self.commit = self.applied = origin.index
         self._entries.clear()
-        self._named.clear()
+        self._configs.clear()
 
     def commit_to(self, index: int) -> bool:
-        """Note that entries up to an index are decided; whether that is news."""
+        """Advance the commit index to `index` and return whether it changed."""
         if index <= self.commit:
             return False
         assert index <= self.last_index, (index, self.last_index)
@@ -220,41 +225,41 @@ class MemoryLog:
 
 
 @dataclass(slots=True)
-class _Mark:
-    """A write under way: when it is durable, so is our log up to `last_index`."""
+class _PendingWrite:
+    """An unsynced write that will make the log durable up to `last_index`."""
 
     number: int
     last_index: int
-    since: float
+    started_at: float
 
 
 class Outbox:
-    """`durable` is the newest index up to which the log of now is known to be on disk."""
+    """The builder for the next `Ready`. `durable` is the highest index known to be on disk."""
 
     def __init__(self, durable: int) -> None:
         self.durable = durable
-        self._hard_number = 0
+        self._hard_state_batch = 0
         self._synced = 0
-        self._marks: deque[_Mark] = deque()
+        self._pending_writes: deque[_PendingWrite] = deque()
         self._next = Ready(1)
 
     @property
     def hard_state_is_durable(self) -> bool:
-        return self._next.hard_state is None and self._hard_number <= self._synced
+        return self._next.hard_state is None and self._hard_state_batch <= self._synced
 
-    def is_stalled(self, now: float, patience: float) -> bool:
-        """Whether the disk has not answered for longer than `patience`."""
-        return bool(self._marks) and now - self._marks[0].since > patience
+    def is_stalled(self, now: float, timeout: float) -> bool:
+        """Return whether a write has been pending for more than `timeout` seconds."""
+        return bool(self._pending_writes) and now - self._pending_writes[0].started_at > timeout
 
     def send(self, to: str, message: RaftMessage) -> None:
-        """Send at once, or as soon as term and vote are durable."""
+        """Send a message as soon as the current term and vote are durable."""
         if self.hard_state_is_durable:
             self._next.send += (Envelope(to, message),)
         else:
             self._next.send_durable += (Envelope(to, message),)
 
     def send_when_durable(self, to: str, message: RaftMessage) -> None:
-        """Send when everything asked for up to now is durable."""
+        """Send a message once all writes requested so far are durable."""
         self._next.send_durable += (Envelope(to, message),)
 
     def set_hard_state(self, hard_state: HardState) -> None:
@@ -270,17 +275,17 @@ class Outbox:
         else:
             self._next.entries = ()
             self._next.truncate_after = after
-        for mark in self._marks:
-            mark.last_index = min(mark.last_index, after)
+        for write in self._pending_writes:
+            write.last_index = min(write.last_index, after)
         self.durable = min(self.durable, after)
 
     def reset(self, origin: SnapshotMetadata) -> None:
-        """Begin the log anew after a snapshot, which is durable already."""
+        """Reset the log to follow a snapshot that is already durable."""
         self._next.entries = ()
         self._next.truncate_after = None
         self._next.reset_to = origin
-        for mark in self._marks:
-            mark.last_index = origin.index
+        for write in self._pending_writes:
+            write.last_index = origin.index
         self.durable = origin.index
 
     def add_read_state(self, read: ReadState) -> None:
@@ -293,38 +298,38 @@ class Outbox:
         self._next.snapshot_messages += ((sender, message),)
 
     def take_ready(self, apply: tuple[Entry, ...], last_index: int, now: float) -> Ready | None:
-        """All that was asked for, with the entries to apply; None when there is nothing."""
+        """Return the accumulated batch with the entries to apply, or None if it is empty."""
         ready = self._next
         ready.apply = apply
         if ready == Ready(ready.number):
             return None
         self._next = Ready(ready.number + 1)
         if ready.hard_state is not None:
-            self._hard_number = ready.number
+            self._hard_state_batch = ready.number
         if ready.has_writes:
-            self._marks.append(_Mark(ready.number, last_index, now))
+            self._pending_writes.append(_PendingWrite(ready.number, last_index, now))
         return ready
 
     def mark_durable(self, number: int) -> None:
-        """All writes up to that `Ready` are durable."""
+        """Record that the writes of all batches up to `number` are durable."""
         assert number >= self._synced, (number, self._synced)
         self._synced = number
-        while self._marks and self._marks[0].number <= number:
-            self.durable = max(self.durable, self._marks.popleft().last_index)
+        while self._pending_writes and self._pending_writes[0].number <= number:
+            self.durable = max(self.durable, self._pending_writes.popleft().last_index)
 
 
 @dataclass(frozen=True, slots=True)
 class WriteLog:
-    """Make the writes of a `Ready` durable."""
+    """A disk task that persists the writes in a `Ready`."""
 
     ready: Ready
 
 
 @dataclass(frozen=True, slots=True)
 class StoreChunk:
-    """Keep part `number` of a snapshot that ends at entry `index`; the `final` one makes it whole.
+    """A disk task that stores chunk `number` of the snapshot ending at `index`.
 
-    `received` tells a leader's snapshot from our own.
+    The `final` chunk completes the snapshot. `received` is True if it came from the leader.
     """
 
     index: int
@@ -336,7 +341,7 @@ class StoreChunk:
 
 @dataclass(frozen=True, slots=True)
 class FetchChunk:
-    """Read part `number` of a stored snapshot, for a follower."""
+    """A disk task that reads snapshot chunk `number` for a follower."""
 
     index: int
     number: int
@@ -345,7 +350,7 @@ class FetchChunk:
 
 @dataclass(frozen=True, slots=True)
 class CompactLog:
-    """Forget the log up to `through`, as far as the stored snapshots allow."""
+    """A disk task that compacts the log up to `through`, as far as the stored snapshots allow."""
 
     through: int
 
@@ -355,7 +360,7 @@ DiskTask = WriteLog | StoreChunk | FetchChunk | CompactLog
 
 @dataclass(frozen=True, slots=True)
 class FetchedChunk:
-    """A part that was read; None when that snapshot is no longer kept."""
+    """The result of `FetchChunk`. `data` is None if the snapshot has been deleted."""
 
     fetch: FetchChunk
     data: bytes | None
@@ -363,10 +368,10 @@ class FetchedChunk:
 
 @dataclass(frozen=True, slots=True)
 class StoreFailed:
-    """A part of a snapshot found no room on the disk; what there is of it is gone."""
+    """The result of `StoreChunk` on a full disk. The partial snapshot has been deleted."""
 
     store: StoreChunk
 
 
 DiskResult = WriteLog | StoreChunk | CompactLog | FetchedChunk | StoreFailed
-"""A chore stands for itself when it is done."""
+"""The result of a disk task. A successful task with no output is its own result."""

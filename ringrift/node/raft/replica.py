@@ -1,7 +1,7 @@
-"""A replica as the rest of a node sees it, and the window of the entries it applied last.
+"""The `Replica` interface and the shared window of recently applied entries.
 
-A reader of the window holds nothing but its place, so a slow one costs nothing and holds up nobody;
-once its place has left the window it is told so. The window is bounded by entries and by bytes.
+The window is bounded by entry count and size. Readers hold only a cursor, so a slow reader uses no
+extra memory and blocks no other reader. It gets an error once its cursor falls out of the window.
 """
 
 from collections import deque
@@ -18,139 +18,143 @@ from ringrift.node.state.state import ClusterState
 
 @dataclass(frozen=True, slots=True)
 class CommitResult:
-    """The index at which the command (first) took effect, and its result."""
+    """A command's result and the index at which it first took effect."""
 
     index: int
     result: Result
 
 
 class ReplicaError(Exception):
-    """Why a replica could not answer; one sentence."""
+    """A replica could not complete a request."""
 
 
 class NotLeaderError(ReplicaError):
-    """This replica cannot decide now; `leader_id` may, if known."""
+    """This replica is not the leader. `leader_id` is the current leader, if known."""
 
     def __init__(self, leader_id: str | None) -> None:
-        super().__init__(f"This node does not lead; the leader is {leader_id or 'not known'}.")
+        super().__init__(f"This node is not the leader (current leader: {leader_id or 'unknown'}).")
         self.leader_id = leader_id
 
 
 class OutcomeUnknownError(ReplicaError):
-    """Leadership was lost before the answer: whether the command was or will be decided is open.
+    """Leadership was lost during the request, so the command may or may not commit.
 
-    Proposing it again with the same (session, seq) is safe: it runs once at most.
+    Retrying with the same (session, seq) is safe: the command runs at most once.
     """
 
     def __init__(self) -> None:
-        super().__init__("The leader changed before it answered; whether it was done is not known.")
+        super().__init__("The leader changed during the request; it may still be applied.")
 
 
 class ReplicaStoppedError(ReplicaError):
-    """The replica ended before it answered: whether the command was decided is not known.
+    """The replica stopped during the request, so the command may or may not have committed.
 
-    Proposing it again with the same (session, seq) is safe: it runs once at most.
+    Retrying with the same (session, seq) is safe: the command runs at most once.
     """
 
 
 class FeedBehindError(ReplicaError):
-    """The entries after `after_index` are no longer at hand; start from a snapshot.
+    """The entries after `after_index` have left the window; restart from a snapshot.
 
-    `oldest` is the smallest `after_index` that a feed can start from now.
+    `oldest` is the lowest `after_index` that is still available.
     """
 
     def __init__(self, after_index: int, oldest: int) -> None:
-        super().__init__(f"The feed starts after {oldest}; entry {after_index + 1} is gone.")
+        super().__init__(
+            f"Entry {after_index + 1} is no longer available; the log stream starts after {oldest}."
+        )
         self.oldest = oldest
 
 
 class CommandLog(Protocol):
-    """A log, near or far, that takes commands."""
+    """A local or remote log that accepts commands."""
 
     async def commit(self, session: int, seq: int, command: Command) -> CommitResult:
-        """Have a command decided; returns once it is durable on a quorum and applied here.
+        """Commit a command, returning once it is durable on a quorum and applied locally.
 
-        `session` 0 and `seq` 0 are for `OpenSession` only. At most 64 sequence numbers of a session
-        may be outstanding. Waits while the proposal queue is full (back-pressure). A refusal is a
-        result. Raises CommandError or NotLeaderError (nothing proposed), OutcomeUnknownError or
-        ReplicaStoppedError (as they say). Cancelling leaves the outcome unknown as well.
+        `session` 0 and `seq` 0 are reserved for `OpenSession`. A session can have at most 64
+        outstanding sequence numbers. Waits while the proposal queue is full. A rejection by the
+        state machine is returned as a result. If the call is cancelled, the outcome is unknown.
+
+        Raises:
+            CommandError, NotLeaderError: Nothing was proposed.
+            OutcomeUnknownError, ReplicaStoppedError: The command may or may not commit.
         """
         ...
 
 
 class Replica(Protocol):
-    """A copy of the cluster state that can be read and waited on."""
+    """A copy of the cluster state that can be read and watched for changes."""
 
     @property
     def state(self) -> ClusterState:
         """The state as of `applied_index`. Read-only by convention; rows are frozen.
 
-        Take what is needed without awaiting in between, or the state may move on. A `restore`
-        replaces the object: do not keep it.
+        The state can change at any await. Do not keep a reference, because restoring a snapshot
+        replaces the object.
         """
         ...
 
     @property
     def applied_index(self) -> int:
-        """Index of the last entry applied here."""
+        """The index of the last entry applied locally."""
         return self.state.index
 
     @property
     def commit_index(self) -> int:
-        """Index of the last entry known to be decided; never below `applied_index`."""
+        """The highest index known to be committed. Never below `applied_index`."""
         ...
 
     @property
     def term(self) -> int:
-        """The leadership epoch this replica is in."""
+        """The current Raft term."""
         ...
 
     @property
     def leader_id(self) -> str | None:
-        """The node that leads in `term`, None while none is known."""
+        """The leader of `term`, or None if it is unknown."""
         ...
 
     @property
     def age_s(self) -> float:
-        """Seconds since a voter said what is known here of the leader: none at a voter."""
+        """Age in seconds of the leader information. Always 0 on a voter."""
         return 0.0
 
     async def speculative_state(self) -> ClusterState:
-        """The state if all that a log here holds were decided: a guess, for what does no harm.
+        """Return the state that would result if the whole local log were committed.
 
-        Before it hears of a leader a voter knows of nothing newer than its snapshot that it is.
+        Use it only where a wrong guess is harmless. A restarted voter cannot tell which entries
+        after its snapshot are committed until a leader contacts it.
         """
         return self.state
 
     def feed(self, after_index: int) -> "EntryCursor":
-        """Every applied entry after `after_index`, in order, for ever.
+        """Return a cursor over all entries applied after `after_index`, including future ones.
 
-        A feed is a cursor into a bounded window that all feeds share: a slow reader holds up nobody
-        and gets FeedBehindError (from the iterator) when it falls out of the window, upon which it
-        takes a snapshot. After a start the window reaches back to the newest snapshot on disk. Ends
-        with ReplicaStoppedError.
+        All cursors share one bounded window, which initially starts at the newest snapshot on disk.
+        Iteration raises FeedBehindError if the reader falls out of the window and needs a snapshot,
+        and ReplicaStoppedError when the replica stops.
         """
         ...
 
     def snapshot(self) -> Iterator[bytes]:
-        """The state as of now in chunks of at most 256 KiB, each with its checksum.
+        """Return a snapshot of the current state in checksummed chunks of at most 256 KiB.
 
-        The picture is taken at the call; chunks are encoded one by one as they are asked for, so
-        that the caller can pass a checkpoint between them while entries go on being applied.
+        The state is captured immediately but encoded lazily, so the caller can checkpoint between
+        chunks while new entries are applied.
         """
         ...
 
 
 FREE_BATCH_ROWS = 4_000
-"""Rows let go in one turn: some 2 ms."""
+"""Number of rows freed per batch, which takes about 2 ms."""
 
 
 class DiscardedRows:
-    """The rows of a state that a snapshot replaced, let go of in turns; false when nothing is left.
+    """The rows of a replaced state, freed in batches. Falsy once all rows are freed.
 
-    To free 94,000 rows at once keeps a core, and so the event loop, for up to 60 ms. The rows are
-    only held here, not taken out of their tables: whoever still looks at the old state finds it
-    whole.
+    Freeing 94,000 rows together blocks the event loop for up to 60 ms. This object only holds extra
+    references and does not modify the tables, so remaining readers of the old state are unaffected.
     """
 
     def __init__(self, state: ClusterState | None = None) -> None:
@@ -169,7 +173,7 @@ MAX_WINDOW_BYTES = 8 * 1024 * 1024
 
 
 class EntryWindow:
-    """The entries after `oldest`, as far as they have been applied."""
+    """A bounded buffer of the most recently applied entries."""
 
     def __init__(self, after_index: int) -> None:
         self._applied: deque[Applied] = deque()
@@ -180,11 +184,11 @@ class EntryWindow:
 
     @property
     def oldest(self) -> int:
-        """The smallest index that a feed can start after."""
+        """The lowest `after_index` that a cursor can start from."""
         return self.newest - len(self._applied)
 
     def add(self, applied: Applied) -> None:
-        """Let every feed have the next entry, forgetting old ones that no longer fit."""
+        """Append the next entry, evict old entries over the limits and wake readers."""
         assert applied.index == self.newest + 1
         self._applied.append(applied)
         self._bytes += len(applied.entry.command)
@@ -194,54 +198,52 @@ class EntryWindow:
         self._waiting.unpark_all()
 
     def reset(self, index: int) -> None:
-        """Begin anew after a snapshot; readers from before it are behind."""
+        """Clear the window after a snapshot restore. Older cursors get FeedBehindError."""
         self._applied.clear()
         self._bytes = 0
         self.newest = index
         self._waiting.unpark_all()
 
     def close(self) -> None:
-        """End every feed, once it has had what there is."""
+        """Close the window. Cursors can still read the remaining entries."""
         self._closed = True
         self._waiting.unpark_all()
 
     async def wait_for_entries(self, index: int) -> None:
-        """Wait until there is an entry after `index`; raises ReplicaStoppedError when there never
-        will be one."""
+        """Wait for an entry after `index`. Raises ReplicaStoppedError if the window closes."""
         while index >= self.newest:
-            self._refuse_if_closed()
+            self._raise_if_closed()
             await self._waiting.park()
 
     def read(self, index: int, entries: int, size: int) -> list[Applied]:
-        """What is at hand after `index`: at most `entries`, the last of which is the one with
-        which their commands reach `size` bytes."""
+        """Return up to `entries` entries after `index`, stopping once they reach `size` bytes."""
         if index >= self.newest:
-            self._refuse_if_closed()
+            self._raise_if_closed()
             return []
         first = index - self.oldest
         if first < 0:
             raise FeedBehindError(index, self.oldest)
-        taken: list[Applied] = []
-        for place in range(first, min(first + entries, len(self._applied))):
-            applied = self._applied[place]
-            taken.append(applied)
+        batch: list[Applied] = []
+        for offset in range(first, min(first + entries, len(self._applied))):
+            applied = self._applied[offset]
+            batch.append(applied)
             size -= len(applied.entry.command)
             if size <= 0:
                 break
-        return taken
+        return batch
 
-    def _refuse_if_closed(self) -> None:
+    def _raise_if_closed(self) -> None:
         if self._closed:
-            raise ReplicaStoppedError("The replica has stopped; the feed ends.")
+            raise ReplicaStoppedError("The log stream ended because the replica has stopped.")
 
 
 class EntryCursor:
-    """A cursor: every applied entry after an index, in order. It moves on as they are taken."""
+    """An async iterator over applied entries, in log order."""
 
     def __init__(self, window: EntryWindow, after_index: int) -> None:
         self._window = window
         self.index = after_index
-        """The entry that was taken last."""
+        """The index of the last entry read."""
 
     def __aiter__(self) -> Self:
         return self
@@ -252,11 +254,11 @@ class EntryCursor:
         return self.read(1, 1)[0]
 
     async def wait_for_entries(self) -> None:
-        """Wait until there is something to take, or raise ReplicaStoppedError; the place stays."""
+        """Wait for an unread entry without advancing. Raises ReplicaStoppedError."""
         await self._window.wait_for_entries(self.index)
 
     def read(self, entries: int, size: int) -> list[Applied]:
-        """See `EntryWindow.take`. Raises what iterating does."""
-        taken = self._window.read(self.index, entries, size)
-        self.index += len(taken)
-        return taken
+        """Read a batch and advance; see `EntryWindow.read`. Raises the same errors as iteration."""
+        batch = self._window.read(self.index, entries, size)
+        self.index += len(batch)
+        return batch

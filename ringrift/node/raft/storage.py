@@ -1,20 +1,18 @@
-"""What one voter keeps on disk: its vote, its log and its snapshots.
+"""A voter's persistent storage: the vote file, the Raft log and snapshots.
 
-    found / found_empty ─> recovery ─> Storage
-    Storage.write(ready)   vote ─> restart ─> cut ─> append
-    Storage.sync()         … and all that was written is durable
+    bootstrap_storage / bootstrap_empty_storage ─> recover_in_steps ─> Storage
+    Storage.write(ready)   vote ─> reset ─> truncate ─> append
+    Storage.sync()         makes all earlier writes durable
 
-The vote file holds what the voter has promised, durable before anybody hears of it. One that lost
-it could vote twice in one term, so a directory with a log but without it is no longer this
-member's.
+The vote file holds the hard state, which must be durable before any message depends on it. A node
+that lost this file could vote twice in one term, so a log without a vote file is rejected.
 
-Everything here blocks; make one call at a time. After a `DiskFullError` the very same call may be
-made again once there is room: a step that was done is not done twice. After any other error nothing
-is known of the disk: end the process.
+All calls block and must not run concurrently. After a `DiskFullError`, the same call can be retried
+once there is free space; completed steps are not repeated. After any other error the disk state is
+unknown and the process must exit.
 
-    snapshot = (length of the chunk in 4 bytes, chunk) …     named by its last index
-
-A snapshot appears whole or not at all.
+A snapshot file is a sequence of chunks, each with a 4-byte length prefix. It is named after its
+last index and is created atomically.
 """
 
 import zlib
@@ -46,11 +44,15 @@ FORMAT = 1
 
 
 class Vote(msgspec.Struct, frozen=True, kw_only=True):
-    """What `node` promised: `term` never goes back, `voted_for` is the vote given in it.
+    """The contents of the vote file.
 
-    `sealed` is an entry up to which the log was durable when this was written: a log that ends
-    before it has lost something. `cutting` says that everything above it is being cut: damage there
-    is of a crash, whatever was durable once.
+    Attributes:
+        incarnation: The cluster ID.
+        term: The current term. It never decreases.
+        voted_for: The candidate that `node` voted for in `term`.
+        sealed: An index known to be durable when the file was written. A shorter log has lost data.
+        cutting: Whether entries after `sealed` are being truncated. If so, damage to them is
+            attributed to a crash even though they were once durable.
     """
 
     format: int = FORMAT
@@ -67,7 +69,7 @@ class Vote(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def read_vote(disk: Disk) -> Vote | None:
-    """The vote of this directory, None when there is none; raises LogCorruptError on damage."""
+    """Read the vote file, or return None if it is missing. Raises LogCorruptError if corrupt."""
     if VOTE_FILE not in disk.names():
         return None
     data = disk.read(VOTE_FILE)
@@ -82,44 +84,47 @@ def read_vote(disk: Disk) -> Vote | None:
         ) from error
     if vote.format != FORMAT:
         raise LogCorruptError(
-            f"The vote file has format {vote.format}, this version reads {FORMAT}; "
+            f"The vote file has format {vote.format}, but this version reads {FORMAT}; "
             "run the version that wrote it."
         )
     return vote
 
 
 def write_vote(disk: Disk, vote: Vote) -> None:
-    """Replace the vote, durably and atomically."""
+    """Replace the vote file atomically and durably."""
     body = msgspec.msgpack.encode(vote)
     write_atomically(disk, VOTE_FILE, [zlib.crc32(body).to_bytes(4, "big") + body])
 
 
 SNAPSHOT_SUFFIX = ".snap"
 RETAINED_SNAPSHOTS = 2
-"""Snapshots, and the log from the older one on: if the newest file rots, it can be removed, and the
-node starts from the one before it."""
+"""Number of snapshots kept on disk.
+
+The log is kept from the older snapshot onward, so a node can start from it if the newest snapshot
+is corrupt and has been removed.
+"""
 
 
 def list_snapshots(disk: Disk) -> list[int]:
-    """Indexes of the snapshots on disk, oldest first."""
+    """Return the indexes of the snapshots on disk, oldest first."""
     return [
         int(n.removesuffix(SNAPSHOT_SUFFIX)) for n in disk.names() if n.endswith(SNAPSHOT_SUFFIX)
     ]
 
 
 def snapshot_name(index: int) -> str:
-    """The file of the snapshot that ends at `index`."""
+    """Return the file name of the snapshot that ends at `index`."""
     return f"{index:020d}{SNAPSHOT_SUFFIX}"
 
 
 class SnapshotWriter:
-    """A snapshot that is being written: `add` every chunk in order, then `commit`.
+    """A writer for one snapshot file. Call `add` for each chunk in order, then `commit`.
 
-    After a DiskFullError it can only be dropped.
+    After a DiskFullError, the only valid call is `discard`.
     """
 
     def __init__(self, disk: Disk, index: int) -> None:
-        """Start anew, forgetting an unfinished draft of the same snapshot."""
+        """Start a snapshot, discarding any partial file for the same index."""
         self.index = index
         self.chunks = 0
         self._disk = disk
@@ -131,7 +136,7 @@ class SnapshotWriter:
         self.chunks += 1
 
     def commit(self) -> None:
-        """Make the snapshot durable under its name, then remove all but the newest two."""
+        """Sync the snapshot, rename it into place and delete all but the two newest."""
         self._disk.fsync(self._name)
         self._disk.rename(self._name, self._name.removesuffix(TEMP_SUFFIX))
         self._disk.fsync_dir()
@@ -146,42 +151,43 @@ class SnapshotWriter:
 
 @dataclass(slots=True)
 class SnapshotReader:
-    """Chunks of a stored snapshot by number, each found in one step once its predecessor was."""
+    """A random-access reader for snapshot chunks. Caches offsets, so sequential reads are O(1)."""
 
     disk: Disk
     index: int
     _offsets: list[int] = field(default_factory=lambda: [0])
 
     def read_chunk(self, number: int) -> tuple[bytes, bool]:
-        """Chunk `number` (from 0) and whether it is the last.
+        """Return chunk `number` (zero-based) and whether it is the final chunk.
 
-        Raises SnapshotError when the file is damaged, or ends before.
+        Raises:
+            SnapshotError: The file is corrupt or truncated.
         """
         while len(self._offsets) <= number:
-            place = self._offsets[-1]
-            self._offsets.append(place + 4 + self._length(place))
-        place = self._offsets[number]
-        length = self._length(place)
-        data = self.disk.read(snapshot_name(self.index), place + 4, length + 1)
+            offset = self._offsets[-1]
+            self._offsets.append(offset + 4 + self._read_length(offset))
+        offset = self._offsets[number]
+        length = self._read_length(offset)
+        data = self.disk.read(snapshot_name(self.index), offset + 4, length + 1)
         if len(data) < length:
-            raise self._unusable("cut short", place)
+            raise self._make_error("truncated", offset)
         return data[:length], len(data) == length
 
-    def _length(self, offset: int) -> int:
+    def _read_length(self, offset: int) -> int:
         prefix = self.disk.read(snapshot_name(self.index), offset, 4)
         if len(prefix) < 4:
-            raise self._unusable("cut short", offset)
+            raise self._make_error("truncated", offset)
         length = int.from_bytes(prefix, "big")
         if length > MAX_CHUNK_BYTES:
-            raise self._unusable("damaged", offset)
+            raise self._make_error("damaged", offset)
         return length
 
-    def _unusable(self, how: str, offset: int) -> SnapshotError:
-        return SnapshotError(f"Snapshot {snapshot_name(self.index)} is {how} at byte {offset}.")
+    def _make_error(self, problem: str, offset: int) -> SnapshotError:
+        return SnapshotError(f"Snapshot {snapshot_name(self.index)} is {problem} at byte {offset}.")
 
 
 def read_snapshot_chunks(disk: Disk, index: int) -> Iterator[bytes]:
-    """The chunks of a stored snapshot; raises SnapshotError when the file is cut short."""
+    """Yield the chunks of a stored snapshot. Raises SnapshotError if the file is truncated."""
     reader, number, final = SnapshotReader(disk, index), 0, False
     while not final:
         chunk, final = reader.read_chunk(number)
@@ -191,15 +197,17 @@ def read_snapshot_chunks(disk: Disk, index: int) -> Iterator[bytes]:
 
 BOOTSTRAP_TERM = 1
 RECOVERY_BATCH_ENTRIES = 512
-"""Entries that one step of a recovery reads."""
+"""Number of entries read per recovery step."""
 
 
 @dataclass(frozen=True, slots=True)
 class RecoveredState:
-    """What a directory holds: `state` ends at `origin`, and `entries` follow it.
+    """The state recovered from a voter's directory.
 
-    `parts` is how many chunks the snapshot at `origin` has, 0 without one. `torn` says that a crash
-    had left something unfinished, which was cut.
+    Attributes:
+        origin: The snapshot position. `state` ends there and `entries` follow it.
+        chunk_count: Number of chunks in the snapshot, or 0 if there is no snapshot.
+        torn: Whether recovery truncated a torn write.
     """
 
     hard_state: HardState
@@ -211,74 +219,78 @@ class RecoveredState:
 
 
 class Storage:
-    """The durable side of one Raft member; see `recover`."""
+    """Persistent storage for one Raft member. Create it with `recover` or `recover_in_steps`."""
 
     def __init__(self, disk: Disk, vote: Vote, log: Log) -> None:
-        """For `recovery` only."""
         self._disk = disk
         self._vote = vote
         self._log = log
-        self._draft: SnapshotWriter | None = None
+        self._writer: SnapshotWriter | None = None
         self._readers: dict[int, SnapshotReader] = {}
 
     @staticmethod
     def recover(
-        disk: Disk, incarnation: str, node_id: str, segment_bytes: int = SEGMENT_BYTES
+        disk: Disk, cluster_id: str, node_id: str, segment_bytes: int = SEGMENT_BYTES
     ) -> "tuple[Storage, RecoveredState]":
-        """`recovery` in one go."""
-        return next(filter(None, recover_in_steps(disk, incarnation, node_id, segment_bytes)))
+        """Run `recover_in_steps` to completion."""
+        return next(filter(None, recover_in_steps(disk, cluster_id, node_id, segment_bytes)))
 
     def write(self, ready: Ready) -> None:
-        """Write a batch; its entries are durable after `sync`, all else is on return."""
-        self._promise(ready)
+        """Write a batch. Entries are durable after `sync`; everything else is durable on return."""
+        self._persist_hard_state(ready)
         if ready.reset_to is not None:
             self._log.reset(ready.reset_to.index, ready.reset_to.term)
         if ready.truncate_after is not None and ready.truncate_after < self._log.last_index:
             self._log.truncate(ready.truncate_after)
         if self._vote.cutting:
-            self._put(replace(self._vote, cutting=False))
+            self._save_vote(replace(self._vote, cutting=False))
         assert all(entry.term <= self._vote.term for entry in ready.entries), ready.number
         self._log.append(ready.entries)
 
     def sync(self) -> None:
-        """Make all that was written durable; never for want of room a `DiskFullError`."""
+        """Make all earlier writes durable. Never raises `DiskFullError`."""
         self._log.sync()
 
     def seal(self) -> None:
-        """Note, at a clean end, how far the log is durable: damage to its end is then no tear."""
-        self._put(replace(self._vote, sealed=self._log.synced_index))
+        """Record the durable index at clean shutdown.
+
+        Recovery then treats a damaged final record as corruption rather than a torn write.
+        """
+        self._save_vote(replace(self._vote, sealed=self._log.synced_index))
 
     def store_chunk(self, index: int, number: int, chunk: bytes, *, final: bool) -> bool:
-        """Keep chunk `number` of a snapshot that ends at `index`, of one's own or a received one.
+        """Store chunk `number` of the local or received snapshot that ends at `index`.
 
-        Chunk 0 begins it, and whatever else was unfinished is given up; the final one makes it
-        durable. False when there was no room, now or at an earlier chunk: nothing of it is left.
+        Chunk 0 starts a new snapshot and discards any unfinished one. The final chunk makes it
+        durable. Store the final chunk of a received snapshot only after a `Loader` has validated
+        every chunk, and before writing the batch whose `reset_to` refers to it.
 
-        Hand over the final chunk of a received one only when a `Loader` has taken them all, and
-        before the batch whose `restart` names it is written.
+        Returns:
+            False if the disk filled up on this or an earlier chunk. The partial file is deleted.
         """
         if number == 0:
-            self._give_up()
-            self._draft = SnapshotWriter(self._disk, index)
-        draft = self._draft
-        if draft is None or (draft.index, draft.chunks) != (index, number):
+            self._discard_partial_snapshot()
+            self._writer = SnapshotWriter(self._disk, index)
+        writer = self._writer
+        if writer is None or (writer.index, writer.chunks) != (index, number):
             return False
         try:
-            draft.add(chunk)
+            writer.add(chunk)
             if final:
-                draft.commit()
+                writer.commit()
         except DiskFullError:
-            self._give_up()
+            self._discard_partial_snapshot()
             return False
         if final:
-            self._draft = None
+            self._writer = None
             self._readers.pop(index, None)
         return True
 
     def read_chunk(self, index: int, number: int) -> bytes | None:
-        """Chunk `number` (from 0) of a stored snapshot, None when it is no longer stored.
+        """Return chunk `number` (zero-based) of a snapshot, or None if the snapshot was deleted.
 
-        Raises SnapshotError when there is no such chunk, or the snapshot is damaged.
+        Raises:
+            SnapshotError: The chunk does not exist or the snapshot is corrupt.
         """
         kept = list_snapshots(self._disk)
         if index not in kept:
@@ -289,126 +301,132 @@ class Storage:
         return self._readers[index].read_chunk(number)[0]
 
     def compact(self, through: int) -> None:
-        """Forget the log up to `through`, but nothing that is needed behind the older snapshot.
+        """Compact the log up to `through`, keeping all entries after the older snapshot.
 
-        With only one snapshot nothing goes: should it rot, there is no other to start from.
+        Does nothing while there is only one snapshot, because the log is then the only fallback.
         """
-        taken = list_snapshots(self._disk)
-        if len(taken) >= RETAINED_SNAPSHOTS:
-            self._log.compact(min(taken[-RETAINED_SNAPSHOTS], through))
+        snapshots = list_snapshots(self._disk)
+        if len(snapshots) >= RETAINED_SNAPSHOTS:
+            self._log.compact(min(snapshots[-RETAINED_SNAPSHOTS], through))
 
-    def _give_up(self) -> None:
-        if self._draft is not None:
-            self._draft.discard()
-            self._draft = None
+    def _discard_partial_snapshot(self) -> None:
+        if self._writer is not None:
+            self._writer.discard()
+            self._writer = None
 
-    def _promise(self, ready: Ready) -> None:
-        """Make durable, before the log changes, the vote and how much of the log will remain."""
+    def _persist_hard_state(self, ready: Ready) -> None:
+        """Persist the hard state and the index that will survive, before modifying the log."""
         kept = self._log.synced_index
         if ready.reset_to is not None:
             kept = min(kept, ready.reset_to.index)
         cutting = ready.truncate_after is not None and ready.truncate_after < kept
         if ready.truncate_after is not None:
             kept = min(kept, ready.truncate_after)
-        hard, promised = ready.hard_state or self._vote.hard_state, self._vote.hard_state
-        assert hard.term > promised.term or (
-            hard.term == promised.term and promised.voted_for in (None, hard.voted_for)
-        ), (hard, promised)
-        if hard != promised or kept < self._vote.sealed or cutting:
+        hard, persisted = ready.hard_state or self._vote.hard_state, self._vote.hard_state
+        assert hard.term > persisted.term or (
+            hard.term == persisted.term and persisted.voted_for in (None, hard.voted_for)
+        ), (hard, persisted)
+        if hard != persisted or kept < self._vote.sealed or cutting:
             vote = replace(self._vote, term=hard.term, voted_for=hard.voted_for)
-            self._put(replace(vote, sealed=kept, cutting=cutting))
+            self._save_vote(replace(vote, sealed=kept, cutting=cutting))
 
-    def _put(self, vote: Vote) -> None:
+    def _save_vote(self, vote: Vote) -> None:
         if vote != self._vote:
             write_vote(self._disk, vote)
             self._vote = vote
 
 
 def delete_log_and_snapshots(disk: Disk) -> None:
-    """Drop the log and the snapshots of a member that has no vote any more, if there are any.
+    """Delete the log and snapshots of a former voter.
 
-    Others named voters without it, so nothing that was decided is only here. What it promised
-    stays: should it vote again, it is told everything anew, and gives no vote twice. Raises
-    LogCorruptError when the vote file is damaged.
+    Its removal has been committed, so every committed entry also exists on other nodes. The vote
+    file is kept so that the node cannot vote twice in a term if it becomes a voter again.
+
+    Raises:
+        LogCorruptError: The vote file is corrupt.
     """
     vote = read_vote(disk)
     segments = sorted(name for name in disk.names() if name.endswith(SEGMENT_SUFFIX))
-    taken = [snapshot_name(index) for index in list_snapshots(disk)]
-    if vote is None or not segments + taken:
+    snapshots = [snapshot_name(index) for index in list_snapshots(disk)]
+    if vote is None or not segments + snapshots:
         return
     write_vote(disk, replace(vote, sealed=0, cutting=False))
-    # From the end of the log on, and before the snapshots: what a crash leaves can be read.
-    for name in [*reversed(segments), *reversed(taken)]:
+    # Delete segments newest first, then snapshots, so a crash leaves a recoverable directory.
+    for name in [*reversed(segments), *reversed(snapshots)]:
         disk.remove(name)
         disk.fsync_dir()
 
 
 def recover_in_steps(
-    disk: Disk, incarnation: str, node_id: str, segment_bytes: int = SEGMENT_BYTES
+    disk: Disk, cluster_id: str, node_id: str, segment_bytes: int = SEGMENT_BYTES
 ) -> Iterator[tuple[Storage, RecoveredState] | None]:
-    """Read a directory in bounded steps, so that the caller can pass a checkpoint in between.
+    """Recover a directory in bounded steps, so the caller can checkpoint between them.
 
-    The last step gives what was found. What a crash left unfinished is put in order. Raises
-    LogCorruptError, one sentence, when anything else is wrong. A DiskFullError ends this recovery,
-    but another may be begun.
+    Yields None until the last step, which yields the result. Repairs operations that a crash
+    interrupted.
+
+    Raises:
+        LogCorruptError: The damage cannot be explained by a crash.
+        DiskFullError: The disk is full. Recovery can be started again.
     """
-    vote = _own_vote(disk, incarnation, node_id)
+    vote = _read_own_vote(disk, cluster_id, node_id)
     for name in disk.names():
         if name.endswith(TEMP_SUFFIX):
             disk.remove(name)
-    taken = list_snapshots(disk)
+    snapshots = list_snapshots(disk)
     log = Log.recover(
         disk,
-        bytes.fromhex(incarnation),
-        # Up to the snapshot the log may be missing: it is about to be restarted there.
-        sealed=vote.sealed if not taken or vote.sealed > taken[-1] else 0,
+        bytes.fromhex(cluster_id),
+        # Entries covered by the snapshot may be missing, because the log is about to be reset.
+        sealed=vote.sealed if not snapshots or vote.sealed > snapshots[-1] else 0,
         cut_after=vote.sealed if vote.cutting else None,
         segment_bytes=segment_bytes,
     )
     yield None
-    state, parts = ClusterState(), 0
-    if taken:
-        loader = Loader(incarnation)
+    state, chunk_count = ClusterState(), 0
+    if snapshots:
+        loader = Loader(cluster_id)
         try:
-            for chunk in read_snapshot_chunks(disk, taken[-1]):
+            for chunk in read_snapshot_chunks(disk, snapshots[-1]):
                 loader.feed(chunk)
-                parts += 1
+                chunk_count += 1
                 yield None
             state = ClusterState.from_snapshot(loader)
-            if state.index != taken[-1]:
-                name = snapshot_name(taken[-1])
-                raise SnapshotError(f"Snapshot {name} ends at entry {state.index}.")
+            if state.index != snapshots[-1]:
+                name = snapshot_name(snapshots[-1])
+                raise SnapshotError(f"Snapshot {name} unexpectedly ends at entry {state.index}.")
         except SnapshotError as error:
-            raise _unreadable(str(error), taken, log) from error
-    vote = _join(disk, vote, state, log)
+            raise _make_snapshot_error(str(error), snapshots, log) from error
+    vote = _align_log_with_snapshot(disk, vote, state, log)
     entries: list[Entry] = []
     for entry in log.entries(state.index):
         entries.append(entry)
         if len(entries) % RECOVERY_BATCH_ENTRIES == 0:
             yield None
     origin = SnapshotMetadata(state.index, state.term, state.voters)
-    recovered = RecoveredState(vote.hard_state, origin, parts, state, entries, log.torn)
+    recovered = RecoveredState(vote.hard_state, origin, chunk_count, state, entries, log.torn)
     yield Storage(disk, vote, log), recovered
 
 
-def _own_vote(disk: Disk, incarnation: str, node_id: str) -> Vote:
+def _read_own_vote(disk: Disk, cluster_id: str, node_id: str) -> Vote:
     vote = read_vote(disk)
     if vote is None:
         raise LogCorruptError(f"The directory has no vote file; {CORRUPTION_ADVICE}.")
-    if vote.incarnation != incarnation:
+    if vote.incarnation != cluster_id:
         raise LogCorruptError(
-            f"The directory is of cluster {vote.incarnation}, not of {incarnation}; {CORRUPTION_ADVICE}."
+            f"The directory belongs to cluster {vote.incarnation}, expected {cluster_id}; "
+            f"{CORRUPTION_ADVICE}."
         )
     if vote.node != node_id:
         raise LogCorruptError(
-            f"The directory is of node {vote.node}, not of {node_id}; {CORRUPTION_ADVICE}."
+            f"The directory belongs to node {vote.node}, expected {node_id}; {CORRUPTION_ADVICE}."
         )
     return vote
 
 
-def _unreadable(error: str, taken: list[int], log: Log) -> LogCorruptError:
-    """Why the newest snapshot stops the node, and the way out."""
-    newest, *older = reversed(taken)
+def _make_snapshot_error(error: str, snapshots: list[int], log: Log) -> LogCorruptError:
+    """Build the error for an unreadable newest snapshot, including how to recover."""
+    newest, *older = reversed(snapshots)
     if older and log.first_index <= older[0] + 1 and log.last_index >= newest:
         return LogCorruptError(
             f"{error.removesuffix('.')}; remove {snapshot_name(newest)} to start from "
@@ -417,14 +435,15 @@ def _unreadable(error: str, taken: list[int], log: Log) -> LogCorruptError:
     return LogCorruptError(f"{error.removesuffix('.')}; {CORRUPTION_ADVICE}.")
 
 
-def _join(disk: Disk, vote: Vote, state: ClusterState, log: Log) -> Vote:
-    """Let the log follow the snapshot, restarting it where a crash came before that was done.
+def _align_log_with_snapshot(disk: Disk, vote: Vote, state: ClusterState, log: Log) -> Vote:
+    """Align the log with the snapshot, completing a reset that a crash interrupted.
 
-    Returns the vote as it then stands in its file.
+    Returns the updated contents of the vote file.
     """
     if vote.term < log.last_term:
         raise LogCorruptError(
-            f"The vote file is of term {vote.term}, but the log of term {log.last_term}; {CORRUPTION_ADVICE}."
+            f"The vote file has term {vote.term}, but the log has term {log.last_term}; "
+            f"{CORRUPTION_ADVICE}."
         )
     if log.first_index > state.index + 1:
         raise LogCorruptError(
@@ -433,32 +452,32 @@ def _join(disk: Disk, vote: Vote, state: ClusterState, log: Log) -> Vote:
         )
     if log.first_index == state.index + 1:
         log.set_base_term(state.index, state.term)
-    restart = log.term_at(state.index) != state.term
-    put = replace(vote, cutting=False)
-    if restart:
-        put = replace(put, sealed=min(put.sealed, state.index))
+    needs_reset = log.term_at(state.index) != state.term
+    updated = replace(vote, cutting=False)
+    if needs_reset:
+        updated = replace(updated, sealed=min(updated.sealed, state.index))
     if vote.term < state.term:
-        put = replace(put, term=state.term, voted_for=None)
-    if put != vote:
-        write_vote(disk, put)
-    if restart:
+        updated = replace(updated, term=state.term, voted_for=None)
+    if updated != vote:
+        write_vote(disk, updated)
+    if needs_reset:
         log.reset(state.index, state.term)
-    return put
+    return updated
 
 
 def is_bootstrapped(disk: Disk) -> bool:
-    """Whether a member lives in the directory; not so where a crash cut its founding short."""
+    """Return whether the directory holds Raft state. An interrupted bootstrap does not count."""
     vote = read_vote(disk)
     if vote is None:
         return any(not name.endswith(TEMP_SUFFIX) for name in disk.names())
     new = (vote.term, vote.voted_for, vote.sealed) == (BOOTSTRAP_TERM, None, 1)
-    return not new or _has_entry_1(disk)
+    return not new or _has_first_entry(disk)
 
 
-def bootstrap_storage(disk: Disk, incarnation: str, node_id: str, voters: Voters) -> None:
-    """Found a cluster in a directory where nobody lives: entry 1 names its voters.
+def bootstrap_storage(disk: Disk, cluster_id: str, node_id: str, voters: Voters) -> None:
+    """Bootstrap a new cluster in an unused directory, with `voters` in entry 1.
 
-    Every voter's entry 1 is the same, so that each may found its own directory.
+    Entry 1 is identical on every voter, so each voter can bootstrap independently.
     """
     assert not is_bootstrapped(disk)
     assert node_id in voters and list(voters) == sorted(set(voters)), voters
@@ -466,25 +485,23 @@ def bootstrap_storage(disk: Disk, incarnation: str, node_id: str, voters: Voters
     for name in disk.names():
         if name.endswith(SEGMENT_SUFFIX):
             disk.remove(name)
-    # The vote goes first and claims the entry: without the entry the founding is seen to be cut
-    # short, while an entry without a vote could be that of a member that lost its vote.
-    vote = Vote(
-        incarnation=incarnation, node=node_id, term=BOOTSTRAP_TERM, voted_for=None, sealed=1
-    )
+    # Write the vote first, sealed at entry 1. A vote without that entry identifies an interrupted
+    # bootstrap, whereas an entry without a vote could mean that the vote file was lost.
+    vote = Vote(incarnation=cluster_id, node=node_id, term=BOOTSTRAP_TERM, voted_for=None, sealed=1)
     write_vote(disk, vote)
-    log = Log(disk, bytes.fromhex(incarnation))
+    log = Log(disk, bytes.fromhex(cluster_id))
     command = encode_command(ChangeVoters())
     log.append([Entry(1, BOOTSTRAP_TERM, 0, NO_SESSION, 0, command, voters)])
     log.sync()
 
 
-def bootstrap_empty_storage(disk: Disk, incarnation: str, node_id: str) -> None:
-    """Let a node that joins a cluster, and knows nothing yet, live in a directory."""
+def bootstrap_empty_storage(disk: Disk, cluster_id: str, node_id: str) -> None:
+    """Initialize an empty directory for a node that joins an existing cluster."""
     assert not is_bootstrapped(disk)
-    vote = Vote(incarnation=incarnation, node=node_id, term=0, voted_for=None, sealed=0)
+    vote = Vote(incarnation=cluster_id, node=node_id, term=0, voted_for=None, sealed=0)
     write_vote(disk, vote)
 
 
-def _has_entry_1(disk: Disk) -> bool:
+def _has_first_entry(disk: Disk) -> bool:
     logs = [name for name in disk.names() if name.endswith(SEGMENT_SUFFIX)]
     return bool(logs) and read_record(disk.read(logs[0]), HEADER_BYTES) is not None

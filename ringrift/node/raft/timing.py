@@ -1,4 +1,4 @@
-"""The one profile of time from which every timeout of consensus follows."""
+"""Timing profiles from which all Raft timeouts are derived."""
 
 from dataclasses import dataclass
 
@@ -7,12 +7,13 @@ from ringrift.wire.join import Timing as Profile
 
 @dataclass(frozen=True, slots=True)
 class Timing:
-    """Seconds. A leader is heard every `heartbeat`; who hears none for a time drawn between
-    `election` and twice that campaigns.
+    """Raft timing, in seconds.
 
-    Everything else is derived: a leader that hears no majority, or whose disk answers nothing, for
-    `patience` steps down; a voter that heard a leader within `election` refuses to depose it; a
-    handover is given up after `election`.
+    Attributes:
+        heartbeat: Interval between leader heartbeats.
+        election: Minimum election timeout; the actual timeout is random, up to twice this value. It
+            is also the leadership transfer timeout, and how long a voter rejects candidates after
+            contact with a leader.
     """
 
     heartbeat: float
@@ -23,12 +24,12 @@ class Timing:
 
     @property
     def leader_timeout(self) -> float:
-        """Longest silence of the majority, or of the disk, that a leader bears."""
+        """Time after which a leader steps down if the quorum or its own disk is unresponsive."""
         return 2 * self.election
 
     @property
     def chunk_retry_interval(self) -> float:
-        """When a part of a snapshot that was not acknowledged is sent again."""
+        """Time after which an unacknowledged snapshot chunk is resent."""
         return self.election / 2
 
 

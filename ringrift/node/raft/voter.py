@@ -1,9 +1,8 @@
-"""Drives a `VoterCore` by trio: one task turns it, one does what it wants on disk.
+"""The trio driver for `VoterCore`: one task steps the core and another performs disk I/O.
 
-The loop of `run` takes in what has come (messages, proposals, finished disk tasks, the time), asks
-the core for its steps, and hands out what they say. It never waits for the disk: that is the other
-task's, which does all that is waiting in order, with one sync for all writes. A full disk stops the
-writes where they are; they go on there once it has room.
+The main loop feeds the core with messages, proposals, disk results and the time, then executes the
+resulting steps. It never waits for the disk. The disk task runs all pending tasks in order with a
+single fsync. If the disk fills up, writes pause and resume at the same point once there is space.
 """
 
 import random
@@ -57,66 +56,72 @@ from ringrift.wire.raft import NO_SESSION, Append, RaftMessage, Voters, has_cont
 
 
 class Transport(Protocol):
-    """Carries messages to other voters, in order between two of them, or not at all."""
+    """A transport between voters. It may drop messages but preserves their order per peer."""
 
     def send(self, to: str, message: RaftMessage) -> None:
-        """Hand over a message; it may be lost, and is when there is no room for it."""
+        """Queue a message for best-effort delivery, dropping it if the queue is full."""
         ...
 
 
 class NullTransport:
-    """The transport of a voter that is alone."""
+    """The transport for a single-voter cluster."""
 
     def send(self, to: str, message: RaftMessage) -> None:
-        """A sole voter has nobody to talk to; what it says to former voters is not missed."""
+        """Discard the message. The only possible recipients are former voters."""
 
 
 class DiskWriter:
-    """One member's disk at work."""
+    """An executor that runs disk tasks in order against one voter's storage."""
 
     def __init__(self, storage: Storage) -> None:
         self._storage = storage
-        self._left: deque[DiskTask] = deque()
+        self._pending: deque[DiskTask] = deque()
         self._done: list[DiskResult] = []
 
-    def write(self, chores: Sequence[DiskTask] = ()) -> None:
-        """Do these chores after those that are left; raises DiskFullError, see above."""
-        self._left.extend(chores)
-        while self._left:
-            self._done.append(self._do(self._left[0]))
-            self._left.popleft()
+    def write(self, tasks: Sequence[DiskTask] = ()) -> None:
+        """Run unfinished tasks, then `tasks`. After a DiskFullError, call it again to resume."""
+        self._pending.extend(tasks)
+        while self._pending:
+            self._done.append(self._execute(self._pending[0]))
+            self._pending.popleft()
 
     def sync(self) -> list[DiskResult]:
-        """Make durable what was written; returns what is done since the last sync, in order."""
-        if any(isinstance(outcome, WriteLog) for outcome in self._done):
+        """Sync the log and return the results of all tasks since the last sync, in order."""
+        if any(isinstance(result, WriteLog) for result in self._done):
             self._storage.sync()
         done, self._done = self._done, []
         return done
 
-    def _do(self, chore: DiskTask) -> DiskResult:
-        match chore:
+    def _execute(self, task: DiskTask) -> DiskResult:
+        match task:
             case WriteLog(ready=ready):
                 self._storage.write(ready)
             case StoreChunk(index=index, number=number, data=data, final=final):
                 if not self._storage.store_chunk(index, number, data, final=final):
-                    return StoreFailed(chore)
+                    return StoreFailed(task)
             case FetchChunk(index=index, number=number):
-                return FetchedChunk(chore, self._storage.read_chunk(index, number))
+                return FetchedChunk(task, self._storage.read_chunk(index, number))
             case CompactLog(through=through):
                 self._storage.compact(through)
-        return chore
+        return task
 
 
 DISK_FULL_RETRY_INTERVAL_S = 1.0
-"""How often a full disk is tried again."""
 
 log: structlog.stdlib.BoundLogger = structlog.get_logger("voter")
 
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """Sizes of a voter: proposals that wait, proposals and messages taken in at once, messages that
-    wait, and bytes of a log segment; `upkeep` says when snapshots are taken."""
+    """Size limits for a voter.
+
+    Attributes:
+        queue: Maximum number of queued proposals.
+        batch: Maximum number of proposals, and of messages, processed per iteration.
+        inbox: Maximum number of queued messages.
+        segment_bytes: Size at which a new log segment is started.
+        snapshot_policy: When to take snapshots.
+    """
 
     queue: int = 1_024
     batch: int = 256
@@ -126,23 +131,23 @@ class Limits:
 
 
 @dataclass(slots=True, eq=False)
-class _Waiting:
-    """Somebody who waits for an answer; None: the voter stopped."""
+class _PendingRequest:
+    """A caller waiting for a result. The result stays None if the voter stops."""
 
-    answered: trio.Event = field(default_factory=trio.Event)
-    answer: RequestResult | Exception | None = None
+    done: trio.Event = field(default_factory=trio.Event)
+    result: RequestResult | Exception | None = None
 
-    def tell(self, answer: RequestResult | Exception) -> None:
-        self.answer = answer
-        self.answered.set()
+    def resolve(self, result: RequestResult | Exception) -> None:
+        self.result = result
+        self.done.set()
 
 
 class Voter(Replica):
-    """A `Replica` that has a vote. Open it, then start `run`; proposals wait for that."""
+    """A voting `Replica`. Call `open`, then start `run`; proposals wait until it is running."""
 
     def __init__(
         self,
-        host: VoterCore,
+        core: VoterCore,
         storage: Storage,
         clock: Clock,
         io: BlockingRunner,
@@ -151,26 +156,26 @@ class Voter(Replica):
         limits: Limits,
         warn: Callable[[str], object] = log.warning,
     ) -> None:
-        """A voter on what was recovered; see `open`. Operators hear of troubles through `warn`."""
-        self.node_id = host.raft.node
+        """Wrap recovered state; normally called by `open`. `warn` receives operator warnings."""
+        self.node_id = core.raft.node
         self.dropped_messages = 0
         self.disk_is_full = False
-        self._host, self._storage = host, storage
+        self._core, self._storage = core, storage
         self._clock, self._io, self._transport = clock, io, transport
         self._timing, self._limits, self._warn = timing, limits, warn
-        self._window = EntryWindow(host.state.index)
-        self._runs = self._stopped = False
-        self._bell, self._disk_bell = trio.Event(), trio.Event()
-        self._room = trio.lowlevel.ParkingLot()
+        self._window = EntryWindow(core.state.index)
+        self._running = self._stopped = False
+        self._wakeup, self._disk_wakeup = trio.Event(), trio.Event()
+        self._queue_waiters = trio.lowlevel.ParkingLot()
         self._inbox: deque[tuple[str, RaftMessage]] = deque()
         self._proposals: deque[tuple[int, Proposal]] = deque()
         self._reads: deque[int] = deque()
         self._changes: deque[tuple[int, Voters, Proposal]] = deque()
-        self._handovers: list[int] = []
-        self._waiting: dict[int, _Waiting] = {}
-        self._tokens = 0
-        self._chores: list[DiskTask] = []
-        self._outcomes: list[DiskResult] = []
+        self._transfers: list[int] = []
+        self._requests: dict[int, _PendingRequest] = {}
+        self._last_token = 0
+        self._disk_tasks: list[DiskTask] = []
+        self._disk_results: list[DiskResult] = []
 
     @staticmethod
     async def open(
@@ -186,107 +191,109 @@ class Voter(Replica):
         initial_voters: Voters = (),
         limits: Limits | None = None,
     ) -> "Voter":
-        """Recover what `disk` holds; where nobody lives yet, `founders` found the cluster there.
+        """Recover a voter from `disk`, bootstrapping it with `initial_voters` if it is empty.
 
-        Raises LogCorruptError, with nothing changed, when it is damaged or not this member's.
+        Raises:
+            LogCorruptError: The data is corrupt or belongs to another member. Nothing is modified.
         """
         limits = limits or Limits()
         if initial_voters:
-            await io(partial(_found_if_empty, disk, cluster_id, node_id, initial_voters))
+            await io(partial(_bootstrap_if_empty, disk, cluster_id, node_id, initial_voters))
         steps = recover_in_steps(disk, cluster_id, node_id, limits.segment_bytes)
         while (done := await io(partial(next, steps))) is None:
             pass
-        storage, what = done
-        host = VoterCore(
-            node_id, what, cluster_id, timing, limits.snapshot_policy, rng, clock.now()
+        storage, recovered = done
+        core = VoterCore(
+            node_id, recovered, cluster_id, timing, limits.snapshot_policy, rng, clock.now()
         )
-        voter = Voter(host, storage, clock, io, transport, timing, limits)
-        await voter._carry_out()  # a sole voter's log is decided as it stands
+        voter = Voter(core, storage, clock, io, transport, timing, limits)
+        await voter._run_steps()  # a single voter's whole log is already committed
         return voter
 
-    # The replica as others see it.
+    # Replica interface.
 
     @property
     def state(self) -> ClusterState:
-        return self._host.state
+        return self._core.state
 
     @property
     def commit_index(self) -> int:
-        return self._host.raft.log.commit
+        return self._core.raft.log.commit
 
     @property
     def term(self) -> int:
-        return self._host.raft.term
+        return self._core.raft.term
 
     @property
     def leader_id(self) -> str | None:
-        raft = self._host.raft
-        # Who may not campaign never forgets whom it heard last.
+        raft = self._core.raft
+        # A node that cannot campaign never clears its leader, so apply a timeout here.
         silent_s = 0.0 if raft.leader_state else self._clock.now() - raft.last_leader_contact
-        return raft.leader if self._runs and silent_s <= self._timing.leader_timeout else None
+        return raft.leader if self._running and silent_s <= self._timing.leader_timeout else None
 
     @property
     def voters(self) -> Voters:
-        """Those whose majority decides now."""
-        return self._host.raft.log.voters
+        """The voters in the latest configuration, committed or not."""
+        return self._core.raft.log.voters
 
     async def commit(self, session: int, seq: int, command: Command) -> CommitResult:
         formats.require(command, self.state.charter.current.format)
-        draft = Proposal(self._clock.wall_ms(), session, seq, encode_command(command))
+        proposal = Proposal(self._clock.wall_ms(), session, seq, encode_command(command))
         while len(self._proposals) >= self._limits.queue and not self._stopped:
-            await self._room.park()
-        token, waiting = self._wait_for()
-        self._proposals.append((token, draft))
-        return await self._outcome(token, waiting)
+            await self._queue_waiters.park()
+        token, request = self._register_request()
+        self._proposals.append((token, proposal))
+        return await self._wait_for_commit(token, request)
 
     async def read_barrier(self) -> int:
-        """Wait until all that was decided before this call is applied here; returns its index.
+        """Wait until all entries committed before this call are applied; return the read index.
 
-        Whoever reads `state` afterwards reads linearizably. Raises NotLeaderError or
-        ReplicaStoppedError.
+        Reading `state` afterwards is linearizable. Raises NotLeaderError or ReplicaStoppedError.
         """
-        token, waiting = self._wait_for()
+        token, request = self._register_request()
         self._reads.append(token)
-        answer = await self._answer(token, waiting)
-        if isinstance(answer, ReadBarrier) and answer.index is not None:
-            return answer.index
+        result = await self._wait_for_result(token, request)
+        if isinstance(result, ReadBarrier) and result.index is not None:
+            return result.index
         raise NotLeaderError(self.leader_id)
 
     async def change_voters(self, voters: Voters) -> CommitResult:
-        """Have other voters named, one more or one less than now.
+        """Commit a configuration that adds or removes exactly one voter.
 
-        Raises what `commit` does, and ChangeRefusedError when it may not happen now.
+        Raises the same errors as `commit`, or ChangeRefusedError if the change is not allowed now.
         """
-        draft = Proposal(self._clock.wall_ms(), NO_SESSION, 0, encode_command(ChangeVoters()))
-        token, waiting = self._wait_for()
-        self._changes.append((token, voters, draft))
-        return await self._outcome(token, waiting)
+        proposal = Proposal(self._clock.wall_ms(), NO_SESSION, 0, encode_command(ChangeVoters()))
+        token, request = self._register_request()
+        self._changes.append((token, voters, proposal))
+        return await self._wait_for_commit(token, request)
 
     async def transfer_leadership(self, to: str) -> bool:
-        """Give leadership to another voter; whether this node has stopped leading.
+        """Transfer leadership to another voter and return whether this node stepped down.
 
-        Raises NotLeaderError, or ChangeRefusedError when `to` is no other voter.
+        Raises:
+            NotLeaderError: This node is not the leader, or a transfer is in progress.
+            ChangeRefusedError: `to` is not another voter.
         """
-        if not self._host.raft.can_propose:
+        if not self._core.raft.can_propose:
             raise NotLeaderError(self.leader_id)
-        self._host.raft.transfer_leadership(to, self._clock.now())
-        token, waiting = self._wait_for()
-        self._handovers.append(token)
+        self._core.raft.transfer_leadership(to, self._clock.now())
+        token, request = self._register_request()
+        self._transfers.append(token)
         try:
             with self._clock.move_on_after(2 * self._timing.election):
-                await self._answer(token, waiting)
+                await self._wait_for_result(token, request)
         except NotLeaderError:
             return True
         return False
 
     async def speculative_state(self) -> ClusterState:
-        tail, loader = self._host.raft.log, Loader(None)
-        undecided = tail.entries_between(tail.applied, tail.last_index)
-        for part in self.snapshot():
-            loader.feed(part)
+        tail, loader = self._core.raft.log, Loader(None)
+        uncommitted = tail.entries_between(tail.applied, tail.last_index)
+        for chunk in self.snapshot():
+            loader.feed(chunk)
             await trio.lowlevel.checkpoint()
         state = ClusterState.from_snapshot(loader)
-        for entry in undecided:
+        for entry in uncommitted:
             state.apply(entry)
             await trio.lowlevel.checkpoint()
         return state
@@ -295,199 +302,203 @@ class Voter(Replica):
         return EntryCursor(self._window, after_index)
 
     def snapshot(self) -> Iterator[bytes]:
-        return self._host.snapshot()
+        return self._core.snapshot()
 
-    # What comes from other voters.
+    # Messages from other voters.
 
     def deliver(self, sender: str, message: RaftMessage) -> None:
-        """Take a message that `sender` is known to have sent.
+        """Queue a message from an authenticated sender.
 
-        Dropped, and counted, when the inbox is full or the message contradicts itself: Raft's own
-        code never sends such, so it is no fault that must end this node.
+        The message is dropped and counted if the inbox is full or the message is malformed. Correct
+        peers never send malformed messages, and a faulty peer must not crash this node.
         """
-        broken = isinstance(message, Append) and not has_contiguous_entries(message)
-        if broken or len(self._inbox) >= self._limits.inbox:
+        malformed = isinstance(message, Append) and not has_contiguous_entries(message)
+        if malformed or len(self._inbox) >= self._limits.inbox:
             self.dropped_messages += 1
             return
         self._inbox.append((sender, message))
-        self._bell.set()
+        self._wakeup.set()
 
-    # The two tasks.
+    # Main loop and disk task.
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Take part until cancelled; raises what the disk raises, and is then at its end."""
+        """Run until cancelled. A disk error propagates and stops the voter permanently."""
         try:
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(self._use_disk)
-                self._runs = True
-                alone = self.voters == (self.node_id,)
-                if not alone:
+                nursery.start_soon(self._run_disk_tasks)
+                self._running = True
+                single_voter = self.voters == (self.node_id,)
+                if not single_voter:
                     task_status.started()
                 while True:
-                    self._take_in(self._clock.now())
-                    await self._carry_out()
-                    if alone and self._host.raft.is_caught_up_leader:
-                        alone = False
+                    self._process_inputs(self._clock.now())
+                    await self._run_steps()
+                    if single_voter and self._core.raft.is_caught_up_leader:
+                        single_voter = False
                         task_status.started()
-                    await self._rest()
-        except BaseException as end:
-            # The clean end notes how far the log is durable: from then on even damage to its very
-            # last record is told from a tear.
-            if _is_cancellation(end):
+                    await self._wait_for_input()
+        except BaseException as error:
+            # Seal the log on clean shutdown, so recovery can distinguish corruption of the final
+            # record from a torn write.
+            if _is_cancellation(error):
                 with trio.CancelScope(shield=True):
                     await self._io(self._storage.seal)
             raise
         finally:
-            self._runs, self._stopped = False, True
+            self._running, self._stopped = False, True
             self._window.close()
-            self._room.unpark_all()
-            for waiting in self._waiting.values():
-                waiting.answered.set()
+            self._queue_waiters.unpark_all()
+            for request in self._requests.values():
+                request.done.set()
 
-    def _take_in(self, now: float) -> None:
-        host, limits = self._host, self._limits
-        if now >= host.next_tick:
-            host.tick(now)
+    def _process_inputs(self, now: float) -> None:
+        core, limits = self._core, self._limits
+        if now >= core.next_tick:
+            core.tick(now)
         for _ in range(min(len(self._inbox), limits.batch)):
             sender, message = self._inbox.popleft()
-            host.receive(sender, message, now)
-        if self._outcomes:
-            outcomes, self._outcomes = self._outcomes, []
-            host.handle_disk_results(outcomes, now)
-        if host.raft.can_propose:
-            count = min(len(self._proposals), limits.batch, host.raft.proposal_capacity)
+            core.receive(sender, message, now)
+        if self._disk_results:
+            results, self._disk_results = self._disk_results, []
+            core.handle_disk_results(results, now)
+        if core.raft.can_propose:
+            count = min(len(self._proposals), limits.batch, core.raft.proposal_capacity)
             if count:
-                host.propose([self._proposals.popleft() for _ in range(count)])
-                self._room.unpark_all()
+                core.propose([self._proposals.popleft() for _ in range(count)])
+                self._queue_waiters.unpark_all()
             while self._reads:
-                host.raft.read_index(self._reads.popleft())
+                core.raft.read_index(self._reads.popleft())
             while self._changes:
-                self._change(*self._changes.popleft(), now)
-        elif host.raft.leader_state is None:
-            self._send_away()
+                self._propose_voter_change(*self._changes.popleft(), now)
+        elif core.raft.leader_state is None:
+            self._reject_queued_requests()
 
-    def _change(self, token: int, voters: Voters, draft: Proposal, now: float) -> None:
+    def _propose_voter_change(
+        self, token: int, voters: Voters, proposal: Proposal, now: float
+    ) -> None:
         try:
-            self._host.change_voters(token, voters, draft, now)
-        except ChangeRefusedError as refused:
-            self._tell(token, refused)
+            self._core.change_voters(token, voters, proposal, now)
+        except ChangeRefusedError as error:
+            self._resolve_request(token, error)
 
-    def _send_away(self) -> None:
-        """Tell everybody who wants a leader who that is."""
+    def _reject_queued_requests(self) -> None:
+        """Fail all queued requests with NotLeaderError, naming the leader if it is known."""
         tokens = [token for token, _ in self._proposals]
-        tokens += [*self._reads, *(token for token, *_ in self._changes), *self._handovers]
-        for waiting in (self._proposals, self._reads, self._changes, self._handovers):
-            waiting.clear()
+        tokens += [*self._reads, *(token for token, *_ in self._changes), *self._transfers]
+        for queue in (self._proposals, self._reads, self._changes, self._transfers):
+            queue.clear()
         for token in tokens:
-            self._tell(token, NotLeaderError(self._host.raft.leader))
-        self._room.unpark_all()
+            self._resolve_request(token, NotLeaderError(self._core.raft.leader))
+        self._queue_waiters.unpark_all()
 
-    async def _carry_out(self) -> None:
-        """Do what the host says until it says no more, with a checkpoint after each step."""
-        while (step := self._host.step(self._clock.now())) is not None:
-            self._do(step)
+    async def _run_steps(self) -> None:
+        """Execute the core's steps until there are none left, with a checkpoint after each."""
+        while (step := self._core.step(self._clock.now())) is not None:
+            self._execute(step)
             await trio.lowlevel.checkpoint()
 
-    def _do(self, step: Step) -> None:
+    def _execute(self, step: Step) -> None:
         for envelope in step.send:
             self._transport.send(envelope.to, envelope.message)
         if step.disk_tasks:
-            self._chores += step.disk_tasks
-            self._disk_bell.set()
+            self._disk_tasks += step.disk_tasks
+            self._disk_wakeup.set()
         if step.restored:
-            self._window.reset(self._host.state.index)
+            self._window.reset(self._core.state.index)
         for applied in step.applied:
             self._window.add(applied)
-        for answer in step.results:
-            self._tell(answer.token, answer)
-        for complaint in step.warnings:
-            self._warn(complaint)
+        for result in step.results:
+            self._resolve_request(result.token, result)
+        for warning in step.warnings:
+            self._warn(warning)
 
-    async def _rest(self) -> None:
-        """Wait until there is something to take in, or the time has come."""
-        raft = self._host.raft
-        handing_over = (
+    async def _wait_for_input(self) -> None:
+        """Wait for new input or the next tick."""
+        raft = self._core.raft
+        transferring = (
             raft.leader_state is not None and raft.leader_state.pending_transfer is not None
         )
-        wishes = self._proposals or self._reads or self._changes
+        queued = self._proposals or self._reads or self._changes
         if (
             not self._inbox
-            and not self._outcomes
-            and (not wishes or handing_over or raft.proposal_capacity < 1)
+            and not self._disk_results
+            and (not queued or transferring or raft.proposal_capacity < 1)
         ):
-            with self._clock.move_on_after(self._host.next_tick - self._clock.now()):
-                await self._bell.wait()
+            with self._clock.move_on_after(self._core.next_tick - self._clock.now()):
+                await self._wakeup.wait()
         else:
             await trio.lowlevel.checkpoint()
-        self._bell = trio.Event()
+        self._wakeup = trio.Event()
 
-    async def _use_disk(self) -> None:
-        performer = DiskWriter(self._storage)
+    async def _run_disk_tasks(self) -> None:
+        writer = DiskWriter(self._storage)
         while True:
-            await self._disk_bell.wait()
-            self._disk_bell = trio.Event()
-            chores, self._chores = self._chores, []
-            outcomes = await self._io(partial(_perform, performer, chores))
-            while outcomes is None:
+            await self._disk_wakeup.wait()
+            self._disk_wakeup = trio.Event()
+            tasks, self._disk_tasks = self._disk_tasks, []
+            results = await self._io(partial(_write_and_sync, writer, tasks))
+            while results is None:
                 if not self.disk_is_full:
-                    self._warn("the disk is full; nothing is decided here until it has room")
+                    self._warn(
+                        "the disk is full; this voter cannot persist entries until space is freed"
+                    )
                 self.disk_is_full = True
                 await self._clock.sleep(DISK_FULL_RETRY_INTERVAL_S)
-                outcomes = await self._io(partial(_perform, performer, []))
+                results = await self._io(partial(_write_and_sync, writer, []))
             self.disk_is_full = False
-            self._outcomes += outcomes
-            self._bell.set()
+            self._disk_results += results
+            self._wakeup.set()
 
-    # Those who wait.
+    # Pending requests.
 
-    def _wait_for(self) -> tuple[int, _Waiting]:
+    def _register_request(self) -> tuple[int, _PendingRequest]:
         if self._stopped:
             raise ReplicaStoppedError("The replica has stopped; nothing was proposed.")
-        self._tokens += 1
-        waiting = self._waiting[self._tokens] = _Waiting()
-        self._bell.set()
-        return self._tokens, waiting
+        self._last_token += 1
+        request = self._requests[self._last_token] = _PendingRequest()
+        self._wakeup.set()
+        return self._last_token, request
 
-    def _tell(self, token: int, answer: RequestResult | Exception) -> None:
-        waiting = self._waiting.get(token)
-        if waiting is not None:
-            waiting.tell(answer)
+    def _resolve_request(self, token: int, result: RequestResult | Exception) -> None:
+        request = self._requests.get(token)
+        if request is not None:
+            request.resolve(result)
 
-    async def _outcome(self, token: int, waiting: _Waiting) -> CommitResult:
-        answer = await self._answer(token, waiting)
-        if isinstance(answer, ProposalCommitted):
-            return CommitResult(answer.index, answer.result)
+    async def _wait_for_commit(self, token: int, request: _PendingRequest) -> CommitResult:
+        result = await self._wait_for_result(token, request)
+        if isinstance(result, ProposalCommitted):
+            return CommitResult(result.index, result.result)
         raise OutcomeUnknownError
 
-    async def _answer(self, token: int, waiting: _Waiting) -> RequestResult:
+    async def _wait_for_result(self, token: int, request: _PendingRequest) -> RequestResult:
         try:
-            await waiting.answered.wait()
+            await request.done.wait()
         finally:
-            del self._waiting[token]
-        if isinstance(waiting.answer, Exception):
-            raise waiting.answer
-        if waiting.answer is None:
-            raise ReplicaStoppedError("The replica stopped before it answered.")
-        return waiting.answer
+            del self._requests[token]
+        if isinstance(request.result, Exception):
+            raise request.result
+        if request.result is None:
+            raise ReplicaStoppedError("The replica stopped before the request completed.")
+        return request.result
 
 
-def _is_cancellation(end: BaseException) -> bool:
-    match end:
+def _is_cancellation(error: BaseException) -> bool:
+    match error:
         case BaseExceptionGroup(exceptions=exceptions):
             return all(_is_cancellation(each) for each in exceptions)
         case _:
-            return isinstance(end, trio.Cancelled)
+            return isinstance(error, trio.Cancelled)
 
 
-def _found_if_empty(disk: Disk, incarnation: str, node_id: str, founders: Voters) -> None:
+def _bootstrap_if_empty(disk: Disk, cluster_id: str, node_id: str, voters: Voters) -> None:
     if not is_bootstrapped(disk):
-        bootstrap_storage(disk, incarnation, node_id, founders)
+        bootstrap_storage(disk, cluster_id, node_id, voters)
 
 
-def _perform(performer: DiskWriter, chores: list[DiskTask]) -> list[DiskResult] | None:
-    """All of it in one call, which no cancellation can cut in half; None while the disk is full."""
+def _write_and_sync(writer: DiskWriter, tasks: list[DiskTask]) -> list[DiskResult] | None:
+    """Write and sync in one call that cancellation cannot split; return None on a full disk."""
     try:
-        performer.write(chores)
+        writer.write(tasks)
     except DiskFullError:
         return None
-    return performer.sync()
+    return writer.sync()

@@ -1,8 +1,8 @@
-"""A voter without its threads and sockets: Raft, the state it feeds, proposals and snapshots.
+"""A voter without I/O: Raft plus the cluster state, pending proposals and snapshots.
 
-`VoterCore` is a pure machine like the `Raft` inside it. Messages, proposals, time and outcomes of
-disk tasks go in; `step` says what is to be sent, done on disk and answered. The production driver
-and the simulator differ in how they carry that out, and in nothing else.
+The driver passes in messages, proposals, disk results and the time. `VoterCore.step` returns the
+messages to send, disk tasks to run and requests to complete. The production driver and the
+simulator differ only in how they execute these steps.
 """
 
 import random
@@ -35,14 +35,19 @@ from ringrift.node.state.state import ClusterState
 from ringrift.wire.raft import RaftMessage, SnapshotAck, SnapshotChunk, Voters
 
 NOOP_COMMAND = encode_command(NoOp())
-"""What a new leader's first entry holds."""
+"""The command in a new leader's first entry."""
 
 
 @dataclass(frozen=True, slots=True)
 class SnapshotPolicy:
-    """When a snapshot is taken (entries and bytes since the last), how many entries stay in memory
-    behind the newest one, for followers that are a little late, and how long (seconds) a disk that
-    had no room for a snapshot is left alone."""
+    """Thresholds for snapshots and log compaction.
+
+    Attributes:
+        entries: Take a snapshot after this many applied entries.
+        bytes: Take a snapshot after this many bytes of commands.
+        trailing_entries: Entries kept in memory before the snapshot, for lagging followers.
+        retry_s: Seconds to wait after a snapshot fails because the disk is full.
+    """
 
     entries: int = 5_000
     bytes: int = 16 * 1024 * 1024
@@ -52,7 +57,7 @@ class SnapshotPolicy:
 
 @dataclass(frozen=True, slots=True)
 class ProposalCommitted:
-    """A proposal was decided: where it first took effect, and its result."""
+    """The result of a committed proposal and the index at which it first took effect."""
 
     token: int
     index: int
@@ -61,19 +66,19 @@ class ProposalCommitted:
 
 @dataclass(frozen=True, slots=True)
 class ProposalUnknown:
-    """Leadership was lost: the proposal may still be decided, or never. Repeating it is safe."""
+    """A proposal that may or may not commit, because leadership was lost. Retrying is safe."""
 
     token: int
 
 
 ReadBarrier = ReadState
-"""It is answered once everything up to its index is applied here."""
+"""A read that completes once all entries up to its index are applied locally."""
 RequestResult = ProposalCommitted | ProposalUnknown | ReadBarrier
 
 
 @dataclass(frozen=True, slots=True)
 class SnapshotInfo:
-    """A snapshot on disk: its last entry, and how many parts it has."""
+    """The last index and chunk count of a snapshot on disk."""
 
     index: int
     chunk_count: int
@@ -81,9 +86,9 @@ class SnapshotInfo:
 
 @dataclass(slots=True)
 class Step:
-    """What is to be done now, in any order; chores in theirs.
+    """Work for the driver. `disk_tasks` must run in order; the rest can run in any order.
 
-    `complaints` are sentences for the operator; `restored` tells that `Host.state` is another one.
+    `warnings` are for the operator. `restored` means that a snapshot replaced `VoterCore.state`.
     """
 
     send: list[Envelope] = field(default_factory=list)
@@ -95,54 +100,58 @@ class Step:
 
 
 class VoterCore:
-    """One voter. Its `state` is as of `raft.tail.applied`; a `restored` step replaces it."""
+    """The logic of one voter. `state` reflects all entries up to `raft.log.applied`."""
 
     def __init__(
         self,
         node: str,
-        found: RecoveredState,
-        incarnation: str,
+        recovered: RecoveredState,
+        cluster_id: str,
         timing: Timing,
-        upkeep: SnapshotPolicy,
+        snapshot_policy: SnapshotPolicy,
         rng: random.Random,
         now: float,
     ) -> None:
-        """A new life of a voter, from what its directory held."""
-        start = InitialState(found.hard_state, found.origin, found.entries, NOOP_COMMAND)
-        self.raft, self.state = Raft(node, timing, rng, start, now), found.state
-        self._incarnation, self._timing, self._upkeep = incarnation, timing, upkeep
-        self._snapshot = (
-            SnapshotInfo(found.origin.index, found.chunk_count) if found.chunk_count else None
+        """Start a voter from the state recovered from disk."""
+        start = InitialState(
+            recovered.hard_state, recovered.origin, recovered.entries, NOOP_COMMAND
         )
-        self._bytes_since = 0
+        self.raft, self.state = Raft(node, timing, rng, start, now), recovered.state
+        self._cluster_id, self._timing, self._policy = cluster_id, timing, snapshot_policy
+        self._snapshot = (
+            SnapshotInfo(recovered.origin.index, recovered.chunk_count)
+            if recovered.chunk_count
+            else None
+        )
+        self._bytes_since_snapshot = 0
         self._step = Step()
         self._proposed: dict[int, tuple[int, int]] = {}
         self._reads: list[ReadState] = []
-        self._sender: LeaderState | None = None
+        self._leader_state: LeaderState | None = None
         self._outgoing: dict[str, SnapshotSender] = {}
         self._incoming = SnapshotReceiver()
-        self._taking: Iterator[bytes] | None = None
-        self._taken_parts = 0
+        self._local_chunks: Iterator[bytes] | None = None
+        self._local_chunk_count = 0
         self._no_snapshot_before = float("-inf")
-        self._taken_next: bytes | None = None
-        self._taking_index = 0
-        self._loading = Loader(incarnation)
+        self._next_local_chunk: bytes | None = None
+        self._local_snapshot_index = 0
+        self._loader = Loader(cluster_id)
         self._loaded: tuple[str, SnapshotChunk, ClusterState] | None = None
-        self._replaced = DiscardedRows()
+        self._discarded = DiscardedRows()
 
     @property
     def next_tick(self) -> float:
-        """When `tick` has something to do at the latest."""
+        """The time by which `tick` must next be called."""
         if not self._outgoing:
             return self.raft.next_tick
         retries = [outgoing.next_retry() for outgoing in self._outgoing.values()]
         return min([self.raft.next_tick, *retries])
 
     def snapshot(self) -> Iterator[bytes]:
-        """The state as of now in parts, encoded as they are taken."""
-        return self.state.snapshot(self._incarnation)
+        """Return a snapshot of the current state as lazily encoded chunks."""
+        return self.state.snapshot(self._cluster_id)
 
-    # What is put in; each call is followed by `step`.
+    # Inputs. Call `step` after each one.
 
     def receive(self, sender: str, message: RaftMessage, now: float) -> None:
         self.raft.receive(sender, message, now)
@@ -153,57 +162,57 @@ class VoterCore:
             if outgoing.has_timed_out(now):
                 self._end_transfer(peer, None, now)
             else:
-                self._fetch_due(peer, outgoing, now)
+                self._fetch_due_chunks(peer, outgoing, now)
 
     def propose(self, proposals: Sequence[tuple[int, Proposal]]) -> None:
-        """Propose drafts, each under a token that its answer will carry; see `Raft.propose`."""
-        first = self.raft.propose([draft for _, draft in proposals])
-        for place, (token, _) in enumerate(proposals):
-            self._proposed[first + place] = (self.raft.term, token)
+        """Propose (token, proposal) pairs. Each result carries its token; see `Raft.propose`."""
+        first = self.raft.propose([proposal for _, proposal in proposals])
+        for offset, (token, _) in enumerate(proposals):
+            self._proposed[first + offset] = (self.raft.term, token)
 
-    def change_voters(self, token: int, voters: Voters, draft: Proposal, now: float) -> None:
-        """Propose other voters; see `Raft.change_voters`."""
-        index = self.raft.change_voters(voters, draft, now)
+    def change_voters(self, token: int, voters: Voters, proposal: Proposal, now: float) -> None:
+        """Propose a membership change; see `Raft.change_voters`."""
+        index = self.raft.change_voters(voters, proposal, now)
         self._proposed[index] = (self.raft.term, token)
 
-    def handle_disk_results(self, outcomes: Sequence[DiskResult], now: float) -> None:
-        """Take the outcomes of chores, in their order."""
-        for outcome in outcomes:
-            match outcome:
+    def handle_disk_results(self, results: Sequence[DiskResult], now: float) -> None:
+        """Process the results of disk tasks, in the order that the tasks were issued."""
+        for result in results:
+            match result:
                 case WriteLog(ready=ready):
                     self.raft.mark_durable(ready.number, now)
                     self._step.send.extend(ready.send_durable)
                 case StoreChunk():
-                    self._stored(outcome)
+                    self._on_chunk_stored(result)
                 case StoreFailed(store=store):
-                    self._no_room(store, now)
+                    self._on_store_failed(store, now)
                 case CompactLog(through=through):
                     self.raft.compact(through)
                 case FetchedChunk(fetch=fetch, data=data):
-                    self._forward(fetch, data, now)
+                    self._send_chunk(fetch, data, now)
 
-    # What comes out.
+    # Outputs.
 
     def step(self, now: float) -> Step | None:
-        """What is to be done since the last call, None when nothing is; call it until None."""
-        if self.raft.leader_state is not self._sender:
-            self._sender = self.raft.leader_state
+        """Return the next batch of work. Call repeatedly until it returns None."""
+        if self.raft.leader_state is not self._leader_state:
+            self._leader_state = self.raft.leader_state
             self._outgoing.clear()
         ready = self.raft.ready(now)
         if ready is not None:
-            self._obey(ready, now)
+            self._handle_ready(ready, now)
         if self.raft.leader_state is None and self._proposed:
-            # Another leader will decide what becomes of them; whoever waits may ask it.
+            # The next leader determines whether these commit. Callers can retry there.
             self._step.results += [ProposalUnknown(token) for _, token in self._proposed.values()]
             self._proposed.clear()
-        self._consider_snapshot(now)
-        self._replaced.free_batch()
-        if self._step == Step() and not self._replaced:
+        self._maybe_start_snapshot(now)
+        self._discarded.free_batch()
+        if self._step == Step() and not self._discarded:
             return None
         step, self._step = self._step, Step()
         return step
 
-    def _obey(self, ready: Ready, now: float) -> None:
+    def _handle_ready(self, ready: Ready, now: float) -> None:
         step = self._step
         step.send += ready.send
         if ready.has_writes or ready.send_durable:
@@ -211,72 +220,78 @@ class VoterCore:
         for entry in ready.apply:
             applied = self.state.apply(entry)
             step.applied.append(applied)
-            self._bytes_since += len(entry.command)
+            self._bytes_since_snapshot += len(entry.command)
             term, token = self._proposed.pop(entry.index, (0, 0))
             if term == entry.term:
                 step.results.append(ProposalCommitted(token, applied.first_index, applied.result))
             elif term:
                 step.results.append(ProposalUnknown(token))
         self._reads += ready.reads
-        self._answer_reads()
+        self._complete_reads()
         for peer in ready.snapshots_to:
             self._begin_transfer(peer, now)
         for sender, message in ready.snapshot_messages:
             if isinstance(message, SnapshotAck):
-                self._acknowledged(sender, message, now)
+                self._on_snapshot_ack(sender, message, now)
             else:
-                self._take_part(sender, message)
+                self._on_snapshot_chunk(sender, message)
 
-    def _answer_reads(self) -> None:
+    def _complete_reads(self) -> None:
         applied = self.raft.log.applied
-        self._step.results += [it for it in self._reads if it.index is None or it.index <= applied]
-        self._reads = [it for it in self._reads if it.index is not None and it.index > applied]
+        self._step.results += [
+            read for read in self._reads if read.index is None or read.index <= applied
+        ]
+        self._reads = [
+            read for read in self._reads if read.index is not None and read.index > applied
+        ]
 
-    # Our own snapshots: one part at a time, each when the one before is on disk.
+    # Local snapshots. Each chunk is stored after the previous one has been written.
 
-    def _consider_snapshot(self, now: float) -> None:
-        taken = 0 if self._snapshot is None else self._snapshot.index
+    def _maybe_start_snapshot(self, now: float) -> None:
+        last_index = 0 if self._snapshot is None else self._snapshot.index
         due = (
-            self.state.index - taken >= self._upkeep.entries
-            or self._bytes_since >= self._upkeep.bytes
+            self.state.index - last_index >= self._policy.entries
+            or self._bytes_since_snapshot >= self._policy.bytes
         )
-        rests = self._taking is None and now >= self._no_snapshot_before
-        if due and rests and not self._incoming.is_busy(self.raft.log.commit):
-            self._bytes_since = 0
-            self._taking = self.snapshot()
-            self._taken_parts, self._taking_index = 0, self.state.index
-            self._taken_next = next(self._taking)
-            self._store_next_part()
+        idle = self._local_chunks is None and now >= self._no_snapshot_before
+        if due and idle and not self._incoming.is_busy(self.raft.log.commit):
+            self._bytes_since_snapshot = 0
+            self._local_chunks = self.snapshot()
+            self._local_chunk_count, self._local_snapshot_index = 0, self.state.index
+            self._next_local_chunk = next(self._local_chunks)
+            self._store_next_chunk()
 
-    def _store_next_part(self) -> None:
-        assert self._taking is not None and self._taken_next is not None
-        data, self._taken_next = self._taken_next, next(self._taking, None)
-        final = self._taken_next is None
-        part = StoreChunk(self._taking_index, self._taken_parts, data, final, received=False)
-        self._taken_parts += 1
-        self._step.disk_tasks.append(part)
+    def _store_next_chunk(self) -> None:
+        assert self._local_chunks is not None and self._next_local_chunk is not None
+        data, self._next_local_chunk = self._next_local_chunk, next(self._local_chunks, None)
+        final = self._next_local_chunk is None
+        task = StoreChunk(
+            self._local_snapshot_index, self._local_chunk_count, data, final, received=False
+        )
+        self._local_chunk_count += 1
+        self._step.disk_tasks.append(task)
 
-    def _stored(self, part: StoreChunk) -> None:
-        if part.received:
-            if part.final:
-                self._install(part)
-        elif self._taking is None or part.index != self._taking_index:
-            return  # a snapshot that gave way to one from the leader
-        elif part.final:
-            self._taking = None
-            self._snapshot = SnapshotInfo(part.index, part.number + 1)
-            self._step.disk_tasks.append(CompactLog(part.index - self._upkeep.trailing_entries))
-        elif part.number == self._taken_parts - 1:
-            self._store_next_part()
+    def _on_chunk_stored(self, task: StoreChunk) -> None:
+        if task.received:
+            if task.final:
+                self._install_snapshot(task)
+        elif self._local_chunks is None or task.index != self._local_snapshot_index:
+            return  # superseded by a snapshot from the leader
+        elif task.final:
+            self._local_chunks = None
+            self._snapshot = SnapshotInfo(task.index, task.number + 1)
+            self._step.disk_tasks.append(CompactLog(task.index - self._policy.trailing_entries))
+        elif task.number == self._local_chunk_count - 1:
+            self._store_next_chunk()
 
-    def _no_room(self, part: StoreChunk, now: float) -> None:
-        if part.received:
+    def _on_store_failed(self, task: StoreChunk, now: float) -> None:
+        if task.received:
             self._incoming.abort()
         else:
-            self._taking = None
-            self._no_snapshot_before = now + self._upkeep.retry_s
+            self._local_chunks = None
+            self._no_snapshot_before = now + self._policy.retry_s
 
-    # Snapshots for followers.
+    # Sending snapshots.
 
     def _begin_transfer(self, peer: str, now: float) -> None:
         if self._snapshot is None or self._snapshot.index < self.raft.log.origin.index:
@@ -286,15 +301,15 @@ class VoterCore:
             self._snapshot.index, self._snapshot.chunk_count, self._timing, now
         )
         self._outgoing[peer] = outgoing
-        self._fetch_due(peer, outgoing, now)
+        self._fetch_due_chunks(peer, outgoing, now)
 
-    def _fetch_due(self, peer: str, outgoing: SnapshotSender, now: float) -> None:
-        chores = [
+    def _fetch_due_chunks(self, peer: str, outgoing: SnapshotSender, now: float) -> None:
+        tasks = [
             FetchChunk(outgoing.index, number, peer) for number in outgoing.take_due_chunks(now)
         ]
-        self._step.disk_tasks.extend(chores)
+        self._step.disk_tasks.extend(tasks)
 
-    def _forward(self, fetch: FetchChunk, data: bytes | None, now: float) -> None:
+    def _send_chunk(self, fetch: FetchChunk, data: bytes | None, now: float) -> None:
         outgoing = self._outgoing.get(fetch.peer)
         if outgoing is None or outgoing.index != fetch.index:
             return
@@ -305,7 +320,7 @@ class VoterCore:
         chunk = SnapshotChunk(self.raft.term, fetch.index, fetch.number, final, data)
         self._step.send.append(Envelope(fetch.peer, chunk))
 
-    def _acknowledged(self, peer: str, ack: SnapshotAck, now: float) -> None:
+    def _on_snapshot_ack(self, peer: str, ack: SnapshotAck, now: float) -> None:
         outgoing = self._outgoing.get(peer)
         if outgoing is None or outgoing.index != ack.index:
             return
@@ -313,39 +328,39 @@ class VoterCore:
         if outgoing.done:
             self._end_transfer(peer, outgoing.index, now)
         else:
-            self._fetch_due(peer, outgoing, now)
+            self._fetch_due_chunks(peer, outgoing, now)
 
     def _end_transfer(self, peer: str, index: int | None, now: float) -> None:
         del self._outgoing[peer]
         self.raft.report_snapshot(peer, index, now)
 
-    # A snapshot from the leader.
+    # Receiving snapshots.
 
-    def _take_part(self, sender: str, chunk: SnapshotChunk) -> None:
-        taken = self._incoming.receive(sender, chunk)
-        if taken.first:
-            self._taking, self._loading = None, Loader(self._incarnation)
-        if taken.store:
+    def _on_snapshot_chunk(self, sender: str, chunk: SnapshotChunk) -> None:
+        action = self._incoming.receive(sender, chunk)
+        if action.first:
+            self._local_chunks, self._loader = None, Loader(self._cluster_id)
+        if action.store:
             try:
-                self._loading.feed(chunk.data)
-                if taken.last:
-                    self._loaded = (sender, chunk, ClusterState.from_snapshot(self._loading))
+                self._loader.feed(chunk.data)
+                if action.last:
+                    self._loaded = (sender, chunk, ClusterState.from_snapshot(self._loader))
             except SnapshotError as error:
                 self._incoming.abort()
-                self._step.warnings.append(f"The snapshot of {sender} is refused: {error}")
+                self._step.warnings.append(f"Rejected the snapshot from {sender}: {error}")
                 return
-            part = StoreChunk(chunk.index, chunk.number, chunk.data, chunk.final, received=True)
-            self._step.disk_tasks.append(part)
-        if taken.acknowledge is not None:
-            self.raft.acknowledge_chunk(sender, chunk, taken.acknowledge)
+            task = StoreChunk(chunk.index, chunk.number, chunk.data, chunk.final, received=True)
+            self._step.disk_tasks.append(task)
+        if action.acknowledge is not None:
+            self.raft.acknowledge_chunk(sender, chunk, action.acknowledge)
 
-    def _install(self, part: StoreChunk) -> None:
+    def _install_snapshot(self, task: StoreChunk) -> None:
         assert self._loaded is not None
         (sender, chunk, state), self._loaded = self._loaded, None
         if self.raft.restore(SnapshotMetadata(state.index, state.term, state.voters)):
-            self._replaced, self.state = DiscardedRows(self.state), state
-            self._bytes_since = 0
+            self._discarded, self.state = DiscardedRows(self.state), state
+            self._bytes_since_snapshot = 0
             self._step.restored = True
-        if self._snapshot is None or self._snapshot.index < part.index:
-            self._snapshot = SnapshotInfo(part.index, part.number + 1)
+        if self._snapshot is None or self._snapshot.index < task.index:
+            self._snapshot = SnapshotInfo(task.index, task.number + 1)
         self.raft.acknowledge_chunk(sender, chunk, self._incoming.mark_installed())

@@ -1,4 +1,4 @@
-"""Simulated clients, and what they say to voters: each asks one after the other until answered."""
+"""Simulated clients and the messages they exchange with voters."""
 
 import random
 from collections.abc import Callable
@@ -13,7 +13,7 @@ from ringrift.wire.raft import NO_SESSION, Voters
 
 
 class Propose(msgspec.Struct, frozen=True):
-    """A wish: have a command decided."""
+    """A request to commit a command."""
 
     session: int
     seq: int
@@ -21,18 +21,18 @@ class Propose(msgspec.Struct, frozen=True):
 
 
 class Read(msgspec.Struct, frozen=True):
-    """A wish: read linearizably."""
+    """A request for a linearizable read."""
 
 
 class Reconfigure(msgspec.Struct, frozen=True):
-    """A wish: make these the voters."""
+    """A request to change the set of voters."""
 
     voters: Voters
     command: bytes
 
 
 class TransferLeadership(msgspec.Struct, frozen=True):
-    """A wish: give leadership to another voter; `choice` (0 to 1) says to which."""
+    """A request to transfer leadership. `choice` (0 to 1) selects the target voter."""
 
     choice: float
 
@@ -41,28 +41,28 @@ RequestBody = Propose | Read | Reconfigure | TransferLeadership
 
 
 class Request(msgspec.Struct, frozen=True):
-    """A client's wish number `op`."""
+    """A client request with its operation ID."""
 
     op: int
-    wish: RequestBody
+    body: RequestBody
 
 
 class Renew(msgspec.Struct, frozen=True):
-    """Renew the leases of a client's claims; nobody answers."""
+    """A one-way message that renews the leases on a client's claims."""
 
     claims: tuple[ClaimKey, ...]
 
 
 class Response(msgspec.Struct, frozen=True):
-    """The answer to wish `op`, of a node in its life `life`.
+    """A node's response to operation `op`, tagged with the node's boot.
 
-    `how`: "done" (at `index`, with `result` if it was a command), "elsewhere" (ask `leader`),
-    "unknown" (ask again), "refused".
+    `status` is "done" (at `index`, with `result` for a command), "redirect" (retry on `leader`),
+    "unknown" (retry) or "refused".
     """
 
     op: int
-    life: int
-    how: Literal["done", "elsewhere", "unknown", "refused"]
+    boot: int
+    status: Literal["done", "redirect", "unknown", "refused"]
     index: int = 0
     result: Result | None = None
     leader: str | None = None
@@ -72,117 +72,119 @@ Reply = Callable[[Response], None]
 
 
 REQUEST_TIMEOUT_S = 1.5
-"""How long a client waits for an answer before it asks another node."""
+"""Time that a client waits for a response before trying another node."""
 RETRY_INTERVAL_S = 0.05
-"""How long it waits before it asks again when a node knew no answer."""
+"""Delay before retrying after a redirect or an unknown outcome."""
 
 
 class Workload(Protocol):
-    """What a client does with its time."""
+    """A generator of requests for one client."""
 
-    def next_wish(self) -> RequestBody | None:
-        """The next wish, None for nothing just now."""
+    def next_request(self) -> RequestBody | None:
+        """Return the next request, or None to skip this turn."""
         ...
 
-    def told(self, told: Response) -> None:
-        """The last wish was done, or refused."""
+    def on_response(self, response: Response) -> None:
+        """Handle the completion or rejection of the last request."""
         ...
 
-    def pause(self) -> float:
-        """Seconds until the next wish."""
+    def next_delay(self) -> float:
+        """Return the delay in seconds before the next request."""
         ...
 
 
 class Client:
-    """Asks for its habit's wishes, one after the other, each until it is answered."""
+    """A client that sends its workload's requests one at a time, retrying each to completion."""
 
     def __init__(
-        self, name: str, world: SimulationContext, rng: random.Random, habit: Workload
+        self, name: str, context: SimulationContext, rng: random.Random, workload: Workload
     ) -> None:
         self.name = name
         self.leader_hint: str | None = None
-        self._world, self._rng, self._habit = world, rng, habit
+        self._context, self._rng, self._workload = context, rng, workload
         self._op = 0
-        self._wish: RequestBody | None = None
+        self._pending: RequestBody | None = None
         self._attempt = 0
-        world.network.register(name, self.deliver)
-        world.events.call_later(rng.uniform(0.0, 0.5), self._next)
+        context.network.register(name, self.deliver)
+        context.events.call_later(rng.uniform(0.0, 0.5), self._start_next_request)
 
     def send(self, message: object) -> None:
-        """Send something that needs no answer to whoever led last."""
+        """Send a one-way message to the last known leader."""
         if self.leader_hint is not None:
-            self._world.network.send(self.name, self.leader_hint, message)
+            self._context.network.send(self.name, self.leader_hint, message)
 
     def deliver(self, sender: str, message: object) -> None:
-        """Take a node's answer."""
+        """Process a node's response."""
         assert isinstance(message, Response)
-        # The answer of a life that has ended is lost with its connection.
-        if message.op != self._op or message.life != self._world.machines[sender].boot:
+        # A response from an earlier boot is lost along with its connection.
+        if message.op != self._op or message.boot != self._context.machines[sender].boot:
             return
-        if self._wish is None:
+        if self._pending is None:
             return
-        if self._world.trace.verbose:
-            self._world.trace.add_detail(self.name, f"hears of {sender}: {message}")
-        if message.how in ("done", "refused"):
-            self._done(sender, self._wish, message)
+        if self._context.trace.verbose:
+            self._context.trace.add_detail(self.name, f"receives from {sender}: {message}")
+        if message.status in ("done", "refused"):
+            self._complete_request(sender, self._pending, message)
         else:
             self.leader_hint = message.leader if message.leader != sender else None
-            self._wait(RETRY_INTERVAL_S)
+            self._schedule_retry(RETRY_INTERVAL_S)
 
-    def _done(self, node: str, wish: RequestBody, told: Response) -> None:
-        self.leader_hint, self._wish = node, None
-        observer = self._world.monitor
-        match wish:
-            case Propose() | Reconfigure() if told.result is not None:
-                observer.on_write_return(self._op, node, told.index, told.result)
+    def _complete_request(self, node: str, body: RequestBody, response: Response) -> None:
+        self.leader_hint, self._pending = node, None
+        monitor = self._context.monitor
+        match body:
+            case Propose() | Reconfigure() if response.result is not None:
+                monitor.on_write_return(self._op, node, response.index, response.result)
             case Read():
-                observer.on_read_return(self._op, node, told.index)
+                monitor.on_read_return(self._op, node, response.index)
             case Reconfigure():
-                observer.on_reject(self._op)
+                monitor.on_reject(self._op)
             case _:
                 pass
-        self._habit.told(told)
-        self._world.events.call_later(self._habit.pause(), self._next)
+        self._workload.on_response(response)
+        self._context.events.call_later(self._workload.next_delay(), self._start_next_request)
 
-    def _next(self) -> None:
-        if self._world.events.now > self._world.last_request_at:
+    def _start_next_request(self) -> None:
+        if self._context.events.now > self._context.last_request_at:
             return
-        wish = self._habit.next_wish()
-        if wish is None:
-            self._world.events.call_later(self._habit.pause(), self._next)
+        body = self._workload.next_request()
+        if body is None:
+            self._context.events.call_later(self._workload.next_delay(), self._start_next_request)
             return
-        self._op, self._wish = next(self._world.request_ids), wish
-        observer = self._world.monitor
-        match wish:
+        self._op, self._pending = next(self._context.request_ids), body
+        monitor = self._context.monitor
+        match body:
             case Propose():
-                observer.on_write_call(self._op, wish.session, wish.seq, wish.command)
+                monitor.on_write_call(self._op, body.session, body.seq, body.command)
             case Reconfigure():
-                observer.on_write_call(self._op, NO_SESSION, 0, wish.command)
+                monitor.on_write_call(self._op, NO_SESSION, 0, body.command)
             case Read():
-                observer.on_read_call(self._op)
+                monitor.on_read_call(self._op)
             case TransferLeadership():
                 pass
-        self._ask(wish)
+        self._send_request(body)
 
-    def _ask(self, wish: RequestBody) -> None:
-        target = self.leader_hint or self._rng.choice(list(self._world.machines))
-        if self._world.trace.verbose:
-            self._world.trace.add_detail(self.name, f"asks {target} for wish {self._op}: {wish}")
-        self._world.network.send(self.name, target, Request(self._op, wish))
-        self._wait(REQUEST_TIMEOUT_S)
+    def _send_request(self, body: RequestBody) -> None:
+        target = self.leader_hint or self._rng.choice(list(self._context.machines))
+        if self._context.trace.verbose:
+            self._context.trace.add_detail(
+                self.name, f"sends request {self._op} to {target}: {body}"
+            )
+        self._context.network.send(self.name, target, Request(self._op, body))
+        self._schedule_retry(REQUEST_TIMEOUT_S)
 
-    def _wait(self, seconds: float) -> None:
-        """Ask again after some seconds, unless anything else happens before."""
+    def _schedule_retry(self, seconds: float) -> None:
+        """Schedule a retry, replacing any retry that is already scheduled."""
         self._attempt += 1
-        self._world.events.call_later(
-            seconds, self._again, self._attempt, seconds == REQUEST_TIMEOUT_S
+        self._context.events.call_later(
+            seconds, self._retry, self._attempt, seconds == REQUEST_TIMEOUT_S
         )
 
-    def _again(self, attempt: int, silent: bool) -> None:
-        if attempt != self._attempt or self._wish is None:
+    def _retry(self, attempt: int, timed_out: bool) -> None:
+        if attempt != self._attempt or self._pending is None:
             return
-        if silent:
+        if timed_out:
             self.leader_hint = None
-        if not isinstance(self._wish, TransferLeadership):
-            self._world.monitor.on_retry(self._op)
-        self._ask(self._wish)
+        if not isinstance(self._pending, TransferLeadership):
+            self._context.monitor.on_retry(self._op)
+        self._send_request(self._pending)

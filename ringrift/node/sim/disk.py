@@ -1,10 +1,9 @@
-"""A disk in memory that keeps exactly what was synced and tears the rest when it crashes.
+"""An in-memory disk that keeps synced data and tears unsynced writes when it crashes.
 
-A file's unsynced appends survive whole, or sector by sector with even odds: then lost sectors below
-a surviving one read as zeros, and the file ends anywhere within what survived. An unsynced cut
-reached the disk, or did not, or did so only in that the rest of the sector it fell into was zeroed.
-Unsynced names (created, renamed, removed) survive as a random prefix, as a journalling file system
-keeps them. With a `capacity` it is full once its files hold so many bytes.
+Unsynced appends survive either entirely or sector by sector with 50% probability. In the latter
+case, lost sectors before a surviving one read as zeros, and the file ends at a random point. An
+unsynced truncation is applied, is lost, or only zeroes the rest of its sector. A random prefix of
+unsynced directory operations survives, as on a journaling file system.
 """
 
 import copy
@@ -16,26 +15,28 @@ from dataclasses import dataclass, field
 from ringrift.node.runtime.disk import DiskFullError
 
 SECTOR = 64
-"""Bytes that are written whole or not at all: small, so that short records are torn too."""
+"""The atomic write size in bytes. It is small so that even short records can be torn."""
 
 
 @dataclass(slots=True)
 class _File:
-    """`data` as a process reads it; a crash is sure to leave `data[:durable] + cut_off`."""
+    """A file. Reads return `data`; its last synced contents are `data[:durable] + truncated`."""
 
     data: bytearray = field(default_factory=bytearray)
     durable: int = 0
-    cut_off: bytes = b""
+    truncated: bytes = b""
 
     def sync(self) -> None:
-        self.durable, self.cut_off = len(self.data), b""
+        self.durable, self.truncated = len(self.data), b""
 
 
 class MemoryDisk:
-    """A `Disk`; `crash` turns it into what a restarted machine finds. Faults come from `rng`.
+    """An in-memory `Disk` with simulated power loss, using `rng` for faults.
 
-    `capacity` (bytes, None when unbounded) and `fsync_fails` may be changed at any time. `torn`
-    counts the crashes that left some file with a part of what it was to hold.
+    Attributes:
+        capacity: Size limit in bytes, or None for no limit. Can be changed at any time.
+        fsync_fails: Whether fsync raises EIO. Can be changed at any time.
+        torn: Number of crashes that left a file partially written.
     """
 
     def __init__(self, rng: random.Random, capacity: int | None = None) -> None:
@@ -56,57 +57,57 @@ class MemoryDisk:
 
     def read(self, name: str, offset: int = 0, length: int | None = None) -> bytes:
         end = None if length is None else offset + length
-        return bytes(memoryview(self._file(name).data)[offset:end])
+        return bytes(memoryview(self._get_file(name).data)[offset:end])
 
     def append(self, name: str, data: bytes) -> None:
         full = self.capacity is not None and self.used + len(data) > self.capacity
         if full:
-            data = self._what_fits(data)
+            data = self._choose_partial_write(data)
         if name not in self._files:
             if full and not data:
-                raise _full()
+                raise _make_disk_full_error()
             file = _File()
-            self._change(lambda names: names.__setitem__(name, file))
+            self._change_directory(lambda names: names.__setitem__(name, file))
         self._files[name].data += data
         if full:
-            raise _full()
+            raise _make_disk_full_error()
 
     def truncate(self, name: str, size: int) -> None:
-        file = self._file(name)
+        file = self._get_file(name)
         if size < file.durable:
-            file.cut_off = bytes(file.data[size : file.durable]) + file.cut_off
+            file.truncated = bytes(file.data[size : file.durable]) + file.truncated
             file.durable = size
         del file.data[size:]
 
     def fsync(self, name: str) -> None:
-        file = self._file(name)
-        self._may_fail()
+        file = self._get_file(name)
+        self._maybe_fail_fsync()
         file.sync()
 
     def rename(self, old: str, new: str) -> None:
-        self._file(old)
-        self._change(lambda names: names.__setitem__(new, names.pop(old)))
+        self._get_file(old)
+        self._change_directory(lambda names: names.__setitem__(new, names.pop(old)))
 
     def remove(self, name: str) -> None:
-        self._file(name)
-        self._change(lambda names: names.__delitem__(name))
+        self._get_file(name)
+        self._change_directory(lambda names: names.__delitem__(name))
 
     def fsync_dir(self) -> None:
-        self._may_fail()
+        self._maybe_fail_fsync()
         self._synced_names = dict(self._files)
         self._name_changes.clear()
 
     def crash(self) -> None:
-        """Lose power: unsynced names and contents survive in part, at random."""
+        """Simulate power loss, keeping a random part of the unsynced data and directory changes."""
         names = dict(self._synced_names)
         for change in self._name_changes[: self._rng.randint(0, len(self._name_changes))]:
             change(names)
         torn = False
         for file in names.values():
-            before = file.data[: file.durable] + file.cut_off
-            left = self._left_of(file)
-            torn |= left not in (before, file.data)
-            file.data = left
+            before = file.data[: file.durable] + file.truncated
+            surviving = self._tear_file(file)
+            torn |= surviving not in (before, file.data)
+            file.data = surviving
             file.sync()
         self.torn += torn
         self._files = names
@@ -114,64 +115,66 @@ class MemoryDisk:
         self._name_changes.clear()
 
     def flip_bits(self, name: str, position: int, mask: int) -> None:
-        """Rot one byte of a file, durably."""
-        file = self._file(name)
+        """Durably corrupt one byte of a file by XORing it with `mask`."""
+        file = self._get_file(name)
         file.data[position] ^= mask
         file.sync()
 
-    def _what_fits(self, data: bytes) -> bytes:
-        """A random part of what there is room for: a write at the limit ends anywhere."""
+    def _choose_partial_write(self, data: bytes) -> bytes:
+        """Return a random prefix that fits, because a write to a full disk can stop anywhere."""
         assert self.capacity is not None
-        room = max(0, min(len(data) - 1, self.capacity - self.used))
-        return data[: self._rng.randint(0, room)]
+        free = max(0, min(len(data) - 1, self.capacity - self.used))
+        return data[: self._rng.randint(0, free)]
 
-    def _left_of(self, file: _File) -> bytearray:
-        """What a crash leaves of a file."""
-        left = file.data[: file.durable]
-        if file.cut_off:
+    def _tear_file(self, file: _File) -> bytearray:
+        """Return the contents of a file after a crash."""
+        surviving = file.data[: file.durable]
+        if file.truncated:
             cut = self._rng.randrange(3)
             if cut == 0:
-                return left + file.cut_off
+                return surviving + file.truncated
             if cut == 1:
-                zeroed = min(-len(left) % SECTOR, len(file.cut_off))
-                return left + bytes(zeroed) + file.cut_off[zeroed:]
+                zeroed = min(-len(surviving) % SECTOR, len(file.truncated))
+                return surviving + bytes(zeroed) + file.truncated[zeroed:]
         if self._rng.random() < 0.25:
             return file.data
         for start in range(file.durable, len(file.data), SECTOR):
             if self._rng.random() < 0.5:
-                left += bytes(start - len(left)) + file.data[start : start + SECTOR]
-        del left[self._rng.randint(file.durable, len(left)) :]
-        return left
+                surviving += bytes(start - len(surviving)) + file.data[start : start + SECTOR]
+        del surviving[self._rng.randint(file.durable, len(surviving)) :]
+        return surviving
 
-    def _may_fail(self) -> None:
+    def _maybe_fail_fsync(self) -> None:
         if self.fsync_fails:
             raise OSError(errno.EIO, "Input/output error")
 
-    def _change(self, change: Callable[[dict[str, _File]], object]) -> None:
+    def _change_directory(self, change: Callable[[dict[str, _File]], object]) -> None:
         change(self._files)
         self._name_changes.append(change)
 
-    def _file(self, name: str) -> _File:
+    def _get_file(self, name: str) -> _File:
         if name not in self._files:
             raise FileNotFoundError(name)
         return self._files[name]
 
 
-def _full() -> DiskFullError:
+def _make_disk_full_error() -> DiskFullError:
     return DiskFullError(errno.ENOSPC, "No space left on device")
 
 
 class DiskHandle:
-    """A process's hold on a disk. When the process is to die it first lets go: whatever it still
-    does while it ends happens to a copy, and the disk may crash. `before_sync` happens once, just
-    before something would have become durable."""
+    """A process's handle to a disk.
+
+    Call `detach` before killing the process, so that writes during its shutdown go to a copy and
+    the real disk can crash. `before_sync` is called once, just before the next fsync.
+    """
 
     def __init__(self, disk: MemoryDisk) -> None:
         self._disk = disk
         self.before_sync: Callable[[], None] | None = None
 
     def detach(self) -> None:
-        """From now on nothing reaches the disk."""
+        """Redirect all further I/O to a private copy of the disk."""
         self._disk = copy.deepcopy(self._disk)
 
     def names(self) -> list[str]:

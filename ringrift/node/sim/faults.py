@@ -1,8 +1,8 @@
-"""What goes wrong in a run: a plan drawn from its seed, and how each fault strikes and ends.
+"""Fault plans generated from a seed, and the injection of each kind of fault.
 
-A seed draws a *subset* of the kinds and an intensity for each, so that some runs see one fault
-often and others all of them a little; a mixture of everything all the time would hide what needs
-calm in between.
+Each seed selects a subset of the fault kinds and an intensity for each. Some runs see one fault
+often and others see many faults occasionally. Enabling every fault all the time would hide bugs
+that need quiet periods to appear.
 """
 
 import random
@@ -52,18 +52,20 @@ FAULT_PROBABILITIES: Final[dict[Kind, tuple[float, float]]] = {
     "jump": (0.35, 0.0),
     "starved": (0.35, 0.0),
 }
-"""The share of seeds that see a kind at all, and the share of these in which it lasts: what needs
-several rare things at once, two candidates of a term among them, needs one to be always there."""
+"""For each kind, the probability that a seed enables it and, if so, that it is continuous.
 
-_LONGEST_S = 8.0
-"""How long a fault lasts at most."""
+Continuous faults make rare coincidences, such as two candidates in one term, likely enough to test.
+"""
+
+_MAX_DURATION_S = 8.0
+"""Maximum duration of an intermittent fault."""
 
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """From `start` to `end` (virtual seconds), as bad as `strength` (0 to 1) says.
+    """A fault active from `start` to `end` (virtual seconds), with `strength` from 0 to 1.
 
-    `aim` says whom it hits: the leader of the moment when below 0.5, else any node.
+    It targets the current leader if `aim` is below 0.5, and a random node otherwise.
     """
 
     kind: Kind
@@ -74,166 +76,170 @@ class Fault:
 
 
 def generate_fault_plan(rng: random.Random, length: float) -> list[Fault]:
-    """The faults of a run's first `length` seconds, by their start."""
+    """Generate the faults for the first `length` seconds of a run, sorted by start time."""
     kinds: list[Kind] = [
-        kind for kind, (share, _) in FAULT_PROBABILITIES.items() if rng.random() < share
+        kind for kind, (probability, _) in FAULT_PROBABILITIES.items() if rng.random() < probability
     ]
     plan: list[Fault] = []
     for kind in kinds or [rng.choice(list(FAULT_PROBABILITIES))]:
         if rng.random() < FAULT_PROBABILITIES[kind][1]:
             plan.append(Fault(kind, 0.0, length, rng.random(), rng.random()))
             continue
-        every = rng.uniform(4.0, 20.0)
-        start = rng.uniform(0.5, every)
+        interval = rng.uniform(4.0, 20.0)
+        start = rng.uniform(0.5, interval)
         while start < length:
-            end = min(length, start + rng.uniform(0.2, _LONGEST_S))
+            end = min(length, start + rng.uniform(0.2, _MAX_DURATION_S))
             plan.append(Fault(kind, start, end, rng.random(), rng.random()))
-            start += rng.expovariate(1.0 / every) + 0.2
+            start += rng.expovariate(1.0 / interval) + 0.2
     return sorted(plan, key=lambda fault: fault.start)
 
 
-INJECTOR_ENDPOINT = "nobody"
-"""Who tells leaders to hand over, and wants no answer."""
+INJECTOR_ENDPOINT = "injector"
+"""The endpoint that sends injected leadership transfers and discards the responses."""
 
 TriggerEffect = Literal[
-    "it falls",
-    "it stalls and falls",
-    "the leader falls",
-    "all fall",
-    "it stalls and the leader changes",
+    "crash node",
+    "stall and crash node",
+    "crash leader",
+    "crash all",
+    "stall and transfer leadership",
 ]
-"""What follows a moment."""
+"""The action taken when a trigger fires."""
 
-_ODDS: dict[TriggerEffect, float] = {
-    "it falls": 0.25,
-    "it stalls and falls": 0.25,
-    "the leader falls": 0.1,
-    "all fall": 0.15,
-    "it stalls and the leader changes": 0.25,
+_EFFECT_WEIGHTS: dict[TriggerEffect, float] = {
+    "crash node": 0.25,
+    "stall and crash node": 0.25,
+    "crash leader": 0.1,
+    "crash all": 0.15,
+    "stall and transfer leadership": 0.25,
 }
-_STALLS: tuple[TriggerEffect, ...] = ("it stalls and falls", "it stalls and the leader changes")
+_STALLING_EFFECTS: tuple[TriggerEffect, ...] = (
+    "stall and crash node",
+    "stall and transfer leadership",
+)
 
 
 class TriggeredFault:
-    """One ambush, until `end`. `slow` stalls a machine's disk until then.
+    """An `ambush` fault, which acts just after each occurrence of a protocol event until `end`.
 
-    Whoever falls is back soon; how soon, and how soon after the moment, is drawn for all of it.
+    `slow` stalls a machine's disk for the rest of the fault. Crashed machines restart quickly. One
+    random time scale sets both the delay after the trigger and the restart delay.
     """
 
     def __init__(
         self,
-        moment: Trigger,
-        world: SimulationContext,
+        trigger: Trigger,
+        context: SimulationContext,
         rng: random.Random,
         slow: Callable[[Machine], None],
     ) -> None:
-        self._moment: Trigger = moment
-        self._world, self._machines = world, list(world.machines.values())
-        self._rng, self._slow, self._over = rng, slow, False
-        self._blow: TriggerEffect = rng.choices(
-            get_args(TriggerEffect), [_ODDS[blow] for blow in get_args(TriggerEffect)]
+        self._trigger: Trigger = trigger
+        self._context, self._machines = context, list(context.machines.values())
+        self._rng, self._slow, self._ended = rng, slow, False
+        self._effect: TriggerEffect = rng.choices(
+            get_args(TriggerEffect), [_EFFECT_WEIGHTS[effect] for effect in get_args(TriggerEffect)]
         )[0]
-        self._pace = 10.0 ** rng.uniform(-4.0, -1.0)
-        world.network.register(INJECTOR_ENDPOINT, lambda _sender, _message: None)
+        self._time_scale = 10.0 ** rng.uniform(-4.0, -1.0)
+        context.network.register(INJECTOR_ENDPOINT, lambda _sender, _message: None)
         for machine in self._machines:
-            machine.trigger_hooks[moment] = partial(self._met, machine)
+            machine.trigger_hooks[trigger] = partial(self._on_trigger, machine)
 
     def __str__(self) -> str:
-        return f"at each {self._moment} {self._blow}"
+        return f"{self._effect} after each {self._trigger}"
 
     def end(self) -> None:
-        """Let everybody pass."""
-        self._over = True
+        """Disarm the trigger on all machines."""
+        self._ended = True
         for machine in self._machines:
-            machine.trigger_hooks.pop(self._moment, None)
+            machine.trigger_hooks.pop(self._trigger, None)
 
-    def _met(self, machine: Machine) -> None:
-        if self._blow in _STALLS:
+    def _on_trigger(self, machine: Machine) -> None:
+        if self._effect in _STALLING_EFFECTS:
             self._slow(machine)
-        soon = self._pace * self._rng.uniform(0.1, 3.0)
-        self._world.events.call_later(soon, self._strike, machine)
+        delay = self._time_scale * self._rng.uniform(0.1, 3.0)
+        self._context.events.call_later(delay, self._inject, machine)
 
-    def _strike(self, machine: Machine) -> None:
-        if self._over:
+    def _inject(self, machine: Machine) -> None:
+        if self._ended:
             return
         leaders = [machine for machine in self._machines if machine.is_leader]
-        match self._blow:
-            case "it falls" | "it stalls and falls":
-                self._fell([machine])
-            case "the leader falls":
-                self._fell(leaders)
-            case "all fall":
-                self._fell(self._machines)
-            case "it stalls and the leader changes":
+        match self._effect:
+            case "crash node" | "stall and crash node":
+                self._crash_and_restart([machine])
+            case "crash leader":
+                self._crash_and_restart(leaders)
+            case "crash all":
+                self._crash_and_restart(self._machines)
+            case "stall and transfer leadership":
                 for leader in leaders:
                     leader.deliver(
                         INJECTOR_ENDPOINT, Request(0, TransferLeadership(self._rng.random()))
                     )
 
-    def _fell(self, machines: Sequence[Machine]) -> None:
+    def _crash_and_restart(self, machines: Sequence[Machine]) -> None:
         for machine in machines:
             machine.stop(power_cut=self._rng.random() < 0.8)
-            back = self._pace * 10.0 ** self._rng.uniform(0.0, 2.0)
-            self._world.events.call_later(back, machine.start)
+            restart_delay = self._time_scale * 10.0 ** self._rng.uniform(0.0, 2.0)
+            self._context.events.call_later(restart_delay, machine.start)
 
 
 MAX_HEALTHY_DELAY_S = 0.001
-"""Longest delay of a message on a quiet network."""
+"""Maximum message delay when no delay fault is active."""
 
 
 class FaultInjector:
-    """The faults of one run. Of those that overlap on one victim the worst counts.
+    """The fault injector for one run. When faults of one kind overlap, the strongest applies.
 
-    Partitions cut off clients too; of `clients` some are with each side.
+    Partitions also divide the `clients` between the two sides.
     """
 
     def __init__(
-        self, clients: Sequence[str], world: SimulationContext, rng: random.Random
+        self, clients: Sequence[str], context: SimulationContext, rng: random.Random
     ) -> None:
-        self._machines, self._clients = world.machines, clients
-        self._world, self._rng = world, rng
+        self._machines, self._clients = context.machines, clients
+        self._context, self._rng = context, rng
         self._active: dict[Fault, Machine] = {}
         self._slow: dict[Fault, list[Machine]] = {}
-        self._ambushes: dict[Fault, TriggeredFault] = {}
+        self._triggered: dict[Fault, TriggeredFault] = {}
 
     def schedule(self, faults: list[Fault]) -> None:
-        """Have these faults strike when their time comes."""
+        """Schedule each fault at its start time."""
         for fault in faults:
-            self._world.events.call_at(fault.start, self._strike, fault)
+            self._context.events.call_at(fault.start, self._inject, fault)
 
-    def _strike(self, fault: Fault) -> None:
-        victim = self._victim(fault)
+    def _inject(self, fault: Fault) -> None:
+        victim = self._choose_victim(fault)
         self._active[fault] = victim
-        whom = _OF_ALL.get(fault.kind, victim.name)
-        words = f"{fault.kind} strikes {whom}, strength {fault.strength:.2f}"
-        self._world.trace.add_event("fault", f"{words}, until {fault.end:.3f}")
-        self._begin(fault, victim)
-        self._world.events.call_at(fault.end, self._relent, fault)
+        target = _GLOBAL_TARGETS.get(fault.kind, victim.name)
+        text = f"{fault.kind} starts on {target}, strength {fault.strength:.2f}"
+        self._context.trace.add_event("fault", f"{text}, until {fault.end:.3f}")
+        self._apply_fault(fault, victim)
+        self._context.events.call_at(fault.end, self._expire, fault)
 
-    def _relent(self, fault: Fault) -> None:
+    def _expire(self, fault: Fault) -> None:
         victim = self._active.pop(fault)
-        self._world.trace.add_event("fault", f"{fault.kind} ends")
-        self._end(fault, victim)
+        self._context.trace.add_event("fault", f"{fault.kind} ends")
+        self._revert_fault(fault, victim)
 
-    def _victim(self, fault: Fault) -> Machine:
+    def _choose_victim(self, fault: Fault) -> Machine:
         leader = next((m for m in self._machines.values() if m.is_leader), None)
         if fault.aim < 0.5 and leader is not None:
             return leader
         return self._rng.choice(list(self._machines.values()))
 
-    def _begin(self, fault: Fault, victim: Machine) -> None:
+    def _apply_fault(self, fault: Fault, victim: Machine) -> None:
         strength = fault.strength
         match fault.kind:
             case "loss" | "delay" | "doubling" | "reordering":
-                self._set_weather(fault.kind)
+                self._update_network(fault.kind)
             case "slow_disk":
                 self._slow_disks(fault, victim)
             case "skew":
-                self._skew(victim)
+                self._update_skew(victim)
             case "partition":
-                self._cut(fault, links_between_sides(self._sides(victim)))
+                self._cut_links(fault, links_between_sides(self._choose_sides(victim)))
             case "one_way":
-                self._cut(fault, self._deaf_links(fault, victim))
+                self._cut_links(fault, self._choose_one_way_links(fault, victim))
             case "crash":
                 victim.stop(power_cut=False)
             case "power_cut":
@@ -241,48 +247,48 @@ class FaultInjector:
             case "blackout":
                 self._cut_power(fault, list(self._machines.values()), victim)
             case "ambush":
-                self._lie_in_wait(fault)
+                self._arm_trigger(fault)
             case "full_disk":
                 victim.disk.capacity = victim.disk.used + int(2_000 * strength)
             case "broken_sync":
                 victim.disk.fsync_fails = True
             case "jump":
-                victim.clock.jump(10.0 ** (3.0 * strength - 1.0), self._world.events.now)
+                victim.clock.jump(10.0 ** (3.0 * strength - 1.0), self._context.events.now)
             case "starved":
                 victim.starved_until = max(victim.starved_until, fault.end)
 
-    def _end(self, fault: Fault, victim: Machine) -> None:
-        again = self._worst(fault.kind, victim) is not None
+    def _revert_fault(self, fault: Fault, victim: Machine) -> None:
+        still_active = self._find_max_strength(fault.kind, victim) is not None
         match fault.kind:
             case "loss" | "delay" | "doubling" | "reordering":
-                self._set_weather(fault.kind)
+                self._update_network(fault.kind)
             case "slow_disk":
-                self._set_slowness(self._slow.pop(fault))
+                self._update_disk_slowdown(self._slow.pop(fault))
             case "skew":
-                self._skew(victim)
+                self._update_skew(victim)
             case "partition" | "one_way":
-                self._world.network.heal(fault)
-                self._world.monitor.set_partitioned(self._world.network.is_partitioned)
+                self._context.network.heal(fault)
+                self._context.monitor.set_partitioned(self._context.network.is_partitioned)
             case "crash" | "power_cut":
                 victim.on_next_write = None
                 victim.start()
             case "blackout":
                 victim.on_next_write = None
                 for machine in self._machines.values():
-                    self._world.events.call_later(self._rng.uniform(0.0, 2.0), machine.start)
+                    self._context.events.call_later(self._rng.uniform(0.0, 2.0), machine.start)
             case "ambush":
-                self._ambushes.pop(fault).end()
-                self._set_slowness(self._slow.pop(fault, []))
+                self._triggered.pop(fault).end()
+                self._update_disk_slowdown(self._slow.pop(fault, []))
             case "full_disk":
-                if not again:
+                if not still_active:
                     victim.disk.capacity = None
             case "broken_sync":
-                victim.disk.fsync_fails = again
+                victim.disk.fsync_fails = still_active
             case "jump" | "starved":
                 pass
 
-    def _worst(self, kind: Kind, victim: Machine | None = None) -> float | None:
-        """The greatest strength of the active faults of a kind, on one machine or at all."""
+    def _find_max_strength(self, kind: Kind, victim: Machine | None = None) -> float | None:
+        """Return the highest strength among active faults of a kind, optionally on one machine."""
         strengths = [
             fault.strength
             for fault, machine in self._active.items()
@@ -290,22 +296,22 @@ class FaultInjector:
         ]
         return max(strengths, default=None)
 
-    def _set_weather(self, kind: Kind) -> None:
-        weather, worst = self._world.network.conditions, self._worst(kind)
+    def _update_network(self, kind: Kind) -> None:
+        conditions, worst = self._context.network.conditions, self._find_max_strength(kind)
         strength = worst or 0.0
-        calm = worst is None
+        healthy = worst is None
         match kind:
             case "loss":
-                weather.loss_rate = 0.0 if calm else 0.02 + 0.3 * strength**2
+                conditions.loss_rate = 0.0 if healthy else 0.02 + 0.3 * strength**2
             case "delay":
-                weather.max_delay = MAX_HEALTHY_DELAY_S if calm else 0.01 + 0.5 * strength**2
+                conditions.max_delay = MAX_HEALTHY_DELAY_S if healthy else 0.01 + 0.5 * strength**2
             case "doubling":
-                weather.duplicate_rate = 0.0 if calm else 0.05 + 0.4 * strength
+                conditions.duplicate_rate = 0.0 if healthy else 0.05 + 0.4 * strength
             case _:
-                weather.reorder_rate = 0.0 if calm else 0.05 + 0.5 * strength
+                conditions.reorder_rate = 0.0 if healthy else 0.05 + 0.5 * strength
 
     def _slow_disks(self, fault: Fault, victim: Machine) -> None:
-        """Slow one disk, or those of a majority: then a few fast ones may outrun them."""
+        """Slow down one disk, or a majority of disks so that a fast minority can run ahead."""
         many = self._rng.random() < 0.3
         others = [machine for machine in self._machines.values() if machine is not victim]
         more = self._rng.sample(others, len(self._machines) // 2) if many else []
@@ -314,44 +320,44 @@ class FaultInjector:
 
     def _slow_down(self, fault: Fault, machine: Machine) -> None:
         self._slow.setdefault(fault, []).append(machine)
-        self._set_slowness([machine])
+        self._update_disk_slowdown([machine])
 
-    def _set_slowness(self, changed: list[Machine]) -> None:
+    def _update_disk_slowdown(self, changed: list[Machine]) -> None:
         for machine in changed:
             slow = [fault.strength for fault, slowed in self._slow.items() if machine in slowed]
             machine.disk_slowdown = 10.0 ** (1.0 + 2.5 * max(slow)) if slow else 1.0
 
-    def _skew(self, victim: Machine) -> None:
-        worst = self._worst("skew", victim)
+    def _update_skew(self, victim: Machine) -> None:
+        worst = self._find_max_strength("skew", victim)
         rate = 1.0 if worst is None else 1.0 + (worst - 0.4) * 0.8
-        victim.clock.skew(rate, self._world.events.now)
+        victim.clock.skew(rate, self._context.events.now)
 
-    def _cut(self, fault: Fault, links: list[Link]) -> None:
-        self._world.network.cut(fault, links)
-        self._world.monitor.set_partitioned(self._world.network.is_partitioned)
+    def _cut_links(self, fault: Fault, links: list[Link]) -> None:
+        self._context.network.cut(fault, links)
+        self._context.monitor.set_partitioned(self._context.network.is_partitioned)
 
-    def _sides(self, victim: Machine) -> dict[str, int]:
-        """A minority around the victim is cut off, with some of the clients."""
+    def _choose_sides(self, victim: Machine) -> dict[str, int]:
+        """Assign a minority that includes the victim, plus some clients, to a separate side."""
         names = list(self._machines)
         others = [name for name in names if name != victim.name]
         size = self._rng.randint(1, (len(names) - 1) // 2)
         minority = {victim.name, *self._rng.sample(others, size - 1)}
-        self._world.trace.add_event("fault", f"cut off: {'+'.join(sorted(minority))}")
+        self._context.trace.add_event("fault", f"partitioned: {'+'.join(sorted(minority))}")
         sides = {name: int(name in minority) for name in names}
         return sides | {client: int(self._rng.random() < 0.5) for client in self._clients}
 
-    def _deaf_links(self, fault: Fault, victim: Machine) -> list[Link]:
-        """Links to most other machines, or from them."""
+    def _choose_one_way_links(self, fault: Fault, victim: Machine) -> list[Link]:
+        """Choose about 60% of either the victim's outbound links or its inbound links."""
         others = [name for name in self._machines if self._rng.random() < 0.6]
         if fault.strength < 0.5:
             return [(victim.name, other) for other in others]
         return [(other, victim.name) for other in others]
 
     def _cut_power(self, fault: Fault, machines: list[Machine], first: Machine) -> None:
-        """Cut the power of machines, mostly at the worst time: when `first` has just written."""
+        """Cut power to `machines`, usually between the next write and fsync on `first`."""
 
         def cut() -> None:
-            if fault in self._active:  # a slow disk may take longer than the fault lasts
+            if fault in self._active:  # the fault may end before a slow disk writes
                 for machine in machines:
                     machine.stop(power_cut=True)
 
@@ -360,17 +366,17 @@ class FaultInjector:
         else:
             first.on_next_write = cut
 
-    def _lie_in_wait(self, fault: Fault) -> None:
-        moment = WEIGHTED_TRIGGERS[int(fault.strength * len(WEIGHTED_TRIGGERS))]
+    def _arm_trigger(self, fault: Fault) -> None:
+        trigger = WEIGHTED_TRIGGERS[int(fault.strength * len(WEIGHTED_TRIGGERS))]
         slow = partial(self._slow_down, fault)
-        self._ambushes[fault] = TriggeredFault(moment, self._world, self._rng, slow)
-        self._world.trace.add_event("fault", f"ambush: {self._ambushes[fault]}")
+        self._triggered[fault] = TriggeredFault(trigger, self._context, self._rng, slow)
+        self._context.trace.add_event("fault", f"ambush: {self._triggered[fault]}")
 
 
-_OF_ALL: dict[Kind, str] = {
+_GLOBAL_TARGETS: dict[Kind, str] = {
     "loss": "the network",
     "delay": "the network",
     "doubling": "the network",
     "reordering": "the network",
-    "ambush": "whoever comes by",
+    "ambush": "all nodes",
 }

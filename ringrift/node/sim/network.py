@@ -1,6 +1,6 @@
-"""Virtual time and the virtual network: messages that are late, lost, doubled, overtaken, cut off.
+"""Virtual time and a network that can delay, drop, duplicate and reorder messages, or partition.
 
-Endpoints are names. Between two of them messages keep their order unless `reordered`.
+Endpoints are identified by name. Each link preserves message order unless `reorder_rate` is set.
 """
 
 import heapq
@@ -12,11 +12,11 @@ from typing import Any
 Action = Callable[..., object]
 
 MAX_ACTIONS = 2_000_000
-"""A run that has more to do than this (a usual one has 12,000) is one that talks in circles."""
+"""A run with more actions than this is assumed to be livelocked. A typical run has about 15,000."""
 
 
 class EventQueue:
-    """Actions by time (seconds), and in order of entry at equal times."""
+    """A discrete-event queue ordered by time in seconds. Ties run in the order scheduled."""
 
     def __init__(self) -> None:
         self.scheduled_count = 0
@@ -28,7 +28,7 @@ class EventQueue:
         return self._now
 
     def call_at(self, time: float, action: Action, *arguments: Any) -> None:
-        """Have `action(*arguments)` happen at a time, now at the earliest."""
+        """Schedule `action(*arguments)` at `time`, or now if that time has passed."""
         self.scheduled_count += 1
         heapq.heappush(self._heap, (max(time, self.now), self.scheduled_count, action, arguments))
 
@@ -36,28 +36,28 @@ class EventQueue:
         self.call_at(self.now + seconds, action, *arguments)
 
     def run(self, until: float) -> None:
-        """Let time pass to `until`."""
+        """Run events until virtual time reaches `until`."""
         while self._heap and self._heap[0][0] <= until:
             self._now = self._heap[0][0]
-            self._act()
+            self._run_next()
         self._now = until
 
-    def _act(self) -> None:
+    def _run_next(self) -> None:
         _, number, action, arguments = heapq.heappop(self._heap)
         assert number < MAX_ACTIONS, f"more than {MAX_ACTIONS} actions"
         action(*arguments)
 
 
 Deliver = Callable[[str, object], None]
-"""Takes (sender, message)."""
+"""A callback that receives (sender, message)."""
 
 Link = tuple[str, str]
-"""From one endpoint to another; the way back is another link."""
+"""A directed (sender, receiver) link."""
 
 
 @dataclass(slots=True)
 class NetworkConditions:
-    """Shares of messages that are lost, doubled, or overtaken, and the delay range in seconds."""
+    """Message loss, duplication and reordering probabilities, and the delay range in seconds."""
 
     loss_rate: float = 0.0
     duplicate_rate: float = 0.0
@@ -67,26 +67,26 @@ class NetworkConditions:
 
 
 class Network:
-    """Carries messages between endpoints; faults are set on `weather` and by `cut`."""
+    """A virtual network. Inject faults through `conditions` and `cut`."""
 
-    def __init__(self, agenda: EventQueue, rng: random.Random) -> None:
+    def __init__(self, events: EventQueue, rng: random.Random) -> None:
         self.conditions = NetworkConditions()
-        self._agenda, self._rng = agenda, rng
+        self._events, self._rng = events, rng
         self._endpoints: dict[str, Deliver] = {}
         self._cuts: dict[object, frozenset[Link]] = {}
         self._cut: frozenset[Link] = frozenset()
-        self._newest: dict[Link, float] = {}
+        self._last_delivery: dict[Link, float] = {}
 
     @property
     def is_partitioned(self) -> bool:
         return bool(self._cut)
 
     def register(self, name: str, deliver: Deliver) -> None:
-        """Let an endpoint be reached."""
+        """Register an endpoint and its delivery callback."""
         self._endpoints[name] = deliver
 
     def cut(self, cause: object, links: Iterable[Link]) -> None:
-        """Let nothing pass over these links until their `cause` is mended."""
+        """Drop all messages on these links until `heal` is called with the same `cause`."""
         self._cuts[cause] = frozenset(links)
         self._cut = frozenset[Link]().union(*self._cuts.values())
 
@@ -95,40 +95,40 @@ class Network:
         self._cut = frozenset[Link]().union(*self._cuts.values())
 
     def send(self, sender: str, receiver: str, message: object) -> None:
-        """Carry a message, or not."""
-        weather, rng = self.conditions, self._rng
+        """Send a message, subject to the current faults."""
+        conditions, rng = self.conditions, self._rng
         if self._cut and (sender, receiver) in self._cut:
             return
-        if weather.loss_rate and rng.random() < weather.loss_rate:
+        if conditions.loss_rate and rng.random() < conditions.loss_rate:
             return
-        self._carry(sender, receiver, message)
-        if weather.duplicate_rate and rng.random() < weather.duplicate_rate:
-            self._carry(sender, receiver, message)
+        self._schedule_delivery(sender, receiver, message)
+        if conditions.duplicate_rate and rng.random() < conditions.duplicate_rate:
+            self._schedule_delivery(sender, receiver, message)
 
     def rng_fingerprint(self) -> int:
-        """A number that tells which random numbers every message so far has drawn."""
+        """Draw a number that identifies the current state of the network's random generator."""
         return self._rng.getrandbits(64)
 
-    def _carry(self, sender: str, receiver: str, message: object) -> None:
-        weather, rng = self.conditions, self._rng
-        delay = weather.min_delay + (weather.max_delay - weather.min_delay) * rng.random()
-        at = self._agenda.now + delay
-        if weather.reorder_rate and rng.random() < weather.reorder_rate:
+    def _schedule_delivery(self, sender: str, receiver: str, message: object) -> None:
+        conditions, rng = self.conditions, self._rng
+        delay = conditions.min_delay + (conditions.max_delay - conditions.min_delay) * rng.random()
+        at = self._events.now + delay
+        if conditions.reorder_rate and rng.random() < conditions.reorder_rate:
             at += delay * 10 * rng.random()
         else:
             link = (sender, receiver)
-            newest = self._newest.get(link, 0.0)
+            newest = self._last_delivery.get(link, 0.0)
             if at < newest:
                 at = newest
-            self._newest[link] = at
-        self._agenda.call_at(at, self._deliver, sender, receiver, message)
+            self._last_delivery[link] = at
+        self._events.call_at(at, self._deliver, sender, receiver, message)
 
     def _deliver(self, sender: str, receiver: str, message: object) -> None:
-        # A cut also takes what is on its way.
+        # A partition also drops messages that are already in flight.
         if not self._cut or (sender, receiver) not in self._cut:
             self._endpoints[receiver](sender, message)
 
 
 def links_between_sides(sides: Mapping[str, int]) -> list[Link]:
-    """Every link between endpoints of different sides."""
+    """Return every link between endpoints on different sides."""
     return [(a, b) for a, one in sides.items() for b, other in sides.items() if one != other]

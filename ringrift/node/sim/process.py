@@ -1,4 +1,4 @@
-"""A voter's process in the simulator: driven by hand, or by trio as production does."""
+"""Simulated voter processes, driven either by the event queue or by the production trio driver."""
 
 from abc import abstractmethod
 from collections.abc import Callable, Sequence
@@ -37,45 +37,48 @@ from ringrift.wire.raft import NO_SESSION, RaftMessage
 
 T = TypeVar("T")
 
-FASTEST_SYNC_S, SLOWEST_SYNC_S = 0.0003, 0.002
-RETRY_FULL_S = 0.5
-EXPIRY_EVERY_S = 1.0
-PATIENCE = LeaseTimeouts(claim_s=4.0, session_s=12.0, overrun_s=float("inf"), unclaimed_s=6.0)
-ROOM = 64
-"""It proposes nothing while a leader has room for no more undecided entries than this."""
+MIN_SYNC_S, MAX_SYNC_S = 0.0003, 0.002
+DISK_FULL_RETRY_INTERVAL_S = 0.5
+EXPIRY_INTERVAL_S = 1.0
+TIMEOUTS = LeaseTimeouts(claim_s=4.0, session_s=12.0, overrun_s=float("inf"), unclaimed_s=6.0)
+MIN_PROPOSAL_CAPACITY = 64
+"""Expiry commands are proposed only if the leader has capacity for this many more entries."""
 
 
 class VoterProcess(Process):
-    """What both tiers' processes do alike.
+    """The process behavior shared by both tiers.
 
-    While it leads it ends leases and sessions, and frees unwanted work.
+    As leader, the process expires leases and sessions, and relaxes constraints on unclaimed work.
     """
 
-    def __init__(self, machine: Machine, found: RecoveredState) -> None:
-        super().__init__(machine, found)
-        self._leases = LeaseTable(PATIENCE)
+    def __init__(self, machine: Machine, recovered: RecoveredState) -> None:
+        super().__init__(machine, recovered)
+        self._leases = LeaseTable(TIMEOUTS)
         self._opening = False
         self._session: int | None = None
         self._seq = 0
         self._disk_is_full = False
 
-    def leads(self) -> None:
+    def on_elected(self) -> None:
         self._opening, self._session = False, None
 
     @abstractmethod
-    def append(self, draft: Proposal, reply: Reply) -> None:
-        """Propose a command; `reply` is told what becomes of it. May raise NotLeadingError."""
+    def append(self, proposal: Proposal, reply: Reply) -> None:
+        """Propose a command and pass its outcome to `reply`. May raise ProposalDroppedError."""
 
     def _renew(self, node: str, claims: Sequence[ClaimKey]) -> None:
-        """Take a node's renewal of its claims, if this node leads."""
+        """Renew a node's claims, if this node is the leader."""
         if self.core.raft.leader_state is not None:
-            self.world.monitor.on_renew(self.name, claims)
+            self.context.monitor.on_renew(self.name, claims)
             now = self.machine.now()
             self._leases.renew(self.core.raft.term, self.core.state, node, claims, now)
 
     def _expire(self) -> None:
-        """Propose to end what has expired, if this node leads."""
-        if self.core.raft.leader_state is None or self.core.raft.proposal_capacity < ROOM:
+        """Propose commands for everything that has expired, if this node is the leader."""
+        if (
+            self.core.raft.leader_state is None
+            or self.core.raft.proposal_capacity < MIN_PROPOSAL_CAPACITY
+        ):
             return
         if self._session is not None:
             now = self.machine.now()
@@ -87,76 +90,76 @@ class VoterProcess(Process):
             ):
                 if isinstance(command, c.ExpireClaim):
                     claim = (command.item, command.claim)
-                    self.world.monitor.on_claim_expiry(self.name, claim, PATIENCE.claim_s)
+                    self.context.monitor.on_claim_expiry(self.name, claim, TIMEOUTS.claim_s)
                 self._seq += 1
                 self._propose(self._session, self._seq, command)
         elif not self._opening:
-            opens = c.OpenSession(owner=f"{self.name}-steward", boot=self.boot)
-            self._opening = self._propose(NO_SESSION, 0, opens)
+            open_command = c.OpenSession(owner=f"{self.name}-steward", boot=self.boot)
+            self._opening = self._propose(NO_SESSION, 0, open_command)
 
     def _propose(self, session: int, seq: int, command: c.Command) -> bool:
-        """Propose a command; whether it was taken."""
-        draft = Proposal(self.machine.wall_ms(), session, seq, c.encode_command(command))
+        """Propose a command and return whether it was accepted."""
+        proposal = Proposal(self.machine.wall_ms(), session, seq, c.encode_command(command))
         try:
-            self.append(draft, self._told)
-        except ProposalDroppedError:  # it hands over
+            self.append(proposal, self._on_response)
+        except ProposalDroppedError:  # a leadership transfer is in progress
             return False
         return True
 
-    def _told(self, told: Response) -> None:
-        if isinstance(told.result, SessionOpened):
-            self._opening, self._session, self._seq = False, told.result.session, 0
-        elif isinstance(told.result, SessionLost) or told.how == "unknown":
+    def _on_response(self, response: Response) -> None:
+        if isinstance(response.result, SessionOpened):
+            self._opening, self._session, self._seq = False, response.result.session, 0
+        elif isinstance(response.result, SessionLost) or response.status == "unknown":
             self._opening, self._session = False, None
 
-    def _note_room(self, *, found: bool) -> None:
-        """Count the times at which the disk has room again, after it had none."""
-        if not found and not self._disk_is_full:
-            self.world.trace.add_event(self.name, "finds its disk full")
-        if found and self._disk_is_full and not self.stopped:
-            self.world.monitor.coverage.full_disk_recoveries += 1
-            self.world.trace.add_event(self.name, "writes again, for its disk has room")
-        self._disk_is_full = not found
+    def _track_disk_space(self, *, has_space: bool) -> None:
+        """Track whether the disk is full and count recoveries."""
+        if not has_space and not self._disk_is_full:
+            self.context.trace.add_event(self.name, "disk is full")
+        if has_space and self._disk_is_full and not self.stopped:
+            self.context.monitor.coverage.full_disk_recoveries += 1
+            self.context.trace.add_event(self.name, "disk has space again")
+        self._disk_is_full = not has_space
 
 
 class CoreProcess(VoterProcess):
-    """Drives `VoterCore` and `DiskWriter` by hand.
+    """A process that drives `VoterCore` and `DiskWriter` directly from the event queue.
 
-    As the production driver does with threads and sockets, it hands the core what arrives and the
-    time, does what each `Step` says, and lets the disk write everything that waits at once.
+    Like the production driver, it feeds the core with messages and the time, executes each `Step`
+    and batches pending disk writes.
     """
 
     def __init__(
-        self, machine: Machine, _disk: DiskHandle, storage: Storage, found: RecoveredState, /
+        self, machine: Machine, _disk: DiskHandle, storage: Storage, recovered: RecoveredState, /
     ) -> None:
-        super().__init__(machine, found)
+        super().__init__(machine, recovered)
         self._writer = DiskWriter(storage)
-        self._chores: list[DiskTask] = []
+        self._disk_tasks: list[DiskTask] = []
         self._disk_is_busy = False
         self._timer_at = float("inf")
-        self._asked: dict[int, tuple[int, Reply]] = {}  # wishes not yet answered, by token
-        self._tokens = 0
+        self._requests: dict[int, tuple[int, Reply]] = {}  # pending requests by token
+        self._last_token = 0
 
     def start(self) -> None:
-        self._later(EXPIRY_EVERY_S, self._control)
-        self._pump(self.machine.now())
+        self._call_later(EXPIRY_INTERVAL_S, self._run_expiry)
+        self._run_steps(self.machine.now())
 
-    def end(self) -> None:
-        """Nothing that is still on the agenda happens: see `_when_scheduled`."""
+    def stop(self) -> None:
+        """Do nothing: `_run_when_runnable` discards the events of a stopped process."""
 
-    def append(self, draft: Proposal, reply: Reply, op: int = 0) -> None:
+    def append(self, proposal: Proposal, reply: Reply, op: int = 0) -> None:
         if self.core.raft.proposal_capacity < 1:
             raise ProposalDroppedError
-        self.core.propose([(self._token(op, reply), draft)])
+        self.core.propose([(self._register_request(op, reply), proposal)])
 
-    # What reaches it.
+    # Inputs.
 
     def receive(self, sender: str, message: object) -> None:
         now = self.machine.now()
-        trace = self.world.trace
+        trace = self.context.trace
         match message:
             case Request():
-                self._serve(sender, message.op, message.wish, now)
+                self._serve(sender, message.op, message.body, now)
             case Renew(claims=claims):
                 self._renew(sender, claims)
                 return
@@ -165,143 +168,152 @@ class CoreProcess(VoterProcess):
                 if trace.verbose:
                     trace.add_detail(self.name, f"<- {sender}  {format_message(raft_message)}")
                 self.core.receive(sender, raft_message, now)
-        self._pump(now)
+        self._run_steps(now)
 
-    def _serve(self, client: str, op: int, wish: RequestBody, now: float) -> None:
-        """Take a wish; its answer goes to the client over the network."""
-        reply, wall_ms = partial(self.world.network.send, self.name, client), self.machine.wall_ms()
+    def _serve(self, client: str, op: int, body: RequestBody, now: float) -> None:
+        """Handle a request and send the response over the network."""
+        reply, wall_ms = (
+            partial(self.context.network.send, self.name, client),
+            self.machine.wall_ms(),
+        )
         try:
-            match wish:
+            match body:
                 case Propose():
-                    draft = Proposal(wall_ms, wish.session, wish.seq, wish.command)
-                    self.append(draft, reply, op)
+                    proposal = Proposal(wall_ms, body.session, body.seq, body.command)
+                    self.append(proposal, reply, op)
                 case Read():
-                    self.core.raft.read_index(self._token(op, reply))
+                    self.core.raft.read_index(self._register_request(op, reply))
                 case Reconfigure():
-                    draft = Proposal(wall_ms, NO_SESSION, 0, wish.command)
-                    self.core.change_voters(self._token(op, reply), wish.voters, draft, now)
+                    proposal = Proposal(wall_ms, NO_SESSION, 0, body.command)
+                    self.core.change_voters(
+                        self._register_request(op, reply), body.voters, proposal, now
+                    )
                 case TransferLeadership():
                     others = [voter for voter in self.core.raft.log.voters if voter != self.name]
                     if others:
                         self.core.raft.transfer_leadership(
-                            others[int(wish.choice * len(others))], now
+                            others[int(body.choice * len(others))], now
                         )
                     reply(Response(op, self.boot, "done"))
         except ProposalDroppedError:
-            reply(Response(op, self.boot, "elsewhere", leader=self.core.raft.leader))
-        except ChangeRefusedError as refusal:
-            if self.world.trace.verbose:
-                self.world.trace.add_detail(self.name, f"refuses wish {op} of {client}: {refusal}")
+            reply(Response(op, self.boot, "redirect", leader=self.core.raft.leader))
+        except ChangeRefusedError as error:
+            if self.context.trace.verbose:
+                self.context.trace.add_detail(
+                    self.name, f"rejects request {op} from {client}: {error}"
+                )
             reply(Response(op, self.boot, "refused"))
 
-    def _token(self, op: int, reply: Reply) -> int:
-        self._tokens += 1
-        self._asked[self._tokens] = (op, reply)
-        return self._tokens
+    def _register_request(self, op: int, reply: Reply) -> int:
+        self._last_token += 1
+        self._requests[self._last_token] = (op, reply)
+        return self._last_token
 
-    def _answer(self, answer: RequestResult) -> None:
-        """Tell whoever asked for it."""
-        op, reply = self._asked.pop(answer.token)
-        told = Response(op, self.boot, "unknown")
-        match answer:
+    def _respond(self, result: RequestResult) -> None:
+        """Send a request's result to its caller."""
+        op, reply = self._requests.pop(result.token)
+        response = Response(op, self.boot, "unknown")
+        match result:
             case ProposalCommitted():
-                told = replace(told, how="done", index=answer.index, result=answer.result)
+                response = replace(
+                    response, status="done", index=result.index, result=result.result
+                )
             case ReadBarrier(index=int()):
-                # What the client reads is the state of now, which holds that and may hold more.
-                told = replace(told, how="done", index=self.core.state.index)
+                # The client reads the current state, which may be past the read index.
+                response = replace(response, status="done", index=self.core.state.index)
             case _:
                 pass
-        reply(told)
+        reply(response)
 
     def _tick(self) -> None:
-        if self.world.events.now < self._timer_at:
-            return  # the host wanted to act earlier meanwhile, and did
+        if self.context.events.now < self._timer_at:
+            return  # superseded by an earlier timer
         self._timer_at = float("inf")
         now = self.machine.now()
         self.core.tick(now)
-        self._pump(now)
+        self._run_steps(now)
 
-    def _control(self) -> None:
-        self._later(EXPIRY_EVERY_S, self._control)
+    def _run_expiry(self) -> None:
+        self._call_later(EXPIRY_INTERVAL_S, self._run_expiry)
         self._expire()
-        self._pump(self.machine.now())
+        self._run_steps(self.machine.now())
 
-    def _later(self, seconds: float, action: Callable[[], None]) -> None:
-        self.world.events.call_later(seconds, self._when_scheduled, action)
+    def _call_later(self, seconds: float, action: Callable[[], None]) -> None:
+        self.context.events.call_later(seconds, self._run_when_runnable, action)
 
-    def _when_scheduled(self, action: Callable[[], None]) -> None:
-        """Act, unless this process has ended; not before a starved process is scheduled again."""
+    def _run_when_runnable(self, action: Callable[[], None]) -> None:
+        """Run `action`, deferring it while the process is starved and dropping it if stopped."""
         if self.stopped:
             return
-        if self.world.events.now < self.machine.starved_until:
-            self.world.events.call_at(self.machine.starved_until, self._when_scheduled, action)
+        if self.context.events.now < self.machine.starved_until:
+            self.context.events.call_at(self.machine.starved_until, self._run_when_runnable, action)
         else:
             action()
 
-    # The disk: everything that waits is written, and is durable some time later.
+    # Disk I/O. Pending tasks are written together and become durable after a delay.
 
     def _write(self) -> None:
-        chores, self._chores = self._chores, []
+        tasks, self._disk_tasks = self._disk_tasks, []
         try:
-            self._writer.write(chores)
+            self._writer.write(tasks)
         except DiskFullError:
-            self._note_room(found=False)
-            self._later(RETRY_FULL_S, self._write)
+            self._track_disk_space(has_space=False)
+            self._call_later(DISK_FULL_RETRY_INTERVAL_S, self._write)
             return
         except OSError:
             self.machine.fail()
             return
         machine = self.machine
-        took = machine.rng.uniform(FASTEST_SYNC_S, SLOWEST_SYNC_S) * machine.disk_slowdown
+        latency = machine.rng.uniform(MIN_SYNC_S, MAX_SYNC_S) * machine.disk_slowdown
         if machine.on_next_write is not None:
-            self.world.events.call_later(took * machine.rng.random(), machine.on_next_write)
+            self.context.events.call_later(latency * machine.rng.random(), machine.on_next_write)
             machine.on_next_write = None
-        self._later(took, self._sync)
+        self._call_later(latency, self._sync)
 
     def _sync(self) -> None:
         try:
-            outcomes = self._writer.sync()
+            results = self._writer.sync()
         except OSError:
             self.machine.fail()
             return
-        if any(isinstance(outcome, WriteLog) for outcome in outcomes):
-            self._note_room(found=True)
+        if any(isinstance(result, WriteLog) for result in results):
+            self._track_disk_space(has_space=True)
         self._disk_is_busy = False
         now = self.machine.now()
-        self.core.handle_disk_results(outcomes, now)
-        self._pump(now)
+        self.core.handle_disk_results(results, now)
+        self._run_steps(now)
 
-    # Doing what the host says.
+    # Step execution.
 
-    def _pump(self, now: float) -> None:
-        """Do all that the host wants by now, and come back when it wants to act by itself."""
-        host = self.core
+    def _run_steps(self, now: float) -> None:
+        """Execute all pending steps and schedule the next tick."""
+        core = self.core
         self.report_raft_changes()
-        while (step := host.step(now)) is not None:
+        while (step := core.step(now)) is not None:
             self.report_raft_changes()
-            self._do(step)
-        if self._chores and not self._disk_is_busy:
+            self._execute_step(step)
+        if self._disk_tasks and not self._disk_is_busy:
             self._disk_is_busy = True
             self._write()
         if self.stopped:
             return
-        agenda = self.world.events
-        # Rounding may put the deadline just before itself: let time pass, or it never would.
+        events = self.context.events
+        # Rounding can fire a timer just before its deadline. Always advance, to avoid a livelock.
         when = max(
-            self.machine.clock.to_virtual_time(host.next_tick, agenda.now), agenda.now + 1e-6
+            self.machine.clock.to_virtual_time(core.next_tick, events.now), events.now + 1e-6
         )
         if when < self._timer_at:
             self._timer_at = when
-            agenda.call_at(when, self._when_scheduled, self._tick)
+            events.call_at(when, self._run_when_runnable, self._tick)
 
-    def _do(self, step: Step) -> None:
-        network = self.world.network
+    def _execute_step(self, step: Step) -> None:
+        network = self.context.network
         self.report_step(step)
         for envelope in step.send:
             network.send(self.name, envelope.to, envelope.message)
-        for answer in step.results:
-            self._answer(answer)
-        self._chores += step.disk_tasks
+        for result in step.results:
+            self._respond(result)
+        self._disk_tasks += step.disk_tasks
         self.fire_triggers(step)
 
 
@@ -318,19 +330,19 @@ class MachineClock:
         return self._machine.wall_ms()
 
     async def sleep(self, seconds: float) -> None:
-        await trio.sleep(self._true(seconds))
+        await trio.sleep(self._to_virtual_duration(seconds))
 
     def move_on_after(self, seconds: float) -> trio.CancelScope:
-        return trio.move_on_after(self._true(seconds))
+        return trio.move_on_after(self._to_virtual_duration(seconds))
 
-    def _true(self, seconds: float) -> float:
-        now = self._machine.world.events.now
-        # Rounding may put a deadline just before itself: let time pass, or it never would.
+    def _to_virtual_duration(self, seconds: float) -> float:
+        now = self._machine.context.events.now
+        # Rounding can fire a timer just before its deadline. Always advance, to avoid a livelock.
         return max(self._machine.clock.to_virtual_time(self.now() + seconds, now) - now, 1e-6)
 
 
 class DriverProcess(VoterProcess):
-    """Runs the trio driver `Voter` as production does; its tasks run in a nursery of the run's."""
+    """A process that runs the production `Voter` driver in the simulation's nursery."""
 
     def __init__(
         self,
@@ -338,28 +350,28 @@ class DriverProcess(VoterProcess):
         machine: Machine,
         disk: DiskHandle,
         storage: Storage,
-        found: RecoveredState,
+        recovered: RecoveredState,
         /,
     ) -> None:
-        super().__init__(machine, found)
+        super().__init__(machine, recovered)
         self._nursery, self._disk, self._scope = nursery, disk, trio.CancelScope()
         self._step = self.core.step
-        # The driver asks its core for steps; whoever watches looks at each of them on its way.
-        self.core.step = self._watched_step
+        # Intercept each step, so that the checkers see it before the driver executes it.
+        self.core.step = self._step_and_report
         self.voter = Voter(
             self.core,
             storage,
             MachineClock(machine),
-            self._in_time,
+            self._run_blocking,
             self,
             TIMING,
             Limits(snapshot_policy=machine.snapshot_policy),
-            warn=lambda _: None,  # `saw` tells of all that a voter complains about
+            warn=lambda _: None,  # `report_step` already traces warnings
         )
 
     def start(self) -> None:
-        self._nursery.start_soon(self._live)
-        self.world.events.call_later(EXPIRY_EVERY_S, self._control)
+        self._nursery.start_soon(self._run_voter)
+        self.context.events.call_later(EXPIRY_INTERVAL_S, self._run_expiry)
 
     def receive(self, sender: str, message: object) -> None:
         match message:
@@ -370,35 +382,35 @@ class DriverProcess(VoterProcess):
             case _:
                 self.voter.deliver(sender, cast(RaftMessage, message))
 
-    def end(self) -> None:
+    def stop(self) -> None:
         self._disk.detach()
         self._scope.cancel()
 
-    # What the driver is handed.
+    # Driver dependencies.
 
     def send(self, to: str, message: RaftMessage) -> None:
-        """Carry a message: the `Transport` of this voter."""
+        """Send a message over the virtual network. Implements `Transport`."""
         if not self.stopped:
-            self.world.network.send(self.name, to, message)
+            self.context.network.send(self.name, to, message)
 
-    async def _in_time(self, function: Callable[[], T], /) -> T:
-        """Do something with the disk: the `BlockingRunner` of this voter, which takes some time."""
+    async def _run_blocking(self, function: Callable[[], T], /) -> T:
+        """Run a disk operation with simulated latency. Implements `Blocking`."""
         machine = self.machine
-        took = machine.rng.uniform(FASTEST_SYNC_S, SLOWEST_SYNC_S) * machine.disk_slowdown
-        await trio.sleep(took / 2)
-        starved_s = machine.starved_until - self.world.events.now
+        latency = machine.rng.uniform(MIN_SYNC_S, MAX_SYNC_S) * machine.disk_slowdown
+        await trio.sleep(latency / 2)
+        starved_s = machine.starved_until - self.context.events.now
         if starved_s > 0.0:
             await trio.sleep(starved_s)
         if not self.stopped:
             self._disk.before_sync, machine.on_next_write = machine.on_next_write, None
         done = function()
-        self._note_room(found=done is not None)
-        await trio.sleep(took / 2)
+        self._track_disk_space(has_space=done is not None)
+        await trio.sleep(latency / 2)
         return done
 
-    # Its tasks.
+    # Tasks.
 
-    async def _live(self) -> None:
+    async def _run_voter(self) -> None:
         with self._scope:
             try:
                 await self.voter.run()
@@ -407,11 +419,11 @@ class DriverProcess(VoterProcess):
                     self.machine.fail()
             except* Violation:
                 raise
-            except* Exception as errors:  # noqa: BLE001 - whatever ends a node is a finding
+            except* Exception as errors:  # noqa: BLE001 - any crash is a violation
                 error = unwrap_error_group(errors)
-                raise wrap_unexpected_error(error, self.name, self.world.events.now) from error
+                raise wrap_unexpected_error(error, self.name, self.context.events.now) from error
 
-    def _watched_step(self, now: float) -> Step | None:
+    def _step_and_report(self, now: float) -> Step | None:
         if self.stopped:
             return self._step(now)
         self.report_raft_changes()
@@ -422,33 +434,35 @@ class DriverProcess(VoterProcess):
             self.fire_triggers(step)
         return step
 
-    def _control(self) -> None:
+    def _run_expiry(self) -> None:
         if not self.stopped:
-            self.world.events.call_later(EXPIRY_EVERY_S, self._control)
+            self.context.events.call_later(EXPIRY_INTERVAL_S, self._run_expiry)
             self._expire()
 
-    async def _serve(self, client: str, ask: Request) -> None:
-        told = await self._answer_to(ask.op, ask.wish)
+    async def _serve(self, client: str, request: Request) -> None:
+        response = await self._execute_request(request.op, request.body)
         if not self.stopped:
-            self.world.network.send(self.name, client, told)
+            self.context.network.send(self.name, client, response)
 
-    def append(self, draft: Proposal, reply: Reply) -> None:
-        async def ask() -> None:
-            told = await self._answer_to(0, Propose(draft.session, draft.seq, draft.command))
+    def append(self, proposal: Proposal, reply: Reply) -> None:
+        async def submit() -> None:
+            response = await self._execute_request(
+                0, Propose(proposal.session, proposal.seq, proposal.command)
+            )
             if not self.stopped:
-                reply(told)
+                reply(response)
 
-        self._nursery.start_soon(ask)
+        self._nursery.start_soon(submit)
 
-    async def _answer_to(self, op: int, wish: RequestBody) -> Response:
+    async def _execute_request(self, op: int, body: RequestBody) -> Response:
         try:
-            match wish:
+            match body:
                 case Propose():
-                    command = c.decode_command(wish.command)
-                    done = await self.voter.commit(wish.session, wish.seq, command)
+                    command = c.decode_command(body.command)
+                    done = await self.voter.commit(body.session, body.seq, command)
                     return Response(op, self.boot, "done", done.index, done.result)
                 case Reconfigure():
-                    done = await self.voter.change_voters(wish.voters)
+                    done = await self.voter.change_voters(body.voters)
                     return Response(op, self.boot, "done", done.index, done.result)
                 case Read():
                     await self.voter.read_barrier()
@@ -456,10 +470,10 @@ class DriverProcess(VoterProcess):
                 case TransferLeadership():
                     others = [name for name in self.voter.voters if name != self.name]
                     if others:
-                        await self.voter.transfer_leadership(others[int(wish.choice * len(others))])
+                        await self.voter.transfer_leadership(others[int(body.choice * len(others))])
                     return Response(op, self.boot, "done")
         except NotLeaderError as error:
-            return Response(op, self.boot, "elsewhere", leader=error.leader_id)
+            return Response(op, self.boot, "redirect", leader=error.leader_id)
         except ChangeRefusedError:
             return Response(op, self.boot, "refused")
         except (OutcomeUnknownError, ReplicaStoppedError):

@@ -1,9 +1,8 @@
-"""Plays many seeds in several processes and adds up what happened.
+"""Run many seeds in parallel processes and summarize the results.
 
-A seed is played in one of two tiers. `core`: the pure machines alone in one thread, without trio,
-so that many seeds are cheap. `driver`: the drivers that production runs, under trio with virtual
-time; voters, their tasks and what they await are real, while disk, network and clocks are virtual,
-and trio's own order of running tasks is drawn from the seed.
+The `core` tier runs only the state machines, without trio, so seeds are cheap. The `driver` tier
+runs the production drivers under trio with virtual time. Voters and their tasks are real; disks,
+the network and clocks are virtual, and trio's scheduling order is derived from the seed.
 """
 
 import multiprocessing
@@ -33,11 +32,11 @@ from ringrift.processes import safe_spawning
 
 
 @contextmanager
-def _deterministic(rng: random.Random) -> Generator[None]:
-    """While the context lasts, equal seeds run tasks in equal order.
+def _deterministic_scheduling(rng: random.Random) -> Generator[None]:
+    """Make trio's task scheduling deterministic within the context.
 
-    trio shuffles the tasks that are ready with a private generator, and keeps the switch that
-    orders them reproducibly before (trio 0.35) private as well.
+    trio shuffles runnable tasks with a private generator. The flag that first sorts them into a
+    reproducible order is also private (as of trio 0.35).
     """
     before = run._r, run._ALLOW_DETERMINISTIC_SCHEDULING  # pyright: ignore[reportPrivateUsage]
     run._r, run._ALLOW_DETERMINISTIC_SCHEDULING = rng, True  # pyright: ignore[reportPrivateUsage]
@@ -48,145 +47,146 @@ def _deterministic(rng: random.Random) -> Generator[None]:
 
 
 class TrioEventQueue(EventQueue):
-    """An agenda whose time is trio's; actions happen while `run_async` waits."""
+    """An event queue on trio's clock. Events run while `run_async` is awaited."""
 
     def __init__(self) -> None:
         super().__init__()
-        self._began = trio.current_time()
-        self._earlier = trio.Event()
+        self._started_at = trio.current_time()
+        self._wakeup = trio.Event()
 
     @property
     def now(self) -> float:
-        return trio.current_time() - self._began
+        return trio.current_time() - self._started_at
 
-    def at(self, time: float, action: Action, *arguments: Any) -> None:
+    def call_at(self, time: float, action: Action, *arguments: Any) -> None:
         super().call_at(time, action, *arguments)
         if self._heap[0][1] == self.scheduled_count:
-            self._earlier.set()
+            self._wakeup.set()
 
     async def run_async(self, until: float) -> None:
-        """Let time pass to `until`."""
+        """Run events until virtual time reaches `until`."""
         while True:
             while self._heap and self._heap[0][0] <= self.now:
-                self._act()
+                self._run_next()
             if self.now >= until:
                 return
-            self._earlier = trio.Event()
+            self._wakeup = trio.Event()
             next_at = min(until, self._heap[0][0] if self._heap else until)
-            with trio.move_on_at(self._began + next_at):
-                await self._earlier.wait()
+            with trio.move_on_at(self._started_at + next_at):
+                await self._wakeup.wait()
 
 
 def run_seed(tier: Tier, seed: int, size: int, detail: Detail = "none") -> SeedResult:
-    """Play one seed with `size` machines in a tier."""
+    """Run one seed with `size` machines in the given tier."""
     if tier == "core":
-        return _play_core(seed, size, detail)
-    with _deterministic(random.Random(f"trio {size} {seed}")):
-        return trio.run(_play_driven, seed, size, detail, clock=MockClock(autojump_threshold=0))
+        return _run_core_tier(seed, size, detail)
+    with _deterministic_scheduling(random.Random(f"trio {size} {seed}")):
+        return trio.run(_run_driver_tier, seed, size, detail, clock=MockClock(autojump_threshold=0))
 
 
-def _play_core(seed: int, size: int, detail: Detail) -> SeedResult:
-    agenda, error = EventQueue(), None
-    story = Simulation("core", seed, size, detail, agenda, CoreProcess)
+def _run_core_tier(seed: int, size: int, detail: Detail) -> SeedResult:
+    events, error = EventQueue(), None
+    simulation = Simulation("core", seed, size, detail, events, CoreProcess)
     try:
-        story.start()
-        agenda.run(RUN_DURATION_S - FAULT_FREE_S)
-        story.heal()
-        agenda.run(RUN_DURATION_S)
-        story.finish()
-    except Exception as raised:  # noqa: BLE001 - what ends a node is a finding of the seed
+        simulation.start()
+        events.run(RUN_DURATION_S - FAULT_FREE_S)
+        simulation.heal()
+        events.run(RUN_DURATION_S)
+        simulation.finish()
+    except Exception as raised:  # noqa: BLE001 - any crash is a violation
         error = raised
-    return story.build_result(error)
+    return simulation.build_result(error)
 
 
-async def _play_driven(seed: int, size: int, detail: Detail) -> SeedResult:
-    agenda = TrioEventQueue()
+async def _run_driver_tier(seed: int, size: int, detail: Detail) -> SeedResult:
+    events = TrioEventQueue()
     error: Exception | None = None
-    story: Simulation | None = None
+    simulation: Simulation | None = None
     try:
         async with trio.open_nursery() as nursery:
-            story = Simulation(
-                "driver", seed, size, detail, agenda, partial(DriverProcess, nursery)
+            simulation = Simulation(
+                "driver", seed, size, detail, events, partial(DriverProcess, nursery)
             )
-            story.start()
-            await agenda.run_async(RUN_DURATION_S - FAULT_FREE_S)
-            story.heal()
-            await agenda.run_async(RUN_DURATION_S)
-            story.finish()
+            simulation.start()
+            await events.run_async(RUN_DURATION_S - FAULT_FREE_S)
+            simulation.heal()
+            await events.run_async(RUN_DURATION_S)
+            simulation.finish()
             nursery.cancel_scope.cancel()
-    except Exception as raised:  # noqa: BLE001 - what ends a node is a finding of the seed
+    except Exception as raised:  # noqa: BLE001 - any crash is a violation
         error = unwrap_error_group(raised)
-    assert story is not None
-    return story.build_result(error)
+    assert simulation is not None
+    return simulation.build_result(error)
 
 
 MIN_SEEDS_FOR_COVERAGE = 20
-"""With fewer seeds than this, chance decides whether a floor is reached."""
+"""With fewer seeds than this, coverage counts are too noisy to check."""
 
 
 @dataclass(frozen=True, slots=True)
 class TimedResult:
-    """A seed's outcome, and the processor seconds that it took."""
+    """A seed's result and the CPU seconds it took."""
 
     outcome: SeedResult
     cpu_s: float
 
 
 def run_seeds(tier: Tier, seeds: Sequence[int], size: int, jobs: int) -> Iterator[TimedResult]:
-    """Play seeds with `size` machines each in `jobs` processes; outcomes come in their order.
+    """Run seeds with `size` machines each in `jobs` processes, yielding results in order.
 
-    Raises BrokenProcessPool when one of the processes is killed.
+    Raises:
+        BrokenProcessPool: A worker process was killed.
     """
     tasks: list[tuple[Tier, int, int]] = [(tier, seed, size) for seed in seeds]
     if jobs == 1:
-        yield from map(_play, tasks)
+        yield from map(_run_timed, tasks)
         return
-    # Spawned, not forked: the caller may have threads, and a seed must depend on nothing of it.
+    # Use spawn: the caller may have threads, and a seed must not depend on inherited state.
     context = multiprocessing.get_context("spawn")
-    with safe_spawning(), ProcessPoolExecutor(min(jobs, len(tasks)), context, _begin) as pool:
-        yield from pool.map(_play, tasks)
+    with safe_spawning(), ProcessPoolExecutor(min(jobs, len(tasks)), context, _init_worker) as pool:
+        yield from pool.map(_run_timed, tasks)
 
 
-def _begin() -> None:
-    """Leave interrupts to the parent, and end with it, however it ends."""
+def _init_worker() -> None:
+    """Ignore SIGINT in a worker process and make it exit when its parent does."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)
-    threading.Thread(target=_end_with_parent, daemon=True).start()
+    threading.Thread(target=_exit_with_parent, daemon=True).start()
 
 
-def _end_with_parent() -> None:
+def _exit_with_parent() -> None:
     parent = multiprocessing.parent_process()
     assert parent is not None
     parent.join()
-    os._exit(1)  # the pool waits for tasks that nobody sends any more
+    os._exit(1)  # otherwise the worker would wait for tasks forever
 
 
-def _play(task: tuple[Tier, int, int]) -> TimedResult:
-    began = time.process_time()
+def _run_timed(task: tuple[Tier, int, int]) -> TimedResult:
+    started_at = time.process_time()
     outcome = run_seed(*task)
-    return TimedResult(outcome, time.process_time() - began)
+    return TimedResult(outcome, time.process_time() - started_at)
 
 
 @dataclass(slots=True)
 class Summary:
-    """What the seeds that have been `add`ed add up to."""
+    """Aggregated results of several seeds."""
 
     coverage: list[CoverageCounts] = field(default_factory=list[CoverageCounts])
     failures: list[SeedResult] = field(default_factory=list[SeedResult])
     cpu_s: float = 0.0
 
-    def add(self, played: TimedResult) -> None:
-        self.coverage.append(played.outcome.coverage)
-        self.cpu_s += played.cpu_s
-        if played.outcome.violation is not None:
-            self.failures.append(played.outcome)
+    def add(self, result: TimedResult) -> None:
+        self.coverage.append(result.outcome.coverage)
+        self.cpu_s += result.cpu_s
+        if result.outcome.violation is not None:
+            self.failures.append(result.outcome)
 
     @property
     def speedup(self) -> float:
-        """Virtual seconds for each second of one core."""
+        """Virtual seconds simulated per CPU second."""
         return len(self.coverage) * RUN_DURATION_S / self.cpu_s if self.cpu_s else 0.0
 
     def coverage_gaps(self) -> list[str]:
-        """A sentence for each count that is below its floor; none while the seeds are too few."""
+        """Return a message for each counter below its minimum, if enough seeds have run."""
         return (
             find_coverage_gaps(self.coverage)
             if len(self.coverage) >= MIN_SEEDS_FOR_COVERAGE
@@ -194,11 +194,11 @@ class Summary:
         )
 
     def totals(self) -> dict[str, int]:
-        """The sum of each count."""
+        """Return the total of each counter."""
         return {
             f.name: sum(getattr(t, f.name) for t in self.coverage) for f in fields(CoverageCounts)
         }
 
     def format_counts(self) -> list[str]:
-        """A line for each count."""
+        """Return one line of text per counter."""
         return format_coverage(self.coverage)

@@ -1,7 +1,6 @@
-"""Plays one seed: a cluster is created, clients wish, faults strike and end, all must agree.
+"""Run one seed: bootstrap a cluster, apply load and faults, then check that it converges.
 
-Everything that decides is the production code. The seed decides every fault, every client's wish
-and every delay.
+All cluster logic is production code. The seed determines every fault, request and delay.
 """
 
 import random
@@ -24,20 +23,20 @@ from ringrift.node.sim.machine import (
 )
 from ringrift.node.sim.network import EventQueue, Network
 from ringrift.node.sim.trace import Detail, Trace
-from ringrift.node.sim.workloads import FEWEST_VOTERS, Operator, Reader, Worker
+from ringrift.node.sim.workloads import MIN_VOTERS, Operator, Reader, Worker
 from ringrift.wire.raft import Voters
 
 RUN_DURATION_S = 60.0
 FAULT_FREE_S = 22.0
-"""The fault-free end of a run."""
-QUIET_S = 8.0
-"""Before the end clients wish for nothing new, so that every wish can be answered."""
+"""Duration of the fault-free phase at the end of a run."""
+DRAIN_S = 8.0
+"""Duration of the final period without new requests, which lets pending requests complete."""
 WORKERS = 4
-PACE_S = 0.3
-RENEW_EVERY_S = 1.0
+WORKER_INTERVAL_S = 0.3
+RENEW_INTERVAL_S = 1.0
 OPERATORS = ("operator", "deputy")
 READERS = ("r0", "r1")
-READER_PACE_S = 0.25
+READER_INTERVAL_S = 0.25
 
 
 Tier = Literal["core", "driver"]
@@ -45,7 +44,7 @@ Tier = Literal["core", "driver"]
 
 @dataclass(frozen=True, slots=True)
 class SeedResult:
-    """What a seed gave: its counts, a checksum of what happened, what was broken, and the trace."""
+    """The result of one seed: coverage counts, trace checksum, any violation, and the trace."""
 
     seed: int
     size: int
@@ -56,7 +55,7 @@ class SeedResult:
 
 
 class Simulation:
-    """One seed with `size` machines, in most seeds all of them voters at first."""
+    """A simulation of `size` machines for one seed. In most seeds they all start as voters."""
 
     def __init__(
         self,
@@ -64,108 +63,113 @@ class Simulation:
         seed: int,
         size: int,
         detail: Detail,
-        agenda: EventQueue,
+        events: EventQueue,
         new_process: ProcessFactory,
     ) -> None:
         self.seed = seed
         self._rng = random.Random(f"{tier} {size} {seed}")
         nodes: Voters = tuple("abcdefg"[:size])
-        # Some clusters are created small, by nodes whose peers know nothing when they are added.
-        self._founders = nodes[: FEWEST_VOTERS if self._rng.random() < 0.2 else size]
-        now = lambda: agenda.now  # noqa: E731
-        self._world = SimulationContext(
-            agenda,
-            Network(agenda, self._fork()),
-            InvariantMonitor(now, self._founders, lambda node: self.machines[node].now()),
+        # Some clusters start small, so that the remaining nodes join with empty logs.
+        self._initial_voters = nodes[: MIN_VOTERS if self._rng.random() < 0.2 else size]
+        now = lambda: events.now  # noqa: E731
+        self._context = SimulationContext(
+            events,
+            Network(events, self._fork_rng()),
+            InvariantMonitor(now, self._initial_voters, lambda node: self.machines[node].now()),
             Trace(now, detail),
             new_process,
-            RUN_DURATION_S - QUIET_S,
+            RUN_DURATION_S - DRAIN_S,
         )
-        self.machines = self._world.machines
+        self.machines = self._context.machines
         for name in nodes:
-            Machine(name, self._world, self._fork())
+            Machine(name, self._context, self._fork_rng())
 
     def build_result(self, error: Exception | None) -> SeedResult:
-        """What the seed gave; `error` is what ended it early."""
-        trace = self._world.trace
+        """Build the seed's result. `error` is the exception that ended the run early, if any."""
+        trace = self._context.trace
         violation = error if isinstance(error, Violation) else None
         if error is not None and violation is None:
-            # Whatever else ends a node is a finding of the seed, too.
-            node = _machine_in(error.__traceback__) or CLUSTER
-            violation = wrap_unexpected_error(error, node, self._world.events.now)
+            # Any other exception from a node also counts as a violation.
+            node = _find_failing_machine(error.__traceback__) or CLUSTER
+            violation = wrap_unexpected_error(error, node, self._context.events.now)
             violation.__cause__ = error
         if violation is not None and violation.__cause__ is not None:
             trace.lines += "".join(traceback.format_exception(violation.__cause__)).splitlines()
         if violation is not None:
             trace.add_event("rule", str(violation))
         seed, size, lines = self.seed, len(self.machines), tuple(trace.lines)
-        tally = self._world.monitor.coverage
-        return SeedResult(seed, size, tally, trace.checksum, violation, lines)
+        coverage = self._context.monitor.coverage
+        return SeedResult(seed, size, coverage, trace.checksum, violation, lines)
 
-    def _fork(self) -> random.Random:
+    def _fork_rng(self) -> random.Random:
         return random.Random(self._rng.getrandbits(64))
 
     def start(self) -> None:
-        """Found the cluster, and let clients and faults loose."""
+        """Bootstrap the cluster, start the clients and schedule the faults."""
         for name, machine in self.machines.items():
-            if name in self._founders:
-                bootstrap_storage(machine.disk, CLUSTER_ID, name, self._founders)
+            if name in self._initial_voters:
+                bootstrap_storage(machine.disk, CLUSTER_ID, name, self._initial_voters)
             else:
                 bootstrap_empty_storage(machine.disk, CLUSTER_ID, name)
             machine.start()
-        workers = [Worker(f"w{place}", self._fork(), PACE_S) for place in range(WORKERS)]
+        workers = [
+            Worker(f"w{number}", self._fork_rng(), WORKER_INTERVAL_S) for number in range(WORKERS)
+        ]
         for worker in workers:
-            client = Client(worker.name, self._world, self._fork(), worker)
-            self._world.events.call_later(RENEW_EVERY_S, self._renew, client, worker)
+            client = Client(worker.name, self._context, self._fork_rng(), worker)
+            self._context.events.call_later(RENEW_INTERVAL_S, self._renew, client, worker)
         for name in READERS:
-            Client(name, self._world, self._fork(), Reader(self._fork(), READER_PACE_S))
+            Client(
+                name, self._context, self._fork_rng(), Reader(self._fork_rng(), READER_INTERVAL_S)
+            )
         for name in OPERATORS:
-            pace = 10.0 ** self._rng.uniform(-0.3, 0.9)
-            operator = Operator(self._fork(), self._world, self._known_voters, pace)
-            Client(name, self._world, self._fork(), operator)
+            interval = 10.0 ** self._rng.uniform(-0.3, 0.9)
+            operator = Operator(self._fork_rng(), self._context, self._get_latest_voters, interval)
+            Client(name, self._context, self._fork_rng(), operator)
         clients = (*(worker.name for worker in workers), *READERS, *OPERATORS)
-        calamities = FaultInjector(clients, self._world, self._fork())
-        calamities.schedule(generate_fault_plan(self._fork(), RUN_DURATION_S - FAULT_FREE_S))
+        injector = FaultInjector(clients, self._context, self._fork_rng())
+        injector.schedule(generate_fault_plan(self._fork_rng(), RUN_DURATION_S - FAULT_FREE_S))
 
-    def _known_voters(self) -> Voters:
-        """The voters that the most advanced machine knows."""
-        hosts = [m.process.core for m in self.machines.values() if m.process is not None]
-        newest = max(hosts, key=lambda host: host.state.index, default=None)
+    def _get_latest_voters(self) -> Voters:
+        """Return the voters according to the most up-to-date machine."""
+        cores = [m.process.core for m in self.machines.values() if m.process is not None]
+        newest = max(cores, key=lambda core: core.state.index, default=None)
         known = newest.raft.log.voters if newest is not None else ()
-        return known or self._founders
+        return known or self._initial_voters
 
     def _renew(self, client: Client, worker: Worker) -> None:
         if worker.held:
             client.send(Renew(tuple(worker.held)))
-        self._world.events.call_later(RENEW_EVERY_S, self._renew, client, worker)
+        self._context.events.call_later(RENEW_INTERVAL_S, self._renew, client, worker)
 
     def heal(self) -> None:
-        """All faults have ended by now; whoever is still down comes back."""
-        self._world.trace.add_event("fault", "all have ended for good")
+        """Restart any machines that are still down once all faults have ended."""
+        self._context.trace.add_event("fault", "all faults have ended")
         for machine in self.machines.values():
             machine.start()
-        self._world.monitor.on_heal(tuple(self.machines))
+        self._context.monitor.on_heal(tuple(self.machines))
 
     def finish(self) -> None:
-        """Compare what everybody has at the end. Raises Violation."""
-        hosts = {n: m.process.core for n, m in self.machines.items() if m.process is not None}
-        self._world.monitor.check_final_state({name: host.state for name, host in hosts.items()})
-        trace = self._world.trace
-        for name, host in hosts.items():
-            state = host.state
+        """Check the final state of every node. Raises Violation."""
+        cores = {n: m.process.core for n, m in self.machines.items() if m.process is not None}
+        self._context.monitor.check_final_state({name: core.state for name, core in cores.items()})
+        trace = self._context.trace
+        for name, core in cores.items():
+            state = core.state
             trace.add_event(name, f"ends with {state.index} entries, digest {state.digest()[:16]}")
-        # Equal for two runs only if every draw and every delay before it was.
+        # Two runs match here only if all their random draws and delays matched.
         trace.add_event(
             "run",
-            f"{self._world.events.scheduled_count} actions, {self._world.network.rng_fingerprint():016x}",
+            f"{self._context.events.scheduled_count} actions, "
+            f"{self._context.network.rng_fingerprint():016x}",
         )
 
 
-def _machine_in(at: TracebackType | None) -> str | None:
-    """The machine whose code the innermost of these frames runs for."""
+def _find_failing_machine(tb: TracebackType | None) -> str | None:
+    """Return the name of the machine in the innermost traceback frame that has one."""
     node: str | None = None
-    while at is not None:
-        here = at.tb_frame.f_locals.get("self")
-        node = here.name if isinstance(here, Machine | Process) else node
-        at = at.tb_next
+    while tb is not None:
+        instance = tb.tb_frame.f_locals.get("self")
+        node = instance.name if isinstance(instance, Machine | Process) else node
+        tb = tb.tb_next
     return node

@@ -1,6 +1,6 @@
-"""What happens in a run: lines for a person who must understand it, and a checksum of them.
+"""The human-readable trace of a simulation and its checksum.
 
-An entry is written `index/term`, a run of them `first..last`.
+An entry is written as `index/term` and a range of entries as `first..last`.
 """
 
 import zlib
@@ -14,7 +14,7 @@ from ringrift.wire.raft import Entry, RaftMessage
 
 
 def format_message(message: RaftMessage) -> str:
-    """One message, without who sends it to whom."""
+    """Format a Raft message, without its sender and recipient."""
     match message:
         case raft.RequestVote():
             kind = "pre " if message.pre else "forced " if message.forced else ""
@@ -22,34 +22,35 @@ def format_message(message: RaftMessage) -> str:
             return f"RequestVote {kind}term {message.term} log {log}"
         case raft.VoteReply():
             pre = "pre " if message.pre else ""
-            verdict = "granted" if message.granted else "refused"
+            verdict = "granted" if message.granted else "rejected"
             return f"VoteReply {pre}term {message.term} {verdict}"
         case raft.Append():
             return (
                 f"Append term {message.term} prev {message.prev_index}/{message.prev_term} "
-                f"{format_entry_range(message.entries)}commit {message.commit} round {message.round}"
+                f"{format_entry_range(message.entries)}commit {message.commit} "
+                f"round {message.round}"
             )
         case raft.AppendReply():
-            said = f"has all up to {message.index}"
+            text = f"match {message.index}"
             if not message.accepted:
-                said = f"refused, may agree at {message.index}/{message.hint_term}"
+                text = f"rejected, hint {message.index}/{message.hint_term}"
             return (
-                f"AppendReply term {message.term} prev {message.prev_index} {said} "
+                f"AppendReply term {message.term} prev {message.prev_index} {text} "
                 f"round {message.round}"
             )
         case raft.SnapshotChunk():
-            final = " (the last)" if message.final else ""
+            final = " (final)" if message.final else ""
             return (
-                f"Snapshot term {message.term} up to {message.index} part {message.number}{final}"
+                f"Snapshot term {message.term} up to {message.index} chunk {message.number}{final}"
             )
         case raft.SnapshotAck():
-            return f"SnapshotAck term {message.term} up to {message.index} wants {message.number}"
+            return f"SnapshotAck term {message.term} up to {message.index} next {message.number}"
         case raft.TimeoutNow():
             return f"TimeoutNow term {message.term}"
 
 
 def format_entry_range(entries: Sequence[Entry]) -> str:
-    """A run of entries with a space behind it, nothing for none."""
+    """Format a range of entries with a trailing space, or return an empty string for no entries."""
     if not entries:
         return ""
     first, last = entries[0], entries[-1]
@@ -64,15 +65,15 @@ def format_hard_state(hard_state: HardState) -> str:
 
 
 Detail = Literal["none", "plain", "verbose"]
-"""Which lines are kept: none, what machines do, or also every message and every client's wish."""
+"""The trace level: nothing, node activity, or node activity plus every message and request."""
 
 
 class Trace:
-    """Lines of virtual time, who, and what; see `Detail` for those that are kept.
+    """A trace whose lines hold the virtual time, the source and a description.
 
-    `event` is for what is rare enough to be told in every run: its lines, kept or not, make up the
-    checksum. The other lines depend on nothing else, so only a trace that is read pays for them:
-    callers look at `plain` and `verbose` before they put words to anything.
+    `add_event` is for infrequent events, which contribute to the checksum at every trace level.
+    Other lines are determined by those events and are needed only for display, so callers check
+    `plain` or `verbose` before formatting them.
     """
 
     def __init__(self, now: Callable[[], float], detail: Detail) -> None:
@@ -82,33 +83,33 @@ class Trace:
         self.checksum = 0
         self._now = now
 
-    def add_event(self, who: str, what: str) -> None:
-        """Tell of something that decides the course of the run."""
-        line = self._line(who, what)
+    def add_event(self, source: str, text: str) -> None:
+        """Record a significant event and include it in the checksum."""
+        line = self._format_line(source, text)
         self.checksum = zlib.crc32(line.encode(), self.checksum)
         if self.plain:
             self.lines.append(line)
 
-    def add_detail(self, who: str, what: str) -> None:
-        """Tell of something that follows from what was told."""
-        self.lines.append(self._line(who, what))
+    def add_detail(self, source: str, text: str) -> None:
+        """Record a line that does not affect the checksum."""
+        self.lines.append(self._format_line(source, text))
 
-    def _line(self, who: str, what: str) -> str:
-        return f"{self._now():10.5f}  {who:<8}  {what}"
+    def _format_line(self, source: str, text: str) -> str:
+        return f"{self._now():10.5f}  {source:<8}  {text}"
 
 
 def format_entry(entry: Entry) -> str:
-    """An entry as `index/term Command`, with the session and number that it was asked under."""
+    """Format an entry as `index/term Command`, followed by its session and sequence number."""
     command = decode_command(entry.command)
-    words = f"{entry.index}/{entry.term} {type(command).__name__}"
+    text = f"{entry.index}/{entry.term} {type(command).__name__}"
     if isinstance(command, ChangeVoters):
-        words += f" {'+'.join(entry.voters or ())}"
-    return f"{words} ({entry.session}, {entry.seq})" if entry.session else words
+        text += f" {'+'.join(entry.voters or ())}"
+    return f"{text} ({entry.session}, {entry.seq})" if entry.session else text
 
 
 def summarize_entries(entries: tuple[Entry, ...]) -> str:
-    """Entries in one run: what the first ones say, and up to where they go."""
-    said = ", ".join(format_entry(entry) for entry in entries[:3])
+    """Format the first three entries and the position of the last."""
+    text = ", ".join(format_entry(entry) for entry in entries[:3])
     if len(entries) <= 3:
-        return said
-    return f"{said}, … {entries[-1].index}/{entries[-1].term}"
+        return text
+    return f"{text}, … {entries[-1].index}/{entries[-1].term}"

@@ -1,4 +1,4 @@
-"""What simulated clients wish: workers that add, claim and end work, readers and operators."""
+"""Workloads for simulated clients: workers, readers and operators."""
 
 import random
 from collections.abc import Callable
@@ -24,23 +24,23 @@ from ringrift.wire.raft import NO_SESSION, Voters
 
 CONFIG = "hex8_2p"
 WORK = SelfplayWork(8, 8, 8, 16, 8, 8, 4, 0.25)
-MOST_QUEUED = 30
-FEWEST_VOTERS = 3
-TROUBLED_PACE_S = 1.2
+MAX_QUEUED = 30
+MIN_VOTERS = 3
+PARTITIONED_INTERVAL_S = 1.2
 
 
 class Worker:
-    """Opens a session, joins by a token, and then does a bit of everything with work items.
+    """A workload that opens a session, joins with a token and exercises the work queue.
 
-    Some depend on others, are meant for itself, are failed and so kept from it, cancelled, retried.
-    Now and then it forgets what it holds (the lease must run out), falls silent for long enough to
-    lose its session, or starts a new life. Then the old one may still say something.
+    It creates items with dependencies and target nodes, and claims, completes, fails, cancels and
+    retries them. Occasionally it abandons a claim, idles until its session expires, or restarts.
+    After a restart it sends one late command from the previous boot.
     """
 
-    def __init__(self, name: str, rng: random.Random, pace: float) -> None:
+    def __init__(self, name: str, rng: random.Random, interval: float) -> None:
         self.name = name
         self.held: list[ClaimKey] = []
-        self._rng, self._pace = rng, pace
+        self._rng, self._interval = rng, interval
         self._boot = 1
         self._session: int | None = None
         self._seq = 0
@@ -48,112 +48,112 @@ class Worker:
         self._games = 0
         self._todo: list[c.Command] = []
         self._queued = 0
-        self._made: list[int] = []
-        self._last_words: Propose | None = None
-        self._speaks_late = False
+        self._recent_items: list[int] = []
+        self._stale_request: Propose | None = None
+        self._sent_stale_request = False
 
-    def pause(self) -> float:
+    def next_delay(self) -> float:
         if self._rng.random() < 0.004:
             return self._rng.uniform(14.0, 25.0)
-        return self._rng.expovariate(1.0 / self._pace)
+        return self._rng.expovariate(1.0 / self._interval)
 
-    def next_wish(self) -> RequestBody | None:
-        rng, self._speaks_late = self._rng, False
+    def next_request(self) -> RequestBody | None:
+        rng, self._sent_stale_request = self._rng, False
         if self._session is None:
             opened = c.OpenSession(owner=self.name, boot=self._boot)
             return Propose(NO_SESSION, 0, c.encode_command(opened))
         if not self._member:
-            self._todo = self._coming_in()
+            self._todo = self._make_join_commands()
             self._member = True
-        if self._last_words is not None:
-            words, self._last_words, self._speaks_late = self._last_words, None, True
-            return words
+        if self._stale_request is not None:
+            stale, self._stale_request, self._sent_stale_request = self._stale_request, None, True
+            return stale
         if not self._todo and rng.random() < 0.15:
             return Read()
-        command = self._todo.pop(0) if self._todo else self._command()
+        command = self._todo.pop(0) if self._todo else self._choose_command()
         if command is None:
             return None
         self._seq += 1
         return Propose(self._session, self._seq, c.encode_command(command))
 
-    def told(self, told: Response) -> None:
-        match told.result:
+    def on_response(self, response: Response) -> None:
+        match response.result:
             case SessionOpened(session=session):
                 self._session, self._seq = session, 0
-            case SessionLost() if not self._speaks_late:
+            case SessionLost() if not self._sent_stale_request:
                 self._session = None
             case Queued(item=item):
                 self._queued += 1
-                self._made = [*self._made[-7:], item]
+                self._recent_items = [*self._recent_items[-7:], item]
             case Claimed(claim=claim, items=items):
                 self.held += [(item, claim) for item in items]
                 self._queued = max(0, self._queued - len(items))
             case _:
                 pass
 
-    def _coming_in(self) -> list[c.Command]:
-        """What makes it a member; in a later life all but the last finds its effect in place."""
-        hashes = (sha256(f"{it} of {self.name}".encode()) for it in ("token", "key"))
+    def _make_join_commands(self) -> list[c.Command]:
+        """Return the commands that join the cluster. On later boots most have no effect."""
+        hashes = (sha256(f"{label} of {self.name}".encode()) for label in ("token", "key"))
         token, key = (hashed.hexdigest() for hashed in hashes)
         return [
             c.CreateToken(token=token, role="node", lifetime_s=900, by=self.name),
             c.AdmitMember(token=token, member=self.name, name=self.name, key=key, by=self.name),
-            self._join(key),
+            self._make_join_command(key),
             c.SetConfigMode(config=CONFIG, mode="active", by=self.name),
         ]
 
-    def _join(self, key: str) -> c.JoinMember:
-        life = Boot(
+    def _make_join_command(self, key: str) -> c.JoinMember:
+        boot = Boot(
             boot=self._boot,
             nonce=f"{self._boot:032x}",
             version="1",
             supports=formats.NEWEST,
             abilities=Abilities(kinds=("selfplay",), slots=2, cores=2, memory_bytes=0),
         )
-        return c.JoinMember(node=self.name, name=self.name, life=life, key=key)
+        return c.JoinMember(node=self.name, name=self.name, life=boot, key=key)
 
-    def _command(self) -> c.Command | None:
+    def _choose_command(self) -> c.Command | None:
         rng = self._rng
         draw = rng.random()
         if draw < 0.005 and self._session is not None:
-            words = c.encode_command(_more_work(50))
-            self._last_words = Propose(self._session, self._seq + 1, words)
+            stale = c.encode_command(_make_add_work(50))
+            self._stale_request = Propose(self._session, self._seq + 1, stale)
             self._boot, self._session, self._member = self._boot + 1, None, False
             self.held.clear()
             return None
         if self.held and draw < 0.55:
-            return self._end(*self.held.pop(rng.randrange(len(self.held))))
-        if draw < 0.75 and self._queued < MOST_QUEUED:
-            return self._adds()
-        if draw < 0.78 and self._made:
-            item = rng.choice(self._made)
+            return self._finish_claim(*self.held.pop(rng.randrange(len(self.held))))
+        if draw < 0.75 and self._queued < MAX_QUEUED:
+            return self._choose_new_work()
+        if draw < 0.78 and self._recent_items:
+            item = rng.choice(self._recent_items)
             self._todo.append(c.RetryWork(item=item, by=self.name))
             return c.CancelWork(item=item, by=self.name)
         return c.ClaimWork(node=self.name, boot=self._boot, kinds=("selfplay",), slots=2)
 
-    def _adds(self) -> c.AddWork:
+    def _choose_new_work(self) -> c.AddWork:
         rng = self._rng
-        depends = self._made and rng.random() < 0.2
-        return _more_work(
+        depends = self._recent_items and rng.random() < 0.2
+        return _make_add_work(
             rng.choice((50, 60)),
-            depends_on=(rng.choice(self._made),) if depends else (),
+            depends_on=(rng.choice(self._recent_items),) if depends else (),
             target=self.name if rng.random() < 0.1 else None,
         )
 
-    def _end(self, item: int, claim: int) -> c.Command | None:
+    def _finish_claim(self, item: int, claim: int) -> c.Command | None:
         draw = self._rng.random()
         if draw < 0.15:
-            return None  # forgotten: nobody renews it any more
+            return None  # abandon the claim, so that its lease expires
         if draw < 0.25:
-            return c.FailWork(item=item, claim=claim, reason="it stumbled")
+            return c.FailWork(item=item, claim=claim, reason="job crashed")
         if draw < 0.35:
-            return c.ReturnWork(item=item, claim=claim, reason="it drains")
+            return c.ReturnWork(item=item, claim=claim, reason="preempted")
         self._todo.append(
             c.CompleteWork(item=item, claim=claim, outcome=SelfplayOutcome(8, 100, 1.0))
         )
-        return c.RegisterShard(item=item, claim=claim, shard=self._shard())
+        return c.RegisterShard(item=item, claim=claim, shard=self._make_shard())
 
-    def _shard(self) -> ShardFacts:
+    def _make_shard(self) -> ShardFacts:
         number, self._games = self._games, self._games + 8
         return ShardFacts(
             sha256=f"{self._rng.getrandbits(256):064x}",
@@ -170,65 +170,67 @@ class Worker:
 
 
 class Reader:
-    """Reads from whoever answered last, while it does: a leader that is none any more keeps it."""
+    """A read-only workload. It stays with one node while that responds, even a stale leader."""
 
-    def __init__(self, rng: random.Random, pace: float) -> None:
-        self._rng, self._pace = rng, pace
+    def __init__(self, rng: random.Random, interval: float) -> None:
+        self._rng, self._interval = rng, interval
 
-    def pause(self) -> float:
-        return self._rng.expovariate(1.0 / self._pace)
+    def next_delay(self) -> float:
+        return self._rng.expovariate(1.0 / self._interval)
 
-    def next_wish(self) -> RequestBody:
+    def next_request(self) -> RequestBody:
         return Read()
 
-    def told(self, told: Response) -> None:
+    def on_response(self, response: Response) -> None:
         pass
 
 
 class Operator:
-    """Adds and removes voters one by one, and hands leadership over; more often amid trouble.
+    """A workload that changes voters and transfers leadership, more often during partitions.
 
-    Sometimes it changes its mind at once: then two voters were told to campaign.
+    It sometimes requests two transfers back to back, so that two voters campaign.
     """
 
     def __init__(
         self,
         rng: random.Random,
-        world: SimulationContext,
+        context: SimulationContext,
         voters: Callable[[], Voters],
-        pace: float,
+        interval: float,
     ) -> None:
-        self._rng, self._world, self._voters, self._pace = rng, world, voters, pace
-        self._hands_over, self._restless = False, rng.uniform(0.1, 0.7)
+        self._rng, self._context, self._voters, self._interval = rng, context, voters, interval
+        self._transferring, self._transfer_probability = False, rng.uniform(0.1, 0.7)
 
-    def pause(self) -> float:
-        if self._hands_over and self._rng.random() < 0.6:
+    def next_delay(self) -> float:
+        if self._transferring and self._rng.random() < 0.6:
             return 0.0
-        pace = (
-            min(self._pace, TROUBLED_PACE_S) if self._world.network.is_partitioned else self._pace
+        interval = (
+            min(self._interval, PARTITIONED_INTERVAL_S)
+            if self._context.network.is_partitioned
+            else self._interval
         )
-        return self._rng.expovariate(1.0 / pace)
+        return self._rng.expovariate(1.0 / interval)
 
-    def next_wish(self) -> RequestBody | None:
+    def next_request(self) -> RequestBody | None:
         rng, voters = self._rng, self._voters()
-        self._hands_over = rng.random() < self._restless
-        if self._hands_over:
+        self._transferring = rng.random() < self._transfer_probability
+        if self._transferring:
             return TransferLeadership(rng.random())
-        others = [node for node in self._world.machines if node not in voters]
+        others = [node for node in self._context.machines if node not in voters]
         changed = set(voters)
-        if others and (len(voters) <= FEWEST_VOTERS or rng.random() < 0.6):
+        if others and (len(voters) <= MIN_VOTERS or rng.random() < 0.6):
             changed.add(rng.choice(others))
-        elif len(voters) > FEWEST_VOTERS:
+        elif len(voters) > MIN_VOTERS:
             changed.remove(rng.choice(voters))
         else:
             return None
         return Reconfigure(tuple(sorted(changed)), c.encode_command(c.ChangeVoters()))
 
-    def told(self, told: Response) -> None:
+    def on_response(self, response: Response) -> None:
         pass
 
 
-def _more_work(
+def _make_add_work(
     priority: int, depends_on: tuple[int, ...] = (), target: str | None = None
 ) -> c.AddWork:
     return c.AddWork(

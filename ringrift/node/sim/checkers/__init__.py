@@ -1,16 +1,16 @@
-"""The rules that no run of a cluster may break, as observers that a simulation reports to.
+"""Invariant checkers for simulated clusters.
 
-    watch = Observer(now, voters)          `now` returns virtual seconds; `voters` found the cluster
-
-Every call of it and of its parts may raise `Violation`. Calls come in the order in which things
-happen: that order, not the clock, is what "before" means. Each costs O(1) or O(log n), a few
+The simulation reports events to an `InvariantMonitor`, and any call may raise `Violation`. Event
+order is defined by call order, not by timestamps. Each call is O(1) or O(log n) and takes a few
 microseconds.
 
-`observer` spreads what nodes and clients do over the rules: `raft` (one leader, and of each node
-one vote, a term; what is acknowledged and counted; changes of voters; no claim ends early),
-`history` (decided entries never change, are applied in order, stay durable; equal digests), `work`,
-and `clients` (commands run once, answers last and agree with real time, nothing is stuck after
-healing). An entry is judged by itself when a node applies it first; on every other node it is only
-compared with that. `tally` counts what happened, by itself but for `torn_tails` and
-`full_disk_recoveries`, which the simulation adds to `watch.tally`.
+    monitor  dispatches events to the checkers and counts coverage
+    raft     elections, acknowledgements, commits, membership changes and leases
+    history  committed entries are immutable, ordered and durable; state digests match
+    work     claims, dependencies and exactly-once effects
+    clients  sessions, linearizability and liveness
+
+An entry is fully checked when the first node applies it. Other nodes are only compared with that
+result. The monitor maintains all coverage counts except `torn_tails` and `full_disk_recoveries`,
+which the simulation increments.
 """

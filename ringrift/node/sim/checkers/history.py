@@ -1,7 +1,7 @@
-"""The one history of decided entries, the client's side of a run, and what a broken rule raises.
+"""The canonical history of committed entries, client operations and invariant violations.
 
-What an entry did anywhere first is what it must do everywhere: nodes are compared with the history,
-never with each other.
+The first application of an entry defines its result. Nodes are compared with this history rather
+than with each other.
 """
 
 from collections.abc import Callable, Sequence
@@ -14,10 +14,10 @@ from ringrift.node.state.results import Applied
 from ringrift.wire.raft import Entry
 
 Now = Callable[[], float]
-"""Virtual time in seconds."""
+"""A function that returns the virtual time in seconds."""
 
 CLUSTER = "the cluster"
-"""Stands for the node where no single one is to blame."""
+"""The node name used for violations that no single node caused."""
 
 Rule = Literal[
     "one leader a term",
@@ -58,8 +58,11 @@ Rule = Literal[
 
 
 @dataclass(eq=False)
-class Violation(Exception):  # noqa: N818 - it is a finding about others, not an error of its own
-    """A rule was broken: which, on which node, at what virtual time, and how in one sentence."""
+class Violation(Exception):  # noqa: N818 - a finding about the system under test
+    """An invariant violation, with its node, virtual time and description.
+
+    `rule` is a stable identifier that appears in JSON output; see docs/simulation.md.
+    """
 
     rule: Rule
     node: str
@@ -71,13 +74,13 @@ class Violation(Exception):  # noqa: N818 - it is a finding about others, not an
 
 
 def wrap_unexpected_error(error: Exception, node: str, at: float) -> Violation:
-    """The violation that lies in an exception of production code, whatever it is."""
-    words = f"{type(error).__name__}: {error}".rstrip(": ")
-    return Violation("nothing unexpected is raised", node, at, words)
+    """Convert an exception raised by production code to a violation."""
+    message = f"{type(error).__name__}: {error}".rstrip(": ")
+    return Violation("nothing unexpected is raised", node, at, message)
 
 
 def unwrap_error_group(error: Exception) -> Exception:
-    """The violation in a group of errors, or else the first of them."""
+    """Return the first violation in an exception group, or else its first exception."""
     match error:
         case ExceptionGroup(exceptions=errors):
             inner = [unwrap_error_group(each) for each in errors]
@@ -87,7 +90,7 @@ def unwrap_error_group(error: Exception) -> Exception:
 
 
 class Write(NamedTuple):
-    """A command as its client sends it; (session, seq) names it in every retry."""
+    """A command as sent by a client. (session, seq) identifies it across retries."""
 
     session: int
     seq: int
@@ -96,11 +99,13 @@ class Write(NamedTuple):
 
 @dataclass(slots=True)
 class Operation:
-    """One wish of one client; `write` is None for a read.
+    """A client operation.
 
-    `floor` is the highest index that any client had been told when this was called. `resent_term`
-    is the newest term that anybody led when it was last sent again (0: it was sent once).
-    `returned` ends it.
+    Attributes:
+        write: The command, or None for a read.
+        floor: The highest index returned to any client before this operation started.
+        resent_term: The latest leader's term at the last retry, or 0 if never retried.
+        returned: Whether the operation has completed.
     """
 
     id: int
@@ -118,7 +123,7 @@ class Operation:
 
 @dataclass(frozen=True, slots=True)
 class CommittedEntry:
-    """An entry as it is judged once: when `node` applied it before all others."""
+    """A committed entry and the first node to apply it."""
 
     node: str
     applied: Applied
@@ -130,115 +135,114 @@ class CommittedEntry:
 
 
 class History:
-    """Decided entries with their results; per node, its applied index and the highest it ever had.
+    """Committed entries and their results, with each node's current and highest applied index.
 
-    Nodes report `started` before anything else, at every start.
+    After every boot, a node must call `on_start` before reporting anything else.
     """
 
     def __init__(self, now: Now) -> None:
         self._now = now
-        self._decided: list[Applied] = []
+        self._committed: list[Applied] = []
         self._digests: dict[int, tuple[str, str]] = {}
         self._applied: dict[str, int] = {}
-        self._reached: dict[str, int] = {}
+        self._max_applied: dict[str, int] = {}
 
     @property
     def length(self) -> int:
         """Index of the newest entry that any node applied."""
-        return len(self._decided)
+        return len(self._committed)
 
     def at(self, index: int) -> Applied | None:
-        """What was decided at an index, None where nobody has applied anything yet."""
-        return self._decided[index - 1] if 0 < index <= len(self._decided) else None
+        """Return the entry committed at `index`, or None if no node has applied it yet."""
+        return self._committed[index - 1] if 0 < index <= len(self._committed) else None
 
     def applied_index(self, node: str) -> int:
         return self._applied[node]
 
     def on_start(self, node: str, origin: SnapshotMetadata, log: Sequence[Entry]) -> None:
-        """A life begins with a snapshot that ends at `origin` and the recovered `log` after it."""
+        """Check the snapshot (`origin`) and log that a node recovered at startup."""
         self._check_origin(node, origin)
-        reached = self._reached.get(node, 0)
+        max_applied = self._max_applied.get(node, 0)
         last = log[-1].index if log else origin.index
-        if last < reached:
-            text = f"its log ends at {last} after a restart, but it had applied {reached}."
+        if last < max_applied:
+            text = f"log ends at {last} after a restart, but entry {max_applied} had been applied."
             raise Violation("applied entries are durable", node, self._now(), text)
         for entry in log:
-            if entry.index > reached:
+            if entry.index > max_applied:
                 break
-            decided = self.at(entry.index)
-            if decided is None or decided.entry != entry:
-                text = f"entry {entry.index} of its recovered log is not the one it had applied."
+            committed = self.at(entry.index)
+            if committed is None or committed.entry != entry:
+                text = f"recovered entry {entry.index} differs from the entry that was applied."
                 raise Violation("applied entries are durable", node, self._now(), text)
         self._applied[node] = origin.index
-        self._reached[node] = max(reached, origin.index)
+        self._max_applied[node] = max(max_applied, origin.index)
 
     def on_snapshot_install(self, node: str, origin: SnapshotMetadata) -> None:
-        """A snapshot from elsewhere took the place of the node's state and log."""
+        """Check a received snapshot that replaced a node's state and log."""
         if origin.index <= self._applied[node]:
             text = (
-                f"it installed a snapshot up to {origin.index} "
-                f"when it had applied {self._applied[node]}."
+                f"installed a snapshot at {origin.index} after applying entry "
+                f"{self._applied[node]}."
             )
             raise Violation("applied in order", node, self._now(), text)
         self._check_origin(node, origin)
         self._applied[node] = origin.index
-        self._reached[node] = max(self._reached[node], origin.index)
+        self._max_applied[node] = max(self._max_applied[node], origin.index)
 
     def on_truncate(self, node: str, after_index: int) -> None:
-        reached = self._reached[node]
-        if after_index < reached:
-            text = f"it forgets its log after {after_index}, but it had applied {reached}."
+        max_applied = self._max_applied[node]
+        if after_index < max_applied:
+            text = (
+                f"truncated the log after {after_index}, but entry {max_applied} had been applied."
+            )
             raise Violation("applied entries are not truncated", node, self._now(), text)
 
     def on_apply(self, node: str, applied: Applied) -> bool:
-        """Compare with the history; True when this is the first time that anybody applied it."""
+        """Check an applied entry against the history and return whether it is new."""
         index = applied.entry.index
-        if index != self._applied[node] + 1 or index > len(self._decided) + 1:
-            text = f"it applied entry {index} after entry {self._applied[node]}."
+        if index != self._applied[node] + 1 or index > len(self._committed) + 1:
+            text = f"applied entry {index} after entry {self._applied[node]}."
             raise Violation("applied in order", node, self._now(), text)
-        new = index > len(self._decided)
+        new = index > len(self._committed)
         if new:
-            self._decided.append(applied)
-        elif self._decided[index - 1] != applied:
-            raise self._different(node, applied)
+            self._committed.append(applied)
+        elif self._committed[index - 1] != applied:
+            raise self._make_divergence_violation(node, applied)
         self._applied[node] = index
-        if index > self._reached[node]:
-            self._reached[node] = index
+        if index > self._max_applied[node]:
+            self._max_applied[node] = index
         return new
 
     def check_digest(self, node: str, index: int, digest: str) -> None:
-        """The digest of a node's state after entry `index`."""
+        """Check that a node's state digest at `index` matches that of other nodes."""
         first, known = self._digests.setdefault(index, (node, digest))
         if known != digest:
-            text = f"its state after entry {index} differs from that of {first}."
+            text = f"state after entry {index} differs from the state on {first}."
             raise Violation("states equal at equal index", node, self._now(), text)
 
     def _check_origin(self, node: str, origin: SnapshotMetadata) -> None:
-        decided = self.at(origin.index)
-        if origin.index and (decided is None or decided.entry.term != origin.term):
-            text = (
-                f"its snapshot ends at entry {origin.index} of term {origin.term}, "
-                "which was not decided."
-            )
+        committed = self.at(origin.index)
+        if origin.index and (committed is None or committed.entry.term != origin.term):
+            text = f"snapshot ends at uncommitted entry {origin.index} of term {origin.term}."
             raise Violation("a snapshot is of the decided history", node, self._now(), text)
 
-    def _different(self, node: str, applied: Applied) -> Violation:
+    def _make_divergence_violation(self, node: str, applied: Applied) -> Violation:
         index = applied.entry.index
-        first = self._decided[index - 1]
+        first = self._committed[index - 1]
         if applied.entry != first.entry:
             text = (
-                f"it applied {_named(applied.entry)} at index {index}, "
-                f"where {_named(first.entry)} was decided."
+                f"applied {_describe_entry(applied.entry)} at index {index}, but "
+                f"{_describe_entry(first.entry)} was committed."
             )
             return Violation("committed entries never change", node, self._now(), text)
         text = (
-            f"entry {index} gave {applied.result} first run at {applied.first_index}, "
-            f"elsewhere {first.result} first run at {first.first_index}, or other events."
+            f"entry {index} has a different result or events: got {applied.result} (first run at "
+            f"{applied.first_index}), expected {first.result} (first run at {first.first_index})."
         )
         return Violation("states equal at equal index", node, self._now(), text)
 
 
-def _named(entry: Entry) -> str:
+def _describe_entry(entry: Entry) -> str:
     voters = "" if entry.voters is None else f", voters {'+'.join(entry.voters)}"
     return (
         f"({entry.session}, {entry.seq}) of term {entry.term}{voters}, "
