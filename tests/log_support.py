@@ -1,4 +1,4 @@
-"""Logs written by hand."""
+"""Helpers that build Raft logs on an in-memory disk."""
 
 import random
 
@@ -20,7 +20,7 @@ def recover(disk: MemoryDisk, sealed: int = 0, segment_bytes: int = 400) -> Log:
 
 
 def write_log(batches: list[int], seed: int = 0, segment_bytes: int = 400) -> MemoryDisk:
-    """A disk with a log of synced batches of those sizes."""
+    """Return a disk whose log was written and synced in batches of the given sizes."""
     disk = MemoryDisk(random.Random(seed))
     log = recover(disk, segment_bytes=segment_bytes)
     for size in batches:

@@ -1,4 +1,4 @@
-"""A cluster of one voter, as most tests need it."""
+"""A single-voter cluster for tests."""
 
 import random
 
@@ -17,7 +17,7 @@ async def open_single_voter(
     cluster_id: str,
     limits: Limits | None = None,
 ) -> Voter:
-    """Open the sole voter of a directory, founding its cluster there when it is empty."""
+    """Open a single voter, bootstrapping the cluster if the disk is empty."""
     return await Voter.open(
         disk,
         clock,

@@ -1,4 +1,4 @@
-"""One member's directory, written to and started anew by hand."""
+"""Helpers that build and recover a voter's storage on an in-memory disk."""
 
 import random
 
@@ -27,7 +27,7 @@ def recover(disk: MemoryDisk, segment_bytes: int = 400) -> tuple[Storage, Recove
 
 
 def make_empty_storage(seed: int = 0, segment_bytes: int = 400) -> tuple[CrashingDisk, Storage]:
-    """A member that knows nothing yet."""
+    """Return the disk and storage of a newly joined member."""
     disk = make_disk(seed)
     bootstrap_empty_storage(disk, CLUSTER_ID, "a")
     return disk, recover(disk, segment_bytes)[0]
@@ -42,7 +42,7 @@ def make_entries(first: int, last: int, term: int = 1, size: int = 30) -> tuple[
 def make_storage(
     last: int, seed: int = 0, segment_bytes: int = 400
 ) -> tuple[CrashingDisk, Storage]:
-    """A member with synced entries 1 to `last` of term 1, in many segments."""
+    """Return storage with synced entries 1 to `last` of term 1, spread over small segments."""
     disk, storage = make_empty_storage(seed, segment_bytes)
     storage.write(Ready(1, HardState(1, "a")))
     for index in range(1, last + 1):
@@ -63,11 +63,11 @@ def store_snapshot(storage: Storage, index: int, term: int = 1) -> None:
         assert storage.store_chunk(index, number, chunk, final=number == len(chunks) - 1)
 
 
-def expect_recovery_error(disk: MemoryDisk, incarnation: str = CLUSTER_ID, node: str = "a") -> str:
+def expect_recovery_error(disk: MemoryDisk, cluster_id: str = CLUSTER_ID, node: str = "a") -> str:
     before = {name: disk.read(name) for name in disk.names()}
-    with pytest.raises(LogCorruptError) as refused:
-        Storage.recover(disk, incarnation, node, 400)
+    with pytest.raises(LogCorruptError) as caught:
+        Storage.recover(disk, cluster_id, node, 400)
     assert {name: disk.read(name) for name in disk.names()} == before
-    sentence = str(refused.value)
-    assert sentence.endswith(".") and "\n" not in sentence and ".;" not in sentence
-    return sentence
+    message = str(caught.value)
+    assert message.endswith(".") and "\n" not in message and ".;" not in message
+    return message

@@ -1,4 +1,4 @@
-"""What is said to be on the disk outlasts a loss of power, and what was removed stays away."""
+"""Acknowledged writes and deletions survive power loss."""
 
 import datetime as dt
 import hashlib
@@ -19,24 +19,24 @@ SHA256 = hashlib.sha256(CONTENT).hexdigest()
 
 
 @pytest.mark.parametrize("how", ["take", "adopt"])
-def test_a_blob_in_the_store(tmp_path: Path, power: PowerLoss, how: str) -> None:
+def test_stored_blob_is_durable(tmp_path: Path, power: PowerLoss, how: str) -> None:
     store = BlobStore(tmp_path / "blobs")
     source = store.new_incoming_path(SHA256)
     source.write_bytes(CONTENT)
-    # As a life leaves it that is killed before it has synced what it made.
+    # Simulate an earlier process that created the directory but was killed before syncing it.
     store.path(SHA256).parent.mkdir()
     if how == "take":
         store.add(source, SHA256, len(CONTENT))
     else:
         store.commit(source, SHA256)
     assert BlobStore(power.copy_durable_state() / "blobs").verify(SHA256).read_bytes() == CONTENT
-    # At no moment does something else lie under its name.
-    for cut in power.copy_crash_states():
-        found = BlobStore(cut / "blobs")
+    # The blob's path never holds partial content.
+    for crashed in power.copy_crash_states():
+        found = BlobStore(crashed / "blobs")
         assert not found.has(SHA256) or found.verify(SHA256)
 
 
-def test_unfinished_games_once_and_never_twice(tmp_path: Path, power: PowerLoss) -> None:
+def test_unfinished_games_are_saved_and_removed_durably(tmp_path: Path, power: PowerLoss) -> None:
     path = tmp_path / "kept" / "carry"
     batch.write_carry(path, "hex8_2p", [])
     assert batch.read_carry(power.copy_durable_state() / "kept" / "carry", "hex8_2p") == []
@@ -44,7 +44,7 @@ def test_unfinished_games_once_and_never_twice(tmp_path: Path, power: PowerLoss)
     assert list((power.copy_durable_state() / "kept").iterdir()) == []
 
 
-def test_credentials_and_their_renewal(tmp_path: Path, power: PowerLoss) -> None:
+def test_credential_renewal_is_atomic_and_durable(tmp_path: Path, power: PowerLoss) -> None:
     def chain(data: Path) -> list[x509.Certificate] | None:
         found = credentials.read(data / "tls")
         return found and found.chain
@@ -59,11 +59,13 @@ def test_credentials_and_their_renewal(tmp_path: Path, power: PowerLoss) -> None
     second = first.with_chain(certificates.encode_certificates(later, first.signer.certificate))
     credentials.write(tmp_path / "data" / "tls", second)
     assert chain(power.copy_durable_state() / "data") == second.chain
-    for cut in power.copy_crash_states():
-        assert chain(cut / "data") in (None, first.chain, second.chain)
+    for crashed in power.copy_crash_states():
+        assert chain(crashed / "data") in (None, first.chain, second.chain)
 
 
-def test_a_file_that_is_named_by_its_hash(tmp_path: Path, power: PowerLoss) -> None:
-    made = artifacts.write_artifact(tmp_path / "models", "weights", lambda out: out.write(CONTENT))
-    left = power.copy_durable_state() / made.path.relative_to(tmp_path)
-    assert artifacts.read_artifact(left, SHA256) == CONTENT
+def test_artifact_is_durable(tmp_path: Path, power: PowerLoss) -> None:
+    artifact = artifacts.write_artifact(
+        tmp_path / "models", "weights", lambda out: out.write(CONTENT)
+    )
+    survivor = power.copy_durable_state() / artifact.path.relative_to(tmp_path)
+    assert artifacts.read_artifact(survivor, SHA256) == CONTENT

@@ -1,4 +1,4 @@
-"""A cluster of nodes without a protocol: one true state, applied and reported node by node."""
+"""A fake cluster for checker tests: one reference state, reported node by node."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -17,11 +17,11 @@ from ringrift.wire.events import AnyEvent
 from ringrift.wire.raft import Entry, Voters
 
 VOTERS = ("a", "b", "c")
-BLANK = c.encode_command(c.NoOp())
+NOOP_COMMAND = c.encode_command(c.NoOp())
 
 
 class Clock:
-    """Virtual time that a test sets."""
+    """A manually set virtual clock."""
 
     def __init__(self) -> None:
         self.at = 0.0
@@ -32,11 +32,11 @@ class Clock:
 
 @contextmanager
 def expect_violation(rule: Rule, node: str | None = None) -> Iterator[None]:
-    """Expect exactly this rule to be found broken (on that node)."""
-    with pytest.raises(Violation) as found:
+    """Expect a violation of `rule`, optionally on a specific node."""
+    with pytest.raises(Violation) as caught:
         yield
-    assert found.value.rule == rule, found.value
-    assert node is None or found.value.node == node, found.value
+    assert caught.value.rule == rule, caught.value
+    assert node is None or caught.value.node == node, caught.value
 
 
 def make_applied(
@@ -51,14 +51,14 @@ def make_applied(
     first: int | None = None,
     events: tuple[AnyEvent, ...] = (),
 ) -> Applied:
-    """An applied entry of a test's choosing, right or wrong."""
+    """Build an arbitrary applied entry, which need not be valid."""
     data = c.encode_command(command or c.NoOp())
     entry = Entry(index, term, 1000, session, seq, data, voters)
     return Applied(entry, first or index, result or Done("nothing"), events)
 
 
 class Cluster:
-    """Nodes a, b and c, all applying one true state; only node "a" unless told otherwise."""
+    """Nodes a, b and c sharing one reference state. By default only node a applies entries."""
 
     def __init__(self) -> None:
         self.clock = Clock()
@@ -71,7 +71,7 @@ class Cluster:
 
     @staticmethod
     def bootstrap() -> "Cluster":
-        """Session 1 open, node "n" a member in life 1, hex8_2p active: entries 1 to 3."""
+        """Apply entries 1 to 3, which open session 1, join node n and activate hex8_2p."""
         cluster = Cluster()
         cluster.apply(c.OpenSession(owner="n", boot=1), 0, 0)
         cluster.apply(join_command("n"), 1, 1)
@@ -85,29 +85,29 @@ class Cluster:
     def commit(
         self, command: c.Command, session: int, seq: int, voters: Voters | None = None
     ) -> Applied:
-        """One more entry of the truth, seen by nobody yet."""
+        """Apply a command to the reference state without reporting it."""
         data = c.encode_command(command)
         entry = Entry(self.state.index + 1, self.term, 1000, session, seq, data, voters)
         self.history.append(self.state.apply(entry))
         return self.history[-1]
 
     def copy_state(self) -> ClusterState:
-        """A copy of the truth that goes on no more."""
+        """Return an independent copy of the reference state."""
         return deepcopy(self.state)
 
     def apply(self, command: c.Command, session: int, seq: int) -> Applied:
-        """One more entry, applied on "a"."""
+        """Commit a command and report that node a applied it."""
         applied = self.commit(command, session, seq)
         self.monitor.on_apply("a", applied)
         return applied
 
     def apply_noops(self, count: int) -> None:
-        """`count` entries without effect, applied on "a"."""
+        """Apply `count` no-op entries on node a."""
         for _ in range(count):
             self.apply(c.NoOp(), 0, 0)
 
     def catch_up(self, *nodes: str) -> None:
-        """Let nodes apply all that they have not applied yet."""
+        """Report that the given nodes applied all remaining entries."""
         for node in nodes:
             for applied in self.history[self.monitor.history.applied_index(node) :]:
                 self.monitor.on_apply(node, applied)

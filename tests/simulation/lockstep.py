@@ -1,7 +1,7 @@
-"""A handful of Raft machines, their disks, and a bag of messages that moves only when told.
+"""A manually stepped Raft cluster for scenario scripts.
 
-`Lockstep` is a driver for scripts: it carries out what each machine wants and writes down a line
-for it. Nothing happens by itself: all machines share one clock, and the script moves it.
+`Lockstep` executes each node's output and records it in a trace. Messages are delivered, and the
+shared clock advances, only when the script requests it.
 """
 
 import random
@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
 import msgspec
-from script_format import applied_words, command_words, read_words, role_words, write_words
+from script_format import format_applied, format_command, format_read, format_role, format_writes
 
 from ringrift.node.raft.core import ChangeRefusedError, InitialState, ProposalDroppedError, Raft
 from ringrift.node.raft.leader import SnapshotReceiver, SnapshotSender
@@ -18,26 +18,26 @@ from ringrift.node.raft.timing import Timing
 from ringrift.node.sim.trace import format_message
 from ringrift.wire.raft import Entry, RaftMessage, SnapshotAck, SnapshotChunk
 
-PARTS = 6
-"""Parts of every snapshot: more than may be under way at once."""
+CHUNK_COUNT = 6
+"""Chunks per snapshot, chosen to exceed the in-flight limit."""
 
 
 class Snapshot(msgspec.Struct, frozen=True, array_like=True):
-    """What was applied up to its origin."""
+    """The commands applied up to `origin`."""
 
     origin: SnapshotMetadata
     state: tuple[str, ...] = ()
 
-    def parts(self) -> list[bytes]:
-        """Its encoding in equal parts."""
+    def chunks(self) -> list[bytes]:
+        """Encode the snapshot as equally sized chunks."""
         data = msgspec.json.encode(self)
-        size = -(-len(data) // PARTS)
-        return [data[n * size : (n + 1) * size] for n in range(PARTS)]
+        size = -(-len(data) // CHUNK_COUNT)
+        return [data[n * size : (n + 1) * size] for n in range(CHUNK_COUNT)]
 
 
 @dataclass(slots=True)
-class Platter:
-    """What a crash leaves: the newest snapshot, and the log whose first entry follows `origin`."""
+class DiskState:
+    """Durable state: the newest snapshot and the log entries after `origin`."""
 
     snapshot: Snapshot
     origin: SnapshotMetadata
@@ -53,30 +53,30 @@ class Platter:
             del self.entries[ready.truncate_after - self.origin.index :]
         self.entries += ready.entries
 
-    def forget(self, after: int) -> None:
-        """Lose what was durable, as a disk that lied about it does."""
+    def lose_entries(self, after: int) -> None:
+        """Drop durable entries, like a disk that ignored an fsync."""
         del self.entries[after - self.origin.index :]
 
-    def begin_after_snapshot(self) -> None:
-        """Forget what the snapshot holds: all, when the log does not contain its last entry."""
+    def compact_to_snapshot(self) -> None:
+        """Compact the log to the snapshot, discarding it entirely if it conflicts."""
         origin = self.snapshot.origin
-        place = origin.index - self.origin.index
+        offset = origin.index - self.origin.index
         terms = [self.origin.term, *(entry.term for entry in self.entries)]
-        fits = place < len(terms) and terms[place] == origin.term
-        self.entries = self.entries[place:] if fits else []
+        fits = offset < len(terms) and terms[offset] == origin.term
+        self.entries = self.entries[offset:] if fits else []
         self.origin = origin
 
 
 @dataclass(slots=True)
 class Server:
-    """One machine and what surrounds it; `raft` is None while it is down.
+    """One node and its driver state. `raft` is None while the node is down.
 
-    `pending` are the writes that are not durable; with `syncs` none stays so. `seen` is the role
-    that the trace has told last.
+    `pending` holds unsynced writes, which are synced immediately if `syncs` is set. `seen` is the
+    last role written to the trace.
     """
 
     name: str
-    platter: Platter
+    disk: DiskState
     raft: Raft | None = None
     boots: int = 0
     syncs: bool = True
@@ -84,13 +84,13 @@ class Server:
     state: list[str] = field(default_factory=list[str])
     outgoing: dict[str, SnapshotSender] = field(default_factory=dict[str, SnapshotSender])
     incoming: SnapshotReceiver = field(default_factory=SnapshotReceiver)
-    parts: list[bytes] = field(default_factory=list[bytes])
+    chunks: list[bytes] = field(default_factory=list[bytes])
     seen: str = ""
 
 
 @dataclass(frozen=True, slots=True)
-class Letter:
-    """A message under way."""
+class Packet:
+    """A message in flight."""
 
     number: int
     sender: str
@@ -103,233 +103,233 @@ class Letter:
 
 @dataclass(frozen=True, slots=True)
 class Line:
-    """A line of the trace. One that tells of a letter's sending is dropped if it also arrives."""
+    """A trace line. A send line is omitted if the same command also delivers the message."""
 
     text: str
     sent: int | None = None
 
 
 class Lockstep:
-    """The cluster of one script. Only what the script says happens."""
+    """The cluster that a script controls."""
 
     def __init__(self, timing: Timing, seed: str) -> None:
         self.timing = timing
         self.now = 0.0
         self.servers: dict[str, Server] = {}
-        self.bag: list[Letter] = []
+        self.in_flight: list[Packet] = []
         self.cuts: set[tuple[str, str]] = set()
-        self.delivered: list[Letter] = []
+        self.delivered: list[Packet] = []
         self._seed = seed
-        self._letters = 0
+        self._packet_count = 0
         self._lines: list[Line] = []
         self._indent = ""
-        self._decided: dict[int, Entry] = {}
+        self._committed: dict[int, Entry] = {}
 
     def take_trace(self) -> list[str]:
-        """The lines since the last call."""
-        arrived = {letter.number for letter in self.delivered}
+        """Return the trace lines since the last call."""
+        arrived = {packet.number for packet in self.delivered}
         lines = [line.text for line in self._lines if line.sent not in arrived]
         self._lines.clear()
         self.delivered.clear()
         return lines
 
-    # Machines.
+    # Nodes.
 
-    def add(self, name: str, platter: Platter) -> None:
-        """Start a machine with what is on a disk."""
-        self.servers[name] = Server(name, platter)
+    def add(self, name: str, disk: DiskState) -> None:
+        """Add and start a node with the given disk state."""
+        self.servers[name] = Server(name, disk)
         self.start(name)
 
     def start(self, name: str) -> None:
-        """Start a machine that is down."""
+        """Start a node that is down."""
         server = self.servers[name]
         assert server.raft is None, f"{name} is up"
         server.boots += 1
-        platter = server.platter
-        platter.begin_after_snapshot()
-        server.state = list(platter.snapshot.state)
+        disk = server.disk
+        disk.compact_to_snapshot()
+        server.state = list(disk.snapshot.state)
         rng = random.Random(f"{self._seed}/{name}/{server.boots}")
-        start = InitialState(platter.hard_state, platter.origin, tuple(platter.entries), b"")
+        start = InitialState(disk.hard_state, disk.origin, tuple(disk.entries), b"")
         server.raft = Raft(name, self.timing, rng, start, self.now)
-        server.seen = role_words(server.raft)
+        server.seen = format_role(server.raft)
 
     def crash(self, name: str) -> None:
-        """Stop a machine; what was not durable is gone, and what waited for it is never sent."""
+        """Stop a node, losing unsynced writes and the messages that were waiting for them."""
         server = self.servers[name]
         server.raft, server.incoming = None, SnapshotReceiver()
         server.pending.clear()
         server.outgoing.clear()
 
-    def up(self, name: str) -> Raft:
-        """The machine of that name, which is not down."""
+    def get_raft(self, name: str) -> Raft:
+        """Return the Raft state machine of a running node."""
         raft = self.servers[name].raft
         assert raft is not None, f"{name} is down"
         return raft
 
-    def act(self, name: str, deed: Callable[[Raft], object]) -> None:
-        """Do something to a machine and carry out what it then wants."""
-        server, raft = self.servers[name], self.up(name)
+    def act(self, name: str, action: Callable[[Raft], object]) -> None:
+        """Call `action` on a node and process the resulting output."""
+        server, raft = self.servers[name], self.get_raft(name)
         try:
-            deed(raft)
+            action(raft)
         except ProposalDroppedError:
-            self._tell(f"{name}  refuses: it may not decide now")
+            self._trace(f"{name}  rejects: not the leader, or transferring leadership")
         except ChangeRefusedError as error:
-            self._tell(f"{name}  refuses: {error}")
-        self._settle(server, raft)
+            self._trace(f"{name}  rejects: {error}")
+        self._drain_ready(server, raft)
 
     def flush(self, name: str) -> None:
-        """Make everything durable that a machine wants to be."""
-        server, raft = self.servers[name], self.up(name)
+        """Sync all of a node's pending writes."""
+        server, raft = self.servers[name], self.get_raft(name)
         self._sync(server, raft)
-        self._settle(server, raft)
+        self._drain_ready(server, raft)
 
     def compact(self, name: str, index: int) -> None:
-        """Take a snapshot up to an applied index, durably, and forget the entries before."""
-        server, raft = self.servers[name], self.up(name)
+        """Take a durable snapshot at an applied index and compact the log."""
+        server, raft = self.servers[name], self.get_raft(name)
         state = tuple(line for line in server.state if int(line.partition(" ")[0]) <= index)
         raft.compact(index)
-        server.platter.snapshot = Snapshot(raft.log.origin, state)
-        server.platter.begin_after_snapshot()
+        server.disk.snapshot = Snapshot(raft.log.origin, state)
+        server.disk.compact_to_snapshot()
 
     # Time.
 
-    def due(self, name: str) -> float:
-        """When a machine wants to act by itself."""
+    def next_timer(self, name: str) -> float:
+        """Return the time of a node's next timer."""
         server = self.servers[name]
         retries = [outgoing.next_retry() for outgoing in server.outgoing.values()]
-        return min([self.up(name).next_tick, *retries])
+        return min([self.get_raft(name).next_tick, *retries])
 
     def tick(self, name: str) -> None:
-        """Let a machine do what it is time for."""
+        """Run a node's due timers."""
         self.act(name, lambda raft: raft.tick(self.now))
         server = self.servers[name]
         for peer, outgoing in list(server.outgoing.items()):
             if outgoing.has_timed_out(self.now):
                 del server.outgoing[peer]
-                self._tell(f"{name}  gives up its snapshot to {peer}")
+                self._trace(f"{name}  aborts its snapshot to {peer}")
                 self.act(name, lambda raft, to=peer: raft.report_snapshot(to, None, self.now))
             else:
-                self._send_parts(server, peer, outgoing)
+                self._send_chunks(server, peer, outgoing)
 
     def advance(self, until: float) -> None:
-        """Let time pass; every machine acts when it wants to, no message moves."""
+        """Advance time and run timers without delivering messages."""
         while True:
             alive = [name for name, server in self.servers.items() if server.raft is not None]
-            name = min(alive, key=self.due, default=None)
-            if name is None or self.due(name) > until:
+            name = min(alive, key=self.next_timer, default=None)
+            if name is None or self.next_timer(name) > until:
                 break
-            self.now = max(self.now, self.due(name))
+            self.now = max(self.now, self.next_timer(name))
             self.tick(name)
         self.now = until
 
     # Messages.
 
-    def deliver(self, letter: Letter) -> None:
-        """Hand a message of the bag to its machine, unless it cannot be reached."""
-        self.bag.remove(letter)
-        self.delivered.append(letter)
-        receiver = self.servers[letter.to]
-        if receiver.raft is None or (letter.sender, letter.to) in self.cuts:
-            self._tell(f"{letter}  (lost)")
+    def deliver(self, packet: Packet) -> None:
+        """Deliver an in-flight message, or drop it if the recipient is unreachable."""
+        self.in_flight.remove(packet)
+        self.delivered.append(packet)
+        receiver = self.servers[packet.to]
+        if receiver.raft is None or (packet.sender, packet.to) in self.cuts:
+            self._trace(f"{packet}  (lost)")
             return
-        self._tell(str(letter).replace("->", "=>", 1))
+        self._trace(str(packet).replace("->", "=>", 1))
         self._indent = "    "
-        self.act(letter.to, lambda raft: raft.receive(letter.sender, letter.message, self.now))
+        self.act(packet.to, lambda raft: raft.receive(packet.sender, packet.message, self.now))
         self._indent = ""
 
-    def repeat(self, letter: Letter) -> None:
-        """Put another copy of a message into the bag."""
-        self._post(letter.sender, Envelope(letter.to, letter.message))
+    def repeat(self, packet: Packet) -> None:
+        """Duplicate an in-flight message."""
+        self._send(packet.sender, Envelope(packet.to, packet.message))
 
-    def _post(self, sender: str, envelope: Envelope) -> None:
-        self._letters += 1
-        letter = Letter(self._letters, sender, envelope.to, envelope.message)
+    def _send(self, sender: str, envelope: Envelope) -> None:
+        self._packet_count += 1
+        packet = Packet(self._packet_count, sender, envelope.to, envelope.message)
         if (sender, envelope.to) in self.cuts or envelope.to not in self.servers:
-            self._tell(f"{letter}  (lost)")
+            self._trace(f"{packet}  (lost)")
             return
-        self.bag.append(letter)
-        self._lines.append(Line(f"{self._indent}{letter}", letter.number))
+        self.in_flight.append(packet)
+        self._lines.append(Line(f"{self._indent}{packet}", packet.number))
 
-    # What machines want.
+    # Processing node output.
 
-    def _tell(self, line: str) -> None:
+    def _trace(self, line: str) -> None:
         self._lines.append(Line(self._indent * ("=>" not in line) + line))
 
-    def _tell_role(self, server: Server, raft: Raft) -> None:
-        role = role_words(raft)
+    def _trace_role(self, server: Server, raft: Raft) -> None:
+        role = format_role(raft)
         if role != server.seen:
             server.seen = role
-            self._tell(f"{server.name}  {role}")
+            self._trace(f"{server.name}  {role}")
 
-    def _settle(self, server: Server, raft: Raft) -> None:
-        self._tell_role(server, raft)
+    def _drain_ready(self, server: Server, raft: Raft) -> None:
+        self._trace_role(server, raft)
         while (ready := raft.ready(self.now)) is not None:
-            self._obey(server, raft, ready)
+            self._handle_ready(server, raft, ready)
             if server.syncs:
                 self._sync(server, raft)
-            self._tell_role(server, raft)
+            self._trace_role(server, raft)
         if raft.leader_state is None:
             server.outgoing.clear()
 
-    def _obey(self, server: Server, raft: Raft, ready: Ready) -> None:
+    def _handle_ready(self, server: Server, raft: Raft, ready: Ready) -> None:
         name = server.name
-        for words in write_words(ready):
-            self._tell(f"{name}  {words}{'' if server.syncs else ' (not durable yet)'}")
+        for text in format_writes(ready):
+            self._trace(f"{name}  {text}{'' if server.syncs else ' (not durable yet)'}")
         for envelope in ready.send:
-            self._post(name, envelope)
+            self._send(name, envelope)
         if ready.has_writes or ready.send_durable:
             server.pending.append(ready)
         if not server.syncs:
             for envelope in ready.send_durable:
-                words = format_message(envelope.message)
-                self._tell(f"{name} .. {envelope.to}  {words} (waits for the disk)")
+                text = format_message(envelope.message)
+                self._trace(f"{name} .. {envelope.to}  {text} (waits for the disk)")
         self._apply(server, ready.apply)
         for read in ready.reads:
-            self._tell(f"{name}  {read_words(read)}")
+            self._trace(f"{name}  {format_read(read)}")
         for peer in ready.snapshots_to:
             self._begin_transfer(server, peer)
         for sender, message in ready.snapshot_messages:
             if isinstance(message, SnapshotAck):
-                self._acknowledged(server, raft, sender, message)
+                self._on_snapshot_ack(server, raft, sender, message)
             else:
-                self._take_part(server, raft, sender, message)
+                self._on_snapshot_chunk(server, raft, sender, message)
 
     def _sync(self, server: Server, raft: Raft) -> None:
         pending, server.pending = server.pending, []
         for ready in pending:
-            server.platter.write(ready)
+            server.disk.write(ready)
         if pending:
             raft.mark_durable(pending[-1].number, self.now)
-            self._tell_role(server, raft)
+            self._trace_role(server, raft)
         for ready in pending:
             for envelope in ready.send_durable:
-                self._post(server.name, envelope)
+                self._send(server.name, envelope)
 
     def _apply(self, server: Server, entries: Sequence[Entry]) -> None:
         for entry in entries:
-            decided = self._decided.setdefault(entry.index, entry)
-            assert decided == entry, f"{server.name} applies {entry}, another one {decided}"
-            server.state.append(f"{entry.index} {command_words(entry)}")
+            committed = self._committed.setdefault(entry.index, entry)
+            assert committed == entry, f"{server.name} applies {entry}, expected {committed}"
+            server.state.append(f"{entry.index} {format_command(entry)}")
         if entries:
-            self._tell(f"{server.name}  applies {applied_words(entries)}")
+            self._trace(f"{server.name}  applies {format_applied(entries)}")
 
-    # Snapshots on their way.
+    # Snapshot transfers.
 
     def _begin_transfer(self, server: Server, peer: str) -> None:
-        index = server.platter.snapshot.origin.index
-        self._tell(f"{server.name}  sends its snapshot up to {index} to {peer}")
-        server.outgoing[peer] = SnapshotSender(index, PARTS, self.timing, self.now)
-        self._send_parts(server, peer, server.outgoing[peer])
+        index = server.disk.snapshot.origin.index
+        self._trace(f"{server.name}  sends its snapshot up to {index} to {peer}")
+        server.outgoing[peer] = SnapshotSender(index, CHUNK_COUNT, self.timing, self.now)
+        self._send_chunks(server, peer, server.outgoing[peer])
 
-    def _send_parts(self, server: Server, peer: str, outgoing: SnapshotSender) -> None:
-        parts = server.platter.snapshot.parts()
-        term = self.up(server.name).term
+    def _send_chunks(self, server: Server, peer: str, outgoing: SnapshotSender) -> None:
+        chunks = server.disk.snapshot.chunks()
+        term = self.get_raft(server.name).term
         for number in outgoing.take_due_chunks(self.now):
-            final = number == PARTS - 1
-            chunk = SnapshotChunk(term, outgoing.index, number, final, parts[number])
-            self._post(server.name, Envelope(peer, chunk))
+            final = number == CHUNK_COUNT - 1
+            chunk = SnapshotChunk(term, outgoing.index, number, final, chunks[number])
+            self._send(server.name, Envelope(peer, chunk))
 
-    def _acknowledged(self, server: Server, raft: Raft, peer: str, ack: SnapshotAck) -> None:
+    def _on_snapshot_ack(self, server: Server, raft: Raft, peer: str, ack: SnapshotAck) -> None:
         outgoing = server.outgoing.get(peer)
         if outgoing is None or outgoing.index != ack.index:
             return
@@ -338,28 +338,30 @@ class Lockstep:
             del server.outgoing[peer]
             raft.report_snapshot(peer, ack.index, self.now)
         else:
-            self._send_parts(server, peer, outgoing)
+            self._send_chunks(server, peer, outgoing)
 
-    def _take_part(self, server: Server, raft: Raft, sender: str, chunk: SnapshotChunk) -> None:
-        taken = server.incoming.receive(sender, chunk)
-        acknowledge = taken.acknowledge
-        if taken.first:
-            server.parts.clear()
-        if taken.store:
-            server.parts.append(chunk.data)
-        if taken.last:
+    def _on_snapshot_chunk(
+        self, server: Server, raft: Raft, sender: str, chunk: SnapshotChunk
+    ) -> None:
+        action = server.incoming.receive(sender, chunk)
+        acknowledge = action.acknowledge
+        if action.first:
+            server.chunks.clear()
+        if action.store:
+            server.chunks.append(chunk.data)
+        if action.last:
             self._install(server, raft)
             acknowledge = server.incoming.mark_installed()
         if acknowledge is not None:
             raft.acknowledge_chunk(sender, chunk, acknowledge)
 
     def _install(self, server: Server, raft: Raft) -> None:
-        snapshot = msgspec.json.decode(b"".join(server.parts), type=Snapshot)
-        if snapshot.origin.index > server.platter.snapshot.origin.index:
-            server.platter.snapshot = snapshot
+        snapshot = msgspec.json.decode(b"".join(server.chunks), type=Snapshot)
+        if snapshot.origin.index > server.disk.snapshot.origin.index:
+            server.disk.snapshot = snapshot
         index = snapshot.origin.index
         if raft.restore(snapshot.origin):
             server.state = list(snapshot.state)
-            self._tell(f"{server.name}  installs the snapshot up to {index}")
+            self._trace(f"{server.name}  installs the snapshot up to {index}")
         else:
-            self._tell(f"{server.name}  has all that the snapshot up to {index} has")
+            self._trace(f"{server.name}  skips the redundant snapshot up to {index}")

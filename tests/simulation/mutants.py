@@ -1,6 +1,6 @@
-"""Plausible bugs, each of which a rule of the simulator must find; `hunt.py` looks for the seeds.
+"""Planted bugs that the simulator must catch. `find_seeds.py` finds a seed for each one.
 
-A mutant is the function that takes the place of a production function while the mutant is alive.
+Each mutant replaces one production function. Its docstring appears in docs/simulation.md.
 """
 
 from collections import deque
@@ -33,58 +33,58 @@ from ringrift.wire.raft import AppendReply, Entry, RaftMessage, RequestVote, Vot
 
 __all__ = ["MUTANTS", "RARE"]
 
-_answered = LeaderState.handle_append_reply
+_handle_append_reply = LeaderState.handle_append_reply
 _append = Raft._append
 _begin = LeaseTable._begin
-_cut = Outbox.truncate
-_decide = Raft._decide
-_decided = LeaderState.quorum_match_index
+_truncate_outbox = Outbox.truncate
+_advance_commit = Raft._advance_commit
+_quorum_match_index = LeaderState.quorum_match_index
 _end_claim = apply_work._end_claim
 _fsync = MemoryDisk.fsync
 _on_request_vote = Raft._on_request_vote
 _restore = Raft.restore
-_restored = ClusterState.from_snapshot
+_from_snapshot = ClusterState.from_snapshot
 _truncate = MemoryLog.truncate
-_vote = Outbox.set_hard_state
+_set_hard_state = Outbox.set_hard_state
 
 
 # Persistence.
 
 
-@mutant("persistence", Outbox, "vote")
-def vote_not_kept(out: Outbox, hard_state: HardState) -> None:
-    """A vote is given, but only its term is written."""
-    _vote(out, HardState(hard_state.term, None))
+@mutant("persistence", Outbox, "set_hard_state")
+def vote_not_persisted(outbox: Outbox, hard_state: HardState) -> None:
+    """The term is persisted but the vote is not."""
+    _set_hard_state(outbox, HardState(hard_state.term, None))
 
 
-@mutant("persistence", Outbox, "vote")
-def term_not_kept(out: Outbox, hard_state: HardState) -> None:
-    """A term that is learned from others is not written."""
+@mutant("persistence", Outbox, "set_hard_state")
+def term_not_persisted(outbox: Outbox, hard_state: HardState) -> None:
+    """A term learned from a peer is not persisted."""
     if hard_state.voted_for is not None:
-        _vote(out, hard_state)
+        _set_hard_state(outbox, hard_state)
 
 
-@mutant("persistence", Outbox, "say")
-def vote_told_before_sync(out: Outbox, to: str, message: RaftMessage) -> None:
-    """A vote is told before it is durable."""
-    out._next.send += (Envelope(to, message),)
+@mutant("persistence", Outbox, "send")
+def vote_sent_before_sync(outbox: Outbox, to: str, message: RaftMessage) -> None:
+    """A vote is sent before it is durable."""
+    outbox._next.send += (Envelope(to, message),)
 
 
-@mutant("persistence", Outbox, "say_once_written")
-def append_told_before_sync(out: Outbox, to: str, message: RaftMessage) -> None:
+@mutant("persistence", Outbox, "send_when_durable")
+def append_acked_before_sync(outbox: Outbox, to: str, message: RaftMessage) -> None:
     """A follower acknowledges entries before its fsync."""
-    out.send(to, message)
+    outbox.send(to, message)
 
 
-@mutant("persistence", LeaderState, "decided")
-def own_entry_counted_before_sync(leading: LeaderState, durable: int) -> int:
+@mutant("persistence", LeaderState, "quorum_match_index")
+def own_entry_counted_before_sync(leader: LeaderState, durable: int) -> int:
     """A leader counts its own entries before its fsync."""
-    return _decided(leading, leading._tail.last_index)
+    return _quorum_match_index(leader, leader._log.last_index)
 
 
 @mutant("persistence", Log, "sync")
 def log_not_synced(log: Log) -> None:
-    """The log is believed durable without an fsync."""
+    """The log is marked durable without an fsync."""
     log.synced_index = log.last_index
 
 
@@ -97,15 +97,15 @@ def vote_file_not_synced(disk: MemoryDisk, name: str) -> None:
 
 @mutant("persistence", MemoryDisk, "fsync_dir")
 def directory_not_synced(disk: MemoryDisk) -> None:
-    """Names of new and renamed files are never synced."""
+    """The directory is not synced after files are created or renamed."""
 
 
 # The log.
 
 
-@mutant("log", Raft, "_take_entries")
+@mutant("log", Raft, "_merge_entries")
 def conflict_kept(raft: Raft, entries: Sequence[Entry]) -> bool:
-    """Entries that differ from the leader's are kept, and only what lies beyond is appended."""
+    """Conflicting entries are kept instead of overwritten."""
     beyond = [entry for entry in entries if entry.index > raft.log.last_index]
     if beyond and beyond[0].term >= raft.log.last_term:
         _append(raft, beyond)
@@ -113,56 +113,56 @@ def conflict_kept(raft: Raft, entries: Sequence[Entry]) -> bool:
 
 
 @mutant("log", Outbox, "truncate")
-def cut_entries_stay_durable(out: Outbox, after: int) -> None:
-    """Entries that were cut off still count as durable."""
-    marks, durable = [replace(mark) for mark in out._marks], out.durable
-    _cut(out, after)
-    out._marks, out.durable = deque(marks), durable
+def truncated_entries_stay_durable(outbox: Outbox, after: int) -> None:
+    """Truncated entries still count as durable."""
+    writes, durable = [replace(write) for write in outbox._pending_writes], outbox.durable
+    _truncate_outbox(outbox, after)
+    outbox._pending_writes, outbox.durable = deque(writes), durable
 
 
 @mutant("log", Raft, "_on_request_vote")
-def older_log_gets_vote(raft: Raft, sender: str, ask: RequestVote, now: float) -> None:
-    """A vote is given whatever the candidate's log ends with."""
-    _on_request_vote(raft, sender, structs.replace(ask, last_term=2**50), now)
+def older_log_gets_vote(raft: Raft, sender: str, request: RequestVote, now: float) -> None:
+    """A vote is granted without comparing logs."""
+    _on_request_vote(raft, sender, structs.replace(request, last_term=2**50), now)
 
 
-@mutant("log", Raft, "_decide")
+@mutant("log", Raft, "_advance_commit")
 def older_term_counted(raft: Raft, now: float) -> None:
-    """A leader decides entries of older terms by counting (thesis, figure 3.7)."""
-    leading = raft.leader_state
-    if leading is not None and raft.log.commit_to(leading.quorum_match_index(raft.durable_index)):
-        leading.broadcast_commit()
-    _decide(raft, now)
+    """A leader commits entries from older terms by counting replicas (thesis, figure 3.7)."""
+    leader = raft.leader_state
+    if leader is not None and raft.log.commit_to(leader.quorum_match_index(raft.durable_index)):
+        leader.broadcast_commit()
+    _advance_commit(raft, now)
 
 
-@mutant("log", LeaderState, "decided")
-def quorum_of_the_living(leading: LeaderState, durable: int) -> int:
-    """A majority of those heard of lately decides, not of all configured voters."""
-    since = leading.next_heartbeat - leading._timing.heartbeat - leading._timing.election
+@mutant("log", LeaderState, "quorum_match_index")
+def quorum_of_active_voters(leader: LeaderState, durable: int) -> int:
+    """The quorum is computed from recently active voters instead of all voters."""
+    since = leader.next_heartbeat - leader._timing.heartbeat - leader._timing.election
     matches = sorted(
         (
             p.match
-            for v, p in leading.peers.items()
-            if p.last_contact >= since and v in leading._tail.voters
+            for v, p in leader.peers.items()
+            if p.last_contact >= since and v in leader._log.voters
         ),
         reverse=True,
     )
-    living = sorted((durable, *matches), reverse=True)
-    return living[len(living) // 2]
+    active = sorted((durable, *matches), reverse=True)
+    return active[len(active) // 2]
 
 
-@mutant("log", LeaderState, "decided")
-def half_is_enough(leading: LeaderState, durable: int) -> int:
-    """A leader decides with one voter less than a majority."""
-    voters = leading._tail.voters
-    matches = [durable if v == leading.node else leading.peers[v].match for v in voters]
+@mutant("log", LeaderState, "quorum_match_index")
+def quorum_too_small(leader: LeaderState, durable: int) -> int:
+    """A leader commits with one voter fewer than a quorum."""
+    voters = leader._log.voters
+    matches = [durable if v == leader.node else leader.peers[v].match for v in voters]
     return sorted(matches, reverse=True)[max(0, quorum(voters) - 2)]
 
 
-@mutant("log", LeaderState, "answered")
-def refusal_counts(leading: LeaderState, peer: str, reply: AppendReply, now: float) -> None:
-    """A refused append counts as if it had been taken."""
-    _answered(leading, peer, structs.replace(reply, accepted=True), now)
+@mutant("log", LeaderState, "handle_append_reply")
+def rejection_counts_as_ack(leader: LeaderState, peer: str, reply: AppendReply, now: float) -> None:
+    """A rejected append counts as accepted."""
+    _handle_append_reply(leader, peer, structs.replace(reply, accepted=True), now)
 
 
 # Snapshots.
@@ -170,41 +170,41 @@ def refusal_counts(leading: LeaderState, peer: str, reply: AppendReply, now: flo
 
 @mutant("snapshot", Raft, "restore")
 def snapshot_forgets_voters(raft: Raft, origin: SnapshotMetadata) -> bool:
-    """An installed snapshot leaves the log without its voters."""
+    """Installing a snapshot loses the voter configuration."""
     return _restore(raft, replace(origin, voters=()))
 
 
 @mutant("snapshot", Raft, "restore", scenario="snapshot_keeps_tail")
 def snapshot_drops_entries(raft: Raft, origin: SnapshotMetadata) -> bool:
-    """An installed snapshot drops entries beyond it that were acknowledged."""
+    """Installing a snapshot discards acknowledged entries after it."""
     if origin.index <= raft.log.commit:
         return False
     raft.log.reset(origin)
-    raft._out.reset(origin)
+    raft._outbox.reset(origin)
     return True
 
 
 @mutant("snapshot", Raft, "restore")
-def snapshot_goes_back(raft: Raft, origin: SnapshotMetadata) -> bool:
-    """A snapshot that is older than the state takes its place all the same."""
+def stale_snapshot_restored(raft: Raft, origin: SnapshotMetadata) -> bool:
+    """A stale snapshot replaces a newer state."""
     raft.log.commit = min(raft.log.commit, origin.index - 1)
     raft.log.reset(origin)
-    raft._out.reset(origin)
+    raft._outbox.reset(origin)
     return True
 
 
-@mutant("snapshot", ClusterState, "restored")
+@mutant("snapshot", ClusterState, "from_snapshot")
 def snapshot_forgets_results(loader: Loader) -> ClusterState:
-    """The results that sessions remember are lost when a snapshot is restored."""
-    restored = _restored(loader)
+    """Restoring a snapshot loses the results cached in sessions."""
+    restored = _from_snapshot(loader)
     rows = restored.sessions.rows
     for number, session in list(rows.items()):
         rows[number] = structs.replace(session, kept=())
     return restored
 
 
-@mutant("snapshot", state, "picture")
-def snapshot_of_moving_tables(tables: Any) -> TableCopies:
+@mutant("snapshot", state, "copy_tables")
+def snapshot_of_live_tables(tables: Any) -> TableCopies:
     """A snapshot is encoded from the live tables, while they change."""
     return dict(snapshot.tables_by_name(tables))
 
@@ -219,62 +219,64 @@ def snapshot_not_synced(disk: MemoryDisk, name: str) -> None:
 # Membership.
 
 
-def _change(raft: Raft, voters: Voters, draft: Proposal, now: float, *, early: bool) -> int:
-    leading = raft.leader_state
-    if leading is None or leading.pending_transfer is not None:
+def _change_voters_unsafely(
+    raft: Raft, voters: Voters, proposal: Proposal, now: float, *, early: bool
+) -> int:
+    leader = raft.leader_state
+    if leader is None or leader.pending_transfer is not None:
         raise ProposalDroppedError
-    undecided = raft.log.voters_index > raft.log.commit
-    if (undecided if early else not leading.has_committed_in_term) or not voters:
+    uncommitted = raft.log.voters_index > raft.log.commit
+    if (uncommitted if early else not leader.has_committed_in_term) or not voters:
         raise ChangeRefusedError("Not now.")
     if len(set(voters) ^ set(raft.log.voters)) != 1:
-        raise ChangeRefusedError("Exactly one voter is added or removed at a time.")
+        raise ChangeRefusedError("A change must add or remove exactly one voter.")
     index = raft.log.last_index + 1
-    _append(raft, [Entry(index, raft.term, *draft, voters=voters)])
-    leading.track_new_voters(now)
-    leading.replicate()
+    _append(raft, [Entry(index, raft.term, *proposal, voters=voters)])
+    leader.track_new_voters(now)
+    leader.replicate()
     return index
 
 
 @mutant("membership", Raft, "change_voters")
-def changes_overlap(raft: Raft, voters: Voters, draft: Proposal, now: float) -> int:
-    """Voters are changed while an earlier change is undecided."""
-    return _change(raft, voters, draft, now, early=False)
+def changes_overlap(raft: Raft, voters: Voters, proposal: Proposal, now: float) -> int:
+    """A membership change starts while another is uncommitted."""
+    return _change_voters_unsafely(raft, voters, proposal, now, early=False)
 
 
 @mutant("membership", Raft, "change_voters")
-def change_before_first_entry(raft: Raft, voters: Voters, draft: Proposal, now: float) -> int:
-    """A new leader changes voters before it has decided an entry of its term."""
-    return _change(raft, voters, draft, now, early=True)
+def change_before_first_entry(raft: Raft, voters: Voters, proposal: Proposal, now: float) -> int:
+    """A new leader changes voters before committing an entry in its term."""
+    return _change_voters_unsafely(raft, voters, proposal, now, early=True)
 
 
 @mutant("membership", MemoryLog, "truncate")
-def change_not_rolled_back(tail: MemoryLog, after: int) -> None:
-    """Voters that a truncated entry named go on counting."""
-    named = list(tail._named)
-    _truncate(tail, after)
-    tail._named[:] = named
+def change_not_rolled_back(log: MemoryLog, after: int) -> None:
+    """A truncated configuration stays in effect."""
+    configs = list(log._configs)
+    _truncate(log, after)
+    log._configs[:] = configs
 
 
-@mutant("membership", LeaderState, "decided")
-def removed_leader_counts_itself(leading: LeaderState, durable: int) -> int:
+@mutant("membership", LeaderState, "quorum_match_index")
+def removed_leader_counts_itself(leader: LeaderState, durable: int) -> int:
     """A leader that is removing itself still counts itself."""
-    voters = leading._tail.voters
-    matches = [durable if v == leading.node else leading.peers[v].match for v in voters]
-    if leading.node not in voters:
+    voters = leader._log.voters
+    matches = [durable if v == leader.node else leader.peers[v].match for v in voters]
+    if leader.node not in voters:
         matches.append(durable)
     return sorted(matches, reverse=True)[quorum(voters) - 1]
 
 
-@mutant("membership", LeaderState, "decided")
-def majority_of_old_voters(leading: LeaderState, durable: int) -> int:
-    """A leader goes on counting by the voters it began with, whoever was added or removed."""
-    tail = leading._tail
-    first = [voters for index, voters in tail._named if index < leading.first_index]
-    voters = first[-1] if first else tail.origin.voters
+@mutant("membership", LeaderState, "quorum_match_index")
+def majority_of_old_voters(leader: LeaderState, durable: int) -> int:
+    """A leader keeps using the configuration from the start of its term."""
+    log = leader._log
+    first = [voters for index, voters in log._configs if index < leader.first_index]
+    voters = first[-1] if first else log.origin.voters
     matches = [
-        durable if v == leading.node else p.match
+        durable if v == leader.node else p.match
         for v in voters
-        if v == leading.node or (p := leading.peers.get(v)) is not None
+        if v == leader.node or (p := leader.peers.get(v)) is not None
     ]
     return sorted(matches, reverse=True)[min(quorum(voters), len(matches)) - 1]
 
@@ -282,66 +284,66 @@ def majority_of_old_voters(leading: LeaderState, durable: int) -> int:
 # Reads.
 
 
-@mutant("reads", LeaderState, "read")
-def read_without_round(leading: LeaderState, token: int) -> None:
-    """A leader answers a read without asking whether it still leads."""
-    index = leading._tail.commit if leading.has_committed_in_term else None
-    leading._out.add_read_state(ReadState(token, index))
+@mutant("reads", LeaderState, "read_index")
+def read_without_round(leader: LeaderState, token: int) -> None:
+    """A leader serves a read without confirming its leadership."""
+    index = leader._log.commit if leader.has_committed_in_term else None
+    leader._outbox.add_read_state(ReadState(token, index))
 
 
-@mutant("reads", LeaderState, "read")
-def read_under_lease(leading: LeaderState, token: int) -> None:
-    """A leader answers reads by itself for as long as it would not step down."""
-    now = leading.next_heartbeat - leading._timing.heartbeat
-    settled = leading.has_committed_in_term and leading.is_quorum_active(now)
-    leading._out.add_read_state(ReadState(token, leading._tail.commit if settled else None))
+@mutant("reads", LeaderState, "read_index")
+def read_under_lease(leader: LeaderState, token: int) -> None:
+    """A leader serves reads locally until check quorum fails."""
+    now = leader.next_heartbeat - leader._timing.heartbeat
+    settled = leader.has_committed_in_term and leader.is_quorum_active(now)
+    leader._outbox.add_read_state(ReadState(token, leader._log.commit if settled else None))
 
 
-@mutant("reads", LeaderState, "read")
-def read_before_first_entry(leading: LeaderState, token: int) -> None:
-    """A read is answered before the new leader has decided an entry of its term."""
-    reads = leading._reads
+@mutant("reads", LeaderState, "read_index")
+def read_before_first_entry(leader: LeaderState, token: int) -> None:
+    """A new leader serves a read before committing an entry in its term."""
+    reads = leader._reads
     reads.add(token)
     if reads.needs_round:
-        leading._round += 1
-        for peer, progress in leading.peers.items():
-            leading._ping(peer, progress)
-        reads.start_round(leading._round, leading._tail.commit)
-        leading._settle_reads()
+        leader._round += 1
+        for peer, progress in leader.peers.items():
+            leader._send_heartbeat(peer, progress)
+        reads.start_round(leader._round, leader._log.commit)
+        leader._confirm_reads()
 
 
-@mutant("reads", ReadIndexQueue, "ask", scenario="read_round")
+@mutant("reads", ReadIndexQueue, "add", scenario="read_round")
 def read_joins_earlier_round(reads: ReadIndexQueue, token: int) -> None:
-    """A read is proven by a round that began before it was asked for."""
-    (reads._flying or reads._waiting).append(token)
+    """A read is confirmed by a round that started before the request."""
+    (reads._in_flight or reads._queued).append(token)
 
 
 # Sessions.
 
 
-@mutant("sessions", Sessions, "keep")
-def results_not_remembered(sessions: Sessions, session: int, seq: int, *_: object) -> None:
-    """Sessions forget results, so that a command sent twice runs twice."""
+@mutant("sessions", Sessions, "cache_result")
+def results_not_cached(sessions: Sessions, session: int, seq: int, *_: object) -> None:
+    """Sessions do not cache results, so a retried command runs twice."""
 
 
-@mutant("sessions", Sessions, "earlier")
+@mutant("sessions", Sessions, "lookup")
 def expired_session_runs(sessions: Sessions, session: int, seq: int) -> CachedResult | None:
-    """A command of an expired session runs."""
+    """A command from an expired session runs."""
     row = sessions.rows.get(session)
     return next((kept for kept in row.kept if kept.seq == seq), None) if row else None
 
 
 @mutant("sessions", Sessions, "expire")
 def session_expired_while_used(sessions: Sessions, session: int, last_index: int) -> Effect:
-    """A session expires although it was used since that was judged."""
+    """A session expires even though it was used after the expiry check."""
     if session in sessions.rows:
         del sessions.rows[session]
     return Effect(Done(f"session {session} expired"))
 
 
 @mutant("sessions", Sessions, "open")
-def earlier_life_stays_open(sessions: Sessions, index: int, owner: str, boot: int) -> Effect:
-    """A new life of an owner leaves its earlier sessions open."""
+def old_boot_session_stays_open(sessions: Sessions, index: int, owner: str, boot: int) -> Effect:
+    """Sessions from an owner's earlier boots stay open."""
     sessions.rows[index] = Session(id=index, owner=owner, boot=boot, last_index=index)
     return Effect(SessionOpened(index))
 
@@ -349,34 +351,34 @@ def earlier_life_stays_open(sessions: Sessions, index: int, owner: str, boot: in
 # Claims and leases.
 
 
-@mutant("leases", queue.WorkQueue, "refusal")
+@mutant("leases", queue.WorkQueue, "validate_claim")
 def stale_claim_accepted(items: queue.WorkQueue, item: int, claim: int) -> Refused | None:
-    """Whoever names a claimed item may end it, under whichever claim."""
+    """A stale claim can complete or release an item."""
     row = items.rows.get(item)
     return None if row is not None and row.state == "claimed" else Refused("It is not claimed.")
 
 
 @mutant("leases", apply_work, "_end_claim")
 def later_claim_expires(tables: Any, item: int, claim: int, *rest: Any) -> Effect:
-    """Ending a claim that is no longer current ends the one that is."""
+    """Expiring a stale claim expires the current claim."""
     row = tables.work.rows.get(item)
     current = row.claim.index if row is not None and row.state == "claimed" else claim
     return _end_claim(tables, item, current, *rest)
 
 
 @mutant("leases", LeaseTable, "renew")
-def renewals_not_taken(leadership: LeaseTable, *_: object) -> tuple[ClaimKey, ...]:
-    """Renewals change nothing, so that claims of live workers expire."""
+def renewals_ignored(leases: LeaseTable, *_: object) -> tuple[ClaimKey, ...]:
+    """Renewals are ignored, so the claims of live workers expire."""
     return ()
 
 
 @mutant("leases", LeaseTable, "_begin")
-def new_leader_expires_at_once(leadership: LeaseTable, term: int) -> None:
-    """A new leader takes what it never heard of for silent, and expires it at once."""
-    _begin(leadership, term)
-    leadership._heard = _Silent()
+def new_leader_expires_immediately(leases: LeaseTable, term: int) -> None:
+    """A new leader expires existing claims without waiting a full lease period."""
+    _begin(leases, term)
+    leases._heard = _NeverRenewed()
 
 
-class _Silent(TimeoutTracker[ClaimKey]):
+class _NeverRenewed(TimeoutTracker[ClaimKey]):
     def get(self, key: ClaimKey, default: Any = None) -> Any:
         return super().get(key, float("-inf"))

@@ -1,4 +1,4 @@
-"""How a plausible bug is put into the production code, and taken out again."""
+"""Register mutants and patch them into production code."""
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -12,38 +12,38 @@ Area = Literal["persistence", "log", "snapshot", "membership", "reads", "session
 
 @dataclass(frozen=True, slots=True)
 class Mutant:
-    """One bug: `bug` says what is wrong while it is `alive`."""
+    """A planted bug that replaces `target.attribute` while `active`. `bug` describes it."""
 
     name: str
     area: Area
     bug: str
-    place: type | ModuleType
-    replaced: str
-    by: object
+    target: type | ModuleType
+    attribute: str
+    replacement: object
 
     @contextmanager
-    def alive(self) -> Iterator[None]:
-        with mock.patch.object(self.place, self.replaced, self.by):
+    def active(self) -> Iterator[None]:
+        with mock.patch.object(self.target, self.attribute, self.replacement):
             yield
 
 
 MUTANTS: dict[str, Mutant] = {}
 RARE: dict[str, Mutant] = {}
-"""Bugs that matter only in a constellation too rare for seeds, by the scenario that has it."""
+"""Mutants too rare for random seeds to trigger, keyed by the scenario script that catches them."""
 F = TypeVar("F", bound=Callable[..., Any])
 
 
 def mutant(
-    area: Area, place: type | ModuleType, replaced: str, scenario: str | None = None
+    area: Area, target: type | ModuleType, attribute: str, scenario: str | None = None
 ) -> Callable[[F], F]:
-    """Let the function below take the place of another."""
+    """Register the decorated function as a faulty replacement for `target.attribute`."""
 
     def register(function: F) -> F:
         bug = (function.__doc__ or "").removesuffix(".")
-        static = isinstance(vars(place)[replaced], staticmethod)
-        by = staticmethod(function) if static else function
-        made = Mutant(function.__name__, area, bug, place, replaced, by)
-        (RARE if scenario else MUTANTS)[scenario or made.name] = made
+        static = isinstance(vars(target)[attribute], staticmethod)
+        replacement = staticmethod(function) if static else function
+        entry = Mutant(function.__name__, area, bug, target, attribute, replacement)
+        (RARE if scenario else MUTANTS)[scenario or entry.name] = entry
         return function
 
     return register

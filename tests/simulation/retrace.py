@@ -1,6 +1,6 @@
-"""Rewrite the traces of the scenario scripts: `python tests/simulation/retrace.py [NAME…]`.
+"""Regenerate the traces in scenario scripts: `python tests/simulation/retrace.py [NAME…]`.
 
-Read every difference before you check it in: a trace is a claim about Raft.
+Review every difference before committing it, because the traces specify Raft's behavior.
 """
 
 import sys

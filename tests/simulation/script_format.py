@@ -1,4 +1,4 @@
-"""What the machines of a script want and are, in short lines for people who read its trace."""
+"""Format Raft state and output for the traces in scenario scripts."""
 
 from collections.abc import Iterator, Sequence
 
@@ -7,57 +7,57 @@ from ringrift.node.raft.ready import ReadState, Ready
 from ringrift.node.sim.trace import format_entry_range, format_hard_state
 from ringrift.wire.raft import Entry
 
-MOST_TOLD = 4
-"""Most applied entries of which the trace tells what they say."""
+MAX_LISTED_ENTRIES = 4
+"""Maximum number of applied entries listed individually."""
 
 
-def command_words(entry: Entry) -> str:
-    """What an entry says."""
+def format_command(entry: Entry) -> str:
+    """Format an entry's command."""
     if entry.voters is not None:
         return "voters " + " ".join(entry.voters)
-    return entry.command.decode() or "blank"
+    return entry.command.decode() or "noop"
 
 
-def applied_words(entries: Sequence[Entry]) -> str:
-    """Entries that are applied: what a few of them say, or how far many reach."""
-    if len(entries) > MOST_TOLD:
+def format_applied(entries: Sequence[Entry]) -> str:
+    """List a few applied entries, or give the range if there are many."""
+    if len(entries) > MAX_LISTED_ENTRIES:
         return format_entry_range(entries).rstrip()
-    return ", ".join(f"{e.index}/{e.term} {command_words(e)}" for e in entries)
+    return ", ".join(f"{e.index}/{e.term} {format_command(e)}" for e in entries)
 
 
-def write_words(ready: Ready) -> Iterator[str]:
-    """What a `Ready` wants on disk, a line for each kind of write."""
+def format_writes(ready: Ready) -> Iterator[str]:
+    """Yield one line for each kind of write in a `Ready`."""
     if ready.hard_state is not None:
         yield f"writes {format_hard_state(ready.hard_state)}"
     if ready.reset_to is not None:
-        yield f"begins its log anew after {ready.reset_to.index}/{ready.reset_to.term}"
+        yield f"resets its log after {ready.reset_to.index}/{ready.reset_to.term}"
     if ready.truncate_after is not None:
-        yield f"cuts its log after {ready.truncate_after}"
+        yield f"truncates its log after {ready.truncate_after}"
     if ready.entries:
         yield f"writes {format_entry_range(ready.entries)}".rstrip()
 
 
-def read_words(read: ReadState) -> str:
-    """The answer to a read."""
-    return f"read {read.token} {'lost' if read.index is None else f'holds at {read.index}'}"
+def format_read(read: ReadState) -> str:
+    """Format the result of a read."""
+    return f"read {read.token} {'failed' if read.index is None else f'confirmed at {read.index}'}"
 
 
-def role_words(raft: Raft) -> str:
-    """Role, term and leader."""
+def format_role(raft: Raft) -> str:
+    """Format a node's role, leader and term."""
     following = f" of {raft.leader}" if raft.role == "follower" and raft.leader else ""
     return f"{raft.role}{following} term {raft.term}"
 
 
-def machine_words(raft: Raft) -> str:
-    """All that counts about a machine; its log begins after the entry in brackets."""
-    tail = raft.log
-    log = " ".join(
-        f"{e.index}/{e.term}" for e in tail.entries_between(tail.origin.index, tail.last_index)
+def format_node(raft: Raft) -> str:
+    """Format a node's full state. The snapshot position is shown in parentheses."""
+    log = raft.log
+    entries = " ".join(
+        f"{e.index}/{e.term}" for e in log.entries_between(log.origin.index, log.last_index)
     )
-    origin = f"({tail.origin.index}/{tail.origin.term})" if tail.origin.index else ""
+    origin = f"({log.origin.index}/{log.origin.term})" if log.origin.index else ""
     vote = f" voted {raft.voted_for}" if raft.voted_for else ""
     return (
-        f"{role_words(raft)}{vote}, log {' '.join(filter(None, [origin, log])) or 'empty'}, "
-        f"commit {tail.commit} applied {tail.applied} durable {raft.durable_index}, "
-        f"voters {' '.join(tail.voters) or 'unknown'}"
+        f"{format_role(raft)}{vote}, log {' '.join(filter(None, [origin, entries])) or 'empty'}, "
+        f"commit {log.commit} applied {log.applied} durable {raft.durable_index}, "
+        f"voters {' '.join(log.voters) or 'unknown'}"
     )

@@ -1,4 +1,4 @@
-"""Each rule of the simulator's checkers finds what breaks it, and nothing in a sound history."""
+"""History, session and client checkers detect violations and accept valid histories."""
 
 import pickle
 
@@ -16,21 +16,21 @@ DRAIN = c.SetNodeMode(node="n", mode="draining", by="n")
 ADD = c.AddWork(config=CONFIG, payload=SELFPLAY, priority=50, max_attempts=3, timeout_s=60)
 
 
-def test_a_violation_is_one_sentence_that_survives_the_way_between_processes() -> None:
+def test_violation_formats_and_pickles() -> None:
     found = Violation("one leader a term", "b", 12.5, "a and b both lead term 3.")
     assert str(found) == "At 12.500 s on b: a and b both lead term 3. [one leader a term]"
     copy = pickle.loads(pickle.dumps(found))
     assert (str(copy), copy.rule, copy.node, copy.at) == (str(found), found.rule, "b", 12.5)
 
 
-def test_a_term_has_one_leader_and_only_once() -> None:
-    watch = Cluster().monitor
-    watch.on_elected("a", 1)
-    watch.on_elected("a", 2)
+def test_second_election_in_a_term_is_detected() -> None:
+    monitor = Cluster().monitor
+    monitor.on_elected("a", 1)
+    monitor.on_elected("a", 2)
     with expect_violation("one leader a term", "b"):
-        watch.on_elected("b", 2)
+        monitor.on_elected("b", 2)
     with expect_violation("one leader a term", "a"):
-        watch.on_elected("a", 1)
+        monitor.on_elected("a", 1)
 
 
 @pytest.mark.parametrize(
@@ -42,7 +42,7 @@ def test_a_term_has_one_leader_and_only_once() -> None:
         make_applied(1, voters=VOTERS),
     ],
 )
-def test_what_one_node_applied_every_node_applies(other: object) -> None:
+def test_divergent_entry_is_detected(other: object) -> None:
     cluster = Cluster()
     cluster.apply_noops(1)
     assert isinstance(other, type(cluster.history[0]))
@@ -50,14 +50,14 @@ def test_what_one_node_applied_every_node_applies(other: object) -> None:
         cluster.monitor.on_apply("b", other)
 
 
-def test_equal_entries_have_equal_results() -> None:
+def test_divergent_result_is_detected() -> None:
     cluster = Cluster()
     cluster.apply_noops(1)
     with expect_violation("states equal at equal index", "c"):
         cluster.monitor.on_apply("c", make_applied(1, result=Refused("no")))
 
 
-def test_entries_are_applied_in_order_without_holes() -> None:
+def test_out_of_order_apply_is_detected() -> None:
     cluster = Cluster()
     cluster.apply_noops(3)
     with expect_violation("applied in order", "a"):
@@ -67,31 +67,31 @@ def test_entries_are_applied_in_order_without_holes() -> None:
     cluster.catch_up("b")
 
 
-def test_a_life_begins_at_its_snapshot_and_with_all_that_was_applied() -> None:
+def test_restart_must_keep_applied_entries() -> None:
     cluster = Cluster()
     cluster.apply_noops(5)
-    watch, log = cluster.monitor, cluster.log
-    watch.on_start("a", SnapshotMetadata(2, 1, VOTERS), log[2:])
+    monitor, log = cluster.monitor, cluster.log
+    monitor.on_start("a", SnapshotMetadata(2, 1, VOTERS), log[2:])
     with expect_violation("applied in order", "a"):
-        watch.on_apply("a", cluster.history[3])
+        monitor.on_apply("a", cluster.history[3])
     cluster.catch_up("a")
     with expect_violation("applied entries are durable", "a"):
-        watch.on_start("a", SnapshotMetadata(2, 1, VOTERS), log[2:4])
+        monitor.on_start("a", SnapshotMetadata(2, 1, VOTERS), log[2:4])
     changed = msgspec.structs.replace(log[3], term=9)
     with expect_violation("applied entries are durable", "a"):
-        watch.on_start("a", SnapshotMetadata(2, 1, VOTERS), (log[2], changed, log[4]))
+        monitor.on_start("a", SnapshotMetadata(2, 1, VOTERS), (log[2], changed, log[4]))
 
 
-def test_a_node_may_lose_or_keep_other_entries_beyond_what_it_applied() -> None:
+def test_restart_may_lose_unapplied_entries() -> None:
     cluster = Cluster()
     cluster.apply_noops(3)
     cluster.monitor.on_apply("b", cluster.history[0])
-    undecided = msgspec.structs.replace(cluster.log[1], term=7)
-    cluster.monitor.on_start("b", SnapshotMetadata(voters=VOTERS), (cluster.log[0], undecided))
+    uncommitted = msgspec.structs.replace(cluster.log[1], term=7)
+    cluster.monitor.on_start("b", SnapshotMetadata(voters=VOTERS), (cluster.log[0], uncommitted))
     cluster.monitor.on_start("b", SnapshotMetadata(voters=VOTERS), cluster.log[:1])
 
 
-def test_what_a_node_applied_is_not_truncated_in_any_life() -> None:
+def test_truncating_applied_entry_is_detected_after_restart() -> None:
     cluster = Cluster()
     cluster.apply_noops(3)
     cluster.monitor.on_truncate("a", 3)
@@ -111,9 +111,7 @@ def test_what_a_node_applied_is_not_truncated_in_any_life() -> None:
         (SnapshotMetadata(4, 1, ("a", "b")), "a snapshot is of the decided history"),
     ],
 )
-def test_a_snapshot_leads_ahead_and_is_of_what_was_decided(
-    origin: SnapshotMetadata, rule: str
-) -> None:
+def test_stale_or_uncommitted_snapshot_is_detected(origin: SnapshotMetadata, rule: str) -> None:
     cluster = Cluster()
     cluster.apply_noops(5)
     for applied in cluster.history[:2]:
@@ -123,7 +121,7 @@ def test_a_snapshot_leads_ahead_and_is_of_what_was_decided(
     assert found.value.rule == rule
 
 
-def test_a_snapshot_takes_the_place_of_what_was_applied() -> None:
+def test_snapshot_counts_as_applied() -> None:
     cluster = Cluster()
     cluster.apply_noops(5)
     cluster.monitor.on_snapshot_install("b", SnapshotMetadata(4, 1, VOTERS))
@@ -133,16 +131,16 @@ def test_a_snapshot_takes_the_place_of_what_was_applied() -> None:
     assert cluster.monitor.coverage.snapshot_installs == 1
 
 
-def test_digests_are_equal_at_equal_index() -> None:
-    watch = Cluster().monitor
-    watch.history.check_digest("a", 10, "x")
-    watch.history.check_digest("b", 20, "y")
-    watch.history.check_digest("b", 10, "x")
+def test_divergent_digest_is_detected() -> None:
+    monitor = Cluster().monitor
+    monitor.history.check_digest("a", 10, "x")
+    monitor.history.check_digest("b", 20, "y")
+    monitor.history.check_digest("b", 10, "x")
     with expect_violation("states equal at equal index", "c"):
-        watch.history.check_digest("c", 20, "z")
+        monitor.history.check_digest("c", 20, "z")
 
 
-def test_a_command_runs_once_and_repeats_get_the_first_answer() -> None:
+def test_incorrect_deduplication_is_detected() -> None:
     cluster = Cluster.bootstrap()
     first = cluster.apply(DRAIN, 1, 3)
     repeat = cluster.apply(DRAIN, 1, 3)
@@ -170,7 +168,7 @@ def test_a_command_runs_once_and_repeats_get_the_first_answer() -> None:
                 fresh.monitor.on_apply("b", applied)
 
 
-def test_a_command_of_an_ended_or_unopened_session_never_runs() -> None:
+def test_command_in_closed_session_is_detected() -> None:
     cluster = Cluster.bootstrap()
     cluster.apply(c.OpenSession(owner="n", boot=2), 0, 0)
     lost = cluster.apply(DRAIN, 1, 3)
@@ -183,7 +181,7 @@ def test_a_command_of_an_ended_or_unopened_session_never_runs() -> None:
                 fresh.monitor.on_apply("b", applied)
 
 
-def test_a_session_in_use_is_neither_expired_nor_refused() -> None:
+def test_active_session_must_not_expire_or_be_rejected() -> None:
     cluster = Cluster.bootstrap()
     with expect_violation("a session in use stays open"):
         expired = c.ExpireSession(session=1, last_index=2)
@@ -194,7 +192,7 @@ def test_a_session_in_use_is_neither_expired_nor_refused() -> None:
         other.monitor.on_apply("a", make_applied(4, command=DRAIN, session=1, seq=3, result=lost))
 
 
-def test_a_number_out_of_the_window_may_be_refused_and_an_expired_session_too() -> None:
+def test_old_sequence_number_and_expired_session_may_be_rejected() -> None:
     cluster = Cluster.bootstrap()
     for seq in range(3, 70):
         cluster.apply(DRAIN, 1, seq)
@@ -208,13 +206,13 @@ def test_a_number_out_of_the_window_may_be_refused_and_an_expired_session_too() 
     assert isinstance(cluster.apply(DRAIN, 1, 69).result, SessionLost)
 
 
-def _asked(cluster: Cluster) -> None:
+def _start_write(cluster: Cluster) -> None:
     cluster.monitor.on_write_call(7, 1, 3, c.encode_command(DRAIN))
 
 
-def test_an_answer_is_what_the_history_says() -> None:
+def test_response_must_match_history() -> None:
     cluster = Cluster.bootstrap()
-    _asked(cluster)
+    _start_write(cluster)
     with expect_violation("acknowledged commands survive", "b"):
         cluster.monitor.on_write_return(7, "b", 4, Done("node n is now draining"))
     applied = cluster.apply(DRAIN, 1, 3)
@@ -228,9 +226,9 @@ def test_an_answer_is_what_the_history_says() -> None:
     assert cluster.monitor.coverage.acknowledged == 1
 
 
-def test_an_answer_that_was_given_is_never_given_otherwise() -> None:
+def test_changed_response_is_detected() -> None:
     cluster = Cluster.bootstrap()
-    _asked(cluster)
+    _start_write(cluster)
     first = cluster.apply(DRAIN, 1, 3)
     repeat = cluster.apply(DRAIN, 1, 3)
     cluster.monitor.on_write_return(7, "a", first.index, first.result)
@@ -240,19 +238,19 @@ def test_an_answer_that_was_given_is_never_given_otherwise() -> None:
         cluster.monitor.on_write_return(7, "b", first.index, Refused("no"))
 
 
-def test_an_answer_that_the_session_is_lost_acknowledges_nothing() -> None:
+def test_session_lost_is_not_an_acknowledgement() -> None:
     cluster = Cluster.bootstrap()
     cluster.apply(c.OpenSession(owner="n", boot=2), 0, 0)
-    _asked(cluster)
+    _start_write(cluster)
     lost = cluster.apply(DRAIN, 1, 3)
     cluster.monitor.on_write_return(7, "a", lost.index, lost.result)
     assert cluster.monitor.coverage.acknowledged == 0
 
 
-def test_a_retry_across_failover_counts_when_it_got_the_first_result() -> None:
+def test_retry_across_failover_is_counted() -> None:
     cluster = Cluster.bootstrap()
     cluster.monitor.on_elected("a", 1)
-    _asked(cluster)
+    _start_write(cluster)
     first = cluster.apply(DRAIN, 1, 3)
     cluster.monitor.on_retry(7)
     assert cluster.monitor.coverage.retries_across_failover == 0
@@ -265,9 +263,9 @@ def test_a_retry_across_failover_counts_when_it_got_the_first_result() -> None:
     assert cluster.monitor.coverage.leader_changes == 1
 
 
-def test_a_read_sees_what_was_told_and_what_was_decided_no_more_and_no_less() -> None:
+def test_stale_or_uncommitted_read_is_detected() -> None:
     cluster = Cluster.bootstrap()
-    _asked(cluster)
+    _start_write(cluster)
     applied = cluster.apply(DRAIN, 1, 3)
     cluster.monitor.on_write_return(7, "a", applied.index, applied.result)
     cluster.monitor.on_read_call(8)

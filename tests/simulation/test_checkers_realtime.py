@@ -1,9 +1,9 @@
-"""The real-time checker, proven on histories known to be bad and on histories known to be good."""
+"""The linearizability checker on known good and known bad histories."""
 
 from dataclasses import dataclass
 
 import pytest
-from checker_support import BLANK, Clock
+from checker_support import NOOP_COMMAND, Clock
 from hypothesis import assume, given
 from hypothesis import strategies as st
 
@@ -13,10 +13,10 @@ from ringrift.node.sim.checkers.history import Operation, Rule, Violation, Write
 
 @dataclass(frozen=True)
 class Op:
-    """One line of a client's history. `returned` is None when no answer ever came.
+    """One operation in a client history. `returned` is None if it never completed.
 
-    `effect` is when the entry of a write was first applied, at `index`; left out, nobody watched.
-    Writes with the same `key` are the same command.
+    `effect` is the time at which a write was first applied, if observed. Writes with the same `key`
+    are the same command.
     """
 
     key: int | None
@@ -37,24 +37,24 @@ def read(called: float, returned: float | None, index: int) -> Op:
 
 
 def replay(history: list[Op]) -> None:
-    """Show a history to the checker in real-time order; at equal times operations overlap."""
+    """Feed a history to the checker in time order. Operations overlap at equal times."""
     clock = Clock()
-    realtime = LinearizabilityChecker(clock)
+    checker = LinearizabilityChecker(clock)
     operations = [
-        Operation(number, 0.0, None if op.key is None else Write(1, op.key, BLANK))
+        Operation(number, 0.0, None if op.key is None else Write(1, op.key, NOOP_COMMAND))
         for number, op in enumerate(history)
     ]
-    moments = [(op.called, 0, number) for number, op in enumerate(history)]
-    moments += [(op.effect, 1, n) for n, op in enumerate(history) if op.effect is not None]
-    moments += [(op.returned, 2, n) for n, op in enumerate(history) if op.returned is not None]
-    for clock.at, what, number in sorted(moments):
+    events = [(op.called, 0, number) for number, op in enumerate(history)]
+    events += [(op.effect, 1, n) for n, op in enumerate(history) if op.effect is not None]
+    events += [(op.returned, 2, n) for n, op in enumerate(history) if op.returned is not None]
+    for clock.at, phase, number in sorted(events):
         operation, op = operations[number], history[number]
-        if what == 0:
-            realtime.on_call(operation)
-        elif what == 1:
-            realtime.on_effect(operation, "a", op.index)
+        if phase == 0:
+            checker.on_call(operation)
+        elif phase == 1:
+            checker.on_effect(operation, "a", op.index)
         else:
-            realtime.on_return(operation, "a", op.index)
+            checker.on_return(operation, "a", op.index)
 
 
 WRITE: Rule = "a write follows all that returned before it"
@@ -65,7 +65,7 @@ BAD: dict[str, tuple[Rule, list[Op]]] = {
     "stale read after an acknowledged write": (
         READ, [write(1, 0, 2, 5), read(3, 4, 4)],
     ),
-    "stale read of a deposed leader while others go on": (
+    "stale read from a deposed leader": (
         READ, [write(1, 0, 1, 5), write(2, 2, 9, 7), write(3, 2, 3, 6), read(4, 5, 5)],
     ),
     "reads that go back in time": (
@@ -111,7 +111,7 @@ GOOD: dict[str, list[Op]] = {
     "one after the other": [write(1, 0, 1, 5), read(2, 3, 5), write(2, 4, 5, 6), read(6, 7, 6)],
     "overlapping writes in either order": [write(1, 0, 9, 7), write(2, 1, 8, 6), write(3, 2, 3, 5)],
     "a read overlaps a write and misses it": [write(1, 0, 9, 5), read(1, 2, 4), read(3, 4, 5)],
-    "a read returns while a write is undecided": [
+    "a read returns while a write is uncommitted": [
         write(1, 0, 9, 6, effect=8), read(1, 2, 5), write(2, 3, 12, 7),
     ],
     "overlapping reads see different states": [
@@ -120,7 +120,7 @@ GOOD: dict[str, list[Op]] = {
     "unanswered, but effective long after": [
         write(1, 0, None, 9, effect=20), write(2, 1, 2, 7), write(3, 3, 4, 8), read(5, 21, 9),
     ],
-    "unanswered and effective at once, seen by a read": [
+    "unanswered and effective immediately, seen by a read": [
         write(1, 0, None, 5, effect=1), read(2, 3, 5), write(2, 4, 5, 6),
     ],
     "unanswered and without effect": [write(1, 0, None, 0), write(2, 1, 2, 5), read(3, 4, 5)],
@@ -131,7 +131,7 @@ GOOD: dict[str, list[Op]] = {
         write(1, 0, 5, 5), write(1, 0, 9, 5), write(2, 6, 7, 6),
     ],
     "operations that meet at one instant overlap": [write(1, 0, 2, 6), write(2, 2, 3, 5)],
-    "many indices apart, for entries of others lie between": [write(1, 0, 1, 5), read(2, 3, 900)],
+    "large gap between indexes": [write(1, 0, 1, 5), read(2, 3, 900)],
 }  # fmt: skip
 
 
@@ -150,7 +150,7 @@ def test_good_histories_are_not_flagged(name: str) -> None:
 
 @st.composite
 def executions(draw: st.DrawFn) -> list[Op]:
-    """Operations that took effect one after the other, each inside its own real-time interval."""
+    """Generate a linearizable history: each operation takes effect within its own interval."""
     history: list[Op] = []
     index = 0
     for number in range(draw(st.integers(2, 30))):
@@ -160,7 +160,7 @@ def executions(draw: st.DrawFn) -> list[Op]:
         if draw(st.booleans()):
             history.append(read(called, returned, index))
         else:
-            # Entries that no client asked for lie in between.
+            # Leave gaps for entries that no client proposed.
             index += draw(st.integers(1, 3))
             answered = returned if draw(st.integers(0, 4)) else None
             history.append(write(number + 1, called, answered, index, effect))
@@ -168,12 +168,12 @@ def executions(draw: st.DrawFn) -> list[Op]:
 
 
 @given(executions())
-def test_a_true_execution_is_never_flagged(history: list[Op]) -> None:
+def test_linearizable_history_is_never_flagged(history: list[Op]) -> None:
     replay(history)
 
 
 @given(executions(), st.data())
-def test_swapped_answers_of_operations_that_do_not_overlap_are_always_flagged(
+def test_swapping_results_of_sequential_operations_is_flagged(
     history: list[Op], data: st.DataObject
 ) -> None:
     pairs = [
@@ -186,7 +186,7 @@ def test_swapped_answers_of_operations_that_do_not_overlap_are_always_flagged(
     assume(pairs)
     i, j = data.draw(st.sampled_from(pairs))
     a, b = history[i], history[j]
-    # Only the answers lie: what is seen of the effects would give a write away by itself.
+    # Omit the effects, so that the checker must detect the swap from the responses alone.
     seen = [Op(op.key, op.called, op.returned, op.index) for op in history]
     seen[i] = Op(a.key, a.called, a.returned, b.index)
     seen[j] = Op(b.key, b.called, b.returned, a.index)

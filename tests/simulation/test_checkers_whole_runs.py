@@ -1,4 +1,4 @@
-"""What must hold at the end of a run, and that a sound run passes every rule."""
+"""Liveness and consistency checks at the end of a run."""
 
 import random
 
@@ -15,12 +15,12 @@ from ringrift.node.state.state import ClusterState
 DRAIN = c.SetNodeMode(node="n", mode="draining", by="n")
 
 
-def _asked(cluster: Cluster) -> None:
+def _start_write(cluster: Cluster) -> None:
     cluster.monitor.on_write_call(7, 1, 3, c.encode_command(DRAIN))
 
 
-def _healed() -> Cluster:
-    """Healed at 50 s, all three nodes caught up, nobody known as leader yet."""
+def _make_healed_cluster() -> Cluster:
+    """Return a caught-up cluster that healed at 50 s and has no known leader yet."""
     cluster = Cluster.bootstrap()
     cluster.catch_up("b", "c")
     cluster.clock.at = 50.0
@@ -28,7 +28,7 @@ def _healed() -> Cluster:
     return cluster
 
 
-def _agree(cluster: Cluster) -> None:
+def _agree_on_leader(cluster: Cluster) -> None:
     for node in VOTERS:
         cluster.monitor.progress.on_leader_change(node, 2, "b")
 
@@ -37,12 +37,12 @@ def _finish(cluster: Cluster) -> None:
     cluster.monitor.check_final_state(dict.fromkeys(VOTERS, cluster.state))
 
 
-def test_a_healed_cluster_that_goes_on_has_nothing_stuck() -> None:
-    cluster = _healed()
+def test_healthy_cluster_passes_final_check() -> None:
+    cluster = _make_healed_cluster()
     cluster.clock.at = 59.9
-    _agree(cluster)
+    _agree_on_leader(cluster)
     cluster.clock.at = 60.0
-    _asked(cluster)
+    _start_write(cluster)
     applied = cluster.apply(DRAIN, 1, 3)
     cluster.monitor.on_write_return(7, "a", applied.index, applied.result)
     cluster.monitor.on_read_call(8)
@@ -51,35 +51,35 @@ def test_a_healed_cluster_that_goes_on_has_nothing_stuck() -> None:
     _finish(cluster)
 
 
-def test_a_leader_is_known_to_all_connected_voters_within_10_s() -> None:
-    never = _healed()
+def test_voters_must_agree_on_leader_within_10_s() -> None:
+    never = _make_healed_cluster()
     never.monitor.progress.on_leader_change("a", 2, "b")
     never.monitor.progress.on_leader_change("b", 2, "b")
     never.monitor.progress.on_leader_change("c", 1, "b")
     with expect_violation("a leader within 10 s of healing", "c"):
         _finish(never)
-    late = _healed()
+    late = _make_healed_cluster()
     late.clock.at = 60.1
-    _agree(late)
+    _agree_on_leader(late)
     with expect_violation("a leader within 10 s of healing"):
         _finish(late)
 
 
-def test_a_leader_known_before_healing_counts_and_a_restart_forgets_it() -> None:
+def test_leader_known_before_healing_counts_until_restart() -> None:
     cluster = Cluster()
-    _agree(cluster)
+    _agree_on_leader(cluster)
     cluster.monitor.on_heal(VOTERS)
     _finish(cluster)
     other = Cluster()
-    _agree(other)
+    _agree_on_leader(other)
     other.monitor.on_start("a", SnapshotMetadata(voters=VOTERS), ())
     other.monitor.on_heal(VOTERS)
     with expect_violation("a leader within 10 s of healing", "a"):
         _finish(other)
 
 
-def test_only_voters_of_the_newest_decided_change_are_waited_for() -> None:
-    cluster = _healed()
+def test_removed_voter_is_not_checked() -> None:
+    cluster = _make_healed_cluster()
     change = cluster.commit(c.ChangeVoters(), 0, 0, voters=("a", "b"))
     cluster.monitor.on_apply("a", change)
     cluster.monitor.on_apply("b", change)
@@ -88,9 +88,9 @@ def test_only_voters_of_the_newest_decided_change_are_waited_for() -> None:
     cluster.monitor.check_final_state({"a": cluster.state, "b": cluster.state})
 
 
-def test_voters_that_lag_are_stuck() -> None:
-    cluster = _healed()
-    _agree(cluster)
+def test_lagging_voter_is_detected() -> None:
+    cluster = _make_healed_cluster()
+    _agree_on_leader(cluster)
     cluster.apply_noops(1)
     cluster.catch_up("b")
     cluster.clock.at = 51.0
@@ -98,9 +98,9 @@ def test_voters_that_lag_are_stuck() -> None:
         _finish(cluster)
 
 
-def test_what_was_decided_at_the_very_end_need_not_have_reached_everybody() -> None:
-    cluster = _healed()
-    _agree(cluster)
+def test_last_second_commits_need_not_reach_all_voters() -> None:
+    cluster = _make_healed_cluster()
+    _agree_on_leader(cluster)
     behind = cluster.copy_state()
     cluster.apply_noops(1)
     cluster.catch_up("b")
@@ -108,39 +108,39 @@ def test_what_was_decided_at_the_very_end_need_not_have_reached_everybody() -> N
     cluster.monitor.check_final_state({"a": cluster.state, "b": cluster.state, "c": behind})
 
 
-def test_operations_that_never_end_are_stuck() -> None:
-    cluster = _healed()
-    _agree(cluster)
-    _asked(cluster)
+def test_unfinished_operation_is_detected() -> None:
+    cluster = _make_healed_cluster()
+    _agree_on_leader(cluster)
+    _start_write(cluster)
     with expect_violation("operations end"):
         _finish(cluster)
 
 
-def test_a_refusal_ends_an_operation_however_late() -> None:
-    cluster = _healed()
-    _agree(cluster)
+def test_rejection_completes_an_operation() -> None:
+    cluster = _make_healed_cluster()
+    _agree_on_leader(cluster)
     cluster.clock.at = 61.0
-    _asked(cluster)
+    _start_write(cluster)
     cluster.monitor.on_reject(7)
     _finish(cluster)
 
 
-def test_final_states_are_compared_too() -> None:
-    cluster = _healed()
-    _agree(cluster)
-    odd = ClusterState()
+def test_divergent_final_state_is_detected() -> None:
+    cluster = _make_healed_cluster()
+    _agree_on_leader(cluster)
+    divergent = ClusterState()
     with expect_violation("applied in order", "c"):
-        cluster.monitor.check_final_state({"a": cluster.state, "b": cluster.state, "c": odd})
+        cluster.monitor.check_final_state({"a": cluster.state, "b": cluster.state, "c": divergent})
     for entry in cluster.log:
         other = c.SetConfigMode(config=CONFIG, mode="paused", by="n")
         command = entry.command if entry.index < 3 else c.encode_command(other)
-        odd.apply(msgspec.structs.replace(entry, command=command))
+        divergent.apply(msgspec.structs.replace(entry, command=command))
     with expect_violation("states equal at equal index", "c"):
-        cluster.monitor.check_final_state({"a": cluster.state, "b": cluster.state, "c": odd})
+        cluster.monitor.check_final_state({"a": cluster.state, "b": cluster.state, "c": divergent})
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_a_long_sound_history_is_never_flagged(seed: int) -> None:
+def test_long_valid_history_is_not_flagged(seed: int) -> None:
     ledger = Ledger.bootstrap()
     apply_random_commands(ledger, random.Random(seed), 1_500)
     cluster = Cluster()
@@ -152,7 +152,7 @@ def test_a_long_sound_history_is_never_flagged(seed: int) -> None:
     half = len(cluster.history) // 2
     cluster.monitor.on_snapshot_install("b", SnapshotMetadata(half, 1, VOTERS))
     cluster.catch_up("b", "c")
-    _agree(cluster)
+    _agree_on_leader(cluster)
     cluster.monitor.on_heal(VOTERS)
     _finish(cluster)
     assert cluster.monitor.coverage.acknowledged > 500

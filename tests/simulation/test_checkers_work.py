@@ -1,4 +1,4 @@
-"""The work checker finds every way in which an item could be effective twice or under no claim."""
+"""The work checker detects duplicate effects and effects without a valid claim."""
 
 import msgspec
 import pytest
@@ -33,19 +33,19 @@ from ringrift.wire.events import (
 SHARD = shard(1, games=8)
 
 
-class Shop:
-    """A founded cluster that queues and claims; `next` forges the entry after the newest."""
+class WorkHarness:
+    """A bootstrapped cluster with helpers to queue work, claim it and forge invalid entries."""
 
     def __init__(self) -> None:
         self.cluster = Cluster.bootstrap()
         self.seq = 2
 
-    def do(self, command: c.Command) -> Applied:
+    def submit(self, command: c.Command) -> Applied:
         self.seq += 1
         return self.cluster.apply(command, 1, self.seq)
 
     def add(self, payload: Payload = SELFPLAY, after: tuple[int, ...] = ()) -> int:
-        return self.do(
+        return self.submit(
             c.AddWork(
                 config=CONFIG,
                 payload=payload,
@@ -58,20 +58,22 @@ class Shop:
 
     def claim(self) -> int:
         kinds = ("selfplay", "training", "evaluation")
-        applied = self.do(c.ClaimWork(node="n", boot=1, kinds=kinds, slots=1))
+        applied = self.submit(c.ClaimWork(node="n", boot=1, kinds=kinds, slots=1))
         assert isinstance(applied.result, Claimed) and applied.result.items
         return applied.index
 
-    def claimed(self, payload: Payload = SELFPLAY) -> tuple[int, int]:
+    def add_and_claim(self, payload: Payload = SELFPLAY) -> tuple[int, int]:
         return self.add(payload), self.claim()
 
-    def next(self, command: c.Command, result: object, *events: AnyEvent) -> Applied:
+    def forge_entry(self, command: c.Command, result: object, *events: AnyEvent) -> Applied:
         applied = make_applied(self.cluster.state.index + 1, command=command, session=1, seq=900)
         return msgspec.structs.replace(applied, result=result, events=events)
 
-    def refuses(self, rule: Rule, command: c.Command, result: object, *events: AnyEvent) -> None:
+    def expect_violation_from(
+        self, rule: Rule, command: c.Command, result: object, *events: AnyEvent
+    ) -> None:
         with expect_violation(rule, "a"):
-            self.cluster.monitor.on_apply("a", self.next(command, result, *events))
+            self.cluster.monitor.on_apply("a", self.forge_entry(command, result, *events))
 
 
 def _claim(item: int, claim: int) -> WorkClaimed:
@@ -89,208 +91,228 @@ def _complete(item: int, claim: int) -> c.CompleteWork:
 CLAIM = c.ClaimWork(node="n", boot=1, kinds=("selfplay",), slots=1)
 
 
-def test_a_claimed_item_is_not_claimed_again() -> None:
-    shop = Shop()
-    item, claim = shop.claimed()
+def test_double_claim_is_detected() -> None:
+    harness = WorkHarness()
+    item, claim = harness.add_and_claim()
     index = claim + 1
-    shop.refuses("one live claim an item", CLAIM, Claimed(index, (item,), {}), _claim(item, index))
+    harness.expect_violation_from(
+        "one live claim an item", CLAIM, Claimed(index, (item,), {}), _claim(item, index)
+    )
 
 
-def test_an_ended_or_unknown_item_is_not_claimed() -> None:
-    shop = Shop()
-    item, claim = shop.claimed()
-    shop.do(_complete(item, claim))
+def test_claim_of_finished_or_unknown_item_is_detected() -> None:
+    harness = WorkHarness()
+    item, claim = harness.add_and_claim()
+    harness.submit(_complete(item, claim))
     index = claim + 2
-    shop.refuses("one live claim an item", CLAIM, Claimed(index, (item,), {}), _claim(item, index))
-    other = Shop()
-    other.refuses("one live claim an item", CLAIM, Claimed(4, (3,), {}), _claim(3, 4))
+    harness.expect_violation_from(
+        "one live claim an item", CLAIM, Claimed(index, (item,), {}), _claim(item, index)
+    )
+    other = WorkHarness()
+    other.expect_violation_from("one live claim an item", CLAIM, Claimed(4, (3,), {}), _claim(3, 4))
 
 
-def test_a_claim_is_named_by_its_index_and_answers_what_was_granted() -> None:
-    shop = Shop()
-    item = shop.add()
+def test_claim_must_match_its_index_and_events() -> None:
+    harness = WorkHarness()
+    item = harness.add()
     index = item + 1
-    shop.refuses("one live claim an item", CLAIM, Claimed(3, (item,), {}), _claim(item, 3))
-    other = Shop()
+    harness.expect_violation_from(
+        "one live claim an item", CLAIM, Claimed(3, (item,), {}), _claim(item, 3)
+    )
+    other = WorkHarness()
     other.add()
-    other.refuses("one live claim an item", CLAIM, Claimed(index, (item,), {}))
+    other.expect_violation_from("one live claim an item", CLAIM, Claimed(index, (item,), {}))
 
 
-def test_a_completion_needs_the_current_claim() -> None:
-    shop = Shop()
-    item, stale = shop.claimed()
-    shop.do(c.ExpireClaim(item=item, claim=stale))
-    pending = Shop()
-    pending.claimed()
-    pending.do(c.ExpireClaim(item=item, claim=stale))
-    shop.claim()
-    for late in (shop, pending):
-        late.refuses(
+def test_completion_requires_current_claim() -> None:
+    harness = WorkHarness()
+    item, stale = harness.add_and_claim()
+    harness.submit(c.ExpireClaim(item=item, claim=stale))
+    pending = WorkHarness()
+    pending.add_and_claim()
+    pending.submit(c.ExpireClaim(item=item, claim=stale))
+    harness.claim()
+    for late in (harness, pending):
+        late.expect_violation_from(
             "work under its current claim", _complete(item, stale), Done("ok"), _completed(item)
         )
 
 
-def test_a_completion_without_effect_needs_an_earlier_one_under_its_claim() -> None:
-    shop = Shop()
-    item, claim = shop.claimed()
-    shop.do(c.FailWork(item=item, claim=claim, reason="crashed"))
-    shop.refuses("work under its current claim", _complete(item, claim), Done("ok"))
-    fine = Shop()
-    item, claim = fine.claimed()
-    fine.do(_complete(item, claim))
-    assert not fine.do(_complete(item, claim)).events
+def test_noop_completion_requires_earlier_completion() -> None:
+    harness = WorkHarness()
+    item, claim = harness.add_and_claim()
+    harness.submit(c.FailWork(item=item, claim=claim, reason="crashed"))
+    harness.expect_violation_from(
+        "work under its current claim", _complete(item, claim), Done("ok")
+    )
+    valid = WorkHarness()
+    item, claim = valid.add_and_claim()
+    valid.submit(_complete(item, claim))
+    assert not valid.submit(_complete(item, claim)).events
 
 
-def test_a_completion_counts_for_the_node_that_claimed() -> None:
-    shop = Shop()
-    item, claim = shop.claimed()
+def test_completion_must_credit_claiming_node() -> None:
+    harness = WorkHarness()
+    item, claim = harness.add_and_claim()
     command = _complete(item, claim)
-    shop.refuses("work under its current claim", command, Done("ok"), _completed(item, "m"))
+    harness.expect_violation_from(
+        "work under its current claim", command, Done("ok"), _completed(item, "m")
+    )
 
 
 @pytest.mark.parametrize("verb", ["return", "fail", "expire"])
-def test_a_claim_ends_only_by_its_own_index(verb: str) -> None:
-    shop = Shop()
-    item, claim = shop.claimed()
+def test_release_requires_current_claim(verb: str) -> None:
+    harness = WorkHarness()
+    item, claim = harness.add_and_claim()
     commands: dict[str, c.Command] = {
         "return": c.ReturnWork(item=item, claim=claim - 1, reason="drain"),
         "fail": c.FailWork(item=item, claim=claim - 1, reason="crash"),
         "expire": c.ExpireClaim(item=item, claim=claim - 1),
     }
     event = WorkReturned(item=item, kind="selfplay", config=CONFIG, reason="x")
-    shop.refuses("work under its current claim", commands[verb], Done("ok"), event)
-    silent = Shop()
-    silent.claimed()
-    silent.refuses("work under its current claim", commands[verb], Done("ok"))
+    harness.expect_violation_from("work under its current claim", commands[verb], Done("ok"), event)
+    silent = WorkHarness()
+    silent.add_and_claim()
+    silent.expect_violation_from("work under its current claim", commands[verb], Done("ok"))
 
 
-def test_a_new_life_returns_only_its_own_claims() -> None:
-    shop = Shop()
-    item, _ = shop.claimed()
+def test_restart_releases_only_the_nodes_own_claims() -> None:
+    harness = WorkHarness()
+    item, _ = harness.add_and_claim()
     join = join_command("m")
     event = WorkReturned(item=item, kind="selfplay", config=CONFIG, reason="x")
-    shop.refuses("work under its current claim", join, Done("ok"), event)
-    fine = Shop()
-    fine.claimed()
-    assert fine.do(join_command("n", 2)).events[1:]
+    harness.expect_violation_from("work under its current claim", join, Done("ok"), event)
+    valid = WorkHarness()
+    valid.add_and_claim()
+    assert valid.submit(join_command("n", 2)).events[1:]
 
 
-def test_an_item_is_claimed_only_after_what_it_depends_on() -> None:
-    shop = Shop()
-    first = shop.add()
-    second = shop.add(after=(first,))
+def test_claim_before_dependency_completes_is_detected() -> None:
+    harness = WorkHarness()
+    first = harness.add()
+    second = harness.add(after=(first,))
     index = second + 1
     granted = Claimed(index, (second,), {})
-    shop.refuses("work after what it depends on", CLAIM, granted, _claim(second, index))
-    cancelled = Shop()
+    harness.expect_violation_from(
+        "work after what it depends on", CLAIM, granted, _claim(second, index)
+    )
+    cancelled = WorkHarness()
     first = cancelled.add()
     second = cancelled.add(after=(first,))
-    assert cancelled.do(c.CancelWork(item=first, by="n")).events[1:]
+    assert cancelled.submit(c.CancelWork(item=first, by="n")).events[1:]
     index = second + 2
     granted = Claimed(index, (second,), {})
-    cancelled.refuses("one live claim an item", CLAIM, granted, _claim(second, index))
+    cancelled.expect_violation_from("one live claim an item", CLAIM, granted, _claim(second, index))
 
 
-def test_an_item_fails_unclaimed_only_when_what_it_waits_for_ended_badly() -> None:
-    shop = Shop()
-    first = shop.add()
-    second = shop.add(after=(first,))
+def test_pending_item_fails_only_with_failed_dependency() -> None:
+    harness = WorkHarness()
+    first = harness.add()
+    second = harness.add(after=(first,))
     event = WorkFailed(item=second, kind="selfplay", config=CONFIG, reason="x")
-    wish = c.ReleaseWork(item=second)
-    shop.refuses("work under its current claim", wish, Done("ok"), event)
+    command = c.ReleaseWork(item=second)
+    harness.expect_violation_from("work under its current claim", command, Done("ok"), event)
 
 
-def test_an_ended_item_is_not_cancelled() -> None:
-    shop = Shop()
-    item, claim = shop.claimed()
-    shop.do(_complete(item, claim))
+def test_cancelling_finished_item_is_detected() -> None:
+    harness = WorkHarness()
+    item, claim = harness.add_and_claim()
+    harness.submit(_complete(item, claim))
     event = WorkCancelled(item=item, kind="selfplay", config=CONFIG)
-    shop.refuses("work under its current claim", c.CancelWork(item=item, by="n"), Done("ok"), event)
+    harness.expect_violation_from(
+        "work under its current claim", c.CancelWork(item=item, by="n"), Done("ok"), event
+    )
 
 
 @pytest.mark.parametrize("first", [0, 1, 7])
-def test_games_never_overlap(first: int) -> None:
-    shop = Shop()
-    item, claim = shop.claimed()
-    shop.do(c.RegisterShard(item=item, claim=claim, shard=SHARD))
+def test_overlapping_games_are_detected(first: int) -> None:
+    harness = WorkHarness()
+    item, claim = harness.add_and_claim()
+    harness.submit(c.RegisterShard(item=item, claim=claim, shard=SHARD))
     again = shard(2, games=8, run=1, first=first)
     event = ShardRegistered(config=CONFIG, shard=again.sha256, games=8, total=16)
     command = c.RegisterShard(item=item, claim=claim, shard=again)
-    shop.refuses("games count once", command, ShardKept(again.sha256, False), event)
+    harness.expect_violation_from(
+        "games count once", command, ShardKept(again.sha256, False), event
+    )
 
 
-def test_a_shard_before_or_after_another_is_sound_and_the_same_one_counts_once() -> None:
-    shop = Shop()
-    item, claim = shop.claimed()
+def test_adjacent_shards_pass_and_duplicate_is_detected() -> None:
+    harness = WorkHarness()
+    item, claim = harness.add_and_claim()
     for number, first in ((1, 8), (2, 16), (3, 0)):
         part = shard(number, games=8, run=1, first=first)
-        shop.do(c.RegisterShard(item=item, claim=claim, shard=part))
-        assert not shop.do(c.RegisterShard(item=item, claim=claim, shard=part)).events
+        harness.submit(c.RegisterShard(item=item, claim=claim, shard=part))
+        assert not harness.submit(c.RegisterShard(item=item, claim=claim, shard=part)).events
     part = shard(3, games=8, run=1, first=0)
     event = ShardRegistered(config=CONFIG, shard=part.sha256, games=8, total=32)
     command = c.RegisterShard(item=item, claim=claim, shard=part)
-    shop.refuses("games count once", command, ShardKept(part.sha256, False), event)
+    harness.expect_violation_from("games count once", command, ShardKept(part.sha256, False), event)
 
 
-def test_a_shard_is_late_exactly_when_its_claim_is_not_current() -> None:
+def test_late_flag_must_match_claim() -> None:
     event = ShardRegistered(config=CONFIG, shard=SHARD.sha256, games=8, total=8)
     for stale in (0, 1):
-        shop = Shop()
-        item, claim = shop.claimed()
+        harness = WorkHarness()
+        item, claim = harness.add_and_claim()
         command = c.RegisterShard(item=item, claim=claim - stale, shard=SHARD)
         kept = ShardKept(SHARD.sha256, not stale)
-        shop.refuses("work under its current claim", command, kept, event)
+        harness.expect_violation_from("work under its current claim", command, kept, event)
 
 
-def test_an_answer_that_a_shard_is_kept_is_true() -> None:
-    shop = Shop()
-    item, claim = shop.claimed()
+def test_kept_shard_must_be_registered() -> None:
+    harness = WorkHarness()
+    item, claim = harness.add_and_claim()
     command = c.RegisterShard(item=item, claim=claim, shard=SHARD)
-    shop.refuses("games count once", command, ShardKept(SHARD.sha256, False))
+    harness.expect_violation_from("games count once", command, ShardKept(SHARD.sha256, False))
 
 
-def _trained(shop: Shop) -> tuple[int, c.CompleteWork]:
-    item, claim = shop.claimed()
-    if not shop.cluster.state.shards.rows:
-        shop.do(c.RegisterShard(item=item, claim=claim, shard=SHARD))
-    shop.do(_complete(item, claim))
-    item, claim = shop.claimed(training((SHARD.sha256,)))
+def _prepare_training_completion(harness: WorkHarness) -> tuple[int, c.CompleteWork]:
+    item, claim = harness.add_and_claim()
+    if not harness.cluster.state.shards.rows:
+        harness.submit(c.RegisterShard(item=item, claim=claim, shard=SHARD))
+    harness.submit(_complete(item, claim))
+    item, claim = harness.add_and_claim(training((SHARD.sha256,)))
     command = c.CompleteWork(item=item, claim=claim, outcome=training_outcome("7" * 64))
     return item, command
 
 
-def test_a_model_is_published_once_and_only_by_a_completion() -> None:
-    shop = Shop()
-    item, command = _trained(shop)
+def test_model_is_published_once_by_a_completion() -> None:
+    harness = WorkHarness()
+    item, command = _prepare_training_completion(harness)
     event = ModelPublished(config=CONFIG, model="7" * 64, generation=1, rows=5)
-    shop.refuses("effects happen once", command, Done("ok"), event)
-    shop = Shop()
-    shop.do(_trained(shop)[1])
-    item, command = _trained(shop)
-    shop.refuses("effects happen once", command, Done("ok"), _completed(item), event)
+    harness.expect_violation_from("effects happen once", command, Done("ok"), event)
+    harness = WorkHarness()
+    harness.submit(_prepare_training_completion(harness)[1])
+    item, command = _prepare_training_completion(harness)
+    harness.expect_violation_from(
+        "effects happen once", command, Done("ok"), _completed(item), event
+    )
 
 
-def test_a_match_is_recorded_once() -> None:
-    shop = Shop()
-    shop.do(_trained(shop)[1])
-    item, claim = shop.claimed(EvaluationWork("7" * 64, "random-1", 20, 32))
-    shop.do(c.CompleteWork(item=item, claim=claim, outcome=match_of(5, 5, 10)))
-    item, claim = shop.claimed()
+def test_duplicate_match_is_detected() -> None:
+    harness = WorkHarness()
+    harness.submit(_prepare_training_completion(harness)[1])
+    item, claim = harness.add_and_claim(EvaluationWork("7" * 64, "random-1", 20, 32))
+    harness.submit(c.CompleteWork(item=item, claim=claim, outcome=match_of(5, 5, 10)))
+    item, claim = harness.add_and_claim()
     event = EvaluationCompleted(config=CONFIG, model="7" * 64, opponent="random-1", wins=1, games=2)
-    shop.refuses("effects happen once", _complete(item, claim), Done("ok"), _completed(item), event)
+    harness.expect_violation_from(
+        "effects happen once", _complete(item, claim), Done("ok"), _completed(item), event
+    )
 
 
-def test_the_final_state_holds_the_claims_and_games_that_were_seen() -> None:
-    shop = Shop()
-    item, claim = shop.claimed()
-    shop.do(c.RegisterShard(item=item, claim=claim, shard=SHARD))
-    watch, truth = shop.cluster.monitor, shop.cluster.state
-    watch.work.check_final_state("a", truth)
-    truth.shards.totals.clear()
+def test_final_state_must_match_tracked_claims_and_games() -> None:
+    harness = WorkHarness()
+    item, claim = harness.add_and_claim()
+    harness.submit(c.RegisterShard(item=item, claim=claim, shard=SHARD))
+    monitor, reference = harness.cluster.monitor, harness.cluster.state
+    monitor.work.check_final_state("a", reference)
+    reference.shards.totals.clear()
     with expect_violation("games count once", "a"):
-        watch.work.check_final_state("a", truth)
-    silent = Shop()
-    silent.claimed()
+        monitor.work.check_final_state("a", reference)
+    silent = WorkHarness()
+    silent.add_and_claim()
     state = silent.cluster.state
     silent.cluster.commit(c.ExpireClaim(item=item, claim=claim), 1, 99)
     with expect_violation("one live claim an item", "a"):

@@ -1,6 +1,6 @@
-"""Each plausible bug is found by a rule, and what finds it does not cry wolf.
+"""Every planted bug is caught by a seed that passes without the bug.
 
-What fails here after a change of the simulator is mended by `python tests/simulation/find_seeds.py`.
+If these tests fail after a simulator change, run `python tests/simulation/find_seeds.py`.
 """
 
 from collections import Counter
@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import get_args
 
 import pytest
-from find_seeds import PAGE, SEEDS, broken, noted, with_table
+from find_seeds import PAGE, SEEDS, find_violation, parse_table, replace_table
 from mutants import MUTANTS, RARE
 from script import retrace
 
@@ -17,29 +17,29 @@ from ringrift.node.sim.checkers.history import Rule, Violation
 from ringrift.node.sim.faults import FAULT_PROBABILITIES
 
 SCRIPTS = Path(__file__).parent / "scripts"
-CATCHES = noted(PAGE.read_text())
+CATCHES = parse_table(PAGE.read_text())
 
 
 @cache
-def sound(seed: int) -> Violation | None:
-    return broken(seed)
+def run_unmodified(seed: int) -> Violation | None:
+    return find_violation(seed)
 
 
-def test_the_page_tells_of_every_mutant_as_it_is() -> None:
+def test_docs_table_matches_mutants() -> None:
     assert list(CATCHES) == list(MUTANTS)
-    assert with_table(PAGE.read_text(), CATCHES) == PAGE.read_text()
+    assert replace_table(PAGE.read_text(), CATCHES) == PAGE.read_text()
     assert all(catch.seed < SEEDS for catch in CATCHES.values())
 
 
 @pytest.mark.parametrize("scenario", list(RARE))
-def test_a_bug_too_rare_for_seeds_changes_what_a_script_tells(scenario: str) -> None:
-    told = (SCRIPTS / f"{scenario}.txt").read_text()
-    with RARE[scenario].alive():
-        assert retrace(told) != told
+def test_rare_mutant_changes_its_scenario_trace(scenario: str) -> None:
+    expected = (SCRIPTS / f"{scenario}.txt").read_text()
+    with RARE[scenario].active():
+        assert retrace(expected) != expected
     assert f"`{RARE[scenario].name}`" in PAGE.read_text()
 
 
-def test_the_page_tells_of_every_rule_and_every_fault() -> None:
+def test_docs_list_every_rule_and_fault() -> None:
     page = PAGE.read_text()
     for rule in get_args(Rule):
         assert f"| {rule} |" in page
@@ -53,11 +53,11 @@ def test_every_area_has_several_mutants() -> None:
 
 
 @pytest.mark.parametrize("name", list(MUTANTS))
-def test_a_mutant_is_caught_where_the_page_says(name: str) -> None:
+def test_mutant_is_caught_by_documented_seed(name: str) -> None:
     catch = CATCHES[name]
-    found = broken(catch.seed, MUTANTS[name])
-    # Which of several rules is the first to see it may change with the rules.
-    assert found is not None
-    # One that only crashes has lost its place in the code, and shows nothing about the rules.
-    assert "AttributeError" not in found.text and "TypeError" not in found.text
-    assert sound(catch.seed) is None
+    violation = find_violation(catch.seed, MUTANTS[name])
+    # Do not assert the rule: which one fires first can change with the checkers.
+    assert violation is not None
+    # These errors mean that the mutant no longer fits the code, not that it was caught.
+    assert "AttributeError" not in violation.text and "TypeError" not in violation.text
+    assert run_unmodified(catch.seed) is None

@@ -1,4 +1,4 @@
-"""Whole clusters under faults: no rule is broken, enough happens, and a seed decides everything."""
+"""Full simulations in both tiers: invariants, coverage and determinism."""
 
 import os
 import subprocess
@@ -16,36 +16,36 @@ from ringrift.node.sim.trace import Detail
 
 JOBS = 2
 SHORT_S = 20.0
-"""A story of ten seconds with faults: enough where only two tellings of it are compared."""
+"""A shortened run with ten seconds of faults, which is enough to compare two runs."""
 CHECKSUMS = f"""
-from ringrift.node.sim import campaign, story
-campaign.RUN_DURATION_S = story.RUN_DURATION_S = {SHORT_S}
-campaign.FAULT_FREE_S = story.FAULT_FREE_S = {SHORT_S / 2}
-play_one = campaign.run_seed
+from ringrift.node.sim import runner, simulation
+runner.RUN_DURATION_S = simulation.RUN_DURATION_S = {SHORT_S}
+runner.FAULT_FREE_S = simulation.FAULT_FREE_S = {SHORT_S / 2}
+run_seed = runner.run_seed
 core, driver = [(1, 5), (4, 7)], [(2, 3)]
-print(*(play_one("core", seed, size).checksum for seed, size in core))
-print(*(play_one("driver", seed, size).checksum for seed, size in driver))
+print(*(run_seed("core", seed, size).checksum for seed, size in core))
+print(*(run_seed("driver", seed, size).checksum for seed, size in driver))
 """
 
 
 @pytest.mark.parametrize(
     ("tier", "seeds", "size"), [("core", 8, 5), ("core", 2, 7), ("driver", 2, 5)]
 )
-def test_no_seed_breaks_a_rule_and_enough_happens(tier: Tier, seeds: int, size: int) -> None:
+def test_seeds_pass_with_sufficient_coverage(tier: Tier, seeds: int, size: int) -> None:
     summary = Summary()
-    for played in run_seeds(tier, range(seeds), size, JOBS):
-        summary.add(played)
-    broken = [
+    for result in run_seeds(tier, range(seeds), size, JOBS):
+        summary.add(result)
+    failures = [
         f"ringrift sim --replay {o.seed} --nodes {size} --tier {tier}: {o.violation}"
         for o in summary.failures
     ]
-    assert broken == []
+    assert failures == []
     assert summary.coverage_gaps() == []
-    print(f"{tier}: {seeds} seeds, {size} nodes, {summary.speedup:.0f} times real time a core")
+    print(f"{tier}: {seeds} seeds, {size} nodes, {summary.speedup:.0f} times real time per core")
     print("\n".join(summary.format_counts()))
 
 
-def _checksums_under(hash_seed: int) -> str:
+def _compute_checksums(hash_seed: int) -> str:
     return subprocess.run(
         [sys.executable, "-c", CHECKSUMS],
         env=os.environ | {"PYTHONHASHSEED": str(hash_seed)},
@@ -55,14 +55,14 @@ def _checksums_under(hash_seed: int) -> str:
     ).stdout
 
 
-def test_a_seed_gives_the_same_run_in_any_process() -> None:
-    one = _checksums_under(1)
+def test_seed_is_deterministic_across_processes() -> None:
+    one = _compute_checksums(1)
     assert len(set(one.split())) == 3
-    assert one == _checksums_under(2)
+    assert one == _compute_checksums(2)
 
 
 @pytest.mark.parametrize("tier", ["core", "driver"])
-def test_reading_along_changes_nothing(tier: Tier, bounds: ConstantPatcher) -> None:
+def test_trace_level_does_not_affect_the_run(tier: Tier, bounds: ConstantPatcher) -> None:
     bounds(RUN_DURATION_S=SHORT_S, FAULT_FREE_S=SHORT_S / 2)
     details: tuple[Detail, ...] = ("none", "plain", "verbose")
     silent, plain, verbose = (run_seed(tier, 5, 3, detail) for detail in details)
@@ -71,34 +71,34 @@ def test_reading_along_changes_nothing(tier: Tier, bounds: ConstantPatcher) -> N
 
 
 @pytest.mark.parametrize("tier", ["core", "driver"])
-def test_whatever_production_code_raises_is_held_against_the_seed(tier: Tier) -> None:
+def test_production_exception_becomes_a_violation(tier: Tier) -> None:
     receive, calls = VoterCore.receive, 0
 
-    def stumbles(host: VoterCore, *arguments: object) -> None:
+    def failing_receive(core: VoterCore, *arguments: object) -> None:
         nonlocal calls
         calls += 1
         if calls == 100:
-            raise AssertionError("the log is upside down")
-        receive(host, *arguments)  # type: ignore[arg-type]
+            raise AssertionError("injected failure")
+        receive(core, *arguments)  # type: ignore[arg-type]
 
-    with mock.patch.object(VoterCore, "receive", stumbles):
+    with mock.patch.object(VoterCore, "receive", failing_receive):
         outcome = run_seed(tier, 1, 3, "plain")
     violation = outcome.violation
     assert violation is not None
     assert violation.rule == "nothing unexpected is raised"
     assert violation.node in ("a", "b", "c")
-    assert violation.text == "AssertionError: the log is upside down"
+    assert violation.text == "AssertionError: injected failure"
     assert str(violation) in outcome.trace[-1]
-    assert any("in stumbles" in line for line in outcome.trace)
+    assert any("in failing_receive" in line for line in outcome.trace)
 
 
-def test_a_cluster_that_talks_in_circles_is_stopped(bounds: ConstantPatcher) -> None:
-    agenda = EventQueue()
+def test_livelock_is_detected(bounds: ConstantPatcher) -> None:
+    events = EventQueue()
 
-    def again() -> None:
-        agenda.call_later(0.0, again)
+    def reschedule() -> None:
+        events.call_later(0.0, reschedule)
 
-    again()
+    reschedule()
     bounds(MAX_ACTIONS=1_000)
     with pytest.raises(AssertionError, match="more than 1000 actions"):
-        agenda.run(1.0)
+        events.run(1.0)

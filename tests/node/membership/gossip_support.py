@@ -1,4 +1,4 @@
-"""What tests of gossip share: places, statements, and a core that is told things by hand."""
+"""Helpers for gossip tests: peer tables, statements and a manually driven core."""
 
 import random
 from collections.abc import Iterable, Mapping
@@ -41,7 +41,7 @@ def make_message(*statements: MemberUpdate) -> GossipPacket:
 
 
 class GossipHarness:
-    """A core and its time; `sent` is all that it wanted to send."""
+    """A `Gossip` core with a manual clock. `sent` records all outgoing messages."""
 
     def __init__(
         self, table: Mapping[str, Peer], links: Iterable[str] = (), timing: GossipTiming = TIMING
@@ -55,63 +55,63 @@ class GossipHarness:
             self.record(self.core.on_connected(peer, self.now))
             self.receive(peer, make_statement(peer, "alive", peer))
 
-    def record(self, sends: OutgoingMessages) -> None:
-        """Note what the core wants to send; it is answered, or not, when time passes."""
-        self.sent += sends
-        self._unanswered += sends
+    def record(self, messages: OutgoingMessages) -> None:
+        """Record outgoing messages. `wait` delivers any replies."""
+        self.sent += messages
+        self._unanswered += messages
 
     def receive(self, peer: str, *statements: MemberUpdate) -> None:
         self.record(self.core.receive(peer, make_message(*statements), self.now))
 
-    def status(self, of: str) -> str:
-        return self.core.member_statuses(self.now)[of].status
+    def status(self, member: str) -> str:
+        return self.core.member_statuses(self.now)[member].status
 
     def wait(self, seconds: float, *, answering: Iterable[str] = ()) -> None:
-        """Let time pass; those who answer do so to every ping, knowing nothing else."""
+        """Advance time. Peers in `answering` ack direct pings and nack indirect ones."""
         end, answering = self.now + seconds, set(answering)
-        self._answer(answering)
+        self._send_replies(answering)
         while self.core.next_at <= end:
             self.now = max(self.now, self.core.next_at)
             self.record(self.core.tick(self.now))
-            self._answer(answering)
+            self._send_replies(answering)
         self.now = end
 
-    def _answer(self, answering: set[str]) -> None:
+    def _send_replies(self, answering: set[str]) -> None:
         while self._unanswered:
             peer, message = self._unanswered.pop(0)
-            word = message.word if isinstance(message, GossipPacket) else None
-            if peer in answering and isinstance(word, Ping | IndirectPing):
-                answer = Ack(word.probe) if isinstance(word, Ping) else Nack(word.probe)
-                said = GossipPacket(answer, (make_statement(peer, "alive", peer),))
-                self.record(self.core.receive(peer, said, self.now))
+            probe = message.word if isinstance(message, GossipPacket) else None
+            if peer in answering and isinstance(probe, Ping | IndirectPing):
+                reply = Ack(probe.probe) if isinstance(probe, Ping) else Nack(probe.probe)
+                packet = GossipPacket(reply, (make_statement(peer, "alive", peer),))
+                self.record(self.core.receive(peer, packet, self.now))
 
     def statements_sent_to(self, peer: str) -> list[MemberUpdate]:
-        """What the peer was told, of others than the core itself."""
+        """Return the statements sent to `peer` about other nodes."""
         return [
-            said
+            statement
             for to, message in self.sent
             if to == peer
-            for said in message.statements
-            if said.about != "a"
+            for statement in message.statements
+            if statement.about != "a"
         ]
 
 
 def start_fleet(seed: int, table: Mapping[str, Peer], lost: float = 0.0) -> Fleet:
-    """All nodes of the table started, and thirty seconds on."""
-    here = Fleet(
+    """Start every node in the table and run for 30 seconds."""
+    fleet = Fleet(
         seed, table, TIMING, NetworkConditions(loss_rate=lost, min_delay=0.001, max_delay=0.01)
     )
     for name in table:
-        here.start(name)
-    here.agenda.run(30.0)
-    return here
+        fleet.start(name)
+    fleet.agenda.run(30.0)
+    return fleet
 
 
-def collect_statuses(here: Fleet, of: str) -> dict[str, str]:
-    """What each living node believes of one."""
-    now = here.agenda.now
+def collect_statuses(fleet: Fleet, member: str) -> dict[str, str]:
+    """Return each running node's view of the status of one member."""
+    now = fleet.agenda.now
     return {
-        name: node.core.member_statuses(now)[of].status
-        for name, node in here.nodes.items()
-        if name != of
+        name: node.core.member_statuses(now)[member].status
+        for name, node in fleet.nodes.items()
+        if name != member
     }

@@ -1,4 +1,4 @@
-"""Messages of gossip: what is packed is read, all else is refused, and nothing is too large."""
+"""Encoding, validation and size limits of gossip messages."""
 
 import msgspec
 import pytest
@@ -31,10 +31,10 @@ SOFT_STATES = st.builds(
     gpus=st.lists(st.builds(g.Gpu, PERCENT, NUMBERS, NUMBERS), max_size=3).map(tuple),
     sick_loops=st.none() | st.lists(NAMES, max_size=3).map(tuple),
 )
-SOFTS = st.lists(
+SOFT_UPDATES = st.lists(
     st.builds(g.SoftStateUpdate, NAMES, NUMBERS, NUMBERS, NUMBERS, SOFT_STATES), max_size=3
 )
-WORDS = st.one_of(
+PROBES = st.one_of(
     st.none(),
     st.builds(g.Ping, NUMBERS),
     st.builds(g.Ack, NUMBERS),
@@ -42,25 +42,27 @@ WORDS = st.one_of(
     st.builds(g.Nack, NUMBERS),
 )
 MESSAGES = st.one_of(
-    st.builds(g.GossipPacket, WORDS, STATEMENTS, SOFTS.map(tuple)),
+    st.builds(g.GossipPacket, PROBES, STATEMENTS, SOFT_UPDATES.map(tuple)),
     st.builds(
         g.SyncRequest,
         STATEMENTS,
         st.lists(st.tuples(NAMES, NUMBERS, NUMBERS), max_size=3).map(tuple),
     ),
-    st.builds(g.SyncReply, STATEMENTS, SOFTS.map(tuple), st.lists(NAMES, max_size=3).map(tuple)),
+    st.builds(
+        g.SyncReply, STATEMENTS, SOFT_UPDATES.map(tuple), st.lists(NAMES, max_size=3).map(tuple)
+    ),
 )
 
 
 @given(MESSAGES)
-def test_what_is_packed_is_read(message: g.GossipMessage) -> None:
+def test_message_round_trips(message: g.GossipMessage) -> None:
     assert FrameReader(CLUSTER).feed(encode_frame(CLUSTER, p.Gossip(message))) == [
         p.Gossip(message)
     ]
 
 
 @given(MESSAGES, st.data())
-def test_a_damaged_message_is_read_as_one_or_refused(
+def test_corrupt_frame_decodes_or_raises_frame_error(
     message: g.GossipMessage, data: st.DataObject
 ) -> None:
     frame = bytearray(encode_frame(CLUSTER, p.Gossip(message)))
@@ -77,7 +79,7 @@ ALIVE = ["b", 1, 0, "alive", "b"]
 
 
 @pytest.mark.parametrize(
-    "said",
+    "payload",
     [
         {"say": "talk", "word": None, "statements": [], "more": 1},
         {"say": "talk", "word": {"say": "ping", "probe": -1}, "statements": []},
@@ -90,33 +92,33 @@ ALIVE = ["b", 1, 0, "alive", "b"]
         {"say": "fill", "statements": [], "wants": ["b"] * (g.MAX_SYNC_SOFT_STATES + 1)},
     ],
 )
-def test_what_is_out_of_bounds_is_refused(said: object) -> None:
+def test_out_of_range_message_is_rejected(payload: object) -> None:
     with pytest.raises(msgspec.ValidationError):
-        msgspec.msgpack.decode(msgspec.msgpack.encode(said), type=g.GossipMessage)
+        msgspec.msgpack.decode(msgspec.msgpack.encode(payload), type=g.GossipMessage)
 
 
-def test_the_largest_messages_fit_into_a_frame() -> None:
-    most = 2**53
+def test_largest_messages_fit_in_one_frame() -> None:
+    largest = 2**53
     name, label = "😀" * 64, "😀" * 48
-    statement = g.MemberUpdate(name, most, most, "suspect", name)
+    statement = g.MemberUpdate(name, largest, largest, "suspect", name)
     state = g.SoftState(
         cpu_percent=99.9,
         memory_percent=99.9,
         memory_tier="EMERGENCY",
-        disk_free_bytes=most,
-        loop_lag_ms=most,
-        gpus=(g.Gpu(99.9, most, most),) * 16,
+        disk_free_bytes=largest,
+        loop_lag_ms=largest,
+        gpus=(g.Gpu(99.9, largest, largest),) * 16,
         sick_loops=(label,) * 16,
         hindered=((label, "😀" * g.MAX_REASON_CHARS),) * 3,
     )
-    soft = g.SoftStateUpdate(name, most, most, most, state)
+    soft = g.SoftStateUpdate(name, largest, largest, largest, state)
     for message in (
         g.GossipPacket(
-            g.IndirectPing(most, name, 60_000),
+            g.IndirectPing(largest, name, 60_000),
             (statement,) * g.MAX_GOSSIP_UPDATES,
             (soft,) * g.MAX_GOSSIP_SOFT_STATES,
         ),
-        g.SyncRequest((statement,) * g.MAX_MEMBERS, ((name, most, most),) * g.MAX_MEMBERS),
+        g.SyncRequest((statement,) * g.MAX_MEMBERS, ((name, largest, largest),) * g.MAX_MEMBERS),
         g.SyncReply(
             (statement,) * g.MAX_MEMBERS,
             (soft,) * g.MAX_SYNC_SOFT_STATES,

@@ -1,4 +1,4 @@
-"""The driver under a virtual clock: nodes on streams that are queues, seen from outside."""
+"""The gossip driver with a virtual clock and in-memory connections."""
 
 import random
 from collections.abc import AsyncIterator
@@ -18,18 +18,18 @@ from ringrift.wire.peer import GossipMessage
 from tests.node.virtual_clock import VirtualClock
 
 VOTERS = ("v1", "v2", "v3")
-ANCHORS = ("v1", "v2")
+RELAYS = ("v1", "v2")
 
 
 def member(name: str, *, inbound: bool = True) -> Member:
-    reach = Reach() if inbound else Reach(inbound=False, anchors=ANCHORS)
+    reach = Reach() if inbound else Reach(inbound=False, anchors=RELAYS)
     role = "voter" if name in VOTERS else "node"
     return Member(id=name, name=name, role=role, life=make_boot(1, reach=reach), joined_at_ms=0)
 
 
 @dataclass
-class Street:
-    """Drivers by name, and which pairs of them have a stream."""
+class GossipCluster:
+    """A set of gossip drivers and the connections between them."""
 
     nursery: trio.Nursery
     rows: dict[str, Member]
@@ -46,7 +46,7 @@ class Street:
             assert frozenset({name, to}) in self.streams
             if name in self.full:
                 return False
-            self.nursery.start_soon(self._carry, name, to, message)
+            self.nursery.start_soon(self._deliver, name, to, message)
             return True
 
         driver = self.drivers[name] = GossipDriver(
@@ -54,7 +54,7 @@ class Street:
             send=send, members=self.rows.values,
             soft_state=lambda: replace(SOFT, loop_lag_ms=int(trio.current_time())),
         )  # fmt: skip
-        self.nursery.start_soon(self._live, name, driver)
+        self.nursery.start_soon(self._run_driver, name, driver)
 
     def link(self, one: str, other: str) -> None:
         self.streams.add(frozenset({one, other}))
@@ -69,99 +69,107 @@ class Street:
             self.drivers[peer].on_disconnected(name)
             self.drivers[peer].on_redial_failed(name)
 
-    def statuses(self, of: str) -> set[str]:
-        return {d.member_statuses()[of].status for name, d in self.drivers.items() if name != of}
+    def statuses(self, target: str) -> set[str]:
+        return {
+            d.member_statuses()[target].status for name, d in self.drivers.items() if name != target
+        }
 
-    async def _live(self, name: str, driver: GossipDriver) -> None:
+    async def _run_driver(self, name: str, driver: GossipDriver) -> None:
         with trio.CancelScope() as self.scopes[name]:
             await driver.run(LoopReporter(self.records[name], VirtualClock(), lambda: None))
 
-    async def _carry(self, sender: str, to: str, message: GossipMessage) -> None:
+    async def _deliver(self, sender: str, to: str, message: GossipMessage) -> None:
         await trio.sleep(0.002)
         if to in self.drivers and frozenset({sender, to}) in self.streams:
             self.drivers[to].receive(sender, message)
 
 
 @asynccontextmanager
-async def street() -> AsyncIterator[Street]:
-    """Three voters, and a node behind two of them."""
+async def open_cluster() -> AsyncIterator[GossipCluster]:
+    """Start three voters and one node that uses two of them as relays."""
     async with trio.open_nursery() as nursery:
-        here = Street(
+        cluster = GossipCluster(
             nursery, {name: member(name, inbound=name != "far") for name in (*VOTERS, "far")}
         )
-        for name in here.rows:
-            here.start(name)
+        for name in cluster.rows:
+            cluster.start(name)
         await trio.sleep(0.01)
         for one, other in (("v1", "v2"), ("v1", "v3"), ("v2", "v3"), ("far", "v1"), ("far", "v2")):
-            here.link(one, other)
-        yield here
+            cluster.link(one, other)
+        yield cluster
         nursery.cancel_scope.cancel()
 
 
-async def test_nodes_see_each_other_and_how_each_is(autojump_clock: MockClock) -> None:
-    async with street() as here:
+async def test_nodes_exchange_liveness_and_soft_state(autojump_clock: MockClock) -> None:
+    async with open_cluster() as cluster:
         await trio.sleep(100)
-        for name in here.rows:
-            assert here.statuses(name) == {"alive"}
-        for name, driver in here.drivers.items():
-            told = here.records[name]
-            assert (told.healthy, told.metrics["alive"], told.metrics["ill_health"]) == (True, 3, 0)
+        for name in cluster.rows:
+            assert cluster.statuses(name) == {"alive"}
+        for name, driver in cluster.drivers.items():
+            record = cluster.records[name]
+            assert (record.healthy, record.metrics["alive"], record.metrics["ill_health"]) == (
+                True,
+                3,
+                0,
+            )
             seen = driver.soft_states()
-            assert seen.keys() == here.rows.keys()
+            assert seen.keys() == cluster.rows.keys()
             for one in seen.values():
-                said_at = one.state.loop_lag_ms
-                assert said_at is not None
-                assert abs(one.published_at - said_at) < 1.1
+                published_at = one.state.loop_lag_ms
+                assert published_at is not None
+                assert abs(one.published_at - published_at) < 1.1
                 assert trio.current_time() - one.published_at < 20
             assert driver.counters.probes > 50
             assert driver.counters.failed == driver.counters.dropped == 0
 
 
-async def test_a_killed_node_is_dead_within_five_seconds(autojump_clock: MockClock) -> None:
-    async with street() as here:
+async def test_killed_node_is_declared_dead_within_five_seconds(autojump_clock: MockClock) -> None:
+    async with open_cluster() as cluster:
         await trio.sleep(20)
-        here.kill("v3")
+        cluster.kill("v3")
         await trio.sleep(5)
-        assert here.statuses("v3") == {"dead"}
-        here.kill("far")
+        assert cluster.statuses("v3") == {"dead"}
+        cluster.kill("far")
         await trio.sleep(5)
-        assert here.statuses("far") == {"dead"}
-        assert here.drivers["v1"].member_statuses()["far"].since_s < 5
+        assert cluster.statuses("far") == {"dead"}
+        assert cluster.drivers["v1"].member_statuses()["far"].since_s < 5
 
 
-async def test_a_revoked_member_is_forgotten_at_once(autojump_clock: MockClock) -> None:
-    async with street() as here:
+async def test_revoked_member_is_removed_immediately(autojump_clock: MockClock) -> None:
+    async with open_cluster() as cluster:
         await trio.sleep(20)
-        here.rows["far"] = replace(here.rows["far"], revoked=7)
-        here.drivers["v1"].refresh_members()
-        assert "far" not in here.drivers["v1"].member_statuses()
-        assert "far" not in here.drivers["v1"].soft_states()
+        cluster.rows["far"] = replace(cluster.rows["far"], revoked=7)
+        cluster.drivers["v1"].refresh_members()
+        assert "far" not in cluster.drivers["v1"].member_statuses()
+        assert "far" not in cluster.drivers["v1"].soft_states()
         await trio.sleep(1.1)
-        assert all("far" not in d.member_statuses() for n, d in here.drivers.items() if n != "far")
+        assert all(
+            "far" not in d.member_statuses() for n, d in cluster.drivers.items() if n != "far"
+        )
 
 
-async def test_messages_without_room_are_counted_and_not_mourned(
+async def test_dropped_messages_are_counted_and_tolerated(
     autojump_clock: MockClock,
 ) -> None:
-    async with street() as here:
+    async with open_cluster() as cluster:
         await trio.sleep(20)
-        here.full.add("v1")
+        cluster.full.add("v1")
         await trio.sleep(2)
-        here.full.clear()
-        assert here.drivers["v1"].counters.dropped > 0
+        cluster.full.clear()
+        assert cluster.drivers["v1"].counters.dropped > 0
         await trio.sleep(20)
-        for name in here.rows:
-            assert here.statuses(name) == {"alive"}
+        for name in cluster.rows:
+            assert cluster.statuses(name) == {"alive"}
 
 
-async def test_only_missing_voters_make_a_partition(autojump_clock: MockClock) -> None:
-    async with street() as here:
+async def test_only_unreachable_voters_count_as_a_partition(autojump_clock: MockClock) -> None:
+    async with open_cluster() as cluster:
         await trio.sleep(5)
-        here.kill("far")
-        here.kill("v3")
+        cluster.kill("far")
+        cluster.kill("v3")
         await trio.sleep(60)
-        heard_s = here.drivers["v1"].last_contact_ages()
-        assert here.records["v1"].healthy and heard_s["v2"] < 1.1 < heard_s["v3"]
-        here.kill("v2")
+        ages = cluster.drivers["v1"].last_contact_ages()
+        assert cluster.records["v1"].healthy and ages["v2"] < 1.1 < ages["v3"]
+        cluster.kill("v2")
         await trio.sleep(120)
-        assert not here.records["v1"].healthy
+        assert not cluster.records["v1"].healthy

@@ -1,4 +1,4 @@
-"""Thirty cores in virtual time: joins, deaths, denials, partitions, NAT, and a starved observer."""
+"""Gossip across a simulated fleet: joins, failures, refutations, partitions, NAT and starvation."""
 
 from dataclasses import replace
 
@@ -12,112 +12,112 @@ OPEN = {f"n{i}": Peer(is_voter=i < 3) for i in range(8)}
 NAT = OPEN | {f"far{i}": Peer(False, False, frozenset({"n0", "n1", f"n{3 + i}"})) for i in range(5)}
 
 
-def test_everybody_sees_everybody_and_becomes_stable() -> None:
-    here = start_fleet(1, NAT, lost=0.05)
-    here.agenda.run(90.0)
+def test_fleet_converges_and_becomes_stable() -> None:
+    fleet = start_fleet(1, NAT, lost=0.05)
+    fleet.agenda.run(90.0)
     for name in NAT:
-        assert set(collect_statuses(here, name).values()) == {"alive"}
-    for node in here.nodes.values():
-        assert node.core.partition(here.agenda.now) == "none"
+        assert set(collect_statuses(fleet, name).values()) == {"alive"}
+    for node in fleet.nodes.values():
+        assert node.core.partition(fleet.agenda.now) == "none"
         assert node.core.sync_schedule.mode == "stable"
         assert node.core.counters.declared == 0
 
 
-def test_a_newcomer_is_seen_within_three_seconds_though_some_learn_late_of_it() -> None:
+def test_join_propagates_within_three_seconds() -> None:
     for new in ("n7", "far4"):
-        here = start_fleet(
-            2, {name: place for name, place in NAT.items() if name != new}, lost=0.05
-        )
-        here.table = dict(NAT)
-        here.start(new, lambda: 1.0)
-        here.agenda.run(33.0)
-        assert set(collect_statuses(here, new).values()) == {"alive"}
+        fleet = start_fleet(2, {name: peer for name, peer in NAT.items() if name != new}, lost=0.05)
+        fleet.table = dict(NAT)
+        fleet.start(new, lambda: 1.0)
+        fleet.agenda.run(33.0)
+        assert set(collect_statuses(fleet, new).values()) == {"alive"}
 
 
-def test_the_dead_are_found_and_their_next_life_is_seen() -> None:
-    for seed, gone in enumerate(("n0", "n7", "far2")):
-        here = start_fleet(seed, NAT)
-        here.cut_power(gone)
-        here.agenda.run(45.0)
-        assert set(collect_statuses(here, gone).values()) == {"dead"}
-        here.start(gone)
-        here.agenda.run(48.0)
-        assert set(collect_statuses(here, gone).values()) == {"alive"}
+def test_power_loss_and_restart_are_detected() -> None:
+    for seed, victim in enumerate(("n0", "n7", "far2")):
+        fleet = start_fleet(seed, NAT)
+        fleet.cut_power(victim)
+        fleet.agenda.run(45.0)
+        assert set(collect_statuses(fleet, victim).values()) == {"dead"}
+        fleet.start(victim)
+        fleet.agenda.run(48.0)
+        assert set(collect_statuses(fleet, victim).values()) == {"alive"}
         assert {
-            n.core.member_statuses(48.0)[gone].boot for n in here.nodes.values() if n.name != gone
+            n.core.member_statuses(48.0)[victim].boot
+            for n in fleet.nodes.values()
+            if n.name != victim
         } == {2}
 
 
-def test_a_killed_process_is_known_dead_within_five_seconds() -> None:
-    for seed, gone in enumerate(("n0", "n7", "far2")):
-        here = start_fleet(seed, NAT, lost=0.05)
-        here.kill(gone)
-        here.agenda.run(35.0)
-        witnesses = {name for name, place in NAT.items() if place.is_witness}
-        assert {s for name, s in collect_statuses(here, gone).items() if name in witnesses} == {
+def test_killed_process_is_detected_within_five_seconds() -> None:
+    for seed, victim in enumerate(("n0", "n7", "far2")):
+        fleet = start_fleet(seed, NAT, lost=0.05)
+        fleet.kill(victim)
+        fleet.agenda.run(35.0)
+        witnesses = {name for name, peer in NAT.items() if peer.is_witness}
+        assert {s for name, s in collect_statuses(fleet, victim).items() if name in witnesses} == {
             "dead"
         }
 
 
-def test_who_stood_still_until_it_was_declared_dead_denies_it() -> None:
-    here = start_fleet(3, NAT)
-    node = here.nodes["n4"]
-    here.stop(node, 50.0)
-    here.agenda.run(49.9)
-    assert set(collect_statuses(here, "n4").values()) == {"dead"}
-    here.agenda.run(55.0)
-    assert set(collect_statuses(here, "n4").values()) == {"alive"}
+def test_paused_node_refutes_its_death() -> None:
+    fleet = start_fleet(3, NAT)
+    node = fleet.nodes["n4"]
+    fleet.stop(node, 50.0)
+    fleet.agenda.run(49.9)
+    assert set(collect_statuses(fleet, "n4").values()) == {"dead"}
+    fleet.agenda.run(55.0)
+    assert set(collect_statuses(fleet, "n4").values()) == {"alive"}
     assert node.core.counters.declared == 0
 
 
-def test_a_starved_observer_accuses_ten_times_less_by_its_local_health() -> None:
+def test_local_health_reduces_false_suspicions_tenfold() -> None:
     accused: list[int] = []
-    for timing in (TIMING, replace(TIMING, worst=0, late=1e9)):
-        here = Fleet(
+    for timing in (TIMING, replace(TIMING, max_health_score=0, pause_threshold=1e9)):
+        fleet = Fleet(
             4, NAT, timing, NetworkConditions(loss_rate=0.05, min_delay=0.001, max_delay=0.01)
         )
         for name in NAT:
-            here.start(name)
-        here.agenda.run(30.0)
-        here.starve("n1", 0.3, 4.0, 200.0)
-        here.agenda.run(200.0)
-        accused.append(here.nodes["n1"].core.counters.accused)
+            fleet.start(name)
+        fleet.agenda.run(30.0)
+        fleet.starve("n1", 0.3, 4.0, 200.0)
+        fleet.agenda.run(200.0)
+        accused.append(fleet.nodes["n1"].core.counters.accused)
     with_health, without = accused
     assert without >= 10 * max(1, with_health)
 
 
-def test_both_halves_know_that_they_are_cut_and_find_each_other_again() -> None:
-    here = start_fleet(5, OPEN)
-    few = {"n0", "n1", "n2"}
-    links = [(a, b) for a in OPEN for b in OPEN if (a in few) != (b in few)]
-    here.network.cut("test", links)
-    here.agenda.run(120.0)
-    for name, node in here.nodes.items():
-        expected = "minority" if name in few else "none"
+def test_partition_is_detected_and_heals() -> None:
+    fleet = start_fleet(5, OPEN)
+    minority = {"n0", "n1", "n2"}
+    links = [(a, b) for a in OPEN for b in OPEN if (a in minority) != (b in minority)]
+    fleet.network.cut("test", links)
+    fleet.agenda.run(120.0)
+    for name, node in fleet.nodes.items():
+        expected = "minority" if name in minority else "none"
         assert node.core.partition(120.0) == expected, name
-        assert (node.core.sync_schedule.mode == "partitioned") == (name in few)
-    here.network.heal("test")
-    here.agenda.run(140.0)
+        assert (node.core.sync_schedule.mode == "partitioned") == (name in minority)
+    fleet.network.heal("test")
+    fleet.agenda.run(140.0)
     for name in OPEN:
-        assert set(collect_statuses(here, name).values()) == {"alive"}
+        assert set(collect_statuses(fleet, name).values()) == {"alive"}
 
 
-def test_soft_state_reaches_everybody_soon_and_ages() -> None:
-    here = start_fleet(6, NAT, lost=0.05)
-    core = here.nodes["far0"].core
-    here.carry(here.nodes["far0"], core.publish(SOFT, 30.0))
-    here.agenda.run(40.0)
-    for node in here.nodes.values():
-        kept = node.core.soft_states()["far0"]
-        assert kept.state == SOFT
-        assert abs(kept.published_at - 30.0) < 0.2
+def test_soft_state_propagates_with_its_age() -> None:
+    fleet = start_fleet(6, NAT, lost=0.05)
+    core = fleet.nodes["far0"].core
+    fleet.carry(fleet.nodes["far0"], core.publish(SOFT, 30.0))
+    fleet.agenda.run(40.0)
+    for node in fleet.nodes.values():
+        record = node.core.soft_states()["far0"]
+        assert record.state == SOFT
+        assert abs(record.published_at - 30.0) < 0.2
 
 
-def test_a_seed_decides_everything() -> None:
-    def story(seed: int) -> list[object]:
-        here = start_fleet(seed, NAT, lost=0.1)
-        here.kill("n3")
-        here.agenda.run(60.0)
-        return [here.agenda.scheduled_count, *(str(n.core.counters) for n in here.nodes.values())]
+def test_fleet_simulation_is_deterministic() -> None:
+    def simulate(seed: int) -> list[object]:
+        fleet = start_fleet(seed, NAT, lost=0.1)
+        fleet.kill("n3")
+        fleet.agenda.run(60.0)
+        return [fleet.agenda.scheduled_count, *(str(n.core.counters) for n in fleet.nodes.values())]
 
-    assert story(7) == story(7) != story(8)
+    assert simulate(7) == simulate(7) != simulate(8)

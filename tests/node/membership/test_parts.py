@@ -1,4 +1,4 @@
-"""The small parts: places, timers, rumours, soft states, pace."""
+"""Gossip components: topology, timers, broadcasts, soft state and the sync schedule."""
 
 from cluster_support import make_boot
 from hypothesis import given
@@ -23,19 +23,19 @@ TABLE = {
 }
 
 
-def test_who_may_have_a_stream_with_a_member_observes_it() -> None:
-    places = Topology("v1", TABLE)
-    assert places.probers("n3") == {"v1", "v2"}
-    assert places.probers("v1") == {"v2", "n3", "far"}
-    assert places.probers("far") == {"v1", "v2"}
-    assert places.probers("gone") == frozenset()
-    assert places.probe_targets == {"v2", "n3", "far"}
-    assert places.relay_clients == {"far"}
+def test_probers_are_the_nodes_that_can_connect() -> None:
+    topology = Topology("v1", TABLE)
+    assert topology.probers("n3") == {"v1", "v2"}
+    assert topology.probers("v1") == {"v2", "n3", "far"}
+    assert topology.probers("far") == {"v1", "v2"}
+    assert topology.probers("gone") == frozenset()
+    assert topology.probe_targets == {"v2", "n3", "far"}
+    assert topology.relay_clients == {"far"}
     assert Topology("far", TABLE).probe_targets == {"v1", "v2"}
     assert Topology("n3", TABLE).probe_targets == {"v1", "v2"}
 
 
-def test_places_are_those_of_members_that_are_nodes_and_have_lived() -> None:
+def test_peer_table_contains_only_booted_nodes() -> None:
     rows = [
         Member(id="v", name="v", role="voter", life=make_boot(1), joined_at_ms=0),
         Member(id="n", name="n", role="node"),
@@ -52,8 +52,8 @@ def test_places_are_those_of_members_that_are_nodes_and_have_lived() -> None:
     }
 
 
-def test_time_that_a_process_slept_through_makes_nothing_due() -> None:
-    timers = Timers(0.0, late=0.5, grace=0.3)
+def test_timers_exclude_paused_time() -> None:
+    timers = Timers(0.0, pause_threshold=0.5, grace=0.3)
     done: list[str] = []
     timers.call_later(1.0, done.append, "soon")
     timers.call_later(9.0, done.append, "later")
@@ -69,27 +69,27 @@ def test_time_that_a_process_slept_through_makes_nothing_due() -> None:
     assert done == ["soon", "later"]
 
 
-def test_a_rumour_is_told_so_often_and_always_to_those_who_depend() -> None:
-    rumours: BroadcastQueue[str] = BroadcastQueue(2)
-    rumours.dependents = frozenset({"far"})
-    rumours.put(("x", "x"), "news", 2)
-    rumours.mark_known("b", ("x", "x"))
-    assert rumours.pending_peers(["b", "c", "d", "far"]) == ["c", "d", "far"]
-    assert rumours.take("c", 5) == rumours.take("d", 5) == ["news"]
-    assert rumours.take("e", 5) == []
-    assert rumours.take("far", 5) == rumours.take("far", 5) == ["news"]
-    assert rumours.pending_peers(["c", "e", "far"]) == []
+def test_broadcast_is_limited_but_always_reaches_dependents() -> None:
+    queue: BroadcastQueue[str] = BroadcastQueue(2)
+    queue.dependents = frozenset({"far"})
+    queue.put(("x", "x"), "news", 2)
+    queue.mark_known("b", ("x", "x"))
+    assert queue.pending_peers(["b", "c", "d", "far"]) == ["c", "d", "far"]
+    assert queue.take("c", 5) == queue.take("d", 5) == ["news"]
+    assert queue.take("e", 5) == []
+    assert queue.take("far", 5) == queue.take("far", 5) == ["news"]
+    assert queue.pending_peers(["c", "e", "far"]) == []
 
 
-def test_what_was_told_least_is_told_first() -> None:
-    rumours: BroadcastQueue[str] = BroadcastQueue(1)
-    rumours.put(("x", "x"), "old", 5)
-    rumours.take("b", 1)
-    rumours.put(("y", "y"), "new", 5)
-    assert rumours.take("c", 1) == ["new"]
+def test_least_transmitted_broadcast_is_sent_first() -> None:
+    queue: BroadcastQueue[str] = BroadcastQueue(1)
+    queue.put(("x", "x"), "old", 5)
+    queue.take("b", 1)
+    queue.put(("y", "y"), "new", 5)
+    assert queue.take("c", 1) == ["new"]
 
 
-SOFTS = st.builds(
+SOFT_UPDATES = st.builds(
     lambda node, boot, version: SoftStateUpdate(
         node, boot, version, 0, SoftState(slots=boot * 10 + version)
     ),
@@ -99,29 +99,29 @@ SOFTS = st.builds(
 )
 
 
-@given(st.lists(SOFTS), st.randoms())
-def test_soft_states_converge_in_any_order_and_however_often(
-    softs: list[SoftStateUpdate], rng: object
+@given(st.lists(SOFT_UPDATES), st.randoms())
+def test_soft_state_merge_is_commutative_and_idempotent(
+    updates: list[SoftStateUpdate], rng: object
 ) -> None:
     one, other = SoftStates(), SoftStates()
-    for soft in softs:
+    for soft in updates:
         one.merge(soft, 5.0)
-    for soft in sorted(softs + softs, key=lambda _: rng.random()):  # type: ignore[attr-defined]
+    for soft in sorted(updates + updates, key=lambda _: rng.random()):  # type: ignore[attr-defined]
         other.merge(soft, 5.0)
     assert one.by_node == other.by_node
-    for soft in softs:
+    for soft in updates:
         assert one.version(soft.node) >= (soft.boot, soft.version)
         assert not one.merge(soft, 5.0)
 
 
-def test_a_soft_state_keeps_its_age_on_its_way() -> None:
+def test_forwarded_soft_state_keeps_its_age() -> None:
     states = SoftStates()
     states.merge(SoftStateUpdate("b", 1, 1, 1500, SoftState(slots=1)), 10.0)
     assert states.by_node["b"].published_at == 8.5
     assert states.by_node["b"].to_message("b", 12.0).age_ms == 3500
 
 
-def test_the_partition_is_judged_by_who_counts() -> None:
+def test_partition_detection_ignores_retired_members() -> None:
     alive, gone, retired = (True, 9.0), (False, 9.0), (False, 301.0)
     assert classify_partition([]) == "none"
     assert classify_partition([alive, gone]) == "none"
@@ -132,17 +132,17 @@ def test_the_partition_is_judged_by_who_counts() -> None:
     assert classify_partition([retired] * 2) == "isolated"
 
 
-def test_five_healthy_rounds_make_it_stable() -> None:
-    pacing = SyncSchedule()
-    assert (pacing.mode, pacing.interval) == ("partitioned", 5.0)
-    pacing.update("none")
-    assert (pacing.mode, pacing.interval) == ("recovering", 10.0)
+def test_schedule_is_stable_after_five_healthy_rounds() -> None:
+    schedule = SyncSchedule()
+    assert (schedule.mode, schedule.interval) == ("partitioned", 5.0)
+    schedule.update("none")
+    assert (schedule.mode, schedule.interval) == ("recovering", 10.0)
     for _ in range(4):
-        pacing.finish_round("none")
-    assert pacing.mode == "recovering"
-    pacing.finish_round("none")
-    assert (pacing.mode, pacing.interval) == ("stable", 30.0)
-    pacing.update("minority")
-    assert pacing.mode == "partitioned"
-    pacing.finish_round("none")
-    assert pacing.mode == "recovering", "the count begins anew"
+        schedule.finish_round("none")
+    assert schedule.mode == "recovering"
+    schedule.finish_round("none")
+    assert (schedule.mode, schedule.interval) == ("stable", 30.0)
+    schedule.update("minority")
+    assert schedule.mode == "partitioned"
+    schedule.finish_round("none")
+    assert schedule.mode == "recovering", "the count restarts"

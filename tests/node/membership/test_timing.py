@@ -1,4 +1,4 @@
-"""The durations: their invariants hold in every profile, and confirmations shorten a suspicion."""
+"""Gossip timeouts in each timing profile."""
 
 from dataclasses import replace
 
@@ -9,18 +9,24 @@ from ringrift.node.raft.timing import TIMINGS, Profile
 
 
 @pytest.mark.parametrize("profile", list(TIMINGS))
-def test_durations_follow_from_the_profile(profile: Profile) -> None:
+def test_timeouts_are_derived_from_the_profile(profile: Profile) -> None:
     timing = gossip_timing(TIMINGS[profile])
     assert timing.ping_timeout >= TIMINGS[profile].heartbeat
-    lasts = [timing.suspicion_timeout(30, n, CONFIRMATIONS) for n in range(CONFIRMATIONS + 1)]
-    assert lasts == sorted(lasts, reverse=True)
-    assert lasts[0] == pytest.approx(6 * lasts[-1])
-    assert timing.suspicion_timeout(30, 0, 0) == lasts[-1], "nobody is there who could confirm it"
+    timeouts = [timing.suspicion_timeout(30, n, CONFIRMATIONS) for n in range(CONFIRMATIONS + 1)]
+    assert timeouts == sorted(timeouts, reverse=True)
+    assert timeouts[0] == pytest.approx(6 * timeouts[-1])
+    assert timing.suspicion_timeout(30, 0, 0) == timeouts[-1], "no confirmations are possible"
     assert timing.suspicion_timeout(50, 3, 3) > timing.suspicion_timeout(30, 3, 3)
 
 
-def test_durations_that_contradict_each_other_are_refused() -> None:
+def test_inconsistent_timeouts_are_rejected() -> None:
     timing = gossip_timing(TIMINGS["lan"])
-    for wrong in ({"answer": 0.6}, {"rumour": 0.4}, {"cut": 4.0}, {"late": 0.1}, {"probe": 0.0}):
+    for wrong in (
+        {"ping_timeout": 0.6},
+        {"gossip_interval": 0.4},
+        {"disconnect_timeout": 4.0},
+        {"pause_threshold": 0.1},
+        {"probe_interval": 0.0},
+    ):
         with pytest.raises(AssertionError):
             replace(timing, **wrong)

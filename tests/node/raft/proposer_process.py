@@ -1,4 +1,4 @@
-"""Proposes for ever on a real disk and prints the index of every acknowledgement: for test_kill."""
+"""A subprocess for test_kill that proposes forever and prints each acknowledged index."""
 
 import sys
 from functools import partial

@@ -1,4 +1,4 @@
-"""A replaced state goes in turns, and whoever looks at it still finds it whole."""
+"""Incremental freeing of a state that a snapshot replaced."""
 
 from ringrift.node.raft.replica import FREE_BATCH_ROWS, DiscardedRows
 from ringrift.node.state.charter import AuditLine
@@ -7,18 +7,18 @@ from ringrift.node.state.state import ClusterState
 COUNT = 2 * FREE_BATCH_ROWS + 1
 
 
-def turns(remains: DiscardedRows) -> int:
+def count_batches(discarded: DiscardedRows) -> int:
     count = 0
-    while remains:
-        remains.free_batch()
+    while discarded:
+        discarded.free_batch()
         count += 1
     return count
 
 
-def test_rows_go_in_turns_and_stay_with_whoever_looks_at_them() -> None:
+def test_rows_are_freed_in_batches_without_modifying_the_state() -> None:
     state = ClusterState()
     for number in range(COUNT):
         state.audit.rows[number] = AuditLine(number, "n", "a", "b", False)
-    assert turns(DiscardedRows(state)) == 3
+    assert count_batches(DiscardedRows(state)) == 3
     assert len(state.audit.rows) == COUNT
-    assert turns(DiscardedRows(ClusterState())) == turns(DiscardedRows()) == 0
+    assert count_batches(DiscardedRows(ClusterState())) == count_batches(DiscardedRows()) == 0

@@ -1,4 +1,4 @@
-"""What a `Disk` promises, of the real one and the simulated one; and what a crash may take."""
+"""The `Disk` contract on real and simulated disks, and simulated crash behavior."""
 
 import random
 import time
@@ -17,7 +17,7 @@ def disk(request: pytest.FixtureRequest, tmp_path: Path) -> Disk:
     return RealDisk(tmp_path / "made" / "here")
 
 
-def test_files_grow_shrink_move_and_go(disk: Disk) -> None:
+def test_append_truncate_rename_and_remove(disk: Disk) -> None:
     disk.append("b", b"hello ")
     disk.append("b", b"world")
     disk.append("a", b"other")
@@ -41,14 +41,14 @@ def test_files_grow_shrink_move_and_go(disk: Disk) -> None:
         disk.read("a")
 
 
-def test_an_atomic_write_replaces_the_whole_and_clears_a_leftover(disk: Disk) -> None:
+def test_atomic_write_replaces_file_and_stale_temporary(disk: Disk) -> None:
     disk.append("vote.tmp", b"half of an old")
     write_atomically(disk, "vote", [b"one", b"two"])
     write_atomically(disk, "vote", [b"three"])
     assert (disk.names(), disk.read("vote")) == (["vote"], b"three")
 
 
-def test_a_crash_keeps_what_was_synced_and_forgets_names_that_were_not() -> None:
+def test_crash_keeps_synced_data_and_may_lose_the_rest() -> None:
     lost = torn = False
     for seed in range(200):
         disk = MemoryDisk(random.Random(seed))
@@ -67,7 +67,7 @@ def test_a_crash_keeps_what_was_synced_and_forgets_names_that_were_not() -> None
     assert lost and torn
 
 
-def test_an_atomic_write_survives_a_crash_at_any_step_as_old_or_new() -> None:
+def test_crash_during_atomic_write_leaves_old_or_new_contents() -> None:
     class Stop(Exception):  # noqa: N818
         pass
 
@@ -103,7 +103,7 @@ def test_an_atomic_write_survives_a_crash_at_any_step_as_old_or_new() -> None:
             assert disk.read("vote") in allowed
 
 
-def test_a_full_disk_is_told_from_a_broken_one(tmp_path: Path) -> None:
+def test_full_disk_is_distinguished_from_other_errors(tmp_path: Path) -> None:
     disk = RealDisk(tmp_path)
     (tmp_path / "full").symlink_to("/dev/full")
     with pytest.raises(DiskFullError, match="No space left"):
@@ -114,7 +114,7 @@ def test_a_full_disk_is_told_from_a_broken_one(tmp_path: Path) -> None:
     assert not isinstance(broken.value, DiskFullError)
 
 
-def test_a_write_at_the_limit_ends_anywhere_and_there_is_room_again_after_a_removal() -> None:
+def test_full_disk_writes_partially_until_space_is_freed() -> None:
     seen: set[int | None] = set()
     for seed in range(60):
         disk = MemoryDisk(random.Random(seed), capacity=10)
@@ -133,7 +133,7 @@ def test_a_write_at_the_limit_ends_anywhere_and_there_is_room_again_after_a_remo
     assert {7, 8, 9, 10, None, 1, 3} <= seen
 
 
-def test_a_sync_that_fails_says_so_and_syncs_nothing() -> None:
+def test_failed_fsync_raises_and_persists_nothing() -> None:
     for seed in range(20):
         disk = MemoryDisk(random.Random(seed))
         disk.append("a", b"kept")
@@ -149,10 +149,10 @@ def test_a_sync_that_fails_says_so_and_syncs_nothing() -> None:
         if len(disk.read("a")) < 504:
             break
     else:
-        pytest.fail("a failed sync synced")
+        pytest.fail("a failed fsync made data durable")
 
 
-def test_crashes_that_tore_something_are_counted() -> None:
+def test_torn_writes_are_counted() -> None:
     torn = whole = 0
     for seed in range(50):
         disk = MemoryDisk(random.Random(seed))
@@ -168,7 +168,7 @@ def test_crashes_that_tore_something_are_counted() -> None:
     assert torn and whole
 
 
-def test_an_unsynced_cut_is_done_or_not_or_shows_in_the_sector_it_fell_into() -> None:
+def test_unsynced_truncation_has_all_crash_outcomes() -> None:
     old = bytes(range(1, 201))
     outcomes: set[bytes] = set()
     for seed in range(100):
@@ -187,7 +187,7 @@ def test_an_unsynced_cut_is_done_or_not_or_shows_in_the_sector_it_fell_into() ->
     }
 
 
-def test_a_sync_costs_by_what_is_new_and_not_by_the_whole_file() -> None:
+def test_fsync_cost_is_independent_of_file_size() -> None:
     disk = MemoryDisk(random.Random(0))
     disk.append("a", bytes(50_000_000))
     disk.fsync("a")

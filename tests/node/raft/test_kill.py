@@ -1,4 +1,4 @@
-"""kill -9 of a real process at random moments: nothing acknowledged is lost."""
+"""Durability when a real process receives SIGKILL at a random time."""
 
 import os
 import random
@@ -23,13 +23,13 @@ async def inline(call: Callable[[], T]) -> T:
     return call()
 
 
-async def test_nothing_acknowledged_is_lost_when_the_process_is_killed(tmp_path: Path) -> None:
+async def test_acknowledged_commands_survive_sigkill(tmp_path: Path) -> None:
     rng = random.Random(3)
     directory = tmp_path / "log"
     added: set[int] = set()
     cancelled: set[int] = set()
-    script = Path(__file__).with_name("acknowledging.py")
-    # The child runs the code that this process tests, wherever another copy is installed.
+    script = Path(__file__).with_name("proposer_process.py")
+    # Make the subprocess import the code under test, even if another copy is installed.
     paths = os.pathsep.join([str(Path(ringrift.__file__).parents[1]), *sys.path])
     for boot in range(1, KILLS + 1):
         child = subprocess.Popen(
@@ -41,13 +41,13 @@ async def test_nothing_acknowledged_is_lost_when_the_process_is_killed(tmp_path:
             assert child.stdout is not None
             try:
                 lines = [child.stdout.readline() for _ in range(rng.randint(20, 400))]
-                assert lines[-1], "the child ended by itself"
+                assert lines[-1], "the subprocess exited early"
             finally:
                 child.kill()
-            said = b"".join(lines) + child.stdout.read()
-        for line in said.decode().splitlines():
-            what, _, index = line.partition(" ")
-            (added if what == "added" else cancelled).add(int(index))
+            output = b"".join(lines) + child.stdout.read()
+        for line in output.decode().splitlines():
+            operation, _, index = line.partition(" ")
+            (added if operation == "added" else cancelled).add(int(index))
         replica = await open_single_voter(
             RealDisk(directory), SystemClock(), inline, node_id="n", cluster_id=CLUSTER_ID
         )

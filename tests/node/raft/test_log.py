@@ -1,4 +1,4 @@
-"""The log: what was synced survives, a tear is cut, all other damage is refused."""
+"""Log recovery: synced entries survive, torn writes are truncated and corruption is rejected."""
 
 import random
 
@@ -19,7 +19,7 @@ from ringrift.node.sim.disk import MemoryDisk
 from ringrift.wire.raft import MAX_COMMAND_BYTES, Entry
 
 
-def test_what_was_synced_is_read_back_across_segments() -> None:
+def test_synced_entries_round_trip_across_segments() -> None:
     disk = write_log([3, 1, 5, 2])
     log = recover(disk)
     assert (log.first_index, log.last_index, log.last_term, log.synced_index) == (1, 11, 1, 11)
@@ -31,7 +31,7 @@ def test_what_was_synced_is_read_back_across_segments() -> None:
     assert recover(disk).last_term == 4
 
 
-def test_the_longest_command_fits() -> None:
+def test_largest_command_fits() -> None:
     disk = write_log([])
     log = recover(disk)
     log.append([make_entry(1, size=MAX_COMMAND_BYTES)])
@@ -51,18 +51,18 @@ def test_acknowledged_entries_survive_any_crash(
 ) -> None:
     disk = MemoryDisk(random.Random(seed))
     known: list[Entry] = []
-    for life in range(1, crashes + 1):
+    for boot in range(1, crashes + 1):
         log = recover(disk)
         found = list(log.entries(0))
-        # What was never acknowledged may have survived; from here on it counts as decided.
+        # Unacknowledged entries may survive. Once recovered, they must stay durable.
         assert found[: len(known)] == known
         known = found
         for size in batches:
-            new = [make_entry(log.last_index + 1 + i, life, size=30 * life) for i in range(size)]
+            new = [make_entry(log.last_index + 1 + i, boot, size=30 * boot) for i in range(size)]
             log.append(new)
             log.sync()
             known += new
-        log.append([make_entry(log.last_index + 1 + i, life) for i in range(unsynced)])
+        log.append([make_entry(log.last_index + 1 + i, boot) for i in range(unsynced)])
         disk.crash()
     log = recover(disk)
     found = list(log.entries(0))
@@ -70,20 +70,20 @@ def test_acknowledged_entries_survive_any_crash(
     assert len(found) <= len(known) + unsynced
 
 
-def test_every_byte_flip_in_a_sealed_log_is_refused() -> None:
+def test_any_bit_flip_in_sealed_log_is_detected() -> None:
     for name, size in _sizes(write_log([2, 1, 3, 1])):
         for position in range(size):
             disk = write_log([2, 1, 3, 1])
             disk.flip_bits(name, position, 1 << position % 8)
-            with pytest.raises(LogCorruptError) as refusal:
+            with pytest.raises(LogCorruptError) as caught:
                 recover(disk, sealed=7)
-            assert str(refusal.value).endswith(".") and "\n" not in str(refusal.value)
+            assert str(caught.value).endswith(".") and "\n" not in str(caught.value)
 
 
-def test_every_byte_flip_in_an_unsealed_log_loses_nothing_proven_to_be_synced() -> None:
-    """Only the newest batch has no later record to prove it: there a flip looks like a tear."""
+def test_bit_flip_in_unsealed_log_loses_at_most_the_last_batch() -> None:
+    """No later record proves that the last batch was synced, so a flip there looks torn."""
     batches = [2, 1, 3, 2]
-    cut = refused = 0
+    truncated = refused = 0
     for name, size in _sizes(write_log(batches, segment_bytes=10_000)):
         for position in range(size):
             disk = write_log(batches, segment_bytes=10_000)
@@ -93,17 +93,17 @@ def test_every_byte_flip_in_an_unsealed_log_loses_nothing_proven_to_be_synced() 
             except LogCorruptError:
                 refused += 1
             else:
-                cut += 1
+                truncated += 1
                 assert log.last_index >= 6
                 assert list(log.entries(0)) == [make_entry(i) for i in range(1, log.last_index + 1)]
-    assert refused > 2 * cut > 0
+    assert refused > 2 * truncated > 0
 
 
 def _sizes(disk: MemoryDisk) -> list[tuple[str, int]]:
     return [(name, len(disk.read(name))) for name in disk.names()]
 
 
-def test_a_tail_cut_at_any_byte_is_cut_and_the_log_goes_on() -> None:
+def test_log_recovers_from_tail_torn_at_any_byte() -> None:
     whole = write_log([2, 1, 3], segment_bytes=10_000)
     (name,) = whole.names()
     for size in range(len(whole.read(name))):
@@ -116,7 +116,7 @@ def test_a_tail_cut_at_any_byte_is_cut_and_the_log_goes_on() -> None:
         assert recover(disk).last_index == log.last_index
 
 
-def test_a_missing_or_foreign_segment_is_refused() -> None:
+def test_missing_or_foreign_segment_is_rejected() -> None:
     names = write_log([3] * 6).names()
     assert len(names) >= 3
     disk = write_log([3] * 6)
@@ -128,7 +128,7 @@ def test_a_missing_or_foreign_segment_is_refused() -> None:
     with pytest.raises(LogCorruptError):
         recover(disk)
     disk = write_log([3] * 6)
-    with pytest.raises(LogCorruptError, match="is of cluster"):
+    with pytest.raises(LogCorruptError, match="another cluster"):
         Log.recover(disk, bytes(16), sealed=0)
     disk = write_log([3] * 6 + [1])
     disk.remove(disk.names()[-1])
@@ -136,14 +136,14 @@ def test_a_missing_or_foreign_segment_is_refused() -> None:
         recover(disk, sealed=19)
 
 
-def test_a_log_of_a_later_format_is_refused_with_the_way_out() -> None:
+def test_newer_log_format_is_rejected_with_advice() -> None:
     disk = MemoryDisk(random.Random(0))
     disk.append(f"{1:020d}.log", pack_header(SegmentHeader(CLUSTER, 1, 0, version=2)))
-    with pytest.raises(LogCorruptError, match="has format 2, this version reads 1; run the"):
+    with pytest.raises(LogCorruptError, match="has format 2, but this version reads 1; run the"):
         recover(disk)
 
 
-def test_a_refused_log_is_left_as_it_was() -> None:
+def test_corrupt_log_is_not_modified() -> None:
     disk = write_log([3, 3, 3, 3])
     disk.flip_bits(disk.names()[0], 60, 4)
     before = {name: disk.read(name) for name in disk.names()}
@@ -152,7 +152,7 @@ def test_a_refused_log_is_left_as_it_was() -> None:
     assert {name: disk.read(name) for name in disk.names()} == before
 
 
-def test_compaction_forgets_whole_segments_and_survives_a_crash() -> None:
+def test_compaction_durably_deletes_whole_segments() -> None:
     disk = write_log([4] * 10)
     log = recover(disk)
     log.compact(0)
@@ -166,7 +166,7 @@ def test_compaction_forgets_whole_segments_and_survives_a_crash() -> None:
     assert again.last_index == 40
 
 
-def test_a_log_restarted_behind_a_snapshot_begins_after_it() -> None:
+def test_reset_log_continues_after_snapshot() -> None:
     disk = write_log([4, 4])
     log = recover(disk)
     log.reset(100, 7)
@@ -180,8 +180,8 @@ def test_a_log_restarted_behind_a_snapshot_begins_after_it() -> None:
         again.append([make_entry(102, 6)])
 
 
-def test_a_record_of_another_history_is_not_taken_for_the_next() -> None:
-    """Two logs part at entry 2; entry 3 of the one must not follow entry 2 of the other."""
+def test_checksum_chain_rejects_record_from_another_log() -> None:
+    """Two logs diverge at entry 2, so entry 3 of one must not follow entry 2 of the other."""
     disks = [MemoryDisk(random.Random(0)) for _ in range(2)]
     for disk, size in zip(disks, (20, 21), strict=True):
         log = recover(disk, segment_bytes=10_000)
@@ -198,7 +198,7 @@ def test_a_record_of_another_history_is_not_taken_for_the_next() -> None:
     assert recover(disks[0]).last_index == 2
 
 
-def test_what_a_killed_process_left_unsynced_is_made_durable_before_it_is_trusted() -> None:
+def test_recovery_syncs_data_left_by_killed_process() -> None:
     for seed in range(30):
         disk = MemoryDisk(random.Random(seed))
         log = recover(disk)

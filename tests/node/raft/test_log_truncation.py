@@ -1,4 +1,4 @@
-"""The log cut at a conflict, emptied, out of room: it goes on as if nothing had been."""
+"""Log truncation, reset and disk-full handling."""
 
 import random
 import zlib
@@ -15,7 +15,7 @@ from ringrift.node.sim.disk import MemoryDisk
 from ringrift.wire.raft import MAX_COMMAND_BYTES, MAX_VOTERS, Entry
 
 
-def test_a_cut_log_goes_on_from_where_it_was_cut() -> None:
+def test_append_continues_after_truncation() -> None:
     for after in range(31):
         disk = MemoryDisk(random.Random(0))
         log = recover(disk)
@@ -43,24 +43,24 @@ def test_a_cut_log_goes_on_from_where_it_was_cut() -> None:
     seed=st.integers(0, 2**32),
     batches=st.lists(st.integers(1, 5), min_size=1, max_size=12),
     unsynced=st.integers(0, 4),
-    fuse=st.integers(0, 12),
+    crash_after=st.integers(0, 12),
     data=st.data(),
 )
-def test_a_crash_during_a_cut_leaves_a_longer_beginning(
-    seed: int, batches: list[int], unsynced: int, fuse: int, data: st.DataObject
+def test_crash_during_truncation_leaves_a_valid_prefix(
+    seed: int, batches: list[int], unsynced: int, crash_after: int, data: st.DataObject
 ) -> None:
     disk = CrashingDisk(random.Random(seed))
     log = recover(disk)
     known: list[Entry] = []
-    for life, size in enumerate(batches, 1):
-        known += [make_entry(len(known) + 1 + i, life) for i in range(size)]
+    for term, size in enumerate(batches, 1):
+        known += [make_entry(len(known) + 1 + i, term) for i in range(size)]
         log.append(known[-size:])
         log.sync()
     log.append([make_entry(log.last_index + 1 + i, 99) for i in range(unsynced)])
     synced = len(known)
     known += [make_entry(synced + 1 + i, 99) for i in range(unsynced)]
     after = data.draw(st.integers(0, len(known)))
-    disk.crash_after = fuse
+    disk.crash_after = crash_after
     done = False
     try:
         log.truncate(after)
@@ -82,8 +82,8 @@ def test_a_crash_during_a_cut_leaves_a_longer_beginning(
     assert recover(disk).last_term == 100
 
 
-def test_without_the_note_of_a_cut_its_traces_are_refused() -> None:
-    """Power may go when the rest of a sector is zeroed and the length is still the old one."""
+def test_interrupted_truncation_needs_marker_to_recover() -> None:
+    """Power can fail after the rest of a sector is zeroed but before the file length changes."""
     refused = 0
     for seed in range(60):
         disk = CrashingDisk(random.Random(seed))
@@ -106,7 +106,7 @@ def test_without_the_note_of_a_cut_its_traces_are_refused() -> None:
     assert refused
 
 
-def test_terms_are_known_of_every_entry_there_is_and_the_one_before() -> None:
+def test_term_lookup_survives_compaction_and_reset() -> None:
     log = recover(MemoryDisk(random.Random(0)))
     terms = [1, 1, 3, 3, 3, 4, 8, 8, 8, 8, 9, 9]
     for index, term in enumerate(terms, 1):
@@ -121,18 +121,18 @@ def test_terms_are_known_of_every_entry_there_is_and_the_one_before() -> None:
     assert again.term_at(again.first_index - 1) == 0
     again.set_base_term(again.first_index - 1, terms[again.first_index - 2])
     assert [again.term_at(i) for i in known] == terms[log.first_index - 2 :]
-    with pytest.raises(LogCorruptError, match="is of term"):
+    with pytest.raises(LogCorruptError, match="has term"):
         again.set_base_term(again.first_index - 1, 77)
     again.reset(50, 12)
     assert [again.term_at(i) for i in (49, 50, 51)] == [0, 12, 0]
 
 
-def test_a_batch_that_finds_no_room_leaves_everything_as_it_was_and_may_be_tried_again() -> None:
+def test_append_on_full_disk_is_atomic_and_retryable() -> None:
     rng = random.Random(7)
     begun = partly = 0
     for seed in range(300):
-        disk, plenty = (MemoryDisk(random.Random(seed)) for _ in range(2))
-        log, other = recover(disk), recover(plenty)
+        disk, unlimited = (MemoryDisk(random.Random(seed)) for _ in range(2))
+        log, other = recover(disk), recover(unlimited)
         for index in range(1, 30, 2):
             batch = [make_entry(index), make_entry(index + 1, size=rng.randint(0, 90))]
             if rng.random() < 0.4:
@@ -157,14 +157,14 @@ def test_a_batch_that_finds_no_room_leaves_everything_as_it_was_and_may_be_tried
             log.sync()
             other.sync()
         disk.crash()
-        assert {n: disk.read(n) for n in plenty.names()} == {
-            n: plenty.read(n) for n in plenty.names()
+        assert {n: disk.read(n) for n in unlimited.names()} == {
+            n: unlimited.read(n) for n in unlimited.names()
         }
         assert recover(disk).last_index == other.last_index
     assert begun and partly
 
 
-def test_a_failed_sync_comes_through() -> None:
+def test_fsync_error_propagates() -> None:
     disk = MemoryDisk(random.Random(0))
     log = recover(disk)
     log.append([make_entry(1)])
@@ -174,17 +174,17 @@ def test_a_failed_sync_comes_through() -> None:
     assert log.synced_index == 0
 
 
-def test_a_log_that_rots_under_a_living_node_is_refused() -> None:
+def test_corruption_while_running_is_detected() -> None:
     disk = write_log([9], segment_bytes=10_000)
     log = recover(disk, segment_bytes=10_000)
     disk.flip_bits(disk.names()[0], HEADER_BYTES + 10, 1)
-    with pytest.raises(LogCorruptError, match="changed under the node"):
+    with pytest.raises(LogCorruptError, match="while in use"):
         list(log.entries(0))
-    with pytest.raises(LogCorruptError, match="changed under the node"):
+    with pytest.raises(LogCorruptError, match="while in use"):
         log.truncate(5)
 
 
-def test_voters_are_part_of_an_entry_however_many_and_long() -> None:
+def test_largest_configuration_round_trips() -> None:
     disk = MemoryDisk(random.Random(0))
     log = recover(disk)
     voters = tuple("\U0001f600" * 63 + str(i) for i in range(MAX_VOTERS))
@@ -194,7 +194,7 @@ def test_voters_are_part_of_an_entry_however_many_and_long() -> None:
     assert list(recover(disk).entries(0)) == [new]
 
 
-def test_a_segment_of_something_else_is_refused() -> None:
+def test_segment_with_wrong_magic_is_rejected() -> None:
     disk = MemoryDisk(random.Random(0))
     header = bytearray(pack_header(SegmentHeader(CLUSTER, 1, 0)))
     header[:8] = b"SOMEELSE"
@@ -204,15 +204,15 @@ def test_a_segment_of_something_else_is_refused() -> None:
         recover(disk)
 
 
-def test_nothing_is_synced_before_something_is_written() -> None:
+def test_empty_append_creates_no_segment() -> None:
     log = recover(MemoryDisk(random.Random(0)))
     log.append([])
     log.sync()
     assert (log.first_index, log.synced_index, log.disk.names()) == (1, 0, [])
 
 
-def test_an_emptied_log_goes_on_like_a_new_one() -> None:
-    for empty in (lambda log: log.truncate(0), lambda log: log.restart(0, 0)):
+def test_emptied_log_matches_a_new_log() -> None:
+    for empty in (lambda log: log.truncate(0), lambda log: log.reset(0, 0)):
         disk = write_log([3, 3, 3])
         log = recover(disk)
         empty(log)
@@ -223,8 +223,8 @@ def test_an_emptied_log_goes_on_like_a_new_one() -> None:
         assert {n: disk.read(n) for n in disk.names()} == {n: new.read(n) for n in new.names()}
 
 
-def test_a_segment_that_found_no_room_to_begin_never_comes_back() -> None:
-    """Were its torn header the newest file after a crash, a tear before it would look like rot."""
+def test_segment_abandoned_on_full_disk_stays_deleted() -> None:
+    """If it reappeared after a crash, a torn write in the previous segment would look corrupt."""
     removed = torn = 0
     for seed in range(200):
         disk = MemoryDisk(random.Random(seed))

@@ -1,4 +1,4 @@
-"""A follower's copy: whatever its sources say, it is the state at some index, and goes on."""
+"""An observer's state stays consistent regardless of how its log stream sources behave."""
 
 import math
 import random
@@ -30,18 +30,18 @@ from ringrift.wire.peer import LogBatch, LogSnapshotChunk
 from ringrift.wire.raft import Entry
 from tests.node.virtual_clock import VirtualClock
 
-PATIENCE_S = 0.6
+LEADER_TIMEOUT_S = 0.6
 END = 160
 
 
 @cache
-def ledger() -> tuple[tuple[Entry, ...], tuple[str, ...], dict[int, tuple[bytes, ...]]]:
-    """Entries 1 to END, the digest at every index, and snapshots at some."""
-    player = Ledger.bootstrap()
-    apply_random_commands(player, random.Random(5), END - player.state.index)
+def build_history() -> tuple[tuple[Entry, ...], tuple[str, ...], dict[int, tuple[bytes, ...]]]:
+    """Return entries 1 to END, the digest at every index and periodic snapshots."""
+    source = Ledger.bootstrap()
+    apply_random_commands(source, random.Random(5), END - source.state.index)
     entries = tuple(
         Entry(e.index, 1 + e.index // 50, e.at_ms, e.session, e.seq, e.command)
-        for e in player.entries
+        for e in source.entries
     )
     state = ClusterState()
     digests, snapshots = [state.digest()], dict[int, tuple[bytes, ...]]()
@@ -53,146 +53,158 @@ def ledger() -> tuple[tuple[Entry, ...], tuple[str, ...], dict[int, tuple[bytes,
     return entries, tuple(digests), snapshots
 
 
-def fed(entries: Sequence[Entry], *, opening: bool = False, term: int = 9) -> LogBatch:
+def make_batch(entries: Sequence[Entry], *, opening: bool = False, term: int = 9) -> LogBatch:
     return LogBatch(tuple(entries), entries[-1].index if entries else 0, term, "a", opening)
 
 
-OPENING = fed((), opening=True)
+OPENING = make_batch((), opening=True)
 
 
-def parts(index: int) -> list[LogSnapshotChunk]:
-    chunks = ledger()[2][index]
+def make_chunks(index: int) -> list[LogSnapshotChunk]:
+    chunks = build_history()[2][index]
     return [LogSnapshotChunk(n == len(chunks) - 1, data, n) for n, data in enumerate(chunks)]
 
 
-def take(copy: ObserverCore, *messages: LogBatch | LogSnapshotChunk) -> list[AppliedBatch]:
-    return [turn for each in messages if copy.receive(each, 0.0) for turn in copy.apply(each)]
+def apply_messages(
+    core: ObserverCore, *messages: LogBatch | LogSnapshotChunk
+) -> list[AppliedBatch]:
+    return [step for each in messages if core.receive(each, 0.0) for step in core.apply(each)]
 
 
-def opened(*messages: LogBatch | LogSnapshotChunk) -> ObserverCore:
-    copy = ObserverCore(CLUSTER_ID)
-    copy.reset_stream()
-    take(copy, OPENING, *messages)
-    return copy
+def open_stream(*messages: LogBatch | LogSnapshotChunk) -> ObserverCore:
+    core = ObserverCore(CLUSTER_ID)
+    core.reset_stream()
+    apply_messages(core, OPENING, *messages)
+    return core
 
 
-def test_entries_are_applied_in_turns_and_those_known_are_skipped() -> None:
-    entries, digests, _ = ledger()
-    copy = opened()
-    turns = take(copy, fed(entries[:80]))
-    assert [len(turn.applied) for turn in turns] == [APPLY_BATCH_ENTRIES, APPLY_BATCH_ENTRIES, 16]
-    turns = take(copy, fed(entries[70:100]), fed(entries[:50]))
-    assert [a.index for turn in turns for a in turn.applied] == list(range(81, 101))
-    assert copy.state.digest() == digests[100]
+def test_entries_are_applied_in_batches_and_deduplicated() -> None:
+    entries, digests, _ = build_history()
+    core = open_stream()
+    steps = apply_messages(core, make_batch(entries[:80]))
+    assert [len(step.applied) for step in steps] == [APPLY_BATCH_ENTRIES, APPLY_BATCH_ENTRIES, 16]
+    steps = apply_messages(core, make_batch(entries[70:100]), make_batch(entries[:50]))
+    assert [a.index for step in steps for a in step.applied] == list(range(81, 101))
+    assert core.state.digest() == digests[100]
 
 
-def test_a_snapshot_takes_effect_when_it_is_whole_and_ahead() -> None:
-    entries, digests, _ = ledger()
-    copy = opened(fed(entries[:5]))
-    *first, last = parts(80)
-    assert not any(turn.restored for turn in take(copy, *first))
-    assert copy.state.index == 5
-    assert any(turn.restored for turn in take(copy, last))
-    assert copy.state.digest() == digests[80]
-    take(copy, fed(entries[80:90]))
-    assert copy.state.digest() == digests[90]
-    # One that is behind changes nothing, and the entries after it are known.
-    assert not any(turn.restored for turn in take(copy, *parts(40), fed(entries[40:95])))
-    assert copy.state.digest() == digests[95]
-    # What was begun anew begins anew.
-    take(copy, *parts(120)[:2], *parts(160))
-    assert copy.state.digest() == digests[160]
+def test_snapshot_is_restored_only_when_complete_and_newer() -> None:
+    entries, digests, _ = build_history()
+    core = open_stream(make_batch(entries[:5]))
+    *first, last = make_chunks(80)
+    assert not any(step.restored for step in apply_messages(core, *first))
+    assert core.state.index == 5
+    assert any(step.restored for step in apply_messages(core, last))
+    assert core.state.digest() == digests[80]
+    apply_messages(core, make_batch(entries[80:90]))
+    assert core.state.digest() == digests[90]
+    # An older snapshot is ignored, and duplicate entries after it are skipped.
+    assert not any(
+        step.restored for step in apply_messages(core, *make_chunks(40), make_batch(entries[40:95]))
+    )
+    assert core.state.digest() == digests[95]
+    # A new snapshot replaces a partial one.
+    apply_messages(core, *make_chunks(120)[:2], *make_chunks(160))
+    assert core.state.digest() == digests[160]
 
 
 @pytest.mark.parametrize(
-    ("messages", "words"),
+    ("messages", "expected"),
     [
-        ([fed(ledger()[0][11:20])], "Entry 12 came when 11 was due."),
-        ([fed([ledger()[0][10], ledger()[0][12]])], "Entry 13 came after entry 11."),
-        ([fed([ledger()[0][10], ledger()[0][9]])], "Entry 10 came after entry 11."),
-        ([fed([Entry(11, 0, 0, 0, 0, b"")])], "Entry 11 is of term 0, before 1."),
-        (parts(40)[1:], "Part 1 of a snapshot came out of order."),
-        ([parts(40)[0], parts(40)[2]], "Part 2 of a snapshot came out of order."),
-        ([parts(40)[0], OPENING, parts(40)[1]], "Part 1 of a snapshot came out of order."),
+        ([make_batch(build_history()[0][11:20])], "Received entry 12, expected entry 11."),
+        (
+            [make_batch([build_history()[0][10], build_history()[0][12]])],
+            "Received entry 13 out of order, after entry 11.",
+        ),
+        (
+            [make_batch([build_history()[0][10], build_history()[0][9]])],
+            "Received entry 10 out of order, after entry 11.",
+        ),
+        ([make_batch([Entry(11, 0, 0, 0, 0, b"")])], "Entry 11 has term 0, expected at least 1."),
+        (make_chunks(40)[1:], "Received snapshot chunk 1 out of order."),
+        ([make_chunks(40)[0], make_chunks(40)[2]], "Received snapshot chunk 2 out of order."),
+        (
+            [make_chunks(40)[0], OPENING, make_chunks(40)[1]],
+            "Received snapshot chunk 1 out of order.",
+        ),
     ],
 )
-def test_what_cannot_follow_ends_the_source(
-    messages: list[LogBatch | LogSnapshotChunk], words: str
+def test_invalid_message_ends_the_stream(
+    messages: list[LogBatch | LogSnapshotChunk], expected: str
 ) -> None:
-    entries, digests, _ = ledger()
-    copy = opened(fed(entries[:10]))
-    with pytest.raises(FeedError) as refused:
-        take(copy, *messages)
-    assert str(refused.value) == words
-    assert copy.state.index in (10, 11)
-    assert copy.state.digest() == digests[copy.state.index]
-    # Nothing more counts from it, until it (or another) opens a new answer.
-    assert take(copy, fed(entries[10:20]), *parts(40)) == []
-    take(copy, OPENING, fed(entries[10:20]))
-    assert copy.state.digest() == digests[20]
+    entries, digests, _ = build_history()
+    core = open_stream(make_batch(entries[:10]))
+    with pytest.raises(FeedError) as caught:
+        apply_messages(core, *messages)
+    assert str(caught.value) == expected
+    assert core.state.index in (10, 11)
+    assert core.state.digest() == digests[core.state.index]
+    # Further messages are ignored until a new stream opens.
+    assert apply_messages(core, make_batch(entries[10:20]), *make_chunks(40)) == []
+    apply_messages(core, OPENING, make_batch(entries[10:20]))
+    assert core.state.digest() == digests[20]
 
 
-def test_entries_before_one_that_cannot_follow_are_told_of() -> None:
-    entries, _, _ = ledger()
-    copy = opened()
-    told: list[int] = []
+def test_entries_before_an_invalid_entry_are_reported() -> None:
+    entries, _, _ = build_history()
+    core = open_stream()
+    reported: list[int] = []
     with pytest.raises(FeedError):
-        for turn in copy.apply(fed([*entries[:3], entries[5]])):
-            told += [applied.index for applied in turn.applied]
-    assert told == [1, 2, 3]
+        for step in core.apply(make_batch([*entries[:3], entries[5]])):
+            reported += [applied.index for applied in step.applied]
+    assert reported == [1, 2, 3]
 
 
-def test_a_damaged_snapshot_is_refused_and_another_one_taken() -> None:
-    entries, digests, _ = ledger()
-    copy = opened(fed(entries[:10]))
-    whole = parts(80)
-    for place, part in enumerate(whole):
-        data = bytearray(part.data)
+def test_corrupt_snapshot_is_rejected_and_retry_succeeds() -> None:
+    entries, digests, _ = build_history()
+    core = open_stream(make_batch(entries[:10]))
+    whole = make_chunks(80)
+    for position, chunk in enumerate(whole):
+        data = bytearray(chunk.data)
         data[-1] ^= 1
-        damaged = LogSnapshotChunk(part.final, bytes(data), part.number)
+        damaged = LogSnapshotChunk(chunk.final, bytes(data), chunk.number)
         with pytest.raises(SnapshotError):
-            take(copy, OPENING, *whole[:place], damaged)
-        assert copy.state.digest() == digests[10]
+            apply_messages(core, OPENING, *whole[:position], damaged)
+        assert core.state.digest() == digests[10]
     cut_short = LogSnapshotChunk(True, whole[-2].data, whole[-2].number)
     with pytest.raises(SnapshotError):
-        take(copy, OPENING, *whole[:-2], cut_short)
-    take(copy, OPENING, *whole)
-    assert copy.state.digest() == digests[80]
+        apply_messages(core, OPENING, *whole[:-2], cut_short)
+    apply_messages(core, OPENING, *whole)
+    assert core.state.digest() == digests[80]
 
 
-def test_an_unknown_command_is_no_fault_of_the_source() -> None:
-    entries, digests, _ = ledger()
-    copy = opened(fed(entries[:10]))
-    told = 0
+def test_unknown_command_raises_command_error() -> None:
+    entries, digests, _ = build_history()
+    core = open_stream(make_batch(entries[:10]))
+    reported = 0
     with pytest.raises(c.CommandError):
-        for turn in copy.apply(fed([*entries[10:12], Entry(13, 1, 0, 0, 0, b"\xc1")])):
-            told += len(turn.applied)
-    assert told == 2
-    assert copy.state.digest() == digests[12]
+        for step in core.apply(make_batch([*entries[10:12], Entry(13, 1, 0, 0, 0, b"\xc1")])):
+            reported += len(step.applied)
+    assert reported == 2
+    assert core.state.digest() == digests[12]
 
 
-def test_commit_term_and_leader_are_as_the_source_knows_them() -> None:
-    entries, _, _ = ledger()
-    copy = ObserverCore(CLUSTER_ID)
-    copy.reset_stream()
-    assert not copy.receive(LogBatch((), 99, 9, "x"), 1.0)
-    assert (copy.commit, copy.term, copy.leader, copy.last_contact) == (0, 0, None, -math.inf)
-    assert copy.receive(LogBatch((), 100, 2, "a", True), 2.0)
-    assert (copy.commit, copy.term, copy.leader, copy.last_contact) == (100, 2, "a", 2.0)
-    # Fed by one that is fed itself, and heard of the leader half a second ago.
-    assert copy.receive(LogBatch((), 90, 3, "b", False, 500), 3.0)
-    assert (copy.commit, copy.term, copy.leader, copy.last_contact) == (100, 3, "b", 2.5)
-    take(copy, fed(entries[:110]))
-    assert (copy.commit, copy.state.term) == (110, 3)
-    # Whoever is behind cannot know who leads.
-    copy.receive(LogBatch((), 20, 1, "z"), 4.0)
-    assert (copy.commit, copy.term, copy.leader) == (110, 3, None)
+def test_commit_term_and_leader_follow_the_source() -> None:
+    entries, _, _ = build_history()
+    core = ObserverCore(CLUSTER_ID)
+    core.reset_stream()
+    assert not core.receive(LogBatch((), 99, 9, "x"), 1.0)
+    assert (core.commit, core.term, core.leader, core.last_contact) == (0, 0, None, -math.inf)
+    assert core.receive(LogBatch((), 100, 2, "a", True), 2.0)
+    assert (core.commit, core.term, core.leader, core.last_contact) == (100, 2, "a", 2.0)
+    # The source is another observer whose information is half a second old.
+    assert core.receive(LogBatch((), 90, 3, "b", False, 500), 3.0)
+    assert (core.commit, core.term, core.leader, core.last_contact) == (100, 3, "b", 2.5)
+    apply_messages(core, make_batch(entries[:110]))
+    assert (core.commit, core.state.term) == (110, 3)
+    # A source in an older term cannot know the leader.
+    core.receive(LogBatch((), 20, 1, "z"), 4.0)
+    assert (core.commit, core.term, core.leader) == (110, 3, None)
 
 
 @st.composite
-def answers(draw: st.DrawFn) -> list[tuple[int, int, bool, int, int]]:
-    """(where the source stands, entries a message, whether its window is gone, messages and turns
-    until it breaks off)."""
+def interrupted_streams(draw: st.DrawFn) -> list[tuple[int, int, bool, int, int]]:
+    """Generate (source index, batch size, needs snapshot, messages, batches before disconnect)."""
     return draw(
         st.lists(
             st.tuples(
@@ -207,51 +219,53 @@ def answers(draw: st.DrawFn) -> list[tuple[int, int, bool, int, int]]:
     )
 
 
-def answer(
-    after: int, stands: int, batch: int, by_snapshot: bool
+def generate_stream(
+    after: int, source_index: int, batch: int, by_snapshot: bool
 ) -> Iterable[LogBatch | LogSnapshotChunk]:
-    entries = ledger()[0]
+    entries = build_history()[0]
     yield OPENING
-    if by_snapshot and stands // 40 * 40 > after:
-        after = stands // 40 * 40
-        yield from parts(after)
-    for start in range(after, stands, batch):
-        yield fed(entries[start : min(start + batch, stands)])
+    if by_snapshot and source_index // 40 * 40 > after:
+        after = source_index // 40 * 40
+        yield from make_chunks(after)
+    for start in range(after, source_index, batch):
+        yield make_batch(entries[start : min(start + batch, source_index)])
 
 
-@given(cuts=answers())
-def test_sources_may_break_off_at_any_moment(
+@given(cuts=interrupted_streams())
+def test_source_can_disconnect_at_any_point(
     cuts: list[tuple[int, int, bool, int, int]],
 ) -> None:
-    _, digests, _ = ledger()
-    copy = ObserverCore(CLUSTER_ID)
+    _, digests, _ = build_history()
+    core = ObserverCore(CLUSTER_ID)
     index = 0
-    for stands, batch, by_snapshot, messages, turns in [*cuts, (END, 40, False, 99, 99)]:
-        copy.reset_stream()
-        for number, message in enumerate(answer(copy.state.index, stands, batch, by_snapshot)):
-            assert copy.receive(message, 0.0)
+    for source_index, batch, by_snapshot, messages, steps in [*cuts, (END, 40, False, 99, 99)]:
+        core.reset_stream()
+        for number, message in enumerate(
+            generate_stream(core.state.index, source_index, batch, by_snapshot)
+        ):
+            assert core.receive(message, 0.0)
             cut = number == messages
-            for done, turn in enumerate(copy.apply(message)):
-                for applied in turn.applied:
+            for done, step in enumerate(core.apply(message)):
+                for applied in step.applied:
                     assert applied.index == index + 1
                     index += 1
-                if turn.restored:
-                    assert copy.state.index > index
-                    index = copy.state.index
-                if cut and done == turns:
+                if step.restored:
+                    assert core.state.index > index
+                    index = core.state.index
+                if cut and done == steps:
                     break
             if cut:
                 break
-        assert copy.state.index == index
-        assert copy.state.digest() == digests[index]
+        assert core.state.index == index
+        assert core.state.digest() == digests[index]
     assert index == END
 
 
-# The replica around it.
+# The Observer wrapper.
 
 
-def follower() -> Observer:
-    return Observer(CLUSTER_ID, VirtualClock(), PATIENCE_S)
+def make_observer() -> Observer:
+    return Observer(CLUSTER_ID, VirtualClock(), LEADER_TIMEOUT_S)
 
 
 async def feed(replica: Observer, *messages: LogBatch | LogSnapshotChunk) -> None:
@@ -260,47 +274,49 @@ async def feed(replica: Observer, *messages: LogBatch | LogSnapshotChunk) -> Non
         await replica.apply(message)
 
 
-async def test_lag_leader_and_voters_are_shown(autojump_clock: MockClock) -> None:
-    entries, _, _ = ledger()
-    replica = follower()
+async def test_observer_reports_lag_leader_and_voters(autojump_clock: MockClock) -> None:
+    entries, _, _ = build_history()
+    replica = make_observer()
     assert (replica.leader_id, replica.age_s, replica.lag) == (None, math.inf, 0)
     assert replica.receive(LogBatch(entries[:30], 30, 1, "a", True))
     assert (replica.leader_id, replica.lag, replica.applied_index) == ("a", 30, 0)
     await replica.apply(LogBatch(entries[:30], 30, 1, "a", True))
     assert (replica.lag, replica.commit_index, replica.term) == (0, 30, 1)
     assert replica.voters == replica.state.voters == ()
-    await trio.sleep(PATIENCE_S - 0.01)
+    await trio.sleep(LEADER_TIMEOUT_S - 0.01)
     assert replica.leader_id == "a"
     await trio.sleep(0.02)
     assert replica.leader_id is None
-    assert replica.age_s == pytest.approx(PATIENCE_S + 0.01)
+    assert replica.age_s == pytest.approx(LEADER_TIMEOUT_S + 0.01)
     replica.reset_stream()
     assert not replica.receive(LogBatch((), 40, 1, "a"))
     assert replica.leader_id is None
 
 
-async def test_its_own_feed_goes_on_after_a_snapshot(autojump_clock: MockClock) -> None:
-    entries, digests, _ = ledger()
-    replica = follower()
-    await feed(replica, OPENING, fed(entries[:10]))
+async def test_observer_feed_resumes_after_snapshot(autojump_clock: MockClock) -> None:
+    entries, digests, _ = build_history()
+    replica = make_observer()
+    await feed(replica, OPENING, make_batch(entries[:10]))
     cursor = replica.feed(4)
     assert [applied.index for applied in cursor.read(3, 10_000)] == [5, 6, 7]
     assert cursor.index == 7
     assert len(cursor.read(9, 1)) == 1
-    await feed(replica, *parts(40), fed(entries[40:50]))
+    await feed(replica, *make_chunks(40), make_batch(entries[40:50]))
     with pytest.raises(FeedBehindError):
         cursor.read(9, 1)
     assert [applied.index for applied in replica.feed(40).read(99, 10_000)] == list(range(41, 51))
     await replica.feed(40).wait_for_entries()
-    again = opened(*(LogSnapshotChunk(False, data, n) for n, data in enumerate(replica.snapshot())))
+    again = open_stream(
+        *(LogSnapshotChunk(False, data, n) for n, data in enumerate(replica.snapshot()))
+    )
     *_, last = replica.snapshot()
     assert again.state.index == 0
     assert replica.state.digest() == digests[50] and last
 
 
-async def test_a_stopped_follower_answers_nobody(autojump_clock: MockClock) -> None:
-    entries, _, _ = ledger()
-    replica = follower()
+async def test_stopping_observer_ends_its_feeds(autojump_clock: MockClock) -> None:
+    entries, _, _ = build_history()
+    replica = make_observer()
     stopped: list[str] = []
 
     async def watch() -> None:
@@ -312,24 +328,24 @@ async def test_a_stopped_follower_answers_nobody(autojump_clock: MockClock) -> N
     async with trio.open_nursery() as nursery, trio.open_nursery() as running:
         await running.start(replica.run)
         nursery.start_soon(watch)
-        await feed(replica, OPENING, fed(entries[:3]))
+        await feed(replica, OPENING, make_batch(entries[:3]))
         await trio.testing.wait_all_tasks_blocked()
         assert not stopped
         running.cancel_scope.cancel()
     assert stopped == ["fed"]
 
 
-async def test_an_unknown_command_ends_the_follower_and_it_says_so(
+async def test_unknown_command_stops_the_observer(
     autojump_clock: MockClock,
 ) -> None:
-    entries, _, _ = ledger()
-    replica = follower()
+    entries, _, _ = build_history()
+    replica = make_observer()
     unknown = LogBatch((*entries[:2], Entry(3, 1, 0, 0, 0, b"\xc1")), 3, 1, "a")
     with pytest.raises(ExceptionGroup) as ended:
         async with trio.open_nursery() as nursery:
             await nursery.start(replica.run)
             await feed(replica, OPENING)
-            with pytest.raises(ReplicaStoppedError, match="cannot be followed"):
+            with pytest.raises(ReplicaStoppedError, match="Cannot apply"):
                 await feed(replica, unknown)
             await trio.sleep(1)
     assert ended.group_contains(c.CommandError)

@@ -1,4 +1,4 @@
-"""What no script of tests/simulation/scripts can say: bounds, and calls that come too late."""
+"""Raft core cases that the scenario scripts cannot express: limits and stale calls."""
 
 import random
 
@@ -26,16 +26,16 @@ from ringrift.wire.raft import (
     Voters,
 )
 
-DRAFT = Proposal(0, NO_SESSION, 0, b"x")
+PROPOSAL = Proposal(0, NO_SESSION, 0, b"x")
 
 
-def machine(voters: Voters) -> Raft:
+def make_raft(voters: Voters) -> Raft:
     start = InitialState(HardState(), SnapshotMetadata(voters=voters), (), b"")
     return Raft("a", TIMINGS["local"], random.Random(1), start, 0.0)
 
 
-def obey(raft: Raft) -> list[Entry]:
-    """Make durable what the machine wants; returns what it applied."""
+def drain_ready(raft: Raft) -> list[Entry]:
+    """Process every `Ready`, marking writes as durable, and return the applied entries."""
     applied = list[Entry]()
     while (ready := raft.ready(0.0)) is not None:
         applied += ready.apply
@@ -44,53 +44,53 @@ def obey(raft: Raft) -> list[Entry]:
     return applied
 
 
-def leader() -> Raft:
-    """A machine that leads because it is alone."""
-    raft = machine(("a",))
+def make_leader() -> Raft:
+    """Return the elected leader of a single-voter cluster."""
+    raft = make_raft(("a",))
     raft.tick(raft.next_tick)
-    obey(raft)
+    drain_ready(raft)
     assert raft.can_propose and raft.is_caught_up_leader
     return raft
 
 
-def test_a_leader_takes_as_much_as_it_has_room_for() -> None:
-    raft = leader()
+def test_uncommitted_entries_are_limited() -> None:
+    raft = make_leader()
     assert raft.proposal_capacity == MAX_UNCOMMITTED_ENTRIES
-    raft.propose([DRAFT] * MAX_UNCOMMITTED_ENTRIES)
+    raft.propose([PROPOSAL] * MAX_UNCOMMITTED_ENTRIES)
     assert raft.proposal_capacity == 0
     with pytest.raises(AssertionError):
-        raft.propose([DRAFT])
-    assert len(obey(raft)) == raft.proposal_capacity == MAX_UNCOMMITTED_ENTRIES
+        raft.propose([PROPOSAL])
+    assert len(drain_ready(raft)) == raft.proposal_capacity == MAX_UNCOMMITTED_ENTRIES
 
 
-def test_entries_are_handed_out_in_bounded_portions_and_each_once() -> None:
-    raft = leader()
-    first = raft.propose([DRAFT] * (2 * MAX_APPLY_ENTRIES + 5))
+def test_entries_are_applied_once_in_bounded_batches() -> None:
+    raft = make_leader()
+    first = raft.propose([PROPOSAL] * (2 * MAX_APPLY_ENTRIES + 5))
     ready = raft.ready(0.0)
     assert ready is not None
     raft.mark_durable(ready.number, 0.0)
-    portions = list[int]()
+    sizes = list[int]()
     applied = list[int]()
     while (ready := raft.ready(0.0)) is not None:
-        portions.append(len(ready.apply))
+        sizes.append(len(ready.apply))
         applied += [entry.index for entry in ready.apply]
-    assert portions == [MAX_APPLY_ENTRIES, MAX_APPLY_ENTRIES, 5]
+    assert sizes == [MAX_APPLY_ENTRIES, MAX_APPLY_ENTRIES, 5]
     assert applied == list(range(first, first + 2 * MAX_APPLY_ENTRIES + 5))
 
 
-def test_it_is_not_too_late_for_a_single_voter_to_know_what_is_decided() -> None:
+def test_single_voter_commits_its_log_at_startup() -> None:
     entries = [Entry(1, 1, 0, NO_SESSION, 0, b""), Entry(2, 1, 0, NO_SESSION, 0, b"x")]
     start = InitialState(HardState(1, "a"), SnapshotMetadata(voters=("a",)), entries, b"")
     raft = Raft("a", TIMINGS["local"], random.Random(1), start, 0.0)
-    assert obey(raft) == entries
+    assert drain_ready(raft) == entries
     assert not raft.is_caught_up_leader
 
 
-def test_who_does_not_lead_neither_decides_nor_answers_nor_hears_followers() -> None:
-    raft = machine(("a", "b", "c"))
+def test_follower_drops_proposals_and_ignores_replies() -> None:
+    raft = make_raft(("a", "b", "c"))
     assert not raft.can_propose and not raft.is_caught_up_leader
     with pytest.raises(ProposalDroppedError):
-        raft.propose([DRAFT])
+        raft.propose([PROPOSAL])
     raft.receive("b", AppendReply(0, True, 0, 1, 0), 0.0)
     raft.receive("b", SnapshotAck(0, 5, 1), 0.0)
     raft.receive("b", VoteReply(0, True), 0.0)
@@ -99,8 +99,8 @@ def test_who_does_not_lead_neither_decides_nor_answers_nor_hears_followers() -> 
     assert raft.ready(0.0) is None
 
 
-def test_a_follower_acknowledges_to_who_sent_it_and_leads_still() -> None:
-    raft = machine(("a", "b", "c"))
+def test_chunk_is_acknowledged_only_to_current_leader() -> None:
+    raft = make_raft(("a", "b", "c"))
     chunk = SnapshotChunk(0, 5, 0, False, b"")
     raft.receive("b", chunk, 0.1)
     assert raft.last_leader_contact == 0.1
@@ -113,8 +113,8 @@ def test_a_follower_acknowledges_to_who_sent_it_and_leads_still() -> None:
     assert not raft.restore(SnapshotMetadata(0, 0, ("a", "b", "c")))
 
 
-def test_a_leader_believes_no_stranger() -> None:
-    raft = leader()
+def test_leader_ignores_unknown_peer() -> None:
+    raft = make_leader()
     before = raft.log.commit
     raft.receive("z", AppendReply(raft.term, True, 99, 99, 99), 0.1)
     raft.report_snapshot("z", 99, 0.1)
@@ -123,21 +123,21 @@ def test_a_leader_believes_no_stranger() -> None:
     assert raft.ready(0.1) is None
 
 
-def test_who_is_no_voter_does_not_campaign_when_told_to() -> None:
-    raft = machine(("b", "c"))
+def test_non_voter_ignores_timeout_now() -> None:
+    raft = make_raft(("b", "c"))
     raft.receive("b", TimeoutNow(0), 0.1)
     assert raft.role == "follower"
     assert raft.term == 0
 
 
-def test_two_leaders_of_one_term_end_the_node_that_notices() -> None:
-    raft = leader()
+def test_second_leader_in_same_term_fails_assertion() -> None:
+    raft = make_leader()
     with pytest.raises(AssertionError):
         raft.receive("b", Append(raft.term, 0, 0, 0, 1), 0.1)
 
 
-def test_a_candidate_does_not_take_another_write_for_that_of_its_vote() -> None:
-    raft = machine(("a",))
+def test_candidate_waits_for_the_write_that_holds_its_vote() -> None:
+    raft = make_raft(("a",))
     raft.receive("z", AppendReply(5, True, 0, 1, 0), 0.0)
     earlier = raft.ready(0.0)
     raft.tick(raft.next_tick)

@@ -1,4 +1,4 @@
-"""The parts of the Raft core, each against a model that is too simple to be wrong."""
+"""Raft components tested against simple reference models."""
 
 import random
 from collections.abc import Sequence
@@ -38,68 +38,79 @@ def log(terms: Sequence[int]) -> list[Entry]:
     return [entry(index, term) for index, term in enumerate(terms, 1)]
 
 
-# Tail.
+# MemoryLog.
 
 
 @st.composite
-def tails(draw: st.DrawFn) -> tuple[MemoryLog, list[Entry], int]:
-    """A tail after random appends, cuts and compactions; all entries ever kept; the origin."""
+def memory_logs(draw: st.DrawFn) -> tuple[MemoryLog, list[Entry], int]:
+    """Generate a randomly modified log, its uncompacted reference copy and its origin index."""
     rng = random.Random(draw(st.integers(0, 2**32)))
-    tail, kept, origin = MemoryLog(SnapshotMetadata(voters=("a",))), list[Entry](), 0
+    memory_log, reference, origin = MemoryLog(SnapshotMetadata(voters=("a",))), list[Entry](), 0
     for _ in range(draw(st.integers(0, 30))):
         match rng.randrange(4):
             case 0 | 1:
-                term = (kept[-1].term if kept else 1) + rng.randrange(2)
+                term = (reference[-1].term if reference else 1) + rng.randrange(2)
                 voters = tuple(rng.sample("abc", 2)) if rng.random() < 0.3 else None
-                kept.append(entry(len(kept) + 1, term, b"", voters))
-                tail.append(kept[-1:])
+                reference.append(entry(len(reference) + 1, term, b"", voters))
+                memory_log.append(reference[-1:])
             case 2:
-                after = rng.randint(tail.commit, len(kept))
-                tail.truncate(after)
-                del kept[after:]
+                after = rng.randint(memory_log.commit, len(reference))
+                memory_log.truncate(after)
+                del reference[after:]
             case _:
-                tail.commit_to(rng.randint(tail.commit, len(kept)))
-                tail.applied = rng.randint(tail.applied, tail.commit)
-                through = rng.randint(origin, tail.applied)
-                tail.compact(through)
+                memory_log.commit_to(rng.randint(memory_log.commit, len(reference)))
+                memory_log.applied = rng.randint(memory_log.applied, memory_log.commit)
+                through = rng.randint(origin, memory_log.applied)
+                memory_log.compact(through)
                 origin = through
-    return tail, kept, origin
+    return memory_log, reference, origin
 
 
-@given(tails())
-def test_a_tail_is_the_end_of_the_log(made: tuple[MemoryLog, list[Entry], int]) -> None:
-    tail, kept, origin = made
-    named = [one for one in kept if one.voters is not None]
-    assert (tail.first_index, tail.last_index) == (origin + 1, len(kept))
-    assert tail.last_term == (kept[-1].term if kept else 0)
-    assert tail.last_at_ms == (len(kept) if len(kept) > origin else 0)
-    assert tail.voters == (named[-1].voters if named else ("a",))
-    assert tail.voters_index == max(origin, named[-1].index if named else 0)
-    namings = [(0, ("a",)), *((one.index, one.voters) for one in named)]
-    undecided = len(namings) > 1 and namings[-1][0] > tail.commit
-    counts = [voters for _, voters in namings[-2 if undecided else -1 :] if voters]
+@given(memory_logs())
+def test_memory_log_matches_reference_model(case: tuple[MemoryLog, list[Entry], int]) -> None:
+    memory_log, reference, origin = case
+    config_entries = [one for one in reference if one.voters is not None]
+    assert (memory_log.first_index, memory_log.last_index) == (origin + 1, len(reference))
+    assert memory_log.last_term == (reference[-1].term if reference else 0)
+    assert memory_log.last_at_ms == (len(reference) if len(reference) > origin else 0)
+    assert memory_log.voters == (config_entries[-1].voters if config_entries else ("a",))
+    assert memory_log.voters_index == max(origin, config_entries[-1].index if config_entries else 0)
+    configs = [(0, ("a",)), *((one.index, one.voters) for one in config_entries)]
+    uncommitted = len(configs) > 1 and configs[-1][0] > memory_log.commit
+    counts = [voters for _, voters in configs[-2 if uncommitted else -1 :] if voters]
     for node in "abcd":
-        assert tail.can_campaign(node) == any(node in voters for voters in counts)
+        assert memory_log.can_campaign(node) == any(node in voters for voters in counts)
     assert (
-        tail.entries_between(origin, len(kept)) == tail.next_batch(origin) == tuple(kept[origin:])
+        memory_log.entries_between(origin, len(reference))
+        == memory_log.next_batch(origin)
+        == tuple(reference[origin:])
     )
-    for index in range(len(kept) + 2):
-        term = kept[index - 1].term if 0 < index <= len(kept) else 0 if index == 0 else None
-        assert tail.term_at(index) == (None if index < origin else term)
+    for index in range(len(reference) + 2):
+        term = (
+            reference[index - 1].term if 0 < index <= len(reference) else 0 if index == 0 else None
+        )
+        assert memory_log.term_at(index) == (None if index < origin else term)
 
 
-def test_a_tail_forgets_all_for_a_snapshot() -> None:
-    tail = MemoryLog(SnapshotMetadata(voters=("a", "b")), [entry(1, 1, voters=("a",)), entry(2, 1)])
-    tail.commit_to(1)
-    tail.reset(SnapshotMetadata(9, 3, ("a", "c")))
-    assert (tail.commit, tail.applied, tail.last_index, tail.last_term) == (9, 9, 9, 3)
-    assert (tail.voters, tail.voters_index, tail.last_at_ms) == (("a", "c"), 9, 0)
-    assert not tail.commit_to(9)
-    tail.compact(5)
-    assert tail.origin.index == 9
+def test_reset_discards_all_entries() -> None:
+    memory_log = MemoryLog(
+        SnapshotMetadata(voters=("a", "b")), [entry(1, 1, voters=("a",)), entry(2, 1)]
+    )
+    memory_log.commit_to(1)
+    memory_log.reset(SnapshotMetadata(9, 3, ("a", "c")))
+    assert (memory_log.commit, memory_log.applied, memory_log.last_index, memory_log.last_term) == (
+        9,
+        9,
+        9,
+        3,
+    )
+    assert (memory_log.voters, memory_log.voters_index, memory_log.last_at_ms) == (("a", "c"), 9, 0)
+    assert not memory_log.commit_to(9)
+    memory_log.compact(5)
+    assert memory_log.origin.index == 9
 
 
-def test_a_batch_is_bounded_in_entries_and_in_bytes() -> None:
+def test_batch_is_limited_by_count_and_size() -> None:
     many = MemoryLog(SnapshotMetadata(), log([1] * (MAX_APPEND_ENTRIES + 5)))
     assert len(many.next_batch(0)) == MAX_APPEND_ENTRIES
     assert len(many.next_batch(MAX_APPEND_ENTRIES)) == 5
@@ -111,17 +122,17 @@ def test_a_batch_is_bounded_in_entries_and_in_bytes() -> None:
 
 @st.composite
 def two_logs(draw: st.DrawFn) -> tuple[list[int], list[int]]:
-    """The terms of two logs as Raft allows them: where they part, they differ ever after."""
+    """Generate the terms of two logs that share a prefix and never match after diverging."""
     common = sorted(draw(st.lists(st.integers(1, 6), max_size=12)))
-    least = common[-1] if common else 1
-    terms = st.lists(st.integers(least, 12), max_size=12).map(sorted)
+    min_term = common[-1] if common else 1
+    terms = st.lists(st.integers(min_term, 12), max_size=12).map(sorted)
     ours = draw(terms.map(lambda own: [term for term in own if term % 2]))
     theirs = draw(terms.map(lambda own: [term for term in own if not term % 2]))
     return common + ours, common + theirs
 
 
 @given(two_logs())
-def test_refusals_find_where_logs_agree_and_skip_whole_terms(
+def test_conflict_hints_skip_whole_terms(
     logs: tuple[list[int], list[int]],
 ) -> None:
     ours, theirs = (
@@ -129,7 +140,7 @@ def test_refusals_find_where_logs_agree_and_skip_whole_terms(
         MemoryLog(SnapshotMetadata(), log(logs[1])),
     )
     common = len(list(takewhile(lambda pair: pair[0] == pair[1], zip(*logs, strict=False))))
-    progress, refusals = Progress(ours.last_index + 1, 0.0), 0
+    progress, rejections = Progress(ours.last_index + 1, 0.0), 0
     while theirs.term_at(progress.next - 1) != ours.term_at(progress.next - 1):
         prev = progress.next - 1
         term = ours.term_at(prev)
@@ -138,18 +149,18 @@ def test_refusals_find_where_logs_agree_and_skip_whole_terms(
         agreement, _ = ours.find_conflict_by_term(hint, hint_term)
         assert progress.handle_reject(prev, agreement)
         assert common <= progress.next - 1 < prev
-        refusals += 1
+        rejections += 1
     assert (
         progress.next - 1 == common or logs[1][: progress.next - 1] == logs[0][: progress.next - 1]
     )
-    assert refusals <= len(set(logs[0][common:])) + 1
+    assert rejections <= len(set(logs[0][common:])) + 1
 
 
 # Outbox.
 
 
 class Disk:
-    """What is written, write by write, and what an outbox promised of it."""
+    """A minimal model of the term and log on disk."""
 
     def __init__(self) -> None:
         self.log: list[int] = []
@@ -166,10 +177,10 @@ class Disk:
 
 
 @given(st.integers(0, 2**32), st.integers(1, 60))
-def test_what_an_outbox_calls_durable_survives_every_crash(seed: int, steps: int) -> None:
+def test_durable_index_survives_any_crash(seed: int, steps: int) -> None:
     rng = random.Random(seed)
     outbox, memory, term, hard = Outbox(0), list[int](), 0, 0
-    disk, under_way, number = Disk(), list[Ready](), 0
+    disk, pending, number = Disk(), list[Ready](), 0
     for _ in range(steps):
         match rng.randrange(6):
             case 0:
@@ -189,39 +200,39 @@ def test_what_an_outbox_calls_durable_survives_every_crash(seed: int, steps: int
                 memory = [0] * rng.randint(1, len(memory) + 3)
                 outbox.reset(SnapshotMetadata(len(memory)))
             case 4:
-                if under_way:
-                    done = rng.randint(1, len(under_way))
-                    for ready in under_way[:done]:
+                if pending:
+                    done = rng.randint(1, len(pending))
+                    for ready in pending[:done]:
                         disk.write(ready)
-                    number = under_way[done - 1].number
+                    number = pending[done - 1].number
                     outbox.mark_durable(number)
-                    del under_way[:done]
+                    del pending[:done]
             case _:
                 outbox.send("b", TimeoutNow(hard))
                 ready = outbox.take_ready((), len(memory), 0.0)
                 assert ready is not None
                 assert not ready.send or disk.term == hard
-                under_way.append(ready)
+                pending.append(ready)
         assert outbox.hard_state_is_durable == (disk.term == hard)
         assert outbox.durable <= len(memory)
-        _assert_survives(outbox.durable, memory, disk, under_way)
+        _assert_survives(outbox.durable, memory, disk, pending)
 
 
-def _assert_survives(durable: int, memory: list[int], disk: Disk, under_way: list[Ready]) -> None:
-    """However many of the writes under way a crash leaves, `durable` entries are those of now.
+def _assert_survives(durable: int, memory: list[int], disk: Disk, pending: list[Ready]) -> None:
+    """Assert that the first `durable` entries survive a crash after any pending write.
 
-    A snapshot's entries (term 0) are durable by themselves: they count without the log.
+    Entries with term 0 stand for a snapshot, which is durable independently of the log.
     """
     crashed = Disk()
     crashed.log = list(disk.log)
-    for ready in [None, *under_way]:
+    for ready in [None, *pending]:
         if ready is not None:
             crashed.write(ready)
         from_log = [index for index in range(durable) if memory[index] != 0]
         assert [crashed.log[index] for index in from_log] == [memory[index] for index in from_log]
 
 
-def test_an_outbox_knows_a_disk_that_does_not_answer() -> None:
+def test_outbox_detects_stalled_disk() -> None:
     outbox = Outbox(0)
     assert outbox.take_ready((), 0, 1.0) is None
     outbox.append([entry(1, 1)])
@@ -238,10 +249,10 @@ def test_an_outbox_knows_a_disk_that_does_not_answer() -> None:
 
 
 @given(st.integers(0, 2**32), st.integers(1, 80))
-def test_progress_believes_nothing_late_and_sends_a_bounded_number(seed: int, steps: int) -> None:
+def test_progress_ignores_stale_replies_and_limits_in_flight_appends(seed: int, steps: int) -> None:
     rng = random.Random(seed)
-    progress, last, has, now = Progress(1, 0.0), 0, 0, 0
-    answers = list[tuple[bool, int, int, int]]()
+    progress, last, follower_index, now = Progress(1, 0.0), 0, 0, 0
+    replies = list[tuple[bool, int, int, int]]()
     for _ in range(steps):
         match = progress.match
         last += rng.randint(0, 2)
@@ -249,34 +260,34 @@ def test_progress_believes_nothing_late_and_sends_a_bounded_number(seed: int, st
         if progress.can_send and progress.next <= last:
             prev, upto = progress.next - 1, min(last, progress.next + rng.randint(0, 2))
             progress.record_sent(upto)
-            if prev <= has:
-                has = max(has, upto)
-                answers.append((True, prev, upto, now))
+            if prev <= follower_index:
+                follower_index = max(follower_index, upto)
+                replies.append((True, prev, upto, now))
             else:
-                answers.append((False, prev, has, now))
+                replies.append((False, prev, follower_index, now))
         elif rng.random() < 0.3:
             progress.probe_sent = False
         if rng.random() < 0.2 and progress.state == "replicate":
             prev = progress.next - 1
-            answers.append((prev <= has, prev, min(has, prev), now))
-        if answers and rng.random() < 0.8:
-            accepted, prev, index, asked = answers[rng.randrange(len(answers))]
+            replies.append((prev <= follower_index, prev, min(follower_index, prev), now))
+        if replies and rng.random() < 0.8:
+            accepted, prev, index, asked = replies[rng.randrange(len(replies))]
             if accepted:
                 progress.handle_accept(prev, index, now)
             else:
                 assert not progress.has_lost_entries(prev, asked)
                 progress.handle_reject(prev, index)
         if rng.random() < 0.1:
-            has = rng.randint(progress.match, has)
-            answers = [one for one in answers if not one[0] or one[2] <= has]
-        assert match <= progress.match <= has
+            follower_index = rng.randint(progress.match, follower_index)
+            replies = [one for one in replies if not one[0] or one[2] <= follower_index]
+        assert match <= progress.match <= follower_index
         assert progress.match < progress.next <= last + 1
         assert len(progress.in_flight) <= MAX_IN_FLIGHT
         assert list(progress.in_flight) == sorted(progress.in_flight)
         assert progress.state == "replicate" or not progress.in_flight
 
 
-def test_progress_awaiting_a_snapshot_sends_and_believes_nothing_else() -> None:
+def test_snapshot_state_pauses_replication() -> None:
     progress = Progress(9, 0.0)
     progress.become_snapshot()
     assert not progress.can_send
@@ -286,7 +297,7 @@ def test_progress_awaiting_a_snapshot_sends_and_believes_nothing_else() -> None:
     assert not progress.has_lost_entries(4, 2)
 
 
-def test_only_what_was_asked_since_tells_that_a_disk_has_forgotten() -> None:
+def test_lost_entries_are_detected_only_by_a_later_round() -> None:
     progress = Progress(1, 0.0)
     progress.handle_accept(0, 4, 7)
     assert [progress.has_lost_entries(4, asked) for asked in (6, 7, 8)] == [False, False, True]
@@ -297,10 +308,10 @@ def test_only_what_was_asked_since_tells_that_a_disk_has_forgotten() -> None:
 
 
 @given(st.integers(0, 2**32), st.integers(1, 60))
-def test_a_read_is_answered_once_by_a_round_that_began_after_it(seed: int, steps: int) -> None:
+def test_read_is_confirmed_once_by_a_later_round(seed: int, steps: int) -> None:
     rng = random.Random(seed)
     reads, asked, answered = ReadIndexQueue(), dict[int, tuple[int, int]](), set[int]()
-    commit, began, proven = 0, 0, 0
+    commit, began, confirmed = 0, 0, 0
     for token in range(steps):
         commit += rng.randint(0, 1)
         if rng.random() < 0.5:
@@ -310,11 +321,11 @@ def test_a_read_is_answered_once_by_a_round_that_began_after_it(seed: int, steps
             began += 1
             reads.start_round(began, commit)
         if rng.random() < 0.5:
-            proven = rng.randint(proven, began)
-        for read in reads.confirm(proven):
+            confirmed = rng.randint(confirmed, began)
+        for read in reads.confirm(confirmed):
             asked_at, before = asked[read.token]
             assert read.index is not None and asked_at <= read.index <= commit
-            assert before < proven
+            assert before < confirmed
             assert read.token not in answered
             answered.add(read.token)
     lost = reads.fail_all()
@@ -323,11 +334,11 @@ def test_a_read_is_answered_once_by_a_round_that_began_after_it(seed: int, steps
     assert len(lost) + len(answered) == len(asked)
 
 
-# Transfer.
+# Snapshot transfer.
 
 
 class Receiver:
-    """A follower that stores what it is told to, installs later, and may lose all of it."""
+    """A follower that stores chunks and installs the snapshot on request."""
 
     def __init__(self) -> None:
         self.incoming = SnapshotReceiver()
@@ -336,15 +347,15 @@ class Receiver:
         self.installed: list[int] | None = None
 
     def take(self, chunk: SnapshotChunk) -> int | None:
-        taken = self.incoming.receive("a", chunk)
-        if taken.first:
+        action = self.incoming.receive("a", chunk)
+        if action.first:
             self.stored = []
-        if taken.store:
+        if action.store:
             self.stored.append(chunk.number)
         assert self.stored == list(range(len(self.stored)))
-        if taken.last:
+        if action.last:
             self.installing = True
-        return taken.acknowledge
+        return action.acknowledge
 
     def install(self) -> int:
         self.installing, self.installed = False, self.stored
@@ -352,9 +363,9 @@ class Receiver:
 
 
 @given(st.integers(0, 2**32), st.integers(1, 12))
-def test_a_transfer_ends_when_its_network_heals(seed: int, parts: int) -> None:
+def test_snapshot_transfer_completes_after_network_heals(seed: int, chunk_count: int) -> None:
     rng = random.Random(seed)
-    outgoing, receiver = SnapshotSender(7, parts, LOCAL, 0.0), Receiver()
+    outgoing, receiver = SnapshotSender(7, chunk_count, LOCAL, 0.0), Receiver()
     chunks, acks, now = list[int](), list[int](), 0.0
     for step in range(400):
         bad = step < 150
@@ -363,24 +374,24 @@ def test_a_transfer_ends_when_its_network_heals(seed: int, parts: int) -> None:
         assert len(due) <= MAX_CHUNKS_IN_FLIGHT
         chunks += [number for number in due if not (bad and rng.random() < 0.4)]
         if chunks:
-            place = rng.randrange(len(chunks)) if bad else 0
-            number = chunks[place] if bad and rng.random() < 0.2 else chunks.pop(place)
-            ack = receiver.take(SnapshotChunk(3, 7, number, number == parts - 1, b""))
+            position = rng.randrange(len(chunks)) if bad else 0
+            number = chunks[position] if bad and rng.random() < 0.2 else chunks.pop(position)
+            ack = receiver.take(SnapshotChunk(3, 7, number, number == chunk_count - 1, b""))
             acks += [] if ack is None else [ack]
         if receiver.installing and rng.random() < 0.3:
             acks.append(receiver.install())
         if bad and rng.random() < 0.03:
             receiver = Receiver()
         if acks and rng.random() < 0.7:
-            place = rng.randrange(len(acks)) if bad else 0
-            outgoing.handle_ack(acks.pop(place), now)
+            position = rng.randrange(len(acks)) if bad else 0
+            outgoing.handle_ack(acks.pop(position), now)
         if outgoing.done:
             break
     assert outgoing.done
-    assert receiver.installed is None or receiver.installed == list(range(parts))
+    assert receiver.installed is None or receiver.installed == list(range(chunk_count))
 
 
-def test_a_silent_receiver_is_given_up() -> None:
+def test_snapshot_transfer_times_out() -> None:
     outgoing = SnapshotSender(7, 3, LOCAL, 0.0)
     assert list(outgoing.take_due_chunks(0.0)) == [0, 1, 2]
     assert list(outgoing.take_due_chunks(0.1)) == []
@@ -390,7 +401,7 @@ def test_a_silent_receiver_is_given_up() -> None:
     assert outgoing.has_timed_out(10 * LOCAL.election + 0.1)
 
 
-def test_a_damaged_snapshot_is_sent_again_from_its_beginning() -> None:
+def test_aborted_snapshot_is_resent_from_the_start() -> None:
     outgoing, receiver = SnapshotSender(7, 2, LOCAL, 0.0), Receiver()
     for number in outgoing.take_due_chunks(0.0):
         ack = receiver.take(SnapshotChunk(3, 7, number, number == 1, b""))
@@ -405,7 +416,7 @@ def test_a_damaged_snapshot_is_sent_again_from_its_beginning() -> None:
     assert list(outgoing.take_due_chunks(outgoing.next_retry())) == [0, 1]
 
 
-def test_nothing_is_taken_while_a_snapshot_is_installed() -> None:
+def test_chunks_are_ignored_during_installation() -> None:
     receiver = Receiver()
     receiver.take(SnapshotChunk(3, 7, 0, True, b""))
     assert receiver.incoming.is_busy(7)
@@ -415,7 +426,7 @@ def test_nothing_is_taken_while_a_snapshot_is_installed() -> None:
     assert receiver.incoming.receive("b", SnapshotChunk(4, 9, 0, False, b"")).first
 
 
-def test_a_snapshot_overtaken_by_appends_keeps_nobody_busy() -> None:
+def test_overtaken_snapshot_does_not_keep_receiver_busy() -> None:
     receiver = Receiver()
     receiver.take(SnapshotChunk(3, 7, 0, False, b""))
     assert receiver.incoming.is_busy(6)

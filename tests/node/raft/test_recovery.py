@@ -1,4 +1,4 @@
-"""A member's directory: how it is founded, what a start accepts and what it refuses."""
+"""Bootstrapping and recovering a voter's storage."""
 
 import contextlib
 
@@ -33,10 +33,10 @@ from ringrift.node.runtime.disk import DiskFullError
 from ringrift.node.state.commands import ChangeVoters, encode_command
 from ringrift.wire.raft import MAX_VOTERS, Entry, Voters
 
-# Founding
+# Bootstrap
 
 
-def test_a_founded_directory_holds_the_voters_as_entry_1() -> None:
+def test_bootstrap_writes_voters_as_first_entry() -> None:
     disk = make_disk()
     assert not is_bootstrapped(disk)
     bootstrap_storage(disk, CLUSTER_ID, "b", VOTERS)
@@ -52,12 +52,12 @@ def test_a_founded_directory_holds_the_voters_as_entry_1() -> None:
     assert other.read(f"{1:020d}.log") == disk.read(f"{1:020d}.log")
 
 
-def test_a_founding_cut_short_is_repeated_and_a_whole_one_is_not() -> None:
+def test_only_interrupted_bootstrap_can_be_repeated() -> None:
     seen: set[bool] = set()
     for seed in range(40):
-        for fuse in range(9):
+        for crash_after in range(9):
             disk = make_disk(seed)
-            disk.crash_after = fuse
+            disk.crash_after = crash_after
             with contextlib.suppress(PowerCut):
                 bootstrap_storage(disk, CLUSTER_ID, "a", VOTERS)
             disk.crash()
@@ -71,7 +71,7 @@ def test_a_founding_cut_short_is_repeated_and_a_whole_one_is_not() -> None:
     assert seen == {True, False}
 
 
-def test_a_founding_that_finds_no_room_may_be_repeated() -> None:
+def test_bootstrap_can_be_retried_after_full_disk() -> None:
     for capacity in range(0, 200, 7):
         disk = make_disk(capacity)
         disk.capacity = capacity
@@ -83,7 +83,7 @@ def test_a_founding_that_finds_no_room_may_be_repeated() -> None:
         assert len(recover(disk)[1].entries) == 1
 
 
-def test_a_directory_that_is_to_join_knows_nothing() -> None:
+def test_joining_node_starts_empty() -> None:
     disk, _ = make_empty_storage()
     assert is_bootstrapped(disk)
     disk.crash()
@@ -97,15 +97,15 @@ def test_a_directory_that_is_to_join_knows_nothing() -> None:
 @pytest.mark.parametrize(
     "voters", [("b",), ("b", "a"), ("a", "a"), tuple("abcdefghi"[: MAX_VOTERS + 1])]
 )
-def test_only_sorted_voters_of_whom_one_is_found(voters: Voters) -> None:
+def test_bootstrap_rejects_invalid_voters(voters: Voters) -> None:
     with pytest.raises(AssertionError):
         bootstrap_storage(make_disk(), CLUSTER_ID, "a", voters)
 
 
-# What a start accepts
+# Recoverable states
 
 
-def test_a_start_reads_in_small_steps() -> None:
+def test_recovery_runs_in_bounded_steps() -> None:
     disk, storage = make_empty_storage()
     storage.write(
         Ready(1, HardState(1, "a"), entries=make_entries(1, 3 * RECOVERY_BATCH_ENTRIES, size=0))
@@ -116,7 +116,7 @@ def test_a_start_reads_in_small_steps() -> None:
     assert done is not None and len(done[1].entries) == 3 * RECOVERY_BATCH_ENTRIES
 
 
-def test_snapshot_log_and_promises_are_found_again() -> None:
+def test_snapshot_log_and_hard_state_are_recovered() -> None:
     disk, storage = make_storage(30)
     store_snapshot(storage, 12)
     store_snapshot(storage, 20)
@@ -132,7 +132,7 @@ def test_snapshot_log_and_promises_are_found_again() -> None:
     assert not recovered.torn
 
 
-def test_a_tear_is_told() -> None:
+def test_torn_write_is_reported() -> None:
     torn = 0
     for seed in range(20):
         disk, storage = make_storage(3, seed)
@@ -144,7 +144,7 @@ def test_a_tear_is_told() -> None:
     assert torn
 
 
-def test_a_log_that_ends_before_the_snapshot_is_begun_anew_behind_it() -> None:
+def test_log_behind_snapshot_is_reset() -> None:
     disk, storage = make_storage(5)
     storage.seal()
     store_snapshot(storage, 9)
@@ -157,13 +157,13 @@ def test_a_log_that_ends_before_the_snapshot_is_begun_anew_behind_it() -> None:
     assert recover(disk)[1].entries == list(make_entries(10, 11))
 
 
-def test_a_log_of_another_history_than_the_snapshot_is_begun_anew_behind_it() -> None:
-    for fuse in [None, *range(12)]:
+def test_log_conflicting_with_snapshot_is_reset() -> None:
+    for crash_after in [None, *range(12)]:
         disk, storage = make_storage(20)
         storage.write(Ready(3, HardState(7, "b")))
         storage.seal()
         store_snapshot(storage, 9, 7)
-        disk.crash_after = fuse
+        disk.crash_after = crash_after
         try:
             recover(disk)
         except PowerCut:
@@ -173,7 +173,7 @@ def test_a_log_of_another_history_than_the_snapshot_is_begun_anew_behind_it() ->
         assert recovered.hard_state == HardState(7, "b")
 
 
-def test_a_snapshot_of_a_later_term_than_the_vote_raises_the_term_durably() -> None:
+def test_snapshot_from_later_term_raises_term_durably() -> None:
     disk, storage = make_storage(3)
     store_snapshot(storage, 9, 6)
     assert recover(disk)[1].hard_state == HardState(6)
@@ -181,7 +181,7 @@ def test_a_snapshot_of_a_later_term_than_the_vote_raises_the_term_durably() -> N
     assert vote is not None and vote.hard_state == HardState(6)
 
 
-def test_leftovers_of_a_crash_go() -> None:
+def test_temporary_files_are_deleted() -> None:
     disk, storage = make_storage(3)
     storage.store_chunk(2, 0, b"half", final=False)
     disk.append("vote.tmp", b"half")
@@ -189,7 +189,7 @@ def test_leftovers_of_a_crash_go() -> None:
     assert not any(name.endswith(".tmp") for name in disk.names())
 
 
-def test_a_start_that_finds_no_room_may_be_repeated() -> None:
+def test_recovery_can_be_retried_after_full_disk() -> None:
     disk, storage = make_storage(20)
     storage.seal()
     store_snapshot(storage, 9, 7)
@@ -200,29 +200,29 @@ def test_a_start_that_finds_no_room_may_be_repeated() -> None:
     assert recover(disk)[1].origin == SnapshotMetadata(9, 7, VOTERS)
 
 
-# What a start refuses
+# Unrecoverable states
 
 
-def test_strangers_and_lost_votes_are_refused() -> None:
+def test_foreign_directory_and_missing_vote_are_rejected() -> None:
     disk, _ = make_storage(3)
-    assert "is of cluster" in expect_recovery_error(disk, incarnation="cd" * 16)
-    assert "is of node a, not of b" in expect_recovery_error(disk, node="b")
+    assert "belongs to cluster" in expect_recovery_error(disk, cluster_id="cd" * 16)
+    assert "node a, expected b" in expect_recovery_error(disk, node="b")
     disk.remove("vote")
     assert is_bootstrapped(disk)
     assert "no vote file" in expect_recovery_error(disk)
 
 
-def test_a_vote_from_an_earlier_time_than_the_log_is_refused() -> None:
+def test_vote_older_than_log_is_rejected() -> None:
     disk, storage = make_storage(3)
     old = read_vote(disk)
     assert old is not None
     storage.write(Ready(3, HardState(2, "a"), entries=make_entries(4, 5, 2)))
     storage.sync()
     write_vote(disk, old)
-    assert "vote file is of term 1, but the log of term 2" in expect_recovery_error(disk)
+    assert "vote file has term 1, but the log has term 2" in expect_recovery_error(disk)
 
 
-def test_a_log_that_does_not_reach_back_to_the_snapshot_is_refused() -> None:
+def test_gap_between_snapshot_and_log_is_rejected() -> None:
     disk, storage = make_storage(20)
     store_snapshot(storage, 10)
     store_snapshot(storage, 15)
@@ -232,7 +232,7 @@ def test_a_log_that_does_not_reach_back_to_the_snapshot_is_refused() -> None:
     assert "but the snapshot ends at 0" in expect_recovery_error(disk)
 
 
-def test_a_log_of_an_earlier_term_than_the_snapshot_right_before_it_is_refused() -> None:
+def test_log_term_below_snapshot_term_is_rejected() -> None:
     disk, storage = make_empty_storage()
     storage.write(Ready(1, HardState(2, "a")))
     store_snapshot(storage, 9, 2)
@@ -243,25 +243,25 @@ def test_a_log_of_an_earlier_term_than_the_snapshot_right_before_it_is_refused()
     disk.remove(f"{9:020d}.snap")
     for number, chunk in enumerate(make_snapshot(9, 5)):
         storage.store_chunk(9, number, chunk, final=number == 1)
-    assert "Entry 10 of the log is of term 2" in expect_recovery_error(disk)
+    assert "Log entry 10 has term 2" in expect_recovery_error(disk)
 
 
-def test_a_snapshot_under_another_name_is_refused() -> None:
+def test_misnamed_snapshot_is_rejected() -> None:
     disk, storage = make_storage(20)
     store_snapshot(storage, 10)
     disk.rename(f"{10:020d}.snap", f"{12:020d}.snap")
     assert "ends at entry 10; restore" in expect_recovery_error(disk)
 
 
-def test_a_rotten_snapshot_is_refused_and_the_one_before_serves_once_it_is_removed() -> None:
+def test_removing_corrupt_snapshot_falls_back_to_older_one() -> None:
     disk, storage = make_storage(30)
     store_snapshot(storage, 10)
     store_snapshot(storage, 20)
     storage.compact(20)
     newest = f"{20:020d}.snap"
     disk.flip_bits(newest, 30, 1)
-    sentence = expect_recovery_error(disk)
-    assert f"remove {newest} to start from {10:020d}.snap and the log." in sentence
+    message = expect_recovery_error(disk)
+    assert f"remove {newest} to start from {10:020d}.snap and the log." in message
     disk.remove(newest)
     recovered = recover(disk)[1]
     assert recovered.origin.index == 10
@@ -269,8 +269,8 @@ def test_a_rotten_snapshot_is_refused_and_the_one_before_serves_once_it_is_remov
 
 
 @pytest.mark.parametrize("older", [[], [3], [18]])
-def test_a_rotten_snapshot_that_nothing_stands_in_for_is_refused(older: list[int]) -> None:
-    """Its own log begins behind it, or ends before it: what it held is nowhere else."""
+def test_corrupt_snapshot_without_fallback_requires_restore(older: list[int]) -> None:
+    """The log starts after the snapshot or ends before it, so its entries cannot be replayed."""
     disk, storage = make_storage(20)
     for index in older:
         store_snapshot(storage, index)
@@ -286,8 +286,8 @@ def test_a_rotten_snapshot_that_nothing_stands_in_for_is_refused(older: list[int
     assert "; restore the directory" in expect_recovery_error(other)
 
 
-def test_any_flipped_byte_of_what_a_clean_end_left_is_refused() -> None:
-    def left() -> CrashingDisk:
+def test_any_bit_flip_after_clean_shutdown_is_detected() -> None:
+    def make_sealed_disk() -> CrashingDisk:
         disk, storage = make_storage(12)
         store_snapshot(storage, 4)
         store_snapshot(storage, 9)
@@ -299,20 +299,20 @@ def test_any_flipped_byte_of_what_a_clean_end_left_is_refused() -> None:
         storage.seal()
         return disk
 
-    whole = left()
+    whole = make_sealed_disk()
     for name in whole.names():
         for position in range(len(whole.read(name))):
             if name == f"{4:020d}.snap":
                 continue
-            disk = left()
+            disk = make_sealed_disk()
             disk.flip_bits(name, position, 1 << position % 8)
             expect_recovery_error(disk)
 
 
-# Forgetting
+# Deleting a former voter's data
 
 
-def test_who_has_no_vote_any_more_keeps_its_promise_and_nothing_else() -> None:
+def test_former_voter_keeps_only_its_vote_file() -> None:
     disk = make_disk()
     delete_log_and_snapshots(disk)
     assert disk.names() == []
@@ -322,30 +322,30 @@ def test_who_has_no_vote_any_more_keeps_its_promise_and_nothing_else() -> None:
     delete_log_and_snapshots(disk)
     disk.crash()
     assert disk.names() == ["vote"] and is_bootstrapped(disk)
-    storage, back = recover(disk)
-    assert back.hard_state == HardState(1, "a")
-    assert (back.origin, back.entries) == (SnapshotMetadata(), [])
+    storage, recovered = recover(disk)
+    assert recovered.hard_state == HardState(1, "a")
+    assert (recovered.origin, recovered.entries) == (SnapshotMetadata(), [])
     with pytest.raises(AssertionError):
         storage.write(Ready(1, HardState(1, "b")))
 
 
-def test_a_forgetting_cut_short_anywhere_can_be_read_and_ended() -> None:
-    for fuse in range(200):
-        disk, storage = make_storage(40, seed=fuse)
+def test_interrupted_deletion_is_recoverable() -> None:
+    for crash_after in range(200):
+        disk, storage = make_storage(40, seed=crash_after)
         store_snapshot(storage, 10)
         store_snapshot(storage, 30)
         storage.compact(10)
         storage.seal()
-        disk.crash_after = fuse
+        disk.crash_after = crash_after
         try:
             delete_log_and_snapshots(disk)
         except PowerCut:
             disk.crash()
-            _, back = recover(disk)
-            assert back.hard_state == HardState(1, "a")
+            _, recovered = recover(disk)
+            assert recovered.hard_state == HardState(1, "a")
             delete_log_and_snapshots(disk)
             assert disk.names() == ["vote"]
         else:
-            assert fuse > 10
+            assert crash_after > 10
             return
-    raise AssertionError("it never ended")
+    raise AssertionError("deletion never completed")

@@ -1,4 +1,4 @@
-"""A quorum of one: batches, durability before answers, restarts, feeds, snapshots, refusals."""
+"""A single voter: batching, durability, restarts, feeds, snapshots and errors."""
 
 import random
 from collections.abc import Callable
@@ -32,7 +32,7 @@ ADD = c.AddWork(config=CONFIG, payload=SELFPLAY, priority=1, max_attempts=3, tim
 
 
 class CountingDisk(MemoryDisk):
-    """Counts syncs of the log, and can be made to fail them."""
+    """A disk that counts log fsyncs and can be made to fail them."""
 
     def __init__(self, seed: int = 0) -> None:
         super().__init__(random.Random(seed))
@@ -46,65 +46,65 @@ class CountingDisk(MemoryDisk):
         super().fsync(name)
 
 
-async def inline(call: Callable[[], T]) -> T:
-    """An executor that takes virtual time, so that proposals pile up behind it."""
+async def run_with_delay(call: Callable[[], T]) -> T:
+    """Run a call after a virtual delay, so that proposals queue up behind it."""
     await trio.sleep(0.01)
     return call()
 
 
-async def opened(
+async def open_voter(
     disk: Disk, snapshot_every: int = 5_000, kept: int = 1_000, **limits: int
 ) -> Voter:
     limited = Limits(
         snapshot_policy=SnapshotPolicy(entries=snapshot_every, trailing_entries=kept), **limits
     )
     return await open_single_voter(
-        disk, VirtualClock(), inline, node_id="n", cluster_id=CLUSTER_ID, limits=limited
+        disk, VirtualClock(), run_with_delay, node_id="n", cluster_id=CLUSTER_ID, limits=limited
     )
 
 
-async def work_session(replica: Voter, boot: int = 1) -> Proposer:
+async def open_session(replica: Voter, boot: int = 1) -> Proposer:
     session = Proposer(replica, VirtualClock(), "n", boot)
     await session.propose(c.SetConfigMode(config=CONFIG, mode="active", by="n"))
     return session
 
 
-async def test_proposals_in_flight_share_one_sync(autojump_clock: MockClock) -> None:
+async def test_concurrent_proposals_share_an_fsync(autojump_clock: MockClock) -> None:
     disk = CountingDisk()
-    replica = await opened(disk)
-    answers: list[CommitResult] = []
+    replica = await open_voter(disk)
+    results: list[CommitResult] = []
     async with trio.open_nursery() as nursery:
         await nursery.start(replica.run)
-        session = await work_session(replica)
+        session = await open_session(replica)
         before = disk.syncs
 
         async def add() -> None:
-            answers.append(await session.propose(ADD))
+            results.append(await session.propose(ADD))
 
         async with trio.open_nursery() as adding:
             for _ in range(50):
                 adding.start_soon(add)
         assert disk.syncs - before <= 2
-        assert len({answer.index for answer in answers}) == 50
-        for answer in answers:
-            assert answer.result == Queued(answer.index)
+        assert len({committed.index for committed in results}) == 50
+        for committed in results:
+            assert committed.result == Queued(committed.index)
         assert replica.leader_id == "n" and replica.term == 2
         assert await replica.read_barrier() == replica.applied_index == replica.commit_index
         nursery.cancel_scope.cancel()
 
 
-async def test_a_restart_continues_in_a_new_term_with_all_that_was_answered(
+async def test_restart_keeps_commands_and_starts_new_term(
     autojump_clock: MockClock,
 ) -> None:
     disk = CountingDisk()
     terms: list[int] = []
     added: list[int] = []
     for boot in range(1, 4):
-        replica = await opened(disk)
+        replica = await open_voter(disk)
         assert sorted(replica.state.work.rows) == added
         async with trio.open_nursery() as nursery:
             await nursery.start(replica.run)
-            session = await work_session(replica, boot)
+            session = await open_session(replica, boot)
             for _ in range(3):
                 added.append((await session.propose(ADD)).index)
             terms.append(replica.term)
@@ -113,15 +113,15 @@ async def test_a_restart_continues_in_a_new_term_with_all_that_was_answered(
 
 
 @settings(max_examples=30)
-@given(seed=st.integers(0, 2**32), lives=st.integers(1, 4))
-def test_acknowledged_commands_survive_crashes_at_random_moments(seed: int, lives: int) -> None:
+@given(seed=st.integers(0, 2**32), boots=st.integers(1, 4))
+def test_acknowledged_commands_survive_random_crashes(seed: int, boots: int) -> None:
     rng = random.Random(seed)
     disk = MemoryDisk(random.Random(seed + 1))
     acknowledged: list[int] = []
 
-    async def live(boot: int) -> None:
-        held = DiskHandle(disk)
-        replica = await opened(held, snapshot_every=9, kept=4, segment_bytes=2_000)
+    async def run_boot(boot: int) -> None:
+        handle = DiskHandle(disk)
+        replica = await open_voter(handle, snapshot_every=9, kept=4, segment_bytes=2_000)
         assert set(acknowledged) <= set(replica.state.work.rows)
 
         async def propose(session: Proposer) -> None:
@@ -132,29 +132,29 @@ def test_acknowledged_commands_survive_crashes_at_random_moments(seed: int, live
 
         async with trio.open_nursery() as nursery:
             await nursery.start(replica.run)
-            session = await work_session(replica, boot)
+            session = await open_session(replica, boot)
             for _ in range(3):
                 nursery.start_soon(propose, session)
             await trio.sleep(rng.uniform(0.0, 0.6))
-            held.detach()
+            handle.detach()
             disk.crash()
             nursery.cancel_scope.cancel()
 
-    async def all_lives() -> None:
-        for boot in range(1, lives + 1):
-            await live(boot)
-        replica = await opened(disk)
+    async def run_boots() -> None:
+        for boot in range(1, boots + 1):
+            await run_boot(boot)
+        replica = await open_voter(disk)
         assert set(acknowledged) <= set(replica.state.work.rows)
         replica.state.check()
 
-    trio.run(all_lives, clock=MockClock(autojump_threshold=0))
+    trio.run(run_boots, clock=MockClock(autojump_threshold=0))
 
 
-async def test_a_failed_sync_ends_the_replica_and_leaves_the_outcome_open(
+async def test_failed_fsync_stops_the_replica(
     autojump_clock: MockClock,
 ) -> None:
     disk = CountingDisk()
-    replica = await opened(disk)
+    replica = await open_voter(disk)
     outcomes: list[str] = []
 
     async def add(session: Proposer) -> None:
@@ -174,7 +174,7 @@ async def test_a_failed_sync_ends_the_replica_and_leaves_the_outcome_open(
         with pytest.raises(ExceptionGroup) as failure:
             async with trio.open_nursery() as nursery:
                 await nursery.start(replica.run)
-                session = await work_session(replica)
+                session = await open_session(replica)
                 clients.start_soon(watch)
                 disk.broken = True
                 for _ in range(5):
@@ -188,14 +188,14 @@ async def test_a_failed_sync_ends_the_replica_and_leaves_the_outcome_open(
         await replica.read_barrier()
 
 
-async def test_a_full_queue_makes_proposers_wait(
+async def test_full_queue_blocks_proposers(
     autojump_clock: MockClock, bounds: ConstantPatcher
 ) -> None:
     bounds(MAX_UNCOMMITTED_ENTRIES=2)
-    replica = await opened(CountingDisk(), queue=2, batch=2)
+    replica = await open_voter(CountingDisk(), queue=2, batch=2)
     async with trio.open_nursery() as nursery:
         await nursery.start(replica.run)
-        session = await work_session(replica)
+        session = await open_session(replica)
         started = trio.current_time()
         async with trio.open_nursery() as adding:
             for _ in range(20):
@@ -205,15 +205,15 @@ async def test_a_full_queue_makes_proposers_wait(
         nursery.cancel_scope.cancel()
 
 
-async def test_a_feed_gives_every_entry_once_and_tells_a_late_reader(
+async def test_feed_yields_each_entry_once_and_rejects_lagging_reader(
     autojump_clock: MockClock, bounds: ConstantPatcher
 ) -> None:
     bounds(MAX_WINDOW_ENTRIES=10)
-    replica = await opened(CountingDisk())
+    replica = await open_voter(CountingDisk())
     seen: list[int] = []
     async with trio.open_nursery() as nursery:
         await nursery.start(replica.run)
-        session = await work_session(replica)
+        session = await open_session(replica)
         start = replica.applied_index
 
         async def follow() -> None:
@@ -243,12 +243,12 @@ async def test_a_feed_gives_every_entry_once_and_tells_a_late_reader(
         nursery.cancel_scope.cancel()
 
 
-async def test_snapshots_bound_the_log_and_a_start_reads_them(autojump_clock: MockClock) -> None:
+async def test_snapshots_compact_the_log_and_are_recovered(autojump_clock: MockClock) -> None:
     disk = CountingDisk()
-    replica = await opened(disk, snapshot_every=20, kept=5, segment_bytes=1_500)
+    replica = await open_voter(disk, snapshot_every=20, kept=5, segment_bytes=1_500)
     async with trio.open_nursery() as nursery:
         await nursery.start(replica.run)
-        session = await work_session(replica)
+        session = await open_session(replica)
         for number in range(120):
             await session.propose(c.RestartNode(node="n", by="n") if number % 2 else ADD)
         nursery.cancel_scope.cancel()
@@ -257,49 +257,49 @@ async def test_snapshots_bound_the_log_and_a_start_reads_them(autojump_clock: Mo
     assert len(snapshots) == 2
     first = int(logs[0].removesuffix(".log"))
     assert 1 < first <= int(snapshots[0].removesuffix(".snap")) + 1
-    again = await opened(disk)
+    again = await open_voter(disk)
     assert again.state.digest() == replica.state.digest()
-    # With the newest snapshot gone, the one before it and the log still give everything.
+    # The older snapshot and the log are enough to rebuild the state.
     disk.remove(snapshots[1])
-    assert (await opened(disk)).state.digest() == replica.state.digest()
+    assert (await open_voter(disk)).state.digest() == replica.state.digest()
 
 
-async def test_damage_and_strangers_are_refused_in_one_sentence(autojump_clock: MockClock) -> None:
+async def test_corrupt_or_foreign_storage_is_rejected(autojump_clock: MockClock) -> None:
     disk = CountingDisk()
-    replica = await opened(disk)
+    replica = await open_voter(disk)
     async with trio.open_nursery() as nursery:
         await nursery.start(replica.run)
-        await work_session(replica)
+        await open_session(replica)
         nursery.cancel_scope.cancel()
 
-    async def refusal(node_id: str = "n", incarnation: str = CLUSTER_ID) -> str:
-        with pytest.raises(LogCorruptError) as refused:
+    async def get_open_error(node_id: str = "n", cluster_id: str = CLUSTER_ID) -> str:
+        with pytest.raises(LogCorruptError) as caught:
             await open_single_voter(
-                disk, VirtualClock(), inline, node_id=node_id, cluster_id=incarnation
+                disk, VirtualClock(), run_with_delay, node_id=node_id, cluster_id=cluster_id
             )
-        return str(refused.value)
+        return str(caught.value)
 
-    assert "is of node n" in await refusal(node_id="m")
-    assert "is of cluster" in await refusal(incarnation="cd" * 16)
+    assert "belongs to node n" in await get_open_error(node_id="m")
+    assert "belongs to cluster" in await get_open_error(cluster_id="cd" * 16)
     log = next(name for name in disk.names() if name.endswith(".log"))
     last = len(disk.read(log)) - 1
     disk.flip_bits(log, last, 1)
-    # A clean end was noted, so even the very last byte cannot pass for a tear.
-    assert "damaged" in await refusal() or "acknowledged" in await refusal()
+    # The log was sealed at shutdown, so even its last byte cannot be mistaken for a torn write.
+    assert "damaged" in await get_open_error() or "acknowledged" in await get_open_error()
     disk.flip_bits(log, last, 1)
     disk.flip_bits("vote", 7, 1)
-    assert "vote file" in await refusal()
+    assert "vote file" in await get_open_error()
     disk.remove("vote")
-    assert "no vote file" in await refusal()
+    assert "no vote file" in await get_open_error()
 
 
-async def test_a_session_keeps_within_the_window_that_is_remembered(
+async def test_session_stays_within_deduplication_window(
     autojump_clock: MockClock,
 ) -> None:
-    replica = await opened(CountingDisk(), batch=4)
+    replica = await open_voter(CountingDisk(), batch=4)
     async with trio.open_nursery() as nursery:
         await nursery.start(replica.run)
-        session = await work_session(replica)
+        session = await open_session(replica)
         results: list[object] = []
 
         async def restart() -> None:
@@ -318,8 +318,8 @@ async def test_a_session_keeps_within_the_window_that_is_remembered(
         nursery.cancel_scope.cancel()
 
 
-async def test_a_slow_answer_holds_back_numbers_beyond_the_window() -> None:
-    """One answer is late; no number may be proposed that would push its number out of memory."""
+async def test_slow_commit_blocks_proposals_beyond_the_window() -> None:
+    """Later commands must not push a pending command out of the deduplication window."""
     highest = 0
     late = trio.Event()
 
@@ -343,11 +343,11 @@ async def test_a_slow_answer_holds_back_numbers_beyond_the_window() -> None:
     assert highest == 100
 
 
-async def test_a_command_out_of_bounds_is_never_logged(autojump_clock: MockClock) -> None:
-    replica = await opened(CountingDisk())
+async def test_invalid_command_is_not_logged(autojump_clock: MockClock) -> None:
+    replica = await open_voter(CountingDisk())
     async with trio.open_nursery() as nursery:
         await nursery.start(replica.run)
-        session = await work_session(replica)
+        session = await open_session(replica)
         index = replica.applied_index
         with pytest.raises(c.CommandError):
             await session.propose(c.EvictWork(items=()))
@@ -356,7 +356,7 @@ async def test_a_command_out_of_bounds_is_never_logged(autojump_clock: MockClock
         nursery.cancel_scope.cancel()
 
 
-async def test_a_slow_disk_costs_a_sole_voter_time_and_no_election(
+async def test_slow_disk_does_not_trigger_election(
     autojump_clock: MockClock,
 ) -> None:
     slow = 0.01
@@ -370,48 +370,48 @@ async def test_a_slow_disk_costs_a_sole_voter_time_and_no_election(
     )
     async with trio.open_nursery() as nursery:
         await nursery.start(replica.run)
-        session = await work_session(replica)
+        session = await open_session(replica)
         term, slow = replica.term, 30.0
         assert isinstance((await session.propose(ADD)).result, Queued)
         assert replica.term == term
         nursery.cancel_scope.cancel()
 
 
-async def test_a_full_disk_is_told_and_waited_for(autojump_clock: MockClock) -> None:
+async def test_full_disk_is_reported_and_retried(autojump_clock: MockClock) -> None:
     disk = CountingDisk()
-    replica = await opened(disk)
+    replica = await open_voter(disk)
     async with trio.open_nursery() as nursery:
         await nursery.start(replica.run)
-        session = await work_session(replica)
+        session = await open_session(replica)
         assert not replica.disk_is_full
         disk.capacity = disk.used
-        answers: list[CommitResult] = []
+        results: list[CommitResult] = []
 
         async def add() -> None:
-            answers.append(await session.propose(ADD))
+            results.append(await session.propose(ADD))
 
         nursery.start_soon(add)
         await trio.sleep(30)
-        assert replica.disk_is_full and not answers
+        assert replica.disk_is_full and not results
         disk.capacity = None
         await trio.sleep(5)
         assert not replica.disk_is_full
-        assert [isinstance(answer.result, Queued) for answer in answers] == [True]
+        assert [isinstance(committed.result, Queued) for committed in results] == [True]
         nursery.cancel_scope.cancel()
 
 
-async def test_what_a_later_format_brought_is_logged_once_that_is_agreed_on(
+async def test_command_requires_its_state_format(
     autojump_clock: MockClock, bounds: ConstantPatcher
 ) -> None:
     bounds(NEWEST=2)
     bounds(SINCE={"SetTiming": 2, "SelfplayWork.weights": 2})
-    replica = await opened(CountingDisk())
+    replica = await open_voter(CountingDisk())
     unset = replace(ADD, payload=replace(SELFPLAY, weights=UNSET))
     async with trio.open_nursery() as nursery:
         await nursery.start(replica.run)
-        session = await work_session(replica)
+        session = await open_session(replica)
         for newer in (c.SetTiming(timing="lan", by="n"), ADD):
-            with pytest.raises(c.CommandError, match="needs format 2 of the state"):
+            with pytest.raises(c.CommandError, match="format 2"):
                 await session.propose(newer)
         assert isinstance((await session.propose(unset)).result, Queued)
         await session.propose(c.JoinMember(node="n", name="n", life=make_boot(supports=2)))

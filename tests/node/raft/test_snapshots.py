@@ -1,4 +1,4 @@
-"""Snapshot and vote files: whole or not there, and damage is named."""
+"""Atomicity and corruption detection of snapshot files and the vote file."""
 
 import random
 import zlib
@@ -13,67 +13,67 @@ from ringrift.node.sim.disk import MemoryDisk
 from ringrift.node.state.snapshot import SnapshotError
 
 
-def stored(disk: MemoryDisk, index: int, *chunks: bytes) -> None:
-    draft = storage.SnapshotWriter(disk, index)
+def write_snapshot(disk: MemoryDisk, index: int, *chunks: bytes) -> None:
+    writer = storage.SnapshotWriter(disk, index)
     for chunk in chunks:
-        draft.add(chunk)
-    draft.commit()
+        writer.add(chunk)
+    writer.commit()
 
 
-def test_the_newest_two_are_kept_and_read_back() -> None:
+def test_two_newest_snapshots_are_kept() -> None:
     disk = MemoryDisk(random.Random(0))
     for index in (7, 100, 30_000):
-        stored(disk, index, b"one", b"", b"%d" % index)
+        write_snapshot(disk, index, b"one", b"", b"%d" % index)
     assert storage.list_snapshots(disk) == [100, 30_000]
     assert list(storage.read_snapshot_chunks(disk, 30_000)) == [b"one", b"", b"30000"]
 
 
-def test_a_half_written_one_is_never_seen_and_is_started_anew() -> None:
+def test_partial_snapshot_is_hidden_and_overwritten() -> None:
     disk = MemoryDisk(random.Random(0))
     storage.SnapshotWriter(disk, 7).add(b"of a dead process")
     assert storage.list_snapshots(disk) == []
-    stored(disk, 7, b"whole")
+    write_snapshot(disk, 7, b"whole")
     assert list(storage.read_snapshot_chunks(disk, 7)) == [b"whole"]
 
 
-def test_a_committed_one_survives_a_crash() -> None:
+def test_committed_snapshot_survives_crash() -> None:
     for seed in range(30):
         disk = MemoryDisk(random.Random(seed))
-        stored(disk, 7, b"x" * 300, b"y" * 300)
+        write_snapshot(disk, 7, b"x" * 300, b"y" * 300)
         disk.crash()
         assert list(storage.read_snapshot_chunks(disk, 7)) == [b"x" * 300, b"y" * 300]
 
 
 @pytest.mark.parametrize("size", [3, 6, 9])
-def test_a_file_cut_short_is_refused(size: int) -> None:
+def test_truncated_snapshot_is_rejected(size: int) -> None:
     disk = MemoryDisk(random.Random(0))
-    stored(disk, 7, b"abc", b"defg")
+    write_snapshot(disk, 7, b"abc", b"defg")
     disk.truncate(disk.names()[0], size)
-    with pytest.raises(SnapshotError, match="cut short"):
+    with pytest.raises(SnapshotError, match="truncated"):
         list(storage.read_snapshot_chunks(disk, 7))
 
 
-def test_an_absurd_length_is_refused_before_it_is_read() -> None:
+def test_oversized_chunk_length_is_rejected() -> None:
     disk = MemoryDisk(random.Random(0))
-    stored(disk, 7, b"abc")
+    write_snapshot(disk, 7, b"abc")
     disk.flip_bits(disk.names()[0], 0, 0x40)
     with pytest.raises(SnapshotError, match="damaged at byte 0"):
         list(storage.read_snapshot_chunks(disk, 7))
 
 
-def test_chunks_are_read_by_number_in_any_order() -> None:
+def test_chunks_can_be_read_in_any_order() -> None:
     disk = MemoryDisk(random.Random(0))
-    stored(disk, 7, b"zero", b"", b"two", b"three")
+    write_snapshot(disk, 7, b"zero", b"", b"two", b"three")
     reader = storage.SnapshotReader(disk, 7)
     assert reader.read_chunk(2) == (b"two", False)
     assert reader.read_chunk(0) == (b"zero", False)
     assert reader.read_chunk(3) == (b"three", True)
     assert reader.read_chunk(1) == (b"", False)
-    with pytest.raises(SnapshotError, match="cut short"):
+    with pytest.raises(SnapshotError, match="truncated"):
         reader.read_chunk(4)
 
 
-def test_a_vote_is_read_back_and_any_flipped_byte_is_refused() -> None:
+def test_vote_round_trips_and_detects_bit_flips() -> None:
     disk = MemoryDisk(random.Random(0))
     assert read_vote(disk) is None
     vote = Vote(incarnation="ab" * 16, node="n", term=7, voted_for="m", sealed=12, cutting=True)
@@ -86,15 +86,15 @@ def test_a_vote_is_read_back_and_any_flipped_byte_is_refused() -> None:
             read_vote(disk)
 
 
-def test_a_vote_of_a_later_format_is_refused_with_the_way_out() -> None:
+def test_newer_vote_format_is_rejected_with_advice() -> None:
     disk = MemoryDisk(random.Random(0))
     vote = Vote(format=2, incarnation="ab" * 16, node="n", term=7, voted_for=None, sealed=0)
     write_vote(disk, vote)
-    with pytest.raises(LogCorruptError, match="format 2, this version reads 1; run the version"):
+    with pytest.raises(LogCorruptError, match="format 2, but this version reads 1; run the"):
         read_vote(disk)
 
 
-def test_a_vote_file_that_holds_something_else_is_refused() -> None:
+def test_undecodable_vote_file_is_rejected() -> None:
     disk = MemoryDisk(random.Random(0))
     body = b"\x93123"
     disk.append(VOTE_FILE, zlib.crc32(body).to_bytes(4, "big") + body)

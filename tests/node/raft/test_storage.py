@@ -1,4 +1,4 @@
-"""A member's directory: writing through crashes and full disks, and its snapshots."""
+"""Storage writes and snapshots under crashes and full disks."""
 
 from collections.abc import Callable
 
@@ -26,17 +26,17 @@ from ringrift.node.state.snapshot import SnapshotError
 # Writing
 
 
-def test_a_cut_is_noted_before_and_forgotten_after_and_the_end_is_safe_again() -> None:
+def test_truncation_marker_is_cleared_after_write_or_recovery() -> None:
     disk, storage = make_storage(12)
     storage.seal()
     storage.write(Ready(3, truncate_after=5))
     vote = read_vote(disk)
     assert vote is not None and (vote.sealed, vote.cutting) == (5, False)
     for seed in range(30):
-        for fuse in range(12):
+        for crash_after in range(12):
             disk, storage = make_storage(12, seed)
             storage.seal()
-            disk.crash_after = fuse
+            disk.crash_after = crash_after
             with pytest.raises(PowerCut):
                 storage.write(Ready(3, truncate_after=5))
                 storage.write(Ready(4, truncate_after=1))
@@ -50,10 +50,10 @@ def test_a_cut_is_noted_before_and_forgotten_after_and_the_end_is_safe_again() -
 
 
 @pytest.mark.parametrize("sealed", [0, 4, 12])
-def test_power_may_go_between_a_cut_and_its_sync(sealed: int) -> None:
-    """The records behind the cut prove that those in the zeroed sector were synced once."""
+def test_power_loss_before_truncation_fsync_is_recoverable(sealed: int) -> None:
+    """Records after the zeroed sector show that it was synced, yet it is not corruption."""
 
-    def one(seed: int) -> tuple[CrashingDisk, Storage]:
+    def prepare(seed: int) -> tuple[CrashingDisk, Storage]:
         disk, storage = make_storage(sealed, seed, 10_000)
         storage.seal()
         for index in range(sealed + 1, 13):
@@ -61,15 +61,15 @@ def test_power_may_go_between_a_cut_and_its_sync(sealed: int) -> None:
             storage.sync()
         return disk, storage
 
-    disk, storage = one(0)
+    disk, storage = prepare(0)
     steps = -disk.steps
     storage.write(Ready(3, truncate_after=4))
     steps += disk.steps
     zeroed = 0
     for seed in range(40):
-        disk, storage = one(seed)
+        disk, storage = prepare(seed)
         whole = disk.read(f"{1:020d}.log")
-        # Taking the note back is 4 steps, and the sync of the cut is the one before.
+        # Clearing the marker takes the last 4 operations; the truncation's fsync precedes them.
         disk.crash_after = steps - 5
         with pytest.raises(PowerCut):
             storage.write(Ready(3, truncate_after=4))
@@ -83,7 +83,7 @@ def test_power_may_go_between_a_cut_and_its_sync(sealed: int) -> None:
     assert zeroed
 
 
-def test_damage_that_no_cut_explains_is_refused_wherever_the_log_was_sealed() -> None:
+def test_corruption_beyond_sealed_index_is_rejected() -> None:
     disk, _ = make_storage(12, segment_bytes=10_000)
     vote = read_vote(disk)
     assert vote is not None and vote.sealed == 0
@@ -91,7 +91,7 @@ def test_damage_that_no_cut_explains_is_refused_wherever_the_log_was_sealed() ->
     assert "is damaged and was acknowledged" in expect_recovery_error(disk)
 
 
-def test_only_what_is_durable_is_sealed() -> None:
+def test_seal_covers_only_durable_entries() -> None:
     for seed in range(20):
         disk, storage = make_storage(3, seed)
         storage.write(Ready(3, entries=make_entries(4, 9)))
@@ -100,7 +100,7 @@ def test_only_what_is_durable_is_sealed() -> None:
         assert recover(disk)[1].entries[:3] == list(make_entries(1, 3))
 
 
-def test_what_follows_a_cut_or_nothing_may_be_cut_too() -> None:
+def test_truncation_at_or_past_the_end_is_a_noop() -> None:
     disk, storage = make_storage(5)
     before = {name: disk.read(name) for name in disk.names()}
     storage.write(Ready(3, truncate_after=5))
@@ -108,7 +108,7 @@ def test_what_follows_a_cut_or_nothing_may_be_cut_too() -> None:
     assert {name: disk.read(name) for name in disk.names()} == before
 
 
-def test_a_promise_is_never_taken_back() -> None:
+def test_hard_state_cannot_regress() -> None:
     _, storage = make_empty_storage()
     storage.write(Ready(1, HardState(3, None)))
     storage.write(Ready(1, HardState(3, "b")))
@@ -134,15 +134,15 @@ def test_a_promise_is_never_taken_back() -> None:
         Ready(9, entries=make_entries(21, 40)),
     ],
 )
-def test_a_batch_may_be_written_again_wherever_it_found_no_room(ready: Ready) -> None:
+def test_write_can_be_retried_after_full_disk(ready: Ready) -> None:
     full = 0
-    for room in range(0, 400, 5):
-        disk, storage = make_storage(20, room)
-        other, plenty = make_storage(20, room)
-        for each in (storage, plenty):
+    for free_bytes in range(0, 400, 5):
+        disk, storage = make_storage(20, free_bytes)
+        other, unlimited = make_storage(20, free_bytes)
+        for each in (storage, unlimited):
             store_snapshot(each, 30, 4)
             each.seal()
-        disk.capacity = disk.used + room
+        disk.capacity = disk.used + free_bytes
         tries = 0
         while True:
             try:
@@ -153,9 +153,9 @@ def test_a_batch_may_be_written_again_wherever_it_found_no_room(ready: Ready) ->
                 disk.capacity += 40
         full += bool(tries)
         disk.capacity = None
-        plenty.write(ready)
+        unlimited.write(ready)
         storage.sync()
-        plenty.sync()
+        unlimited.sync()
         assert {n: disk.read(n) for n in disk.names()} == {n: other.read(n) for n in other.names()}
         disk.crash()
         one, two = recover(disk)[1], recover(other)[1]
@@ -177,7 +177,7 @@ def test_a_batch_may_be_written_again_wherever_it_found_no_room(ready: Ready) ->
         lambda storage: store_snapshot(storage, 2),
     ],
 )
-def test_a_sync_that_fails_comes_through_as_it_is(call: Callable[[Storage], None]) -> None:
+def test_storage_propagates_fsync_errors(call: Callable[[Storage], None]) -> None:
     disk, storage = make_storage(5)
     disk.fsync_fails = True
     with pytest.raises(OSError, match="Input/output") as failure:
@@ -188,7 +188,7 @@ def test_a_sync_that_fails_comes_through_as_it_is(call: Callable[[Storage], None
 # Snapshots
 
 
-def test_a_snapshot_without_room_leaves_nothing_and_tells_so_for_all_that_follows() -> None:
+def test_full_disk_discards_partial_snapshot() -> None:
     disk, storage = make_storage(5)
     first, *_ = chunks = make_snapshot(3)
     disk.capacity = disk.used + len(first) + 20
@@ -203,7 +203,7 @@ def test_a_snapshot_without_room_leaves_nothing_and_tells_so_for_all_that_follow
     assert [storage.read_chunk(3, n) for n in range(len(chunks))] == chunks
 
 
-def test_a_snapshot_that_is_begun_takes_the_place_of_an_unfinished_one() -> None:
+def test_new_snapshot_replaces_partial_one() -> None:
     disk, storage = make_storage(5)
     assert storage.store_chunk(3, 0, b"own", final=False)
     assert storage.store_chunk(9, 0, make_snapshot(9)[0], final=False)
@@ -214,30 +214,30 @@ def test_a_snapshot_that_is_begun_takes_the_place_of_an_unfinished_one() -> None
     assert recover(disk)[1].origin.index == 9
 
 
-def test_chunks_of_kept_snapshots_are_read_in_any_order_and_gone_ones_are_none() -> None:
+def test_read_chunk_handles_deleted_and_replaced_snapshots() -> None:
     disk, storage = make_storage(20)
     for index in (5, 9):
         store_snapshot(storage, index)
     assert storage.read_chunk(9, 1) == make_snapshot(9)[1]
     assert storage.read_chunk(5, 0) == make_snapshot(5)[0]
     assert storage.read_chunk(9, 0) == make_snapshot(9)[0]
-    with pytest.raises(SnapshotError, match="cut short"):
+    with pytest.raises(SnapshotError, match="truncated"):
         storage.read_chunk(9, 2)
     store_snapshot(storage, 14)
     assert storage.read_chunk(5, 0) is None
     assert storage.read_chunk(14, 1) == make_snapshot(14)[1]
-    # A leader may send one that is here already, cut into other chunks.
+    # A leader may resend an existing snapshot with different chunk boundaries.
     assert storage.read_chunk(14, 1) is not None
     for number, chunk in enumerate((b"a", b"bc", b"d")):
         assert storage.store_chunk(14, number, chunk, final=number == 2)
     assert storage.read_chunk(14, 2) == b"d"
     disk.truncate(f"{14:020d}.snap", 7)
     assert storage.read_chunk(14, 0) == b"a"
-    with pytest.raises(SnapshotError, match="cut short"):
+    with pytest.raises(SnapshotError, match="truncated"):
         storage.read_chunk(14, 1)
 
 
-def test_the_log_is_kept_from_the_older_snapshot_on_and_for_those_who_are_late() -> None:
+def test_compaction_keeps_entries_after_older_snapshot() -> None:
     def first_index(disk: MemoryDisk) -> int:
         return int(next(n for n in disk.names() if n.endswith(".log")).removesuffix(".log"))
 

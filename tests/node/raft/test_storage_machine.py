@@ -1,7 +1,7 @@
-"""Any interleaving of writes, cuts, snapshots, crashes and full disks, against a plain model.
+"""Model-based test of storage under random writes, truncations, snapshots, crashes and full disks.
 
-After every crash the directory must hold everything that was synced and not cut since, nothing that
-was never written, and what a write that was cut short may leave: its old or its new beginning.
+After a crash, storage must hold every synced entry that was not truncated, and nothing that was
+never written. An interrupted write may leave a prefix of either the old or the new log.
 """
 
 import random
@@ -24,15 +24,15 @@ from ringrift.wire.raft import Entry, Voters
 
 NODES = ("a", "b", "c")
 SEGMENT_BYTES = (350, 2_500)
-LIVES = 300
+RUNS = 300
 STEPS = 80
-FUSES = st.none() | st.integers(0, 14)
-ROOMS = st.none() | st.integers(0, 250)
+CRASH_POINTS = st.none() | st.integers(0, 14)
+FREE_BYTES = st.none() | st.integers(0, 250)
 
 
 @dataclass(frozen=True)
 class Model:
-    """What was written: `entries` follow `base`; up to `synced` they are durable for sure."""
+    """The expected storage state. `entries` follow `base` and are durable up to `synced`."""
 
     hard: HardState = field(default_factory=HardState)
     base: SnapshotMetadata = field(default_factory=SnapshotMetadata)
@@ -57,7 +57,7 @@ class Model:
         named = [e.voters for e in self.upto(index) if e.voters is not None]
         return named[-1] if named else self.base.voters
 
-    def written(self, ready: Ready) -> "Model":
+    def apply_write(self, ready: Ready) -> "Model":
         after = replace(self, hard=ready.hard_state or self.hard)
         if ready.truncate_after is not None:
             synced = min(self.synced, ready.truncate_after)
@@ -70,23 +70,23 @@ class Model:
         return replace(after, entries=after.entries + ready.entries)
 
     def after_crash(self, snapshot: SnapshotMetadata, last: int) -> tuple[Entry, ...]:
-        """What is to be found behind a snapshot when the log survived up to `last`."""
+        """Return the entries expected after `snapshot` if the log survived up to `last`."""
         if last < snapshot.index or self.term_at(snapshot.index) != snapshot.term:
             return ()
         return tuple(entry for entry in self.upto(last) if entry.index > snapshot.index)
 
 
-def picture(origin: SnapshotMetadata) -> list[bytes]:
+def make_snapshot(origin: SnapshotMetadata) -> list[bytes]:
     state = ClusterState()
     state.index, state.term, state.voters = origin.index, origin.term, origin.voters
     return list(state.snapshot(CLUSTER_ID))
 
 
 class StorageMachine(RuleBasedStateMachine):
-    """One member's directory; `commit` is what Raft would never cut again."""
+    """One voter's storage. Entries up to `commit` are never truncated."""
 
     @initialize(seed=st.integers(0, 2**32), segment_bytes=st.sampled_from(SEGMENT_BYTES))
-    def found(self, seed: int, segment_bytes: int) -> None:
+    def bootstrap(self, seed: int, segment_bytes: int) -> None:
         self.segment_bytes = segment_bytes
         self.seen: Counter[str] = Counter()
         self.disk = CrashingDisk(random.Random(seed))
@@ -97,19 +97,19 @@ class StorageMachine(RuleBasedStateMachine):
         self.reopen()
 
     def reopen(self) -> RecoveredState:
-        self.storage, found = Storage.recover(self.disk, CLUSTER_ID, "a", self.segment_bytes)
-        terms = [found.origin.term, *(entry.term for entry in found.entries)]
-        assert terms == sorted(terms) and terms[-1] <= found.hard_state.term
-        indexes = [entry.index for entry in found.entries]
-        assert indexes == [found.origin.index + 1 + i for i in range(len(indexes))]
-        assert (found.state.index, found.state.term, found.state.voters) == (
-            found.origin.index, found.origin.term, found.origin.voters,
+        self.storage, recovered = Storage.recover(self.disk, CLUSTER_ID, "a", self.segment_bytes)
+        terms = [recovered.origin.term, *(entry.term for entry in recovered.entries)]
+        assert terms == sorted(terms) and terms[-1] <= recovered.hard_state.term
+        indexes = [entry.index for entry in recovered.entries]
+        assert indexes == [recovered.origin.index + 1 + i for i in range(len(indexes))]
+        assert (recovered.state.index, recovered.state.term, recovered.state.voters) == (
+            recovered.origin.index, recovered.origin.term, recovered.origin.voters,
         )  # fmt: skip
-        return found
+        return recovered
 
-    def do(self, steps: Callable[[], None], after: Model, fuse: int | None) -> None:
-        """Take steps that lead to `after`, unless the power goes on the way."""
-        self.disk.crash_after = fuse
+    def run_steps(self, steps: Callable[[], None], after: Model, crash_after: int | None) -> None:
+        """Run `steps`, expecting the state `after` unless power is lost partway."""
+        self.disk.crash_after = crash_after
         try:
             steps()
         except PowerCut:
@@ -123,19 +123,19 @@ class StorageMachine(RuleBasedStateMachine):
         torn = self.disk.torn
         self.disk.crash()
         self.disk.capacity = None
-        found = self.reopen()
+        recovered = self.reopen()
         if self.disk.torn > torn:
             self.seen["torn"] += 1
         before = self.model
-        assert found.hard_state in (before.hard, after.hard)
-        assert found.origin in (before.snapshot, after.snapshot)
-        possible = set(self.possible(before, after, found.origin))
-        assert tuple(found.entries) in possible
-        assert before.snapshot.index <= found.origin.index
-        self.adopt(found)
+        assert recovered.hard_state in (before.hard, after.hard)
+        assert recovered.origin in (before.snapshot, after.snapshot)
+        possible_logs = set(self.possible_logs(before, after, recovered.origin))
+        assert tuple(recovered.entries) in possible_logs
+        assert before.snapshot.index <= recovered.origin.index
+        self.adopt(recovered)
 
     @staticmethod
-    def possible(
+    def possible_logs(
         before: Model, after: Model, snapshot: SnapshotMetadata
     ) -> Iterator[tuple[Entry, ...]]:
         restarted = after.base != before.base and snapshot == after.base
@@ -146,14 +146,16 @@ class StorageMachine(RuleBasedStateMachine):
             if not restarted or snapshot == after.base:
                 yield after.after_crash(snapshot, last)
 
-    def adopt(self, found: RecoveredState) -> None:
-        last = found.origin.index + len(found.entries)
+    def adopt(self, recovered: RecoveredState) -> None:
+        last = recovered.origin.index + len(recovered.entries)
         assert last >= self.commit
-        for entry in found.entries:
+        for entry in recovered.entries:
             if self.model.base.index < entry.index <= self.commit:
                 assert entry == self.model.entry(entry.index)
-        self.model = Model(found.hard_state, found.origin, tuple(found.entries), last, found.origin)
-        self.commit = max(self.commit, found.origin.index)
+        self.model = Model(
+            recovered.hard_state, recovered.origin, tuple(recovered.entries), last, recovered.origin
+        )
+        self.commit = max(self.commit, recovered.origin.index)
 
     @rule(
         higher=st.booleans(),
@@ -162,9 +164,9 @@ class StorageMachine(RuleBasedStateMachine):
         sizes=st.lists(st.integers(0, 120), max_size=5),
         old=st.booleans(),
         voters=st.none() | st.sampled_from([("a",), NODES]),
-        fuse=FUSES,
-        room=ROOMS,
-        patient=st.booleans(),
+        crash_after=CRASH_POINTS,
+        free_bytes=FREE_BYTES,
+        retry=st.booleans(),
     )
     def write(
         self,
@@ -174,9 +176,9 @@ class StorageMachine(RuleBasedStateMachine):
         sizes: list[int],
         old: bool,
         voters: Voters | None,
-        fuse: int | None,
-        room: int | None,
-        patient: bool,
+        crash_after: int | None,
+        free_bytes: int | None,
+        retry: bool,
     ) -> None:
         model = self.model
         hard = None
@@ -196,21 +198,25 @@ class StorageMachine(RuleBasedStateMachine):
             entries[-1] = Entry(entries[-1].index, term, 0, 0, 0, command, voters)
         self.number += 1
         ready = Ready(self.number, hard, truncate_after=after_index, entries=tuple(entries))
-        self.do(lambda: self.patiently(ready, room, patient), model.written(ready), fuse)
+        self.run_steps(
+            lambda: self.write_with_retry(ready, free_bytes, retry),
+            model.apply_write(ready),
+            crash_after,
+        )
 
     def entry(self, index: int, term: int, size: int) -> Entry:
-        # The session tells apart entries of one index and term that were written at two times.
+        # The session distinguishes separate writes of the same index and term.
         return Entry(index, term, size, self.number + 1, 0, encode_command(NoOp()) + bytes(size))
 
-    def patiently(self, ready: Ready, room: int | None, patient: bool) -> None:
-        """Write a batch to a disk that is full at first."""
-        self.disk.capacity = None if room is None else self.disk.used + room
+    def write_with_retry(self, ready: Ready, free_bytes: int | None, retry: bool) -> None:
+        """Write a batch to a nearly full disk, then free space and retry, or crash."""
+        self.disk.capacity = None if free_bytes is None else self.disk.used + free_bytes
         while True:
             try:
                 self.storage.write(ready)
             except DiskFullError:
                 self.seen["full"] += 1
-                if not patient:
+                if not retry:
                     raise PowerCut from None
                 assert self.disk.capacity is not None
                 self.disk.capacity += 60
@@ -218,30 +224,30 @@ class StorageMachine(RuleBasedStateMachine):
                 self.disk.capacity = None
                 return
 
-    @rule(fuse=FUSES, commit=st.integers(0, 12))
-    def sync(self, fuse: int | None, commit: int) -> None:
-        self.do(self.storage.sync, replace(self.model, synced=self.model.last), fuse)
+    @rule(crash_after=CRASH_POINTS, commit=st.integers(0, 12))
+    def sync(self, crash_after: int | None, commit: int) -> None:
+        self.run_steps(self.storage.sync, replace(self.model, synced=self.model.last), crash_after)
         self.commit = max(self.commit, self.model.synced - commit)
 
-    @rule(fuse=FUSES, kept=st.integers(0, 6), room=ROOMS)
-    def snapshot(self, fuse: int | None, kept: int, room: int | None) -> None:
+    @rule(crash_after=CRASH_POINTS, kept=st.integers(0, 6), free_bytes=FREE_BYTES)
+    def snapshot(self, crash_after: int | None, kept: int, free_bytes: int | None) -> None:
         model, index = self.model, self.commit
         if index <= model.snapshot.index:
             return
         origin = SnapshotMetadata(index, model.term_at(index), model.voters_at(index))
 
         def steps() -> None:
-            if self.store(origin, room):
+            if self.store(origin, free_bytes):
                 self.storage.compact(index - kept)
 
         after = replace(model, snapshot=origin)
-        self.do(steps, after, fuse)
+        self.run_steps(steps, after, crash_after)
         if origin.index not in self.stored():
             self.model = replace(self.model, snapshot=model.snapshot)
 
-    @rule(fuse=FUSES, ahead=st.integers(1, 9), old=st.booleans())
-    def install(self, fuse: int | None, ahead: int, old: bool) -> None:
-        """Take a leader's snapshot, and forget the log where it is of another history."""
+    @rule(crash_after=CRASH_POINTS, ahead=st.integers(1, 9), old=st.booleans())
+    def install(self, crash_after: int | None, ahead: int, old: bool) -> None:
+        """Install a leader's snapshot, resetting the log if it conflicts."""
         model, index = self.model, self.commit + ahead
         floor = model.term_at(self.commit)
         if model.hard.term == 0:
@@ -259,14 +265,14 @@ class StorageMachine(RuleBasedStateMachine):
             assert self.store(origin, None)
             self.storage.write(ready)
 
-        after = replace(model.written(ready), snapshot=origin)
-        self.do(steps, after, fuse)
+        after = replace(model.apply_write(ready), snapshot=origin)
+        self.run_steps(steps, after, crash_after)
         if self.model.snapshot == origin:
             self.commit = max(self.commit, index)
 
-    def store(self, origin: SnapshotMetadata, room: int | None) -> bool:
-        self.disk.capacity = None if room is None else self.disk.used + room
-        chunks = picture(origin)
+    def store(self, origin: SnapshotMetadata, free_bytes: int | None) -> bool:
+        self.disk.capacity = None if free_bytes is None else self.disk.used + free_bytes
+        chunks = make_snapshot(origin)
         stored = True
         for number, chunk in enumerate(chunks):
             final = number == len(chunks) - 1
@@ -283,49 +289,51 @@ class StorageMachine(RuleBasedStateMachine):
         self.lose_power(self.model)
 
     @rule(clean=st.booleans())
-    def end(self, clean: bool) -> None:
-        """The process ends, by its own will or killed; the machine goes on."""
+    def restart(self, clean: bool) -> None:
+        """Restart after a clean exit or a kill, without losing power."""
         if clean:
             self.storage.seal()
-        found = self.reopen()
-        assert not found.torn
-        assert (found.hard_state, found.origin) == (self.model.hard, self.model.snapshot)
+        recovered = self.reopen()
+        assert not recovered.torn
+        assert (recovered.hard_state, recovered.origin) == (self.model.hard, self.model.snapshot)
         expected = self.model.after_crash(self.model.snapshot, self.model.last)
-        assert tuple(found.entries) == expected
-        self.adopt(found)
+        assert tuple(recovered.entries) == expected
+        self.adopt(recovered)
 
 
 StorageMachine.TestCase.settings = settings(max_examples=60, stateful_step_count=40)
 TestStorageMachine = StorageMachine.TestCase
 
 
-def test_long_lives_of_many_members() -> None:
-    """The same rules, drawn evenly: deeper than examples that want to stay small."""
+def test_long_random_runs_match_the_model() -> None:
+    """Choose rules uniformly, to reach deeper states than Hypothesis's small examples."""
     seen: Counter[str] = Counter()
-    for seed in range(LIVES):
+    for seed in range(RUNS):
         rng = random.Random(seed)
         machine = StorageMachine()
-        machine.found(seed, rng.choice(SEGMENT_BYTES))
+        machine.bootstrap(seed, rng.choice(SEGMENT_BYTES))
         for _ in range(STEPS):
-            fuse = rng.choice([None, None, rng.randint(0, 14)])
-            room = rng.choice([None, None, rng.randint(0, 250)])
+            crash_after = rng.choice([None, None, rng.randint(0, 14)])
+            free_bytes = rng.choice([None, None, rng.randint(0, 250)])
             match rng.choice(["write", "write", "write", "sync", "sync", "rest"]):
                 case "write":
                     sizes = [rng.randint(0, 120) for _ in range(rng.randint(0, 5))]
                     cut = rng.choice([None, rng.randint(0, 12)])
                     voters = rng.choice([None, ("a",), NODES])
                     vote = rng.choice([None, *NODES])
-                    higher, old, patient = (rng.random() < 0.4 for _ in range(3))
-                    machine.write(higher, vote, cut, sizes, old, voters, fuse, room, patient)
+                    higher, old, retry = (rng.random() < 0.4 for _ in range(3))
+                    machine.write(
+                        higher, vote, cut, sizes, old, voters, crash_after, free_bytes, retry
+                    )
                 case "sync":
-                    machine.sync(fuse, rng.randint(0, 12))
+                    machine.sync(crash_after, rng.randint(0, 12))
                 case _:
                     rest = [
                         machine.crash,
-                        lambda: machine.end(rng.random() < 0.5),  # noqa: B023
-                        lambda: machine.snapshot(fuse, rng.randint(0, 6), room),  # noqa: B023
-                        lambda: machine.install(fuse, rng.randint(1, 9), rng.random() < 0.5),  # noqa: B023
+                        lambda: machine.restart(rng.random() < 0.5),  # noqa: B023
+                        lambda: machine.snapshot(crash_after, rng.randint(0, 6), free_bytes),  # noqa: B023
+                        lambda: machine.install(crash_after, rng.randint(1, 9), rng.random() < 0.5),  # noqa: B023
                     ]
                     rng.choice(rest)()
         seen += machine.seen
-    assert min(seen[what] for what in ("power cut in a step", "torn", "full")) > LIVES
+    assert min(seen[what] for what in ("power cut in a step", "torn", "full")) > RUNS

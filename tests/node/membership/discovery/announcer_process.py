@@ -1,6 +1,6 @@
-"""A process that is announced by mDNS and prints the first address of another node it hears of.
+"""A subprocess that announces itself over mDNS and prints the address of each peer it finds.
 
-``python announcing.py NODE INCARNATION LISTEN PORT``; it ends when its standard input does.
+Usage: ``python announcer_process.py NODE CLUSTER_ID LISTEN PORT``. It exits when stdin closes.
 """
 
 import sys
@@ -15,17 +15,17 @@ from ringrift.node.runtime.loops import LoopRecord, LoopReporter
 from ringrift.node.runtime.settings import DiscoverySettings
 
 
-async def main(node: str, incarnation: str, listen: str, port: str) -> None:
+async def main(node: str, cluster_id: str, listen: str, port: str) -> None:
     book, clock = AddressBook(), SystemClock()
 
-    def found() -> None:
+    def print_peers() -> None:
         for other in book.nodes(clock.now()):
             host, port = book.addresses(other, clock.now())[0]
             print(f"{other} {host} {port}", flush=True)
 
-    me = Announcement(node, incarnation, "0", int(port))
+    me = Announcement(node, cluster_id, "0", int(port))
     settings = DiscoverySettings(tailscale=False)
-    discovery = Discovery(me, listen, settings, book, found, clock, ThreadRunner(2))
+    discovery = Discovery(me, listen, settings, book, print_peers, clock, ThreadRunner(2))
     async with trio.open_nursery() as nursery:
         pulse = LoopReporter(LoopRecord(), clock, lambda: None)
         nursery.start_soon(discovery.run_mdns, pulse)

@@ -1,4 +1,4 @@
-"""What others say on the network: checked, bounded, and counted when it is not for us."""
+"""Parsing, validation and caching of mDNS announcements."""
 
 from dataclasses import replace
 
@@ -18,23 +18,23 @@ from ringrift.node.membership.mdns import (
 ME = Announcement("me", "a" * 32, "0.1.0", 8775)
 
 
-def said(who: Announcement, *addresses: str) -> ServiceRecords:
-    txt: dict[bytes, bytes | None] = {k.encode(): v.encode() for k, v in who.txt().items()}
-    return ServiceRecords(txt, addresses or ("10.0.0.2",), who.port)
+def make_records(announcement: Announcement, *addresses: str) -> ServiceRecords:
+    txt: dict[bytes, bytes | None] = {k.encode(): v.encode() for k, v in announcement.txt().items()}
+    return ServiceRecords(txt, addresses or ("10.0.0.2",), announcement.port)
 
 
-def named(node: str) -> Announcement:
+def make_announcement(node: str) -> Announcement:
     return replace(ME, node=node)
 
 
-def heard(around: ServiceCache, name: str, answer: ServiceRecords | None) -> None:
-    around.on_change(name, gone=False)
-    assert around.take_queries(1) == (name,)
-    around.record_response(name, answer)
+def add_service(cache: ServiceCache, name: str, records: ServiceRecords | None) -> None:
+    cache.on_change(name, gone=False)
+    assert cache.take_queries(1) == (name,)
+    cache.record_response(name, records)
 
 
-def test_what_is_announced_is_read_back() -> None:
-    assert parse_records(said(ME, "10.0.0.2", "fd00::1")) == (ME, ("10.0.0.2", "fd00::1"))
+def test_announcement_round_trips() -> None:
+    assert parse_records(make_records(ME, "10.0.0.2", "fd00::1")) == (ME, ("10.0.0.2", "fd00::1"))
 
 
 @pytest.mark.parametrize(
@@ -54,20 +54,20 @@ def test_what_is_announced_is_read_back() -> None:
         {b"version": b"v" * 65},
     ],
 )
-def test_mangled_records_make_no_sense(change: dict[bytes, bytes | None]) -> None:
-    answer = said(ME)
-    assert parse_records(replace(answer, txt={**answer.txt, **change})) is None
+def test_malformed_txt_record_is_rejected(change: dict[bytes, bytes | None]) -> None:
+    records = make_records(ME)
+    assert parse_records(replace(records, txt={**records.txt, **change})) is None
 
 
 @pytest.mark.parametrize("port", [None, 0, -1, 65_536])
-def test_nobody_listens_at_a_port_that_is_none(port: int | None) -> None:
-    assert parse_records(replace(said(ME), port=port)) is None
+def test_invalid_port_is_rejected(port: int | None) -> None:
+    assert parse_records(replace(make_records(ME), port=port)) is None
 
 
-def test_addresses_that_mean_no_one_machine_are_left_out_and_the_rest_is_bounded() -> None:
+def test_addresses_are_filtered_and_limited() -> None:
     bad = ("nonsense", "224.0.0.1", "0.0.0.0", "::", "fe80::1", "ff02::1", "fe80::1%eth0")
     good = tuple(f"10.0.0.{i}" for i in range(1, 100))
-    result = parse_records(said(ME, *bad, *good))
+    result = parse_records(make_records(ME, *bad, *good))
     assert result is not None
     assert result[1] == good[:MAX_ADDRESSES]
 
@@ -80,7 +80,7 @@ def test_addresses_that_mean_no_one_machine_are_left_out_and_the_rest_is_bounded
     st.lists(st.text(max_size=20), max_size=20),
     st.none() | st.integers(),
 )
-def test_any_answer_is_read_or_makes_no_sense(
+def test_parsing_arbitrary_records_never_raises(
     txt: dict[bytes, bytes | None], addresses: list[str], port: int | None
 ) -> None:
     assert parse_records(ServiceRecords(txt, tuple(addresses), port)) is None or txt.keys() >= {
@@ -89,20 +89,20 @@ def test_any_answer_is_read_or_makes_no_sense(
     }
 
 
-def test_only_other_nodes_of_this_cluster_are_hints_and_the_others_are_counted() -> None:
-    around = ServiceCache(ME)
-    heard(around, "me", said(ME))
-    heard(around, "friend", said(named("friend"), "10.0.0.3", "10.0.0.4"))
-    heard(around, "renamed-2", said(named("friend"), "10.0.0.3"))
-    for node, incarnation in (("x", "b" * 32), ("y", "b" * 32), ("me", "c" * 32)):
-        heard(around, node + incarnation, said(Announcement(node, incarnation, "9", 5)))
-    heard(around, "garbage", ServiceRecords({}, (), None))
-    heard(around, "silent", None)
-    assert set(around.hints()) == {
+def test_only_peers_in_this_cluster_become_hints() -> None:
+    cache = ServiceCache(ME)
+    add_service(cache, "me", make_records(ME))
+    add_service(cache, "friend", make_records(make_announcement("friend"), "10.0.0.3", "10.0.0.4"))
+    add_service(cache, "renamed-2", make_records(make_announcement("friend"), "10.0.0.3"))
+    for node, cluster_id in (("x", "b" * 32), ("y", "b" * 32), ("me", "c" * 32)):
+        add_service(cache, node + cluster_id, make_records(Announcement(node, cluster_id, "9", 5)))
+    add_service(cache, "garbage", ServiceRecords({}, (), None))
+    add_service(cache, "silent", None)
+    assert set(cache.hints()) == {
         Hint("10.0.0.3", 8775, "friend", "mdns"),
         Hint("10.0.0.4", 8775, "friend", "mdns"),
     }
-    assert around.metrics() == {
+    assert cache.metrics() == {
         "nodes": 1,
         "foreign_nodes": 3,
         "foreign_clusters": 2,
@@ -110,42 +110,42 @@ def test_only_other_nodes_of_this_cluster_are_hints_and_the_others_are_counted()
     }
 
 
-def test_what_is_withdrawn_is_forgotten_also_while_it_is_asked_for() -> None:
-    around = ServiceCache(ME)
-    heard(around, "a", said(named("a")))
-    around.on_change("b", gone=False)
-    assert around.take_queries(9) == ("b",)
-    around.on_change("a", gone=True)
-    around.on_change("b", gone=True)
-    around.on_change("never-heard-of", gone=True)
-    around.record_response("b", said(named("b")))
-    assert around.hints() == []
-    assert not around.has_pending_queries
+def test_withdrawn_service_is_removed_during_query() -> None:
+    cache = ServiceCache(ME)
+    add_service(cache, "a", make_records(make_announcement("a")))
+    cache.on_change("b", gone=False)
+    assert cache.take_queries(9) == ("b",)
+    cache.on_change("a", gone=True)
+    cache.on_change("b", gone=True)
+    cache.on_change("never-heard-of", gone=True)
+    cache.record_response("b", make_records(make_announcement("b")))
+    assert cache.hints() == []
+    assert not cache.has_pending_queries
 
 
-def test_who_does_not_answer_is_asked_again_and_keeps_its_last_word_when_it_had_one() -> None:
-    around = ServiceCache(ME)
-    heard(around, "a", None)
-    heard(around, "b", said(named("b")))
-    assert not around.has_pending_queries
-    around.retry_unresolved()
-    assert around.take_queries(9) == ("a",)
-    heard(around, "b", None)
-    assert len(around.hints()) == 1
+def test_failed_query_is_retried_and_keeps_cached_records() -> None:
+    cache = ServiceCache(ME)
+    add_service(cache, "a", None)
+    add_service(cache, "b", make_records(make_announcement("b")))
+    assert not cache.has_pending_queries
+    cache.retry_unresolved()
+    assert cache.take_queries(9) == ("a",)
+    add_service(cache, "b", None)
+    assert len(cache.hints()) == 1
 
 
-def test_a_flood_of_names_is_bounded_and_washes_no_neighbour_away() -> None:
-    around = ServiceCache(ME)
-    heard(around, "friend", said(named("friend")))
+def test_announcement_flood_does_not_evict_peers() -> None:
+    cache = ServiceCache(ME)
+    add_service(cache, "friend", make_records(make_announcement("friend")))
     for i in range(10_000):
-        around.on_change(f"noise{i}", gone=False)
-    asked = around.take_queries(10_000)
-    assert len(asked) == MAX_NAMES - 1
-    for name in asked:
-        around.record_response(name, said(named(name)))
-    assert len(around.hints()) == MAX_NAMES
-    around.on_change("late", gone=False)
-    assert not around.has_pending_queries, "there is no room left among neighbours"
-    around.on_change("friend", gone=True)
-    around.on_change("late", gone=False)
-    assert around.take_queries(9) == ("late",)
+        cache.on_change(f"noise{i}", gone=False)
+    queried = cache.take_queries(10_000)
+    assert len(queried) == MAX_NAMES - 1
+    for name in queried:
+        cache.record_response(name, make_records(make_announcement(name)))
+    assert len(cache.hints()) == MAX_NAMES
+    cache.on_change("late", gone=False)
+    assert not cache.has_pending_queries, "the cache is full of peers"
+    cache.on_change("friend", gone=True)
+    cache.on_change("late", gone=False)
+    assert cache.take_queries(9) == ("late",)

@@ -1,4 +1,4 @@
-"""Discovery for real: multicast on loopback and between network namespaces, and its failures."""
+"""Discovery with real multicast, on loopback and between network namespaces."""
 
 import os
 import secrets
@@ -33,16 +33,16 @@ from ringrift.node.runtime.settings import DiscoverySettings
 from tests.node.virtual_clock import VirtualClock
 
 ON_LOOPBACK = DiscoverySettings(interfaces=("127.0.0.1",))
-EVENT_S = 60
+WAIT_TIMEOUT_S = 60
 
 
 class Node:
-    """One that looks for others; `news` is set at every ring."""
+    """A node running discovery. `notifications` counts its new-address callbacks."""
 
     def __init__(
         self,
         node: str,
-        incarnation: str,
+        cluster_id: str,
         port: int = 1,
         settings: DiscoverySettings = ON_LOOPBACK,
         listen: str = "127.0.0.1",
@@ -50,58 +50,58 @@ class Node:
         programs: tuple[str, ...] = (),
     ) -> None:
         self.clock = clock or SystemClock()
-        self.book, self.record, self.rings = AddressBook(), LoopRecord(), 0
+        self.book, self.record, self.notifications = AddressBook(), LoopRecord(), 0
         self.changed = trio.Event()
         self.discovery = Discovery(
-            Announcement(node, incarnation, "0.1.0", port),
+            Announcement(node, cluster_id, "0.1.0", port),
             listen,
             settings,
             self.book,
             self.notify,
             self.clock,
-            ThreadRunner(2) if clock is None else in_line,
+            ThreadRunner(2) if clock is None else run_inline,
             programs,
         )
 
     def notify(self) -> None:
-        self.rings += 1
+        self.notifications += 1
 
-    def pulse(self) -> LoopReporter:
+    def make_reporter(self) -> LoopReporter:
         return LoopReporter(self.record, self.clock, lambda: None)
 
     async def until(self, condition: Callable[[], bool]) -> None:
-        with trio.fail_after(EVENT_S):
+        with trio.fail_after(WAIT_TIMEOUT_S):
             while not condition():
                 await trio.sleep(0.05)
 
-    def knows(self, node: str) -> tuple[tuple[str, int], ...]:
+    def known_addresses(self, node: str) -> tuple[tuple[str, int], ...]:
         return self.book.addresses(node, self.clock.now())
 
 
-async def in_line(function: Callable[[], object], /) -> object:
+async def run_inline(function: Callable[[], object], /) -> object:
     await trio.lowlevel.checkpoint()
     return function()
 
 
-def new_id(what: str) -> str:
-    """Other runs of these tests may be on the same network."""
-    return f"{what}-{secrets.token_hex(4)}"
+def new_id(prefix: str) -> str:
+    """Return a unique ID, because other test runs may share the network."""
+    return f"{prefix}-{secrets.token_hex(4)}"
 
 
-async def test_two_on_loopback_see_each_other_and_neither_itself_nor_another_cluster() -> None:
+async def test_peers_discover_each_other_on_loopback() -> None:
     before = set(threading.enumerate())
     ours, theirs = secrets.token_hex(16), secrets.token_hex(16)
     a, b, c = new_id("a"), new_id("b"), new_id("c")
     nodes = {a: Node(a, ours, 11), b: Node(b, ours, 22), c: Node(c, theirs, 33)}
     async with trio.open_nursery() as running:
         for node in nodes.values():
-            running.start_soon(node.discovery.run_mdns, node.pulse())
-        await nodes[a].until(lambda: bool(nodes[a].knows(b)))
-        await nodes[b].until(lambda: bool(nodes[b].knows(a)))
+            running.start_soon(node.discovery.run_mdns, node.make_reporter())
+        await nodes[a].until(lambda: bool(nodes[a].known_addresses(b)))
+        await nodes[b].until(lambda: bool(nodes[b].known_addresses(a)))
         await nodes[a].until(lambda: bool(nodes[a].record.metrics["foreign_nodes"]))
-        assert nodes[a].knows(b) == (("127.0.0.1", 22),)
-        assert nodes[b].knows(a) == (("127.0.0.1", 11),)
-        assert nodes[a].rings == nodes[b].rings == 1
+        assert nodes[a].known_addresses(b) == (("127.0.0.1", 22),)
+        assert nodes[b].known_addresses(a) == (("127.0.0.1", 11),)
+        assert nodes[a].notifications == nodes[b].notifications == 1
         assert nodes[a].book.nodes(nodes[a].clock.now()) == (b,)
         assert nodes[a].record.metrics["nodes"] == 1
         assert nodes[a].record.healthy
@@ -112,57 +112,57 @@ async def test_two_on_loopback_see_each_other_and_neither_itself_nor_another_clu
     assert {t for t in threading.enumerate() if "zeroconf" in t.name} <= before
 
 
-async def test_who_leaves_is_no_longer_counted_but_stays_a_hint() -> None:
+async def test_departed_peer_is_uncounted_but_keeps_its_hint() -> None:
     ours, a, b = secrets.token_hex(16), new_id("a"), new_id("b")
     stays, leaves = Node(a, ours, 11), Node(b, ours, 22)
     async with trio.open_nursery() as running:
-        running.start_soon(stays.discovery.run_mdns, stays.pulse())
+        running.start_soon(stays.discovery.run_mdns, stays.make_reporter())
         async with trio.open_nursery() as short:
-            short.start_soon(leaves.discovery.run_mdns, leaves.pulse())
+            short.start_soon(leaves.discovery.run_mdns, leaves.make_reporter())
             await stays.until(lambda: stays.record.metrics.get("nodes") == 1)
             short.cancel_scope.cancel()
         await stays.until(lambda: stays.record.metrics["nodes"] == 0)
-        assert stays.knows(b) == (("127.0.0.1", 22),)
+        assert stays.known_addresses(b) == (("127.0.0.1", 22),)
         running.cancel_scope.cancel()
 
 
-async def test_mangled_announcements_on_the_wire_are_counted_and_nothing_else() -> None:
+async def test_malformed_announcements_are_only_counted() -> None:
     import zeroconf
 
     names = [new_id("mangled") for _ in range(3)]
     txts: list[dict[str, str | bytes]] = [{}, {"node": b"\xff" * 70}, {"incarnation": "x"}]
 
     def announce() -> zeroconf.Zeroconf:
-        liar = zeroconf.Zeroconf(["127.0.0.1"])
+        announcer = zeroconf.Zeroconf(["127.0.0.1"])
         for name, txt in zip(names, txts, strict=True):
             info = zeroconf.ServiceInfo(
                 SERVICE, f"{name}.{SERVICE}", port=9, properties=txt, parsed_addresses=["127.0.0.1"]
             )
-            liar.register_service(info, cooperating_responders=True)
-        return liar
+            announcer.register_service(info, cooperating_responders=True)
+        return announcer
 
     node = Node(new_id("a"), secrets.token_hex(16))
-    liar = await trio.to_thread.run_sync(announce)
+    announcer = await trio.to_thread.run_sync(announce)
     try:
         async with trio.open_nursery() as running:
-            running.start_soon(node.discovery.run_mdns, node.pulse())
+            running.start_soon(node.discovery.run_mdns, node.make_reporter())
             await node.until(lambda: node.record.metrics.get("unreadable", 0) >= len(names))
             assert len(node.book) == 0
             assert node.record.healthy
             running.cancel_scope.cancel()
     finally:
-        await trio.to_thread.run_sync(liar.close)
+        await trio.to_thread.run_sync(announcer.close)
 
 
-def test_a_long_name_is_announced_and_names_without_records_are_no_answer() -> None:
+def test_long_name_resolves_and_unknown_name_does_not() -> None:
     me = Announcement(new_id("x" * 55)[:64], secrets.token_hex(16), "0", 7)
-    heard = threading.Event()
-    mdns = Mdns(me, ["127.0.0.1"], ["127.0.0.1"], lambda name, gone: heard.set())
+    received = threading.Event()
+    mdns = Mdns(me, ["127.0.0.1"], ["127.0.0.1"], lambda name, gone: received.set())
     try:
-        assert heard.wait(EVENT_S)
-        answer = mdns.resolve(f"{me.node[:60]}.{SERVICE}")
-        assert isinstance(answer, ServiceRecords)
-        assert answer.txt[b"node"] == me.node.encode()
+        assert received.wait(WAIT_TIMEOUT_S)
+        records = mdns.resolve(f"{me.node[:60]}.{SERVICE}")
+        assert isinstance(records, ServiceRecords)
+        assert records.txt[b"node"] == me.node.encode()
         assert mdns.resolve("no name of ours") is None
     finally:
         mdns.close()
@@ -171,7 +171,7 @@ def test_a_long_name_is_announced_and_names_without_records_are_no_answer() -> N
 @pytest.mark.parametrize(
     ("interface", "reason"), [("eth99", "eth99"), ("10.255.254.253", "10.255.254.253"), ("", "''")]
 )
-def test_a_wrong_interface_is_one_sentence(interface: str, reason: str) -> None:
+def test_unknown_interface_error_names_the_setting(interface: str, reason: str) -> None:
     me = Announcement("a", "a" * 32, "0", 7)
     with pytest.raises(MdnsError) as caught:
         Mdns(me, ["127.0.0.1"], [interface], lambda name, gone: None)
@@ -180,7 +180,7 @@ def test_a_wrong_interface_is_one_sentence(interface: str, reason: str) -> None:
     assert "\n" not in str(caught.value)
 
 
-OWN = {
+INTERFACES = {
     "lo": (1, ["127.0.0.1", "::1"]),
     "eth0": (2, ["192.0.2.2", "2001:db8::2", "fe80::2%eth0"]),
     "veth9": (3, ["fe80::9%veth9"]),
@@ -197,48 +197,48 @@ OWN = {
         (("127.0.0.1",), "linux", ["127.0.0.1"]),
     ],
 )
-def test_both_families_are_listened_to_where_others_can_be_told_an_address(
+def test_multicast_interface_selection(
     wanted: tuple[str, ...], platform: str, places: list[str | int]
 ) -> None:
-    assert select_multicast_interfaces(wanted, OWN, platform) == places
+    assert select_multicast_interfaces(wanted, INTERFACES, platform) == places
 
 
-async def test_what_fails_is_shown_tried_again_ever_more_rarely_and_mends(
+async def test_mdns_failure_is_reported_and_retried_with_backoff(
     nursery: trio.Nursery, autojump_clock: MockClock, instead: ObjectPatcher
 ) -> None:
-    made: list[float] = []
+    created: list[float] = []
 
     class Broken:
         def __init__(self, *_: object) -> None:
-            made.append(trio.current_time())
-            if len(made) < 12:
-                raise MdnsError("there is no multicast here")
+            created.append(trio.current_time())
+            if len(created) < 12:
+                raise MdnsError("multicast is unavailable")
 
         def close(self) -> None: ...
 
     instead(Mdns, Broken)
     node = Node("a", "a" * 32, clock=VirtualClock())
     (loop, _) = node.discovery.loops()
-    nursery.start_soon(loop.body, node.pulse())
+    nursery.start_soon(loop.body, node.make_reporter())
     await trio.sleep(1)
     assert check_loop_health(loop, node.record, trio.current_time()) == (
         False,
-        "there is no multicast here",
+        "multicast is unavailable",
     )
-    while len(made) < 12:
+    while len(created) < 12:
         await trio.sleep(10)
         assert check_loop_health(loop, node.record, trio.current_time())[1] in (
-            "there is no multicast here",
+            "multicast is unavailable",
             "0 other node(s) of this cluster on this network",
-        ), "a pause must not look like a loop that hangs"
-    pauses = [after - before for before, after in pairwise(made)]
-    assert pauses[0] == MIN_BACKOFF_S
-    assert pauses == sorted(pauses)
+        ), "backoff must not be reported as a hung loop"
+    delays = [after - before for before, after in pairwise(created)]
+    assert delays[0] == MIN_BACKOFF_S
+    assert delays == sorted(delays)
     await trio.sleep(1)
     assert check_loop_health(loop, node.record, trio.current_time())[0]
 
 
-async def test_a_new_address_is_announced_by_starting_anew(
+async def test_address_change_restarts_mdns(
     nursery: trio.Nursery, autojump_clock: MockClock, instead: ObjectPatcher
 ) -> None:
     announced: list[object] = []
@@ -256,7 +256,7 @@ async def test_a_new_address_is_announced_by_starting_anew(
     instead(Mdns, Silent)
     instead(list_local_addresses, lambda listen: tuple(now))
     node = Node("a", "a" * 32, clock=VirtualClock(), listen="0.0.0.0")
-    nursery.start_soon(node.discovery.run_mdns, node.pulse())
+    nursery.start_soon(node.discovery.run_mdns, node.make_reporter())
     await trio.sleep(5 * POLL_INTERVAL_S)
     assert announced == [("10.0.0.1",)]
     now.append("10.0.0.2")
@@ -267,11 +267,11 @@ async def test_a_new_address_is_announced_by_starting_anew(
     assert closed == announced
     assert (node.record.healthy, node.record.reason) == (
         False,
-        "this machine is in no network; connect it to one",
+        "this machine has no network address; connect it to a network",
     )
 
 
-async def test_tailscale_is_asked_every_minute_and_its_failures_are_shown(
+async def test_tailscale_loop_reports_hints_and_errors(
     nursery: trio.Nursery, tmp_path: Path
 ) -> None:
     program = tmp_path / "tailscale"
@@ -283,27 +283,27 @@ async def test_tailscale_is_asked_every_minute_and_its_failures_are_shown(
     node = Node("a", "a" * 32, 77, programs=(str(program),))
     absent = Node("b", "a" * 32, 77, programs=("/nowhere",))
     for each in (node, absent):
-        nursery.start_soon(each.discovery.run_tailscale, each.pulse())
-        await each.until(lambda: each.record.runs == 1)  # noqa: B023 - waited for in place
+        nursery.start_soon(each.discovery.run_tailscale, each.make_reporter())
+        await each.until(lambda: each.record.runs == 1)  # noqa: B023 - awaited in the loop
     assert node.book.unidentified_addresses(node.clock.now()) == (("100.64.0.2", 77),)
-    assert node.rings == 1
+    assert node.notifications == 1
     assert node.record.metrics == {"machines": 1, "online": 1}
     assert (absent.record.healthy, absent.record.reason) == (True, "not installed")
     program.write_text("#!/bin/sh\necho nonsense\n")
     again = Node("a", "a" * 32, 77, programs=(str(program),))
-    nursery.start_soon(again.discovery.run_tailscale, again.pulse())
+    nursery.start_soon(again.discovery.run_tailscale, again.make_reporter())
     await again.until(lambda: again.record.runs == 1)
     assert not again.record.healthy
-    assert "no status" in again.record.reason
+    assert "cannot parse" in again.record.reason
 
 
-def test_settings_choose_what_runs_and_where_to_look_first() -> None:
+def test_settings_select_loops_and_seeds() -> None:
     clock, book = SystemClock(), AddressBook()
     me = Announcement("a", "a" * 32, "0", 8775)
 
     def loops(settings: DiscoverySettings) -> list[str]:
-        made = Discovery(me, "", settings, book, lambda: None, clock, ThreadRunner(1))
-        return [loop.name for loop in made.loops()]
+        created = Discovery(me, "", settings, book, lambda: None, clock, ThreadRunner(1))
+        return [loop.name for loop in created.loops()]
 
     assert loops(DiscoverySettings()) == ["mdns", "tailscale"]
     assert loops(DiscoverySettings(mdns=False, tailscale=False, seeds=("gpu-1", "b:9"))) == []
@@ -313,25 +313,25 @@ def test_settings_choose_what_runs_and_where_to_look_first() -> None:
 
 
 @contextmanager
-def two_networks_joined(network: str) -> Iterator[dict[str, str]]:
-    """Two network namespaces with a cable between them: their names and addresses in `network`."""
+def connected_namespaces(network: str) -> Iterator[dict[str, str]]:
+    """Create two network namespaces joined by a veth pair; yield their addresses by name."""
     ip = shutil.which("ip")
     if os.geteuid() != 0 or ip is None:
         pytest.skip("network namespaces need root and the program ip")
     tag = secrets.token_hex(3)
-    places = {f"rr-{tag}-{i}": f"{network}{i}" for i in (1, 2)}
+    namespaces = {f"rr-{tag}-{i}": f"{network}{i}" for i in (1, 2)}
 
     def run(*command: str) -> None:
         subprocess.run((ip, *command), check=True, capture_output=True, timeout=20)
 
     try:
         try:
-            for name in places:
+            for name in namespaces:
                 run("netns", "add", name)
             run("link", "add", f"rr{tag}1", "type", "veth", "peer", "name", f"rr{tag}2")
         except subprocess.CalledProcessError as error:
             pytest.skip(f"network namespaces cannot be made here: {error.stderr.decode().strip()}")
-        for i, (name, address) in enumerate(places.items(), start=1):
+        for i, (name, address) in enumerate(namespaces.items(), start=1):
             run("link", "set", f"rr{tag}{i}", "netns", name)
             inside = partial(run, "-n", name)
             family = ("-6", "64", "nodad") if ":" in address else ("-4", "24")
@@ -339,32 +339,32 @@ def two_networks_joined(network: str) -> Iterator[dict[str, str]]:
             inside(family[0], "address", "add", *given)
             inside("link", "set", f"rr{tag}{i}", "up")
             inside("link", "set", "lo", "up")
-        yield places
+        yield namespaces
     finally:
         subprocess.run((ip, "link", "delete", f"rr{tag}1"), capture_output=True, check=False)
-        for name in places:
+        for name in namespaces:
             subprocess.run((ip, "netns", "delete", name), capture_output=True, check=False)
 
 
 @pytest.mark.parametrize(("network", "listen"), [("10.213.77.", "0.0.0.0"), ("fd77::", "::")])
-async def test_two_machines_on_one_network_see_each_other(network: str, listen: str) -> None:
-    script, incarnation = Path(__file__).with_name("announcing.py"), secrets.token_hex(16)
-    with two_networks_joined(network) as places:
+async def test_peers_discover_each_other_across_namespaces(network: str, listen: str) -> None:
+    script, cluster_id = Path(__file__).with_name("announcer_process.py"), secrets.token_hex(16)
+    with connected_namespaces(network) as namespaces:
         async with trio.open_nursery() as nursery:
             children: list[trio.Process] = []
-            for port, name in enumerate(places, start=1):
+            for port, name in enumerate(namespaces, start=1):
                 inside = ("ip", "netns", "exec", name, sys.executable, str(script))
                 run = partial(trio.run_process, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
-                arguments = (f"node-{port}", incarnation, listen, str(port))
+                arguments = (f"node-{port}", cluster_id, listen, str(port))
                 children.append(await nursery.start(run, (*inside, *arguments)))
-            heard = [b"", b""]
-            with trio.fail_after(2 * EVENT_S):
+            received = [b"", b""]
+            with trio.fail_after(2 * WAIT_TIMEOUT_S):
                 for i, child in enumerate(children):
                     assert child.stdout is not None
-                    while not heard[i].endswith(b"\n"):
-                        heard[i] += await child.stdout.receive_some()
-            one, two = places.values()
-            assert heard == [f"node-2 {two} 2\n".encode(), f"node-1 {one} 1\n".encode()]
+                    while not received[i].endswith(b"\n"):
+                        received[i] += await child.stdout.receive_some()
+            one, two = namespaces.values()
+            assert received == [f"node-2 {two} 2\n".encode(), f"node-1 {one} 1\n".encode()]
             for child in children:
                 assert child.stdin is not None
                 await child.stdin.aclose()

@@ -1,4 +1,4 @@
-"""The book of hints: bounded whatever is said, and what was proven outlives what was said."""
+"""The address book: expiry, dial order, backoff and size limits."""
 
 import math
 
@@ -23,7 +23,7 @@ def hint(host: str, node: str | None = "n", source: Source = "mdns", port: int =
     return Hint(host, port, node, source)
 
 
-def test_a_new_address_is_news_once_and_sources_merge() -> None:
+def test_address_is_new_once_across_sources() -> None:
     book = AddressBook()
     assert book.add([hint("a")], 0)
     assert not book.add([hint("a"), hint("a", source="tailscale")], 1)
@@ -33,7 +33,7 @@ def test_a_new_address_is_news_once_and_sources_merge() -> None:
     assert len(book) == 2
 
 
-def test_sightings_fade_an_hour_after_the_last_and_lists_stay_until_replaced() -> None:
+def test_added_hints_expire_and_replaced_hints_persist() -> None:
     book = AddressBook()
     book.add([hint("seen"), hint("seen-again")], 0)
     book.replace("static", [hint("written", None, "static")], 0)
@@ -46,10 +46,10 @@ def test_sightings_fade_an_hour_after_the_last_and_lists_stay_until_replaced() -
     assert book.unidentified_addresses(1e9) == (("written", 1),)
     assert not book.replace("static", [], 1e9)
     assert len(book) == 0
-    assert book.replace("static", [hint("written", None, "static")], 1e9), "it is news again"
+    assert book.replace("static", [hint("written", None, "static")], 1e9), "it is new again"
 
 
-def test_a_replaced_list_keeps_what_else_is_known_of_an_address() -> None:
+def test_replace_keeps_hints_from_other_sources() -> None:
     book = AddressBook()
     book.replace("members", [hint("a", source="members"), hint("b", source="members")], 0)
     book.add([hint("a")], 0)
@@ -62,7 +62,7 @@ def test_a_replaced_list_keeps_what_else_is_known_of_an_address() -> None:
         book.replace("members", [hint("a")], 0)
 
 
-def test_what_worked_last_is_tried_first_then_who_is_to_be_believed() -> None:
+def test_dial_order_prefers_recent_success_then_trust() -> None:
     book = AddressBook()
     book.add([hint("mdns"), hint("tail", source="tailscale"), hint("old"), hint("new")], 0)
     book.replace("members", [hint("member", source="members")], 0)
@@ -72,10 +72,10 @@ def test_what_worked_last_is_tried_first_then_who_is_to_be_believed() -> None:
     assert book.addresses("n", 5) == tuple((host, 1) for host in order)
 
 
-def test_an_address_where_nobody_answers_is_asked_ever_more_rarely() -> None:
+def test_failed_address_backs_off_exponentially() -> None:
     book = AddressBook()
     book.add([hint("a", None), hint("b", None)], 0)
-    now, pauses = 0.0, []
+    now, delays = 0.0, []
     for _ in range(100):
         book.record_failure(None, ("a", 1), now)
         assert book.unidentified_addresses(now) == (("b", 1),)
@@ -83,13 +83,13 @@ def test_an_address_where_nobody_answers_is_asked_ever_more_rarely() -> None:
         while ("a", 1) not in book.unidentified_addresses(now):
             now += 0.5
             book.add([hint("a", None), hint("b", None)], now)
-        pauses.append(now - began)
-    assert pauses[:4] == [1, 2, 4, 8]
-    assert pauses == sorted(pauses)
-    assert pauses[-1] == MAX_BACKOFF_S
+        delays.append(now - began)
+    assert delays[:4] == [1, 2, 4, 8]
+    assert delays == sorted(delays)
+    assert delays[-1] == MAX_BACKOFF_S
 
 
-def test_machines_that_never_answered_are_asked_ever_more_rarely_seeds_are_not() -> None:
+def test_tailscale_hints_back_off_longer_than_seeds() -> None:
     book = AddressBook()
     book.add([hint("phone", None, "tailscale"), hint("seed", None, "tailscale")], 0)
     book.replace("static", [hint("seed", None, "static")], 0)
@@ -100,9 +100,7 @@ def test_machines_that_never_answered_are_asked_ever_more_rarely_seeds_are_not()
     assert set(book.unidentified_addresses(MAX_TAILSCALE_BACKOFF_S)) == {("seed", 1), ("phone", 1)}
 
 
-def test_nobody_is_asked_for_where_somebody_proved_to_be_but_a_claim_keeps_nobody_from_asking() -> (
-    None
-):
+def test_only_verified_addresses_skip_identification() -> None:
     book = AddressBook()
     book.add([hint("a", None, "static"), hint("a", "liar"), hint("b", None, "tailscale")], 0)
     assert book.unidentified_addresses(0) == (("a", 1), ("b", 1))
@@ -110,24 +108,24 @@ def test_nobody_is_asked_for_where_somebody_proved_to_be_but_a_claim_keeps_nobod
     assert book.unidentified_addresses(0) == (("a", 1),)
     assert book.addresses("n", 0) == (("b", 1),)
     book.record_failure("n", ("b", 1), 1)
-    assert book.unidentified_addresses(1) == (("a", 1), ("b", 1)), "who was there has left"
+    assert book.unidentified_addresses(1) == (("a", 1), ("b", 1)), "the node has left"
 
 
-def test_a_clock_that_starts_below_zero_means_nothing() -> None:
+def test_negative_timestamps_do_not_affect_order() -> None:
     book = AddressBook()
     book.add([hint("a"), hint("b")], -50)
     book.record_success("n", ("b", 1), 0.0)
     assert book.addresses("n", 0.0) == (("b", 1), ("a", 1))
 
 
-def test_failures_of_what_is_unknown_are_not_kept() -> None:
+def test_failure_of_unknown_address_is_ignored() -> None:
     book = AddressBook()
     book.record_failure("n", ("a", 1), 0)
     book.record_failure(None, ("a", 1), 0)
     assert len(book) == 0
 
 
-def test_a_flood_stays_bounded_and_washes_nothing_away_that_is_worth_more() -> None:
+def test_hint_flood_does_not_evict_trusted_addresses() -> None:
     book = AddressBook()
     book.replace("members", [hint("member", source="members")], 0)
     book.add([hint("lan", "friend")], 0)
@@ -138,7 +136,7 @@ def test_a_flood_stays_bounded_and_washes_nothing_away_that_is_worth_more() -> N
     assert len(book.addresses("n", 3)) == MAX_PER_NODE
     assert book.addresses("n", 3)[0] == ("member", 1)
     assert book.addresses("friend", 3) == (("lan", 1),)
-    assert book.addresses("fake9999", 3) == (("h9999", 1),), "the newest of equals stay"
+    assert book.addresses("fake9999", 3) == (("h9999", 1),), "ties keep the newest hint"
     book.add((hint(f"x{i}", None) for i in range(10_000)), 4)
     assert len(book) <= MAX_HINTS
     assert book.addresses("friend", 4) == (("lan", 1),)
@@ -158,36 +156,36 @@ _steps = st.lists(
 
 
 @given(_steps)
-def test_known_is_exactly_what_was_said_or_proven_lately(
+def test_address_book_matches_reference_model(
     steps: list[tuple[str, list[Hint], float]],
 ) -> None:
     book, now = AddressBook(), 0.0
-    told: dict[tuple[str | None, Address], dict[str, float]] = {}
-    for what, hints, wait in steps:
+    model: dict[tuple[str | None, Address], dict[str, float]] = {}
+    for operation, hints, wait in steps:
         now += wait
         node, address = hints[0].node, (hints[0].host, hints[0].port)
-        if what == "note":
+        if operation == "note":
             book.add(hints, now)
             for h in hints:
-                told.setdefault((h.node, (h.host, h.port)), {})[h.source] = now
-        elif what == "replace":
+                model.setdefault((h.node, (h.host, h.port)), {})[h.source] = now
+        elif operation == "replace":
             source = hints[0].source
             book.replace(source, [h for h in hints if h.source == source], now)
-            for times in told.values():
+            for times in model.values():
                 times.pop(source, None)
             for h in hints:
                 if h.source == source:
-                    told.setdefault((h.node, (h.host, h.port)), {})[source] = math.inf
-        elif what == "failed":
+                    model.setdefault((h.node, (h.host, h.port)), {})[source] = math.inf
+        elif operation == "failed":
             book.record_failure(node, address, now)
             assert node is not None or address not in book.unidentified_addresses(now)
         elif node is not None:
             book.record_success(node, address, now)
-            told.setdefault((node, address), {})["proof"] = now
+            model.setdefault((node, address), {})["proof"] = now
             assert book.addresses(node, now)[0] == address
             assert address not in book.unidentified_addresses(now)
         fresh = {
-            key for key, times in told.items() if max([-1e9, *times.values()]) >= now - HINT_TTL_S
+            key for key, times in model.items() if max([-1e9, *times.values()]) >= now - HINT_TTL_S
         }
         for name in ("a", "b"):
             known = book.addresses(name, now)

@@ -1,4 +1,4 @@
-"""The addresses a node says of itself: usable by others, the best first, few."""
+"""Selection and ranking of the addresses that a node advertises."""
 
 import ipaddress
 
@@ -14,7 +14,7 @@ from ringrift.node.net.peers import NodeAddress
 from ringrift.node.runtime.settings import PeersSettings
 
 
-def test_the_best_come_first_and_what_no_other_machine_can_use_is_left_out() -> None:
+def test_addresses_are_ranked_and_filtered() -> None:
     interfaces = [
         ("lo", "127.0.0.1"),
         ("lo", "::1"),
@@ -43,22 +43,22 @@ def test_the_best_come_first_and_what_no_other_machine_can_use_is_left_out() -> 
 
 
 @pytest.mark.parametrize("host", ["gpu-3..lan", "x" * 64, "gpu\u20113"])
-def test_a_name_that_cannot_be_looked_up_is_refused_where_it_is_set(host: str) -> None:
+def test_invalid_advertised_host_is_rejected(host: str) -> None:
     with pytest.raises(InvalidSeedError, match=r"peers\.advertise"):
         NodeAddress.from_settings(PeersSettings(advertise=("gpu-3.lan", host)), 8775)
 
 
-def test_at_most_eight_are_said() -> None:
+def test_address_count_is_limited() -> None:
     assert len(rank_addresses([("eth0", f"10.0.0.{i}") for i in range(50)])) == MAX_ADDRESSES
 
 
 @pytest.mark.parametrize("listen", ["127.0.0.1", "10.1.2.3", "::1", "gpu-3.example.org"])
-def test_a_concrete_address_is_the_only_one(listen: str) -> None:
+def test_specific_listen_address_is_used_as_is(listen: str) -> None:
     assert list_local_addresses(listen) == (listen,)
 
 
 @pytest.mark.parametrize("listen", ["", "0.0.0.0", "::"])
-def test_this_machines_addresses_are_addresses(listen: str) -> None:
+def test_wildcard_expands_to_non_loopback_addresses(listen: str) -> None:
     for text in list_local_addresses(listen):
         address = ipaddress.ip_address(text)
         assert not address.is_loopback

@@ -1,4 +1,4 @@
-"""Places that an operator writes down, and the sentence for what is none."""
+"""Parsing of static seed addresses."""
 
 import pytest
 from hypothesis import given
@@ -19,7 +19,7 @@ from ringrift.node.membership.addresses import Hint, InvalidSeedError, parse_see
         ("my_box.", "my_box.", 8775),
     ],
 )
-def test_places_are_read(entry: str, host: str, port: int) -> None:
+def test_valid_seed_is_parsed(entry: str, host: str, port: int) -> None:
     assert parse_seeds([entry], 8775) == (Hint(host, port, None, "static"),)
 
 
@@ -41,23 +41,23 @@ def test_places_are_read(entry: str, host: str, port: int) -> None:
         ("10.1", "IP address"),
         ("[fe80]", "IP address"),
         ("[10.0.0.1]:3", "IP address"),
-        ("fd7a::1", "brackets"),
-        ("[::1", "brackets"),
-        ("[::1]80", "brackets"),
-        ("a:1:2", "brackets"),
+        ("fd7a::1", "[IPV6]:PORT"),
+        ("[::1", "[IPV6]:PORT"),
+        ("[::1]80", "[IPV6]:PORT"),
+        ("a:1:2", "[IPV6]:PORT"),
     ],
 )
-def test_what_is_no_place_is_named_with_its_fix(entry: str, fix: str) -> None:
+def test_invalid_seed_error_names_entry_and_cause(entry: str, fix: str) -> None:
     with pytest.raises(InvalidSeedError) as caught:
         parse_seeds(["good", entry], 8775)
-    sentence = str(caught.value)
-    assert repr(entry) in sentence
-    assert fix in sentence
-    assert "\n" not in sentence
+    message = str(caught.value)
+    assert repr(entry) in message
+    assert fix in message
+    assert "\n" not in message
 
 
 @given(st.text(max_size=40))
-def test_any_text_is_a_place_or_one_sentence(entry: str) -> None:
+def test_arbitrary_text_parses_or_raises_one_line_error(entry: str) -> None:
     try:
         (hint,) = parse_seeds([entry], 8775)
     except InvalidSeedError as error:

@@ -1,4 +1,4 @@
-"""Tailscale's status: read with care, asked with a time limit, and fine when there is none."""
+"""Running and parsing `tailscale status`."""
 
 import json
 import sys
@@ -33,7 +33,7 @@ def status(peers: object, state: str = "Running") -> bytes:
     ).encode()
 
 
-def test_machines_that_are_on_are_hints_of_whoever_may_be_there() -> None:
+def test_online_machines_become_hints() -> None:
     net = parse_tailscale_status(
         status(
             {
@@ -50,12 +50,12 @@ def test_machines_that_are_on_are_hints_of_whoever_may_be_there() -> None:
         Hint("fd7a:115c:a1e0::2", 99, None, "tailscale"),
     )
     assert (net.machines, net.online) == (4, 3)
-    assert net.reason == "3 of 4 other machines in the tailnet are on"
+    assert net.reason == "3 of 4 other machines in the tailnet are online"
 
 
-def test_exit_nodes_for_rent_hide_nobody() -> None:
-    rented = {"DNSName": "se-mma-wg-001.mullvad.ts.net."}
-    peers = {f"nodekey:{n}": machine(f"100.100.{n}.1") | rented for n in range(100)}
+def test_commercial_exit_nodes_are_skipped() -> None:
+    exit_node = {"DNSName": "se-mma-wg-001.mullvad.ts.net."}
+    peers = {f"nodekey:{n}": machine(f"100.100.{n}.1") | exit_node for n in range(100)}
     peers["nodekey:gpu"] = machine("100.64.0.2")
     assert parse_tailscale_status(status(peers), 99).hints == (
         Hint("100.64.0.2", 99, None, "tailscale"),
@@ -63,7 +63,7 @@ def test_exit_nodes_for_rent_hide_nobody() -> None:
 
 
 @pytest.mark.parametrize("peers", [None, {}])
-def test_a_tailnet_of_one_is_fine(peers: object) -> None:
+def test_tailnet_without_peers_has_no_hints(peers: object) -> None:
     assert parse_tailscale_status(status(peers), 1).hints == ()
 
 
@@ -71,21 +71,21 @@ def test_a_tailnet_of_one_is_fine(peers: object) -> None:
     ("state", "reason"),
     [
         ("NeedsLogin", "logged out"),
-        ("Stopped", "switched off"),
-        ("Dreaming" * 99, "in the unknown state"),
-        ("", "in the unknown state"),
+        ("Stopped", "stopped"),
+        ("Dreaming" * 99, "unknown state"),
+        ("", "unknown state"),
     ],
 )
-def test_a_tailnet_that_is_not_running_says_how_it_is(state: str, reason: str) -> None:
+def test_inactive_tailnet_reports_its_state(state: str, reason: str) -> None:
     net = parse_tailscale_status(status({"k": machine("100.64.0.2")}, state), 1)
     assert net.reason.startswith(reason)
     assert len(net.reason) < 100
     assert net.hints == ()
 
 
-def test_a_crowd_is_bounded() -> None:
-    crowd = {f"k{i}": machine(f"100.65.{i // 256}.{i % 256}") for i in range(10_000)}
-    net = parse_tailscale_status(status(crowd), 1)
+def test_machine_count_is_limited() -> None:
+    peers = {f"k{i}": machine(f"100.65.{i // 256}.{i % 256}") for i in range(10_000)}
+    net = parse_tailscale_status(status(peers), 1)
     assert len(net.hints) == MAX_MACHINES
     assert net.online == 10_000
 
@@ -105,7 +105,7 @@ def test_a_crowd_is_bounded() -> None:
         b" " * (tailscale.MAX_STATUS_BYTES + 1),
     ],
 )
-def test_what_is_no_status_is_one_sentence(data: bytes) -> None:
+def test_malformed_status_raises_short_error(data: bytes) -> None:
     with pytest.raises(TailscaleError) as caught:
         parse_tailscale_status(data, 1)
     assert "\n" not in str(caught.value)
@@ -113,7 +113,7 @@ def test_what_is_no_status_is_one_sentence(data: bytes) -> None:
 
 
 @given(st.binary(max_size=200))
-def test_any_bytes_are_a_status_or_one_sentence(data: bytes) -> None:
+def test_arbitrary_bytes_raise_tailscale_error(data: bytes) -> None:
     with pytest.raises(TailscaleError):
         parse_tailscale_status(b"{" + data, 1)
 
@@ -124,7 +124,7 @@ def script(tmp_path: Path) -> "Script":
 
 
 class Script:
-    """A program called tailscale that does as it is told."""
+    """A fake `tailscale` executable that runs the given Python code."""
 
     def __init__(self, directory: Path) -> None:
         self.path = directory / "tailscale"
@@ -135,47 +135,43 @@ class Script:
         return (str(self.path),)
 
 
-async def test_the_first_program_that_there_is_gets_asked_for_json(script: Script) -> None:
-    answer = status({"k": machine("100.64.0.2")}).decode()
-    programs = script(f"assert sys.argv[1:] == ['status', '--json']\nprint({answer!r})")
+async def test_first_installed_program_is_used(script: Script) -> None:
+    output = status({"k": machine("100.64.0.2")}).decode()
+    programs = script(f"assert sys.argv[1:] == ['status', '--json']\nprint({output!r})")
     net = await query_tailscale(7, SystemClock(), ("/nowhere/tailscale", *programs))
     assert net.hints == (Hint("100.64.0.2", 7, None, "tailscale"),)
 
 
-async def test_on_a_mac_the_app_is_told_to_be_a_command_line(script: Script) -> None:
-    answer = status({"k": machine("100.64.0.2")}).decode()
-    programs = script(f"import os\nassert os.environ['TAILSCALE_BE_CLI'] == '1'\nprint({answer!r})")
+async def test_cli_mode_is_set_for_macos_app(script: Script) -> None:
+    output = status({"k": machine("100.64.0.2")}).decode()
+    programs = script(f"import os\nassert os.environ['TAILSCALE_BE_CLI'] == '1'\nprint({output!r})")
     assert (await query_tailscale(7, SystemClock(), programs)).hints != ()
 
 
-async def test_no_program_is_fine() -> None:
+async def test_missing_program_is_not_an_error() -> None:
     assert (
         await query_tailscale(7, SystemClock(), ("/nowhere/tailscale",))
     ).reason == "not installed"
 
 
-async def test_a_service_that_is_off_is_fine(script: Script) -> None:
+async def test_stopped_daemon_is_not_an_error(script: Script) -> None:
     programs = script("sys.exit('failed to connect to local tailscaled')")
-    assert (
-        await query_tailscale(7, SystemClock(), programs)
-    ).reason == "its service is not running"
+    assert (await query_tailscale(7, SystemClock(), programs)).reason == "daemon is not running"
 
 
-async def test_a_program_that_never_answers_is_ended(
-    script: Script, bounds: ConstantPatcher
-) -> None:
-    bounds(ANSWER_S=0.5)
+async def test_hung_program_is_killed(script: Script, bounds: ConstantPatcher) -> None:
+    bounds(TAILSCALE_TIMEOUT_S=0.5)
     pid = script.path.with_name("pid")
     programs = script(
         f"import os, time\nopen({str(pid)!r}, 'w').write(str(os.getpid()))\ntime.sleep(600)"
     )
-    with trio.fail_after(180), pytest.raises(TailscaleError, match="did not answer within"):
+    with trio.fail_after(180), pytest.raises(TailscaleError, match="did not respond within"):
         await query_tailscale(7, SystemClock(), programs)
     if pid.exists():
         assert not Path(f"/proc/{pid.read_text()}").exists()
 
 
-async def test_a_program_that_never_stops_talking_is_ended(
+async def test_program_with_endless_output_is_killed(
     script: Script, bounds: ConstantPatcher
 ) -> None:
     bounds(MAX_STATUS_BYTES=1 << 20)
@@ -184,9 +180,9 @@ async def test_a_program_that_never_stops_talking_is_ended(
         await query_tailscale(7, SystemClock(), programs)
 
 
-async def test_what_cannot_be_run_is_one_sentence(tmp_path: Path) -> None:
+async def test_invalid_executable_is_reported(tmp_path: Path) -> None:
     program = tmp_path / "tailscale"
     program.write_bytes(b"\x7fELF broken")
     program.chmod(0o755)
-    with pytest.raises(TailscaleError, match="cannot be run"):
+    with pytest.raises(TailscaleError, match="cannot run"):
         await query_tailscale(7, SystemClock(), (str(program),))
