@@ -1,7 +1,4 @@
-"""Runs one boot of a node, from its arguments to its exit code: ``python -m ringrift.node``.
-
-This is the bare node, without the sentinel that would restart it.
-"""
+"""Run a node without a sentinel to restart it: ``python -m ringrift.node``."""
 
 import errno
 import gc
@@ -24,7 +21,7 @@ from ringrift.node.node import Node
 from ringrift.node.runtime.clock import EventLoopClock, SystemClock
 from ringrift.node.runtime.disk import DiskFullError
 from ringrift.node.runtime.preflight import describe_os_error, require_usable
-from ringrift.node.runtime.reporting import print_error
+from ringrift.node.runtime.reporting import print_error, print_warning
 from ringrift.node.runtime.variables import variable_warnings
 from ringrift.node.state.commands import CommandError
 
@@ -34,38 +31,38 @@ log: structlog.stdlib.BoundLogger = structlog.get_logger("node")
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Run a node; a reason why it cannot run is one sentence on stderr and exit code 2."""
-    # What was imported stays as long as the process: 75,000 objects that every full collection of
-    # garbage would go through, for 40 ms in which the event loop is blocked.
+    """Run a node and return its exit code. Startup errors are printed to stderr."""
+    # Imports create about 75,000 permanent objects. Unless they are frozen, every full garbage
+    # collection scans them and blocks the event loop for 40 ms.
     gc.collect()
     gc.freeze()
     try:
         options = parse_node_options(arguments)
         if not options.end_with_stdin:  # Otherwise the sentinel has already warned.
             for warning in variable_warnings(os.environ):
-                sys.stderr.write(f"Warning: {warning}\n")
+                print_warning(warning)
         require_usable(options.paths)
         return trio.run(run, options, clock=EventLoopClock())
     except STARTUP_ERRORS as error:
         return _report(EXIT_REFUSED, str(error))
     except CommandError as error:
-        return _report(EXIT_REFUSED, _unreadable_log(error))
+        return _report(EXIT_REFUSED, _describe_unreadable_log(error))
     except OSError as error:
         if isinstance(error, DiskFullError) or error.errno in (errno.ENOSPC, errno.EDQUOT):
-            return _report(EXIT_FAILED, "the disk is full; make room in the data directory's disk")
+            return _report(EXIT_FAILED, "the disk is full; free up space for the data directory")
         code = EXIT_FAILED if error.errno in TRANSIENT_ERRORS else EXIT_REFUSED
         return _report(code, describe_os_error(error))
 
 
 async def run(options: Options) -> int:
-    """Run a node until it is asked to stop; returns the exit code. Raises as `bootstrap` does."""
+    """Run a node until it stops and return the exit code. Errors from `bootstrap` propagate."""
     with ExitStack() as stack:
         node = Node(await bootstrap(options, stack, SystemClock()))
-        beside = [partial(_end_on_signals, node.exit)]
+        watchers = [partial(_stop_on_signal, node.exit)]
         if options.end_with_stdin:
-            beside.append(partial(_end_with_stdin, node.exit))
+            watchers.append(partial(_stop_on_stdin_eof, node.exit))
         try:
-            await node.run(*beside)
+            await node.run(*watchers)
         except ExceptionGroup as errors:
             if (explained := await _explain_failure(node, errors)) is None:
                 raise
@@ -85,7 +82,7 @@ async def _explain_failure(node: Node, errors: ExceptionGroup[Exception]) -> tup
     fault = await node.environment.storage.check()
     if fault is None:
         unreadable = _find_command_error(errors)
-        return None if unreadable is None else (EXIT_REFUSED, _unreadable_log(unreadable))
+        return None if unreadable is None else (EXIT_REFUSED, _describe_unreadable_log(unreadable))
     if fault.code != "log_lost":
         return EXIT_REFUSED, str(fault)
     return await node.base.blocking(partial(rescue_state, node.base, fault))
@@ -101,7 +98,7 @@ def _find_command_error(error: BaseException | None) -> CommandError | None:
             return _find_command_error(error.__cause__)
 
 
-def _unreadable_log(error: CommandError) -> str:
+def _describe_unreadable_log(error: CommandError) -> str:
     return (
         f"the Raft log has an entry from a newer version ({str(error).rstrip('.')}). "
         "Upgrade ringrift on this machine."
@@ -113,21 +110,19 @@ def _report(code: int, message: str) -> int:
     return code
 
 
-async def _end_on_signals(ending: ExitRequest) -> None:
+async def _stop_on_signal(ending: ExitRequest) -> None:
     with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
         async for number in signals:
-            ending.request(
-                EXIT_STOPPED, f"the node was asked to stop ({signal.Signals(number).name})"
-            )
+            ending.request(EXIT_STOPPED, f"stop requested ({signal.Signals(number).name})")
 
 
-async def _end_with_stdin(ending: ExitRequest) -> None:
-    """End when the sentinel does: it holds the other end of our stdin."""
+async def _stop_on_stdin_eof(ending: ExitRequest) -> None:
+    """Stop the node when the sentinel exits and closes the node's stdin."""
     stdin = trio.lowlevel.FdStream(os.dup(0))
     async with stdin:
         while await stdin.receive_some(1024):
             pass
-    ending.request(EXIT_STOPPED, "its sentinel is gone")
+    ending.request(EXIT_STOPPED, "the sentinel exited")
 
 
 if __name__ == "__main__":

@@ -30,7 +30,7 @@ class Site:
         self.replica = replica
         self.propose = Proposer(replica, VirtualClock(), "n", 1).propose
         self.record = LoopRecord()
-        self.pulse = LoopReporter(self.record, VirtualClock(), lambda: None)
+        self.reporter = LoopReporter(self.record, VirtualClock(), lambda: None)
 
 
 @asynccontextmanager

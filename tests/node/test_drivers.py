@@ -38,7 +38,7 @@ async def test_a_drain_with_a_deadline_hands_in_when_it_has_passed(
 ) -> None:
     async with site() as here, trio.open_nursery() as nursery:
         member = joining(here, 1, [])
-        nursery.start_soon(member.run, here.pulse)
+        nursery.start_soon(member.run, here.reporter)
         await trio.sleep(2)
         assert not member.must_stop_jobs
         drain = SetNodeMode(node="n", mode="draining", deadline_s=30, by="n")
@@ -64,7 +64,7 @@ async def test_a_member_is_active_once_joined_and_until_it_drains(
     async with site() as here, trio.open_nursery() as nursery:
         member = joining(here, 1, [])
         assert not member.is_active
-        nursery.start_soon(member.run, here.pulse)
+        nursery.start_soon(member.run, here.reporter)
         await trio.sleep(2)
         assert member.is_active
         await here.propose(SetNodeMode(node="n", mode="draining", by="n"))
@@ -79,7 +79,7 @@ async def test_only_a_restart_asked_in_this_life_ends_it(autojump_clock: MockClo
     async with site() as here, trio.open_nursery() as nursery:
         await here.propose(join_command("n"))
         await here.propose(RestartNode(node="n", by="n"))
-        nursery.start_soon(joining(here, 2, restarts).run, here.pulse)
+        nursery.start_soon(joining(here, 2, restarts).run, here.reporter)
         await trio.sleep(3)
         assert restarts == []
         await here.propose(RestartNode(node="n", by="n"))
@@ -98,7 +98,7 @@ async def test_circuits_are_reset_all_or_one_and_all_where_a_reset_was_missed(
         await here.propose(RaiseFormat(format=SINGLE_CIRCUIT_RESET, by="n"))
         member = joining(here, 1, resets)
         member.join = join_command("n", supports=SINGLE_CIRCUIT_RESET)
-        nursery.start_soon(member.run, here.pulse)
+        nursery.start_soon(member.run, here.reporter)
         await trio.sleep(3)
         for asked in ([one], [ResetCircuits(node="n", by="n")], [one, one]):
             for each in asked:
@@ -112,7 +112,7 @@ async def test_a_copy_of_an_earlier_life_is_turned_away(autojump_clock: MockCloc
     async with site() as here:
         await here.propose(join_command("n", 5))
         with pytest.raises(MembershipError, match="life"):
-            await joining(here, 4, []).run(here.pulse)
+            await joining(here, 4, []).run(here.reporter)
 
 
 async def test_a_controller_is_asked_on_change_and_never_while_another_leads(
@@ -141,7 +141,7 @@ async def test_a_controller_is_asked_on_change_and_never_while_another_leads(
             CircuitBreakers(),
             60.0,
         )
-        nursery.start_soon(driver.run, here.pulse)
+        nursery.start_soon(driver.run, here.reporter)
         await trio.sleep(1)
         assert here.replica.state.configs.is_active("hex8_2p")
         figures = here.record.metrics
@@ -174,7 +174,7 @@ async def test_a_controller_that_is_refused_again_and_again_rests_and_says_so(
         driver = ControllerDriver(
             "x", decide, here.propose, lambda: True, Wakeup(), clock, circuits, 0.1
         )
-        nursery.start_soon(driver.run, here.pulse)
+        nursery.start_soon(driver.run, here.reporter)
         await trio.sleep(0.5)
         assert here.record.healthy
         await trio.sleep(600)
@@ -222,8 +222,8 @@ async def test_everything_is_recorded_before_it_is_published_and_survives_a_rest
                         seen.append(event)
 
             nursery.start_soon(collect, bus, seen)
-            nursery.start_soon(recorder.run_feed, here.pulse)
-            nursery.start_soon(recorder.run_local, here.pulse)
+            nursery.start_soon(recorder.run_feed, here.reporter)
+            nursery.start_soon(recorder.run_local, here.reporter)
             await trio.sleep(1)
             await here.propose(SetConfigMode(config="hex8_2p", mode="active", by="n"))
             await here.propose(RegisterShard(item=1, claim=1, shard=shard(1)))
@@ -253,7 +253,7 @@ async def test_games_a_second_are_measured_or_unknown(
     local: EventBus[AnyEvent] = EventBus(10)
     async with site() as here, trio.open_nursery() as nursery:
         recorder = Recorder(history, here.replica, local, EventBus(10), in_line, VirtualClock())
-        nursery.start_soon(recorder.run_feed, here.pulse)
+        nursery.start_soon(recorder.run_feed, here.reporter)
         await here.propose(SetConfigMode(config="hex8_2p", mode="active", by="n"))
         await here.propose(RegisterShard(item=1, claim=1, shard=shard(1)))
         await trio.sleep(16)

@@ -1,7 +1,7 @@
-"""A node from its first start to its last: created, started, kept alive, changed, recovered.
+"""Create, start, restart and recover a node.
 
-`options` reads what it is started with; `create` creates a cluster or takes a place in one;
-`bootstrap` opens what a boot stands on, and `member` says to the cluster that it is up;
-`role_change` ends a boot that must begin otherwise. `sentinel` is the parent that restarts it, as
-`keeper` decides. `recovery` and `backup` go on when machines are gone (docs/recovery.md).
+`options` parses the command line, and `create` creates or joins a cluster. On each boot,
+`bootstrap` opens the node's resources and `member` registers it with the cluster. `role_change`
+restarts the node when its role changes. `sentinel` is the parent process, which applies the policy
+in `restarts`. `recovery`, `restore` and `backup` handle disaster recovery (docs/recovery.md).
 """

@@ -1,4 +1,4 @@
-"""Saves and loads snapshots: a state's chunks in one file, each behind its length in 4 bytes."""
+"""Save and load snapshot files: a sequence of state chunks, each with a 4-byte length prefix."""
 
 import os
 from collections.abc import Iterable
@@ -20,14 +20,14 @@ MAX_FILE_BYTES = 4 * GIB
 
 
 class MemberSummary(msgspec.Struct, frozen=True):
-    """A member by its id, with what it is: its role, or "revoked"."""
+    """A member's ID and role. The role of a revoked member is "revoked"."""
 
     id: str
     role: str
 
 
 class SnapshotSummary(msgspec.Struct, frozen=True):
-    """What a snapshot says at a glance; `rows` counts those of each table."""
+    """A snapshot's metadata. `incarnation` is the cluster ID; `rows` has each table's row count."""
 
     incarnation: str
     index: int
@@ -39,7 +39,7 @@ class SnapshotSummary(msgspec.Struct, frozen=True):
 
 
 def summarize_snapshot(saved: Snapshot) -> SnapshotSummary:
-    """The facts of a snapshot, members by id."""
+    """Summarize a snapshot, sorting its members by ID."""
     state = saved.state
     return SnapshotSummary(
         saved.incarnation,
@@ -56,7 +56,7 @@ def summarize_snapshot(saved: Snapshot) -> SnapshotSummary:
 
 
 def load(path: Path) -> Snapshot:
-    """Read a snapshot file, checking all of it.
+    """Read and verify a snapshot file.
 
     Raises `RecoveryError` if it is unreadable or invalid.
     """
@@ -68,17 +68,17 @@ def load(path: Path) -> Snapshot:
     except FormatError as error:
         raise RecoveryError(f"{path} cannot be read: {error}") from error
     except SnapshotError as error:
-        raise RecoveryError(f"{path} is no whole snapshot: {error}") from error
+        raise RecoveryError(f"{path} is not a valid snapshot: {error}") from error
 
 
 def save(pieces: Iterable[bytes], path: Path) -> Snapshot:
-    """Write a snapshot that comes in pieces of any length, readable by this user only.
+    """Write a snapshot from a byte stream to a file with mode 0600.
 
-    The file appears under its name only once it was read back whole. Raises as `load`, and
-    RecoveryError when the file exists already.
+    The file appears at `path` only after verification. Raises `RecoveryError` if the snapshot is
+    invalid or empty, or if the file already exists.
     """
     if path.exists():
-        raise RecoveryError(f"{path} exists already; name another file.")
+        raise RecoveryError(f"{path} already exists. Choose another file name.")
     part = path.with_name(path.name + PARTIAL_SUFFIX)
     try:
         descriptor = os.open(part, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
@@ -90,7 +90,7 @@ def save(pieces: Iterable[bytes], path: Path) -> Snapshot:
             os.fsync(descriptor)
         saved = load(part)
         if saved.state.index == 0:
-            raise RecoveryError("The node knows nothing of the cluster yet; ask again soon.")
+            raise RecoveryError("The node has not received the cluster state yet. Try again later.")
         path.touch(0o600, exist_ok=False)  # fails if the name was taken meanwhile
         part.replace(path)
     finally:

@@ -1,7 +1,7 @@
-"""Opens what a boot of a node stands on: its directory, identity, peers, replica and history.
+"""Open a node's resources: its data directory, identity, peers, replica and history.
 
-Everything that can refuse to start is tried in here before anything runs, and in an order in which
-a refusal leaves nothing changed.
+Startup checks run here, before any background loop, and are ordered so that a rejected start
+leaves the node's data unchanged.
 """
 
 import os
@@ -57,10 +57,12 @@ log: structlog.stdlib.BoundLogger = structlog.get_logger("node")
 
 @dataclass(frozen=True, slots=True)
 class Bootstrap:
-    """What every part of a node is built from.
+    """The resources shared by a node's components.
 
-    `boot` is what the node says of itself, `peers` is None for one that is a cluster of its own.
-    `damage` says what is wrong with the log of a voter that goes without its vote, if it does.
+    Attributes:
+        boot: The version, capabilities and addresses that the node advertises.
+        peers: The peer connections, or None on a standalone node.
+        log_error: The Raft log error that forced a voter to start as an observer, if any.
     """
 
     options: Options
@@ -80,12 +82,12 @@ class Bootstrap:
 
     @property
     def settings(self) -> Settings:
-        """The profile that the node was started with."""
+        """The settings loaded at startup."""
         return self.options.settings
 
     @property
     def paths(self) -> NodePaths:
-        """Where the node keeps its files."""
+        """The paths in the data directory."""
         return self.options.paths
 
 
@@ -100,11 +102,14 @@ STARTUP_ERRORS = (
     InvalidSeedError,
     RecoveryError,
 )
-"""Why a node cannot run like this, each one sentence."""
+"""Errors that prevent a start until an operator fixes them. Their messages are shown to users."""
 
 
 async def bootstrap(options: Options, stack: ExitStack, clock: Clock) -> Bootstrap:
-    """Open everything; `stack` closes it. Raises one of `STARTUP_ERRORS`, or DiskFullError."""
+    """Open the node's resources and register their cleanup on `stack`.
+
+    Raises `DiskFullError` or one of `STARTUP_ERRORS`.
+    """
     settings, paths = options.settings, options.paths
     os.environ.pop(TOKEN_VARIABLE, None)  # jobs must not inherit the secret
     raise_open_file_limit()
@@ -117,7 +122,7 @@ async def bootstrap(options: Options, stack: ExitStack, clock: Clock) -> Bootstr
     stack.enter_context(
         logging_to(paths.logs, settings.node.log_level, stderr=not options.embedded)
     )
-    # A taken port must be reported before anything changes; the loop binds it again.
+    # Report a port conflict before changing anything. The server binds the port again later.
     if not options.embedded:
         bind_loopback(settings.http.port + options.port_offset).close()
         if settings.http.probe_port:
@@ -125,8 +130,8 @@ async def bootstrap(options: Options, stack: ExitStack, clock: Clock) -> Bootstr
     credentials = own.read(paths.tls)
     if credentials is not None and not is_node_certificate(credentials.chain[0]):
         raise PathError(
-            f"{paths.data} holds the credentials of a person, {credentials.subject.node}; choose "
-            "another directory for a node with --data"
+            f"{paths.data} holds the user credentials of {credentials.subject.node}; choose "
+            "another directory for the node with --data"
         )
     standalone = credentials is None and not options.embedded
     is_new = standalone and creation_guard.check_standalone(paths, restarted=restarted)
@@ -143,15 +148,15 @@ async def bootstrap(options: Options, stack: ExitStack, clock: Clock) -> Bootstr
         contexts = await log_thread(credentials.contexts)
         peers = Peers(identity, credentials, contexts, load_seeds(paths), address, clock, circuits)
     disk = GuardedDisk(paths.log) if peers is None or identity.votes else None
-    replica, damage = await _replica(disk, identity, peers, clock, log_thread)
+    replica, log_error = await _open_replica(disk, identity, peers, clock, log_thread)
     if standalone and not replica.state.members.is_open:
         raise creation_guard.missing_credentials(paths)
     if is_new:
         log.warning("created a new cluster", cluster=identity.incarnation, data=str(paths.data))
     history = await log_thread(partial(open_history, paths.history))
     stack.callback(history.close)
-    # Asking for graphics cards takes longer than the event loop may stand still.
     reach = Reach() if peers is None else address.reach
+    # GPU detection is too slow to run on the event loop.
     boot = await log_thread(partial(build_boot, settings, identity.boot, reach))
     boot = replace(boot, after=options.previous_exit or UNSET)
     blobs = BlobStore(paths.blobs)
@@ -161,29 +166,29 @@ async def bootstrap(options: Options, stack: ExitStack, clock: Clock) -> Bootstr
         boot,
         peers,
         replica,
-        damage,
+        log_error,
         history,
         blobs,
         clock,
         circuits,
         lock,
-        None if damage else disk,
+        None if log_error else disk,
     )
 
 
-async def _replica(
+async def _open_replica(
     disk: GuardedDisk | None,
     identity: Identity,
     peers: Peers | None,
     clock: Clock,
     log_thread: BlockingRunner,
 ) -> tuple[Voter | Observer, str]:
-    """The cluster's state here: by this node's own vote, or as voters send it.
+    """Open a voter or observer replica, and return it with the Raft log error, if any.
 
-    And what is wrong with the log of a voter among others, which then goes without its vote: what
-    was decided is not lost with it. Raises LogCorruptError where it is.
+    A cluster member with a corrupt log starts as an observer, because its peers have the committed
+    entries. A standalone node raises `LogCorruptError` instead.
     """
-    timing, damage = TIMINGS[identity.timing], ""
+    timing, log_error = TIMINGS[identity.timing], ""
     if disk is not None:
         try:
             return await Voter.open(
@@ -195,18 +200,17 @@ async def _replica(
                 timing,
                 node_id=identity.node_id,
                 cluster_id=identity.incarnation,
-                # With credentials the log was created when they were given out; one that is gone
-                # since then is not to be created again.
+                # A member's log is created with its credentials. A lost log must not be recreated.
                 initial_voters=(identity.node_id,) if peers is None else (),
-            ), damage
+            ), log_error
         except LogCorruptError as error:
             if peers is None:
                 raise
-            damage = str(error)
-            log.error("the log is damaged; going without a vote", reason=damage)
-    return Observer(identity.incarnation, clock, timing.leader_timeout), damage
+            log_error = str(error)
+            log.error("the Raft log is damaged; starting as an observer", reason=log_error)
+    return Observer(identity.incarnation, clock, timing.leader_timeout), log_error
 
 
 def random_hex(count: int) -> str:
-    """So many random hex digits."""
+    """Return `count` random hex digits."""
     return secrets.token_hex((count + 1) // 2)[:count]

@@ -1,7 +1,6 @@
-"""Creates a cluster, or takes a place in one by a token, in an empty data directory.
+"""Initialize an empty data directory by creating a cluster or joining one with a token.
 
-`ringrift node` then finds an identity there; it is written last, so that whatever is cut short can
-be done again.
+The identity is written last, so an interrupted attempt can be repeated.
 """
 
 import datetime as dt
@@ -30,7 +29,7 @@ def require_unused(paths: NodePaths) -> None:
             f"{paths.data} already belongs to a cluster. Choose another directory with --data."
         )
     if paths.history.exists():
-        raise _missing_identity(paths)
+        raise _missing_identity_error(paths)
 
 
 def prepare_to_join(paths: NodePaths) -> None:
@@ -43,12 +42,12 @@ def prepare_to_join(paths: NodePaths) -> None:
         if vote is not None and vote.term == 0:  # written by `complete_join` and never used
             disk.remove(storage.VOTE_FILE)
         if storage.is_bootstrapped(disk):
-            raise _missing_identity(paths)
+            raise _missing_identity_error(paths)
 
 
-def _missing_identity(paths: NodePaths) -> PathError:
+def _missing_identity_error(paths: NodePaths) -> PathError:
     return PathError(
-        f"{paths.data} holds the data of a node whose identity.json is gone. Put that file back, "
+        f"{paths.data} holds the data of a node whose identity.json is missing. Restore that file, "
         "or choose another directory with --data."
     )
 
@@ -56,12 +55,12 @@ def _missing_identity(paths: NodePaths) -> PathError:
 def joined_with(paths: NodePaths, token: Token) -> bool:
     """Return whether the directory's member was admitted with this token."""
     try:
-        return paths.token_hash.read_bytes() == _hash_of(token)
+        return paths.token_hash.read_bytes() == _hash_token(token)
     except OSError:
         return False
 
 
-def _hash_of(token: Token) -> bytes:
+def _hash_token(token: Token) -> bytes:
     return hashlib.sha256(token.secret).hexdigest().encode()
 
 
@@ -73,17 +72,17 @@ def create_cluster(
     now: dt.datetime,
     keep_root: Callable[[bytes], None],
 ) -> Identity:
-    """Create a cluster whose first voter lives here; returns who that is.
+    """Create a cluster with this node as its first voter, and return the node's identity.
 
-    `keep_root` is given the root's certificate and key (PEM), of which nothing stays here; when it
-    raises, nobody lives here. Raises PathError or LogCorruptError when a node has lived
-    here.
+    `keep_root` must save the root certificate and key (PEM), because the node does not store the
+    key. If it raises, no node is created. Raises `PathError` or `LogCorruptError` if the directory
+    was used before.
     """
     disk = RealDisk(paths.log)
-    begun = _begun(paths, disk)
-    if begun is None:
-        begun = f"{name}-{hex_digits(6)}", hex_digits(32)
-    identity = Identity(*begun, boot=0, timing=timing)
+    ids = _read_interrupted_ids(paths, disk)
+    if ids is None:
+        ids = f"{name}-{hex_digits(6)}", hex_digits(32)
+    identity = Identity(*ids, boot=0, timing=timing)
     credentials, root = own.create_cluster_credentials(identity.node_id, now)
     keep_root(
         certificates.encode_certificates(root.certificate) + certificates.encode_key(root.key)
@@ -96,18 +95,18 @@ def create_cluster(
     return identity
 
 
-def _begun(paths: NodePaths, disk: RealDisk) -> tuple[str, str] | None:
-    """The node and the incarnation that a founding which was cut short has written down."""
+def _read_interrupted_ids(paths: NodePaths, disk: RealDisk) -> tuple[str, str] | None:
+    """Return the node ID and cluster ID left by an interrupted `create_cluster`, if any."""
     vote = read_vote(disk)
     if vote is None and not storage.is_bootstrapped(disk):
         return None
     if vote is not None and (vote.term, vote.voted_for) == (storage.BOOTSTRAP_TERM, None):
         return vote.node, vote.incarnation
-    raise _missing_identity(paths)
+    raise _missing_identity_error(paths)
 
 
 def build_join_request(paths: NodePaths, token: Token, name: str) -> JoinRequest:
-    """What to ask with; the key is made at the first asking, and kept for the next."""
+    """Build a join request. The private key is generated once and reused for retries."""
     create_directory(paths.tls, 0o700)
     path = paths.tls / own.KEY
     if not path.exists():
@@ -117,35 +116,38 @@ def build_join_request(paths: NodePaths, token: Token, name: str) -> JoinRequest
 
 
 def complete_join(paths: NodePaths, token: Token, reply: JoinReply) -> Identity:
-    """Settle as who a cluster let in. Raises CertificateError when the answer does not fit."""
+    """Store the identity and credentials from a join reply.
+
+    Raises `CertificateError` if the reply does not match the node's key or the token.
+    """
     root = certificates.read_certificates(token.root.encode())[0]
     key = certificates.read_key((paths.tls / own.KEY).read_bytes())
     chain = certificates.read_certificates(reply.chain.encode())
     subject = certificates.read_subject(chain[0])
     if subject != certificates.Subject(reply.node, certificates.fingerprint(key.public_key())):
         raise certificates.CertificateError(
-            "The cluster answered with somebody else's certificate."
+            "The cluster returned a certificate for a different node or key."
         )
     if reply.incarnation != token.incarnation:
         raise certificates.CertificateError(
-            "The token is of another cluster than the one that answered."
+            "The token belongs to another cluster, not the one that responded."
         )
     identity = Identity(reply.node, reply.incarnation, 0, reply.role == "voter", reply.timing)
     own.write(paths.tls, own.Credentials(root, key, chain))
     write_atomically(RealDisk(paths.data), paths.seeds.name, [msgspec.json.encode(reply.voters)])
-    own.write_private_file(paths.token_hash, _hash_of(token))
+    own.write_private_file(paths.token_hash, _hash_token(token))
     prepare_next_boot(paths, identity)
     return identity
 
 
 def load_seeds(paths: NodePaths) -> dict[str, tuple[Place, ...]]:
-    """Where voters were when this node joined; none for its first node. Raises PathError."""
+    """Return the voter addresses saved when the node joined, if any. Raises `PathError`."""
     try:
         return json_decoder(dict[str, tuple[Place, ...]]).decode(paths.seeds.read_bytes())
     except FileNotFoundError:
         return {}
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise PathError(
-            f"{paths.seeds} is damaged ({error}); put it back from a backup, or write "
+            f"{paths.seeds} is damaged ({error}); restore it from a backup, or write "
             '{"VOTER": [["HOST", PORT]]} into it'
         ) from error

@@ -10,6 +10,7 @@ from ringrift.node.lifecycle import intent
 from ringrift.node.lifecycle.recovery import OverlayDisk
 from ringrift.node.raft import storage
 from ringrift.node.runtime.directory import NodePaths, PathError, read_identity
+from ringrift.node.runtime.preflight import require_usable
 
 _FIX = (
     "Check that the disk is mounted and put the missing files back, or use an empty directory "
@@ -36,6 +37,7 @@ def check_identity(paths: NodePaths, *, restarted: bool) -> None:
             f"Not creating a new cluster: {paths.identity} is missing, but the directory holds a "
             f"node's data ({', '.join(remains)}). {_FIX}"
         )
+    require_usable(paths)  # An unreadable directory only appears to be empty.
 
 
 def check_standalone(paths: NodePaths, *, restarted: bool) -> bool:

@@ -127,7 +127,7 @@ class DuplicateCheck:
     clock: Clock
     blocking: BlockingRunner
 
-    async def run(self, pulse: LoopReporter) -> None:
+    async def run(self, reporter: LoopReporter) -> None:
         """Check until cancelled."""
         started_at = self.clock.now()
         here, saved = await self.blocking(self._locations)
@@ -138,7 +138,7 @@ class DuplicateCheck:
         while True:
             joined = has_joined(self.state(), self.node, self.boot)
             reason, advice = await self._diagnose(source, witness, joined=joined)
-            pulse.report(reason=reason, healthy=advice is None, advice=advice)
+            reporter.report(reason=reason, healthy=advice is None, advice=advice)
             if joined and advice is not DUPLICATE and saved != here:
                 await self.blocking(partial(self._save, here))
                 saved = here

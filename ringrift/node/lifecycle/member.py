@@ -1,7 +1,7 @@
-"""Joins the cluster with what this machine can do, then obeys what is wanted of this node.
+"""Register this node's capabilities with the cluster and apply operator requests.
 
-Draining is obeyed by the worker, which looks at the mode before every claim; its deadline is judged
-here. So is a restart: the process ends with the code that its sentinel answers with a start.
+The worker checks the node's mode before every claim. This module tracks the drain deadline and
+handles requests to restart the node or reset its circuit breakers.
 """
 
 import os
@@ -36,51 +36,55 @@ POLL_INTERVAL_S = 1.0
 
 
 def detect_slots(settings: WorkerSettings) -> Slots:
-    """How much may compute here at once."""
+    """Return the job slots that this machine's cores and memory allow."""
     memory = usable_memory().total_bytes
     return plan_slots(usable_cores(), settings.slots, settings.threads_per_slot, memory)
 
 
 def find_gpu_model(
-    found: Sequence[GpuReading], chosen: str | None, finds: Callable[[], bool] = torch_can_use_gpus
+    gpus: Sequence[GpuReading],
+    visible: str | None,
+    cuda_works: Callable[[], bool] = torch_can_use_gpus,
 ) -> tuple[str | None, str]:
-    """The model of the cards that children can compute on here, or None and why there is none.
+    """Return `(GPU model, "")`, or `(None, reason)` if jobs cannot use a GPU.
 
-    `chosen` is what an operator names by `VISIBLE_DEVICES_VARIABLE`, and `finds` asks PyTorch whether it finds any.
+    Args:
+        gpus: The GPUs reported by the driver.
+        visible: The value of `CUDA_VISIBLE_DEVICES`.
+        cuda_works: Returns whether PyTorch can use a GPU.
     """
-    if not found:
-        return None, "none answers"
-    names = select_visible_gpus(found, chosen)
+    if not gpus:
+        return None, "none was detected"
+    names = select_visible_gpus(gpus, visible)
     if not names:
-        return None, f"{VISIBLE_DEVICES_VARIABLE} names none of them"
-    if not finds():
-        return None, "PyTorch cannot use them: see `ringrift doctor`"
-    return next(card.name for card in found if card.matches(names[0])), ""
+        return None, f"{VISIBLE_DEVICES_VARIABLE} selects none of them"
+    if not cuda_works():
+        return None, "PyTorch cannot use them (see `ringrift doctor`)"
+    return next(device.name for device in gpus if device.matches(names[0])), ""
 
 
 def detect_devices(boot: Boot) -> GpuAllocator:
-    """What a node that said this of itself has its children compute on."""
-    there = select_visible_gpus(query_gpus(), os.environ.get(VISIBLE_DEVICES_VARIABLE))
-    return GpuAllocator(there, cuda_available=boot.abilities.gpu is not None)
+    """Return an allocator for the visible GPUs, enabled only if `boot` advertises a GPU."""
+    devices = select_visible_gpus(query_gpus(), os.environ.get(VISIBLE_DEVICES_VARIABLE))
+    return GpuAllocator(devices, cuda_available=boot.abilities.gpu is not None)
 
 
 def node_name(settings: Settings, node_id: str | None = None) -> str:
-    """The name for people: the profile's, the one this node was created or let in under, or the
-    machine's own."""
+    """Return the display name from the profile, the node ID or the host name, in that order."""
     given = "" if node_id is None else node_id.rpartition("-")[0]
     return sanitize_name(settings.node.name or given or socket.gethostname().split(".")[0])
 
 
 def build_boot(settings: Settings, boot: int, reach: Reach) -> Boot:
-    """What the node says of itself when its boot of this number begins.
+    """Build the record that advertises this boot to the cluster.
 
-    To people it says so where its profile wants graphics cards and it has none.
+    Print a warning if the profile expects a GPU but none is usable.
     """
-    gpu, why = find_gpu_model(query_gpus(), os.environ.get(VISIBLE_DEVICES_VARIABLE))
+    gpu, reason = find_gpu_model(query_gpus(), os.environ.get(VISIBLE_DEVICES_VARIABLE))
     if settings.node.gpu and gpu is None:
-        told = f"Profile {settings.profile} is for machines with NVIDIA cards, and here {why}."
-        with suppress(OSError):  # its terminal may be gone
-            print(f"{told} This node works on its processor.", flush=True)
+        warning = f"Profile {settings.profile} expects NVIDIA GPUs, but {reason}."
+        with suppress(OSError):  # the terminal may be closed
+            print(f"{warning} Falling back to the CPU.", flush=True)
     abilities = Abilities(
         kinds=settings.worker.kinds,
         slots=detect_slots(settings.worker).total,
@@ -101,16 +105,19 @@ def build_boot(settings: Settings, boot: int, reach: Reach) -> Boot:
 
 
 class MembershipError(RuntimeError):
-    """The cluster does not take this node, in one sentence."""
+    """The cluster rejected this node's registration."""
 
 
 @dataclass(slots=True)
 class Membership:
-    """Joins, then watches this node's own row.
+    """The background loop that registers this node and watches its member record.
 
-    `timing` is what this boot was started with, `reach()` how this node is reached now, `signs()`
-    whether it can sign certificates. `on_reset(name)` closes a circuit of this
-    node, and all for None. `has_gpu()` is whether one of its graphics cards still works.
+    Attributes:
+        timing: The timing preset that this boot uses.
+        reach: Returns the node's current addresses and reachability.
+        can_sign: Returns whether the node can sign certificates.
+        on_reset: Resets the named circuit breaker, or all breakers for None.
+        has_gpu: Returns whether at least one GPU still works.
     """
 
     join: JoinMember
@@ -124,51 +131,51 @@ class Membership:
     on_reset: Callable[[str | None], None]
     clock: Clock
     has_gpu: Callable[[], bool] = lambda: True
-    _started_with: int | None = None
+    _initial_generation: int | None = None
     _resets: int = 0
-    _drains_since: float | None = None
+    _draining_since: float | None = None
     _leaving: bool = False
 
     @property
     def must_stop_jobs(self) -> bool:
-        """Whether what runs is to be handed in: it drains, and its deadline, if any, has passed."""
+        """Whether the node is draining and its deadline, if any, has passed."""
         row = self.replica.state.members.rows.get(self.join.node)
         if row is None or row.mode != "draining":
             return False
         if row.deadline_s is None:
             return True
-        since = self._drains_since
+        since = self._draining_since
         return since is not None and self.clock.now() - since >= row.deadline_s
 
     @property
     def is_active(self) -> bool:
-        """Whether this node is wanted to work (not before it has joined)."""
+        """Whether the node has registered and may claim work."""
         row = self.replica.state.members.rows.get(self.join.node)
-        return self._started_with is not None and row is not None and row.is_schedulable
+        return self._initial_generation is not None and row is not None and row.is_schedulable
 
-    async def run(self, pulse: LoopReporter) -> None:
-        """Be a member until cancelled."""
-        await self._join(self._life())
-        await self._settle_timing()
+    async def run(self, reporter: LoopReporter) -> None:
+        """Register the node, then apply changes to its member record until cancelled."""
+        await self._join(self._build_boot_record())
+        await self._commit_initial_timing()
         members = self.replica.state.members
-        if self._started_with is None:
-            self._started_with = members.rows[self.join.node].restart_generation
+        if self._initial_generation is None:
+            self._initial_generation = members.rows[self.join.node].restart_generation
             self._resets = members.rows[self.join.node].circuits_generation
         while True:
-            await self._tell_changes()
+            await self._publish_changes()
             row = self.replica.state.members.rows[self.join.node]
             mode = self.replica.state.node_mode(self.join.node)
             if row.mode != "draining":
-                self._drains_since = None
-            elif self._drains_since is None:
-                self._drains_since = self.clock.now()
-            pulse.report({"mode": mode, "restart_generation": row.restart_generation}, mode)
-            if row.restart_generation > self._started_with:
+                self._draining_since = None
+            elif self._draining_since is None:
+                self._draining_since = self.clock.now()
+            reporter.report({"mode": mode, "restart_generation": row.restart_generation}, mode)
+            if row.restart_generation > self._initial_generation:
                 self.on_restart()
             if row.circuits_generation > self._resets:
-                one = row.circuit if row.circuits_generation == self._resets + 1 else UNSET
+                circuit = row.circuit if row.circuits_generation == self._resets + 1 else UNSET
                 self._resets = row.circuits_generation
-                self.on_reset(None if one is UNSET else one)
+                self.on_reset(None if circuit is UNSET else circuit)
             await self.wakeup.wait(POLL_INTERVAL_S)
 
     async def leave(self) -> None:
@@ -181,39 +188,39 @@ class Membership:
         with self.clock.move_on_after(LEAVE_TIMEOUT_S), suppress(ReplicaError, CommandError):
             await self.propose(LeaveCluster(node=node, boot=self.join.life.boot, by=node))
 
-    def _life(self) -> Boot:
-        """What this node says of itself now, as far as the state takes it."""
-        life = msgspec.structs.replace(self.join.life, reach=self.reach())
+    def _build_boot_record(self) -> Boot:
+        """Return the current boot record, omitting fields that the state format lacks."""
+        record = msgspec.structs.replace(self.join.life, reach=self.reach())
         row = self.replica.state.members.rows.get(self.join.node)
         if row is not None and row.ephemeral and row.role == "node":
-            life = msgspec.structs.replace(life, ephemeral=True)
+            record = msgspec.structs.replace(record, ephemeral=True)
         if not self.has_gpu():
-            able = msgspec.structs.replace(life.abilities, gpu=None)
-            life = msgspec.structs.replace(life, abilities=able)
+            without_gpu = msgspec.structs.replace(record.abilities, gpu=None)
+            record = msgspec.structs.replace(record, abilities=without_gpu)
         if self.replica.state.charter.current.format < SAFE_OPERATIONS:
-            life = msgspec.structs.replace(
-                life, instance=UNSET, data=UNSET, port_offset=UNSET, root=UNSET
+            record = msgspec.structs.replace(
+                record, instance=UNSET, data=UNSET, port_offset=UNSET, root=UNSET
             )
         if self.replica.state.charter.current.format < EXIT_REASONS:
-            life = msgspec.structs.replace(life, after=UNSET)
+            record = msgspec.structs.replace(record, after=UNSET)
         if self.replica.state.charter.current.format >= REPLICA_TRACKING:
-            return msgspec.structs.replace(life, signs=self.can_sign())
-        return msgspec.structs.replace(life, ephemeral=UNSET)
+            return msgspec.structs.replace(record, signs=self.can_sign())
+        return msgspec.structs.replace(record, ephemeral=UNSET)
 
-    async def _join(self, life: Boot) -> None:
-        result = (await self.propose(msgspec.structs.replace(self.join, life=life))).result
+    async def _join(self, record: Boot) -> None:
+        result = (await self.propose(msgspec.structs.replace(self.join, life=record))).result
         if isinstance(result, Refused):
             raise MembershipError(result.reason)
 
-    async def _tell_changes(self) -> None:
+    async def _publish_changes(self) -> None:
         """Update this node's record if it changed, or if it expired during a partition."""
-        row, life = self.replica.state.members.rows[self.join.node], self._life()
-        outdated = row.life != life or row.left is not None
-        if outdated and row.boot == life.boot and not self._leaving:
-            await self._join(life)
+        row, record = self.replica.state.members.rows[self.join.node], self._build_boot_record()
+        outdated = row.life != record or row.left is not None
+        if outdated and row.boot == record.boot and not self._leaving:
+            await self._join(record)
 
-    async def _settle_timing(self) -> None:
-        """Have what the cluster was created with agreed on, once: by its first member."""
+    async def _commit_initial_timing(self) -> None:
+        """Commit the timing preset chosen at cluster creation, unless one is already stored."""
         charter = self.replica.state.charter
         if not charter.rows and charter.current.timing != self.timing:
             await self.propose(SetTiming(timing=self.timing, by=self.join.node))

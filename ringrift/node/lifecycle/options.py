@@ -1,4 +1,4 @@
-"""The few arguments that a node and its sentinel take, and the options they mean."""
+"""Parse the command-line options of a node and its sentinel."""
 
 import argparse
 import os
@@ -15,10 +15,13 @@ MAX_PORT = 65_535
 
 @dataclass(frozen=True, slots=True)
 class Options:
-    """How a node was started; a `hidden` one opens neither port nor socket.
+    """A node's startup options.
 
-    `profile` is the name or path that its settings were read by, None where it has none. `after`
-    says how the life before ended, if its sentinel saw that.
+    Attributes:
+        end_with_stdin: Stop when stdin closes, which means that the sentinel has exited.
+        embedded: Run inside another command, without opening a port or socket.
+        profile: The name or path of the profile, or None if the settings were built in code.
+        previous_exit: The sentinel's description of the previous exit; empty on a first start.
     """
 
     settings: Settings
@@ -31,46 +34,48 @@ class Options:
 
 
 def build_parser(program: str) -> argparse.ArgumentParser:
-    """Return the parser of the arguments that both understand."""
-    made = argparse.ArgumentParser(prog=program)
-    made.add_argument("--profile", default="laptop", help="a shipped profile or a path to a .toml")
-    made.add_argument("--data", type=_directory, help="data directory (default: by profile)")
-    made.add_argument("--port-offset", type=int, default=0, help="added to every port")
-    return made
+    """Return a parser for the arguments common to the node and the sentinel."""
+    parser = argparse.ArgumentParser(prog=program)
+    parser.add_argument("--profile", default="laptop", help="built-in profile name or .toml path")
+    parser.add_argument(
+        "--data", type=_parse_directory, help="data directory (default: per profile)"
+    )
+    parser.add_argument("--port-offset", type=int, default=0, help="offset added to every port")
+    return parser
 
 
-def _directory(text: str) -> Path:
+def _parse_directory(text: str) -> Path:
     if not text:
-        raise argparse.ArgumentTypeError("it is empty; give a directory, or leave --data out")
+        raise argparse.ArgumentTypeError("the path is empty; specify a directory or omit --data")
     return Path(text)
 
 
 def parse_node_options(arguments: Sequence[str]) -> Options:
     """Parse the arguments of ``python -m ringrift.node``.
 
-    Raises `SettingsError` or `PathError`; argparse itself ends with code 2 on a wrong argument.
+    Raises `SettingsError` or `PathError`; argparse exits with code 2 on an invalid argument.
     """
-    made = build_parser("python -m ringrift.node")
-    made.add_argument(
-        "--end-with-stdin", action="store_true", help="end when stdin does (for the sentinel)"
+    parser = build_parser("python -m ringrift.node")
+    parser.add_argument(
+        "--end-with-stdin", action="store_true", help="stop when stdin closes (set by the sentinel)"
     )
-    made.add_argument("--after", default="", help="how the life before ended (by the sentinel)")
-    given = made.parse_args(arguments)
-    options = load_options(given, end_with_stdin=given.end_with_stdin)
-    return replace(options, previous_exit=given.after)
+    parser.add_argument("--after", default="", help="previous exit reason (set by the sentinel)")
+    parsed = parser.parse_args(arguments)
+    options = load_options(parsed, end_with_stdin=parsed.end_with_stdin)
+    return replace(options, previous_exit=parsed.after)
 
 
-def load_options(given: argparse.Namespace, *, end_with_stdin: bool) -> Options:
-    """Load the profile and settle the paths."""
-    profile: str = given.profile
-    offset: int = given.port_offset
+def load_options(parsed: argparse.Namespace, *, end_with_stdin: bool) -> Options:
+    """Load the profile, validate the port offset and resolve the data directory."""
+    profile: str = parsed.profile
+    offset: int = parsed.port_offset
     settings = load_settings(profile, os.environ)
     http = settings.http
     highest = max(http.port, http.sentinel_port, http.probe_port, settings.peers.port) + offset
     if offset < 0 or highest > MAX_PORT:
         raise SettingsError(
             f"--port-offset {offset}: the highest port would be {highest}; "
-            f"give a number from 0 to {MAX_PORT - highest + offset}"
+            f"expected a number from 0 to {MAX_PORT - highest + offset}"
         )
-    paths = NodePaths(data_directory(profile, given.data))
+    paths = NodePaths(data_directory(profile, parsed.data))
     return Options(settings, paths, offset, end_with_stdin, profile=profile)

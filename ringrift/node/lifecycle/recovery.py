@@ -1,22 +1,18 @@
-"""Recovers a cluster whose quorum is gone from what is left (docs/recovery.md).
+"""Recover a cluster that has permanently lost its quorum (docs/recovery.md).
 
-    log of a stopped voter ── survey ─┐
-    saved snapshot file ─── backup ───┴─▶ found_next ─▶ become ─▶ identity.json
-    rejoin word ───────────────────────── follow ─────▶ become ─┘
+`recover_cluster` creates a new cluster from a stopped voter's Raft log or a saved snapshot, and
+`rejoin_cluster` moves the other members to it. Both run offline, with the data directory locked by
+the caller. A directory switches to the new cluster ID atomically:
 
-Everything here is off-line: the caller holds the data directory's lock. A directory changes from
-one cluster id to the next at one moment, or not at all:
+    1. Write, sync and verify the new Raft log in `log.draft`.
+    2. Rename `log.draft` to `log.NEW`.
+    3. Replace `identity.json`. This is the commit point.
+    4. Rename `log` to `log.OLD`, which is kept.
+    5. Rename `log.NEW` to `log`.
 
-    1  log.draft            the new log is written, made durable and read back
-    2  log.draft ─▶ log.NEW
-    3  identity.json        replaced: from this moment the directory is of cluster NEW
-    4  log ─▶ log.OLD       kept
-    5  log.NEW ─▶ log
-
-Each step is durable before the next begins. Before 3 the old log is in its place and the old
-identity names it; what lies beside is not looked at. After 3 everything that the new one needs is
-there under names that say whose it is, and `settle`, which every start of a node calls, does 4 and
-5 if a crash kept them from being done.
+Each step is durable before the next begins. Before step 3, the node uses the old log, not the
+staged log. After step 3, `finish_cluster_switch`, which runs on every start, completes any steps
+that a crash interrupted.
 """
 
 import datetime as dt
@@ -56,19 +52,19 @@ from ringrift.wire.raft import NO_SESSION, Entry
 
 DRAFT = "log.draft"
 DAMAGED = "damaged"
-"""Stands for the incarnation of a log whose vote file does not say."""
+"""The placeholder cluster ID of a log whose vote file is missing or corrupt."""
 INDEX_GAP = 1_000_000_000
-"""Entries that the old incarnation may have decided without this log knowing of them.
+"""The number of indexes to skip for entries that the old cluster may have committed elsewhere.
 
-Claims, sessions and promotions are fenced by the index that granted them, so none of the new
-incarnation may have an index that the old one gave to something else.
+Claims, sessions and promotions use their log index as a fencing token, so the new cluster must not
+reuse an index.
 """
 
 
 class OverlayDisk:
-    """A `Disk` whose changes are in memory only, so that a start can be tried on a real log.
+    """A `Disk` that keeps changes in memory, for opening a real Raft log without modifying it.
 
-    Only for what `storage.recovery` does: it cuts tears and removes leftovers, small things both.
+    It is intended for the small repairs made by `Storage.recover`, such as truncating a torn write.
     """
 
     def __init__(self, root: Path) -> None:
@@ -99,7 +95,7 @@ class OverlayDisk:
         self._changed[name] = self.read(name, 0, size)
 
     def fsync(self, name: str) -> None:
-        """Nothing is to be durable."""
+        """Do nothing, because changes are never persisted."""
 
     def rename(self, old: str, new: str) -> None:
         """See `Disk`."""
@@ -110,76 +106,81 @@ class OverlayDisk:
         self._changed[name] = None
 
     def fsync_dir(self) -> None:
-        """Nothing is to be durable."""
+        """Do nothing, because changes are never persisted."""
 
 
-def inactive_log_path(paths: NodePaths, incarnation: str) -> Path:
-    """Where a log of another incarnation than the directory's lies."""
-    return paths.data / f"log.{incarnation}"
+def inactive_log_path(paths: NodePaths, cluster_id: str) -> Path:
+    """Return the path of a staged or retired Raft log for a cluster ID."""
+    return paths.data / f"log.{cluster_id}"
 
 
 def write_log(
-    disk: Disk, incarnation: str, node: str, state: ClusterState, founding: Entry
+    disk: Disk, cluster_id: str, node: str, state: ClusterState, first_entry: Entry
 ) -> None:
-    """Write, into an empty directory, a log that begins with a snapshot and one entry after it."""
-    bootstrap_empty_storage(disk, incarnation, node)
-    storage, _ = Storage.recover(disk, incarnation, node)
-    parts = list(state.snapshot(incarnation))
+    """Write a Raft log containing a snapshot and one entry to an empty directory."""
+    bootstrap_empty_storage(disk, cluster_id, node)
+    storage, _ = Storage.recover(disk, cluster_id, node)
+    parts = list(state.snapshot(cluster_id))
     for number, part in enumerate(parts):
         if not storage.store_chunk(state.index, number, part, final=number == len(parts) - 1):
-            raise DiskFullError(errno.ENOSPC, "no room for the new log")
+            raise DiskFullError(errno.ENOSPC, "not enough disk space for the new Raft log")
     origin = SnapshotMetadata(state.index, state.term, state.voters)
-    storage.write(Ready(1, HardState(founding.term), reset_to=origin, entries=(founding,)))
+    storage.write(Ready(1, HardState(first_entry.term), reset_to=origin, entries=(first_entry,)))
     storage.sync()
     storage.seal()
 
 
-def stage_log(paths: NodePaths, identity: Identity, state: ClusterState, founding: Entry) -> None:
-    """Steps 1 and 2. Raises DiskFullError, or LogCorruptError when what was written reads back
-    otherwise; nothing has changed for the node then."""
+def stage_log(
+    paths: NodePaths, identity: Identity, state: ClusterState, first_entry: Entry
+) -> None:
+    """Write and verify the new Raft log without activating it (steps 1 and 2).
+
+    Raises `DiskFullError`, or `LogCorruptError` if verification fails.
+    """
     draft = paths.data / DRAFT
     shutil.rmtree(draft, ignore_errors=True)
     disk = RealDisk(draft)
-    write_log(disk, identity.incarnation, identity.node_id, state, founding)
+    write_log(disk, identity.incarnation, identity.node_id, state, first_entry)
     disk.close()
-    _, back = Storage.recover(OverlayDisk(draft), identity.incarnation, identity.node_id)
-    if back.state.digest() != state.digest() or back.entries != [founding]:
-        raise LogCorruptError("The new log does not read back as it was written; nothing changed.")
-    _move(draft, inactive_log_path(paths, identity.incarnation))
+    _, reread = Storage.recover(OverlayDisk(draft), identity.incarnation, identity.node_id)
+    if reread.state.digest() != state.digest() or reread.entries != [first_entry]:
+        raise LogCorruptError("The new Raft log failed verification. Nothing was changed.")
+    _rename_durably(draft, inactive_log_path(paths, identity.incarnation))
 
 
 def switch_cluster(paths: NodePaths, identity: Identity) -> None:
-    """Steps 3 to 5: be of this incarnation from now on."""
+    """Commit the new identity and activate its Raft log (steps 3 to 5)."""
     write_identity(paths, identity)
     finish_cluster_switch(paths)
 
 
 def finish_cluster_switch(paths: NodePaths) -> None:
-    """Finish a change of incarnations that a crash cut short; usually there is nothing to do.
+    """Complete an interrupted cluster switch, if there is one.
 
-    A node without a vote has no use for the log of when it had one: it would find that when it
-    votes again, however it came about.
-    The caller holds the directory's lock. Raises PathError when identity.json is damaged.
+    Also delete a former voter's log, which would be stale if the node became a voter again. The
+    caller must hold the directory lock. Raises `PathError` if identity.json is damaged.
     """
     identity = read_identity(paths)
     if identity is None:
         return
-    waiting, held = inactive_log_path(paths, identity.incarnation), _incarnation_in(paths.log)
-    # Without a vote no log is read, but one of an earlier incarnation would be found by the boot
-    # in which this node votes again.
-    leaves = waiting.is_dir() or (held != DAMAGED and not identity.votes)
-    if leaves and held not in (None, identity.incarnation):
-        _move(paths.log, _free(inactive_log_path(paths, held)))
-    if waiting.is_dir() and not paths.log.exists():
-        _move(waiting, paths.log)
-    if not identity.votes and _incarnation_in(paths.log) == identity.incarnation:
+    staged, log_cluster = (
+        inactive_log_path(paths, identity.incarnation),
+        _read_log_cluster_id(paths.log),
+    )
+    # A non-voter ignores an old cluster's log, but would open it after becoming a voter.
+    retire = staged.is_dir() or (log_cluster != DAMAGED and not identity.votes)
+    if retire and log_cluster not in (None, identity.incarnation):
+        _rename_durably(paths.log, _find_unused_path(inactive_log_path(paths, log_cluster)))
+    if staged.is_dir() and not paths.log.exists():
+        _rename_durably(staged, paths.log)
+    if not identity.votes and _read_log_cluster_id(paths.log) == identity.incarnation:
         disk = RealDisk(paths.log)
         delete_log_and_snapshots(disk)
         disk.close()
 
 
-def _incarnation_in(log: Path) -> str | None:
-    """Whose log this is; None when there is none."""
+def _read_log_cluster_id(log: Path) -> str | None:
+    """Return the cluster ID of a Raft log, or None if the log does not exist."""
     if not log.is_dir():
         return None
     try:
@@ -189,8 +190,8 @@ def _incarnation_in(log: Path) -> str | None:
     return DAMAGED if vote is None else vote.incarnation
 
 
-def _free(wanted: Path) -> Path:
-    """The path, or that with a number behind it when it is taken."""
+def _find_unused_path(wanted: Path) -> Path:
+    """Return `wanted`, with a numeric suffix if it already exists."""
     path, number = wanted, 1
     while path.exists():
         number += 1
@@ -198,19 +199,23 @@ def _free(wanted: Path) -> Path:
     return path
 
 
-def _move(old: Path, new: Path) -> None:
+def _rename_durably(old: Path, new: Path) -> None:
     old.rename(new)
     fsync_path(new.parent)
 
 
 class RecoveryError(ValueError):
-    """Why there is nothing to found a new incarnation from; one sentence."""
+    """A recovery or restore cannot proceed. The message is shown to the operator."""
 
 
 @dataclass(frozen=True, slots=True)
 class InitialVoter:
-    """The node that alone decides at first: its id, name, the sha256 of its key if it has one, and
-    whether the operator showed the cluster's root key, so that it need not be known."""
+    """The sole voter of a recovered cluster.
+
+    Attributes:
+        key: The SHA-256 fingerprint of its public key, or None for a standalone node.
+        has_root_key: Whether the operator supplied the root key, which can admit a new node.
+    """
 
     node: str
     name: str
@@ -219,57 +224,56 @@ class InitialVoter:
 
 
 def prepare_recovered_state(
-    state: ClusterState, founder: InitialVoter, old: str, new: str, how: str, now_ms: int
+    state: ClusterState, voter: InitialVoter, old: str, new: str, operation: str, now_ms: int
 ) -> None:
-    """Turn the state of incarnation `old` into the one that `new` begins with; `how` for the audit.
+    """Convert the state of cluster `old`, in place, into the initial state of cluster `new`.
 
-    Raises RecoveryError when the founder cannot be this cluster's voter; the state is spoilt then.
+    `operation` is recorded in the audit log. Raises `RecoveryError` if the node cannot become the
+    voter, in which case the state must be discarded.
     """
     if state.index == 0:
-        raise RecoveryError("There is no decided entry here to go on from.")
-    result = f"incarnation {new} goes on from entry {state.index} of {old}"
+        raise RecoveryError("Cannot recover from an empty Raft log.")
+    result = f"cluster {new} recovered from entry {state.index} of {old}"
     state.index += INDEX_GAP
-    state.voters = (founder.node,)
-    _enter(state, founder)
-    # A token names the incarnation that it lets in to, so none of them lets anybody in any more.
+    state.voters = (voter.node,)
+    _ensure_voter(state, voter)
+    # Join tokens contain the old cluster ID, so they are no longer valid.
     for token in list(state.tokens.rows):
         del state.tokens.rows[token]
-    for key, agreed in list(state.charter.rows.items()):
-        state.charter.rows[key] = replace(agreed, transfer=None)
-    state.audit.record(state.index, AuditLine(now_ms, founder.node, how, result, refused=False))
+    for key, charter in list(state.charter.rows.items()):
+        state.charter.rows[key] = replace(charter, transfer=None)
+    state.audit.record(state.index, AuditLine(now_ms, voter.node, operation, result, refused=False))
 
 
-def build_initial_entry(
-    state: ClusterState, founder: InitialVoter, term: int, now_ms: int
-) -> Entry:
-    """The first entry after the state: it names the only voter, in a term above all known ones."""
+def build_initial_entry(state: ClusterState, voter: InitialVoter, term: int, now_ms: int) -> Entry:
+    """Build the entry that sets the sole voter. `term` must exceed every known term."""
     command = encode_command(ChangeVoters())
-    voters = (founder.node,)
+    voters = (voter.node,)
     return Entry(state.index + 1, term, now_ms, NO_SESSION, 0, command, voters)
 
 
-def _enter(state: ClusterState, founder: InitialVoter) -> None:
-    """See to it that the founder is a member that may vote, known by its key."""
-    members, row = state.members, state.members.rows.get(founder.node)
+def _ensure_voter(state: ClusterState, voter: InitialVoter) -> None:
+    """Ensure that the node is a member with the voter role and a matching key."""
+    members, row = state.members, state.members.rows.get(voter.node)
     if row is None:
-        _admit(state, founder)
+        _admit(state, voter)
     elif row.revoked is not None or row.role not in NODE_ROLES:
-        raise RecoveryError(f"{founder.node} is no node of this cluster (any more).")
-    elif row.key != founder.key:
-        raise RecoveryError(f"The cluster knows {founder.node} by another key than is here.")
+        raise RecoveryError(f"{voter.node} was revoked or is not a node of this cluster.")
+    elif row.key != voter.key:
+        raise RecoveryError(f"The local key does not match the registered key of {voter.node}.")
     elif row.role != "voter":
-        members.change_role(founder.node, "voter")
+        members.change_role(voter.node, "voter")
 
 
-def _admit(state: ClusterState, founder: InitialVoter) -> None:
+def _admit(state: ClusterState, voter: InitialVoter) -> None:
     members = state.members
-    if founder.key is not None and founder.has_root_key:
-        result = members.admit(founder.node, founder.name, "voter", founder.key).result
-    elif founder.key is None and members.is_open:
-        result = members.add(Member(id=founder.node, name=founder.name, role="voter"))
+    if voter.key is not None and voter.has_root_key:
+        result = members.admit(voter.node, voter.name, "voter", voter.key).result
+    elif voter.key is None and members.is_open:
+        result = members.add(Member(id=voter.node, name=voter.name, role="voter"))
     else:
         raise RecoveryError(
-            f"The cluster does not know {founder.node}: restore on a node that it knows, or into "
+            f"{voter.node} is not a member of the cluster. Restore on a member, or into "
             "an empty directory with --root and the root key that `ringrift init` wrote."
         )
     if isinstance(result, Refused):
@@ -278,9 +282,13 @@ def _admit(state: ClusterState, founder: InitialVoter) -> None:
 
 @dataclass(frozen=True, slots=True)
 class LogInspection:
-    """`state` is what all entries of the log make, decided or not: an entry that was acknowledged
-    may be the last of them. `term` is the newest that this voter knew of, `at_ms` the proposer's
-    wall clock at the last entry, None when that is in the snapshot."""
+    """The result of replaying a stopped voter's Raft log.
+
+    Attributes:
+        state: The state after applying every entry, since any entry may have been acknowledged.
+        term: The highest term that the voter has seen.
+        at_ms: The proposer's wall time for the last entry, or None if that entry was compacted.
+    """
 
     data: Path
     identity: Identity
@@ -290,60 +298,60 @@ class LogInspection:
 
     @property
     def last_position(self) -> tuple[int, int]:
-        """Term and index of the last entry: of two voters' logs the higher one holds all that was
-        decided by any majority with both."""
+        """The term and index of the last entry, which order logs as in a Raft election."""
         return self.state.term, self.state.index
 
 
 def inspect_log(paths: NodePaths) -> LogInspection:
-    """Look at a directory whose lock the caller holds.
+    """Replay a voter's Raft log without modifying it. The caller must hold the directory lock.
 
-    Raises PathError, LogCorruptError or RecoveryError, each one sentence.
+    Raises `PathError`, `LogCorruptError` or `RecoveryError`.
     """
     identity = require_identity(paths)
     if not identity.votes:
         raise RecoveryError(
-            f"{identity.node_id} in {paths.data} has no vote and keeps no log; recover on a voter, "
-            "or restore a saved snapshot."
+            f"{identity.node_id} in {paths.data} is not a voter and has no Raft log. Recover on a "
+            "voter, or restore a saved snapshot."
         )
     disk = OverlayDisk(paths.log)
-    _, found = Storage.recover(disk, identity.incarnation, identity.node_id)
-    state, at_ms = found.state, None
-    for entry in found.entries:
+    _, recovered = Storage.recover(disk, identity.incarnation, identity.node_id)
+    state, at_ms = recovered.state, None
+    for entry in recovered.entries:
         try:
             state.apply(entry)
         except CommandError as error:
             raise RecoveryError(f"Entry {entry.index} in {paths.log}: {error}") from error
         at_ms = entry.at_ms or None
-    return LogInspection(paths.data, identity, state, found.hard_state.term, at_ms)
+    return LogInspection(paths.data, identity, state, recovered.hard_state.term, at_ms)
 
 
 def require_identity(paths: NodePaths) -> Identity:
-    """Who lives in a directory; raises RecoveryError where nobody does, PathError on damage."""
+    """Return the identity. Raises `RecoveryError` if it is missing, or `PathError` if damaged."""
     identity = read_identity(paths)
     if identity is None:
-        raise RecoveryError(f"No node lives in {paths.data}; name its directory with --data.")
+        raise RecoveryError(f"No node found in {paths.data}. Specify its directory with --data.")
     return identity
 
 
-def require_newest_log(here: LogInspection, others: list[LogInspection]) -> None:
-    """Raises RecoveryError, naming the directory, when another voter's log reaches further."""
+def require_newest_log(local: LogInspection, others: list[LogInspection]) -> None:
+    """Raise `RecoveryError` if another voter's log is newer or belongs to another cluster."""
     for other in others:
-        if other.identity.incarnation != here.identity.incarnation:
+        if other.identity.incarnation != local.identity.incarnation:
             raise RecoveryError(
-                f"{other.data} is of incarnation {other.identity.incarnation}, not of "
-                f"{here.identity.incarnation}; the two cannot be compared."
+                f"{other.data} belongs to cluster {other.identity.incarnation}, not "
+                f"{local.identity.incarnation}, so the logs cannot be compared."
             )
-    best = max([here, *others], key=lambda each: each.last_position)
-    if best.last_position > here.last_position:
+    best = max([local, *others], key=lambda each: each.last_position)
+    if best.last_position > local.last_position:
         raise RecoveryError(
-            f"{best.data} reaches further: entry {best.state.index} of term {best.state.term}, and "
-            f"{here.data} only entry {here.state.index} of term {here.state.term}; recover there."
+            f"{best.data} has a newer log (entry {best.state.index}, term {best.state.term}) than "
+            f"{local.data} (entry {local.state.index}, term {local.state.term}). "
+            "Recover from the newer log."
         )
 
 
 def read_root(pem: bytes) -> certificates.Authority:
-    """The root in a file that `ringrift init` wrote; raises CertificateError."""
+    """Parse the root key file written by `ringrift init`. Raises `CertificateError`."""
     root = certificates.Authority(
         certificates.read_key(pem), certificates.read_certificates(pem)[0]
     )
@@ -357,18 +365,20 @@ def read_root(pem: bytes) -> certificates.Authority:
 def renew_expired_certificate(
     paths: NodePaths, root: certificates.Authority, now: dt.datetime
 ) -> bool:
-    """Give whoever lives in a directory a new certificate if its own is not good any more.
+    """Reissue an expired certificate with the root key, and return whether that was necessary.
 
-    Without one no other node can be asked to renew it. Returns whether there was need. Raises
-    PathError, CertificateError or RecoveryError.
+    A node with an expired certificate cannot connect to a peer to renew it. Raises `PathError`,
+    `CertificateError` or `RecoveryError`.
     """
-    identity, mine = require_identity(paths), own.read(paths.tls)
-    if mine is None or root.certificate != mine.root:
-        return False  # `authorize` says what is wrong
-    if all(certificates.is_valid_at(certificate, now) for certificate in mine.chain):
+    identity, credentials = require_identity(paths), own.read(paths.tls)
+    if credentials is None or root.certificate != credentials.root:
+        return False  # `authorize_signer` reports the error
+    if all(certificates.is_valid_at(certificate, now) for certificate in credentials.chain):
         return False
     signer = certificates.new_signer(root, identity.node_id, now)
-    new = certificates.issue_certificate(signer, identity.node_id, mine.key.public_key(), now)
+    new = certificates.issue_certificate(
+        signer, identity.node_id, credentials.key.public_key(), now
+    )
     own.write_private_file(
         paths.tls / own.CHAIN, certificates.encode_certificates(new, signer.certificate)
     )
@@ -378,24 +388,27 @@ def renew_expired_certificate(
 def authorize_signer(
     paths: NodePaths, root: certificates.Authority, now: dt.datetime
 ) -> tuple[bool, dt.datetime]:
-    """Let the voter of a directory sign certificates, whether it runs or not.
+    """Issue a signing certificate to a running or stopped voter.
 
-    Returns whether anything changed, and until when it may sign. A right that is still good for a
-    third of its life is kept. Raises PathError, CertificateError or RecoveryError.
+    An existing certificate is kept if a third of its lifetime remains. Raises `PathError`,
+    `CertificateError` or `RecoveryError`.
+
+    Returns:
+        Whether a certificate was issued, and when the signing certificate expires.
     """
-    identity, mine = require_identity(paths), own.read(paths.tls)
-    if mine is None:
-        raise RecoveryError(
-            f"The node in {paths.data} is a cluster of its own: nobody can join it."
-        )
+    identity, credentials = require_identity(paths), own.read(paths.tls)
+    if credentials is None:
+        raise RecoveryError(f"The node in {paths.data} is standalone and cannot admit other nodes.")
     if not identity.votes:
-        raise RecoveryError(f"{identity.node_id} is no voter, and only voters let others in.")
-    if root.certificate != mine.root:
-        raise RecoveryError("The root key is that of another cluster.")
-    if mine.signer is not None and not certificates.is_renewal_due(mine.signer.certificate, now):
-        return False, mine.signer.certificate.not_valid_after_utc
+        raise RecoveryError(f"{identity.node_id} is not a voter. Only voters can admit members.")
+    if root.certificate != credentials.root:
+        raise RecoveryError("The root key belongs to another cluster.")
+    if credentials.signer is not None and not certificates.is_renewal_due(
+        credentials.signer.certificate, now
+    ):
+        return False, credentials.signer.certificate.not_valid_after_utc
     signer = certificates.new_signer(root, identity.node_id, now)
-    # Without its certificate a signer's key is not looked at: a crash leaves no wrong pair.
+    # A key without a certificate is ignored, so a crash cannot leave a mismatched pair.
     (paths.tls / own.SIGNER).unlink(missing_ok=True)
     own.write_private_file(paths.tls / own.SIGNER_KEY, certificates.encode_key(signer.key))
     own.write_private_file(
@@ -406,9 +419,9 @@ def authorize_signer(
 
 @dataclass(frozen=True, slots=True)
 class RecoverySource:
-    """What a new incarnation is created from: the state of `old`, and the newest term known of it.
+    """The state and highest known term of cluster `old`, read from a Raft log or snapshot.
 
-    It `is` read from a log or a snapshot; the founding uses its state up.
+    Recovery modifies `state` in place, so a source can be used only once.
     """
 
     operation: Literal["operator recover", "operator snapshot restore"]
@@ -419,9 +432,12 @@ class RecoverySource:
 
 @dataclass(frozen=True, slots=True)
 class RecoveryTarget:
-    """Who founds: the directory's identity, and its credentials unless it is a cluster of its own.
+    """The node that becomes the recovered cluster's first voter.
 
-    `vouched` tells that the operator showed the root key, `is_new` that nobody lived there before.
+    Attributes:
+        credentials: Its key and certificates, or None for a standalone node.
+        has_root_key: Whether the operator supplied the root key.
+        is_new: Whether the recovery creates this node.
     """
 
     paths: NodePaths
@@ -432,47 +448,49 @@ class RecoveryTarget:
 
 
 def build_rejoin(
-    basis: RecoverySource, settler: RecoveryTarget, at: Sequence[Place], new: str
+    source: RecoverySource, target: RecoveryTarget, at: Sequence[Place], new: str
 ) -> RejoinToken | None:
     """Return what other members need to join cluster `new`, or None if there are no others.
 
     Raises `RecoveryError` if the new voter's address is needed but unknown.
     """
-    state, node = basis.state, settler.identity.node_id
-    if settler.credentials is None or len(list(state.members.nodes())) <= 1:
+    state, node = source.state, target.identity.node_id
+    if target.credentials is None or len(list(state.members.nodes())) <= 1:
         return None
-    root = certificates.root_fingerprint(settler.credentials.root)
+    root = certificates.root_fingerprint(target.credentials.root)
     return RejoinToken(
-        new, basis.old, state.term, state.index, root, {node: _places(state, node, at)}
+        new, source.old, state.term, state.index, root, {node: _resolve_addresses(state, node, at)}
     )
 
 
 def recover_cluster(
-    basis: RecoverySource, settler: RecoveryTarget, at: Sequence[Place], new: str, now_ms: int
+    source: RecoverySource, target: RecoveryTarget, at: Sequence[Place], new: str, now_ms: int
 ) -> RejoinToken | None:
-    """Make the directory that of the only voter of incarnation `new`, at one moment or not at all.
+    """Atomically make the target node the sole voter of cluster `new`.
 
-    `at` is where the others reach it, in place of what the state says. Returns what they need to
-    follow, None when there are none. Raises RecoveryError, LogCorruptError or DiskFullError, each
-    with nothing changed.
+    `at` overrides the node's recorded addresses. Raises `RecoveryError`, `LogCorruptError` or
+    `DiskFullError`, leaving the old cluster unchanged.
+
+    Returns:
+        The rejoin token for the other members, or None if there are no others.
     """
-    me, state, credentials = settler.identity, basis.state, settler.credentials
-    rejoin = build_rejoin(basis, settler, at, new)
+    me, state, credentials = target.identity, source.state, target.credentials
+    rejoin = build_rejoin(source, target, at, new)
     key = None if credentials is None else credentials.subject.fingerprint
-    founder = InitialVoter(
-        me.node_id, me.node_id.rpartition("-")[0] or me.node_id, key, settler.has_root_key
+    voter = InitialVoter(
+        me.node_id, me.node_id.rpartition("-")[0] or me.node_id, key, target.has_root_key
     )
-    prepare_recovered_state(state, founder, basis.old, new, basis.operation, now_ms)
+    prepare_recovered_state(state, voter, source.old, new, source.operation, now_ms)
     if state.members.is_open:
         _revoke_predecessors(state, me.node_id, now_ms)
-    # A directory put back from a copy may have counted fewer boots than the cluster has seen.
+    # A directory restored from a copy may have a lower boot counter than the cluster recorded.
     boot = max(me.boot, state.members.rows[me.node_id].boot)
     identity = replace(me, incarnation=new, boot=boot, votes=True)
-    term = max(basis.term, state.term) + 1
-    if settler.is_new and credentials is not None:
-        own.write(settler.paths.tls, credentials)
-    stage_log(settler.paths, identity, state, build_initial_entry(state, founder, term, now_ms))
-    switch_cluster(settler.paths, identity)
+    term = max(source.term, state.term) + 1
+    if target.is_new and credentials is not None:
+        own.write(target.paths.tls, credentials)
+    stage_log(target.paths, identity, state, build_initial_entry(state, voter, term, now_ms))
+    switch_cluster(target.paths, identity)
     return rejoin
 
 
@@ -485,45 +503,47 @@ def _revoke_predecessors(state: ClusterState, node: str, now_ms: int) -> None:
             revoke_member(tables, RevokeMember(member=row.id, by=node), position)
 
 
-def _places(state: ClusterState, node: str, at: Sequence[Place]) -> tuple[Place, ...]:
+def _resolve_addresses(state: ClusterState, node: str, at: Sequence[Place]) -> tuple[Place, ...]:
     row = state.members.rows.get(node)
     known = () if row is None else row.reach.addresses
-    places = tuple(at) or known
-    if not places:
+    addresses = tuple(at) or known
+    if not addresses:
         raise RecoveryError(
             f"The other members need an address for {node}. Pass it with --at HOST:PORT."
         )
-    return places[:8]
+    return addresses[:8]
 
 
 def check_rejoin(paths: NodePaths, rejoin: RejoinToken, *, lose_newer: bool) -> Identity | None:
-    """Who lives here, None when it follows already.
+    """Return the identity of a node that can rejoin, or None if it has already rejoined.
 
-    Raises PathError, CertificateError or RecoveryError when it cannot, or when its own log reaches
-    further than the new incarnation does, unless `losing` allows for that.
+    Raises `PathError`, `CertificateError` or `RecoveryError` if the node cannot rejoin. A Raft log
+    that is newer than the recovered log is an error unless `lose_newer` is set.
     """
-    identity, mine = require_identity(paths), own.read(paths.tls)
-    if mine is None or certificates.root_fingerprint(mine.root) != rejoin.root:
-        raise RecoveryError(f"The node in {paths.data} is not of the cluster that this word is of.")
+    identity, credentials = require_identity(paths), own.read(paths.tls)
+    if credentials is None or certificates.root_fingerprint(credentials.root) != rejoin.root:
+        raise RecoveryError(f"The node in {paths.data} is not in the rejoin token's cluster.")
     if identity.incarnation == rejoin.new:
         return None
     if identity.node_id in rejoin.voters:
-        raise RecoveryError(f"The word is of {identity.node_id}'s own recovery; run it elsewhere.")
+        raise RecoveryError(
+            f"{identity.node_id} created this rejoin token. Use it on the other members."
+        )
     if identity.votes and identity.incarnation == rejoin.old and not lose_newer:
-        here = inspect_log(paths)
-        if here.last_position > (rejoin.term, rejoin.index):
+        local = inspect_log(paths)
+        if local.last_position > (rejoin.term, rejoin.index):
             raise RecoveryError(
-                f"{paths.data} reaches further, entry {here.state.index} of term "
-                f"{here.state.term}, than the new incarnation, which went on from entry "
-                f"{rejoin.index} of term {rejoin.term}: recover here instead, or accept the loss "
-                "with --lose-newer."
+                f"{paths.data} has a newer log (entry {local.state.index}, term "
+                f"{local.state.term}) than the recovered cluster (entry {rejoin.index}, term "
+                f"{rejoin.term}). Recover from this directory instead, or discard its newer "
+                "entries with --lose-newer."
             )
     return identity
 
 
 def rejoin_cluster(paths: NodePaths, identity: Identity, rejoin: RejoinToken) -> None:
-    """Change over; the caller holds the lock. A crash leaves either the old or the new."""
-    # Old places stay: should the change be cut short here, the old cluster is still found.
+    """Atomically switch to the recovered cluster. The caller must hold the directory lock."""
+    # Keep the old addresses, so that the old cluster is still reachable after a crash here.
     seeds = {**load_seeds(paths), **rejoin.voters}
     write_atomically(RealDisk(paths.data), paths.seeds.name, [msgspec.json.encode(seeds)])
     switch_cluster(paths, replace(identity, incarnation=rejoin.new, votes=False))

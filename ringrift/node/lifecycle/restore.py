@@ -65,7 +65,7 @@ class RestoreOptions:
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """A validated restore. Committing it consumes the state in `basis`."""
+    """A validated restore. Committing it consumes the state in `source`."""
 
     source: RecoverySource
     target: RecoveryTarget
@@ -93,12 +93,12 @@ def plan_restore(
     check_root(snapshot, options.root)
     identity = None if options.replace else read_identity(paths)
     if identity is None:
-        settler = _new_node(paths, snapshot, options, now)
+        target = _new_node(paths, snapshot, options, now)
     else:
-        settler = _existing_node(paths, identity, snapshot, options.root)
-    basis = RecoverySource("operator snapshot restore", snapshot.incarnation, state, state.term)
-    rejoin = build_rejoin(basis, settler, options.addresses, cluster)
-    return Plan(basis, settler, options, cluster, None if rejoin is None else write_rejoin(rejoin))
+        target = _existing_node(paths, identity, snapshot, options.root)
+    source = RecoverySource("operator snapshot restore", snapshot.incarnation, state, state.term)
+    rejoin = build_rejoin(source, target, options.addresses, cluster)
+    return Plan(source, target, options, cluster, None if rejoin is None else write_rejoin(rejoin))
 
 
 def check_root(snapshot: Snapshot, root: certificates.Authority | None) -> None:

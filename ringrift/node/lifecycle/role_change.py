@@ -1,8 +1,7 @@
-"""Restarts this node when the cluster changed its vote or timing, or when its state diverged.
+"""Restart the node when its voting role or timing preset changes, or when its state diverges.
 
-A boot starts with the vote and the timing that were last agreed on, before it can ask anybody. A
-node reads the log again in each boot, and so passes through all that was agreed on once: before it
-goes by that, it asks what is decided by now.
+A node starts with the last role and timing that it saved. Replaying the Raft log passes through
+outdated values, so the node catches up to the leader's commit index before acting on a change.
 """
 
 import random
@@ -27,7 +26,7 @@ from ringrift.wire.views import Advice, FixStep, MetricValue
 
 POLL_INTERVAL_S = 1.0
 CATCH_UP_TIMEOUT_S = 10.0
-"""After which a node that asked what is decided by now, and hears nothing, will hear no more."""
+"""The time without new entries after which a node stops waiting to catch up."""
 STAGGER_S = 10.0
 """Non-voters restart within this time after a timing change."""
 VOTER_TURN_S = 20.0
@@ -36,33 +35,35 @@ COMPARE_INTERVAL_S = 2.0
 
 
 def desired_identity(identity: Identity, state: ClusterState) -> Identity:
-    """What the next boot is to start with; the same as this one as long as nothing changed."""
+    """Return `identity` updated with the voting role and timing from the cluster state."""
     votes, timing = identity.votes, identity.timing
     row = state.members.rows.get(identity.node_id)
     if row is not None and row.revoked is None:
-        # A voter that lost its role goes on until the others have named voters without it.
+        # A demoted voter keeps voting until it is removed from the Raft configuration.
         votes = row.role == "voter" or (votes and identity.node_id in state.voters)
     if state.charter.rows:
         timing = state.charter.current.timing
     return msgspec.structs.replace(identity, votes=votes, timing=timing)
 
 
-def prepare_next_boot(paths: NodePaths, agreed: Identity) -> None:
-    """Have the next boot start with what is agreed, durably. Blocks."""
-    if agreed.votes:
+def prepare_next_boot(paths: NodePaths, desired: Identity) -> None:
+    """Durably save the identity, creating an empty Raft log for a new voter. Blocks."""
+    if desired.votes:
         disk = RealDisk(paths.log)
         if not storage.is_bootstrapped(disk):
-            storage.bootstrap_empty_storage(disk, agreed.incarnation, agreed.node_id)
+            storage.bootstrap_empty_storage(disk, desired.incarnation, desired.node_id)
         disk.close()
-    write_identity(paths, agreed)
+    write_identity(paths, desired)
 
 
 @dataclass(slots=True)
 class RoleChange:
-    """Has the node restart (`restart(agreed)`) once the cluster agreed on another role of it.
+    """The background loop that restarts the node after a change to its voting role or timing.
 
-    `barrier` asks the leader up to which entry all is decided; `damage` says what is wrong with the
-    log of a voter that goes without its vote, if it does.
+    Attributes:
+        barrier: Returns the leader's commit index.
+        restart: Saves the given identity and restarts the node.
+        log_error: The Raft log error that forced a voter to start as an observer, if any.
     """
 
     identity: Identity
@@ -73,31 +74,34 @@ class RoleChange:
     clock: Clock
     log_error: str = ""
 
-    async def run(self, pulse: LoopReporter) -> None:
-        """Compare until cancelled."""
+    async def run(self, reporter: LoopReporter) -> None:
+        """Watch for role and timing changes until cancelled."""
         me, before, since = self.identity, -1, self.clock.now()
         advice = _damaged_log_advice(me.node_id)
         while True:
             state = self.replica.state
-            agreed, index = desired_identity(me, state), state.index
+            desired, index = desired_identity(me, state), state.index
             since = since if index == before else self.clock.now()
-            pulse.report(
-                {"timing": me.timing}, self._report(), healthy=not self.log_error, advice=advice
+            reporter.report(
+                {"timing": me.timing},
+                self._format_status(),
+                healthy=not self.log_error,
+                advice=advice,
             )
-            if agreed != me:
-                # Where this node's own vote is what is missing, nobody may lead to be asked: it
-                # goes by what it has been sent, once nothing more comes.
-                lacks_vote = agreed.votes and not me.votes
-                silent = self.clock.now() - since >= CATCH_UP_TIMEOUT_S
-                settled = await self._catch_up() or (lacks_vote and silent)
-                if settled and desired_identity(me, self.replica.state) == agreed:
-                    if agreed.timing != me.timing:
-                        await self._await_turn(pulse)
-                    await self.restart(agreed)
+            if desired != me:
+                # Electing a leader may require this node's vote. In that case, act on the local
+                # state once entries stop arriving.
+                lacks_vote = desired.votes and not me.votes
+                timed_out = self.clock.now() - since >= CATCH_UP_TIMEOUT_S
+                caught_up = await self._catch_up() or (lacks_vote and timed_out)
+                if caught_up and desired_identity(me, self.replica.state) == desired:
+                    if desired.timing != me.timing:
+                        await self._await_turn(reporter)
+                    await self.restart(desired)
             before = index
             await self.wakeup.wait(POLL_INTERVAL_S)
 
-    async def _await_turn(self, pulse: LoopReporter) -> None:
+    async def _await_turn(self, reporter: LoopReporter) -> None:
         """Delay a restart for a new timing. Voters restart in ID order, which keeps the quorum."""
         me, state = self.identity.node_id, self.replica.state
         earlier = {
@@ -111,12 +115,11 @@ class RoleChange:
             while not earlier or any(
                 earlier.get(row.id) == row.boot for row in self.replica.state.members.nodes()
             ):
-                pulse.report(reason="waiting to restart with the new timing")
+                reporter.report(reason="waiting to restart with the new timing")
                 await self.clock.sleep(POLL_INTERVAL_S)
 
     async def _catch_up(self) -> bool:
-        """Wait until the state holds all that is decided by now, or all that this node will be
-        sent; False when nobody could be asked."""
+        """Wait until committed entries are applied or stop arriving; return False if leaderless."""
         try:
             index = await self.barrier()
         except (NotLeaderError, OutcomeUnknownError):
@@ -124,16 +127,17 @@ class RoleChange:
         while (applied := self.replica.applied_index) < index:
             with self.clock.move_on_after(CATCH_UP_TIMEOUT_S):
                 await self.replica.feed(applied).wait_for_entries()
-            # Nobody sends a voter anything once the others have named voters without it.
+            # A voter receives no entries after it is removed from the Raft configuration.
             if self.replica.applied_index == applied:
                 break
         return True
 
-    def _report(self) -> str:
+    def _format_status(self) -> str:
         if self.log_error:
-            return f"without its vote: {self.log_error} Better, {resync_instructions(self.identity.node_id)}"
-        votes = "with a vote" if self.identity.votes else "without a vote"
-        return f"{votes}, {self.identity.timing} timing"
+            fix = resync_instructions(self.identity.node_id)
+            return f"not voting: {self.log_error} Recommended fix: {fix}"
+        role = "voter" if self.identity.votes else "non-voter"
+        return f"{role}, {self.identity.timing} timing"
 
 
 def _damaged_log_advice(node: str) -> Advice:
@@ -150,16 +154,18 @@ def _damaged_log_advice(node: str) -> Advice:
 
 
 def resync_instructions(node: str) -> str:
-    """How a voter that cannot trust what it has is sent all of it again."""
-    return f"make {node} a node, and then a voter again (ringrift operator role)"
+    """Return instructions for making a voter download the cluster state again."""
+    return f"run `ringrift operator role {node} node`, then `ringrift operator role {node} voter`"
 
 
 class StateDivergence:
-    """Keeps a node whose state is not the voters' from acting by it.
+    """The background loop that quarantines a node whose state differs from the voters' state.
 
-    `reason` says why it takes on no work; empty while its state is like the others'. An observer
-    restarts and takes the voters' state. A voter hands leadership over; its log is right, but
-    whether its snapshots are is not known, so it is left to the operator, who reads what to do.
+    An observer restarts and downloads the state again. A voter transfers leadership and waits for
+    an operator, because its snapshots may be wrong even though its log is correct.
+
+    Attributes:
+        reason: Why the node must not claim work. Empty unless its state has diverged.
     """
 
     def __init__(
@@ -171,54 +177,56 @@ class StateDivergence:
     ) -> None:
         self._me, self._replica, self._soft_states = me, replica, soft_states
         self._clock = clock
-        self._agreement = DivergenceDetector(me)
+        self._detector = DivergenceDetector(me)
         self.reason = ""
 
-    async def run(self, pulse: LoopReporter, restart: Callable[[str], None]) -> None:
-        """Compare until cancelled; `restart` ends the process to be started again, for a reason."""
-        pulse.ready("no two copies to compare yet")
+    async def run(self, reporter: LoopReporter, restart: Callable[[str], None]) -> None:
+        """Compare state digests until cancelled. `restart(reason)` restarts the process."""
+        reporter.ready("no peer digests to compare yet")
         while True:
-            found = self._compare()
-            at = found.diverged.get(self._me)
-            self.reason = "" if at is None else f"its state is not the voters' at entry {at}"
-            figures: dict[str, MetricValue] = {
-                "entry": found.index,
-                "equal": found.equal,
-                "odd": len(found.diverged),
+            result = self._compare()
+            at = result.diverged.get(self._me)
+            self.reason = "" if at is None else f"state diverged from the voters at entry {at}"
+            metrics: dict[str, MetricValue] = {
+                "entry": result.index,
+                "equal": result.equal,
+                "odd": len(result.diverged),
             }
-            pulse.report(
-                figures, self._report(found), healthy=not found.diverged and found.split is None
+            reporter.report(
+                metrics,
+                self._format_status(result),
+                healthy=not result.diverged and result.split is None,
             )
             if at is not None:
-                await self._withdraw(found, restart)
+                await self._quarantine(result, restart)
             await self._clock.sleep(COMPARE_INTERVAL_S)
 
     def _compare(self) -> DivergenceReport:
-        for node, kept in self._soft_states().items():
-            if kept.state.mark is not None and node != self._me:
-                self._agreement.record(node, kept.boot, kept.state.mark)
+        for node, record in self._soft_states().items():
+            if record.state.mark is not None and node != self._me:
+                self._detector.record(node, record.boot, record.state.mark)
         state = self._replica.state
-        return self._agreement.compare(state.marks, state.members.rows, state.voters)
+        return self._detector.compare(state.marks, state.members.rows, state.voters)
 
-    def _report(self, found: DivergenceReport) -> str:
+    def _format_status(self, result: DivergenceReport) -> str:
         if self.reason:
             observes = isinstance(self._replica, Observer)
             return self.reason if observes else f"{self.reason}; {resync_instructions(self._me)}"
-        if found.diverged:
-            return f"not the voters' state: {', '.join(sorted(found.diverged))}"
-        if found.split is not None:
-            return f"copies differ at entry {found.split}, and most voters hold no one of them"
-        if not found.index:
-            return "no two copies to compare yet"
-        return f"equal with {found.equal} others at entry {found.index}"
+        if result.diverged:
+            return f"nodes with diverged state: {', '.join(sorted(result.diverged))}"
+        if result.split is not None:
+            return f"states differ at entry {result.split}, and no majority of voters agrees"
+        if not result.index:
+            return "no peer digests to compare yet"
+        return f"state matches {result.equal} peer(s) at entry {result.index}"
 
-    async def _withdraw(self, found: DivergenceReport, restart: Callable[[str], None]) -> None:
+    async def _quarantine(self, result: DivergenceReport, restart: Callable[[str], None]) -> None:
         if isinstance(self._replica, Observer):
             restart(self.reason)
             return
-        for heir in self._replica.voters:
-            if heir not in found.diverged and self._replica.leader_id == self._me:
+        for successor in self._replica.voters:
+            if successor not in result.diverged and self._replica.leader_id == self._me:
                 try:
-                    await self._replica.transfer_leadership(heir)
+                    await self._replica.transfer_leadership(successor)
                 except (ChangeRefusedError, NotLeaderError):
                     continue

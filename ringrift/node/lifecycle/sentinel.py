@@ -1,8 +1,8 @@
-"""Keeps a node alive, and says on a port of its own how the installation is.
+"""Supervise a node process and report its status on a separate port.
 
-The sentinel starts ``python -m ringrift.node`` in a process group of its own, holds the node's
-stdin (whose end takes the node along), asks it how it is, ends it when it hangs, and starts it
-again when it fails. Signals to the sentinel become a gentle stop of the node.
+The sentinel starts ``python -m ringrift.node`` in a new process group, probes it, kills it if it
+hangs and restarts it if it fails. SIGINT and SIGTERM stop the node gracefully. The sentinel holds
+the node's stdin open, so the node also stops if the sentinel dies.
 """
 
 import os
@@ -42,7 +42,7 @@ from ringrift.node.runtime.log_files import OUTPUT_LOG, OutputLog
 from ringrift.node.runtime.loops import RestartPolicy
 from ringrift.node.runtime.preflight import SENTINEL_LOG, describe_os_error, require_usable
 from ringrift.node.runtime.profile import absolute_profile, load_settings
-from ringrift.node.runtime.reporting import logging_to, print_error
+from ringrift.node.runtime.reporting import logging_to, print_error, print_warning
 from ringrift.node.runtime.settings import SettingsError
 from ringrift.node.runtime.variables import variable_warnings
 from ringrift.processes import PYTHON, existing_cwd
@@ -55,40 +55,40 @@ PROBE_TIMEOUT_S = 5.0
 PROFILE_RETRY_S = 30.0
 """Retry a start this often even with an invalid profile, which newer code may accept."""
 STOP_SLACK_S = 30.0
-"""Beyond the children's grace, before a node that was asked to stop is killed."""
+"""The time, in addition to the jobs' grace period, before a stopping node is killed."""
 
 
 class ProbeError(Exception):
-    """The node did not answer as a node does; one sentence."""
+    """The node did not return a valid HTTP response."""
 
 
 async def get(port: int, path: str, timeout_s: float) -> bytes:
-    """Return the body of a 200 answer of 127.0.0.1:`port`. Raises `ProbeError`."""
+    """Send a GET request to a loopback port and return the body. Raises `ProbeError`."""
     try:
         with trio.fail_after(timeout_s):
-            answer = await _exchange(port, path)
+            response = await _send_request(port, path)
     except trio.TooSlowError as error:
-        raise ProbeError(f"no answer within {timeout_s:g} s") from error
+        raise ProbeError(f"no response within {timeout_s:g} s") from error
     except (OSError, trio.BrokenResourceError) as error:
-        raise ProbeError(f"no connection: {error}") from error
-    head, _, body = answer.partition(b"\r\n\r\n")
+        raise ProbeError(f"connection failed: {error}") from error
+    head, _, body = response.partition(b"\r\n\r\n")
     status = head.split(b" ", 2)[1:2]
     if status != [b"200"]:
-        raise ProbeError(f"answered {head[:60].decode('latin-1').splitlines()[:1]}")
+        raise ProbeError(f"unexpected response {head[:60].decode('latin-1').splitlines()[:1]}")
     return body
 
 
-async def _exchange(port: int, path: str) -> bytes:
-    # HTTP/1.0: the answer ends with the connection and is never chunked.
+async def _send_request(port: int, path: str) -> bytes:
+    # HTTP/1.0: the response ends with the connection and is never chunked.
     request = f"GET {path} HTTP/1.0\r\nHost: localhost:{port}\r\n\r\n".encode()
-    answer = bytearray()
+    response = bytearray()
     async with await trio.open_tcp_stream("127.0.0.1", port) as stream:
         await stream.send_all(request)
         async for chunk in stream:
-            answer += chunk
-            if len(answer) > MAX_RESPONSE_BYTES:
-                raise ProbeError("the answer is too long")
-    return bytes(answer)
+            response += chunk
+            if len(response) > MAX_RESPONSE_BYTES:
+                raise ProbeError("the response is too long")
+    return bytes(response)
 
 
 log: structlog.stdlib.BoundLogger = structlog.get_logger("sentinel")
@@ -101,25 +101,24 @@ class _Liveness(msgspec.Struct):
     pid: int
 
 
-def node_environment(own: Mapping[str, str], paths: NodePaths) -> dict[str, str]:
-    """Return the environment of a node: its numpy, which fits ratings, keeps to one thread.
+def node_environment(inherited: Mapping[str, str], paths: NodePaths) -> dict[str, str]:
+    """Return the node's environment, with NumPy limited to one thread for rating calculations.
 
-    The cores belong to the children, which set these for themselves; the threads of a linear
-    algebra library that wait for each other beside busy children take many times as long as one.
-    A user without a home has its caches in the data directory.
+    Jobs occupy the cores and set their own limits. Multithreaded BLAS on busy cores is many times
+    slower than one thread. Caches move to the data directory if the user has no home directory.
     """
     threads = dict.fromkeys(("OPENBLAS_NUM_THREADS", "OMP_NUM_THREADS", "MKL_NUM_THREADS"), "1")
-    environment = build_cache_environment(own, paths.cache) | threads
-    if search_path := own.get("PYTHONPATH"):  # Jobs run in other directories.
+    environment = build_cache_environment(inherited, paths.cache) | threads
+    if search_path := inherited.get("PYTHONPATH"):  # Jobs run in other directories.
         entries = (str(existing_cwd() / entry) for entry in search_path.split(os.pathsep) if entry)
         environment["PYTHONPATH"] = os.pathsep.join(entries)
     return environment
 
 
 class Sentinel:
-    """Keeps one node; `run` returns the exit code.
+    """The supervisor of one node process.
 
-    Its clock stands still while the machine sleeps: a node that slept too was not silent.
+    `clock` must exclude system sleep, so that a suspended node is not mistaken for a hung node.
     """
 
     def __init__(self, options: Options, arguments: Sequence[str], clock: Clock) -> None:
@@ -133,15 +132,15 @@ class Sentinel:
                 self._arguments += [option, value]
         self._environment = node_environment(os.environ, options.paths)
         self._profile_error: str | None = None
-        self._answers = False
+        self._responsive = False
         self._clock = clock
-        self._keeper = RestartTracker(RestartPolicy(), random.Random(secrets.randbits(64)))
+        self._tracker = RestartTracker(RestartPolicy(), random.Random(secrets.randbits(64)))
         self._process: trio.Process | None = None
         self._status: StatusView | None = None
         self._stop = trio.Event()
 
     async def run(self) -> int:
-        """Keep the node until a signal, or its own exit, says that it is enough."""
+        """Supervise the node until a signal or a final exit, and return the exit code."""
         http = self._options.settings.http
         app = build_app(
             [Route("/status", self._show_status), Route("/health", self._show_health)],
@@ -150,22 +149,22 @@ class Sentinel:
         with bind_loopback(http.sentinel_port + self._options.port_offset) as listener:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(serve, app, listener, http.keep_alive_s)
-                nursery.start_soon(self._obey_signals)
-                nursery.start_soon(self._ask)
+                nursery.start_soon(self._handle_signals)
+                nursery.start_soon(self._monitor_liveness)
                 nursery.start_soon(self._rotate_output)
-                code = await self._keep()
+                code = await self._supervise()
                 nursery.cancel_scope.cancel()
         return code
 
-    async def _keep(self) -> int:
+    async def _supervise(self) -> int:
         while not self._stop.is_set():
             profile_was_valid = await self._reload_profile()
-            code = await self._one_boot()
-            is_restart = self._keeper.restarts > 0
-            decision = self._keeper.record_exit(
+            code = await self._run_node()
+            is_restart = self._tracker.restarts > 0
+            decision = self._tracker.record_exit(
                 code, self._clock.now(), stopping=self._stop.is_set()
             )
-            log.info("the node ended", how=self._keeper.last_exit, then=str(decision))
+            log.info("the node exited", how=self._tracker.last_exit, then=str(decision))
             if not isinstance(decision, Stop):
                 if code == EXIT_FAILED and not is_restart and await self._installation_is_broken():
                     return EXIT_REFUSED
@@ -181,7 +180,7 @@ class Sentinel:
 
     async def _installation_is_broken(self) -> bool:
         """Check whether the installed code explains why the first start failed, and report it."""
-        if self._keeper.has_responded or (error := await run_self_test(self._profile, 1)) is None:
+        if self._tracker.has_responded or (error := await run_self_test(self._profile, 1)) is None:
             return False
         print_error(f"the installed code cannot run ({error}). Reinstall ringrift.")
         return True
@@ -209,11 +208,11 @@ class Sentinel:
             await trio.to_thread.run_sync(output.rotate)
             await self._clock.sleep(PROBE_INTERVAL_S)
 
-    async def _one_boot(self) -> int:
-        """Start the node and wait for its end; it never outlives this call."""
+    async def _run_node(self) -> int:
+        """Run the node and return its exit code. The process never outlives this call."""
         command = [*PYTHON, "-m", "ringrift.node", *self._arguments, "--end-with-stdin"]
-        command += ["--after", self._keeper.last_exit] if self._keeper.last_exit else []
-        self._keeper.record_start(self._clock.now())
+        command += ["--after", self._tracker.last_exit] if self._tracker.last_exit else []
+        self._tracker.record_start(self._clock.now())
         try:
             process = await trio.lowlevel.open_process(
                 command,
@@ -228,12 +227,12 @@ class Sentinel:
         self._process = process
         try:
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(self._end_when_asked, process)
+                nursery.start_soon(self._terminate_on_stop, process)
                 await process.wait()
                 nursery.cancel_scope.cancel()
         finally:
             self._process = self._status = None
-            self._answers = False
+            self._responsive = False
             with trio.CancelScope(shield=True):
                 if process.returncode is None:
                     process.kill()
@@ -243,96 +242,96 @@ class Sentinel:
         assert process.returncode is not None
         return process.returncode
 
-    async def _end_when_asked(self, process: trio.Process) -> None:
+    async def _terminate_on_stop(self, process: trio.Process) -> None:
         await self._stop.wait()
         process.terminate()
         await self._clock.sleep(self._options.settings.worker.stop_grace_s + STOP_SLACK_S)
-        log.error("the node did not stop in time and is killed")
+        log.error("the node did not stop in time; killing it")
         process.kill()
 
-    async def _obey_signals(self) -> None:
+    async def _handle_signals(self) -> None:
         with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
             async for number in signals:
-                log.info("asked to stop", by=signal.Signals(number).name)
+                log.info("stop requested", by=signal.Signals(number).name)
                 self._stop.set()
 
-    async def _ask(self) -> None:
-        """Ask the node how it is, over and over; end it when it is hung."""
+    async def _monitor_liveness(self) -> None:
+        """Probe the node periodically and kill it if it hangs."""
         while True:
             await self._probe()
-            if self._process is not None and self._keeper.is_hung(self._clock.now()):
-                log.error("the node is hung and is killed", pid=self._process.pid)
+            if self._process is not None and self._tracker.is_hung(self._clock.now()):
+                log.error("the node is hung; killing it", pid=self._process.pid)
                 self._process.kill()
             await self._clock.sleep(PROBE_INTERVAL_S)
 
     async def _probe(self) -> None:
         port = self._options.settings.http.port + self._options.port_offset
-        answers, status = False, None
+        responsive, status = False, None
         try:
             body = await get(port, "/status", PROBE_TIMEOUT_S)
             pid = json_decoder(_Liveness).decode(body).pid
-            answers = self._process is not None and pid == self._process.pid
-            status = _status_decoder.decode(body) if answers else None
+            responsive = self._process is not None and pid == self._process.pid
+            status = _status_decoder.decode(body) if responsive else None
         except (ProbeError, msgspec.DecodeError, UnicodeDecodeError) as error:
             log.debug("cannot read the node's status", reason=str(error))
-        self._answers, self._status = answers, status
-        if answers:
-            self._keeper.record_response(self._clock.now())
+        self._responsive, self._status = responsive, status
+        if responsive:
+            self._tracker.record_response(self._clock.now())
 
     async def _show_status(self, request: Request) -> Response:
         return json_response(self.view())
 
     async def _show_health(self, request: Request) -> Response:
         view = self.view()
-        reason = "the node answers" if view.node_answers else "the node does not answer"
+        reason = "the node is responding" if view.node_answers else "the node is not responding"
         if not view.node_answers and self._profile_error is not None:
             reason = f"the node will start when its profile is fixed: {self._profile_error}"
         return json_response({"healthy": view.node_answers, "reason": reason})
 
     def view(self) -> SentinelView:
-        """Return what there is to know, unknown where the node does not say it."""
-        keeper, status, now = self._keeper, self._status, self._clock.now()
-        here, judged = _own(status), None if status is None else status.resilience
-        known = {} if judged is None else {part.name: part.value for part in judged.parts}
-        restarted = keeper.last_restart_at
+        """Return the sentinel's status. Values that the node has not reported are None."""
+        tracker, status, now = self._tracker, self._status, self._clock.now()
+        local, resilience = _find_local_node(status), None if status is None else status.resilience
+        known = {} if resilience is None else {part.name: part.value for part in resilience.parts}
+        restarted = tracker.last_restart_at
         return SentinelView(
             node_pid=None if self._process is None else self._process.pid,
             node_alive=self._process is not None,
-            node_answers=self._answers,
-            restarts=keeper.restarts,
-            last_exit=keeper.last_exit,
+            node_answers=self._responsive,
+            restarts=tracker.restarts,
+            last_exit=tracker.last_exit,
             last_restart_age_s=None if restarted is None else now - restarted,
-            resilience_score=None if judged is None else judged.score,
-            resilience_level=None if judged is None else judged.level,
+            resilience_score=None if resilience is None else resilience.score,
+            resilience_level=None if resilience is None else resilience.level,
             components={name: known.get(name) for name in WEIGHTS},
             formula=FORMULA,
-            memory_pressure_tier=None if here is None else here.memory_pressure_tier,
-            memory_percent=None if here is None else here.memory_percent,
+            memory_pressure_tier=None if local is None else local.memory_pressure_tier,
+            memory_percent=None if local is None else local.memory_percent,
         )
 
 
-def _own(status: StatusView | None) -> NodeView | None:
+def _find_local_node(status: StatusView | None) -> NodeView | None:
     if status is None:
         return None
     return next((node for node in status.nodes if node.id == status.node_id), None)
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Keep a node with these arguments (see `arguments.parser`); returns the exit code.
+    """Run the sentinel and return its exit code. See `build_parser` for the arguments.
 
-    A reason why it cannot run is one sentence on stderr and exit code 2.
+    Startup errors are printed to stderr and return code 2.
     """
     try:
         options = load_options(
             build_parser("ringrift node").parse_args(arguments), end_with_stdin=False
         )
         for warning in variable_warnings(os.environ):
-            sys.stderr.write(f"Warning: {warning}\n")
+            print_warning(warning)
         require_usable(options.paths)
         make_directory(options.paths)
         raise_open_file_limit()
         with logging_to(options.paths.data / SENTINEL_LOG, options.settings.node.log_level):
-            log.info("sentinel starts", pid=os.getpid())
+            log.info("sentinel started", pid=os.getpid())
             return trio.run(Sentinel(options, arguments, AwakeClock()).run, clock=EventLoopClock())
     except (SettingsError, PathError, BindError, CacheError) as error:
         print_error(str(error))

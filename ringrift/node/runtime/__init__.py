@@ -1,5 +1,4 @@
-"""What every part of a node is built on: settings, clock, disk, loops with health, events, logs.
+"""Node infrastructure: settings, clocks, disk access, background loops, events and logging.
 
-Drivers get the clock, the disk and the random generator handed in; nothing in here knows what the
-node is for.
+Drivers receive their clock, disk and random generator as arguments, so tests can replace them.
 """

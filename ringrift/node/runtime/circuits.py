@@ -1,10 +1,10 @@
-"""Keeps a node from doing again and again what fails, with a circuit for each such thing. Pure.
+"""Circuit breakers that back off from repeatedly failing operations. This module does no I/O.
 
-    closed --it fails--> open --its pause is over--> half open --it succeeds--> closed
-                          ^------ it fails again -------+
+    closed --failure--> open --delay elapses--> half open --success--> closed
+                         ^-------- failure ---------+
 
-Half open lets one try through. The pause doubles from failure to failure, up to a longest one that
-grows in four tiers: what has failed for hours is tried once an hour. An operator may close any.
+A half-open breaker allows one attempt. The delay doubles with each failure, up to a cap that rises
+in tiers, so an operation that has failed for hours is rarely retried. Operators can reset breakers.
 """
 
 from dataclasses import dataclass
@@ -13,26 +13,26 @@ from ringrift.wire.views import CircuitState, CircuitView
 
 FAILURES_PER_TIER = 5
 IDLE_EXPIRY_S = 6 * 3600.0
-"""A circuit that nobody has used for so long is not remembered."""
+"""The time after which an unused circuit breaker is removed."""
 
 
 @dataclass(frozen=True, slots=True)
 class BackoffPolicy:
-    """For how long a circuit opens at first, and at most: in each tier, the last one for good."""
+    """The initial delay and the maximum delay of each tier. The last tier applies indefinitely."""
 
     max_delays_s: tuple[float, ...]
     first_s: float = 1.0
 
     def delay_s(self, failures: int) -> float:
-        """The pause after so many failures in a row, from 1."""
-        again = failures - 1
-        longest = self.max_delays_s[min(again // FAILURES_PER_TIER, len(self.max_delays_s) - 1)]
-        return min(self.first_s * 2.0 ** min(again, 30), longest)
+        """Return the delay after `failures` consecutive failures (at least 1)."""
+        retries = failures - 1
+        cap_s = self.max_delays_s[min(retries // FAILURES_PER_TIER, len(self.max_delays_s) - 1)]
+        return min(self.first_s * 2.0 ** min(retries, 30), cap_s)
 
 
 @dataclass(slots=True)
 class _Circuit:
-    """What happened to one thing since it last succeeded, which was `since`, or never."""
+    """The failure history of one operation. `since` is its last success or first failure."""
 
     since: float
     failures: int = 0
@@ -46,67 +46,69 @@ class _Circuit:
 
 
 class CircuitBreakers:
-    """Circuits by name: what is done, and to whom. Times are of a clock that never goes back."""
+    """Circuit breakers, named after their operation and target. Times must be monotonic."""
 
     def __init__(self) -> None:
-        self._known: dict[str, _Circuit] = {}
+        self._circuits: dict[str, _Circuit] = {}
 
     def state(self, name: str, now: float) -> CircuitState:
-        """Whether something may be done: not while it is open, and half open once."""
-        known = self._known.get(name)
+        """Return a breaker's state. Unknown breakers are closed."""
+        known = self._circuits.get(name)
         return "closed" if known is None else known.state(now)
 
     def record_success(self, name: str, now: float) -> None:
-        """Close a circuit: what it is about has worked."""
-        self._known[name] = _Circuit(since=now)
+        """Close the breaker and clear its failure count."""
+        self._circuits[name] = _Circuit(since=now)
 
     def record_failure(self, name: str, reason: str, now: float, policy: BackoffPolicy) -> float:
-        """Note a failure; returns for how long it is not to be tried again.
+        """Open the breaker and return the seconds until the next attempt.
 
-        What was begun before the circuit opened, and fails with it, is one failure.
+        Attempts that were already in flight when the breaker opened do not count as new failures.
         """
-        circuit = self._known.setdefault(name, _Circuit(since=now))
+        circuit = self._circuits.setdefault(name, _Circuit(since=now))
         if circuit.retry_at is not None and now < circuit.retry_at:
             return circuit.retry_at - now
         circuit.failures, circuit.reason = circuit.failures + 1, reason
         if circuit.failures == 1:
             circuit.since = now
-        pause_s = policy.delay_s(circuit.failures)
-        circuit.retry_at = now + pause_s
-        return pause_s
+        backoff_s = policy.delay_s(circuit.failures)
+        circuit.retry_at = now + backoff_s
+        return backoff_s
 
     def forget(self, name: str) -> None:
-        """Remember nothing of what is not done any more."""
-        self._known.pop(name, None)
+        """Remove the breaker of an operation that is no longer attempted."""
+        self._circuits.pop(name, None)
 
     def failures(self, name: str) -> int:
-        """How often something has failed in a row."""
-        return self._known[name].failures if name in self._known else 0
+        """Return the number of consecutive failures."""
+        return self._circuits[name].failures if name in self._circuits else 0
 
     def describe(self, name: str, now: float) -> str:
-        """Why something is not done now, in a few words."""
-        circuit = self._known[name]
-        many = f"{circuit.failures} times in a row" if circuit.failures > 1 else "once"
+        """Describe the last failure and the time until the next attempt."""
+        circuit = self._circuits[name]
+        count = f"{circuit.failures} times in a row" if circuit.failures > 1 else "once"
         wait_s = max(0.0, (circuit.retry_at or now) - now)
-        return f"{name} failed {many}, the next try is in {wait_s:.0f} s: {circuit.reason}"
+        return f"{name} failed {count}, retrying in {wait_s:.0f} s: {circuit.reason}"
 
     def reset(self, name: str | None = None) -> None:
-        """Close one, or all, as an operator wishes."""
+        """Close the named breaker, or all breakers if `name` is None."""
         if name is None:
-            self._known.clear()
+            self._circuits.clear()
         else:
             self.forget(name)
 
     def counts(self, now: float) -> tuple[int, int]:
-        """How many are not closed, and how many are remembered."""
-        return sum(it.state(now) != "closed" for it in self._known.values()), len(self._known)
+        """Return the number of open or half-open breakers, and the total number."""
+        return sum(each.state(now) != "closed" for each in self._circuits.values()), len(
+            self._circuits
+        )
 
     def views(self, now: float) -> tuple[CircuitView, ...]:
-        """All that are remembered, those that are not closed first."""
-        for name, circuit in list(self._known.items()):
+        """Remove idle breakers and return the rest, with closed breakers last."""
+        for name, circuit in list(self._circuits.items()):
             if now - max(circuit.since, circuit.retry_at or 0.0) > IDLE_EXPIRY_S:
-                del self._known[name]
-        shown = [
+                del self._circuits[name]
+        rows = [
             CircuitView(
                 name=name,
                 state=circuit.state(now),
@@ -115,6 +117,6 @@ class CircuitBreakers:
                 retry_in_s=None if circuit.retry_at is None else max(0.0, circuit.retry_at - now),
                 reason=circuit.reason,
             )
-            for name, circuit in self._known.items()
+            for name, circuit in self._circuits.items()
         ]
-        return tuple(sorted(shown, key=lambda view: (view.state == "closed", view.name)))
+        return tuple(sorted(rows, key=lambda view: (view.state == "closed", view.name)))

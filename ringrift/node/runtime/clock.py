@@ -1,4 +1,4 @@
-"""Gives drivers the time, and threads for calls that block. Nothing else reads a clock."""
+"""Clocks and worker threads for drivers, which never read the system time directly."""
 
 import time
 from collections.abc import Callable
@@ -10,16 +10,16 @@ T = TypeVar("T")
 
 
 class BlockingRunner(Protocol):
-    """Runs a blocking function and returns what it returns; exceptions come through.
+    """A callable that runs a blocking function and propagates its result or exception.
 
-    A cancelled call still runs to its end, so whatever must be whole belongs in one function.
+    Cancellation does not interrupt the function, so put steps that must complete in a single call.
     """
 
     async def __call__(self, function: Callable[[], T], /) -> T: ...
 
 
 class ThreadRunner:
-    """Runs functions in worker threads, at most `limit` at a time (1: strictly one by one)."""
+    """A `BlockingRunner` that uses up to `limit` worker threads. A limit of 1 serializes calls."""
 
     def __init__(self, limit: int) -> None:
         self._limiter = trio.CapacityLimiter(limit)
@@ -29,31 +29,31 @@ class ThreadRunner:
 
 
 class Clock(Protocol):
-    """Two clocks that must not be mixed: one to measure with, one to show."""
+    """Monotonic time for measuring durations, and wall time for display. Do not mix the two."""
 
     def now(self) -> float:
-        """Seconds that never go back and go on while the machine sleeps; zero is arbitrary."""
+        """Return monotonic seconds since an arbitrary origin, including system sleep."""
         ...
 
     def wall_ms(self) -> int:
-        """Unix time in milliseconds, for people; it may jump."""
+        """Return the Unix time in milliseconds, which may jump in either direction."""
         ...
 
     async def sleep(self, seconds: float) -> None:
-        """Wait; the one way in which a driver lets time pass."""
+        """Sleep on this clock. Drivers must use this instead of `trio.sleep`."""
         ...
 
     def move_on_after(self, seconds: float) -> trio.CancelScope:
-        """A scope that is cancelled when it lasts longer; for waiting for an event or a while."""
+        """Return a cancel scope that expires after `seconds` on this clock."""
         ...
 
 
-# A suspended leader must notice how long it slept, so where there is one, take the boot-time clock.
+# A suspended leader must detect how long it slept, so prefer the boot-time clock.
 _BOOTTIME: int = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 
 
 class SystemClock:
-    """The machine's clocks."""
+    """A `Clock` backed by the operating system."""
 
     def now(self) -> float:
         return time.clock_gettime(_BOOTTIME)
@@ -114,19 +114,19 @@ class MonotonicClock(SystemClock):
 
 
 class WorkingClock(SystemClock):
-    """For counting work: `now` stands still while the machine sleeps or the process is stopped.
+    """A clock for work accounting that excludes system sleep and time spent stopped.
 
-    It goes on by at most `MAX_STEP_S` between two questions, so whoever counts by it must ask often.
+    It advances by at most `MAX_STEP_S` between calls to `now`, so callers must poll it often.
     """
 
     MAX_STEP_S = 15.0
 
     def __init__(self) -> None:
-        self._asked = time.monotonic()
-        self._counted = 0.0
+        self._last_read = time.monotonic()
+        self._elapsed = 0.0
 
     def now(self) -> float:
-        asked = time.monotonic()
-        self._counted += min(asked - self._asked, self.MAX_STEP_S)
-        self._asked = asked
-        return self._counted
+        reading = time.monotonic()
+        self._elapsed += min(reading - self._last_read, self.MAX_STEP_S)
+        self._last_read = reading
+        return self._elapsed

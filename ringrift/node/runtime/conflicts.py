@@ -9,6 +9,7 @@ from dataclasses import dataclass
 
 from ringrift.engine.config import Config
 from ringrift.node.runtime.settings import PipelineSettings, Settings, WorkerSettings
+from ringrift.wire.setting_names import display_name
 
 MIN_TRAINING_SAMPLES = 2
 MIN_TIMEOUT_FACTOR = 0.01
@@ -25,7 +26,7 @@ class Conflict:
     value: float
 
     def __str__(self) -> str:
-        return f"{self.message}. For example, set {self.setting}={self.value}"
+        return f"{self.message}. For example, set {display_name(self.setting)}={self.value}"
 
 
 def find_conflicts(settings: Settings) -> list[Conflict]:
@@ -39,7 +40,7 @@ def find_conflicts(settings: Settings) -> list[Conflict]:
 
 def _promotion_conflicts(settings: Settings) -> Iterator[Conflict]:
     promotion, openings = settings.promotion, settings.pipeline.evaluation_openings
-    config = min(map(Config.parse, settings.pipeline.configs), key=lambda it: it.players)
+    config = min(map(Config.parse, settings.pipeline.configs), key=lambda each: each.players)
     games = openings * config.players
     if promotion.minimum_games > games:
         yield Conflict(
@@ -61,8 +62,8 @@ def _promotion_conflicts(settings: Settings) -> Iterator[Conflict]:
 def _training_conflicts(pipeline: PipelineSettings) -> Iterator[Conflict]:
     if pipeline.fit_first_rows > pipeline.fit_most_rows:
         yield Conflict(
-            f"pipeline.fit_first_rows ({pipeline.fit_first_rows}) has no effect because it "
-            f"exceeds pipeline.fit_most_rows ({pipeline.fit_most_rows})",
+            f"pipeline.min_new_samples ({pipeline.fit_first_rows}) has no effect because it "
+            f"exceeds pipeline.max_new_samples ({pipeline.fit_most_rows})",
             "pipeline.fit_most_rows",
             pipeline.fit_first_rows,
         )

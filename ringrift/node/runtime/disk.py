@@ -1,8 +1,8 @@
-"""The disk as durable state sees it: one flat directory of files, and nothing implied.
+"""A minimal disk interface for durable state: one flat directory with explicit syncs.
 
-What is not synced may be lost or torn by a crash, in any order: data needs `fsync`, and a created,
-renamed or removed name needs `fsync_dir`. The simulator's `MemoryDisk` does exactly that to whoever
-forgets. All calls block; a driver makes them in a worker thread, one at a time.
+A crash may lose, tear or reorder unsynced changes. File contents need `fsync`; creating, renaming
+or removing a file needs `fsync_dir`. The simulator's `MemoryDisk` injects these failures. All calls
+block, so drivers make them one at a time in a worker thread.
 """
 
 import errno
@@ -15,46 +15,46 @@ from typing import Protocol
 from ringrift.train.base.artifacts import create_directory, fsync_descriptor, fsync_path
 
 TEMP_SUFFIX = ".tmp"
-"""Ending of a file that is being written; one found at start is the rest of a crash."""
+"""The suffix of a file that is being written. At startup, such files are left over from a crash."""
 
 
 class DiskFullError(OSError):
-    """There was no room; once there is, the same call may be made again.
+    """The disk is full. The call can be retried once space is available.
 
-    No other error allows that, not even an ENOSPC of a sync: it leaves in doubt what was written.
+    No other error is retryable, not even ENOSPC from a sync, which leaves the contents unknown.
     """
 
 
 class Disk(Protocol):
-    """One directory. Names are plain file names; errors are OSError."""
+    """A flat directory of files. Methods take plain file names and raise `OSError`."""
 
     def names(self) -> list[str]:
-        """The names of all files, sorted."""
+        """Return the sorted file names."""
         ...
 
     def read(self, name: str, offset: int = 0, length: int | None = None) -> bytes:
-        """Up to `length` bytes from `offset`, all that follow when None."""
+        """Read up to `length` bytes from `offset`, or to the end if `length` is None."""
         ...
 
     def append(self, name: str, data: bytes) -> None:
-        """Add to the end of a file, creating it when it is new; not durable before `fsync`.
+        """Append to a file, creating it if necessary. The data is not durable until `fsync`.
 
-        Raises DiskFullError, having added any part of `data` or none, when there is no room.
+        Raises `DiskFullError` if the disk is full. Part of `data` may have been written.
         """
         ...
 
     def truncate(self, name: str, size: int) -> None:
-        """Cut a file to `size` bytes; not durable before `fsync`."""
+        """Truncate a file to `size` bytes. The change is not durable until `fsync`."""
         ...
 
     def fsync(self, name: str) -> None:
-        """Make a file's contents durable. After a failure nothing is known: end the process."""
+        """Sync a file's contents. On failure they are unknown, so the process must exit."""
         ...
 
     def rename(self, old: str, new: str) -> None:
-        """Give a file another name, atomically replacing what had it; see `fsync_dir`.
+        """Rename a file, atomically replacing `new`. The change is not durable until `fsync_dir`.
 
-        Raises DiskFullError, with nothing changed, when there is no room.
+        Raises `DiskFullError`, without changing anything, if the disk is full.
         """
         ...
 
@@ -63,14 +63,14 @@ class Disk(Protocol):
         ...
 
     def fsync_dir(self) -> None:
-        """Make names (created, renamed, removed) durable."""
+        """Make file creations, renames and removals durable."""
         ...
 
 
 def write_atomically(disk: Disk, name: str, parts: Iterable[bytes]) -> None:
-    """Replace a file so that a crash leaves the old or the new one, whole and durable.
+    """Replace a file durably, so that a crash leaves either the old or the new contents.
 
-    Raises DiskFullError, with the old one in place, when there is no room.
+    Raises `DiskFullError`, leaving the old file in place, if the disk is full.
     """
     temporary = name + TEMP_SUFFIX
     if temporary in disk.names():
@@ -83,10 +83,10 @@ def write_atomically(disk: Disk, name: str, parts: Iterable[bytes]) -> None:
 
 
 class RealDisk:
-    """A directory of the operating system, made (and made durable) when it does not exist.
+    """A `Disk` backed by a directory, which is created durably if it is missing.
 
-    A file being appended to stays open until it is renamed or removed, so that `fsync` speaks of
-    the same descriptor as the writes: descriptors open then learn of an error of a write-back.
+    A written file stays open until it is renamed or removed, because write-back errors are reported
+    only on descriptors that were open when they occurred.
     """
 
     def __init__(self, root: Path) -> None:
@@ -103,11 +103,11 @@ class RealDisk:
             return file.read() if length is None else file.read(length)
 
     def append(self, name: str, data: bytes) -> None:
-        with _reporting_full():
+        with _translate_disk_full():
             descriptor = self._descriptor(name)
-            left = memoryview(data)
-            while left:
-                left = left[os.write(descriptor, left) :]
+            remaining = memoryview(data)
+            while remaining:
+                remaining = remaining[os.write(descriptor, remaining) :]
 
     def truncate(self, name: str, size: int) -> None:
         os.ftruncate(self._descriptor(name), size)
@@ -118,7 +118,7 @@ class RealDisk:
     def rename(self, old: str, new: str) -> None:
         self._close(old)
         self._close(new)
-        with _reporting_full():
+        with _translate_disk_full():
             (self._root / old).replace(self._root / new)
 
     def remove(self, name: str) -> None:
@@ -147,7 +147,7 @@ class RealDisk:
 
 
 @contextmanager
-def _reporting_full() -> Generator[None]:
+def _translate_disk_full() -> Generator[None]:
     try:
         yield
     except OSError as error:

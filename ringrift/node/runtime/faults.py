@@ -48,7 +48,7 @@ class EnvironmentFault:
         """Whether the node must exit without writing to its Raft log again."""
         return self.code in ("directory_lost", "lock_lost", "log_lost")
 
-    def report(self, pulse: LoopReporter) -> None:
+    def report(self, reporter: LoopReporter) -> None:
         """List the fault as a health problem of the background loop that found it."""
         effects = ["runs no jobs"] * self.blocks_work + ["cannot restart"] * self.blocks_restart
         advice = Advice(
@@ -58,7 +58,7 @@ class EnvironmentFault:
             fix=(FixStep(text=self.fix, command=self.command),),
             severity="problem" if self.blocks_work and self.blocks_restart else "warning",
         )
-        pulse.report(reason=self.cause, healthy=False, advice=advice)
+        reporter.report(reason=self.cause, healthy=False, advice=advice)
 
     def __str__(self) -> str:
         cause = self.cause if self.cause.endswith((".", "?")) else f"{self.cause}."

@@ -1,4 +1,4 @@
-"""Looks at what this machine has, and takes the profile that suits it where none was chosen."""
+"""Detect this machine's hardware to choose a default profile."""
 
 import os
 import shutil
@@ -17,14 +17,14 @@ NVIDIA_SMI_TIMEOUT_S = 20.0
 
 
 def choose_default_profile(paths: NodePaths) -> ProfileChoice:
-    """The profile that a node had here before; for a new one, what suits this machine."""
-    kept = read_profile_name(paths)
-    if kept is not None:
-        return ProfileChoice(kept, "the node in this data directory had it before")
-    return select_profile(_machine(paths.data))
+    """Return the directory's previous profile, or select a profile from the hardware."""
+    previous = read_profile_name(paths)
+    if previous is not None:
+        return ProfileChoice(previous, "this data directory used it before")
+    return select_profile(_detect_machine(paths.data))
 
 
-def _machine(data: Path) -> Machine:
+def _detect_machine(data: Path) -> Machine:
     return Machine(
         cores=usable_cores(),
         memory_bytes=usable_memory().total_bytes,
@@ -36,30 +36,29 @@ def _machine(data: Path) -> Machine:
 
 
 def get_free_disk_bytes(path: Path) -> int:
-    """The free bytes of the disk on which a directory is, or will be."""
-    while not os.access(path, os.F_OK):  # nor can we see what lies in another user's home
+    """Return the free space on the file system that contains `path`, which need not exist."""
+    while not os.access(path, os.F_OK):  # also skips paths that this user cannot access
         path = path.parent
     return shutil.disk_usage(path).free
 
 
 def detect_gpus() -> tuple[GpuInfo, ...]:
-    """The NVIDIA cards that the driver lists; none where it does not answer, or where an operator
-    keeps them from programs."""
-    program, chosen = shutil.which("nvidia-smi"), os.environ.get("CUDA_VISIBLE_DEVICES")
-    if program is None or (chosen is not None and not chosen.strip(" ,-1")):
+    """Return the NVIDIA GPUs, or none if nvidia-smi fails or CUDA_VISIBLE_DEVICES hides them."""
+    program, visible = shutil.which("nvidia-smi"), os.environ.get("CUDA_VISIBLE_DEVICES")
+    if program is None or (visible is not None and not visible.strip(" ,-1")):
         return ()
-    ask = [program, "--query-gpu=name,memory.total", "--format=csv,noheader,nounits"]
+    command = [program, "--query-gpu=name,memory.total", "--format=csv,noheader,nounits"]
     try:
-        told = subprocess.run(
-            ask, capture_output=True, text=True, check=False, timeout=NVIDIA_SMI_TIMEOUT_S
+        output = subprocess.run(
+            command, capture_output=True, text=True, check=False, timeout=NVIDIA_SMI_TIMEOUT_S
         ).stdout
     except (OSError, subprocess.TimeoutExpired):
         return ()
-    return tuple(card for card in map(_card, told.splitlines()) if card is not None)
+    return tuple(gpu for gpu in map(_parse_gpu, output.splitlines()) if gpu is not None)
 
 
-def _card(line: str) -> GpuInfo | None:
-    """A card as its driver lists it, with its memory in MiB; None for a line that lists none."""
+def _parse_gpu(line: str) -> GpuInfo | None:
+    """Parse a `name, memory in MiB` line from nvidia-smi. Return None for any other line."""
     name, _, memory = (part.strip() for part in line.rpartition(","))
     if not name or not (memory.isdecimal() or memory.startswith("[")):  # as in "[N/A]"
         return None
@@ -67,6 +66,6 @@ def _card(line: str) -> GpuInfo | None:
 
 
 def _has_battery() -> bool:
-    with suppress(OSError):  # a container may not show its machine's power supply
+    with suppress(OSError):  # a container may not expose the host's power supply
         return psutil.sensors_battery() is not None  # pyright: ignore[reportUnknownMemberType]
     return False

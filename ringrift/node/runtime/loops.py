@@ -1,10 +1,8 @@
-"""Supervises the loops of a node: ordered start, restart with backoff, and a health for each.
+"""Supervise a node's background loops: ordered startup, restart with backoff, and health.
 
-The body of a loop runs until it is cancelled and reports through its `Pulse`: that it is ready,
-that it did one round, and its newest figures. What `/status` shows of a loop is computed from that
-record by pure functions. A loop that fails is started again after a pause that grows; one that
-keeps failing is shown as crash-looping and still retried; an essential one takes the process with
-it, because going on without it would be a lie.
+Each loop runs until cancelled and reports readiness, iterations and metrics to a `LoopReporter`.
+`/status` is derived from these reports. A failed loop restarts with exponential backoff, and is
+still retried after it is marked as crash-looping. If an essential loop fails, the process exits.
 """
 
 import random
@@ -22,26 +20,26 @@ from ringrift.node.runtime.settings import NodeSettings
 from ringrift.wire.views import Advice, LoopState, LoopView, MetricValue
 
 STABLE_AFTER_S = 300.0
-"""A loop, or a node, that ran this long before it failed counts its failures from zero again."""
+"""The uptime after which the consecutive failure count of a loop or node resets."""
 LAG_SAMPLES = 600
 ALARM_INTERVAL_S = 10.0
 
 
 class Wakeup:
-    """Rings that come while nobody waits are remembered, as one."""
+    """An auto-resetting event. Notifications sent while no task is waiting are coalesced."""
 
     def __init__(self) -> None:
-        self._rung = trio.Event()
+        self._event = trio.Event()
 
     def notify(self) -> None:
-        """Wake whoever waits, or spare the next one its wait."""
-        self._rung.set()
+        """Wake the waiting task, or make the next `wait` return immediately."""
+        self._event.set()
 
     async def wait(self, timeout_s: float) -> None:
-        """Wait for a ring (also one since the last wait), but not longer than this."""
+        """Wait up to `timeout_s` for a notification, unless one is already pending."""
         with trio.move_on_after(timeout_s):
-            await self._rung.wait()
-        self._rung = trio.Event()
+            await self._event.wait()
+        self._event = trio.Event()
 
 
 Body = Callable[["LoopReporter"], Awaitable[None]]
@@ -49,11 +47,13 @@ Body = Callable[["LoopReporter"], Awaitable[None]]
 
 @dataclass(frozen=True, slots=True)
 class Loop:
-    """What the supervisor keeps alive.
+    """A supervised background loop.
 
-    `interval_s` is the longest pause between two rounds, None if the loop waits for events. The
-    failure of an `essential` loop ends the process (its sentinel restarts it) instead of being
-    retried in place.
+    Attributes:
+        name: The name shown in `/status`.
+        body: The async function to run.
+        interval_s: The maximum time between iterations, or None for an event-driven loop.
+        essential: Whether a failure exits the process, which the sentinel then restarts.
     """
 
     name: str
@@ -64,7 +64,7 @@ class Loop:
 
 @dataclass(slots=True)
 class LoopRecord:
-    """What happened to a loop so far; times are the clock's seconds, None before the first."""
+    """A loop's status and counters. Timestamps are monotonic seconds, or None if not yet set."""
 
     state: LoopState = "starting"
     reason: str = "starting"
@@ -81,7 +81,7 @@ class LoopRecord:
 
 
 class LoopReporter:
-    """The handle by which the body of a loop reports on itself."""
+    """The handle through which a background loop reports its status."""
 
     def __init__(self, record: LoopRecord, clock: Clock, on_ready: Callable[[], None]) -> None:
         self._record = record
@@ -89,7 +89,7 @@ class LoopReporter:
         self._on_ready = on_ready
 
     def ready(self, reason: str = "running") -> None:
-        """Report that the loop does its work now; what is to start after it may start."""
+        """Mark the loop as running, which allows the next loop to start."""
         self._record.state = "running"
         self._record.reason = reason
         self._on_ready()
@@ -102,10 +102,13 @@ class LoopReporter:
         healthy: bool = True,
         advice: Advice | None = None,
     ) -> None:
-        """Report one round, its figures and, in a few words, what it found.
+        """Record a completed iteration.
 
-        Not `well`: the loop itself goes on, but what it is there for fails, for that reason.
-        `advice` then tells health reports how to name and fix the failure.
+        Args:
+            metrics: Values to merge into the loop's metrics.
+            reason: A short status message.
+            healthy: False if the loop is running but its task is failing.
+            advice: How health reports should describe and fix the failure.
         """
         record = self._record
         record.healthy, record.advice = healthy, None if healthy else advice
@@ -118,7 +121,7 @@ class LoopReporter:
 
 @dataclass(frozen=True, slots=True)
 class RestartPolicy:
-    """Pauses between failures: `first_s`, growing by `factor` up to `max_s`, ± `jitter` share."""
+    """Exponential backoff from `first_s` to `max_s`, randomized by the fraction `jitter`."""
 
     first_s: float = 1.0
     factor: float = 1.5
@@ -128,7 +131,7 @@ class RestartPolicy:
 
     @staticmethod
     def from_settings(settings: NodeSettings) -> "RestartPolicy":
-        """What the profile says."""
+        """Build the policy from the `[node]` settings."""
         return RestartPolicy(
             first_s=settings.restart_backoff_s,
             factor=settings.restart_backoff_factor,
@@ -137,39 +140,39 @@ class RestartPolicy:
         )
 
     def delay_s(self, failures: int, rng: random.Random) -> float:
-        """Return the pause after the `failures`-th failure in a row (from 1)."""
+        """Return the delay after `failures` consecutive failures (at least 1)."""
         # The exponent is bounded so that the power cannot overflow after thousands of failures.
-        grown = self.first_s * self.factor ** min(failures - 1, 200)
-        return min(grown, self.max_s) * (1 + self.jitter * (2 * rng.random() - 1))
+        base_s = self.first_s * self.factor ** min(failures - 1, 200)
+        return min(base_s, self.max_s) * (1 + self.jitter * (2 * rng.random() - 1))
 
 
 def next_failure_count(record: LoopRecord, now: float) -> int:
-    """Return how many failures in a row it is, if the loop fails `now`."""
+    """Return the consecutive failure count for a loop that fails at `now`."""
     started = record.started_at
-    good = record.runs > 0 and started is not None and now - started >= STABLE_AFTER_S
-    return 1 if good else record.consecutive_failures + 1
+    was_stable = record.runs > 0 and started is not None and now - started >= STABLE_AFTER_S
+    return 1 if was_stable else record.consecutive_failures + 1
 
 
 def check_loop_health(loop: Loop, record: LoopRecord, now: float) -> tuple[bool | None, str]:
-    """Judge a loop: healthy or not (None while it starts or when it has ended), and why."""
+    """Return whether a loop is healthy (None if it is starting or stopped) and the reason."""
     if record.state in ("starting", "stopped"):
         return None, record.reason
     if record.state in ("backing-off", "crash-looping"):
         wait = 0.0 if record.retry_at is None else max(0.0, record.retry_at - now)
-        return False, f"{record.reason}; next try in {wait:.0f} s"
+        return False, f"{record.reason}; retrying in {wait:.0f} s"
     since = record.last_run_at if record.last_run_at is not None else record.started_at
     if loop.interval_s is not None and since is not None:
         allowed = 3 * loop.interval_s + 5
         if now - since > allowed:
             return (
                 False,
-                f"no round for {now - since:.0f} s, one is due every {loop.interval_s:g} s",
+                f"stalled for {now - since:.0f} s; expected to run every {loop.interval_s:g} s",
             )
     return record.healthy, record.reason
 
 
 def build_loop_view(loop: Loop, record: LoopRecord, now: float) -> LoopView:
-    """Return what `/status` shows of a loop."""
+    """Build a loop's entry in `/status`."""
     healthy, reason = check_loop_health(loop, record, now)
     return LoopView(
         name=loop.name,
@@ -187,10 +190,10 @@ def build_loop_view(loop: Loop, record: LoopRecord, now: float) -> LoopView:
 
 
 class LagWatchdog:
-    """Sleeps for a known time over and over, and sees how much longer it took.
+    """A background loop that measures event loop lag by how much each sleep overruns.
 
-    A lag over `alarm_ms` is counted, and reported by `on_block(lag_ms)` at most once in ten
-    seconds, so that a machine under load does not drown its own history.
+    Every lag above `alarm_ms` is counted. `on_block(lag_ms)` is called at most once per
+    `ALARM_INTERVAL_S`, so that an overloaded node does not flood the event history.
     """
 
     def __init__(
@@ -206,18 +209,18 @@ class LagWatchdog:
 
     @property
     def lag_ms(self) -> float | None:
-        """The 99th percentile of the newest measurements in ms, None before the first."""
+        """The 99th percentile of recent lag in milliseconds, or None before the first sample."""
         if not self._lags:
             return None
         return sorted(self._lags)[int(0.99 * (len(self._lags) - 1))]
 
-    async def run(self, pulse: LoopReporter) -> None:
+    async def run(self, reporter: LoopReporter) -> None:
         """Measure until cancelled."""
         while True:
             before = self._clock.now()
             await self._clock.sleep(self._interval_s)
-            self._measured(1000 * max(0.0, self._clock.now() - before - self._interval_s))
-            pulse.report(
+            self._record_lag(1000 * max(0.0, self._clock.now() - before - self._interval_s))
+            reporter.report(
                 {
                     "lag_ms_p99": self.lag_ms,
                     "lag_ms_max": max(self._lags),
@@ -225,7 +228,7 @@ class LagWatchdog:
                 }
             )
 
-    def _measured(self, lag_ms: float) -> None:
+    def _record_lag(self, lag_ms: float) -> None:
         self._lags.append(lag_ms)
         if lag_ms <= self._alarm_ms:
             return
@@ -240,14 +243,14 @@ log: structlog.stdlib.BoundLogger = structlog.get_logger("supervisor")
 
 
 class EssentialLoopError(RuntimeError):
-    """The node cannot go on without this loop; the sentinel is to restart the process."""
+    """An essential background loop failed, so the process must restart."""
 
 
 class Supervisor:
-    """Runs loops until it is cancelled and knows how each of them is.
+    """A supervisor that runs background loops and tracks their health.
 
-    They start in the order given, each once the one before it is ready.
-    `on_failure(loop, reason)` reports every failure (the node makes an event of it).
+    Loops start in order, each after the previous loop is ready. `on_failure(loop, reason)` is
+    called for every failure.
     """
 
     def __init__(
@@ -266,40 +269,40 @@ class Supervisor:
         self._on_failure = on_failure
         self._records = {loop.name: LoopRecord() for loop in self._loops}
         assert len(self._records) == len(self._loops), "two loops have the same name"
-        self._seen = dict[str, tuple[bool | None, float]]()
-        self._again = trio.Event()
+        self._health_since = dict[str, tuple[bool | None, float]]()
+        self._retry_requested = trio.Event()
 
     def views(self) -> tuple[LoopView, ...]:
-        """Return every loop as `/status` shows it, in starting order."""
+        """Return the status of every loop, in startup order."""
         now = self._clock.now()
-        return tuple(self._view(loop, now) for loop in self._loops)
+        return tuple(self._build_view(loop, now) for loop in self._loops)
 
-    def _view(self, loop: Loop, now: float) -> LoopView:
+    def _build_view(self, loop: Loop, now: float) -> LoopView:
         view = build_loop_view(loop, self._records[loop.name], now)
-        healthy, since = self._seen.get(loop.name, (view.healthy, now))
+        healthy, since = self._health_since.get(loop.name, (view.healthy, now))
         since = since if healthy is view.healthy else now
-        self._seen[loop.name] = view.healthy, since
+        self._health_since[loop.name] = view.healthy, since
         return replace(view, since_s=now - since)
 
     def retry(self) -> None:
-        """Start those loops now that rest after a failure."""
-        self._again.set()
-        self._again = trio.Event()
+        """Immediately restart all loops that are backing off."""
+        self._retry_requested.set()
+        self._retry_requested = trio.Event()
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Start all loops in order, then keep them; raises `EssentialLoopError`."""
+        """Start the loops and supervise them until cancelled. Raises `EssentialLoopError`."""
         async with trio.open_nursery() as nursery:
             for loop in self._loops:
-                await nursery.start(self._keep, loop)
+                await nursery.start(self._supervise, loop)
             task_status.started()
 
-    async def _keep(
+    async def _supervise(
         self, loop: Loop, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
     ) -> None:
         record = self._records[loop.name]
         reported = False
 
-        def tell_ready() -> None:
+        def mark_ready() -> None:
             nonlocal reported
             if not reported:
                 reported = True
@@ -308,40 +311,40 @@ class Supervisor:
         while True:
             record.started_at = self._clock.now()
             try:
-                await loop.body(LoopReporter(record, self._clock, tell_ready))
-            except Exception as error:  # noqa: BLE001 - a loop may fail in any way; _failed tells
-                pause_s = self._failed(loop, record, error)
+                await loop.body(LoopReporter(record, self._clock, mark_ready))
+            except Exception as error:  # noqa: BLE001 - every failure is logged and reported
+                backoff_s = self._record_failure(loop, record, error)
             else:
-                record.state, record.reason = "stopped", "ended by itself"
-                tell_ready()
+                record.state, record.reason = "stopped", "finished"
+                mark_ready()
                 return
-            # Whoever waits for this loop is better off started and unhappy than never started.
-            tell_ready()
-            with self._clock.move_on_after(pause_s):
-                await self._again.wait()
+            # A failing loop must not prevent the later loops from starting.
+            mark_ready()
+            with self._clock.move_on_after(backoff_s):
+                await self._retry_requested.wait()
             record.restarts += 1
-            record.state, record.reason = "starting", "starting again"
+            record.state, record.reason = "starting", "restarting"
 
-    def _failed(self, loop: Loop, record: LoopRecord, error: Exception) -> float:
-        """Note a failure; return the pause before the next try."""
+    def _record_failure(self, loop: Loop, record: LoopRecord, error: Exception) -> float:
+        """Record a failure and return the delay before the restart."""
         now = self._clock.now()
         reason = summarize_exception(error)
         record.consecutive_failures = next_failure_count(record, now)
         record.failures += 1
-        pause_s = self._policy.delay_s(record.consecutive_failures, self._rng)
+        backoff_s = self._policy.delay_s(record.consecutive_failures, self._rng)
         crash_loop = record.consecutive_failures >= self._policy.crash_loop_failures
         record.state = "crash-looping" if crash_loop else "backing-off"
         record.reason, record.advice = reason, None
-        record.retry_at = now + pause_s
+        record.retry_at = now + backoff_s
         log.error("loop failed", loop=loop.name, reason=reason, exc_info=error)
         self._on_failure(loop.name, reason)
         if loop.essential:
             raise EssentialLoopError(f"{loop.name}: {reason}") from error
-        return pause_s
+        return backoff_s
 
 
 def summarize_exception(error: BaseException) -> str:
-    """Return an error in one line; of a group, its first member and how many there are."""
+    """Format an exception as one line. For a group, show the first and count the rest."""
     if isinstance(error, BaseExceptionGroup):
         group = cast("BaseExceptionGroup[BaseException]", error)
         first, *others = group.exceptions

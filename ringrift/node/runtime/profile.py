@@ -1,7 +1,7 @@
-"""Reads a profile: a TOML file, overridden by ``RINGRIFT_<SECTION>_<FIELD>`` variables.
+"""Load settings from a TOML profile and ``RINGRIFT_<SECTION>_<FIELD>`` variables.
 
-A wrong or unknown field is refused with its place and the nearest valid name, before anything else
-of the node has started. Files are read as people save them.
+Errors give the file and line, and suggest the closest valid name. Common editor artifacts, such as
+byte order marks and typographic quotes, are tolerated.
 """
 
 import difflib
@@ -31,19 +31,33 @@ from ringrift.node.runtime.variables import setting_variables
 from ringrift.processes import absolute_path
 from ringrift.wire.decoding import convert
 from ringrift.wire.job import ConfigName
+from ringrift.wire.setting_names import display_field, stored_field
 
 MAX_PROFILE_BYTES = MIB
+MAX_KEY_PARTS = 8
+"""tomllib needs quadratic time and memory in the parts of a dotted key. Valid keys have two."""
+MAX_ECHOED_CHARS = 80
 EXTENDS = "extends"
+
+# Closing quotes are optional so that matching stays linear in an invalid document.
+_STRING_OR_COMMENT = re.compile(
+    r'"{3}(?:[^"\\]|\\.|"(?!""))*+"{0,5}|"(?:[^"\\\n]|\\.)*+"?'
+    r"|'{3}(?:[^']|'(?!''))*+'{0,5}|'[^'\n]*+'?"
+    r"|#[^\n]*",
+    re.DOTALL,
+)
+_DEEP_KEY = re.compile(rf"(?:\.[\w \t-]++){{{MAX_KEY_PARTS}}}")
+_BOOLEAN_VALUE = re.compile(r"= *(?:true|false)\b", re.IGNORECASE)
 
 
 def profile_directories() -> tuple[Path, ...]:
-    """Return where shipped profiles may lie: inside the wheel, or beside a checkout's package."""
+    """Return the locations of the built-in profiles in a wheel and in a source checkout."""
     package = Path(__file__).resolve().parents[2]
     return (package / "profiles", package.parent / "profiles")
 
 
 def is_path(profile: str) -> bool:
-    """Whether a profile is given by its path (``my/own.toml``), not by name (``laptop``)."""
+    """Return whether `profile` is a path (``my/own.toml``) rather than a name (``laptop``)."""
     return profile.lower().endswith(".toml")
 
 
@@ -53,7 +67,7 @@ def absolute_profile(profile: str) -> str:
 
 
 def list_builtin_profiles() -> dict[str, Path]:
-    """The profiles that come with ringrift, by name."""
+    """Return the paths of the built-in profiles by name."""
     folders = reversed(profile_directories())
     return {path.stem: path for folder in folders for path in sorted(folder.glob("*.toml"))}
 
@@ -63,46 +77,50 @@ def profile_path(profile: str) -> Path:
     if is_path(profile):
         try:
             path = Path(profile).expanduser()
-            exists = path.is_file()
+            exists, is_file = path.exists(), path.is_file()
         except (OSError, RuntimeError) as error:
             raise SettingsError(f"the profile {profile} cannot be read: {error}") from error
         if not exists:
-            raise SettingsError(f"the profile {profile} does not exist; give the path of a file")
+            raise SettingsError(f"the profile {profile} does not exist")
+        if not is_file:  # A node rereads its profile, so a pipe would not work.
+            raise SettingsError(f"the profile {profile} is not a regular file")
         return path
     found = list_builtin_profiles()
     if profile not in found:
-        known = ", ".join(sorted(found)) or "none at all"
+        known = ", ".join(sorted(found)) or "(none installed)"
         raise SettingsError(
-            f"there is no profile {profile!r}; known are {known}, or give a path ending in .toml"
+            f"unknown profile {profile!r}; expected one of {known}, or a path ending in .toml"
         )
     return found[profile]
 
 
-_Given = dict[str, tuple[object, str]]
-"""Fields as given: value, and where it was given."""
+_RawFields = dict[str, tuple[object, str]]
+"""The unvalidated value and the origin of each field, by stored name."""
 
 
 def load_settings(profile: str | Path, env: Mapping[str, str]) -> Settings:
     """Read a profile, then apply `env` (``RINGRIFT_HTTP_PORT=…``).
 
-    Raises `SettingsError` with one sentence.
+    Raises `SettingsError` if the profile or a variable is invalid.
     """
     path = profile_path(str(profile))
-    sections = _read(path)
+    sections = _read_profile(path)
     for name, (section, field) in setting_variables(env).items():
         sections[section][field] = (env[name], f"variable {name}")
     built: dict[str, Any] = {
-        name: _build(SECTIONS[name], name, fields) for name, fields in sections.items()
+        name: _build_section(SECTIONS[name], name, fields) for name, fields in sections.items()
     }
     settings = Settings(profile=path.stem, **built)
-    validate_settings(settings, partial(_origin, sections, str(path)))
+    validate_settings(settings, partial(_find_origin, sections, str(path)))
     return settings
 
 
 def read_setting_origins(profile: str | Path) -> dict[str, str]:
-    """Where a profile, or one that it extends, sets what, by `section.field`; raises
-    `SettingsError`."""
-    sections = _read(profile_path(str(profile)))
+    """Return the `file:line` of each setting in a profile and its bases, by stored name.
+
+    Raises `SettingsError` if a file cannot be parsed.
+    """
+    sections = _read_profile(profile_path(str(profile)))
     return {
         f"{section}.{field}": where
         for section, fields in sections.items()
@@ -111,21 +129,22 @@ def read_setting_origins(profile: str | Path) -> dict[str, str]:
 
 
 def read_profile_description(path: Path) -> str:
-    """What a profile is for: the remark that it begins with."""
+    """Return the comment on a profile's first line, or an empty string."""
     first = path.read_text(encoding="utf-8").partition("\n")[0]
     return first.removeprefix("#").strip() if first.startswith("#") else ""
 
 
 def parse_setting_value(section: str, field: str, text: str) -> object:
-    """What the text of a field means, as in a variable; raises `SettingsError`."""
-    built = _build(SECTIONS[section], section, {field: (text, f"{section}.{field}")})
+    """Parse a value with the syntax of an environment variable. Raises `SettingsError`."""
+    field = stored_field(section, field)
+    built = _build_section(SECTIONS[section], section, {field: (text, f"{section}.{field}")})
     return getattr(built, field)
 
 
-def _read(path: Path, heirs: tuple[Path, ...] = ()) -> dict[str, _Given]:
-    """The sections of a profile; what it does not set is as in the one that it extends.
+def _read_profile(path: Path, descendants: tuple[Path, ...] = ()) -> dict[str, _RawFields]:
+    """Read a profile's sections and merge them over those of its base profile.
 
-    `heirs` are those that extend it, one after the other.
+    `descendants` lists the profiles that extend this one, for cycle detection.
     """
     try:
         with open_text(path, MAX_PROFILE_BYTES) as file:
@@ -135,98 +154,119 @@ def _read(path: Path, heirs: tuple[Path, ...] = ()) -> dict[str, _Given]:
             f"the profile {path} cannot be read: {error.strerror or error}"
         ) from error
     except (EOFError, UnicodeDecodeError, zlib.error) as error:
-        raise SettingsError(f"the profile {path} is cut off, or no text") from error
-    text, table = _parsed(path, text)
+        raise SettingsError(f"the profile {path} is truncated or not a text file") from error
+    text, table = _parse_toml(path, text)
     own = {name: fields for name, fields in table.items() if name.lower() != EXTENDS}
-    sections = _sections_of(path, text, own)
+    sections = _collect_sections(path, text, own)
     for name in table.keys() - own.keys():
-        where = f"{path}:{_line_of(text, name, None)}"
-        older = _extended(path, where, table[name])
-        if older.resolve() in (path.resolve(), *heirs):
-            raise SettingsError(f"{where}: {EXTENDS}: {older.stem} extends itself; name another")
-        for section, fields in _read(older, (path.resolve(), *heirs)).items():
+        where = f"{path}:{_find_line(text, name, None)}"
+        base = _resolve_base(path, where, table[name])
+        if base.resolve() in (path.resolve(), *descendants):
+            raise SettingsError(f"{where}: {EXTENDS}: {base.stem} extends itself")
+        for section, fields in _read_profile(base, (path.resolve(), *descendants)).items():
             sections[section] = {**fields, **sections[section]}
     return sections
 
 
-def _extended(path: Path, where: str, named: object) -> Path:
-    """The profile that another one extends: a shipped one, or a file beside it."""
-    if not isinstance(named, str):
+def _resolve_base(path: Path, where: str, reference: object) -> Path:
+    """Resolve `extends` to a built-in profile or a file, preferring a path relative to `path`."""
+    if not isinstance(reference, str):
         raise SettingsError(f'{where}: {EXTENDS}: must name a profile, as in {EXTENDS} = "cuda"')
-    beside = path.parent / named
-    if is_path(named) and beside.is_file():
-        return beside
+    sibling = path.parent / reference
+    if is_path(reference) and sibling.exists():
+        reference = str(sibling)
     try:
-        return profile_path(named)
+        return profile_path(reference)
     except SettingsError as error:
         raise SettingsError(f"{where}: {EXTENDS}: {error}") from error
 
 
-def _parsed(path: Path, text: str) -> tuple[str, dict[str, object]]:
-    """The TOML of a profile; what a word processor made of it counts as it was typed."""
+def _parse_toml(path: Path, text: str) -> tuple[str, dict[str, object]]:
+    """Return the parsed text and its table, retrying with word-processor substitutions undone."""
     try:
+        return text, _load_bounded_toml(path, text)
+    except tomllib.TOMLDecodeError as error:
+        normalized = _BOOLEAN_VALUE.sub(lambda match: match[0].lower(), normalize_input(text))
         try:
-            return text, tomllib.loads(text)
-        except tomllib.TOMLDecodeError as error:
-            typed = _CAPITAL_TRUTH.sub(lambda match: match[0].lower(), normalize_input(text))
-            try:
-                return typed, tomllib.loads(typed)
-            except tomllib.TOMLDecodeError:
-                raise SettingsError(
-                    f"{path}: not TOML: {error}; write [section], below it field = value, and "
-                    "remarks after a #"
-                ) from error
+            return normalized, _load_bounded_toml(path, normalized)
+        except tomllib.TOMLDecodeError:
+            raise SettingsError(
+                f"{path}: invalid TOML: {error}; expected [section] headers, field = value lines "
+                "and # comments"
+            ) from error
+
+
+def _load_bounded_toml(path: Path, text: str) -> dict[str, object]:
+    """Parse TOML, raising `SettingsError` for input that would exhaust the parser."""
+    if _DEEP_KEY.search(_STRING_OR_COMMENT.sub("_", text)):
+        raise SettingsError(f"{path}: a dotted key is nested too deeply; expected section.field")
+    try:
+        return tomllib.loads(text)
+    except tomllib.TOMLDecodeError:
+        raise
     except RecursionError as error:
-        raise SettingsError(f"{path}: not TOML of ours: it is nested too deeply") from error
+        raise SettingsError(f"{path}: a value is nested too deeply") from error
+    except ValueError as error:
+        raise SettingsError(f"{path}: a number has too many digits") from error
 
 
-_CAPITAL_TRUTH = re.compile(r"= *(?:true|false)\b", re.IGNORECASE)
+def _find_origin(
+    sections: Mapping[str, _RawFields], profile: str, section: str, *fields: str
+) -> str:
+    """Return the highest-precedence origin of `fields`: a variable, the profile, then its base.
 
-
-def _origin(sections: Mapping[str, _Given], profile: str, section: str, *fields: str) -> str:
-    """Say where these fields were given: by a variable, else in the profile, else in one that it
-    extends. What one spoilt must not be blamed on the next."""
+    A conflict is attributed to the override that introduced it.
+    """
     origins = [sections[section][field][1] for field in fields if field in sections[section]]
     origins.sort(key=lambda o: 0 if o.startswith("variable ") else 2 - o.startswith(f"{profile}:"))
     return origins[0] if origins else profile
 
 
-def _sections_of(path: Path, text: str, table: Mapping[str, object]) -> dict[str, _Given]:
-    sections: dict[str, _Given] = {name: {} for name in SECTIONS}
+def _collect_sections(path: Path, text: str, table: Mapping[str, object]) -> dict[str, _RawFields]:
+    sections: dict[str, _RawFields] = {name: {} for name in SECTIONS}
     for given, fields in table.items():
-        where, section = f"{path}:{_line_of(text, given, None)}", given.lower()
+        where, section = f"{path}:{_find_line(text, given, None)}", given.lower()
         if section not in SECTIONS:
-            raise SettingsError(f"{where}: unknown section {given!r}{_nearest(section, SECTIONS)}")
+            hint = _suggest_name(section, SECTIONS)
+            raise SettingsError(f"{where}: unknown section {given[:MAX_ECHOED_CHARS]!r}{hint}")
         if not isinstance(fields, dict):
             raise SettingsError(f"{where}: {section} must be a section; write [{section}]")
         for name, value in typing.cast("dict[str, object]", fields).items():
-            place, field = f"{path}:{_line_of(text, given, name)}", name.lower()
-            known = SECTIONS[section].__struct_fields__
-            if field not in known:
-                raise SettingsError(
-                    f"{place}: unknown field {field!r} in [{section}]{_nearest(field, known)}"
-                )
+            where = f"{path}:{_find_line(text, given, name)}"
+            field = _resolve_field(where, section, name.lower())
+            label = display_field(section, field)
+            prefix = f"{where}: [{section}] {label}"
             if field in sections[section]:
-                raise SettingsError(f"{place}: [{section}] {field}: is given twice; keep one")
+                alias = "" if label == field else f" ({field} is the same setting)"
+                raise SettingsError(f"{prefix}: is set twice{alias}; remove one")
             try:
                 msgspec.json.encode(value)
             except UnicodeEncodeError as error:
-                raise SettingsError(
-                    f"{place}: [{section}] {field}: has letters that are not UTF-8; save the file "
-                    "as UTF-8"
-                ) from error
-            sections[section][field] = (value, place)
+                raise SettingsError(f"{prefix}: is not UTF-8; save the file as UTF-8") from error
+            sections[section][field] = (value, where)
     return sections
 
 
-def _nearest(wrong: str, valid: typing.Iterable[str]) -> str:
+def _resolve_field(where: str, section: str, name: str) -> str:
+    """Return the stored name of a field. Raises `SettingsError` if the field is unknown."""
+    field, known = stored_field(section, name), SECTIONS[section].__struct_fields__
+    if field in known:
+        return field
+    labels = {each: display_field(section, each) for each in known}
+    # For a misspelled former name, suggest the current name.
+    former = difflib.get_close_matches(name, known, n=1, cutoff=0.9)
+    hint = _suggest_name(labels[former[0]] if former else name, labels.values())
+    raise SettingsError(f"{where}: unknown field {name[:MAX_ECHOED_CHARS]!r} in [{section}]{hint}")
+
+
+def _suggest_name(unknown: str, valid: typing.Iterable[str]) -> str:
     names = sorted(valid)
-    close = difflib.get_close_matches(wrong, names, n=1, cutoff=0.5)
-    return f"; did you mean {close[0]!r}?" if close else f"; valid are {', '.join(names)}"
+    close = difflib.get_close_matches(unknown, names, n=1, cutoff=0.5)
+    return f"; did you mean {close[0]!r}?" if close else f"; expected one of {', '.join(names)}"
 
 
-def _line_of(text: str, section: str, field: str | None) -> int:
-    """Return the line on which a section or field of this (valid) TOML text is written."""
+def _find_line(text: str, section: str, field: str | None) -> int:
+    """Return the line number of a section or field in valid TOML, or 1 if it is not found."""
     current = ""
     for number, line in enumerate(text.split("\n"), start=1):
         header = re.match(r"\s*\[\s*([A-Za-z0-9_.\"-]+)\s*\]", line)
@@ -246,57 +286,60 @@ def _line_of(text: str, section: str, field: str | None) -> int:
     return 1
 
 
-def _build(kind: type[Section], section: str, given: _Given) -> Section:
+def _build_section(kind: type[Section], section: str, given: _RawFields) -> Section:
     values: dict[str, object] = {}
     for field, (value, where) in given.items():
         hint = typing.get_type_hints(kind, include_extras=True)[field]
-        is_text = isinstance(value, str)  # a variable, or what people quote: numbers, a list of one
+        is_text = isinstance(value, str)  # a variable, a quoted number or a comma-separated list
         try:
             if isinstance(value, str):
                 value = _parse_text(hint, value)
-            value = _in_lower_case(value) if _choices(hint) else value
+            value = _to_lowercase(value) if _get_choices(hint) else value
             values[field] = convert(value, hint, strict=not is_text)
         except msgspec.ValidationError as error:
-            reason = str(error).replace(" - at `$", f" - at `{field}").replace("`", "")
-            unknown = _unknown(value, _choices(hint))
+            label = display_field(section, field)
+            reason = str(error).replace(" - at `$", f" - at `{label}").replace("`", "")
+            unknown = _find_invalid(value, _get_choices(hint))
             if unknown:
-                reason = f"{unknown[0]!r} is unknown; valid are {', '.join(_choices(hint))}"
+                reason = (
+                    f"{unknown[0]!r} is unknown; expected one of {', '.join(_get_choices(hint))}"
+                )
             elif "matching regex" in reason:
                 reason = (
-                    f"{value!r} may only have letters from a to z, digits, '.', '_' and '-', as in "
+                    f"{value!r} may contain only ASCII letters, digits, '.', '_' and '-', as in "
                     f"{sanitize_name(str(value))!r}"
                 )
-            raise SettingsError(f"{where}: [{section}] {field}: {reason}") from error
+            raise SettingsError(f"{where}: [{section}] {label}: {reason}") from error
     return kind(**values)
 
 
-def _choices(hint: object) -> tuple[str, ...]:
-    """Return the words that a type allows, wherever in it they are listed; all in lower case."""
+def _get_choices(hint: object) -> tuple[str, ...]:
+    """Return the lowercase literal values allowed by a type or its nested types."""
     if typing.get_origin(hint) is Literal:
         return tuple(map(str, typing.get_args(hint)))
     if hint == bool | Literal["auto"]:
         return ("auto", "true", "false")
     if hint == ConfigName:
         return tuple(config.name for config in CONFIGS)
-    return tuple(word for inner in typing.get_args(hint) for word in _choices(inner))
+    return tuple(word for inner in typing.get_args(hint) for word in _get_choices(inner))
 
 
-def _in_lower_case(value: object) -> object:
+def _to_lowercase(value: object) -> object:
     if isinstance(value, list):
-        return [_in_lower_case(each) for each in typing.cast("list[object]", value)]
+        return [_to_lowercase(each) for each in typing.cast("list[object]", value)]
     return value.strip().lower() if isinstance(value, str) else value
 
 
-def _unknown(value: object, valid: tuple[str, ...]) -> list[str]:
-    """Return the words that are none of the valid ones, where only some are."""
+def _find_invalid(value: object, valid: tuple[str, ...]) -> list[str]:
+    """Return the strings in `value` that are not in `valid`. An empty `valid` allows any string."""
     words = typing.cast("list[object]", value if isinstance(value, list) else [value])
     return [word for word in words if valid and isinstance(word, str) and word not in valid]
 
 
 def sanitize_name(name: str) -> str:
-    """A name for people in signs that ids and commands can have, too: "ünit" becomes "unit".
+    """Reduce a name to characters that are safe in IDs and commands: "ünit" becomes "unit".
 
-    What has no such letter becomes "-", but never at the start, where it would be an option.
+    Other characters become "-". Leading hyphens are removed because they would look like an option.
     """
     plain = ""
     for letter in unicodedata.normalize("NFKD", name):
@@ -306,9 +349,9 @@ def sanitize_name(name: str) -> str:
 
 
 def _parse_text(hint: object, text: str) -> object:
-    """Split text at commas where the field is a list."""
+    """Normalize a string for the type `hint`, parsing booleans and comma-separated lists."""
     inner = typing.get_args(hint)[0] if typing.get_origin(hint) is Annotated else hint
-    if str not in (inner, *typing.get_args(inner)):  # a path keeps its letters
+    if str not in (inner, *typing.get_args(inner)):  # paths must not be normalized
         text = normalize_input(text)
     if bool in typing.get_args(inner):
         return {"true": True, "1": True, "false": False, "0": False}.get(text.strip().lower(), text)

@@ -1,4 +1,4 @@
-"""Says which shipped profile suits a machine, by what it has. Pure."""
+"""Select a built-in profile from a description of the hardware. This module does no I/O."""
 
 import re
 from dataclasses import dataclass
@@ -14,18 +14,17 @@ GPU_PROFILES: Final = {
     "RTX 4090": "rtx4090",
     "RTX 3090": "rtx3090",
 }
-"""Profiles by the word that NVIDIA calls a card by."""
+"""Profile names by NVIDIA GPU model."""
 DEFAULT_GPU_PROFILE: Final = "cuda"
 SERVER_DISK_BYTES: Final = 30 * GB
-"""Free disk from which on a profile for servers suits: with those a node keeps 10 GB free."""
+"""The free disk space required to select a server profile, which keeps 10 GB in reserve."""
 SERVER_CORES, SERVER_MEMORY_BYTES = 32, 64 * GB
-"""A machine without cards is taken for a server from so many cores and so much memory on. The
-profiles for servers look for no neighbours, which smaller machines may need to find each other."""
+"""The minimum size of a CPU server. Smaller machines may need mDNS, which servers disable."""
 
 
 @dataclass(frozen=True, slots=True)
 class GpuInfo:
-    """A graphics card of NVIDIA's; its memory is 0 where it does not tell."""
+    """An NVIDIA GPU. `memory_bytes` is 0 if the driver does not report it."""
 
     name: str
     memory_bytes: int = 0
@@ -33,7 +32,7 @@ class GpuInfo:
 
 @dataclass(frozen=True, slots=True)
 class Machine:
-    """What a machine has, as far as this process may use it."""
+    """The hardware available to this process."""
 
     cores: int
     memory_bytes: int
@@ -44,36 +43,36 @@ class Machine:
 
 
 class ProfileChoice(NamedTuple):
-    """A profile, and in a few words why it is that one."""
+    """A profile and the reason it was selected."""
 
     profile: str
     reason: str
 
 
 def select_profile(machine: Machine) -> ProfileChoice:
-    """The profile that a node has on a machine of which nobody said what it is."""
-    has = f"{machine.cores} cores, {machine.memory_bytes / GB:.0f} GB of memory"
+    """Return the default profile for a machine."""
+    specs = f"{machine.cores} cores, {machine.memory_bytes / GB:.0f} GB of memory"
     if machine.mac:
-        return ProfileChoice("mac", f"this is a Mac with {has}")
+        return ProfileChoice("mac", f"this is a Mac with {specs}")
     if machine.battery:
-        return ProfileChoice("laptop", f"this machine has a battery, {has}")
-    best = max(machine.gpus, key=lambda card: card.memory_bytes, default=None)
-    has += f" and {_counted(machine.gpus, best)}" if best else " and no NVIDIA card"
+        return ProfileChoice("laptop", f"this machine has a battery, {specs}")
+    best = max(machine.gpus, key=lambda gpu: gpu.memory_bytes, default=None)
+    specs += f" and {_describe_gpus(machine.gpus, best)}" if best else " and no NVIDIA GPU"
     if machine.disk_free_bytes < SERVER_DISK_BYTES:
         free = f"{machine.disk_free_bytes / GB:.0f} GB of free disk"
-        return ProfileChoice("laptop", f"this machine has only {free}, {has}")
+        return ProfileChoice("laptop", f"this machine has only {free}, {specs}")
     if best is not None:
-        return ProfileChoice(_profile_of(best), f"this machine has {has}")
+        return ProfileChoice(_select_gpu_profile(best), f"this machine has {specs}")
     server = machine.cores >= SERVER_CORES and machine.memory_bytes >= SERVER_MEMORY_BYTES
-    return ProfileChoice("cpu" if server else "laptop", f"this machine has {has}")
+    return ProfileChoice("cpu" if server else "laptop", f"this machine has {specs}")
 
 
-def _profile_of(card: GpuInfo) -> str:
-    found = (kind for model, kind in GPU_PROFILES.items() if re.search(rf"\b{model}\b", card.name))
+def _select_gpu_profile(gpu: GpuInfo) -> str:
+    found = (kind for model, kind in GPU_PROFILES.items() if re.search(rf"\b{model}\b", gpu.name))
     return next(found, DEFAULT_GPU_PROFILE)
 
 
-def _counted(cards: tuple[GpuInfo, ...], best: GpuInfo) -> str:
-    """How many cards there are, by the name of the one with most memory."""
-    others = "" if all(card.name == best.name for card in cards) else " and others"
-    return f"{len(cards)} NVIDIA cards ({best.name}{others})" if cards[1:] else best.name
+def _describe_gpus(devices: tuple[GpuInfo, ...], best: GpuInfo) -> str:
+    """Describe the number of GPUs and name the GPU with the most memory."""
+    others = "" if all(gpu.name == best.name for gpu in devices) else " and others"
+    return f"{len(devices)} NVIDIA GPUs ({best.name}{others})" if devices[1:] else best.name

@@ -1,7 +1,7 @@
-"""Reports what happens: typed events on a bounded bus, and structured logs.
+"""A bounded event bus and structured logging.
 
-Neither makes the event loop wait: a slow reader of events loses the oldest, and a full queue of log
-records drops the newest; both are counted.
+Neither blocks the event loop. A slow subscriber loses its oldest events, and a full log queue drops
+new records. Both kinds of loss are counted.
 """
 
 import logging
@@ -26,7 +26,7 @@ MAX_QUEUED_RECORDS = 10_000
 
 
 def signal_name(number: int) -> str:
-    """Name a signal; most real-time signals have a number only."""
+    """Return a signal's name, or its number for an unnamed real-time signal."""
     try:
         return signal.Signals(number).name
     except ValueError:
@@ -38,8 +38,13 @@ def print_error(message: str) -> None:
     sys.stderr.write(f"ringrift: {printable_lines(message)}\n")
 
 
+def print_warning(message: str) -> None:
+    """Print a startup warning to stderr, without terminal control characters."""
+    sys.stderr.write(f"Warning: {printable_lines(message)}\n")
+
+
 class Subscription(Generic[T]):
-    """One reader's bounded queue; iterate over it. `dropped` counts what came too fast for it."""
+    """An async iterator over a bounded event queue. `dropped` counts events lost to overflow."""
 
     def __init__(self, bus: "EventBus[T]", capacity: int) -> None:
         self._bus = bus
@@ -48,7 +53,7 @@ class Subscription(Generic[T]):
         self.dropped = 0
 
     def offer(self, event: T) -> bool:
-        """Put an event in; return whether another one had to give way."""
+        """Enqueue an event and return whether the oldest event was dropped."""
         full = len(self._queue) == self._queue.maxlen
         self.dropped += full
         self._queue.append(event)
@@ -73,7 +78,7 @@ class Subscription(Generic[T]):
 
 
 class EventBus(Generic[T]):
-    """Every event published goes to every subscription there is at that moment."""
+    """A bus that delivers each event to all current subscribers."""
 
     def __init__(self, capacity: int) -> None:
         self._capacity = capacity
@@ -83,33 +88,33 @@ class EventBus(Generic[T]):
 
     @property
     def readers(self) -> int:
-        """How many subscriptions there are."""
+        """The number of subscribers."""
         return len(self._subscriptions)
 
     def publish(self, event: T) -> None:
-        """Give `event` to every reader, without waiting for any."""
+        """Deliver `event` to every subscriber without blocking."""
         self.published += 1
         for subscription in self._subscriptions:
             self.dropped += subscription.offer(event)
 
     def subscribe(self) -> Subscription[T]:
-        """Return a new reader's queue; use it as a context manager so that it is left again."""
+        """Return a new subscription. Use it as a context manager to unsubscribe on exit."""
         subscription = Subscription(self, self._capacity)
         self._subscriptions.append(subscription)
         return subscription
 
     def unsubscribe(self, subscription: Subscription[T]) -> None:
-        """Forget a reader."""
+        """Remove a subscription."""
         self._subscriptions.remove(subscription)
 
 
 class _DroppingQueueHandler(logging.handlers.QueueHandler):
-    """A queue handler that counts what a full queue cannot take, instead of printing traces."""
+    """A queue handler that counts dropped records instead of printing a traceback for each."""
 
     dropped = 0
 
     def prepare(self, record: logging.LogRecord) -> logging.LogRecord:
-        # The standard one turns the event into text, for another process; ours is a thread.
+        # The base class formats the record for pickling, which a listener thread does not need.
         return record
 
     def enqueue(self, record: logging.LogRecord) -> None:
@@ -121,7 +126,7 @@ class _DroppingQueueHandler(logging.handlers.QueueHandler):
 
 @contextmanager
 def logging_to(path: Path | None, level: str, *, stderr: bool = True) -> Generator[None]:
-    """Send all logs of this process to `path`, and `aloud` to stderr, while the context lasts."""
+    """Send this process's logs to `path`, and optionally to stderr, within the context."""
     shared: list[structlog.typing.Processor] = [
         structlog.contextvars.merge_contextvars,
         structlog.stdlib.add_log_level,
@@ -154,7 +159,7 @@ def logging_to(path: Path | None, level: str, *, stderr: bool = True) -> Generat
     root = logging.getLogger()
     root.addHandler(handler)
     root.setLevel(level.upper())
-    # A request line for each poll of the dashboard would be most of the log.
+    # Otherwise dashboard polling would dominate the log file.
     for noisy in ("httpx", "httpcore", "hypercorn.access"):
         logging.getLogger(noisy).setLevel(logging.WARNING)
     listener.start()

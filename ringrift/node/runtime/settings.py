@@ -1,7 +1,7 @@
-"""The settings of a node, as `profile` reads them.
+"""Node settings with their defaults, bounds and descriptions.
 
-Every threshold is a field here, with its bounds and its meaning; docs/settings.md is generated from
-these types.
+docs/settings.md is generated from these types. Field names are stored in the replicated state and
+must not change; `ringrift.wire.setting_names` gives some fields a different name for users.
 """
 
 from collections.abc import Callable
@@ -17,6 +17,7 @@ from ringrift.engine.config import CONFIGS
 from ringrift.wire.address import parse_address
 from ringrift.wire.job import ConfigName, Preset, Teacher
 from ringrift.wire.proxy import parse_proxy
+from ringrift.wire.setting_names import display_field
 
 Kind = Literal["selfplay", "training", "evaluation"]
 Seconds = Annotated[float, Meta(gt=0, le=1e7)]
@@ -28,22 +29,22 @@ Budget = Annotated[int, Meta(ge=2, le=MAX_SIMULATIONS)]
 
 
 class SettingsError(ValueError):
-    """A profile or an override that cannot be used: one sentence naming the place and the fix."""
+    """A profile or override is invalid. The message gives the location and the fix."""
 
 
 class Section(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """Base of the sections: frozen, and a field that nobody knows is an error."""
+    """The base class of profile sections, which are immutable and reject unknown fields."""
 
 
 class NodeSettings(Section, frozen=True):
-    """The process itself: its name, its clockwork and its own care of its memory."""
+    """The node's name, logging, polling intervals, and memory and disk limits."""
 
     name: Annotated[
         str,
         Meta(
             max_length=64,
             pattern="^[A-Za-z0-9._-]*$",
-            description="name shown to people; empty means the machine's host name",
+            description="display name; defaults to the host name",
         ),
     ] = ""
     instance_id: Annotated[
@@ -56,42 +57,54 @@ class NodeSettings(Section, frozen=True):
     ] = ""
     log_level: Annotated[
         Literal["debug", "info", "warning", "error"],
-        Meta(description="least severe message that is written to the log"),
+        Meta(description="minimum severity of logged messages"),
     ] = "info"
     control_interval_s: Annotated[
-        Seconds, Meta(description="longest pause between two rounds of the controllers")
+        Seconds, Meta(description="maximum interval between controller runs")
     ] = 1.0
     view_interval_s: Annotated[
-        Seconds, Meta(description="how often the snapshot behind /status is built anew")
+        Seconds, Meta(description="refresh interval of the cached /status response")
     ] = 0.5
     observe_interval_s: Annotated[
-        Seconds, Meta(description="how often processor, memory and disk are measured")
+        Seconds, Meta(description="interval between CPU, memory and disk measurements")
     ] = 10.0
     eviction_interval_s: Annotated[
-        Seconds, Meta(description="how often finished work that is old enough is archived")
+        Seconds, Meta(description="interval between checks for finished work to archive")
     ] = 60.0
     lag_interval_s: Annotated[
-        Seconds, Meta(description="how often the watchdog measures the event loop's lag")
+        Seconds, Meta(description="interval between event loop lag measurements")
     ] = 0.1
     lag_alarm_ms: Annotated[
-        float, Meta(gt=0, le=1e5, description="lag of the event loop that raises an event")
+        float, Meta(gt=0, le=1e5, description="event loop lag that triggers a warning event")
     ] = 50.0
     restart_backoff_s: Annotated[
-        Seconds, Meta(description="first pause before a failed loop is started again")
+        Seconds, Meta(description="initial delay before restarting a failed background loop")
     ] = 1.0
     restart_backoff_factor: Annotated[
-        float, Meta(ge=1, le=10, description="growth of that pause from failure to failure")
+        float, Meta(ge=1, le=10, description="restart delay multiplier after each failure")
     ] = 1.5
-    restart_backoff_max_s: Annotated[Seconds, Meta(description="longest such pause")] = 300.0
+    restart_backoff_max_s: Annotated[Seconds, Meta(description="maximum restart delay")] = 300.0
     crash_loop_failures: Annotated[
-        Count, Meta(description="failures without five good minutes between that are a crash loop")
+        Count,
+        Meta(
+            description="consecutive failures that count as a crash loop; five minutes of uptime "
+            "reset the count"
+        ),
     ] = 5
     memory_tiers: Annotated[
         tuple[Percent, Percent, Percent, Percent],
-        Meta(description="memory use at which CAUTION, WARNING, CRITICAL and EMERGENCY begin, %"),
+        Meta(
+            description="memory usage thresholds (%) for CAUTION, WARNING, CRITICAL and EMERGENCY"
+        ),
     ] = (60.0, 70.0, 80.0, 90.0)
     memory_hysteresis: Annotated[
-        float, Meta(ge=0, le=50, description="how far below its mark a tier is left again, %")
+        float,
+        Meta(
+            ge=0,
+            le=50,
+            description="percentage points by which usage must fall below a threshold to leave "
+            "its tier",
+        ),
     ] = 3.0
     memory_samples: Annotated[
         Count, Meta(description="consecutive measurements before a tier changes")
@@ -101,200 +114,217 @@ class NodeSettings(Section, frozen=True):
     ] = 2_000_000_000
     spare_file_bytes: Annotated[
         int,
-        Meta(ge=0, description="room for old games and networks that nothing needs any more"),
+        Meta(ge=0, description="disk space for games and models that are no longer needed"),
     ] = 10 << 30
     ephemeral: Annotated[
         bool,
-        Meta(description="whether this machine may vanish with its disk, as a spot machine does"),
+        Meta(description="whether the machine and its disk may disappear, like a spot instance"),
     ] = False
     gpu: Annotated[
         bool,
-        Meta(description="whether this machine has NVIDIA cards; it says so when none answers"),
+        Meta(description="whether to expect NVIDIA GPUs and warn if none is usable"),
     ] = False
 
 
 class WorkerSettings(Section, frozen=True):
-    """What this node does for the cluster, and how it treats the children that compute."""
+    """The work that this node claims and the supervision of its job processes."""
 
     slots: Annotated[
         int,
-        Meta(ge=0, le=1024, description="children at work at one time; 0 means one for each core"),
+        Meta(ge=0, le=1024, description="maximum concurrent jobs; 0 means one per core"),
     ] = 0
-    threads_per_slot: Annotated[
-        int, Meta(ge=1, le=256, description="compute threads of one child")
-    ] = 1
+    threads_per_slot: Annotated[int, Meta(ge=1, le=256, description="compute threads per job")] = 1
     kinds: Annotated[
-        tuple[Kind, ...], Meta(description="kinds of work this node claims; none at all is fine")
+        tuple[Kind, ...], Meta(description="kinds of work this node claims; may be empty")
     ] = ("selfplay", "training", "evaluation")
     claim_interval_s: Annotated[
-        Seconds, Meta(description="pause before asking again when there was no work to claim")
+        Seconds, Meta(description="polling interval when no work is available")
     ] = 0.5
     heartbeat_timeout_s: Annotated[
-        Seconds, Meta(description="silence after which a child is taken for stuck and ended")
+        Seconds, Meta(description="time without a heartbeat after which a job is killed")
     ] = 60.0
     stop_grace_s: Annotated[
-        Seconds, Meta(description="time between SIGTERM and SIGKILL, to hand in what there is")
+        Seconds, Meta(description="time between SIGTERM and SIGKILL for a job to save its results")
     ] = 30.0
     autonomy_after_s: Annotated[
-        Seconds, Meta(description="time without a leader after which this node plays by itself")
+        Seconds, Meta(description="time without a leader before offline self-play starts")
     ] = 60.0
     autonomy_for_s: Annotated[
-        Seconds, Meta(description="how long it does so before it waits for a leader")
+        Seconds, Meta(description="maximum duration of offline self-play")
     ] = 86_400.0
     autonomy_bytes: Annotated[
-        int, Meta(ge=0, description="how much it keeps of that before it waits for a leader")
+        int, Meta(ge=0, description="maximum size of stored offline self-play games")
     ] = 10 << 30
     command: Annotated[
         tuple[str, ...],
-        Meta(description="command of a compute child; empty means this Python's own job module"),
+        Meta(description="command that starts a job process; defaults to the built-in job runner"),
     ] = ()
 
 
 class PipelineSettings(Section, frozen=True):
-    """From games to networks: how much of what, and when the next step is due.
+    """Self-play, training, evaluation and scheduling.
 
-    In a cluster of several machines only `ringrift config` changes this, not the profile.
+    In a multi-node cluster, change these with `ringrift config`, not in the profile.
     """
 
     configs: Annotated[
-        tuple[ConfigName, ...], Meta(min_length=1, description="configurations to train")
+        tuple[ConfigName, ...], Meta(min_length=1, description="game configurations to train")
     ] = ("hex8_2p",)
     selfplay_games_per_item: Annotated[
         Count,
         Meta(
-            description="games of one selfplay work item; fewer where several configurations take "
-            "turns and these would take over ten minutes"
+            description="games per self-play work item; reduced to about ten minutes of work when "
+            "several game configurations share the cluster"
         ),
     ] = 128
     selfplay_pending_per_slot: Annotated[
-        Count, Meta(description="selfplay items kept waiting for each compute slot of the cluster")
+        Count, Meta(description="pending self-play work items per slot in the cluster")
     ] = 1
     parallel_games: Annotated[
-        Count, Meta(description="games one child plays at a time; fewer where more are no faster")
+        Count,
+        Meta(description="maximum concurrent games per job; reduced when more would not be faster"),
     ] = 64
-    games_per_shard: Annotated[Count, Meta(description="games written to one shard")] = 128
+    games_per_shard: Annotated[Count, Meta(description="games per shard file")] = 128
     full_simulations: Annotated[
-        Budget, Meta(description="search simulations of a decision that trains the policy")
+        Budget, Meta(description="simulations per full search, which produces a policy target")
     ] = 32
     full_considered: Annotated[
-        Budget, Meta(description="moves a full search considers at its root")
+        Budget, Meta(description="root moves considered by a full search")
     ] = 16
     cheap_simulations: Annotated[
-        Budget, Meta(description="search simulations of every other decision")
+        Budget, Meta(description="simulations per cheap search, used for all other moves")
     ] = 8
     cheap_considered: Annotated[
-        Budget, Meta(description="moves a cheap search considers at its root")
+        Budget, Meta(description="root moves considered by a cheap search")
     ] = 8
     full_fraction: Annotated[
-        float, Meta(gt=0, le=1, description="share of decisions that get a full search")
+        float, Meta(gt=0, le=1, description="fraction of moves that use a full search")
     ] = 0.25
     warm_start: Annotated[
         Teacher | Literal[""],
-        Meta(description="baseline whose games a new configuration learns from first; empty: none"),
+        Meta(
+            description="baseline that plays a new configuration's warm-start games; empty "
+            "disables warm start"
+        ),
     ] = ""
     network: Annotated[
         Preset | Literal[""],
         Meta(
-            description="architecture of the networks to train; from v3 on it is begun once a node "
-            "with a graphics card trains; scouts leave the large boards as they are; empty: as "
-            "they are, at first scout on the small boards and tiny on the large"
+            description="architecture to train; v3 and later wait for a GPU training node, and "
+            "scout architectures apply only to small boards; empty keeps the current architecture "
+            "(initially scout on small boards and tiny on large boards)"
         ),
     ] = ""
     fit_first_rows: Annotated[
-        Count, Meta(description="new full-search rows that a fit waits for, at least")
+        Count, Meta(description="lower bound on the new full-search samples that trigger training")
     ] = 1_500
     fit_most_rows: Annotated[
-        Count, Meta(description="new full-search rows that a fit waits for, at most")
+        Count, Meta(description="upper bound on the new full-search samples that trigger training")
     ] = 15_000
     fit_rows_share: Annotated[
-        float, Meta(gt=0, le=1, description="share of all rows that it waits for in between")
+        float,
+        Meta(
+            gt=0,
+            le=1,
+            description="new samples that trigger training, as a fraction of all samples; clamped "
+            "between min_new_samples and max_new_samples",
+        ),
     ] = 0.15
     max_reuse: Annotated[
-        float, Meta(gt=0, le=100, description="rows drawn for training per new row, at most")
+        float, Meta(gt=0, le=100, description="maximum training samples drawn per new sample")
     ] = 4.0
     window_start_rows: Annotated[
         Count,
         Meta(
-            description="full-search rows up to which a fit draws from all; beyond, its window "
-            "grows more slowly than they do (250,000 suits nodes with GPUs)"
+            description="number of full-search samples beyond which the training window grows "
+            "sublinearly; use 250,000 with GPUs"
         ),
     ] = 20_000
-    batch_size: Annotated[Count, Meta(description="rows of one training step")] = 64
+    batch_size: Annotated[Count, Meta(description="samples per training step")] = 64
     card_batch_size: Annotated[
         Count,
-        Meta(description="the same where graphics cards do the fit, once it has rows for 64 steps"),
+        Meta(description="batch size of GPU-only training jobs with enough samples for 64 steps"),
     ] = 1024
     learning_rate: Annotated[
-        float, Meta(ge=0, le=1, description="step size of a fit; 0 trains nothing (a control run)")
+        float, Meta(ge=0, le=1, description="learning rate; 0 disables updates, for a control run")
     ] = 3e-3
     evaluation_openings: Annotated[
         int,
         Meta(
             ge=20,
             le=10_000,
-            description="openings of a match against a baseline, each played in all rotations",
+            description="openings per match against a baseline, each played from every seat",
         ),
     ] = 20
     evaluation_simulations: Annotated[
-        Budget, Meta(description="search simulations of a decision in a match")
+        Budget, Meta(description="simulations per move in evaluation matches")
     ] = 32
     evaluation_share: Annotated[
         Share,
         Meta(
-            description="share of the time worked on a configuration that matches may have; where "
-            "none has ended for long, one begins all the same"
+            description="maximum fraction of a configuration's compute time spent on evaluation; "
+            "an overdue evaluation starts regardless"
         ),
     ] = 0.2
     priorities: Annotated[
         tuple[str, ...],
         Meta(
-            description="what the shares of selfplay of some configurations are multiplied by, "
-            "0.25 to 4, such as hexagonal_4p=2; 1 for those not named"
+            description="self-play share multipliers by game configuration, from 0.25 to 4 "
+            "(default 1), such as hexagonal_4p=2"
         ),
     ] = ()
     searches: Annotated[
         tuple[str, ...],
         Meta(
-            description="what the simulations of selfplay of some configurations are multiplied "
-            "by, 0.25 to 4, such as square19_2p=2; 1 for those not named"
+            description="self-play simulation multipliers by game configuration, from 0.25 to 4 "
+            "(default 1), such as square19_2p=2"
         ),
     ] = ()
     feedback_velocity: Annotated[
-        bool, Meta(description="whether configurations that gain Elo fast get more selfplay")
+        bool, Meta(description="allocate more self-play to configurations that gain Elo quickly")
     ] = False
     feedback_promotion: Annotated[
         bool,
-        Meta(description="whether those get more whose networks are rejected one after the other"),
+        Meta(
+            description="allocate more self-play to configurations whose candidates are "
+            "repeatedly rejected"
+        ),
     ] = False
     feedback_regression: Annotated[
-        bool, Meta(description="whether fits return to the champion when networks stay worse")
+        bool, Meta(description="resume training from the champion when candidates stay weaker")
     ] = True
     feedback_quality: Annotated[
         bool,
-        Meta(
-            description="whether fits draw fewer rows when the newest games are poor to learn from"
-        ),
+        Meta(description="train on fewer samples when recent games are of low quality"),
     ] = False
     feedback_growth: Annotated[
         bool,
-        Meta(description="whether a larger architecture is begun when networks get no stronger"),
+        Meta(description="switch to a larger architecture when strength plateaus"),
     ] = False
     claim_ttl_s: Annotated[
-        Seconds, Meta(description="time after which an unrenewed claim goes back to the queue")
+        Seconds, Meta(description="time after which work is requeued unless its claim is renewed")
     ] = 30.0
     max_attempts: Annotated[
-        int, Meta(ge=1, le=100, description="attempts after which a work item has failed for good")
+        int, Meta(ge=1, le=100, description="attempts before a work item fails permanently")
     ] = 3
     timeout_factor: Annotated[
         float,
-        Meta(gt=0, le=100, description="factor on the longest runs by kind of work and board"),
+        Meta(
+            gt=0,
+            le=100,
+            description="multiplier for job timeouts, which depend on the kind of work and the "
+            "board",
+        ),
     ] = 1.0
     release_patience_s: Annotated[
         Seconds,
-        Meta(description="wait after which work kept for certain nodes is for any that can do it"),
+        Meta(
+            description="time after which any capable node may claim work reserved for specific "
+            "nodes"
+        ),
     ] = 300.0
     terminal_retention_s: Annotated[
-        Seconds, Meta(description="age at which finished work leaves the replicated state")
+        Seconds, Meta(description="how long finished work stays in the replicated state")
     ] = 86_400.0
     undo_grace_s: Annotated[
         Seconds,
@@ -310,54 +340,61 @@ class PipelineSettings(Section, frozen=True):
 
 
 class PromotionSettings(Section, frozen=True):
-    """What a match must hold before it may speak for or against a promotion.
+    """The minimum requirements for a match to count in a promotion decision.
 
-    In a cluster of several machines only `ringrift config` changes this, not the profile.
+    In a multi-node cluster, change these with `ringrift config`, not in the profile.
     """
 
-    minimum_games: Annotated[Count, Meta(description="games played against an opponent")] = 40
-    minimum_openings: Annotated[Count, Meta(description="distinct openings among them")] = 20
+    minimum_games: Annotated[Count, Meta(description="minimum games against each opponent")] = 40
+    minimum_openings: Annotated[Count, Meta(description="minimum distinct openings per match")] = 20
     distinct_share: Annotated[
-        Share, Meta(description="share of games, and of openings, that must be distinct")
+        Share, Meta(description="fraction of games and openings that must be distinct")
     ] = 0.9
 
 
 class HttpSettings(Section, frozen=True):
-    """The read-only port, the operators' socket and the bounds of what they accept."""
+    """The read-only HTTP ports, and request limits that also apply to the operator socket."""
 
-    port: Annotated[int, Meta(ge=1, le=65_535, description="read-only status on 127.0.0.1")] = 8770
+    port: Annotated[
+        int, Meta(ge=1, le=65_535, description="read-only status port on 127.0.0.1")
+    ] = 8770
     sentinel_port: Annotated[
-        int, Meta(ge=1, le=65_535, description="the sentinel's status on 127.0.0.1")
+        int, Meta(ge=1, le=65_535, description="sentinel status port on 127.0.0.1")
     ] = 8790
     probe_port: Annotated[
         int, Meta(ge=0, le=65_535, description="port that serves only /live and /ready; 0 is off")
     ] = 0
     probe_listen: Annotated[
-        str, Meta(min_length=1, max_length=64, description="address of the probe port; :: is all")
+        str,
+        Meta(
+            min_length=1,
+            max_length=64,
+            description="bind address of the probe port; :: means all interfaces",
+        ),
     ] = "::"
     max_body_bytes: Annotated[
-        Count, Meta(description="largest request body; a longer one is refused unread")
+        Count, Meta(description="maximum request body size; larger requests are rejected")
     ] = 65_536
-    keep_alive_s: Annotated[Seconds, Meta(description="how long an idle connection is kept")] = 75.0
+    keep_alive_s: Annotated[Seconds, Meta(description="idle connection timeout")] = 75.0
     event_buffer: Annotated[
-        Count, Meta(description="events kept for a slow reader before it loses some, counted")
+        Count, Meta(description="events buffered per subscriber before the oldest are dropped")
     ] = 1_000
 
 
 class PeersSettings(Section, frozen=True):
-    """How this node and the others of its cluster reach each other; unused by a node alone."""
+    """Connections between cluster members. A standalone node does not open the peer port."""
 
     listen: Annotated[
         str,
         Meta(
             min_length=1,
             max_length=255,
-            description="address to accept peers on; :: is all of this machine's, 0.0.0.0 all of "
-            "IPv4",
+            description="bind address of the peer port; :: means all addresses and 0.0.0.0 all "
+            "IPv4 addresses",
         ),
     ] = "::"
     port: Annotated[
-        int, Meta(ge=1, le=65_535, description="port to accept peers, newcomers and operators on")
+        int, Meta(ge=1, le=65_535, description="port for peers, joining nodes and operators")
     ] = 8775
     advertise: Annotated[
         tuple[Annotated[str, Meta(min_length=1, max_length=255)], ...],
@@ -384,52 +421,48 @@ class PeersSettings(Section, frozen=True):
         Meta(
             ge=1,
             le=10**12,
-            description="bandwidth for copies of files that others have, on average",
+            description="average bandwidth limit for file replication",
         ),
     ] = 10_000_000
 
 
 class DiscoverySettings(Section, frozen=True):
-    """Where other nodes of this cluster are looked for; who is there, their certificate proves."""
+    """Sources of peer addresses. Discovered peers are authenticated by their certificates."""
 
     mdns: Annotated[
-        bool, Meta(description="announce this node on the local network and listen for others")
+        bool, Meta(description="advertise and discover nodes on the local network with mDNS")
     ] = True
     interfaces: Annotated[
         tuple[str, ...],
-        Meta(
-            max_length=32, description="addresses or names of interfaces for that; empty means all"
-        ),
+        Meta(max_length=32, description="interface names or addresses for mDNS; empty means all"),
     ] = ()
     tailscale: Annotated[
-        bool, Meta(description="ask the tailscale program of this machine for others that are on")
+        bool, Meta(description="discover online peers through the local Tailscale client")
     ] = True
     seeds: Annotated[
         tuple[str, ...],
-        Meta(max_length=64, description="where other nodes are: HOST, HOST:PORT or [IPV6]:PORT"),
+        Meta(max_length=64, description="static peer addresses: HOST, HOST:PORT or [IPV6]:PORT"),
     ] = ()
 
 
 class BackupSettings(Section, frozen=True):
-    """Where copies of games, networks and the state are kept outside of the cluster."""
+    """Backups of games, models and cluster state to storage outside the cluster."""
 
     to: Annotated[
         str,
         Meta(
             max_length=500,
-            description="a folder that exists, or s3://BUCKET/PREFIX with AWS_ACCESS_KEY_ID and "
-            "AWS_SECRET_ACCESS_KEY (AWS_REGION, AWS_ENDPOINT_URL) in the environment; empty means "
-            "nowhere",
+            description="an existing directory, or s3://BUCKET/PREFIX with AWS_ACCESS_KEY_ID and "
+            "AWS_SECRET_ACCESS_KEY (optionally AWS_REGION and AWS_ENDPOINT_URL) in the "
+            "environment; empty disables backups",
         ),
     ] = ""
-    interval_s: Annotated[
-        Seconds, Meta(description="how often what is new is sent there, and the state")
-    ] = 600.0
+    interval_s: Annotated[Seconds, Meta(description="interval between incremental backups")] = 600.0
     verify_bytes: Annotated[
         int, Meta(ge=1, description="bytes of stored objects that each backup run re-verifies")
     ] = 32 << 20
     machine_role: Annotated[
-        bool, Meta(description="whether the machine's own role at its provider is used, not keys")
+        bool, Meta(description="authenticate with the instance's IAM role instead of access keys")
     ] = False
 
 
@@ -455,37 +488,34 @@ SECTIONS: dict[str, type[Section]] = {
 
 
 FACTOR_RANGE = 0.25, 4.0
-"""The least and the most that an operator can multiply a share or a search by."""
+"""The minimum and maximum multiplier for a self-play share or simulation count."""
 
 
-def get_config_factor(config: str, words: tuple[str, ...]) -> float:
-    """The factor that `priorities` or `searches` give a configuration."""
-    for word in words:
-        # A later version may allow what this one does not know.
+def get_config_factor(config: str, entries: tuple[str, ...]) -> float:
+    """Return a game configuration's multiplier from `CONFIG=FACTOR` entries, or 1 by default."""
+    for item in entries:
+        # Skip entries that only a newer release accepts.
         with suppress(ValueError):
-            named, factor = _factor(word)
-            if named == config:
+            name, factor = _parse_factor(item)
+            if name == config:
                 return factor
     return 1.0
 
 
-def _factor(word: str) -> tuple[str, float]:
-    """Read a configuration and its factor from `hexagonal_4p=2`.
-
-    Raises `ValueError` with what is wrong.
-    """
-    config, _, factor = (part.strip() for part in word.lower().partition("="))
+def _parse_factor(item: str) -> tuple[str, float]:
+    """Parse an entry such as `hexagonal_4p=2`. Raises `ValueError` if it is invalid."""
+    config, _, factor = (part.strip() for part in item.lower().partition("="))
     known = [each.name for each in CONFIGS]
     if config not in known:
-        raise ValueError(f"{config!r} is unknown; valid are {', '.join(known)}")
-    least, most = FACTOR_RANGE
+        raise ValueError(f"{config!r} is unknown; expected one of {', '.join(known)}")
+    low, high = FACTOR_RANGE
     try:
         number = float(factor)
     except ValueError:
         number = 0.0
-    if not least <= number <= most:
+    if not low <= number <= high:
         raise ValueError(
-            f"{word!r} needs a number from {least:g} to {most:g} after '=', as in {config}=2"
+            f"{item!r} needs a number from {low:g} to {high:g} after '=', as in {config}=2"
         )
     return config, number
 
@@ -504,14 +534,14 @@ def _check_peers(peers: PeersSettings, origin: Callable[..., str]) -> None:
 
 
 def validate_settings(settings: Settings, origin: Callable[..., str]) -> None:
-    """Refuse fields that are right alone and wrong together, each where it was given.
+    """Check constraints that field types cannot express, raising `SettingsError`.
 
-    `origin(section, *fields)` says where that is. Raises `SettingsError`.
+    `origin(section, *fields)` returns the location to cite in the error.
     """
     tiers = settings.node.memory_tiers
     if list(tiers) != sorted(set(tiers)):
         where = origin("node", "memory_tiers")
-        raise SettingsError(f"{where}: [node] memory_tiers: must rise from tier to tier")
+        raise SettingsError(f"{where}: [node] memory_tiers: must be strictly increasing")
     if settings.http.port == settings.http.sentinel_port:
         where = origin("http", "sentinel_port", "port")
         raise SettingsError(f"{where}: [http] sentinel_port: must differ from port")
@@ -521,7 +551,7 @@ def validate_settings(settings: Settings, origin: Callable[..., str]) -> None:
         raise SettingsError(f"{where}: [http] probe_port: must differ from the node's other ports")
     if settings.peers.port in (settings.http.port, settings.http.sentinel_port):
         where = origin("peers", "port")
-        raise SettingsError(f"{where}: [peers] port: must differ from the ports of [http]")
+        raise SettingsError(f"{where}: [peers] port: must differ from the [http] ports")
     _check_peers(settings.peers, origin)
     pipeline = settings.pipeline
     for kind in ("full", "cheap"):
@@ -529,34 +559,34 @@ def validate_settings(settings: Settings, origin: Callable[..., str]) -> None:
         if considered > getattr(pipeline, f"{kind}_simulations"):
             where = origin("pipeline", f"{kind}_considered", f"{kind}_simulations")
             raise SettingsError(
-                f"{where}: [pipeline] {kind}_considered: must not exceed {kind}_simulations"
+                f"{where}: [pipeline] {kind}_root_moves: must not exceed {kind}_simulations"
             )
 
-    def named(field: str) -> tuple[str, ...]:
+    def parse_config_names(field: str) -> tuple[str, ...]:
         try:
-            return tuple(_factor(word)[0] for word in getattr(pipeline, field))
+            return tuple(_parse_factor(item)[0] for item in getattr(pipeline, field))
         except ValueError as error:
-            where = origin("pipeline", field)
-            raise SettingsError(f"{where}: [pipeline] {field}: {error}") from error
+            where, label = origin("pipeline", field), display_field("pipeline", field)
+            raise SettingsError(f"{where}: [pipeline] {label}: {error}") from error
 
     for section, field, names in (
         ("pipeline", "configs", pipeline.configs),
-        ("pipeline", "priorities", named("priorities")),
-        ("pipeline", "searches", named("searches")),
+        ("pipeline", "priorities", parse_config_names("priorities")),
+        ("pipeline", "searches", parse_config_names("searches")),
         ("worker", "kinds", settings.worker.kinds),
     ):
-        twice = [name for name in names if names.count(name) > 1]
-        if twice:
-            where = origin(section, field)
-            raise SettingsError(f"{where}: [{section}] {field}: names {twice[0]} more than once")
+        repeated = [name for name in names if names.count(name) > 1]
+        if repeated:
+            where, label = origin(section, field), display_field(section, field)
+            raise SettingsError(f"{where}: [{section}] {label}: lists {repeated[0]} more than once")
 
 
-_SIGNS = (("gt", ">"), ("ge", "≥"), ("lt", "<"), ("le", "≤"))
+_OPERATORS = (("gt", ">"), ("ge", "≥"), ("lt", "<"), ("le", "≤"))
 
 
 @dataclass(frozen=True, slots=True)
 class FieldDoc:
-    """One field: its default as JSON, its bounds ("" where the type says it all), its meaning."""
+    """The documentation of a field. `default` is JSON, and `bounds` is empty if there are none."""
 
     field: str
     default: str
@@ -566,28 +596,30 @@ class FieldDoc:
 
 @cache
 def describe_fields(kind: type[Section]) -> tuple[FieldDoc, ...]:
-    """Every field of a section, in order."""
+    """Return the documentation of a section's fields, in declaration order."""
     hints = get_type_hints(kind, include_extras=True)
     return tuple(
         FieldDoc(
             field=field.name,
             default=msgspec.json.encode(field.default).decode(),
-            bounds=_bounds(metas),
+            bounds=_format_bounds(metas),
             description=next((meta.description for meta in metas if meta.description), ""),
         )
         for field in msgspec.structs.fields(kind)
-        for metas in [_metas(hints[field.name])]
+        for metas in [_get_metadata(hints[field.name])]
     )
 
 
-def _metas(hint: object) -> list[Meta]:
+def _get_metadata(hint: object) -> list[Meta]:
     return [m for m in getattr(hint, "__metadata__", ()) if isinstance(m, Meta)]
 
 
-def _bounds(metas: list[Meta]) -> str:
-    given = ((sign, getattr(meta, name)) for name, sign in _SIGNS for meta in metas)
-    return ", ".join(f"{sign} {_number(value)}" for sign, value in given if value is not None)
+def _format_bounds(metas: list[Meta]) -> str:
+    given = ((symbol, getattr(meta, name)) for name, symbol in _OPERATORS for meta in metas)
+    return ", ".join(
+        f"{symbol} {_format_number(value)}" for symbol, value in given if value is not None
+    )
 
 
-def _number(value: float) -> str:
+def _format_number(value: float) -> str:
     return f"{int(value):,}" if value == int(value) else f"{value:g}"

@@ -9,14 +9,24 @@ import re
 from collections.abc import Mapping
 
 from ringrift.node.runtime.settings import SECTIONS, SettingsError
+from ringrift.wire.setting_names import DuplicateSettingError, display_field
 from ringrift.wire.text import printable
 
 ENV_PREFIX = "RINGRIFT_"
+
+
+def variable_name(section: str, field: str) -> str:
+    """Return the name of the environment variable that overrides a field."""
+    return f"{ENV_PREFIX}{section}_{field}".upper()
+
+
 SETTINGS = {
-    f"{ENV_PREFIX}{section}_{field}".upper(): (section, field)
+    variable_name(section, name): (section, field)
     for section, kind in SECTIONS.items()
     for field in kind.__struct_fields__
+    for name in (display_field(section, field), field)
 }
+"""The section and stored field name for each variable, including aliases."""
 PUBLIC = (*SETTINGS, "RINGRIFT_JOIN_TOKEN")
 INTERNAL = ("RINGRIFT_TEAM",)
 """Variables that ringrift sets for its own subprocesses."""
@@ -33,17 +43,19 @@ def setting_variables(env: Mapping[str, str]) -> dict[str, tuple[str, str]]:
     """Return the section and field of each variable in `env` that overrides a setting.
 
     Raises:
-        SettingsError: A variable is a likely misspelling of a known one.
+        SettingsError: A variable is a likely misspelling, or a setting is set under both names.
     """
     for name in _unknown_names(env):
         closest = min(PUBLIC, key=lambda known, name=name: _distance(name, known))
         if _distance(name, closest) <= (2 if len(_letters(closest)) >= LONG_NAME_LETTERS else 1):
             raise SettingsError(f"unknown variable {printable(name)}; did you mean {closest}?")
-    return {
-        name: SETTINGS[name]
-        for name in sorted(env)
-        if name in SETTINGS and not _is_service_link(name, env[name])
-    }
+    names: dict[tuple[str, str], str] = {}
+    for name in sorted(env):
+        if name in SETTINGS and not _is_service_link(name, env[name]):
+            first = names.setdefault(SETTINGS[name], name)
+            if first != name:
+                raise SettingsError(str(DuplicateSettingError(first, name)))
+    return {name: setting for setting, name in names.items()}
 
 
 def variable_warnings(env: Mapping[str, str]) -> list[str]:

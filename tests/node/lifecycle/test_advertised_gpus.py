@@ -53,7 +53,7 @@ async def test_a_node_whose_last_card_failed_says_that_it_has_none(
             join_command("n"), life=replace(life, abilities=replace(life.abilities, gpu="Tesla T4"))
         )
         member.has_gpu = lambda: works[0]
-        nursery.start_soon(member.run, here.pulse)
+        nursery.start_soon(member.run, here.reporter)
 
         async def told() -> str | None:
             await trio.sleep(3)

@@ -21,8 +21,8 @@ from tests.node.virtual_clock import VirtualClock
 POLICY = RestartPolicy(jitter=0.0)
 
 
-async def idle(pulse: LoopReporter) -> None:
-    pulse.ready()
+async def idle(reporter: LoopReporter) -> None:
+    reporter.ready()
     await trio.sleep_forever()
 
 
@@ -63,14 +63,14 @@ def test_pauses_grow_to_their_limit_within_the_jitter() -> None:
 async def test_each_waits_until_those_before_it_are_ready(autojump_clock: MockClock) -> None:
     seen: list[str] = []
 
-    async def slow(pulse: LoopReporter) -> None:
+    async def slow(reporter: LoopReporter) -> None:
         await trio.sleep(5)
         seen.append("slow is ready")
-        await idle(pulse)
+        await idle(reporter)
 
-    async def second(pulse: LoopReporter) -> None:
+    async def second(reporter: LoopReporter) -> None:
         seen.append("second starts")
-        await idle(pulse)
+        await idle(reporter)
 
     async with trio.open_nursery() as nursery:
         await nursery.start(supervisor(Loop("a", slow), Loop("b", second)).run)
@@ -83,7 +83,7 @@ async def test_a_failing_loop_is_shown_and_retried_until_it_is_a_crash_loop(
 ) -> None:
     failures: list[tuple[str, str]] = []
 
-    async def broken(pulse: LoopReporter) -> None:
+    async def broken(reporter: LoopReporter) -> None:
         raise RuntimeError("no such luck")
 
     view = await observed(supervisor(Loop("x", broken), failures=failures), 0.5)
@@ -99,7 +99,7 @@ async def test_a_loop_that_rests_is_started_at_once_when_somebody_wants_that(
 ) -> None:
     begun: list[float] = []
 
-    async def fails(pulse: LoopReporter) -> None:
+    async def fails(reporter: LoopReporter) -> None:
         begun.append(trio.current_time())
         raise OSError("no route")
 
@@ -115,8 +115,8 @@ async def test_a_loop_that_rests_is_started_at_once_when_somebody_wants_that(
 
 
 async def test_a_good_minute_makes_up_for_earlier_failures(autojump_clock: MockClock) -> None:
-    async def fails_now_and_then(pulse: LoopReporter) -> None:
-        pulse.report()
+    async def fails_now_and_then(reporter: LoopReporter) -> None:
+        reporter.report()
         await trio.sleep(100)
         raise RuntimeError("now and then")
 
@@ -126,7 +126,7 @@ async def test_a_good_minute_makes_up_for_earlier_failures(autojump_clock: MockC
 
 
 async def test_an_essential_loop_takes_the_process_with_it(autojump_clock: MockClock) -> None:
-    async def broken(pulse: LoopReporter) -> None:
+    async def broken(reporter: LoopReporter) -> None:
         raise OSError("fsync failed")
 
     with pytest.raises(ExceptionGroup) as caught:
@@ -135,10 +135,10 @@ async def test_an_essential_loop_takes_the_process_with_it(autojump_clock: MockC
 
 
 def ticking(action: Callable[[], Awaitable[None]]) -> Loop:
-    async def body(pulse: LoopReporter) -> None:
+    async def body(reporter: LoopReporter) -> None:
         while True:
             await action()
-            pulse.report({"rounds": 1})
+            reporter.report({"rounds": 1})
             await trio.sleep(2)
 
     return Loop("x", body, interval_s=2.0)
@@ -168,8 +168,8 @@ async def test_a_loop_that_hangs_is_unhealthy_with_the_reason(autojump_clock: Mo
 async def test_a_loop_that_runs_may_say_that_what_it_does_fails(
     autojump_clock: MockClock,
 ) -> None:
-    async def unlucky(pulse: LoopReporter) -> None:
-        pulse.report(reason="every child failed", healthy=False)
+    async def unlucky(reporter: LoopReporter) -> None:
+        reporter.report(reason="every child failed", healthy=False)
         await trio.sleep_forever()
 
     view = await observed(supervisor(Loop("x", unlucky)), 1)
@@ -179,8 +179,8 @@ async def test_a_loop_that_runs_may_say_that_what_it_does_fails(
 async def test_a_loop_that_ends_is_stopped_and_neither_healthy_nor_not(
     autojump_clock: MockClock,
 ) -> None:
-    async def done(pulse: LoopReporter) -> None:
-        pulse.report()
+    async def done(reporter: LoopReporter) -> None:
+        reporter.report()
 
     view = await observed(supervisor(Loop("x", done)), 1)
     assert (view.state, view.healthy) == ("stopped", None)

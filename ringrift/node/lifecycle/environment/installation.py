@@ -140,15 +140,15 @@ class InstallationMonitor:
         self._running = self._running or self._installed
         return self.fault
 
-    async def run(self, pulse: LoopReporter) -> None:
+    async def run(self, reporter: LoopReporter) -> None:
         """Check the installation until cancelled."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._test_changes)
             while True:
                 if (fault := await self.check()) is None:
-                    pulse.report(reason="unchanged")
+                    reporter.report(reason="unchanged")
                 else:
-                    fault.report(pulse)
+                    fault.report(reporter)
                 await self._clock.sleep(POLL_INTERVAL_S)
 
     async def _test_changes(self) -> None:

@@ -101,7 +101,7 @@ class EnvironmentMonitor:
             faults.append(await self._installation.check() or await self._profile.check())
         return next((fault for fault in faults if fault and fault.blocks_restart), None)
 
-    async def _run_restarts(self, pulse: LoopReporter) -> None:
+    async def _run_restarts(self, reporter: LoopReporter) -> None:
         while True:
             if self._restart_requested:
                 status = await self._try_restart("an operator asked for a restart")
@@ -109,7 +109,7 @@ class EnvironmentMonitor:
                 status = self._reason_to_wait() or await self._try_restart("new code is installed")
             else:
                 status = "no restart pending"
-            pulse.report(reason=status)
+            reporter.report(reason=status)
             await self._wakeup.wait(POLL_INTERVAL_S)
 
     async def _try_restart(self, reason: str) -> str:

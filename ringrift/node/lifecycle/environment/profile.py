@@ -8,6 +8,7 @@ from ringrift.node.runtime.faults import EnvironmentFault
 from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.runtime.profile import load_settings
 from ringrift.node.runtime.settings import SECTIONS, Settings, SettingsError
+from ringrift.wire.setting_names import display_name
 
 POLL_INTERVAL_S = 5.0
 
@@ -21,14 +22,14 @@ class ProfileMonitor:
         self._profile, self._in_use, self._env = profile, in_use, env
         self._clock, self._thread = clock, ThreadRunner(1)
 
-    async def run(self, pulse: LoopReporter) -> None:
+    async def run(self, reporter: LoopReporter) -> None:
         """Check the profile until cancelled."""
-        pulse.ready("unchanged")
+        reporter.ready("unchanged")
         while True:
             if (fault := await self.check()) is None:
-                pulse.report(reason="unchanged")
+                reporter.report(reason="unchanged")
             else:
-                fault.report(pulse)
+                fault.report(reporter)
             await self._clock.sleep(POLL_INTERVAL_S)
 
     async def check(self) -> EnvironmentFault | None:
@@ -39,7 +40,7 @@ class ProfileMonitor:
             fix = "Correct or restore the file."
             return EnvironmentFault("profile_invalid", "the profile is invalid", str(error), fix)
         changed = [
-            f"{section}.{field}"
+            display_name(f"{section}.{field}")
             for section, kind in SECTIONS.items()
             for field in kind.__struct_fields__
             if getattr(getattr(loaded, section), field)

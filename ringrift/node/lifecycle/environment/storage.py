@@ -39,16 +39,16 @@ class StorageMonitor:
         self._clock, self._thread = clock, ThreadRunner(1)
         self.fault: EnvironmentFault | None = None
 
-    async def run(self, pulse: LoopReporter) -> None:
+    async def run(self, reporter: LoopReporter) -> None:
         """Check the directory until cancelled. Raises `StorageLostError` on a fatal fault."""
         while True:
             fault = await self.check(nested=self.fault is not None)
             if fault is None:
-                pulse.report(reason="locked and writable")
+                reporter.report(reason="locked and writable")
             elif fault.is_fatal:
                 raise StorageLostError(str(fault))
             else:
-                fault.report(pulse)
+                fault.report(reporter)
             await self._clock.sleep(POLL_INTERVAL_S)
 
     async def check(self, *, nested: bool = True) -> EnvironmentFault | None:
