@@ -21,11 +21,11 @@ from tests.node.virtual_clock import VirtualClock
 T = TypeVar("T")
 
 
-async def in_line(function: Callable[[], T]) -> T:
+async def run_inline(function: Callable[[], T]) -> T:
     return function()
 
 
-class Site:
+class VoterHarness:
     def __init__(self, replica: Voter) -> None:
         self.replica = replica
         self.propose = Proposer(replica, VirtualClock(), "n", 1).propose
@@ -34,32 +34,32 @@ class Site:
 
 
 @asynccontextmanager
-async def site(disk: MemoryDisk | None = None) -> AsyncIterator[Site]:
+async def run_voter(disk: MemoryDisk | None = None) -> AsyncIterator[VoterHarness]:
     replica = await open_single_voter(
         disk or MemoryDisk(random.Random(1)),
         VirtualClock(),
-        in_line,
+        run_inline,
         node_id="n",
         cluster_id="0" * 32,
     )
     async with trio.open_nursery() as nursery:
         await nursery.start(replica.run)
-        yield Site(replica)
+        yield VoterHarness(replica)
         nursery.cancel_scope.cancel()
 
 
-def joining(here: Site, boot: int, restarts: list[str]) -> Membership:
+def make_membership(harness: VoterHarness, boot: int, restarts: list[str]) -> Membership:
     join = join_command("n", boot)
-    ask = partial(restarts.append, "restart")
+    on_restart = partial(restarts.append, "restart")
     return Membership(
         join,
         "local",
-        here.replica,
-        here.propose,
+        harness.replica,
+        harness.propose,
         Reach,
         lambda: True,
         Wakeup(),
-        ask,
+        on_restart,
         lambda circuit: restarts.append(f"reset {circuit}"),
         VirtualClock(),
     )

@@ -8,28 +8,28 @@ from pathlib import Path
 
 from ringrift.wire.actions import CreateToken
 from ringrift.wire.views import StatusView
-from tests.cli.in_process import ringrift as called
+from tests.cli.in_process import ringrift as run_cli
 from tests.node.process_support import DEADLINE_S, PROFILE, Site
 
 NAMES = ("first", "second", "third")
 SETTINGS = PROFILE.replace('name = "tester"', 'name = ""') + '[peers]\nlisten = "127.0.0.1"\n'
-# As many games in fewer files, which nodes copy to each other, and by fewer children.
-for fewer, more in (
+# Use larger shards and longer jobs to reduce replication and process startup overhead.
+for old, new in (
     ("'0.5'", "'2'"),
     ("games_per_shard = 4", "games_per_shard = 16"),
     ("games_per_item = 16", "games_per_item = 32"),
 ):
-    SETTINGS = SETTINGS.replace(fewer, more)
+    SETTINGS = SETTINGS.replace(old, new)
 
 
 def ringrift(*arguments: str | Path) -> str:
-    done = called(*arguments)
+    done = run_cli(*arguments)
     assert done.returncode == 0, done.stderr
     return done.stdout.strip()
 
 
 class Cluster:
-    """Three sites; each node runs under its sentinel, as operators run it."""
+    """Three nodes, each running under a sentinel."""
 
     def __init__(self, directory: Path, stack: ExitStack) -> None:
         self.sites: dict[str, Site] = {}
@@ -41,8 +41,8 @@ class Cluster:
 
     def found(self) -> None:
         first = self.sites["first"]
-        place = ("--data", first.data, "--profile", first.profile)
-        ringrift("init", *place, "--name", "first", "--timing", "local", "--root", self._root)
+        flags = ("--data", first.data, "--profile", first.profile)
+        ringrift("init", *flags, "--name", "first", "--timing", "local", "--root", self._root)
         self.start("first")
         first.until(lambda s: s.leader_id == s.node_id)
         for name in NAMES[1:]:
@@ -59,17 +59,17 @@ class Cluster:
     def start(self, name: str) -> None:
         self.stack.enter_context(self.sites[name].running("ringrift.node.lifecycle.sentinel"))
 
-    def until(self, holds: Callable[[dict[str, StatusView]], bool]) -> dict[str, StatusView]:
-        """Wait until all nodes answer, and this holds of what they say."""
+    def until(self, predicate: Callable[[dict[str, StatusView]], bool]) -> dict[str, StatusView]:
+        """Poll until all nodes respond and their statuses satisfy `predicate`."""
         deadline = time.monotonic() + DEADLINE_S
-        told: dict[str, StatusView | None] = {}
+        statuses: dict[str, StatusView | None] = {}
         while time.monotonic() < deadline:
-            told = {name: site.status() for name, site in self.sites.items()}
-            here = {name: status for name, status in told.items() if status is not None}
-            if len(here) == len(NAMES) and holds(here):
-                return here
+            statuses = {name: site.status() for name, site in self.sites.items()}
+            responses = {name: status for name, status in statuses.items() if status is not None}
+            if len(responses) == len(NAMES) and predicate(responses):
+                return responses
             time.sleep(0.1)
-        raise AssertionError(f"it never held; last was {told}")
+        raise AssertionError(f"timed out; last statuses: {statuses}")
 
 
 @contextmanager
@@ -83,16 +83,16 @@ def cluster() -> Iterator[Cluster]:
                 site.client.close()
 
 
-def together(told: dict[str, StatusView]) -> bool:
-    """All three vote, follow one leader, and are linked with each other."""
-    leaders = {status.leader_id for status in told.values()}
+def is_converged(statuses: dict[str, StatusView]) -> bool:
+    """Return whether all three nodes vote, agree on the leader and are connected."""
+    leaders = {status.leader_id for status in statuses.values()}
     return (
         len(leaders) == 1
-        and leaders <= {status.node_id for status in told.values()}
-        and all(len(status.voters) == 3 for status in told.values())
-        and all(status.alive_peers == 2 for status in told.values())
+        and leaders <= {status.node_id for status in statuses.values()}
+        and all(len(status.voters) == 3 for status in statuses.values())
+        and all(status.alive_peers == 2 for status in statuses.values())
     )
 
 
-def leader_of(told: dict[str, StatusView]) -> str:
-    return next(name for name, status in told.items() if status.node_id == status.leader_id)
+def find_leader(statuses: dict[str, StatusView]) -> str:
+    return next(name for name, status in statuses.items() if status.node_id == status.leader_id)

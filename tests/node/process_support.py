@@ -36,8 +36,10 @@ fit_first_rows = 320
 
 
 def free_offset() -> int:
-    """An offset at which all ports of a node are free now. They are below those from which outgoing
-    connections are given theirs, which could take one before the node does."""
+    """Return a port offset at which all of a node's ports are free.
+
+    The ports are below the ephemeral range, so outgoing connections cannot take them first.
+    """
     while True:
         offset = 2_000 + secrets.randbelow(20_000)
         with socket.socket() as first, socket.socket() as second, socket.socket() as third:
@@ -51,7 +53,7 @@ def free_offset() -> int:
 
 
 class Site:
-    """A data directory, a profile, and how a test talks to what runs there."""
+    """A node's data directory, profile and API client."""
 
     def __init__(self, directory: Path) -> None:
         self.profile = directory / "test.toml"
@@ -70,18 +72,18 @@ class Site:
     def running(self, module: str) -> Iterator[subprocess.Popen[bytes]]:
         with (self.profile.parent / "stderr").open("wb") as stderr:
             process = subprocess.Popen(self.command(module), stderr=stderr)
-        family = [psutil.Process(process.pid)]
+        processes = [psutil.Process(process.pid)]
         try:
             yield process
         finally:
-            family += descendants(process.pid)
-            for member in family:
+            processes += descendants(process.pid)
+            for member in processes:
                 if member.is_running():
                     member.kill()
             process.wait(DEADLINE_S)
 
     def act(self, action: ActionRequest) -> ActionReply:
-        """Ask for an action, and again where a busy cluster has not decided in time."""
+        """Submit an action, retrying while the cluster responds with 503."""
         deadline = time.monotonic() + DEADLINE_S
         while True:
             try:
@@ -90,34 +92,34 @@ class Site:
                 if error.status != 503 or time.monotonic() > deadline:
                     raise
 
-    def refusal(self, module: str) -> str:
-        ended = subprocess.run(
+    def startup_error(self, module: str) -> str:
+        result = subprocess.run(
             self.command(module), capture_output=True, timeout=DEADLINE_S, check=False
         )
-        assert ended.returncode == 2
-        lines = ended.stderr.decode().splitlines()
-        (sentence,) = [line for line in lines if not line.startswith("{")]
-        assert sentence.startswith("ringrift: ")
-        return sentence
+        assert result.returncode == 2
+        lines = result.stderr.decode().splitlines()
+        (message,) = [line for line in lines if not line.startswith("{")]
+        assert message.startswith("ringrift: ")
+        return message
 
     def status(self) -> StatusView | None:
         try:
-            # Asked first: httpcore leaks its socket when nobody listens, a warning and so an error.
-            with socket.socket(socket.AF_UNIX) as knock:
-                knock.connect(str(self.data / "node.sock"))
+            # Probe first: httpcore leaks its socket on a failed connect, which fails the test.
+            with socket.socket(socket.AF_UNIX) as probe:
+                probe.connect(str(self.data / "node.sock"))
             return self.client.status()
         except (ClientError, OSError):
             return None
 
-    def until(self, holds: Callable[[StatusView], bool]) -> StatusView:
-        """Wait until the node answers with a status of which this holds."""
+    def until(self, predicate: Callable[[StatusView], bool]) -> StatusView:
+        """Poll until the node's status satisfies `predicate`, and return that status."""
         deadline = time.monotonic() + DEADLINE_S
         while time.monotonic() < deadline:
             status = self.status()
-            if status is not None and holds(status):
+            if status is not None and predicate(status):
                 return status
             time.sleep(0.05)
-        raise AssertionError(f"it never held; last was {self.status()}")
+        raise AssertionError(f"timed out; last status: {self.status()}")
 
     def sentinel(self) -> dict[str, object]:
         return httpx.get(f"http://127.0.0.1:{8790 + self.offset}/status").json()

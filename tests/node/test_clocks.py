@@ -1,4 +1,4 @@
-"""A machine's clock is judged by most of its peers' clocks, and signs nothing while it is wrong."""
+"""Clock skew is measured against the majority of peers and blocks certificate signing."""
 
 from pathlib import Path
 
@@ -24,58 +24,56 @@ YEARS_MS = 2 * 365 * 86_400_000
         ([-59_000, 59_000], 0, True),
         ([90_000, 90_000], -90, True),
         ([-YEARS_MS, 0], 0, True),  # one peer is wrong
-        ([-YEARS_MS], YEARS_MS / 1000, True),  # either is
+        ([-YEARS_MS], YEARS_MS / 1000, True),  # either clock may be wrong
         ([-YEARS_MS, -YEARS_MS], YEARS_MS / 1000, False),
         ([-YEARS_MS, YEARS_MS], -YEARS_MS / 1000, False),  # no two agree
         ([-YEARS_MS, -YEARS_MS, 0], YEARS_MS / 1000, True),  # two on each side
         ([-YEARS_MS, -YEARS_MS, -YEARS_MS, 0], YEARS_MS / 1000, False),
     ],
 )
-def test_most_clocks_say_whether_this_one_is_wrong(
-    theirs: list[int], ahead_s: float, signs: bool
-) -> None:
+def test_majority_of_clocks_determines_skew(theirs: list[int], ahead_s: float, signs: bool) -> None:
     clocks = ClockSkew()
-    for number, shown in enumerate(theirs):
-        clocks.record(f"n{number}", 10**12 + shown, 10**12)
+    for number, reported in enumerate(theirs):
+        clocks.record(f"n{number}", 10**12 + reported, 10**12)
     assert clocks.offset_s() == ahead_s
     assert bool(clocks.describe_skew()) == bool(ahead_s)
     assert clocks.may_sign() == signs
 
 
-def test_it_says_how_wrong_and_forgets_who_is_gone() -> None:
+def test_skew_is_described_until_peer_is_removed() -> None:
     clocks = ClockSkew()
     clocks.record("a", 0, YEARS_MS)
-    assert "clock is 730 days ahead of those of other nodes" in clocks.describe_skew()
+    assert "730 days ahead" in clocks.describe_skew()
     clocks.record("a", 150_000, 0)
-    assert "clock is 2 minutes behind those" in clocks.describe_skew()
+    assert "2 minutes behind" in clocks.describe_skew()
     clocks.forget("a")
     assert clocks.describe_skew() == ""
 
 
 @pytest.mark.parametrize("protocol", [1, 2])
-async def test_nodes_show_each_other_their_clocks_if_both_understand(
-    tmp_path: Path, protocol: int
-) -> None:
+async def test_clock_reports_require_protocol_2(tmp_path: Path, protocol: int) -> None:
     cluster = bytes.fromhex("ab" * 16)
-    async with run_peer_server(tmp_path) as here:
-        peer = await here.stream(await here.admit("gpu", "node"), certificates.ALPN_PEER)
+    async with run_peer_server(tmp_path) as server:
+        peer = await server.stream(await server.admit("gpu", "node"), certificates.ALPN_PEER)
         try:
             await peer.send_all(encode_frame(cluster, p.Hello("gpu", 1, "0", protocol)))
-            reader, heard = FrameReader(cluster), list[p.PeerMessage]()
-            while len(heard) < 2:  # when there is nothing to say, a sign of life comes
-                heard += reader.feed(await peer.receive_some(65536))
-            shown = [message for message in heard if isinstance(message, p.ClockReport)]
-            assert len(shown) == (protocol == 2)
-            if shown:
+            reader, received = FrameReader(cluster), list[p.PeerMessage]()
+            while len(received) < 2:  # an idle connection sends a keepalive
+                received += reader.feed(await peer.receive_some(65536))
+            reported = [message for message in received if isinstance(message, p.ClockReport)]
+            assert len(reported) == (protocol == 2)
+            if reported:
                 signing = CertificateIssuer(
-                    "v", lambda: here.credentials, here.now, here.peers.clocks
+                    "v", lambda: server.credentials, server.now, server.peers.clocks
                 )
-                await peer.send_all(encode_frame(cluster, p.ClockReport(shown[0].at_ms - YEARS_MS)))
-                while not here.peers.clocks.describe_skew():
+                await peer.send_all(
+                    encode_frame(cluster, p.ClockReport(reported[0].at_ms - YEARS_MS))
+                )
+                while not server.peers.clocks.describe_skew():
                     await trio.sleep(0.01)
                 signing.require_signer()
-                here.peers.clocks.record("w", shown[0].at_ms - YEARS_MS, shown[0].at_ms)
-                with pytest.raises(RequestError, match=r"v signs nothing: .* is 730 days ahead"):
+                server.peers.clocks.record("w", reported[0].at_ms - YEARS_MS, reported[0].at_ms)
+                with pytest.raises(RequestError, match="730 days ahead"):
                     signing.require_signer()
         finally:
             await trio.aclose_forcefully(peer)

@@ -1,7 +1,4 @@
-"""Three nodes as real processes on mutual TLS: founded, joined, at work together, and hard to kill.
-
-Their children are the fake ones; everything else is production.
-"""
+"""A three-node cluster over mutual TLS, with real node processes and fake jobs."""
 
 import os
 import signal
@@ -11,76 +8,82 @@ from ringrift.wire.views import StatusView
 from tests.node.process_cluster import (
     NAMES,
     cluster,
-    leader_of,
-    together,
+    find_leader,
+    is_converged,
 )
 from tests.node.process_support import games
 
 
-def test_three_nodes_found_work_survive_kills_and_obey_through_each_other() -> None:
-    with cluster() as here:
-        here.found()
-        told = here.until(together)
-        assert {status.nodes[0].name for status in told.values()} == {"first"}
+def test_cluster_survives_leader_crash_drain_and_log_corruption() -> None:
+    with cluster() as nodes:
+        nodes.found()
+        statuses = nodes.until(is_converged)
+        assert {status.nodes[0].name for status in statuses.values()} == {"first"}
 
-        # All of them work, and training uses what the others played.
-        here.until(lambda t: {node.items > 0 for node in t["first"].nodes} == {True})
-        here.until(lambda t: all(s.configs[0].champion is not None for s in t.values()))
-        # Each knows how the others are.
-        here.until(lambda t: all(n.slots == 2 and n.alive for s in t.values() for n in s.nodes))
+        # Every node runs jobs, and training uses games from other nodes.
+        nodes.until(lambda t: {node.items > 0 for node in t["first"].nodes} == {True})
+        nodes.until(lambda t: all(s.configs[0].champion is not None for s in t.values()))
+        # Every node knows its peers' status.
+        nodes.until(lambda t: all(n.slots == 2 and n.alive for s in t.values() for n in s.nodes))
 
-        # A kill of the leader: another leads, nothing that was counted is lost, the killed returns.
-        before = here.until(together)
-        leader = leader_of(before)
+        # Killing the leader causes an election. It restarts, and no registered game is lost.
+        before = nodes.until(is_converged)
+        leader = find_leader(before)
         os.kill(before[leader].pid, signal.SIGKILL)
-        after = here.until(
+        after = nodes.until(
             lambda t: (
-                together(t)
+                is_converged(t)
                 and t[leader].pid != before[leader].pid
                 and games(t[leader]) > games(before[leader])
             )
         )
         assert after[leader].term > before[leader].term
 
-        # An election forced at any node, and a drain of another at any node.
-        follower = next(name for name in NAMES if name != leader_of(after))
-        wish = TransferLeadership(to=after[follower].node_id)
-        here.until(lambda _: here.sites[follower].act(wish).text == f"{follower} leads now")
-        moved = here.until(together)
+        # Any node accepts leadership transfers and drain requests.
+        follower = next(name for name in NAMES if name != find_leader(after))
+        transfer = TransferLeadership(to=after[follower].node_id)
+        nodes.until(lambda _: nodes.sites[follower].act(transfer).text == f"{follower} leads now")
+        moved = nodes.until(is_converged)
         other = next(name for name in NAMES if name != follower)
-        here.sites[other].act(SetNodeMode(node=follower, mode="draining"))
-        here.until(lambda t: t[follower].nodes != () and _mode(t, follower) == "drained")
-        here.sites[follower].act(SetNodeMode(node=follower, mode="active"))
-        here.until(lambda t: games(t[other]) > games(moved[other]))
-        healed = here.until(lambda t: together(t) and _sick(t) == [])
+        nodes.sites[other].act(SetNodeMode(node=follower, mode="draining"))
+        nodes.until(lambda t: t[follower].nodes != () and _get_mode(t, follower) == "drained")
+        nodes.sites[follower].act(SetNodeMode(node=follower, mode="active"))
+        nodes.until(lambda t: games(t[other]) > games(moved[other]))
+        healed = nodes.until(lambda t: is_converged(t) and _list_unhealthy_loops(t) == [])
 
-        # A damaged log: its voter goes without a vote, works on, and is given all of it anew.
-        third = next(name for name in NAMES if name not in (leader_of(healed), other))
-        segment = min((here.sites[third].data / "log").glob("*.log"))
+        # A voter with a corrupt log works as an observer until it is demoted and promoted again.
+        third = next(name for name in NAMES if name not in (find_leader(healed), other))
+        segment = min((nodes.sites[third].data / "log").glob("*.log"))
         damaged = bytearray(segment.read_bytes())
         damaged[len(damaged) // 2] ^= 1
         segment.write_bytes(damaged)
         os.kill(healed[third].pid, signal.SIGKILL)
-        hurt = here.until(
-            lambda t: [at for at, loop, _ in _sick(t) if loop == "standing"] == [third]
+        degraded = nodes.until(
+            lambda t: (
+                [at for at, loop, _ in _list_unhealthy_loops(t) if loop == "standing"] == [third]
+            )
         )
-        assert "damaged" in next(why for _, loop, why in _sick(hurt) if loop == "standing")
-        here.until(lambda t: games(t[third]) > games(hurt[third]))
+        assert "not voting" in next(
+            reason for _, loop, reason in _list_unhealthy_loops(degraded) if loop == "standing"
+        )
+        nodes.until(lambda t: games(t[third]) > games(degraded[third]))
         member = healed[third].node_id
-        here.sites[other].act(ChangeRole(member=member, role="node"))
-        here.until(lambda t: all(len(s.voters) == 2 for s in t.values()) and _sick(t) == [])
-        here.sites[other].act(ChangeRole(member=member, role="voter"))
-        here.until(lambda t: together(t) and _sick(t) == [])
+        nodes.sites[other].act(ChangeRole(member=member, role="node"))
+        nodes.until(
+            lambda t: all(len(s.voters) == 2 for s in t.values()) and _list_unhealthy_loops(t) == []
+        )
+        nodes.sites[other].act(ChangeRole(member=member, role="voter"))
+        nodes.until(lambda t: is_converged(t) and _list_unhealthy_loops(t) == [])
 
 
-def _sick(told: dict[str, StatusView]) -> list[tuple[str, str, str]]:
+def _list_unhealthy_loops(statuses: dict[str, StatusView]) -> list[tuple[str, str, str]]:
     return [
         (name, loop.name, loop.reason)
-        for name, status in told.items()
+        for name, status in statuses.items()
         for loop in status.loops
         if loop.healthy is False
     ]
 
 
-def _mode(told: dict[str, StatusView], name: str) -> str:
-    return next(node.mode for node in told[name].nodes if node.name == name)
+def _get_mode(statuses: dict[str, StatusView], name: str) -> str:
+    return next(node.mode for node in statuses[name].nodes if node.name == name)

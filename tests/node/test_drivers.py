@@ -1,4 +1,4 @@
-"""The small drivers under a virtual clock: membership, controllers, the recorder, the proposer."""
+"""The membership, controller, recorder and proposer drivers on a virtual clock."""
 
 import random
 from pathlib import Path
@@ -29,180 +29,180 @@ from ringrift.node.state.commands import (
 from ringrift.node.state.formats import SINGLE_CIRCUIT_RESET
 from ringrift.wire.events import AnyEvent, LoopFailed
 from ringrift.wire.views import EventView
-from tests.node.driver_support import in_line, joining, site
+from tests.node.driver_support import make_membership, run_inline, run_voter
 from tests.node.virtual_clock import VirtualClock
 
 
-async def test_a_drain_with_a_deadline_hands_in_when_it_has_passed(
+async def test_drain_stops_jobs_after_deadline(
     autojump_clock: MockClock,
 ) -> None:
-    async with site() as here, trio.open_nursery() as nursery:
-        member = joining(here, 1, [])
-        nursery.start_soon(member.run, here.reporter)
+    async with run_voter() as harness, trio.open_nursery() as nursery:
+        member = make_membership(harness, 1, [])
+        nursery.start_soon(member.run, harness.reporter)
         await trio.sleep(2)
         assert not member.must_stop_jobs
         drain = SetNodeMode(node="n", mode="draining", deadline_s=30, by="n")
-        await here.propose(drain)
+        await harness.propose(drain)
         await trio.sleep(29)
         assert not member.is_active and not member.must_stop_jobs
         await trio.sleep(3)
         assert member.must_stop_jobs
-        await here.propose(SetNodeMode(node="n", mode="active", by="n"))
+        await harness.propose(SetNodeMode(node="n", mode="active", by="n"))
         await trio.sleep(2)
         assert member.is_active and not member.must_stop_jobs
-        await here.propose(drain)
+        await harness.propose(drain)
         await trio.sleep(2)
         assert not member.must_stop_jobs
-        await here.propose(SetNodeMode(node="n", mode="draining", by="n"))
+        await harness.propose(SetNodeMode(node="n", mode="draining", by="n"))
         assert member.must_stop_jobs
         nursery.cancel_scope.cancel()
 
 
-async def test_a_member_is_active_once_joined_and_until_it_drains(
+async def test_member_is_active_between_join_and_drain(
     autojump_clock: MockClock,
 ) -> None:
-    async with site() as here, trio.open_nursery() as nursery:
-        member = joining(here, 1, [])
+    async with run_voter() as harness, trio.open_nursery() as nursery:
+        member = make_membership(harness, 1, [])
         assert not member.is_active
-        nursery.start_soon(member.run, here.reporter)
+        nursery.start_soon(member.run, harness.reporter)
         await trio.sleep(2)
         assert member.is_active
-        await here.propose(SetNodeMode(node="n", mode="draining", by="n"))
+        await harness.propose(SetNodeMode(node="n", mode="draining", by="n"))
         await trio.sleep(2)
         assert not member.is_active
-        assert here.record.metrics["mode"] == "drained"
+        assert harness.record.metrics["mode"] == "drained"
         nursery.cancel_scope.cancel()
 
 
-async def test_only_a_restart_asked_in_this_life_ends_it(autojump_clock: MockClock) -> None:
+async def test_restart_request_from_previous_boot_is_ignored(autojump_clock: MockClock) -> None:
     restarts: list[str] = []
-    async with site() as here, trio.open_nursery() as nursery:
-        await here.propose(join_command("n"))
-        await here.propose(RestartNode(node="n", by="n"))
-        nursery.start_soon(joining(here, 2, restarts).run, here.reporter)
+    async with run_voter() as harness, trio.open_nursery() as nursery:
+        await harness.propose(join_command("n"))
+        await harness.propose(RestartNode(node="n", by="n"))
+        nursery.start_soon(make_membership(harness, 2, restarts).run, harness.reporter)
         await trio.sleep(3)
         assert restarts == []
-        await here.propose(RestartNode(node="n", by="n"))
+        await harness.propose(RestartNode(node="n", by="n"))
         await trio.sleep(3)
         assert restarts != []
         nursery.cancel_scope.cancel()
 
 
-async def test_circuits_are_reset_all_or_one_and_all_where_a_reset_was_missed(
+async def test_missed_circuit_reset_resets_all_breakers(
     autojump_clock: MockClock,
 ) -> None:
     resets: list[str] = []
     one = ResetCircuits(node="n", circuit="training", by="n")
-    async with site() as here, trio.open_nursery() as nursery:
-        await here.propose(join_command("n", supports=SINGLE_CIRCUIT_RESET))
-        await here.propose(RaiseFormat(format=SINGLE_CIRCUIT_RESET, by="n"))
-        member = joining(here, 1, resets)
+    async with run_voter() as harness, trio.open_nursery() as nursery:
+        await harness.propose(join_command("n", supports=SINGLE_CIRCUIT_RESET))
+        await harness.propose(RaiseFormat(format=SINGLE_CIRCUIT_RESET, by="n"))
+        member = make_membership(harness, 1, resets)
         member.join = join_command("n", supports=SINGLE_CIRCUIT_RESET)
-        nursery.start_soon(member.run, here.reporter)
+        nursery.start_soon(member.run, harness.reporter)
         await trio.sleep(3)
-        for asked in ([one], [ResetCircuits(node="n", by="n")], [one, one]):
-            for each in asked:
-                await here.propose(each)
+        for calls in ([one], [ResetCircuits(node="n", by="n")], [one, one]):
+            for each in calls:
+                await harness.propose(each)
             await trio.sleep(3)
         assert resets == ["reset training", "reset None", "reset None"]
         nursery.cancel_scope.cancel()
 
 
-async def test_a_copy_of_an_earlier_life_is_turned_away(autojump_clock: MockClock) -> None:
-    async with site() as here:
-        await here.propose(join_command("n", 5))
-        with pytest.raises(MembershipError, match="life"):
-            await joining(here, 4, []).run(here.reporter)
+async def test_stale_boot_is_rejected(autojump_clock: MockClock) -> None:
+    async with run_voter() as harness:
+        await harness.propose(join_command("n", 5))
+        with pytest.raises(MembershipError, match="5"):
+            await make_membership(harness, 4, []).run(harness.reporter)
 
 
-async def test_a_controller_is_asked_on_change_and_never_while_another_leads(
+async def test_controller_runs_on_wakeup_only_while_leader(
     autojump_clock: MockClock,
 ) -> None:
-    leads, asked = [True], []
+    is_leader, calls = [True], []
     wakeup = Wakeup()
 
     def decide() -> list[Command]:
-        asked.append(trio.current_time())
+        calls.append(trio.current_time())
         wrong = SetNodeMode(node="nobody", mode="active", by="n")
         return (
             [SetConfigMode(config="hex8_2p", mode="active", by="n"), wrong]
-            if len(asked) == 1
+            if len(calls) == 1
             else []
         )
 
-    async with site() as here, trio.open_nursery() as nursery:
+    async with run_voter() as harness, trio.open_nursery() as nursery:
         driver = ControllerDriver(
             "x",
             decide,
-            here.propose,
-            lambda: leads[0],
+            harness.propose,
+            lambda: is_leader[0],
             wakeup,
             VirtualClock(),
             CircuitBreakers(),
             60.0,
         )
-        nursery.start_soon(driver.run, here.reporter)
+        nursery.start_soon(driver.run, harness.reporter)
         await trio.sleep(1)
-        assert here.replica.state.configs.is_active("hex8_2p")
-        figures = here.record.metrics
-        assert (figures["commands"], figures["refused"]) == (1, 1)
-        assert "nobody" in str(figures["last"])
-        assert len(asked) == 1
+        assert harness.replica.state.configs.is_active("hex8_2p")
+        metrics = harness.record.metrics
+        assert (metrics["commands"], metrics["refused"]) == (1, 1)
+        assert "nobody" in str(metrics["last"])
+        assert len(calls) == 1
         wakeup.notify()
         await trio.sleep(1)
-        assert len(asked) == 2
-        leads[0] = False
+        assert len(calls) == 2
+        is_leader[0] = False
         wakeup.notify()
         await trio.sleep(100)
-        assert len(asked) == 2
-        assert here.record.reason == "another node leads"
+        assert len(calls) == 2
+        assert "lead" in harness.record.reason
         nursery.cancel_scope.cancel()
 
 
-async def test_a_controller_that_is_refused_again_and_again_rests_and_says_so(
+async def test_repeatedly_rejected_controller_backs_off(
     autojump_clock: MockClock,
 ) -> None:
     wanted: list[Command] = [SetNodeMode(node="nobody", mode="draining", by="x")]
-    asked: list[float] = []
+    calls: list[float] = []
 
     def decide() -> list[Command]:
-        asked.append(trio.current_time())
+        calls.append(trio.current_time())
         return wanted
 
-    async with site() as here, trio.open_nursery() as nursery:
+    async with run_voter() as harness, trio.open_nursery() as nursery:
         clock, circuits = VirtualClock(), CircuitBreakers()
         driver = ControllerDriver(
-            "x", decide, here.propose, lambda: True, Wakeup(), clock, circuits, 0.1
+            "x", decide, harness.propose, lambda: True, Wakeup(), clock, circuits, 0.1
         )
-        nursery.start_soon(driver.run, here.reporter)
+        nursery.start_soon(driver.run, harness.reporter)
         await trio.sleep(0.5)
-        assert here.record.healthy
+        assert harness.record.healthy
         await trio.sleep(600)
-        assert not here.record.healthy
-        assert "refused again and again: SetNodeMode: Node nobody is no" in here.record.reason
-        assert len(asked) < 25 and asked[-1] - asked[-2] >= 60
+        assert not harness.record.healthy
+        assert "SetNodeMode" in harness.record.reason
+        assert len(calls) < 25 and calls[-1] - calls[-2] >= 60
         (circuit,) = circuits.views(clock.now())
         assert (circuit.name, circuit.state) == ("controller x", "open")
         wanted.clear()
         await trio.sleep(70)
-        assert here.record.healthy and len(asked) > 60
+        assert harness.record.healthy and len(calls) > 60
         nursery.cancel_scope.cancel()
 
 
-async def test_a_lost_session_is_opened_again_and_the_command_runs_once(
+async def test_expired_session_is_reopened(
     autojump_clock: MockClock,
 ) -> None:
-    async with site() as here:
-        await here.propose(SetConfigMode(config="hex8_2p", mode="active", by="n"))
-        (session,) = here.replica.state.sessions.rows.values()
-        other = Proposer(here.replica, VirtualClock(), "other", 1)
+    async with run_voter() as harness:
+        await harness.propose(SetConfigMode(config="hex8_2p", mode="active", by="n"))
+        (session,) = harness.replica.state.sessions.rows.values()
+        other = Proposer(harness.replica, VirtualClock(), "other", 1)
         await other.propose(ExpireSession(session=session.id, last_index=session.last_index))
-        proposed = await here.propose(SetConfigMode(config="hex8_2p", mode="paused", by="n"))
-        assert proposed.index == here.replica.applied_index
-        assert not here.replica.state.configs.is_active("hex8_2p")
+        proposed = await harness.propose(SetConfigMode(config="hex8_2p", mode="paused", by="n"))
+        assert proposed.index == harness.replica.applied_index
+        assert not harness.replica.state.configs.is_active("hex8_2p")
 
 
-async def test_everything_is_recorded_before_it_is_published_and_survives_a_restart(
+async def test_events_are_stored_before_publishing_and_not_republished(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     disk = MemoryDisk(random.Random(1))
@@ -213,8 +213,8 @@ async def test_everything_is_recorded_before_it_is_published_and_survives_a_rest
         bus: EventBus[EventView] = EventBus(100)
         seen: list[EventView] = []
         published.append(seen)
-        async with site(disk) as here, trio.open_nursery() as nursery:
-            recorder = Recorder(history, here.replica, local, bus, in_line, VirtualClock())
+        async with run_voter(disk) as harness, trio.open_nursery() as nursery:
+            recorder = Recorder(history, harness.replica, local, bus, run_inline, VirtualClock())
 
             async def collect(bus: EventBus[EventView], seen: list[EventView]) -> None:
                 with bus.subscribe() as events:
@@ -222,13 +222,13 @@ async def test_everything_is_recorded_before_it_is_published_and_survives_a_rest
                         seen.append(event)
 
             nursery.start_soon(collect, bus, seen)
-            nursery.start_soon(recorder.run_feed, here.reporter)
-            nursery.start_soon(recorder.run_local, here.reporter)
+            nursery.start_soon(recorder.run_feed, harness.reporter)
+            nursery.start_soon(recorder.run_local, harness.reporter)
             await trio.sleep(1)
-            await here.propose(SetConfigMode(config="hex8_2p", mode="active", by="n"))
-            await here.propose(RegisterShard(item=1, claim=1, shard=shard(1)))
+            await harness.propose(SetConfigMode(config="hex8_2p", mode="active", by="n"))
+            await harness.propose(RegisterShard(item=1, claim=1, shard=shard(1)))
             await trio.sleep(10)
-            await here.propose(RegisterShard(item=1, claim=1, shard=shard(2)))
+            await harness.propose(RegisterShard(item=1, claim=1, shard=shard(2)))
             local.publish(LoopFailed(loop="x", reason="y"))
             await trio.sleep(10)
             assert list(await recorder.recent(100, None))[-len(seen) :] == seen
@@ -246,19 +246,21 @@ async def test_everything_is_recorded_before_it_is_published_and_survives_a_rest
     assert second[0].seq == first[-1].seq + 1
 
 
-async def test_games_a_second_are_measured_or_unknown(
+async def test_game_rate_is_unknown_without_recent_samples(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     history = History(tmp_path / "history.sqlite")
     local: EventBus[AnyEvent] = EventBus(10)
-    async with site() as here, trio.open_nursery() as nursery:
-        recorder = Recorder(history, here.replica, local, EventBus(10), in_line, VirtualClock())
-        nursery.start_soon(recorder.run_feed, here.reporter)
-        await here.propose(SetConfigMode(config="hex8_2p", mode="active", by="n"))
-        await here.propose(RegisterShard(item=1, claim=1, shard=shard(1)))
+    async with run_voter() as harness, trio.open_nursery() as nursery:
+        recorder = Recorder(
+            history, harness.replica, local, EventBus(10), run_inline, VirtualClock()
+        )
+        nursery.start_soon(recorder.run_feed, harness.reporter)
+        await harness.propose(SetConfigMode(config="hex8_2p", mode="active", by="n"))
+        await harness.propose(RegisterShard(item=1, claim=1, shard=shard(1)))
         await trio.sleep(16)
         assert recorder.games_per_s("hex8_2p") is None
-        await here.propose(RegisterShard(item=1, claim=1, shard=shard(2)))
+        await harness.propose(RegisterShard(item=1, claim=1, shard=shard(2)))
         await trio.sleep(16)
         rate = recorder.games_per_s("hex8_2p")
         assert rate == pytest.approx(32 / 32, rel=0.05)

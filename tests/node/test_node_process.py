@@ -1,7 +1,4 @@
-"""The node as real processes, end to end: it works, obeys, survives kills, and refuses clearly.
-
-Its children are the fake ones, so that all of this takes seconds; everything else is production.
-"""
+"""End-to-end tests of a real node process, with fake jobs for speed."""
 
 import json
 import os
@@ -39,14 +36,14 @@ T = TypeVar("T")
 
 @pytest.fixture
 def site() -> Iterator[Site]:
-    # Not pytest's own directory: with a test's name in it, a Unix socket's path is too long.
+    # pytest's tmp_path includes the test name, which makes the Unix socket path too long.
     with tempfile.TemporaryDirectory(prefix="ringrift-") as directory:
         subject = Site(Path(directory))
         yield subject
         subject.client.close()
 
 
-def test_a_bare_node_works_drains_and_stops_leaving_nothing_behind(site: Site) -> None:
+def test_node_runs_drains_and_stops_cleanly(site: Site) -> None:
     with site.running("ringrift.node") as node:
         status = site.until(lambda s: s.configs != () and s.configs[0].champion is not None)
         assert (status.alive_peers, status.voter_quorum_ok) == (0, True)
@@ -72,18 +69,18 @@ def test_a_bare_node_works_drains_and_stops_leaving_nothing_behind(site: Site) -
     assert read_profile_name(NodePaths(site.data)) == str(site.profile)
 
 
-def recovered(data: Path) -> ClusterState:
-    """The state that the log of a stopped node holds."""
+def load_state(data: Path) -> ClusterState:
+    """Return the state in a stopped node's Raft log."""
 
     async def run() -> ClusterState:
-        async def in_line(function: Callable[[], T]) -> T:
+        async def run_inline(function: Callable[[], T]) -> T:
             return function()
 
         identity = json.loads((data / "identity.json").read_text())
         replica = await open_single_voter(
             RealDisk(data / "log"),
             SystemClock(),
-            in_line,
+            run_inline,
             node_id=identity["node_id"],
             cluster_id=identity["incarnation"],
         )
@@ -93,7 +90,7 @@ def recovered(data: Path) -> ClusterState:
 
 
 def kill_once(site: Site) -> int:
-    """Kill the node at work and see it come back with all its games; return the killed pid."""
+    """Kill a busy node, wait until it resumes work and return the killed PID."""
     before = site.until(lambda s: games(s) >= 16 and s.work_counts["claimed"] > 0)
     children = [child.pid for child in descendants(before.pid)]
     os.kill(before.pid, signal.SIGKILL)
@@ -103,7 +100,7 @@ def kill_once(site: Site) -> int:
     return before.pid
 
 
-def test_a_killed_node_comes_back_and_neither_loses_nor_repeats_a_game(site: Site) -> None:
+def test_killed_node_restarts_without_losing_or_repeating_games(site: Site) -> None:
     with site.running("ringrift.node.lifecycle.sentinel") as sentinel:
         pids = {kill_once(site) for _ in range(3)}
         after = site.until(lambda s: s.pid not in pids)
@@ -113,7 +110,7 @@ def test_a_killed_node_comes_back_and_neither_loses_nor_repeats_a_game(site: Sit
         sentinel.send_signal(signal.SIGINT)
         assert sentinel.wait(DEADLINE_S) == 0
         assert is_gone(after.pid)
-    state = recovered(site.data)
+    state = load_state(site.data)
     facts = [shard.facts for shard in state.shards.rows.values()]
     blobs = BlobStore(site.data / "blobs")
     assert all(blobs.verify(shard.sha256) for shard in facts)
@@ -122,7 +119,7 @@ def test_a_killed_node_comes_back_and_neither_loses_nor_repeats_a_game(site: Sit
     assert len(numbers) >= games(after)
 
 
-def test_an_asked_restart_is_a_new_life_at_once(site: Site) -> None:
+def test_requested_restart_starts_new_process(site: Site) -> None:
     with site.running("ringrift.node.lifecycle.sentinel"):
         before = site.until(lambda s: games(s) > 0)
         site.act(RestartNode(node=before.node_id))
@@ -130,14 +127,14 @@ def test_an_asked_restart_is_a_new_life_at_once(site: Site) -> None:
         assert after.nodes[0].restart_generation == 1
         site.until(lambda s: games(s) > games(before))
         shown = site.sentinel()
-        assert shown["last_exit"] == "asked to be started anew"
+        assert shown["last_exit"] == "restart requested"
 
 
-def test_a_node_goes_with_its_sentinel(site: Site) -> None:
+def test_node_exits_when_sentinel_dies(site: Site) -> None:
     with site.running("ringrift.node.lifecycle.sentinel") as sentinel:
         status = site.until(lambda s: s.work_counts["claimed"] > 0)
         family = [status.pid, *(child.pid for child in descendants(status.pid))]
-        # The node's own numpy takes no core from the children.
+        # The node's NumPy must not compete with jobs for cores.
         assert psutil.Process(status.pid).environ()["OPENBLAS_NUM_THREADS"] == "1"
         sentinel.kill()
         sentinel.wait(DEADLINE_S)
@@ -147,19 +144,19 @@ def test_a_node_goes_with_its_sentinel(site: Site) -> None:
             time.sleep(0.05)
 
 
-def test_two_lives_cannot_share_a_directory_or_a_port(site: Site) -> None:
+def test_two_nodes_cannot_share_directory_or_port(site: Site) -> None:
     with site.running("ringrift.node") as node:
         site.until(lambda s: True)
-        assert f"(pid {node.pid})" in site.refusal("ringrift.node")
+        assert f"(pid {node.pid})" in site.startup_error("ringrift.node")
         data, site.data = site.data, site.data.parent / "other"
-        sentence = site.refusal("ringrift.node")
-        assert f"port {8770 + site.offset}" in sentence
-        assert f"(pid {node.pid})" in sentence
+        message = site.startup_error("ringrift.node")
+        assert f"port {8770 + site.offset}" in message
+        assert f"(pid {node.pid})" in message
         assert not (site.data / "identity.json").exists()
         site.data = data
 
 
-REFUSED_IN_TURN = """
+RUN_MAIN_SCRIPT = """
 import importlib, json, sys
 main = importlib.import_module(sys.argv[1]).main
 print(*(main(arguments) for arguments in json.loads(sys.argv[2])))
@@ -167,9 +164,7 @@ print(*(main(arguments) for arguments in json.loads(sys.argv[2])))
 
 
 @pytest.mark.parametrize("module", ["ringrift.node.__main__", "ringrift.node.lifecycle.sentinel"])
-def test_a_wrong_profile_or_directory_is_one_sentence_and_exit_code_2(
-    site: Site, module: str
-) -> None:
+def test_invalid_profile_or_directory_exits_2_with_one_line_error(site: Site, module: str) -> None:
     good, wrong = site.profile, site.profile.with_name("wrong.toml")
     good.write_text("")
     wrong.write_text("[worker]\n\nslotz = 3\n")
@@ -178,12 +173,12 @@ def test_a_wrong_profile_or_directory_is_one_sentence_and_exit_code_2(
         ["--profile", str(profile), "--data", str(data), "--port-offset", str(site.offset)]
         for profile, data in ((wrong, site.data), (good, too_long), (good, below_a_file))
     ]
-    ended = subprocess.run(
-        [sys.executable, "-c", REFUSED_IN_TURN, module, json.dumps(tried)],
+    result = subprocess.run(
+        [sys.executable, "-c", RUN_MAIN_SCRIPT, module, json.dumps(tried)],
         capture_output=True, text=True, check=True, timeout=DEADLINE_S,
     )  # fmt: skip
-    assert ended.stdout.split() == ["2"] * 3
-    lines = [line for line in ended.stderr.splitlines() if not line.startswith("{")]
+    assert result.stdout.split() == ["2"] * 3
+    lines = [line for line in result.stderr.splitlines() if not line.startswith("{")]
     assert all(line.startswith("ringrift: ") for line in lines)
     profile, length, place = lines
     assert "wrong.toml:3: unknown field 'slotz' in [worker]; did you mean 'slots'?" in profile
@@ -191,7 +186,7 @@ def test_a_wrong_profile_or_directory_is_one_sentence_and_exit_code_2(
     assert "cannot be used" in place
 
 
-def test_the_nodes_own_processes_import_neither_torch_nor_numba() -> None:
+def test_node_does_not_import_torch_or_numba() -> None:
     code = """
 import importlib, pkgutil, sys, ringrift.node
 for module in pkgutil.walk_packages(ringrift.node.__path__, "ringrift.node."):
@@ -200,20 +195,30 @@ for module in pkgutil.walk_packages(ringrift.node.__path__, "ringrift.node."):
 import ringrift.node.__main__
 print(sorted({"torch", "numba", "textual", "ringrift.client"} & sys.modules.keys()))
 """
-    ended = subprocess.run(
+    result = subprocess.run(
         [sys.executable, "-c", code], capture_output=True, text=True, check=True, timeout=DEADLINE_S
     )
-    assert ended.stdout.strip() == "[]"
+    assert result.stdout.strip() == "[]"
 
 
-def test_collections_of_garbage_do_not_go_through_all_that_was_imported() -> None:
+def test_imported_objects_are_frozen_for_gc() -> None:
     code = """
 import gc
 from ringrift.node.__main__ import main
 main(["--profile", "no-such-profile"])
 print(gc.get_freeze_count() > 10 * len(gc.get_objects()))
 """
-    ended = subprocess.run(
+    result = subprocess.run(
         [sys.executable, "-c", code], capture_output=True, text=True, check=True, timeout=DEADLINE_S
     )
-    assert ended.stdout.strip() == "True"
+    assert result.stdout.strip() == "True"
+
+
+@pytest.mark.parametrize("module", ["ringrift.node", "ringrift.node.lifecycle.sentinel"])
+@pytest.mark.parametrize("arguments", [["--profile", "evil\x1b[2J.toml"], ["--evil\x1b[2J"]])
+def test_startup_errors_omit_control_characters(site: Site, module: str, arguments) -> None:
+    result = subprocess.run(
+        site.command(module) + arguments, capture_output=True, check=False, timeout=DEADLINE_S
+    )
+    assert result.returncode == 2
+    assert b"evil" in result.stderr and b"\x1b" not in result.stderr

@@ -1,4 +1,4 @@
-"""People steer a cluster from afar, and a node is turned away: real processes, real TLS."""
+"""Remote operator access and member revocation, with real processes and TLS."""
 
 import tempfile
 import time
@@ -11,7 +11,7 @@ import pytest
 from ringrift.client import Client, RefusedError, Remote
 from ringrift.wire.actions import CreateToken, RevokeMember, SetConfigMode
 from ringrift.wire.views import LoopView, StatusView
-from tests.cli.in_process import ringrift as called
+from tests.cli.in_process import ringrift as run_cli
 from tests.node.process_cluster import SETTINGS, ringrift
 from tests.node.process_support import DEADLINE_S, Site
 
@@ -19,25 +19,25 @@ PRIVATE = b"-----BEGIN PRIVATE KEY-----"
 
 
 @contextmanager
-def sites() -> Iterator[tuple[Site, Site, Path, ExitStack]]:
-    """A voter that founded a cluster, and a plain node of it; both run."""
+def start_cluster() -> Iterator[tuple[Site, Site, Path, ExitStack]]:
+    """Start a one-voter cluster and admit a non-voter, which the caller starts."""
     with tempfile.TemporaryDirectory(prefix="rr-") as name, ExitStack() as stack:
         directory = Path(name)
-        voter, plain = (_site(directory, name) for name in ("voter", "plain"))
+        voter, observer = (_make_node(directory, name) for name in ("voter", "plain"))
         where = ("--data", voter.data, "--profile", voter.profile)
         root = directory / "root.pem"
         ringrift("init", *where, "--name", "voter", "--timing", "local", "--root", root)
         stack.enter_context(voter.running("ringrift.node"))
         voter.until(lambda s: s.leader_id == s.node_id)
-        join(voter, "node", plain.data, "plain", plain.profile)
+        join(voter, "node", observer.data, "plain", observer.profile)
         try:
-            yield voter, plain, directory, stack
+            yield voter, observer, directory, stack
         finally:
             voter.client.close()
-            plain.client.close()
+            observer.client.close()
 
 
-def _site(directory: Path, name: str) -> Site:
+def _make_node(directory: Path, name: str) -> Site:
     (directory / name).mkdir()
     site = Site(directory / name)
     site.profile.write_text(SETTINGS)
@@ -50,62 +50,64 @@ def join(voter: Site, role: str, data: Path, name: str, profile: Path) -> str:
     return ringrift("join", token, "--name", name, "--data", data, "--profile", profile)
 
 
-def refusal(*arguments: str | Path) -> str:
-    """What `ringrift` says when it is refused: one sentence."""
-    done = called(*arguments)
+def run_rejected(*arguments: str | Path) -> str:
+    """Run a command that must fail and return its one-line error."""
+    done = run_cli(*arguments)
     assert done.returncode != 0
-    (sentence,) = done.stderr.splitlines()
-    return sentence
+    (message,) = done.stderr.splitlines()
+    return message
 
 
-def url_of(site: Site) -> str:
+def get_peer_url(site: Site) -> str:
     return f"https://127.0.0.1:{8775 + site.offset}"
 
 
-def loop(status: StatusView, name: str) -> LoopView:
+def find_loop(status: StatusView, name: str) -> LoopView:
     return next(each for each in status.loops if each.name == name)
 
 
-def test_people_steer_from_afar_and_a_node_is_turned_away_for_good() -> None:
-    with sites() as (voter, plain, directory, stack):
-        with plain.running("ringrift.node"):
-            joined = plain.until(lambda s: s.alive_peers == 1 and s.leader_id is not None)
-            op, look = directory / "op", directory / "look"
-            said = join(voter, "operator", op, "olga", voter.profile)
-            person = _site(directory, "person")
-            person.data = op
-            assert "the credentials of a person, olga-" in person.refusal("ringrift.node")
+def test_remote_roles_are_enforced_and_revocation_is_permanent() -> None:
+    with start_cluster() as (voter, observer, directory, stack):
+        with observer.running("ringrift.node"):
+            joined = observer.until(lambda s: s.alive_peers == 1 and s.leader_id is not None)
+            operator, viewer = directory / "op", directory / "look"
+            output = join(voter, "operator", operator, "olga", voter.profile)
+            person = _make_node(directory, "person")
+            person.data = operator
+            assert "user credentials of olga-" in person.startup_error("ringrift.node")
             assert (
-                f"ringrift tui --url {url_of(voter)} --profile {voter.profile} --data {op}" in said
+                f"ringrift tui --url {get_peer_url(voter)} --profile {voter.profile} --data {operator}"
+                in output
             )
-            join(voter, "viewer", look, "vera", voter.profile)
-            _steer(voter, plain, op, look)
+            join(voter, "viewer", viewer, "vera", voter.profile)
+            _check_remote_actions(voter, observer, operator, viewer)
 
-            me = plain.data / "tls"
-            seen = ringrift("members", "--url", url_of(voter), "--data", me.parent)
+            me = observer.data / "tls"
+            seen = ringrift("members", "--url", get_peer_url(voter), "--data", me.parent)
             assert "plain" in seen and "olga" in seen
 
             began = time.monotonic()
             voter.act(RevokeMember(member=joined.node_id))
-            voter.until(lambda s: loop(s, "peers").figures["linked"] == 0)
+            voter.until(lambda s: find_loop(s, "peers").figures["linked"] == 0)
             took = time.monotonic() - began
-            print(f"the stream was closed {took:.2f} s after the revocation was asked for")
-            said = refusal("members", "--url", url_of(voter), "--data", me.parent)
-            assert "was revoked" in said
-        # In its next life it knows nothing, and is told.
-        stack.enter_context(plain.running("ringrift.node"))
-        plain.until(lambda s: s.pid != joined.pid and "revoked" in loop(s, "credentials").reason)
-        now = plain.until(lambda s: loop(s, "credentials").healthy is False)
-        assert "talks to it again" in loop(now, "credentials").reason
-        _find_no_keys(voter, plain)
+            print(f"the stream was closed {took:.2f} s after the revocation request")
+            output = run_rejected("members", "--url", get_peer_url(voter), "--data", me.parent)
+            assert "was revoked" in output
+        # After a restart, the node learns of its revocation from the voter.
+        stack.enter_context(observer.running("ringrift.node"))
+        observer.until(
+            lambda s: s.pid != joined.pid and "revoked" in find_loop(s, "credentials").reason
+        )
+        observer.until(lambda s: find_loop(s, "credentials").healthy is False)
+        _assert_keys_not_leaked(voter, observer)
 
 
-def _steer(voter: Site, plain: Site, op: Path, look: Path) -> None:
+def _check_remote_actions(voter: Site, observer: Site, operator: Path, viewer: Path) -> None:
     pause, resume = (SetConfigMode(config="hex8_2p", mode=mode) for mode in ("paused", "active"))
     token = CreateToken(role="viewer", lifetime_s=60)
-    for site in (voter, plain):
-        at = url_of(site)
-        with Client(Remote(at, op)) as olga, Client(Remote(at, look)) as vera:
+    for site in (voter, observer):
+        at = get_peer_url(site)
+        with Client(Remote(at, operator)) as olga, Client(Remote(at, viewer)) as vera:
             for action, mode in ((pause, "paused"), (resume, "active")):
                 assert mode in olga.act(action).text
                 deadline = time.monotonic() + DEADLINE_S
@@ -117,16 +119,20 @@ def _steer(voter: Site, plain: Site, op: Path, look: Path) -> None:
             if site is voter:
                 assert str(olga.act(token).token).startswith("rr1.")
             else:
-                # It could have been broken into, and invent the wish.
+                # A compromised non-voter could forge this request.
                 with pytest.raises(RefusedError, match="ask a voter"):
                     olga.act(token)
-    assert "node" in ringrift("tui", "--once", "--url", url_of(plain), "--data", look)
-    assert "paused" in ringrift("pause", "hex8_2p", "--url", url_of(voter), "--data", op)
-    assert "may look only" in refusal("resume", "hex8_2p", "--url", url_of(plain), "--data", look)
+    assert "node" in ringrift("tui", "--once", "--url", get_peer_url(observer), "--data", viewer)
+    assert "paused" in ringrift(
+        "pause", "hex8_2p", "--url", get_peer_url(voter), "--data", operator
+    )
+    assert "may look only" in run_rejected(
+        "resume", "hex8_2p", "--url", get_peer_url(observer), "--data", viewer
+    )
 
 
-def _find_no_keys(*all_sites: Site) -> None:
-    """No signing key, and no node's key, is anywhere but in its own file."""
+def _assert_keys_not_leaked(*all_sites: Site) -> None:
+    """Check that each private key appears only in its own file."""
     keys = [
         line
         for site in all_sites

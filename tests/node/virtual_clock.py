@@ -1,4 +1,4 @@
-"""The node's clock on trio's: time moves when a test's `autojump_clock` moves it."""
+"""A node `Clock` backed by trio's clock, so that `autojump_clock` controls it."""
 
 import trio
 

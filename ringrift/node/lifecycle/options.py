@@ -5,10 +5,12 @@ import os
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
+from typing import NoReturn
 
 from ringrift.node.runtime.directory import NodePaths, data_directory
 from ringrift.node.runtime.profile import load_settings
 from ringrift.node.runtime.settings import Settings, SettingsError
+from ringrift.wire.text import printable_lines
 
 MAX_PORT = 65_535
 
@@ -33,9 +35,16 @@ class Options:
     previous_exit: str = ""
 
 
+class _Parser(argparse.ArgumentParser):
+    """A parser that strips terminal control characters from the arguments quoted in errors."""
+
+    def error(self, message: str) -> NoReturn:
+        super().error(printable_lines(message))
+
+
 def build_parser(program: str) -> argparse.ArgumentParser:
     """Return a parser for the arguments common to the node and the sentinel."""
-    parser = argparse.ArgumentParser(prog=program)
+    parser = _Parser(prog=program)
     parser.add_argument("--profile", default="laptop", help="built-in profile name or .toml path")
     parser.add_argument(
         "--data", type=_parse_directory, help="data directory (default: per profile)"

@@ -1,9 +1,8 @@
-"""Data directories of stopped nodes, as a cluster of three would have left them."""
+"""Build the data directories of a stopped three-voter cluster."""
 
 import datetime as dt
 from pathlib import Path
 
-import pytest
 from cluster_support import Ledger, make_boot, sha
 
 from ringrift.node.lifecycle import recovery
@@ -26,7 +25,7 @@ NAMES = ("a", "b", "c", "plain")
 
 
 class StoppedCluster:
-    """Voters "a", "b", "c", a node "plain", one history; `settle` gives one its directory."""
+    """A shared history for voters "a", "b" and "c" and the non-voter "plain"."""
 
     def __init__(self, root: Path) -> None:
         self.root = root
@@ -36,8 +35,8 @@ class StoppedCluster:
         self.credentials = {"a": self.founder}
         for name in NAMES[1:]:
             key = certificates.new_key()
-            mine = certificates.issue_certificate(signer, name, key.public_key(), NOW)
-            chain = [mine, signer.certificate]
+            certificate = certificates.issue_certificate(signer, name, key.public_key(), NOW)
+            chain = [certificate, signer.certificate]
             self.credentials[name] = own.Credentials(self.founder.root, key, chain)
         self.ledger = Ledger()
         self.set_voters("a")
@@ -66,11 +65,11 @@ class StoppedCluster:
     def _join(self, name: str) -> None:
         reach = Reach(addresses=(Place("127.0.0.1", 9_000 + ord(name[0])),))
         key = self.credentials[name].subject.fingerprint
-        said = make_boot(reach=reach)
-        assert isinstance(self.apply(c.JoinMember(node=name, name=name, key=key, life=said)), Done)
+        boot = make_boot(reach=reach)
+        assert isinstance(self.apply(c.JoinMember(node=name, name=name, key=key, life=boot)), Done)
 
     def write_directory(self, name: str, upto: int | None = None, term: int = 3) -> NodePaths:
-        """The directory of a node that stopped when it had the first `upto` entries."""
+        """Write the data directory of a node that stopped after the first `upto` entries."""
         paths = NodePaths(self.root / name)
         paths.data.mkdir()
         own.write(paths.tls, self.credentials[name])
@@ -87,13 +86,8 @@ class StoppedCluster:
         return paths
 
 
-@pytest.fixture(name="town")
-def town_fixture(tmp_path: Path) -> StoppedCluster:
-    return StoppedCluster(tmp_path)
-
-
 def simulate_start(paths: NodePaths) -> tuple[Identity, ClusterState | None]:
-    """Who starts in a directory and with which state, as `life` would: None without a vote."""
+    """Return the identity and state that a node would start with. A non-voter has no state."""
     recovery.finish_cluster_switch(paths)
     identity = read_identity(paths)
     assert identity is not None

@@ -1,4 +1,4 @@
-"""A node says which graphics cards it can compute on, and takes work for them only while it can."""
+"""A node advertises a GPU only while its jobs can use one."""
 
 import os
 import subprocess
@@ -13,63 +13,69 @@ from trio.testing import MockClock
 
 from ringrift.node.health.machine import GpuReading
 from ringrift.node.lifecycle.member import find_gpu_model
-from tests.node.driver_support import joining, site
+from tests.node.driver_support import make_membership, run_voter
 from tests.node.process_support import DEADLINE_S, PROFILE, Site, games
 
-CARDS = (
+GPUS = (
     GpuReading("Tesla T4", number=0, id="GPU-a"),
     GpuReading("NVIDIA H100", number=1, id="GPU-b"),
 )
 
 
 @pytest.mark.parametrize(
-    ("found", "chosen", "finds", "model", "why"),
+    ("gpus", "visible", "cuda_works", "model", "reason"),
     [
-        (CARDS, None, True, "Tesla T4", ""),
-        (CARDS, "1", True, "NVIDIA H100", ""),
-        (CARDS, "", True, None, "CUDA_VISIBLE_DEVICES names none of them"),
-        (CARDS, None, False, None, "PyTorch cannot use them: see `ringrift doctor`"),
-        ((), "0", True, None, "none answers"),
+        (GPUS, None, True, "Tesla T4", ""),
+        (GPUS, "1", True, "NVIDIA H100", ""),
+        (GPUS, "", True, None, "CUDA_VISIBLE_DEVICES selects none of them"),
+        (GPUS, None, False, None, "PyTorch cannot use them (see `ringrift doctor`)"),
+        ((), "0", True, None, "none was detected"),
     ],
 )
-def test_a_node_has_a_card_where_its_children_can_compute_on_one(
-    found: tuple[GpuReading, ...], chosen: str | None, finds: bool, model: str | None, why: str
+def test_gpu_is_advertised_only_if_visible_and_usable(
+    gpus: tuple[GpuReading, ...],
+    visible: str | None,
+    cuda_works: bool,
+    model: str | None,
+    reason: str,
 ) -> None:
-    assert find_gpu_model(found, chosen, lambda: finds) == (model, why)
+    assert find_gpu_model(gpus, visible, lambda: cuda_works) == (model, reason)
 
 
-def test_pytorch_is_asked_only_where_there_is_a_card() -> None:
-    """It takes seconds."""
-    assert find_gpu_model((), None, lambda: pytest.fail("it was asked")) == (None, "none answers")
+def test_slow_pytorch_check_is_skipped_without_gpus() -> None:
+    assert find_gpu_model((), None, lambda: pytest.fail("PyTorch was loaded")) == (
+        None,
+        "none was detected",
+    )
 
 
-async def test_a_node_whose_last_card_failed_says_that_it_has_none(
+async def test_gpu_is_withdrawn_while_all_gpus_fail(
     autojump_clock: MockClock,
 ) -> None:
-    async with site() as here, trio.open_nursery() as nursery:
-        works, member = [True], joining(here, 1, [])
-        life = member.join.life
+    async with run_voter() as harness, trio.open_nursery() as nursery:
+        works, member = [True], make_membership(harness, 1, [])
+        boot = member.join.life
         member.join = replace(
-            join_command("n"), life=replace(life, abilities=replace(life.abilities, gpu="Tesla T4"))
+            join_command("n"), life=replace(boot, abilities=replace(boot.abilities, gpu="Tesla T4"))
         )
         member.has_gpu = lambda: works[0]
-        nursery.start_soon(member.run, here.reporter)
+        nursery.start_soon(member.run, harness.reporter)
 
-        async def told() -> str | None:
+        async def get_advertised_gpu() -> str | None:
             await trio.sleep(3)
-            said = here.replica.state.members.rows["n"].life
-            assert said is not None
-            return said.abilities.gpu
+            record = harness.replica.state.members.rows["n"].life
+            assert record is not None
+            return record.abilities.gpu
 
-        assert await told() == "Tesla T4"
+        assert await get_advertised_gpu() == "Tesla T4"
         works[0] = False
-        assert await told() is None
+        assert await get_advertised_gpu() is None
         works[0] = True
-        assert await told() == "Tesla T4"
+        assert await get_advertised_gpu() == "Tesla T4"
         nursery.cancel_scope.cancel()
 
 
-def test_a_machine_without_cards_says_so_and_works_with_a_profile_for_them() -> None:
+def test_gpu_profile_falls_back_to_cpu_with_warning() -> None:
     with tempfile.TemporaryDirectory(prefix="ringrift-") as directory:
         site = Site(Path(directory))
         site.profile.write_text(f'extends = "h100"\n{PROFILE}')
@@ -82,9 +88,9 @@ def test_a_machine_without_cards_says_so_and_works_with_a_profile_for_them() -> 
         ) as node:
             try:
                 assert node.stdout is not None
-                told = node.stdout.readline()
-                assert "is for machines with NVIDIA cards, and " in told
-                assert told.endswith("This node works on its processor.\n")
+                warning = node.stdout.readline()
+                assert "expects NVIDIA GPUs, but" in warning
+                assert warning.endswith("Falling back to the CPU.\n")
                 status = site.until(lambda status: games(status) > 0)
                 assert status.nodes[0].cards == ()
             finally:

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 import trio
 
+from ringrift.cli.startup import check_start
 from ringrift.node.lifecycle.bootstrap import bootstrap, random_hex
 from ringrift.node.lifecycle.convert import convert_standalone, finish_conversion
 from ringrift.node.lifecycle.options import Options
@@ -113,3 +114,10 @@ def test_conversion_survives_a_crash_at_every_sync(paths, tmp_path, monkeypatch)
         for table in ("models", "shards", "configs"):
             assert dict(state.tables()[table].items()) == dict(before.state.tables()[table].items())
     assert crash_at > 10
+
+
+def test_unreadable_directory_is_not_announced_as_new_cluster(tmp_path, monkeypatch, capsys):
+    monkeypatch.setattr(os, "access", lambda path, mode: path != tmp_path)  # root ignores chmod
+    with pytest.raises(SystemExit, match="2"):
+        check_start(tmp_path, is_default=False)
+    assert "not readable" in capsys.readouterr().err

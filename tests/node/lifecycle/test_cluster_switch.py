@@ -1,4 +1,4 @@
-"""A directory changes incarnations at one moment: a crash leaves the old cluster or the new one."""
+"""A data directory switches cluster IDs atomically, wherever a crash occurs."""
 
 import random
 from pathlib import Path
@@ -31,7 +31,7 @@ from ringrift.node.runtime.disk import Disk, DiskFullError, RealDisk
 from ringrift.wire.join import Place, RejoinToken
 
 
-def test_a_written_log_survives_the_loss_of_all_that_was_not_synced() -> None:
+def test_written_log_is_durable() -> None:
     ledger = Ledger.bootstrap()
     apply_random_commands(ledger, random.Random(5), 200)
     state, me = ledger.state, InitialVoter("n", "n", None)
@@ -54,111 +54,117 @@ def test_a_written_log_survives_the_loss_of_all_that_was_not_synced() -> None:
         write(tight)
 
 
-def recovered(paths: NodePaths, new: str) -> RejoinToken | None:
+def recover(paths: NodePaths, new: str) -> RejoinToken | None:
     found = inspect_log(paths)
-    settler = RecoveryTarget(paths, found.identity, own.read(paths.tls))
-    basis = RecoverySource("operator recover", found.identity.incarnation, found.state, found.term)
-    return recover_cluster(basis, settler, (), new, 1_000)
+    target = RecoveryTarget(paths, found.identity, own.read(paths.tls))
+    source = RecoverySource("operator recover", found.identity.incarnation, found.state, found.term)
+    return recover_cluster(source, target, (), new, 1_000)
 
 
 @pytest.mark.parametrize("crash", CRASHES)
-def test_a_recovery_leaves_the_old_or_the_new_cluster_wherever_it_is_cut(
+def test_recovery_is_atomic_at_every_crash_point(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, crash: str
 ) -> None:
-    town = StoppedCluster(tmp_path)
-    paths = town.write_directory("b")
-    old_files = files(paths.log)
-    state = town.ledger.state
+    cluster = StoppedCluster(tmp_path)
+    paths = cluster.write_directory("b")
+    old_files = read_files(paths.log)
+    state = cluster.ledger.state
     with track_power_loss(paths.data, tmp_path / "cut", monkeypatch) as power:
-        rejoin = recovered(paths, NEW)
+        rejoin = recover(paths, NEW)
     assert rejoin is not None and rejoin.voters == {"b": (Place("127.0.0.1", 9_098),)}
     assert (rejoin.old, rejoin.new, rejoin.index) == (OLD, NEW, state.index)
     seen: list[str] = []
-    for cut in map(NodePaths, power.copy_crash_states(crash)):
-        seen.append(went_on(cut, town))
-        # What is cut short can be begun again, and the old log is whole in either case.
+    for crashed in map(NodePaths, power.copy_crash_states(crash)):
+        seen.append(verify_start(crashed, cluster))
+        # An interrupted recovery can be repeated, and the old log stays intact either way.
         if seen[-1] == OLD:
-            recovered(cut, LATER)
-            assert simulate_start(cut)[0].incarnation == LATER
-        assert files(recovery.inactive_log_path(cut, OLD)) == old_files
-    assert seen == sorted(seen), "once new, always new"
+            recover(crashed, LATER)
+            assert simulate_start(crashed)[0].incarnation == LATER
+        assert read_files(recovery.inactive_log_path(crashed, OLD)) == old_files
+    assert seen == sorted(seen), "the switch must never be undone"
     assert {OLD, NEW} == set(seen)
     assert len(seen) > 5
-    assert went_on(NodePaths(power.copy_durable_state()), town) == went_on(paths, town) == NEW
+    assert (
+        verify_start(NodePaths(power.copy_durable_state()), cluster)
+        == verify_start(paths, cluster)
+        == NEW
+    )
     assert not (paths.data / recovery.DRAFT).exists()
 
 
-def went_on(paths: NodePaths, town: StoppedCluster) -> str:
-    """Start in a copy; everything that was decided is there. Returns which cluster it is."""
+def verify_start(paths: NodePaths, cluster: StoppedCluster) -> str:
+    """Check that a start finds all committed state, and return its cluster ID."""
     identity, state = simulate_start(paths)
     assert state is not None and identity.votes and identity.node_id == "b"
-    decided = town.ledger.state
+    committed = cluster.ledger.state
     if identity.incarnation == NEW:
         assert state.voters == ("b",) and state.term == 4
         assert identity.boot == 4
     else:
-        assert (state.voters, state.index) == (("a", "b", "c"), decided.index)
-    assert dict(state.sessions.rows) == dict(decided.sessions.rows)
-    assert dict(state.members.rows) == dict(decided.members.rows)
+        assert (state.voters, state.index) == (("a", "b", "c"), committed.index)
+    assert dict(state.sessions.rows) == dict(committed.sessions.rows)
+    assert dict(state.members.rows) == dict(committed.members.rows)
     again = simulate_start(paths)
     assert again[0] == identity and again[1] is not None
     assert again[1].digest() == state.digest()
     return identity.incarnation
 
 
-def files(directory: Path) -> dict[str, bytes]:
+def read_files(directory: Path) -> dict[str, bytes]:
     return {path.name: path.read_bytes() for path in directory.iterdir()}
 
 
 @pytest.mark.parametrize("crash", CRASHES)
 @pytest.mark.parametrize("name", ["c", "plain"])
-def test_a_rejoining_leaves_the_old_or_the_new_standing_wherever_it_is_cut(
+def test_rejoin_is_atomic_at_every_crash_point(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str, crash: str
 ) -> None:
-    town = StoppedCluster(tmp_path)
-    paths = town.write_directory(name)
+    cluster = StoppedCluster(tmp_path)
+    paths = cluster.write_directory(name)
     paths.seeds.write_text('{"a": [["h", 1]]}')
     places = {"b": (Place("127.0.0.1", 9_098),)}
-    rejoin = RejoinToken(NEW, OLD, 1, 99, certificates.root_fingerprint(town.founder.root), places)
+    rejoin = RejoinToken(
+        NEW, OLD, 1, 99, certificates.root_fingerprint(cluster.founder.root), places
+    )
     identity = read_identity(paths)
     assert identity is not None
     with track_power_loss(paths.data, tmp_path / "cut", monkeypatch) as power:
         rejoin_cluster(paths, identity, rejoin)
     seen: list[str] = []
-    for cut in map(NodePaths, power.copy_crash_states(crash)):
-        who, state = simulate_start(cut)
-        seen.append(who.incarnation)
-        if who.incarnation == OLD:
-            assert who == identity and (state is not None) == (name == "c")
+    for crashed in map(NodePaths, power.copy_crash_states(crash)):
+        current, state = simulate_start(crashed)
+        seen.append(current.incarnation)
+        if current.incarnation == OLD:
+            assert current == identity and (state is not None) == (name == "c")
         else:
-            assert not who.votes and not cut.log.exists()
-            assert recovery.inactive_log_path(cut, OLD).exists() == (name == "c")
-            assert cut.seeds.read_bytes() == paths.seeds.read_bytes()
+            assert not current.votes and not crashed.log.exists()
+            assert recovery.inactive_log_path(crashed, OLD).exists() == (name == "c")
+            assert crashed.seeds.read_bytes() == paths.seeds.read_bytes()
     assert seen == sorted(seen) and set(seen) == {OLD, NEW}
 
 
-def test_who_goes_back_to_an_incarnation_has_its_promises_again(tmp_path: Path) -> None:
+def test_switching_back_restores_log_and_vote(tmp_path: Path) -> None:
     """A directory that lost its vote file could vote twice."""
     paths = StoppedCluster(tmp_path).write_directory("c")
-    before = files(paths.log)
+    before = read_files(paths.log)
     back = read_identity(paths)
     assert back is not None
     recovery.switch_cluster(paths, Identity("c", NEW, 4, votes=False, timing="lan"))
     assert not paths.log.exists()
     recovery.switch_cluster(paths, back)
-    assert files(paths.log) == before
+    assert read_files(paths.log) == before
 
 
-def test_a_start_moves_nothing_that_is_in_its_place(tmp_path: Path) -> None:
+def test_normal_start_moves_no_files(tmp_path: Path) -> None:
     paths = StoppedCluster(tmp_path).write_directory("c")
     before = {
         p.relative_to(paths.data): p.is_dir() or p.read_bytes() for p in paths.data.rglob("*")
     }
     recovery.finish_cluster_switch(paths)
-    # Not even a log that is somebody else's: the start refuses that in its own words.
+    # A log from another cluster also stays in place, and opening it reports the mismatch.
     write_identity(paths, Identity("c", NEW, 4, timing="lan"))
     recovery.finish_cluster_switch(paths)
-    with pytest.raises(LogCorruptError, match="is of cluster"):
+    with pytest.raises(LogCorruptError, match=OLD):
         simulate_start(paths)
     write_identity(paths, Identity("c", OLD, 4, timing="lan"))
     after = {p.relative_to(paths.data): p.is_dir() or p.read_bytes() for p in paths.data.rglob("*")}
@@ -166,36 +172,36 @@ def test_a_start_moves_nothing_that_is_in_its_place(tmp_path: Path) -> None:
     recovery.finish_cluster_switch(NodePaths(tmp_path / "nowhere"))
 
 
-def test_a_damaged_log_is_kept_too(tmp_path: Path) -> None:
-    town = StoppedCluster(tmp_path)
-    paths = town.write_directory("b")
+def test_recovery_keeps_damaged_log(tmp_path: Path) -> None:
+    cluster = StoppedCluster(tmp_path)
+    paths = cluster.write_directory("b")
     (paths.log / "vote").unlink()
-    state = town.ledger.state
-    basis = RecoverySource("operator snapshot restore", OLD, state, 3)
+    state = cluster.ledger.state
+    source = RecoverySource("operator snapshot restore", OLD, state, 3)
     identity = read_identity(paths)
     assert identity is not None
-    recover_cluster(basis, RecoveryTarget(paths, identity, own.read(paths.tls)), (), NEW, 1)
+    recover_cluster(source, RecoveryTarget(paths, identity, own.read(paths.tls)), (), NEW, 1)
     assert simulate_start(paths)[0].incarnation == NEW
     assert any((paths.data / "log.damaged").iterdir())
 
 
-def test_an_untouched_directory_is_changed_in_memory_only(tmp_path: Path) -> None:
+def test_overlay_disk_leaves_files_unchanged(tmp_path: Path) -> None:
     disk = RealDisk(tmp_path / "log")
     disk.append("one", b"12345")
     disk.append("two", b"67")
     disk.close()
-    lens = OverlayDisk(tmp_path / "log")
-    lens.truncate("one", 3)
-    lens.append("one", b"x")
-    lens.append("new.tmp", b"new")
-    lens.rename("new.tmp", "new")
-    lens.remove("two")
-    lens.fsync("one")
-    lens.fsync_dir()
-    assert lens.names() == ["new", "one"]
-    assert (lens.read("one"), lens.read("one", 1, 2), lens.read("new", 1)) == (
+    overlay = OverlayDisk(tmp_path / "log")
+    overlay.truncate("one", 3)
+    overlay.append("one", b"x")
+    overlay.append("new.tmp", b"new")
+    overlay.rename("new.tmp", "new")
+    overlay.remove("two")
+    overlay.fsync("one")
+    overlay.fsync_dir()
+    assert overlay.names() == ["new", "one"]
+    assert (overlay.read("one"), overlay.read("one", 1, 2), overlay.read("new", 1)) == (
         b"123x",
         b"23",
         b"ew",
     )
-    assert files(tmp_path / "log") == {"one": b"12345", "two": b"67"}
+    assert read_files(tmp_path / "log") == {"one": b"12345", "two": b"67"}

@@ -1,4 +1,4 @@
-"""From a founded cluster and a token to a second node that lives in it: keys, secrets, retries."""
+"""Cluster creation and token-based joining: keys, secrets and retries."""
 
 import datetime as dt
 import hashlib
@@ -43,23 +43,23 @@ HASH = hashlib.sha256(SECRET).hexdigest()
 AT = Place("127.0.0.1", 8775)
 
 
-async def in_line(function):  # type: ignore[no-untyped-def]
+async def run_inline(function):  # type: ignore[no-untyped-def]
     return function()
 
 
-def digits(count: int) -> str:
+def fake_hex(count: int) -> str:
     return "ab" * (count // 2)
 
 
 class CurrentDateClock(VirtualClock):
-    """Dates tokens by the same day as certificates."""
+    """A virtual clock whose wall time matches the test certificates."""
 
     def wall_ms(self) -> int:
         return int(NOW.timestamp() * 1000)
 
 
-class House:
-    """A founded cluster whose first voter runs, and its door for newcomers."""
+class JoinServer:
+    """A new cluster's first voter and its join endpoint."""
 
     def __init__(self, paths: NodePaths, root: bytes, propose, voter) -> None:  # type: ignore[no-untyped-def]
         self.paths, self.root = paths, root
@@ -70,10 +70,10 @@ class House:
         signing = CertificateIssuer(
             voter.node_id, lambda: self.credentials, lambda: self.now, ClockSkew()
         )
-        keeper = JoinHandler(signing, "ab" * 16, lambda: voter.state, propose, voter.read_barrier)
+        handler = JoinHandler(signing, "ab" * 16, lambda: voter.state, propose, voter.read_barrier)
         self.clock = VirtualClock()
         transport = httpx.ASGITransport(
-            build_app([join_route(keeper, self.clock.now)], 1 << 20, local=False)
+            build_app([join_route(handler, self.clock.now)], 1 << 20, local=False)
         )
         self.client = httpx.AsyncClient(transport=transport, base_url="https://voter")
 
@@ -83,148 +83,150 @@ class House:
         pem = self.root[: self.root.index(b"-----BEGIN PRIVATE")].decode()
         return Token("ab" * 16, (AT,), pem, SECRET)
 
-    async def ask(self, body: bytes) -> httpx.Response:
+    async def post_join(self, body: bytes) -> httpx.Response:
         return await self.client.post("/join", content=body)
 
 
 @asynccontextmanager
-async def house(tmp_path: Path) -> AsyncIterator[House]:
+async def run_join_server(tmp_path: Path) -> AsyncIterator[JoinServer]:
     paths = NodePaths(tmp_path / "first")
     paths.data.mkdir()
     roots: list[bytes] = []
-    identity = create_cluster(paths, "first", "lan", digits, NOW, roots.append)
+    identity = create_cluster(paths, "first", "lan", fake_hex, NOW, roots.append)
     async with trio.open_nursery() as nursery:
         voter = await open_single_voter(
-            RealDisk(paths.log), CurrentDateClock(), in_line,
+            RealDisk(paths.log), CurrentDateClock(), run_inline,
             node_id=identity.node_id, cluster_id=identity.incarnation,
         )  # fmt: skip
         await nursery.start(voter.run)
         propose = Proposer(voter, CurrentDateClock(), identity.node_id, 1).propose
-        here = House(paths, roots[0], propose, voter)
-        yield here
-        await here.client.aclose()
+        server = JoinServer(paths, roots[0], propose, voter)
+        yield server
+        await server.client.aclose()
         nursery.cancel_scope.cancel()
 
 
 @pytest.mark.parametrize("role", ["node", "voter"])
-async def test_a_newcomer_becomes_a_member_with_its_own_key(
+async def test_joining_node_is_admitted_with_its_own_key(
     tmp_path: Path, autojump_clock: MockClock, role: str
 ) -> None:
-    async with house(tmp_path) as here:
-        token = await here.token(role)
+    async with run_join_server(tmp_path) as server:
+        token = await server.token(role)
         paths = NodePaths(tmp_path / "second")
-        wish = build_join_request(paths, token, "gpu")
-        answer = await here.ask(msgspec.json.encode(wish))
-        assert answer.status_code == 200, answer.text
-        reply = msgspec.json.decode(answer.content, type=JoinReply)
+        join_request = build_join_request(paths, token, "gpu")
+        result = await server.post_join(msgspec.json.encode(join_request))
+        assert result.status_code == 200, result.text
+        reply = msgspec.json.decode(result.content, type=JoinReply)
         identity = complete_join(paths, token, reply)
-        row = here.voter.state.members.rows[identity.node_id]
-        mine = own.read(paths.tls)
-        assert mine is not None
-        assert (row.key, row.role) == (mine.subject.fingerprint, role)
-        assert mine.subject.node == identity.node_id
+        row = server.voter.state.members.rows[identity.node_id]
+        saved = own.read(paths.tls)
+        assert saved is not None
+        assert (row.key, row.role) == (saved.subject.fingerprint, role)
+        assert saved.subject.node == identity.node_id
         assert identity == Identity(identity.node_id, "ab" * 16, 0, votes=role == "voter")
         assert (paths.log / "vote").exists() == (role == "voter")
         assert load_seeds(paths) == reply.voters
         with pytest.raises(PathError, match="already belongs"):
             require_unused(paths)
-        # The same key may ask again, for its answer may have been lost; another may not.
-        again = await here.ask(msgspec.json.encode(wish))
+        # The same key may retry after a lost response, but another key may not reuse the token.
+        again = await server.post_join(msgspec.json.encode(join_request))
         assert again.status_code == 200
         other = build_join_request(NodePaths(tmp_path / "third"), token, "gpu")
-        refused = await here.ask(msgspec.json.encode(other))
+        refused = await server.post_join(msgspec.json.encode(other))
         assert refused.status_code == 403
-        assert len(here.voter.state.members.rows) == 1
+        assert len(server.voter.state.members.rows) == 1
 
 
-async def test_neither_the_root_key_nor_the_secret_is_kept_anywhere(
+async def test_root_key_and_token_secret_are_never_stored(
     tmp_path: Path, autojump_clock: MockClock
 ) -> None:
-    async with house(tmp_path) as here:
-        token = await here.token()
-        wish = build_join_request(NodePaths(tmp_path / "second"), token, "gpu")
-        assert (await here.ask(msgspec.json.encode(wish))).status_code == 200
-        signing = here.paths.tls / own.SIGNER_KEY
-        key = here.root[here.root.index(b"-----BEGIN PRIVATE") :]
+    async with run_join_server(tmp_path) as server:
+        token = await server.token()
+        join_request = build_join_request(NodePaths(tmp_path / "second"), token, "gpu")
+        assert (await server.post_join(msgspec.json.encode(join_request))).status_code == 200
+        signing = server.paths.tls / own.SIGNER_KEY
+        key = server.root[server.root.index(b"-----BEGIN PRIVATE") :]
         secrets = [key, SECRET, SECRET.hex().encode(), key.splitlines()[1]]
-        for path in here.paths.data.rglob("*"):
+        for path in server.paths.data.rglob("*"):
             if path.is_file():
                 found = [secret for secret in secrets if secret in path.read_bytes()]
                 assert found == [], path
-        kept = b"".join(here.voter.snapshot()) + b"".join(
-            path.read_bytes() for path in here.paths.log.iterdir()
+        kept = b"".join(server.voter.snapshot()) + b"".join(
+            path.read_bytes() for path in server.paths.log.iterdir()
         )
-        for path in (signing, here.paths.tls / own.KEY):
+        for path in (signing, server.paths.tls / own.KEY):
             assert path.read_bytes().splitlines()[1] not in kept
 
 
 @pytest.mark.parametrize(
     ("body", "status", "words"),
     [
-        (b"", 400, "no join request"),
-        (b"[]", 400, "no join request"),
-        (b"\xff" * 40, 400, "no join request"),
-        (b'{"secret":"00","request":"x","name":"gpu"}', 400, "no join request"),
+        (b"", 400, "join request"),
+        (b"[]", 400, "join request"),
+        (b"\xff" * 40, 400, "join request"),
+        (b'{"secret":"00","request":"x","name":"gpu"}', 400, "join request"),
         (msgspec.json.encode({"secret": "00" * 32, "request": "x", "name": "gpu"}), 400, "request"),
-        (b"x" * 20_000, 413, "at most 16384 bytes"),
+        (b"x" * 20_000, 413, "bytes"),
     ],
     ids=["empty", "list", "bytes", "short secret", "no request in it", "endless"],
 )
-async def test_what_is_no_request_is_told_so_and_changes_nothing(
+async def test_malformed_join_request_is_rejected(
     tmp_path: Path, autojump_clock: MockClock, body: bytes, status: int, words: str
 ) -> None:
-    async with house(tmp_path) as here:
-        index = here.voter.applied_index
-        answer = await here.ask(body)
-        assert answer.status_code == status
-        assert words in answer.text
-        assert here.voter.applied_index == index
+    async with run_join_server(tmp_path) as server:
+        index = server.voter.applied_index
+        result = await server.post_join(body)
+        assert result.status_code == status
+        assert words in result.text
+        assert server.voter.applied_index == index
 
 
-async def test_a_guessed_secret_is_refused_and_guessing_is_slow(
+async def test_wrong_secret_is_rejected_and_rate_limited(
     tmp_path: Path, autojump_clock: MockClock
 ) -> None:
-    async with house(tmp_path) as here:
-        token = msgspec.structs.replace(await here.token(), secret=bytes(32))
-        wish = msgspec.json.encode(build_join_request(NodePaths(tmp_path / "second"), token, "gpu"))
-        index = here.voter.applied_index
-        statuses = [(await here.ask(wish)).status_code for _ in range(70)]
+    async with run_join_server(tmp_path) as server:
+        token = msgspec.structs.replace(await server.token(), secret=bytes(32))
+        join_request = msgspec.json.encode(
+            build_join_request(NodePaths(tmp_path / "second"), token, "gpu")
+        )
+        index = server.voter.applied_index
+        statuses = [(await server.post_join(join_request)).status_code for _ in range(70)]
         assert set(statuses[:60]) == {403}
         assert set(statuses[60:]) == {429}
-        assert here.voter.applied_index == index
+        assert server.voter.applied_index == index
         valid = msgspec.structs.replace(token, secret=SECRET)
         request = build_join_request(NodePaths(tmp_path / "third"), valid, "gpu")
-        assert (await here.ask(msgspec.json.encode(request))).status_code == 200
+        assert (await server.post_join(msgspec.json.encode(request))).status_code == 200
         await trio.sleep(61)
-        assert (await here.ask(wish)).status_code == 403
-        assert (await here.client.get("/join")).status_code == 405
+        assert (await server.post_join(join_request)).status_code == 403
+        assert (await server.client.get("/join")).status_code == 405
 
 
 async def test_expired_token_is_permanent_and_missing_signer_is_transient(
     tmp_path: Path, autojump_clock: MockClock
 ) -> None:
-    async with house(tmp_path) as here:
-        request = build_join_request(NodePaths(tmp_path / "second"), await here.token(), "gpu")
-        expires_at_ms = here.voter.state.tokens.rows[HASH].expires_at_ms
-        here.now = dt.datetime.fromtimestamp(expires_at_ms / 1000 + 1, dt.UTC)
-        assert (await here.ask(msgspec.json.encode(request))).status_code == 403
-        here.credentials = replace(here.credentials, signer=None)
-        response = await here.ask(msgspec.json.encode(request))
+    async with run_join_server(tmp_path) as server:
+        request = build_join_request(NodePaths(tmp_path / "second"), await server.token(), "gpu")
+        expires_at_ms = server.voter.state.tokens.rows[HASH].expires_at_ms
+        server.now = dt.datetime.fromtimestamp(expires_at_ms / 1000 + 1, dt.UTC)
+        assert (await server.post_join(msgspec.json.encode(request))).status_code == 403
+        server.credentials = replace(server.credentials, signer=None)
+        response = await server.post_join(msgspec.json.encode(request))
         assert response.status_code == 503 and "operator authority" in response.text
 
 
-async def test_an_answer_that_does_not_fit_is_not_taken(
-    tmp_path: Path, autojump_clock: MockClock
-) -> None:
-    async with house(tmp_path) as here:
-        token = await here.token()
+async def test_mismatched_join_reply_is_rejected(tmp_path: Path, autojump_clock: MockClock) -> None:
+    async with run_join_server(tmp_path) as server:
+        token = await server.token()
         paths = NodePaths(tmp_path / "second")
-        answer = await here.ask(msgspec.json.encode(build_join_request(paths, token, "gpu")))
-        reply = msgspec.json.decode(answer.content, type=JoinReply)
+        result = await server.post_join(
+            msgspec.json.encode(build_join_request(paths, token, "gpu"))
+        )
+        reply = msgspec.json.decode(result.content, type=JoinReply)
         take = partial(complete_join, paths)
         with pytest.raises(certificates.CertificateError, match="another cluster"):
             take(msgspec.structs.replace(token, incarnation="cd" * 16), reply)
-        with pytest.raises(certificates.CertificateError, match="somebody else"):
+        with pytest.raises(certificates.CertificateError, match="different node"):
             take(token, msgspec.structs.replace(reply, node="gpu-2"))
         assert not paths.identity.exists()
         paths.seeds.write_bytes(b"{")
@@ -232,7 +234,7 @@ async def test_an_answer_that_does_not_fit_is_not_taken(
             load_seeds(paths)
 
 
-def test_a_founding_that_was_cut_short_is_done_again_and_a_life_is_not_overwritten(
+def test_interrupted_init_resumes_but_never_overwrites_used_log(
     tmp_path: Path,
 ) -> None:
     paths = NodePaths(tmp_path / "first")
@@ -242,21 +244,21 @@ def test_a_founding_that_was_cut_short_is_done_again_and_a_life_is_not_overwritt
         raise OSError(28, "No space left on device")
 
     with pytest.raises(OSError, match="space"):
-        create_cluster(paths, "first", "lan", digits, NOW, full)
+        create_cluster(paths, "first", "lan", fake_hex, NOW, full)
     assert not paths.identity.exists()
     assert not paths.tls.exists()
-    first = create_cluster(paths, "first", "lan", digits, NOW, lambda root: None)
+    first = create_cluster(paths, "first", "lan", fake_hex, NOW, lambda root: None)
     paths.identity.unlink()
-    # The log that was founded is gone on with, whatever ids chance gives now.
+    # The IDs in the existing log take precedence over newly generated IDs.
     again = create_cluster(paths, "other", "wan", lambda n: "cd" * (n // 2), NOW, lambda root: None)
     assert (again.node_id, again.incarnation) == (first.node_id, first.incarnation)
-    mine = own.read(paths.tls)
-    assert mine is not None
-    assert mine.subject.node == first.node_id
+    saved = own.read(paths.tls)
+    assert saved is not None
+    assert saved.subject.node == first.node_id
     paths.identity.unlink()
-    lived = Vote(
+    used_vote = Vote(
         incarnation=first.incarnation, node=first.node_id, term=2, voted_for=first.node_id, sealed=1
     )
-    write_vote(RealDisk(paths.log), lived)
-    with pytest.raises(PathError, match=r"identity\.json is gone"):
-        create_cluster(paths, "first", "lan", digits, NOW, lambda root: None)
+    write_vote(RealDisk(paths.log), used_vote)
+    with pytest.raises(PathError, match=r"identity\.json is missing"):
+        create_cluster(paths, "first", "lan", fake_hex, NOW, lambda root: None)

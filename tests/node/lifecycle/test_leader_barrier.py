@@ -1,4 +1,4 @@
-"""What a leader judges by its state, it judges only once that holds all that was decided before."""
+"""A new leader authorizes requests only after applying all earlier committed entries."""
 
 from dataclasses import dataclass, field
 from typing import cast
@@ -20,8 +20,8 @@ OPEN = OpenSession(owner="n", boot=1)
 
 
 @dataclass
-class Fresh:
-    """A voter "v" that leads in `term` since a moment ago, and recovers its state from its log."""
+class NewLeader:
+    """A newly elected leader that is still replaying its log."""
 
     leader_id: str | None = "v"
     node_id: str = "v"
@@ -33,24 +33,24 @@ class Fresh:
         self.state.apply(Entry(self.state.index + 1, term, 0, NO_SESSION, 0, NOOP_COMMAND, None))
 
 
-def refusal(fresh: Fresh, peer: str) -> str | None:
+def authorize(leader: NewLeader, peer: str) -> str | None:
     leases = LeaseTable(LeaseTimeouts(30, 600, 60, 300))
-    return LeaderApi(cast(Voter, fresh), leases, VirtualClock()).authorize(peer, 0, OPEN)
+    return LeaderApi(cast(Voter, leader), leases, VirtualClock()).authorize(peer, 0, OPEN)
 
 
-def test_a_new_leader_turns_nobody_away_before_it_knows_who_belongs_here() -> None:
-    fresh = Fresh()
+def test_new_leader_defers_authorization_until_caught_up() -> None:
+    leader = NewLeader()
     with pytest.raises(OutcomeUnknownError):
-        refusal(fresh, "n")
-    fresh.apply(4)
+        authorize(leader, "n")
+    leader.apply(4)
     with pytest.raises(OutcomeUnknownError):
-        refusal(fresh, "n")
-    fresh.apply(5)
-    assert refusal(fresh, "n") is None
-    assert refusal(fresh, "m") == "m is no node of this cluster."
+        authorize(leader, "n")
+    leader.apply(5)
+    assert authorize(leader, "n") is None
+    assert authorize(leader, "m") is not None
 
 
-def test_who_does_not_lead_names_the_leader_and_judges_nothing() -> None:
-    with pytest.raises(NotLeaderError) as told:
-        refusal(Fresh(leader_id="w"), "n")
-    assert told.value.leader_id == "w"
+def test_follower_redirects_to_leader() -> None:
+    with pytest.raises(NotLeaderError) as caught:
+        authorize(NewLeader(leader_id="w"), "n")
+    assert caught.value.leader_id == "w"

@@ -1,4 +1,4 @@
-"""A node whose copy of the state is odd takes on nothing more, and gives up what it leads."""
+"""A node with diverged state stops claiming work and gives up leadership."""
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
@@ -25,15 +25,15 @@ from tests.node.virtual_clock import VirtualClock
 NODES = ("n", "v", "w")
 
 
-def copies(odd: str) -> dict[str, ClusterState]:
-    """The copies of three voters at the first mark; a bit of the odd one's was flipped before."""
+def make_states(diverged: str) -> dict[str, ClusterState]:
+    """Return three voters' states at the first digest checkpoint, corrupting one if named."""
     made: dict[str, ClusterState] = {}
     for node in NODES:
         ledger = Ledger.bootstrap()
         for other in NODES[1:]:
             ledger.do(join_command(other))
         ledger.state.voters = NODES
-        if node == odd:
+        if node == diverged:
             rows = ledger.state.configs.rows
             rows[CONFIG] = replace(rows[CONFIG], mode="paused")
         while ledger.state.index < MARK_EVERY:
@@ -42,84 +42,84 @@ def copies(odd: str) -> dict[str, ClusterState]:
     return made
 
 
-def soft(states: Mapping[str, ClusterState]) -> Callable[[], Mapping[str, SoftStateRecord]]:
-    def told() -> Mapping[str, SoftStateRecord]:
+def make_gossip(states: Mapping[str, ClusterState]) -> Callable[[], Mapping[str, SoftStateRecord]]:
+    def get_records() -> Mapping[str, SoftStateRecord]:
         return {
             node: SoftStateRecord(1, 1, 0.0, SoftState(mark=max(state.marks.items())))
             for node, state in states.items()
         }
 
-    return told
+    return get_records
 
 
 @dataclass
 class FakeVoter:
-    """A voter "n" that leads; `heirs` take over when they are asked to."""
+    """A leader that can transfer leadership only to `successors`."""
 
     state: ClusterState
-    heirs: tuple[str, ...] = ("w",)
+    successors: tuple[str, ...] = ("w",)
     leader_id: str | None = "n"
     voters: tuple[str, ...] = NODES
     asked: list[str] = field(default_factory=list)
 
     async def transfer_leadership(self, to: str) -> bool:
         self.asked.append(to)
-        if to not in self.heirs:
-            raise ChangeRefusedError("It is no other voter.")
+        if to not in self.successors:
+            raise ChangeRefusedError("Invalid transfer target.")
         self.leader_id = to
         return True
 
 
-async def judged(
+async def run_check(
     me: str, replica: object, states: Mapping[str, ClusterState]
 ) -> tuple[StateDivergence, LoopRecord, list[str]]:
-    """What a node makes of it within some seconds."""
-    record, anew = LoopRecord(), list[str]()
+    """Run the check for ten seconds; return it, its loop record and the restart reasons."""
+    record, restarts = LoopRecord(), list[str]()
     clock = VirtualClock()
-    quarantine = StateDivergence(me, cast(Voter, replica), soft(states), clock)
+    quarantine = StateDivergence(me, cast(Voter, replica), make_gossip(states), clock)
     with trio.move_on_after(10):
-        await quarantine.run(LoopReporter(record, clock, lambda: None), anew.append)
-    return quarantine, record, anew
+        await quarantine.run(LoopReporter(record, clock, lambda: None), restarts.append)
+    return quarantine, record, restarts
 
 
-async def test_equal_copies_are_said_to_be_equal(autojump_clock: MockClock) -> None:
-    states = copies(odd="nobody")
-    quarantine, record, _ = await judged("n", FakeVoter(states["n"]), states)
-    assert (quarantine.reason, record.reason) == ("", "equal with 2 others at entry 1000")
+async def test_matching_digests_are_healthy(autojump_clock: MockClock) -> None:
+    states = make_states(diverged="nobody")
+    quarantine, record, _ = await run_check("n", FakeVoter(states["n"]), states)
+    assert (quarantine.reason, record.reason) == ("", "state matches 2 peer(s) at entry 1000")
     assert record.metrics == {"entry": 1000, "equal": 2, "odd": 0} and record.healthy
 
 
-async def test_the_others_name_the_odd_one_and_go_on(autojump_clock: MockClock) -> None:
-    states = copies(odd="w")
-    quarantine, record, _ = await judged("n", FakeVoter(states["n"]), states)
+async def test_healthy_node_reports_diverged_peer(autojump_clock: MockClock) -> None:
+    states = make_states(diverged="w")
+    quarantine, record, _ = await run_check("n", FakeVoter(states["n"]), states)
     assert quarantine.reason == "" and not record.healthy
-    assert record.reason == "not the voters' state: w"
+    assert record.reason == "nodes with diverged state: w"
 
 
-@pytest.mark.parametrize("heirs", [("v",), ("w",)])
-async def test_an_odd_voter_gives_up_what_it_leads_and_says_how_it_is_mended(
-    autojump_clock: MockClock, heirs: tuple[str, ...]
+@pytest.mark.parametrize("successors", [("v",), ("w",)])
+async def test_diverged_leader_steps_down_and_suggests_fix(
+    autojump_clock: MockClock, successors: tuple[str, ...]
 ) -> None:
-    states = copies(odd="n")
-    voter = FakeVoter(states["n"], heirs)
-    quarantine, record, anew = await judged("n", voter, states)
-    assert quarantine.reason == "its state is not the voters' at entry 1000"
-    assert "make n a node, and then a voter again" in record.reason and not record.healthy
-    assert voter.leader_id == heirs[0] and anew == []
+    states = make_states(diverged="n")
+    voter = FakeVoter(states["n"], successors)
+    quarantine, record, restarts = await run_check("n", voter, states)
+    assert quarantine.reason == "state diverged from the voters at entry 1000"
+    assert "operator role n node" in record.reason and not record.healthy
+    assert voter.leader_id == successors[0] and restarts == []
     assert "n" not in voter.asked
 
 
-async def test_an_odd_follower_takes_the_voters_state_in_a_new_life(
+async def test_diverged_observer_restarts(
     autojump_clock: MockClock,
 ) -> None:
-    states = copies(odd="n")
-    follower = Observer.__new__(Observer)
-    follower._copy = FakeVoter(states["n"])  # type: ignore[assignment] # pyright: ignore
-    _, _, anew = await judged("n", follower, states)
-    assert set(anew) == {"its state is not the voters' at entry 1000"}
+    states = make_states(diverged="n")
+    observer = Observer.__new__(Observer)
+    observer._copy = FakeVoter(states["n"])  # type: ignore[assignment] # pyright: ignore
+    _, _, restarts = await run_check("n", observer, states)
+    assert set(restarts) == {"state diverged from the voters at entry 1000"}
 
 
-def test_a_copy_keeps_its_newest_marks_only(bounds: ConstantPatcher) -> None:
+def test_only_recent_digests_are_kept(bounds: ConstantPatcher) -> None:
     bounds(MARK_EVERY=10)
     ledger = Ledger.bootstrap()
     while ledger.state.index < (MAX_MARKS + 2) * 10:

@@ -1,4 +1,4 @@
-"""What of the state changes when a new incarnation goes on from it, and that nothing else does."""
+"""The changes that recovery makes to the cluster state."""
 
 import random
 from pathlib import Path
@@ -25,36 +25,36 @@ from ringrift.wire.raft import Entry
 ME = InitialVoter("n", "n", None)
 
 
-def copied(state: ClusterState, incarnation: str) -> ClusterState:
-    loader = Loader(incarnation)
-    for chunk in state.snapshot(incarnation):
+def copy_via_snapshot(state: ClusterState, cluster_id: str) -> ClusterState:
+    loader = Loader(cluster_id)
+    for chunk in state.snapshot(cluster_id):
         loader.feed(chunk)
     return ClusterState.from_snapshot(loader)
 
 
-def rows(state: ClusterState) -> dict[str, dict[object, object]]:
+def dump_tables(state: ClusterState) -> dict[str, dict[object, object]]:
     return {name: dict(table) for name, table in state.tables().items()}
 
 
 @settings(max_examples=25)
 @given(st.integers(0, 2**32), st.integers(0, 200))
-def test_whatever_was_decided_goes_on(seed: int, steps: int) -> None:
+def test_recovery_preserves_committed_state(seed: int, steps: int) -> None:
     ledger = Ledger.bootstrap()
     apply_random_commands(ledger, random.Random(seed), steps)
     state = ledger.state
     state.voters = ("n", "x", "y")
-    before, index = rows(state), state.index
+    before, index = dump_tables(state), state.index
     prepare_recovered_state(state, ME, OLD, NEW, "operator recover", 77)
     assert (state.index, state.voters) == (index + INDEX_GAP, ("n",))
-    after = rows(state)
+    after = dump_tables(state)
     line = state.audit.rows[state.index]
     assert (line.actor, line.at_ms, line.refused) == ("n", 77, False)
     assert NEW in line.result and f"entry {index} of {OLD}" in line.result
     assert after.pop("tokens") == {} and before.pop("tokens") is not None
     del after["audit"][state.index]
     assert after == before
-    # It is a state as good as any other: it can be kept, fed, and goes on.
-    copy = copied(state, NEW)
+    # The recovered state survives a snapshot round trip and accepts new entries.
+    copy = copy_via_snapshot(state, NEW)
     copy.check()
     assert copy.digest() == state.digest()
     entry = build_initial_entry(copy, ME, 9, 78)
@@ -65,38 +65,38 @@ def test_whatever_was_decided_goes_on(seed: int, steps: int) -> None:
     copy.check()
 
 
-def test_tokens_and_the_wish_for_another_leader_end(tmp_path: Path) -> None:
+def test_recovery_clears_tokens_and_pending_leadership_transfer(tmp_path: Path) -> None:
     state = StoppedCluster(tmp_path).ledger.state
     assert state.tokens.rows and state.charter.current.transfer is not None
-    founder = InitialVoter("b", "b", state.members.rows["b"].key)
+    voter = InitialVoter("b", "b", state.members.rows["b"].key)
     roles = {row.id: row.role for row in state.members.rows.values()}
-    prepare_recovered_state(state, founder, OLD, NEW, "operator recover", 1)
+    prepare_recovered_state(state, voter, OLD, NEW, "operator recover", 1)
     assert not state.tokens.rows and state.charter.current.transfer is None
-    # The others stay what they were: whoever comes back may vote again.
+    # Roles are unchanged, so returning voters can vote again.
     assert {row.id: row.role for row in state.members.rows.values()} == roles
 
 
-def test_a_node_that_had_no_vote_becomes_a_voter(tmp_path: Path) -> None:
+def test_recovering_non_voter_is_promoted(tmp_path: Path) -> None:
     state = StoppedCluster(tmp_path).ledger.state
-    founder = InitialVoter("plain", "plain", state.members.rows["plain"].key)
-    prepare_recovered_state(state, founder, OLD, NEW, "operator snapshot restore", 1)
+    voter = InitialVoter("plain", "plain", state.members.rows["plain"].key)
+    prepare_recovered_state(state, voter, OLD, NEW, "operator snapshot restore", 1)
     assert state.members.rows["plain"].role == "voter" and state.voters == ("plain",)
 
 
-def test_a_stranger_needs_the_root_key_and_no_other_key_passes(tmp_path: Path) -> None:
-    def refused(founder: InitialVoter) -> str:
+def test_recovery_requires_registered_key_or_root_key(tmp_path: Path) -> None:
+    def recovery_error(voter: InitialVoter) -> str:
         state = StoppedCluster(tmp_path).ledger.state
         with pytest.raises(RecoveryError) as error:
-            prepare_recovered_state(state, founder, OLD, NEW, "operator recover", 1)
+            prepare_recovered_state(state, voter, OLD, NEW, "operator recover", 1)
         return str(error.value)
 
-    assert "--root" in refused(InitialVoter("new", "new", None))
-    assert "--root" in refused(InitialVoter("new", "new", sha(7)))
-    assert "another key" in refused(InitialVoter("b", "b", sha(7)))
-    assert "another key" in refused(InitialVoter("b", "b", None, has_root_key=True))
+    assert "--root" in recovery_error(InitialVoter("new", "new", None))
+    assert "--root" in recovery_error(InitialVoter("new", "new", sha(7)))
+    assert "does not match" in recovery_error(InitialVoter("b", "b", sha(7)))
+    assert "does not match" in recovery_error(InitialVoter("b", "b", None, has_root_key=True))
     state = StoppedCluster(tmp_path).ledger.state
     taken = InitialVoter("new", "new", state.members.rows["b"].key, has_root_key=True)
-    with pytest.raises(RecoveryError, match="another member's"):
+    with pytest.raises(RecoveryError, match="another member"):
         prepare_recovered_state(state, taken, OLD, NEW, "operator recover", 1)
     state = StoppedCluster(tmp_path).ledger.state
     prepare_recovered_state(
@@ -112,26 +112,26 @@ def test_a_stranger_needs_the_root_key_and_no_other_key_passes(tmp_path: Path) -
     state.check()
 
 
-def test_who_was_turned_away_founds_nothing() -> None:
+def test_revoked_member_or_empty_state_cannot_recover() -> None:
     ledger = Ledger.bootstrap()
     ledger.do(join_command("m"))
     ledger.do(c.RevokeMember(by="n", member="m"))
-    with pytest.raises(RecoveryError, match="no node of this cluster"):
+    with pytest.raises(RecoveryError, match="was revoked"):
         prepare_recovered_state(
             ledger.state, InitialVoter("m", "m", None), OLD, NEW, "operator recover", 1
         )
-    with pytest.raises(RecoveryError, match="no decided entry"):
+    with pytest.raises(RecoveryError, match="empty Raft log"):
         prepare_recovered_state(ClusterState(), ME, OLD, NEW, "operator recover", 1)
 
 
-def test_in_a_full_cluster_who_was_revoked_makes_room_for_the_founder(
+def test_recovering_node_replaces_revoked_member_in_full_cluster(
     bounds: ConstantPatcher,
 ) -> None:
     ledger = Ledger.bootstrap()
     ledger.do(join_command("m"))
     bounds(MAX_MEMBERS=2)
     new = InitialVoter("new", "new", None)
-    with pytest.raises(RecoveryError, match="2 members, its most"):
+    with pytest.raises(RecoveryError, match="2 members"):
         prepare_recovered_state(ledger.state, new, OLD, NEW, "operator recover", 1)
     ledger.do(c.RevokeMember(by="n", member="m"))
     prepare_recovered_state(ledger.state, new, OLD, NEW, "operator recover", 1)

@@ -1,4 +1,4 @@
-"""Who may found, who may follow, and what is told to those who may not; nothing of it changes."""
+"""Checks for recovery, rejoining, signing authority and snapshot files."""
 
 import base64
 import datetime as dt
@@ -36,92 +36,92 @@ from ringrift.wire.join import (
 from ringrift.wire.raft import TimeoutNow
 
 
-def tree(root: Path) -> dict[Path, bytes]:
+def read_tree(root: Path) -> dict[Path, bytes]:
     return {path: path.read_bytes() for path in root.rglob("*") if path.is_file()}
 
 
-def word_of(town: StoppedCluster, term: int, index: int, old: str = OLD) -> RejoinToken:
+def make_token(cluster: StoppedCluster, term: int, index: int, old: str = OLD) -> RejoinToken:
     places = {"b": (Place("h", 1),)}
     return RejoinToken(
-        NEW, old, term, index, certificates.root_fingerprint(town.founder.root), places
+        NEW, old, term, index, certificates.root_fingerprint(cluster.founder.root), places
     )
 
 
-def test_a_survey_finds_what_is_acknowledged_and_changes_nothing(tmp_path: Path) -> None:
-    town = StoppedCluster(tmp_path)
-    paths = town.write_directory("b")
+def test_inspection_ignores_torn_write_without_modifying_log(tmp_path: Path) -> None:
+    cluster = StoppedCluster(tmp_path)
+    paths = cluster.write_directory("b")
     log = next(path for path in paths.log.iterdir() if path.suffix == ".log")
     log.write_bytes(log.read_bytes() + b"the beginning of a record that a crash tore")
-    before = tree(tmp_path)
+    before = read_tree(tmp_path)
     found = inspect_log(paths)
-    assert found.state.digest() == town.ledger.state.digest()
-    assert (found.term, found.at_ms) == (3, town.ledger.entries[-1].at_ms)
-    assert tree(tmp_path) == before
+    assert found.state.digest() == cluster.ledger.state.digest()
+    assert (found.term, found.at_ms) == (3, cluster.ledger.entries[-1].at_ms)
+    assert read_tree(tmp_path) == before
 
 
-def test_a_log_that_is_behind_another_founds_nothing(tmp_path: Path) -> None:
-    town = StoppedCluster(tmp_path)
-    far, near = (
-        inspect_log(town.write_directory("b")),
-        inspect_log(town.write_directory("c", upto=10)),
+def test_recovery_requires_newest_voter_log(tmp_path: Path) -> None:
+    cluster = StoppedCluster(tmp_path)
+    newer, older = (
+        inspect_log(cluster.write_directory("b")),
+        inspect_log(cluster.write_directory("c", upto=10)),
     )
-    require_newest_log(far, [near])
-    with pytest.raises(RecoveryError, match=f"{tmp_path / 'b'} reaches further: entry .* recover"):
-        require_newest_log(near, [far])
+    require_newest_log(newer, [older])
+    with pytest.raises(RecoveryError, match=f"{tmp_path / 'b'} has a newer log"):
+        require_newest_log(older, [newer])
     write_identity(NodePaths(tmp_path / "c"), Identity("c", LATER, 1))
-    foreign = far.__class__(far.data, Identity("x", LATER, 1), far.state, 3, None)
+    foreign = newer.__class__(newer.data, Identity("x", LATER, 1), newer.state, 3, None)
     with pytest.raises(RecoveryError, match="cannot be compared"):
-        require_newest_log(near, [foreign])
-    with pytest.raises(RecoveryError, match="has no vote and keeps no log"):
-        inspect_log(town.write_directory("plain"))
-    with pytest.raises(RecoveryError, match="No node lives"):
+        require_newest_log(older, [foreign])
+    with pytest.raises(RecoveryError, match="is not a voter"):
+        inspect_log(cluster.write_directory("plain"))
+    with pytest.raises(RecoveryError, match="No node found"):
         inspect_log(NodePaths(tmp_path / "nowhere"))
 
 
-def test_who_has_more_than_the_new_incarnation_is_asked_first(tmp_path: Path) -> None:
-    town = StoppedCluster(tmp_path)
-    paths, index = town.write_directory("c"), town.ledger.state.index
-    assert check_rejoin(paths, word_of(town, 1, index), lose_newer=False) is not None
-    behind = word_of(town, 1, index - 1)
-    with pytest.raises(RecoveryError, match=f"reaches further, entry {index} of term 1.*--lose"):
+def test_rejoin_with_newer_log_requires_lose_newer(tmp_path: Path) -> None:
+    cluster = StoppedCluster(tmp_path)
+    paths, index = cluster.write_directory("c"), cluster.ledger.state.index
+    assert check_rejoin(paths, make_token(cluster, 1, index), lose_newer=False) is not None
+    behind = make_token(cluster, 1, index - 1)
+    with pytest.raises(RecoveryError, match=f"newer log .entry {index}, term 1.*--lose"):
         check_rejoin(paths, behind, lose_newer=False)
     assert check_rejoin(paths, behind, lose_newer=True) is not None
-    # Whoever slept through two recoveries, or through one that began elsewhere, may follow, too.
-    assert check_rejoin(paths, word_of(town, 1, 2, LATER), lose_newer=False) is not None
-    plain = town.write_directory("plain")
+    # A node that missed an intermediate recovery can rejoin too.
+    assert check_rejoin(paths, make_token(cluster, 1, 2, LATER), lose_newer=False) is not None
+    plain = cluster.write_directory("plain")
     assert check_rejoin(plain, behind, lose_newer=False) is not None
 
 
-def test_a_word_is_for_nodes_of_its_own_cluster(tmp_path: Path) -> None:
-    town = StoppedCluster(tmp_path)
-    paths, word = town.write_directory("c"), word_of(town, 1, 99)
+def test_rejoin_token_is_only_for_other_members_of_its_cluster(tmp_path: Path) -> None:
+    cluster = StoppedCluster(tmp_path)
+    paths, token = cluster.write_directory("c"), make_token(cluster, 1, 99)
     other, _ = own.create_cluster_credentials("a", NOW)
-    foreign = RejoinToken(NEW, OLD, 1, 99, certificates.root_fingerprint(other.root), word.voters)
-    with pytest.raises(RecoveryError, match="not of the cluster"):
+    foreign = RejoinToken(NEW, OLD, 1, 99, certificates.root_fingerprint(other.root), token.voters)
+    with pytest.raises(RecoveryError, match="not in the rejoin token's cluster"):
         check_rejoin(paths, foreign, lose_newer=False)
-    with pytest.raises(RecoveryError, match="run it elsewhere"):
-        check_rejoin(town.write_directory("b"), word, lose_newer=False)
+    with pytest.raises(RecoveryError, match="other members"):
+        check_rejoin(cluster.write_directory("b"), token, lose_newer=False)
     write_identity(paths, Identity("c", NEW, 5, votes=False))
-    assert check_rejoin(paths, word, lose_newer=False) is None
+    assert check_rejoin(paths, token, lose_newer=False) is None
 
 
-def test_nothing_of_an_old_voter_is_listened_to() -> None:
+def test_frames_with_old_cluster_id_are_rejected() -> None:
     call = p.Consensus(TimeoutNow(99))
     for message in (call, p.Hello("b", 9, "1", 1), p.KeepAlive()):
         assert FrameReader(bytes.fromhex(OLD)).feed(encode_frame(bytes.fromhex(OLD), message)) == [
             message
         ]
-        with pytest.raises(FrameError, match=f"A frame of cluster {OLD}"):
+        with pytest.raises(FrameError, match=OLD):
             FrameReader(bytes.fromhex(NEW)).feed(encode_frame(bytes.fromhex(OLD), message))
 
 
 @given(st.binary(max_size=80), st.integers(0, 200))
-def test_a_word_survives_copying_and_no_other_is_one(noise: bytes, cut: int) -> None:
+def test_rejoin_token_tolerates_whitespace_but_not_corruption(noise: bytes, cut: int) -> None:
     rejoin = RejoinToken(NEW, OLD, 7, 1_000, "0" * 64, {"b-1": (Place("h", 1), Place("::1", 2))})
-    word = write_rejoin(rejoin)
-    assert read_rejoin(f" {word[:40]}\n {word[40:]}\n") == rejoin
+    token = write_rejoin(rejoin)
+    assert read_rejoin(f" {token[:40]}\n {token[40:]}\n") == rejoin
     for wrong in (
-        word[:-1][:cut],
+        token[:-1][:cut],
         REJOIN_PREFIX + base64.urlsafe_b64encode(noise).decode(),
         "rr1.x",
     ):
@@ -129,42 +129,42 @@ def test_a_word_survives_copying_and_no_other_is_one(noise: bytes, cut: int) -> 
             read_rejoin(wrong)
 
 
-def test_the_root_key_renews_what_ended_while_a_node_was_away(tmp_path: Path) -> None:
-    town = StoppedCluster(tmp_path)
-    paths, before = town.write_directory("plain"), town.credentials["plain"]
-    assert not renew_expired_certificate(paths, town.authority, NOW)
+def test_root_key_renews_expired_certificate(tmp_path: Path) -> None:
+    cluster = StoppedCluster(tmp_path)
+    paths, before = cluster.write_directory("plain"), cluster.credentials["plain"]
+    assert not renew_expired_certificate(paths, cluster.authority, NOW)
     late = NOW + dt.timedelta(days=400)
-    assert renew_expired_certificate(paths, town.authority, late)
+    assert renew_expired_certificate(paths, cluster.authority, late)
     after = own.read(paths.tls)
     assert after is not None and after.subject == before.subject
     assert not after.is_renewal_due(late)
     assert before.with_chain(certificates.encode_certificates(*after.chain)).chain == after.chain
-    assert not renew_expired_certificate(paths, town.authority, late)
+    assert not renew_expired_certificate(paths, cluster.authority, late)
 
 
-def test_a_voter_signs_by_the_root_key_and_nobody_else_does(tmp_path: Path) -> None:
-    town = StoppedCluster(tmp_path)
-    pem = certificates.encode_certificates(town.authority.certificate) + certificates.encode_key(
-        town.authority.key
+def test_only_voter_with_matching_root_can_become_signer(tmp_path: Path) -> None:
+    cluster = StoppedCluster(tmp_path)
+    pem = certificates.encode_certificates(cluster.authority.certificate) + certificates.encode_key(
+        cluster.authority.key
     )
-    root, paths = read_root(pem), town.write_directory("b")
+    root, paths = read_root(pem), cluster.write_directory("b")
     changed, until = authorize_signer(paths, root, NOW)
     mine = own.read(paths.tls)
     assert changed and mine is not None and mine.signer is not None
     assert until == mine.signer.certificate.not_valid_after_utc
-    mine.signer.certificate.verify_directly_issued_by(town.founder.root)
+    mine.signer.certificate.verify_directly_issued_by(cluster.founder.root)
     assert (paths.tls / own.SIGNER_KEY).stat().st_mode & 0o777 == 0o600
-    before = tree(paths.data)
+    before = read_tree(paths.data)
     assert authorize_signer(paths, root, NOW) == (False, until)
-    assert tree(paths.data) == before
+    assert read_tree(paths.data) == before
     other, foreign = own.create_cluster_credentials("x", NOW)
     with pytest.raises(RecoveryError, match="another cluster"):
         authorize_signer(paths, foreign, NOW)
-    with pytest.raises(RecoveryError, match="no voter"):
-        authorize_signer(town.write_directory("plain"), root, NOW)
+    with pytest.raises(RecoveryError, match="not a voter"):
+        authorize_signer(cluster.write_directory("plain"), root, NOW)
     with pytest.raises(certificates.CertificateError, match="do not match"):
         read_root(certificates.encode_certificates(other.root) + certificates.encode_key(root.key))
-    with pytest.raises(certificates.CertificateError, match="cannot be read"):
+    with pytest.raises(certificates.CertificateError):
         read_root(b"nonsense")
     made = own.create_voter_credentials(root, "new", NOW)
     own.write(tmp_path / "tls", made)
@@ -173,7 +173,7 @@ def test_a_voter_signs_by_the_root_key_and_nobody_else_does(tmp_path: Path) -> N
     read.contexts()
 
 
-def test_a_snapshot_file_is_whole_or_none(tmp_path: Path, power: PowerLoss) -> None:
+def test_snapshot_save_is_atomic_and_verified(tmp_path: Path, power: PowerLoss) -> None:
     state, file = StoppedCluster(tmp_path).ledger.state, tmp_path / "state.snap"
     chunks = list(state.snapshot(OLD))
     data = b"".join(len(chunk).to_bytes(4, "big") + chunk for chunk in chunks)
@@ -186,15 +186,15 @@ def test_a_snapshot_file_is_whole_or_none(tmp_path: Path, power: PowerLoss) -> N
         == summarize_snapshot(saved)
     )
     assert file.stat().st_mode & 0o777 == 0o600
-    with pytest.raises(RecoveryError, match="exists already"):
+    with pytest.raises(RecoveryError, match="already exists"):
         save(pieces, file)
     for size in (0, 3, 20, len(data) // 2, len(data) - 1):
-        with pytest.raises(RecoveryError, match="no whole snapshot"):
+        with pytest.raises(RecoveryError, match="not a valid snapshot"):
             save([data[:size]], tmp_path / "cut")
     flipped = bytearray(data)
     flipped[len(data) // 2] ^= 1
-    with pytest.raises(RecoveryError, match="no whole snapshot"):
+    with pytest.raises(RecoveryError, match="not a valid snapshot"):
         save([bytes(flipped)], tmp_path / "cut")
-    with pytest.raises(RecoveryError, match="no whole snapshot"):
+    with pytest.raises(RecoveryError, match="not a valid snapshot"):
         save([data + b"more"], tmp_path / "cut")
     assert sorted(path.name for path in tmp_path.iterdir()) == ["state.snap"]

@@ -1,4 +1,4 @@
-"""The next life starts with the vote and the timing that the cluster agreed on."""
+"""A node restarts with the voting role and timing committed by the cluster."""
 
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -29,34 +29,38 @@ def ledger() -> Ledger:
     return made
 
 
-def who(node: str, *, votes: bool) -> Identity:
+def make_identity(node: str, *, votes: bool) -> Identity:
     return Identity(node, CLUSTER_ID, 3, votes=votes, timing="lan")
 
 
-def test_nothing_changes_as_long_as_nothing_is_agreed(ledger: Ledger) -> None:
-    for identity in (who("n", votes=True), who("m", votes=False), who("newcomer", votes=True)):
+def test_identity_is_unchanged_by_default(ledger: Ledger) -> None:
+    for identity in (
+        make_identity("n", votes=True),
+        make_identity("m", votes=False),
+        make_identity("newcomer", votes=True),
+    ):
         assert desired_identity(identity, ledger.state) == identity
 
 
-def test_the_timing_follows_the_charter(ledger: Ledger) -> None:
+def test_timing_follows_cluster_state(ledger: Ledger) -> None:
     ledger.do(c.SetTiming(timing="wan", by="n"))
-    assert desired_identity(who("m", votes=False), ledger.state).timing == "wan"
+    assert desired_identity(make_identity("m", votes=False), ledger.state).timing == "wan"
 
 
-def test_a_vote_comes_with_the_role_and_goes_when_others_decide_without_it(ledger: Ledger) -> None:
+def test_demoted_voter_votes_until_removed_from_configuration(ledger: Ledger) -> None:
     ledger.do(c.ChangeRole(member="m", role="voter", by="n"))
-    assert desired_identity(who("m", votes=False), ledger.state).votes
+    assert desired_identity(make_identity("m", votes=False), ledger.state).votes
     named = c.encode_command(c.ChangeVoters())
     ledger.state.apply(Entry(ledger.state.index + 1, 1, 0, 0, 0, named, ("m", "n")))
     ledger.do(c.ChangeRole(member="m", role="node", by="n"))
-    assert desired_identity(who("m", votes=True), ledger.state).votes
+    assert desired_identity(make_identity("m", votes=True), ledger.state).votes
     ledger.state.apply(Entry(ledger.state.index + 1, 1, 0, 0, 0, named, ("n",)))
-    assert not desired_identity(who("m", votes=True), ledger.state).votes
+    assert not desired_identity(make_identity("m", votes=True), ledger.state).votes
 
 
 @dataclass
-class Copy:
-    """What the node has applied: all there is."""
+class FakeReplica:
+    """A replica that has applied every entry in the ledger."""
 
     ledger: Ledger
 
@@ -69,68 +73,70 @@ class Copy:
         return self.ledger.state.index
 
 
-async def begun(
-    identity: Identity, ledger: Ledger, decided: Callable[[], bool], damage: str = ""
+async def run_role_change(
+    identity: Identity, ledger: Ledger, has_leader: Callable[[], bool], log_error: str = ""
 ) -> tuple[list[tuple[bool, str]], LoopRecord]:
-    """What the next boots were to start with, in an hour, and what the loop said."""
-    wishes: list[tuple[bool, str]] = []
+    """Run for an hour; return each restart's `(votes, timing)` and the loop record."""
+    restarts: list[tuple[bool, str]] = []
 
     async def barrier() -> int:
-        if not decided():
+        if not has_leader():
             raise NotLeaderError(None)
         return ledger.state.index
 
-    async def restart(agreed: Identity) -> None:
-        wishes.append((agreed.votes, agreed.timing))
+    async def restart(desired: Identity) -> None:
+        restarts.append((desired.votes, desired.timing))
         await trio.sleep_forever()
 
     clock, record = VirtualClock(), LoopRecord()
-    replica = cast(Replica, Copy(ledger))
-    change = RoleChange(identity, replica, barrier, restart, Wakeup(), clock, damage)
+    replica = cast(Replica, FakeReplica(ledger))
+    change = RoleChange(identity, replica, barrier, restart, Wakeup(), clock, log_error)
     with trio.move_on_after(3600):
         await change.run(LoopReporter(record, clock, lambda: None))
-    return wishes, record
+    return restarts, record
 
 
-async def wishes(
-    identity: Identity, ledger: Ledger, decided: Callable[[], bool]
+async def collect_restarts(
+    identity: Identity, ledger: Ledger, has_leader: Callable[[], bool]
 ) -> list[tuple[bool, str]]:
-    return (await begun(identity, ledger, decided))[0]
+    return (await run_role_change(identity, ledger, has_leader))[0]
 
 
-async def test_a_new_voter_keeps_its_vote_while_its_log_tells_what_it_was_once(
+async def test_log_replay_does_not_demote_new_voter(
     ledger: Ledger, autojump_clock: MockClock
 ) -> None:
-    # Up to here its log says that it is a node, and that all go by another timing.
+    # The log replayed so far has an outdated role and timing.
     ledger.do(c.SetTiming(timing="wan", by="n"))
-    me = who("m", votes=True)
-    assert await wishes(me, ledger, lambda: False) == []
+    me = make_identity("m", votes=True)
+    assert await collect_restarts(me, ledger, lambda: False) == []
 
-    def rest() -> bool:
+    def apply_remaining() -> bool:
         ledger.do(c.ChangeRole(member="m", role="voter", by="n"))
         ledger.do(c.SetTiming(timing="lan", by="n"))
         return True
 
-    assert await wishes(me, ledger, rest) == []
+    assert await collect_restarts(me, ledger, apply_remaining) == []
     ledger.do(c.ChangeRole(member="m", role="node", by="n"))
-    assert await wishes(me, ledger, lambda: True) == [(False, "lan")]
+    assert await collect_restarts(me, ledger, lambda: True) == [(False, "lan")]
 
 
-async def test_a_vote_that_is_missing_is_taken_up_whether_or_not_anybody_leads(
+async def test_promotion_takes_effect_without_leader(
     ledger: Ledger, autojump_clock: MockClock
 ) -> None:
     ledger.do(c.ChangeRole(member="m", role="voter", by="n"))
-    assert await wishes(who("m", votes=False), ledger, lambda: False) == [(True, "lan")]
+    assert await collect_restarts(make_identity("m", votes=False), ledger, lambda: False) == [
+        (True, "lan")
+    ]
 
 
-async def test_a_vote_is_not_taken_up_while_more_of_the_log_arrives(
+async def test_leaderless_promotion_waits_while_entries_arrive(
     ledger: Ledger, autojump_clock: MockClock
 ) -> None:
     ledger.do(c.ChangeRole(member="m", role="voter", by="n"))
-    # On a busy machine nothing may come for some seconds.
+    # On a busy machine, entries may pause for several seconds.
     arriving = iter(("lan", "wan", *["nothing"] * 7, "lan", None))
 
-    def more() -> bool:
+    def apply_next() -> bool:
         match next(arriving, "all"):
             case None:
                 ledger.do(c.ChangeRole(member="m", role="node", by="n"))
@@ -138,38 +144,36 @@ async def test_a_vote_is_not_taken_up_while_more_of_the_log_arrives(
                 ledger.do(c.SetTiming(timing=timing, by="n"))
         return False
 
-    assert await wishes(who("m", votes=False), ledger, more) == []
+    assert await collect_restarts(make_identity("m", votes=False), ledger, apply_next) == []
 
 
-async def test_a_node_takes_up_no_vote_that_it_had_once(
+async def test_log_replay_does_not_restore_old_voter_role(
     ledger: Ledger, autojump_clock: MockClock
 ) -> None:
     ledger.do(c.ChangeRole(member="m", role="voter", by="n"))
 
-    def rest() -> bool:
+    def apply_remaining() -> bool:
         ledger.do(c.ChangeRole(member="m", role="node", by="n"))
         return True
 
-    assert await wishes(who("m", votes=False), ledger, rest) == []
+    assert await collect_restarts(make_identity("m", votes=False), ledger, apply_remaining) == []
 
 
-def test_a_voter_finds_a_log_to_begin_with_and_keeps_the_one_it_has(tmp_path: Path) -> None:
+def test_new_voter_gets_empty_log_and_existing_log_is_kept(tmp_path: Path) -> None:
     paths = NodePaths(tmp_path)
-    prepare_next_boot(paths, who("m", votes=False))
+    prepare_next_boot(paths, make_identity("m", votes=False))
     assert not paths.log.exists()
-    prepare_next_boot(paths, who("m", votes=True))
+    prepare_next_boot(paths, make_identity("m", votes=True))
     assert storage.is_bootstrapped(RealDisk(paths.log))
     before = sorted(path.read_bytes() for path in paths.log.iterdir())
-    prepare_next_boot(paths, who("m", votes=True))
+    prepare_next_boot(paths, make_identity("m", votes=True))
     assert sorted(path.read_bytes() for path in paths.log.iterdir()) == before
 
 
-async def test_a_voter_whose_log_is_damaged_says_so_and_how_it_is_mended(
-    ledger: Ledger, autojump_clock: MockClock
-) -> None:
+async def test_damaged_log_is_reported_with_fix(ledger: Ledger, autojump_clock: MockClock) -> None:
     ledger.do(c.ChangeRole(member="n", role="voter", by="n"))
-    restarts, record = await begun(
-        who("n", votes=True), ledger, lambda: False, "Record 7 is damaged."
+    restarts, record = await run_role_change(
+        make_identity("n", votes=True), ledger, lambda: False, "Record 7 is damaged."
     )
     assert restarts == [] and not record.healthy
-    assert "Record 7 is damaged" in record.reason and "make n a node" in record.reason
+    assert "Record 7 is damaged" in record.reason and "operator role n node" in record.reason

@@ -1,4 +1,4 @@
-"""A circuit lets nothing through while it is open, then one try, and everything once closed."""
+"""Circuit breaker states and backoff."""
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -8,22 +8,22 @@ from ringrift.node.runtime.circuits import IDLE_EXPIRY_S, BackoffPolicy, Circuit
 HOURLY = BackoffPolicy(max_delays_s=(60.0, 300.0, 900.0, 3600.0))
 
 
-def test_a_circuit_opens_at_a_failure_is_tried_after_its_pause_and_closes_at_a_success() -> None:
+def test_breaker_opens_on_failure_and_closes_after_successful_retry() -> None:
     circuits = CircuitBreakers()
-    assert circuits.state("fits", 0.0) == "closed"
-    assert circuits.record_failure("fits", "no memory", 0.0, HOURLY) == 1.0
-    assert [circuits.state("fits", at) for at in (0.0, 0.9, 1.0, 50.0)] == [
+    assert circuits.state("training", 0.0) == "closed"
+    assert circuits.record_failure("training", "no memory", 0.0, HOURLY) == 1.0
+    assert [circuits.state("training", at) for at in (0.0, 0.9, 1.0, 50.0)] == [
         "open", "open", "half open", "half open",
     ]  # fmt: skip
-    assert circuits.record_failure("fits", "no memory", 1.0, HOURLY) == 2.0
-    why = "fits failed 2 times in a row, the next try is in 2 s: no memory"
-    assert circuits.describe("fits", 1.0) == why
-    circuits.record_success("fits", 3.0)
-    assert circuits.state("fits", 3.0) == "closed"
-    assert circuits.record_failure("fits", "no memory", 4.0, HOURLY) == 1.0
+    assert circuits.record_failure("training", "no memory", 1.0, HOURLY) == 2.0
+    description = "training failed 2 times in a row, retrying in 2 s: no memory"
+    assert circuits.describe("training", 1.0) == description
+    circuits.record_success("training", 3.0)
+    assert circuits.state("training", 3.0) == "closed"
+    assert circuits.record_failure("training", "no memory", 4.0, HOURLY) == 1.0
 
 
-def test_what_fails_together_is_one_failure() -> None:
+def test_concurrent_failures_count_once() -> None:
     circuits = CircuitBreakers()
     assert [circuits.record_failure("selfplay", "no memory", 0.0, HOURLY) for _ in range(16)] == [
         1.0
@@ -31,14 +31,14 @@ def test_what_fails_together_is_one_failure() -> None:
     assert circuits.failures("selfplay") == 1
 
 
-def test_pauses_double_up_to_the_longest_of_their_tier() -> None:
-    pauses = [HOURLY.delay_s(failures) for failures in (1, 6, 7, 10, 11, 15, 16, 99)]
-    assert pauses == [1.0, 32.0, 64.0, 300.0, 900.0, 900.0, 3600.0, 3600.0]
-    hasty = BackoffPolicy(max_delays_s=(60.0,), first_s=0.1)
-    assert [hasty.delay_s(failures) for failures in (1, 2, 99)] == [0.1, 0.2, 60.0]
+def test_delay_doubles_up_to_tier_cap() -> None:
+    delays = [HOURLY.delay_s(failures) for failures in (1, 6, 7, 10, 11, 15, 16, 99)]
+    assert delays == [1.0, 32.0, 64.0, 300.0, 900.0, 900.0, 3600.0, 3600.0]
+    fast = BackoffPolicy(max_delays_s=(60.0,), first_s=0.1)
+    assert [fast.delay_s(failures) for failures in (1, 2, 99)] == [0.1, 0.2, 60.0]
 
 
-def test_what_is_shown_says_since_when_why_and_how_long_still() -> None:
+def test_views_show_duration_reason_and_retry_time() -> None:
     circuits = CircuitBreakers()
     circuits.record_success("peer a", 0.0)
     circuits.record_failure("peer b", "no route", 10.0, HOURLY)
@@ -55,36 +55,36 @@ def test_what_is_shown_says_since_when_why_and_how_long_still() -> None:
     assert circuits.views(12.0) == ()
 
 
-PAUSES = [1, 2, 4, 8, 16, 32, 64, 128, 256, 300, 900, 900, 900, 900, 900]
+DELAYS = [1, 2, 4, 8, 16, 32, 64, 128, 256, 300, 900, 900, 900, 900, 900]
 
 
-def waits(failures: int, since_s: float) -> bool:
-    """Whether a circuit with the HOURLY policy is still open, so long after its last failure."""
-    return failures > 0 and since_s < (PAUSES[failures - 1] if failures <= 15 else 3600)
+def is_open(failures: int, since_s: float) -> bool:
+    """Return whether an HOURLY breaker is still open `since_s` after its last failure."""
+    return failures > 0 and since_s < (DELAYS[failures - 1] if failures <= 15 else 3600)
 
 
 @given(
     st.lists(st.tuples(st.sampled_from(["fail"] * 8 + ["succeed", "reset"]), st.floats(0, 5000)))
 )
-def test_it_agrees_with_what_happened_since_the_last_success(
+def test_state_matches_reference_model(
     steps: list[tuple[str, float]],
 ) -> None:
     circuits, now, failures, failed_at = CircuitBreakers(), 0.0, 0, 0.0
-    for what, pause in steps:
+    for operation, pause in steps:
         now += pause
-        if what == "fail":
-            if not waits(failures, now - failed_at):
-                failures, failed_at = failures + 1, now  # else it began before the circuit opened
+        if operation == "fail":
+            if not is_open(failures, now - failed_at):
+                failures, failed_at = failures + 1, now
             circuits.record_failure("x", "", now, HOURLY)
         else:
             failures = 0
-            circuits.record_success("x", now) if what == "succeed" else circuits.reset()
+            circuits.record_success("x", now) if operation == "succeed" else circuits.reset()
         for later in (now, now + 0.5, now + 61.0, now + 3600.0):
-            expected = "open" if waits(failures, later - failed_at) else "half open"
+            expected = "open" if is_open(failures, later - failed_at) else "half open"
             assert circuits.state("x", later) == (expected if failures else "closed")
 
 
-def test_who_asks_hears_how_many_are_not_closed_and_how_many_there_are() -> None:
+def test_counts_include_half_open_breakers() -> None:
     circuits = CircuitBreakers()
     circuits.record_failure("open", "", 90.0, HOURLY)
     circuits.record_failure("half open", "", 0.0, HOURLY)

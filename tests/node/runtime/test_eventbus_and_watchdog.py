@@ -1,4 +1,4 @@
-"""The bus never makes a publisher wait; the watchdog sees what stands still."""
+"""Event bus delivery and event loop lag detection."""
 
 import trio
 from trio.testing import MockClock, wait_all_tasks_blocked
@@ -8,7 +8,7 @@ from ringrift.node.runtime.reporting import EventBus
 from tests.node.virtual_clock import VirtualClock
 
 
-async def test_every_reader_gets_every_event_in_order() -> None:
+async def test_subscribers_receive_all_events_in_order() -> None:
     bus: EventBus[int] = EventBus(8)
     with bus.subscribe() as first, bus.subscribe() as second:
         for number in range(3):
@@ -18,7 +18,7 @@ async def test_every_reader_gets_every_event_in_order() -> None:
     assert bus.readers == 0
 
 
-async def test_a_slow_reader_loses_the_oldest_and_it_is_counted() -> None:
+async def test_slow_subscriber_drops_oldest_events() -> None:
     bus: EventBus[int] = EventBus(2)
     with bus.subscribe() as slow:
         for number in range(5):
@@ -27,7 +27,7 @@ async def test_a_slow_reader_loses_the_oldest_and_it_is_counted() -> None:
         assert (slow.dropped, bus.dropped, bus.published) == (3, 3, 5)
 
 
-async def test_a_waiting_reader_is_woken() -> None:
+async def test_publish_wakes_waiting_subscriber() -> None:
     bus: EventBus[str] = EventBus(2)
     got: list[str] = []
 
@@ -45,7 +45,7 @@ async def test_a_waiting_reader_is_woken() -> None:
 
 
 class StutteringClock(VirtualClock):
-    """Sleeps longer than it was asked to, as a blocked event loop does."""
+    """A clock that oversleeps, like a blocked event loop."""
 
     def __init__(self, extra_s: float) -> None:
         self.extra_s = extra_s
@@ -54,7 +54,9 @@ class StutteringClock(VirtualClock):
         await super().sleep(seconds + self.extra_s)
 
 
-async def watched(extra_s: float, seconds: float) -> tuple[LagWatchdog, list[float], LoopRecord]:
+async def run_watchdog(
+    extra_s: float, seconds: float
+) -> tuple[LagWatchdog, list[float], LoopRecord]:
     blocks: list[float] = []
     clock = StutteringClock(extra_s)
     watchdog = LagWatchdog(clock, 0.1, 50.0, blocks.append)
@@ -64,17 +66,17 @@ async def watched(extra_s: float, seconds: float) -> tuple[LagWatchdog, list[flo
     return watchdog, blocks, record
 
 
-async def test_a_blocked_loop_is_measured_and_told_once_in_a_while(
+async def test_lag_alarms_are_rate_limited(
     autojump_clock: MockClock,
 ) -> None:
-    watchdog, blocks, record = await watched(0.2, 25)
+    watchdog, blocks, record = await run_watchdog(0.2, 25)
     assert watchdog.lag_ms is not None
     assert round(watchdog.lag_ms) == 200
     assert record.metrics["blocks"] == record.runs > 50
     assert len(blocks) == 3
 
 
-async def test_a_loop_in_time_raises_no_alarm(autojump_clock: MockClock) -> None:
-    _, blocks, record = await watched(0.01, 5)
+async def test_lag_below_threshold_raises_no_alarm(autojump_clock: MockClock) -> None:
+    _, blocks, record = await run_watchdog(0.01, 5)
     assert blocks == []
     assert record.metrics["blocks"] == 0

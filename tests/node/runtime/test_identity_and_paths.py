@@ -1,4 +1,4 @@
-"""One id, one boot a life, one life at a time; and a directory that a socket fits in."""
+"""Node identity, directory locking and data directory resolution."""
 
 import errno
 import itertools
@@ -16,35 +16,38 @@ from ringrift.node.runtime.directory import (
 )
 
 
-def digits(count: int) -> str:
+def fake_hex(count: int) -> str:
     return "".join(itertools.islice(itertools.cycle("0123456789abcdef"), count))
 
 
-def test_lives_are_counted_and_the_rest_stays(tmp_path: Path) -> None:
+def test_restart_increments_boot_and_keeps_ids(tmp_path: Path) -> None:
     paths = NodePaths(tmp_path)
-    first, second = start_next_boot(paths, "box", digits), start_next_boot(paths, "renamed", digits)
+    first, second = (
+        start_next_boot(paths, "box", fake_hex),
+        start_next_boot(paths, "renamed", fake_hex),
+    )
     assert (first.node_id, first.boot, second.boot) == ("box-012345", 1, 2)
     assert (second.node_id, second.incarnation) == (first.node_id, first.incarnation)
 
 
-def test_a_damaged_identity_is_not_replaced_by_a_new_one(tmp_path: Path) -> None:
+def test_damaged_identity_is_not_overwritten(tmp_path: Path) -> None:
     paths = NodePaths(tmp_path)
     paths.identity.write_text('{"node_id": "box-1"}')
     with pytest.raises(PathError, match="is damaged"):
-        start_next_boot(paths, "box", digits)
+        start_next_boot(paths, "box", fake_hex)
     assert paths.identity.read_text() == '{"node_id": "box-1"}'
 
 
-def test_a_directory_has_one_life_at_a_time(tmp_path: Path) -> None:
+def test_directory_lock_is_exclusive(tmp_path: Path) -> None:
     paths = NodePaths(tmp_path / "data")
     with lock_data_directory(paths):
         pass
-    # Who is named is who lives there, also when a longer number stood there before.
+    # A longer stale PID must be overwritten completely.
     paths.lock.write_text("4194304000\n")
-    named = rf"a node is running in .* \(pid {os.getpid()}\)"
+    message = rf"a node is running in .* \(pid {os.getpid()}\)"
     with (
         lock_data_directory(paths),
-        pytest.raises(PathError, match=named),
+        pytest.raises(PathError, match=message),
         lock_data_directory(paths),
     ):
         pass
@@ -52,13 +55,11 @@ def test_a_directory_has_one_life_at_a_time(tmp_path: Path) -> None:
         pass
 
 
-def test_a_file_system_without_locks_is_not_taken_for_another_node(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    def unknown(descriptor: int, how: int) -> None:  # Lustre mounted without flock
+def test_missing_flock_support_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def fail(descriptor: int, how: int) -> None:  # Lustre mounted without flock
         raise OSError(errno.ENOSYS, "Function not implemented")
 
-    monkeypatch.setattr("fcntl.flock", unknown)
+    monkeypatch.setattr("fcntl.flock", fail)
     with (
         pytest.raises(PathError, match="cannot lock files"),
         lock_data_directory(NodePaths(tmp_path)),
@@ -66,7 +67,7 @@ def test_a_file_system_without_locks_is_not_taken_for_another_node(
         pass
 
 
-def test_a_directory_that_cannot_be_made_is_one_sentence(tmp_path: Path) -> None:
+def test_directory_creation_failure_suggests_data_flag(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("")
     with (
         pytest.raises(PathError, match="--data"),
@@ -75,24 +76,24 @@ def test_a_directory_that_cannot_be_made_is_one_sentence(tmp_path: Path) -> None
         pass
 
 
-def test_the_default_directory_is_named_by_the_profile() -> None:
+def test_default_directory_is_named_after_profile() -> None:
     assert data_directory("laptop", None).parts[-2:] == ("ringrift", "laptop")
     assert data_directory("my/own.toml", None).name == "own"
 
 
-def test_a_user_without_a_home_is_told_to_name_a_directory(monkeypatch: pytest.MonkeyPatch) -> None:
-    def unknown(_: int) -> None:
+def test_missing_home_suggests_data_flag(monkeypatch: pytest.MonkeyPatch) -> None:
+    def fail(_: int) -> None:
         raise KeyError
 
     monkeypatch.delenv("HOME", raising=False)
-    monkeypatch.setattr("pwd.getpwuid", unknown)
+    monkeypatch.setattr("pwd.getpwuid", fail)
     assert data_directory("laptop", Path("/d")) == Path("/d")
     for given in (None, Path("~nobody-of-this-name/d")):
         with pytest.raises(PathError, match="--data"):
             data_directory("laptop", given)
 
 
-def test_a_socket_must_fit(tmp_path: Path) -> None:
+def test_overlong_socket_path_is_rejected(tmp_path: Path) -> None:
     assert data_directory("laptop", Path("/d")) == Path("/d")
     with pytest.raises(PathError, match="too long for a Unix socket"):
         data_directory("laptop", Path("/" + "x" * 100))

@@ -1,4 +1,4 @@
-"""Logs are one JSON object a line, from our loggers and from foreign ones alike."""
+"""Both structlog and standard library records are written as JSON lines."""
 
 import json
 import logging
@@ -9,7 +9,7 @@ import structlog
 from ringrift.node.runtime.reporting import logging_to
 
 
-def lines(path: Path) -> list[dict[str, object]]:
+def read_records(path: Path) -> list[dict[str, object]]:
     return [json.loads(line) for line in path.read_text().splitlines()]
 
 
@@ -23,7 +23,7 @@ def test_records_become_json_lines(tmp_path: Path) -> None:
             raise ValueError("deep inside")
         except ValueError as error:
             structlog.get_logger("worker").error("failed", exc_info=error)
-    first, second, third = lines(path)
+    first, second, third = read_records(path)
     assert (first["event"], first["item"], first["level"]) == ("refused", 3, "warning")
     assert first["logger"] == "worker"
     assert (second["event"], second["level"]) == ("broke here", "error")
@@ -31,9 +31,9 @@ def test_records_become_json_lines(tmp_path: Path) -> None:
     assert all("timestamp" in line for line in (first, second, third))
 
 
-def test_the_next_process_goes_on_where_the_file_ends(tmp_path: Path) -> None:
+def test_log_file_is_appended_after_restart(tmp_path: Path) -> None:
     path = tmp_path / "node.jsonl"
-    for life in (1, 2):
+    for boot in (1, 2):
         with logging_to(path, "info"):
-            structlog.get_logger("node").info("starts", life=life)
-    assert [line["life"] for line in lines(path)] == [1, 2]
+            structlog.get_logger("node").info("starts", boot=boot)
+    assert [line["boot"] for line in read_records(path)] == [1, 2]

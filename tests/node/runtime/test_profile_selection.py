@@ -1,4 +1,4 @@
-"""A node that was given no profile has one that suits its machine, and keeps it."""
+"""Selection and persistence of the default profile."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -24,7 +24,7 @@ from ringrift.node.runtime.profile_selection import (
 
 SERVER = Machine(cores=96, memory_bytes=1000 * GB, disk_free_bytes=900 * GB)
 SMALL = Machine(cores=2, memory_bytes=8 * GB, disk_free_bytes=90 * GB)
-LISTED = """NVIDIA GeForce GT 710, 2048
+NVIDIA_SMI_OUTPUT = """NVIDIA GeForce GT 710, 2048
 NVIDIA H100 80GB HBM3, 81559
 NVIDIA GH200 480GB, [N/A]
 Unable to determine the device handle for GPU0000:41:00.0: Unknown Error
@@ -46,79 +46,77 @@ Unable to determine the device handle for GPU0000:41:00.0: Unknown Error
         ("Tesla T4", "cuda"),
     ],
 )
-def test_cards_decide_by_their_name(name: str, profile: str) -> None:
-    chosen = select_profile(replace(SERVER, cards=(GpuInfo(name, 80 * GB),) * 8))
+def test_gpu_model_selects_profile(name: str, profile: str) -> None:
+    chosen = select_profile(replace(SERVER, gpus=(GpuInfo(name, 80 * GB),) * 8))
     assert chosen.profile == profile
-    assert f"8 NVIDIA cards ({name})" in chosen.reason
+    assert f"8 NVIDIA GPUs ({name})" in chosen.reason
     assert load_settings(profile, {}).node.gpu
 
 
-def test_of_several_cards_the_largest_decides() -> None:
-    cards = (GpuInfo("NVIDIA GeForce GT 710", 2 * GB), GpuInfo("NVIDIA GeForce RTX 4090", 24 * GB))
-    chosen = select_profile(replace(SMALL, cards=cards))
+def test_gpu_with_most_memory_selects_profile() -> None:
+    gpus = (GpuInfo("NVIDIA GeForce GT 710", 2 * GB), GpuInfo("NVIDIA GeForce RTX 4090", 24 * GB))
+    chosen = select_profile(replace(SMALL, gpus=gpus))
     assert chosen.profile == "rtx4090"
-    assert chosen.reason.endswith("and 2 NVIDIA cards (NVIDIA GeForce RTX 4090 and others)")
+    assert chosen.reason.endswith("and 2 NVIDIA GPUs (NVIDIA GeForce RTX 4090 and others)")
 
 
 @pytest.mark.parametrize(
     ("machine", "profile", "word"),
     [
-        (SERVER, "cpu", "96 cores, 1000 GB of memory and no NVIDIA card"),
-        (SMALL, "laptop", "2 cores, 8 GB of memory and no NVIDIA card"),
+        (SERVER, "cpu", "96 cores, 1000 GB of memory and no NVIDIA GPU"),
+        (SMALL, "laptop", "2 cores, 8 GB of memory and no NVIDIA GPU"),
         (replace(SERVER, mac=True, battery=True), "mac", "a Mac"),
-        (replace(SERVER, battery=True, cards=(GpuInfo("NVIDIA H100"),)), "laptop", "a battery"),
+        (replace(SERVER, battery=True, gpus=(GpuInfo("NVIDIA H100"),)), "laptop", "a battery"),
     ],
 )
-def test_without_cards_what_else_it_has_decides(machine: Machine, profile: str, word: str) -> None:
+def test_platform_battery_and_size_select_profile(
+    machine: Machine, profile: str, word: str
+) -> None:
     chosen = select_profile(machine)
     assert chosen.profile == profile
     assert word in chosen.reason
 
 
-def test_no_node_gets_a_profile_with_which_its_disk_would_be_too_full_to_work() -> None:
-    for cards in ((), *((GpuInfo(f"NVIDIA {model}"),) for model in (*GPU_PROFILES, "T4"))):
+def test_server_profile_requires_enough_free_disk() -> None:
+    for gpus in ((), *((GpuInfo(f"NVIDIA {model}"),) for model in (*GPU_PROFILES, "T4"))):
         for free in range(0, 100 * GB, GB):
-            chosen = select_profile(replace(SERVER, cards=cards, disk_free_bytes=free))
+            chosen = select_profile(replace(SERVER, gpus=gpus, disk_free_bytes=free))
             floor = load_settings(chosen.profile, {}).node.disk_floor_bytes
             assert free >= 2 * floor or chosen.profile == "laptop"
 
 
-def gives_900_gb(_: Path) -> int:
+def fake_free_disk(_: Path) -> int:
     return 900 * GB
 
 
-def test_a_directory_keeps_the_profile_that_its_node_had(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(hardware, "graphics_cards", lambda: (GpuInfo("NVIDIA H100"),))
-    monkeypatch.setattr(hardware, "free_disk", gives_900_gb)
+def test_data_directory_remembers_profile(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(hardware, "detect_gpus", lambda: (GpuInfo("NVIDIA H100"),))
+    monkeypatch.setattr(hardware, "get_free_disk_bytes", fake_free_disk)
     monkeypatch.setattr(hardware, "_has_battery", lambda: False)
     monkeypatch.setattr("sys.platform", "linux")
     paths = NodePaths(tmp_path / "data")
     assert choose_default_profile(paths).profile == "h100"
     paths.data.mkdir()
-    write_identity(paths, Identity("n-1", "0" * 32, boot=0))  # it joined, and never ran
+    write_identity(paths, Identity("n-1", "0" * 32, boot=0))  # joined but never started
     assert choose_default_profile(paths).profile == "h100"
-    # Nodes of earlier versions did not say which they had; those given none had this one.
+    # Earlier releases did not record the profile and defaulted to laptop.
     write_identity(paths, Identity("n-1", "0" * 32, boot=7))
     assert choose_default_profile(paths).profile == "laptop"
     paths.identity.write_text("damaged")
     assert choose_default_profile(paths).profile == "laptop"
     save_profile_name(paths, "ephemeral")
     chosen = choose_default_profile(paths)
-    assert (chosen.profile, "had it before" in chosen.reason) == ("ephemeral", True)
+    assert (chosen.profile, "used it before" in chosen.reason) == ("ephemeral", True)
     monkeypatch.chdir(tmp_path)
     save_profile_name(paths, "own.toml")
     assert choose_default_profile(paths).profile == str(tmp_path / "own.toml")
 
 
-def test_cards_are_those_that_the_driver_lists(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_gpus_are_parsed_from_nvidia_smi(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", f"{tmp_path}:/usr/bin:/bin")
     monkeypatch.delenv("CUDA_VISIBLE_DEVICES", raising=False)
     program = tmp_path / "nvidia-smi"
-    program.write_text(f"#!/bin/sh\ncat <<'END'\n{LISTED}END\n")
+    program.write_text(f"#!/bin/sh\ncat <<'END'\n{NVIDIA_SMI_OUTPUT}END\n")
     program.chmod(0o755)
     assert detect_gpus() == (
         GpuInfo("NVIDIA GeForce GT 710", 2 << 30),

@@ -1,4 +1,4 @@
-"""A process knows its share of the machine, by whatever it is held to."""
+"""Detection of cgroup, Slurm and open-file limits."""
 
 import resource
 from pathlib import Path
@@ -19,8 +19,8 @@ V2 = "30 23 0:26 / /sys/fs/cgroup rw,nosuid - cgroup2 cgroup2 rw,nsdelegate\n"
 NESTED = "/kubepods/pod1/box"
 
 
-def machine(root: Path, groups: str, mounts: str, files: dict[str, str]) -> Path:
-    """A file system as Linux shows it: `files` lie below /sys/fs/cgroup."""
+def make_linux_root(root: Path, groups: str, mounts: str, files: dict[str, str]) -> Path:
+    """Create a fake Linux root with `files` under /sys/fs/cgroup."""
     (root / "proc/self").mkdir(parents=True)
     (root / "proc/self/cgroup").write_text(groups)
     (root / "proc/self/mountinfo").write_text("23 1 8:1 / / rw - ext4 /dev/sda1 rw\n" + mounts)
@@ -31,7 +31,7 @@ def machine(root: Path, groups: str, mounts: str, files: dict[str, str]) -> Path
     return root
 
 
-def version_1(top: str) -> str:
+def make_v1_mounts(top: str) -> str:
     return "".join(
         f"33 32 0:30 {top} /sys/fs/cgroup/{name} rw - cgroup cgroup rw,{name}\n"
         for name in ("cpu,cpuacct", "memory")
@@ -58,26 +58,30 @@ CONTAINER = ResourceLimits(cores=1.5, memory_bytes=8 * GB, free_bytes=6 * GB)
     ("groups", "mounts", "files"),
     [
         ("0::/\n", V2, LIMITED_2),
-        # A limit of a group above holds as well, and the least of all counts.
+        # Ancestor limits apply too, and the lowest wins.
         (f"0::{NESTED}\n", V2, {f"kubepods/{name}": text for name, text in LIMITED_2.items()}),
         (
             f"0::{NESTED}\n",
             V2,
             LIMITED_2 | {f"{NESTED[1:]}/cpu.max": "max 100000", "kubepods/memory.max": "max"},
         ),
-        # Docker with version 1: the path is that of the host, of which the container sees its end.
-        ("4:memory:/docker/ab\n3:cpu,cpuacct:/docker/ab\n", version_1("/docker/ab"), LIMITED_1),
-        ("4:memory:/docker/ab\n3:cpu,cpuacct:/docker/ab\n", version_1("/"), LIMITED_1),
-        ("4:memory:/../ab\n3:cpu,cpuacct:/../ab\n0::/\n", version_1("/"), LIMITED_1),
+        # Docker with cgroup v1 reports the host path but mounts only the container's subtree.
+        (
+            "4:memory:/docker/ab\n3:cpu,cpuacct:/docker/ab\n",
+            make_v1_mounts("/docker/ab"),
+            LIMITED_1,
+        ),
+        ("4:memory:/docker/ab\n3:cpu,cpuacct:/docker/ab\n", make_v1_mounts("/"), LIMITED_1),
+        ("4:memory:/../ab\n3:cpu,cpuacct:/../ab\n0::/\n", make_v1_mounts("/"), LIMITED_1),
     ],
 )
-def test_a_container_is_known_by_its_control_groups(
+def test_container_limits_are_read_from_cgroups(
     tmp_path: Path, groups: str, mounts: str, files: dict[str, str]
 ) -> None:
-    assert read_resource_limits({}, machine(tmp_path, groups, mounts, files)) == CONTAINER
+    assert read_resource_limits({}, make_linux_root(tmp_path, groups, mounts, files)) == CONTAINER
 
 
-def test_who_is_not_limited_has_the_machine(tmp_path: Path) -> None:
+def test_unrestricted_process_has_no_limits(tmp_path: Path) -> None:
     free = {
         "cpu,cpuacct/cpu.cfs_quota_us": "-1",
         "cpu,cpuacct/cpu.cfs_period_us": "100000",
@@ -86,10 +90,13 @@ def test_who_is_not_limited_has_the_machine(tmp_path: Path) -> None:
     }
     groups = "4:memory:/\n3:cpu,cpuacct:/\n"
     assert (
-        read_resource_limits({}, machine(tmp_path / "1", groups, version_1("/"), free))
+        read_resource_limits({}, make_linux_root(tmp_path / "1", groups, make_v1_mounts("/"), free))
         == ResourceLimits()
     )
-    assert read_resource_limits({}, machine(tmp_path / "2", "0::/\n", V2, {})) == ResourceLimits()
+    assert (
+        read_resource_limits({}, make_linux_root(tmp_path / "2", "0::/\n", V2, {}))
+        == ResourceLimits()
+    )
     assert read_resource_limits({}, tmp_path / "no Linux") == ResourceLimits()
 
 
@@ -97,7 +104,7 @@ def test_who_is_not_limited_has_the_machine(tmp_path: Path) -> None:
     ("memory", "megabytes"),
     [({"SLURM_MEM_PER_NODE": "4000"}, 4000), ({"SLURM_MEM_PER_CPU": "500"}, 2000), ({}, None)],
 )
-def test_slurm_names_the_share_where_nothing_else_does(
+def test_slurm_variables_apply_without_cgroups(
     tmp_path: Path, memory: dict[str, str], megabytes: int | None
 ) -> None:
     share = read_resource_limits({"SLURM_CPUS_ON_NODE": "4"} | memory, tmp_path)
@@ -113,7 +120,7 @@ def test_slurm_names_the_share_where_nothing_else_does(
         ((20_000, 30_000), None),
     ],
 )
-def test_files_are_raised_as_far_as_the_system_lets_us(
+def test_open_file_limit_is_raised_to_allowed_maximum(
     given: tuple[int, int], raised: tuple[int, int] | None, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     limits = [given]
@@ -124,5 +131,5 @@ def test_files_are_raised_as_far_as_the_system_lets_us(
     assert get_open_file_limit() == limits[-1][0]
 
 
-def test_use_is_counted_in_what_may_be_used() -> None:
+def test_memory_usage_is_relative_to_limit() -> None:
     assert Memory(8 * GB, 2 * GB).used_percent == 75.0

@@ -1,5 +1,6 @@
-"""Settings: what a profile may say, and the sentence for what it may not."""
+"""Profile parsing, environment overrides and validation errors."""
 
+import os
 import typing
 from pathlib import Path
 
@@ -16,27 +17,27 @@ from ringrift.node.state.work import Kind
 ROOT = Path(__file__).resolve().parents[3]
 
 
-def profile(tmp_path: Path, text: str) -> Path:
+def write_profile(tmp_path: Path, text: str) -> Path:
     path = tmp_path / "own.toml"
     path.write_text(text)
     return path
 
 
-def refusal(path: Path | str, env: dict[str, str] | None = None) -> str:
+def load_error(path: Path | str, env: dict[str, str] | None = None) -> str:
     with pytest.raises(SettingsError) as caught:
         load_settings(path, env or {})
     assert "\n" not in str(caught.value)
     return str(caught.value)
 
 
-def test_the_shipped_profile_loads() -> None:
+def test_builtin_profile_loads() -> None:
     settings = load_settings("laptop", {})
     assert settings.profile == "laptop"
     assert settings.pipeline.configs == ("hex8_2p",)
 
 
-def test_variables_win_over_the_profile(tmp_path: Path) -> None:
-    path = profile(tmp_path, "[http]\nport = 1111\nsentinel_port = 2222\n")
+def test_variables_override_profile(tmp_path: Path) -> None:
+    path = write_profile(tmp_path, "[http]\nport = 1111\nsentinel_port = 2222\n")
     env = {"RINGRIFT_HTTP_PORT": "3333", "RINGRIFT_PIPELINE_CONFIGS": "hex8_2p, square8_3p"}
     settings = load_settings(path, env)
     assert settings.http.port == 3333
@@ -44,7 +45,7 @@ def test_variables_win_over_the_profile(tmp_path: Path) -> None:
     assert settings.pipeline.configs == ("hex8_2p", "square8_3p")
 
 
-def test_other_programs_variables_are_none_of_our_business() -> None:
+def test_unrelated_variables_are_ignored() -> None:
     assert load_settings("laptop", {"PATH": "/bin", "RING": "x"}).http.port == 8770
 
 
@@ -66,7 +67,7 @@ SAVED = '# Büro\n[node]\nlog_level = "DEBUG"\n\n[Pipeline]\nconfigs = ["Hex8_3P
     ],
 )
 @pytest.mark.parametrize("name", ["own.toml", "OWN.TOML"])
-def test_a_profile_is_read_as_any_editor_saves_it(
+def test_common_encodings_and_editor_artifacts_are_accepted(
     tmp_path: Path, content: bytes, name: str
 ) -> None:
     path = tmp_path / name
@@ -75,31 +76,31 @@ def test_a_profile_is_read_as_any_editor_saves_it(
     assert (settings.node.log_level, settings.pipeline.configs) == ("debug", ("hex8_3p",))
 
 
-def test_a_quoted_number_is_a_number_and_a_word_a_list_of_one(tmp_path: Path) -> None:
+def test_strings_are_coerced_to_field_types(tmp_path: Path) -> None:
     text = "[worker]\nslots = '2'\nkinds = 'training'\n[peers]\ninbound = 'no'\n"
-    assert "inbound" in refusal(profile(tmp_path, text))
-    settings = load_settings(profile(tmp_path, text.replace("'no'", "'false'")), {})
+    assert "inbound" in load_error(write_profile(tmp_path, text))
+    settings = load_settings(write_profile(tmp_path, text.replace("'no'", "'false'")), {})
     assert (settings.worker.slots, settings.worker.kinds) == (2, ("training",))
     assert settings.peers.inbound is False
 
 
-def test_a_variable_is_read_as_other_keyboards_write_it() -> None:
+def test_variables_accept_full_width_characters() -> None:
     env = {"RINGRIFT_HTTP_PORT": "３３３３", "RINGRIFT_WORKER_KINDS": "Training，SELFPLAY"}
     settings = load_settings("laptop", env)
     assert (settings.http.port, settings.worker.kinds) == (3333, ("training", "selfplay"))
 
 
-def test_letters_that_nobody_can_tell_are_refused_in_a_value(tmp_path: Path) -> None:
+def test_non_utf8_value_is_rejected(tmp_path: Path) -> None:
     path = tmp_path / "own.toml"
     path.write_bytes("[worker]\ncommand = ['/Büro/job']\n".encode("latin-1"))
-    assert "own.toml:2: [worker] command: has letters that are not UTF-8" in refusal(path)
+    assert "own.toml:2: [worker] command: is not UTF-8" in load_error(path)
 
 
 @pytest.mark.parametrize(
     ("host", "name"),
     [("ünit", "unit"), ("gpu_3", "gpu_3"), ("my.host", "my-host"), ("日本", "node"), ("-x", "x")],
 )
-def test_the_name_of_any_machine_can_be_typed_after_a_verb(host: str, name: str) -> None:
+def test_host_name_is_sanitized_for_command_line(host: str, name: str) -> None:
     assert sanitize_name(host) == name
 
 
@@ -107,8 +108,8 @@ def test_the_name_of_any_machine_can_be_typed_after_a_verb(host: str, name: str)
     ("text", "place", "hint"),
     [
         ("[node]\nname = 'Büro'\n", "own.toml:2", "as in 'Buro'"),
-        ("[http]\nport = 1\nPORT = 2\n", "own.toml:3", "given twice"),
-        ("Our profile\n[http]\nport = 1\n", "own.toml", "remarks after a #"),
+        ("[http]\nport = 1\nPORT = 2\n", "own.toml:3", "set twice"),
+        ("Our profile\n[http]\nport = 1\n", "own.toml", "# comments"),
         ("[pipeline]\n\nbatchsize = 3\n", "own.toml:3", "'batch_size'"),
         ("[pipelin]\nbatch_size = 3\n", "own.toml:1", "'pipeline'"),
         ("[pipeline]\nbatch_size = 'many'\n", "own.toml:2", "batch_size: Expected `int`"),
@@ -116,21 +117,25 @@ def test_the_name_of_any_machine_can_be_typed_after_a_verb(host: str, name: str)
         ("[http]\nport = 8790\n", "own.toml", "sentinel_port"),
         ("pipeline = 3\n", "own.toml:1", "write [pipeline]"),
         ("[pipeline]\nconfigs = ['hex9_2p']\n", "own.toml:2", "configs"),
-        ("[pipeline]\nfull_considered = 65\n", "own.toml", "full_considered"),
+        ("[pipeline]\nfull_considered = 65\n", "own.toml", "full_root_moves"),
         ("[node]\nmemory_tiers = [60, 60, 80, 90]\n", "own.toml", "memory_tiers"),
-        ("[pipeline\n", "own.toml", "not TOML"),
+        ("[pipeline\n", "own.toml", "invalid TOML"),
         ("x = " + "[" * 10_000, "own.toml", "nested too deeply"),
         ("[pipeline]\nconfigs = ['hex8_2p', 'hex8_2p']\n", "own.toml:2", "hex8_2p more than once"),
         ("[pipeline]\ntimeout_factor = 0.0\n", "own.toml:2", "timeout_factor"),
-        ("[node]\nlog_level = 'loud'\n", "own.toml:2", "valid are debug, info, warning, error"),
+        (
+            "[node]\nlog_level = 'loud'\n",
+            "own.toml:2",
+            "expected one of debug, info, warning, error",
+        ),
     ],
 )
-def test_a_wrong_profile_is_refused_with_place_and_fix(
-    tmp_path: Path, text: str, place: str, hint: str
+def test_profile_error_gives_location_and_fix(
+    tmp_path: Path, text: str, location: str, hint: str
 ) -> None:
-    sentence = refusal(profile(tmp_path, text))
-    assert place in sentence
-    assert hint.replace("`", "") in sentence
+    message = load_error(write_profile(tmp_path, text))
+    assert location in message
+    assert hint.replace("`", "") in message
 
 
 @pytest.mark.parametrize(
@@ -145,19 +150,19 @@ def test_a_wrong_profile_is_refused_with_place_and_fix(
         ("RINGRIFT_HTTP_PORT", "8790", "sentinel_port: must differ from port"),
     ],
 )
-def test_a_wrong_variable_is_refused_by_name(variable: str, value: str, hint: str) -> None:
-    sentence = refusal("laptop", {variable: value})
-    assert variable in sentence
-    assert hint in sentence
+def test_invalid_variable_is_named_in_error(variable: str, value: str, hint: str) -> None:
+    message = load_error("laptop", {variable: value})
+    assert variable in message
+    assert hint in message
 
 
-def test_what_a_variable_spoils_is_not_blamed_on_the_profile() -> None:
+def test_conflict_is_attributed_to_overriding_variable() -> None:
     for name, value in (("FULL_CONSIDERED", "65"), ("CHEAP_SIMULATIONS", "2")):
-        sentence = refusal("laptop", {f"RINGRIFT_PIPELINE_{name}": value})
-        assert sentence.startswith(f"variable RINGRIFT_PIPELINE_{name}: ")
+        message = load_error("laptop", {f"RINGRIFT_PIPELINE_{name}": value})
+        assert message.startswith(f"variable RINGRIFT_PIPELINE_{name}: ")
 
 
-def test_every_timeout_that_settings_allow_fits_a_work_item() -> None:
+def test_all_allowed_timeout_factors_give_valid_work_timeouts() -> None:
     hints = typing.get_type_hints(AddWork, include_extras=True)
     for kind in typing.get_args(Kind):
         for factor in ("1e-9", "1", "100"):
@@ -168,23 +173,49 @@ def test_every_timeout_that_settings_allow_fits_a_work_item() -> None:
                 assert msgspec.convert(seconds, hints["timeout_s"]) == seconds
 
 
-def test_unknown_profiles_name_the_known_ones() -> None:
-    assert "laptop" in refusal("desktop")
-    assert "missing.toml" in refusal("missing.toml")
+def test_unknown_profile_error_lists_builtin_profiles() -> None:
+    assert "laptop" in load_error("desktop")
+    assert "missing.toml" in load_error("missing.toml")
 
 
-def test_the_page_of_settings_is_true_and_says_what_every_field_means() -> None:
+def test_settings_page_is_current_and_complete() -> None:
     page = (ROOT / "docs" / "settings.md").read_text(encoding="utf-8")
     assert page == render_settings_page()
-    rows = [line for line in page.splitlines() if line.startswith("| `")]
+    rows = [line for line in page.splitlines() if line.startswith("| `") and line.count("|") == 6]
     assert len(rows) == sum(len(kind.__struct_fields__) for kind in SECTIONS.values())
     assert all(row.split("|")[4].strip() for row in rows)
 
 
-def test_every_field_is_read_by_somebody() -> None:
+def test_every_setting_is_used() -> None:
     package = ROOT / "ringrift" / "node"
     source = "".join(
         path.read_text() for path in package.rglob("*.py") if not path.name.startswith("settings")
     )
     fields = [field for kind in SECTIONS.values() for field in kind.__struct_fields__]
     assert [field for field in fields if f".{field}" not in source] == []
+
+
+@pytest.mark.parametrize("part", ["a.", '"#" . ', "'a'.", "“a”."])
+@pytest.mark.parametrize("line", ["{}a = 1", "[{}a]", "x = {{ y = '#', {}a = 1 }}"])
+def test_huge_dotted_key_is_rejected_before_parsing(tmp_path: Path, line: str, part: str) -> None:
+    key = part * (800_000 // len(part.encode()))
+    assert "dotted key" in load_error(write_profile(tmp_path, line.format(key)))
+
+
+@pytest.mark.parametrize("quote", ["'", '"', "'''", '"""'])
+def test_dots_in_strings_and_comments_are_allowed(tmp_path: Path, quote: str) -> None:
+    dots = "a." * 20
+    path = write_profile(tmp_path, f"# it's {dots}\nbackup.to = {quote}{dots}{quote}\n")
+    assert load_settings(path, {}).backup.to == dots
+
+
+@pytest.mark.parametrize("line", ["[{}]", "node.{} = 1", "worker.slots = {}"])
+def test_huge_name_or_number_gives_short_error(tmp_path: Path, line: str) -> None:
+    assert len(load_error(write_profile(tmp_path, line.format("1" * 100_000)))) < 1000
+
+
+@pytest.mark.parametrize("create", [os.mkfifo, Path.mkdir, lambda p: p.symlink_to(os.devnull)])
+def test_special_file_is_not_reported_as_missing(tmp_path: Path, create) -> None:
+    create(tmp_path / "special.toml")
+    assert "not a regular file" in load_error(tmp_path / "special.toml")
+    assert "not a regular file" in load_error(write_profile(tmp_path, 'extends = "special.toml"'))

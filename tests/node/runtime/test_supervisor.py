@@ -1,4 +1,4 @@
-"""Loops are started in order, restarted with patience, and always tell how they are."""
+"""Startup order, restart backoff and health reporting of background loops."""
 
 import random
 from collections.abc import Awaitable, Callable
@@ -8,6 +8,7 @@ import trio
 from trio.testing import MockClock
 
 from ringrift.node.runtime.loops import (
+    STABLE_AFTER_S,
     EssentialLoopError,
     Loop,
     LoopReporter,
@@ -26,7 +27,7 @@ async def idle(reporter: LoopReporter) -> None:
     await trio.sleep_forever()
 
 
-def supervisor(*loops: Loop, failures: list[tuple[str, str]] | None = None) -> Supervisor:
+def make_supervisor(*loops: Loop, failures: list[tuple[str, str]] | None = None) -> Supervisor:
     noted = failures if failures is not None else []
     return Supervisor(
         loops,
@@ -37,8 +38,8 @@ def supervisor(*loops: Loop, failures: list[tuple[str, str]] | None = None) -> S
     )
 
 
-async def observed(subject: Supervisor, seconds: float) -> LoopView:
-    """Run for some virtual time; return how the (one) loop was at its end."""
+async def run_for(subject: Supervisor, seconds: float) -> LoopView:
+    """Run a single-loop supervisor for `seconds` and return the loop's final status."""
     async with trio.open_nursery() as nursery:
         nursery.start_soon(subject.run)
         await trio.sleep(seconds)
@@ -47,12 +48,12 @@ async def observed(subject: Supervisor, seconds: float) -> LoopView:
     return view
 
 
-def test_two_loops_of_one_name_are_refused() -> None:
+def test_duplicate_loop_names_are_rejected() -> None:
     with pytest.raises(AssertionError, match="same name"):
-        supervisor(Loop("a", idle), Loop("a", idle))
+        make_supervisor(Loop("a", idle), Loop("a", idle))
 
 
-def test_pauses_grow_to_their_limit_within_the_jitter() -> None:
+def test_backoff_grows_to_cap_with_jitter() -> None:
     policy = RestartPolicy()
     rng = random.Random(7)
     assert 0.9 <= policy.delay_s(1, rng) <= 1.1
@@ -60,7 +61,7 @@ def test_pauses_grow_to_their_limit_within_the_jitter() -> None:
     assert all(270 <= policy.delay_s(failures, rng) <= 330 for failures in (50, 100_000))
 
 
-async def test_each_waits_until_those_before_it_are_ready(autojump_clock: MockClock) -> None:
+async def test_loop_starts_after_previous_loop_is_ready(autojump_clock: MockClock) -> None:
     seen: list[str] = []
 
     async def slow(reporter: LoopReporter) -> None:
@@ -73,12 +74,12 @@ async def test_each_waits_until_those_before_it_are_ready(autojump_clock: MockCl
         await idle(reporter)
 
     async with trio.open_nursery() as nursery:
-        await nursery.start(supervisor(Loop("a", slow), Loop("b", second)).run)
+        await nursery.start(make_supervisor(Loop("a", slow), Loop("b", second)).run)
         nursery.cancel_scope.cancel()
     assert seen == ["slow is ready", "second starts"]
 
 
-async def test_a_failing_loop_is_shown_and_retried_until_it_is_a_crash_loop(
+async def test_repeated_failures_become_crash_loop(
     autojump_clock: MockClock,
 ) -> None:
     failures: list[tuple[str, str]] = []
@@ -86,55 +87,55 @@ async def test_a_failing_loop_is_shown_and_retried_until_it_is_a_crash_loop(
     async def broken(reporter: LoopReporter) -> None:
         raise RuntimeError("no such luck")
 
-    view = await observed(supervisor(Loop("x", broken), failures=failures), 0.5)
+    view = await run_for(make_supervisor(Loop("x", broken), failures=failures), 0.5)
     assert (view.state, view.healthy) == ("backing-off", False)
-    assert "RuntimeError: no such luck; next try in" in view.reason
-    view = await observed(supervisor(Loop("x", broken), failures=failures), 20)
+    assert "RuntimeError: no such luck; retrying in" in view.reason
+    view = await run_for(make_supervisor(Loop("x", broken), failures=failures), 20)
     assert (view.state, view.restarts) == ("crash-looping", view.failures - 1)
     assert set(failures) == {("x", "RuntimeError: no such luck")}
 
 
-async def test_a_loop_that_rests_is_started_at_once_when_somebody_wants_that(
+async def test_retry_skips_backoff(
     autojump_clock: MockClock,
 ) -> None:
-    begun: list[float] = []
+    starts: list[float] = []
 
     async def fails(reporter: LoopReporter) -> None:
-        begun.append(trio.current_time())
+        starts.append(trio.current_time())
         raise OSError("no route")
 
-    subject = supervisor(Loop("a", fails))
+    subject = make_supervisor(Loop("a", fails))
     async with trio.open_nursery() as nursery:
         nursery.start_soon(subject.run)
         await trio.sleep(60)
-        tries, now = len(begun), trio.current_time()
+        tries, now = len(starts), trio.current_time()
         subject.retry()
         await trio.sleep(0.01)
-        assert len(begun) == tries + 1 and begun[-1] == now
+        assert len(starts) == tries + 1 and starts[-1] == now
         nursery.cancel_scope.cancel()
 
 
-async def test_a_good_minute_makes_up_for_earlier_failures(autojump_clock: MockClock) -> None:
-    async def fails_now_and_then(reporter: LoopReporter) -> None:
+async def test_stable_uptime_resets_backoff(autojump_clock: MockClock) -> None:
+    async def fail_occasionally(reporter: LoopReporter) -> None:
         reporter.report()
-        await trio.sleep(100)
-        raise RuntimeError("now and then")
+        await trio.sleep(STABLE_AFTER_S)
+        raise RuntimeError("intermittent")
 
-    view = await observed(supervisor(Loop("x", fails_now_and_then)), 2_000)
-    assert view.failures > POLICY.crash_loop_failures
-    assert view.state == "running"
+    ten_cycles_s = 10 * (STABLE_AFTER_S + POLICY.first_s)
+    view = await run_for(make_supervisor(Loop("x", fail_occasionally)), ten_cycles_s + 1)
+    assert (view.state, view.restarts) == ("running", 10)
 
 
-async def test_an_essential_loop_takes_the_process_with_it(autojump_clock: MockClock) -> None:
+async def test_essential_loop_failure_stops_supervisor(autojump_clock: MockClock) -> None:
     async def broken(reporter: LoopReporter) -> None:
         raise OSError("fsync failed")
 
     with pytest.raises(ExceptionGroup) as caught:
-        await supervisor(Loop("replica", broken, essential=True)).run()
+        await make_supervisor(Loop("replica", broken, essential=True)).run()
     assert caught.group_contains(EssentialLoopError, match="replica: OSError: fsync failed")
 
 
-def ticking(action: Callable[[], Awaitable[None]]) -> Loop:
+def make_periodic_loop(action: Callable[[], Awaitable[None]]) -> Loop:
     async def body(reporter: LoopReporter) -> None:
         while True:
             await action()
@@ -144,13 +145,13 @@ def ticking(action: Callable[[], Awaitable[None]]) -> Loop:
     return Loop("x", body, interval_s=2.0)
 
 
-async def test_a_periodic_loop_counts_its_rounds(autojump_clock: MockClock) -> None:
-    view = await observed(supervisor(ticking(trio.lowlevel.checkpoint)), 9)
+async def test_periodic_loop_counts_iterations(autojump_clock: MockClock) -> None:
+    view = await run_for(make_supervisor(make_periodic_loop(trio.lowlevel.checkpoint)), 9)
     assert (view.runs, view.healthy, view.figures) == (5, True, {"rounds": 1})
     assert view.last_run_age_s == pytest.approx(1)
 
 
-async def test_a_loop_that_hangs_is_unhealthy_with_the_reason(autojump_clock: MockClock) -> None:
+async def test_stalled_loop_is_unhealthy(autojump_clock: MockClock) -> None:
     rounds = 0
 
     async def hang_later() -> None:
@@ -159,34 +160,34 @@ async def test_a_loop_that_hangs_is_unhealthy_with_the_reason(autojump_clock: Mo
         if rounds > 2:
             await trio.sleep_forever()
 
-    view = await observed(supervisor(ticking(hang_later)), 30)
+    view = await run_for(make_supervisor(make_periodic_loop(hang_later)), 30)
     assert view.state == "running"
     assert view.healthy is False
-    assert "no round for 28 s, one is due every 2 s" in view.reason
+    assert "stalled for 28 s; expected to run every 2 s" in view.reason
 
 
-async def test_a_loop_that_runs_may_say_that_what_it_does_fails(
+async def test_running_loop_can_report_unhealthy(
     autojump_clock: MockClock,
 ) -> None:
-    async def unlucky(reporter: LoopReporter) -> None:
-        reporter.report(reason="every child failed", healthy=False)
+    async def report_failure(reporter: LoopReporter) -> None:
+        reporter.report(reason="every job failed", healthy=False)
         await trio.sleep_forever()
 
-    view = await observed(supervisor(Loop("x", unlucky)), 1)
-    assert (view.state, view.healthy, view.reason) == ("running", False, "every child failed")
+    view = await run_for(make_supervisor(Loop("x", report_failure)), 1)
+    assert (view.state, view.healthy, view.reason) == ("running", False, "every job failed")
 
 
-async def test_a_loop_that_ends_is_stopped_and_neither_healthy_nor_not(
+async def test_finished_loop_has_unknown_health(
     autojump_clock: MockClock,
 ) -> None:
     async def done(reporter: LoopReporter) -> None:
         reporter.report()
 
-    view = await observed(supervisor(Loop("x", done)), 1)
+    view = await run_for(make_supervisor(Loop("x", done)), 1)
     assert (view.state, view.healthy) == ("stopped", None)
 
 
-def test_errors_are_told_in_one_line() -> None:
+def test_exception_summary_is_one_line() -> None:
     group = ExceptionGroup("many", [ValueError("first\nof two"), KeyError("k")])
     assert summarize_exception(group) == "ValueError: first of two (and 1 more)"
     assert summarize_exception(RuntimeError()) == "RuntimeError"

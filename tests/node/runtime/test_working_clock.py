@@ -1,4 +1,4 @@
-"""The clock that counts work: stopped or asleep is no work."""
+"""Work accounting excludes time spent stopped or asleep."""
 
 import time
 
@@ -7,12 +7,12 @@ import pytest
 from ringrift.node.runtime.clock import WorkingClock
 
 
-def test_a_long_silence_counts_as_at_most_a_few_seconds(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_long_pause_counts_as_one_maximum_step(monkeypatch: pytest.MonkeyPatch) -> None:
     now = 100.0
     monkeypatch.setattr(time, "monotonic", lambda: now)
-    counting = WorkingClock()
-    begun = counting.now()
+    clock = WorkingClock()
+    start = clock.now()
     now += 10.0
-    assert counting.now() - begun == pytest.approx(10.0)
+    assert clock.now() - start == pytest.approx(10.0)
     now += 3600.0  # Ctrl-Z
-    assert counting.now() - begun == pytest.approx(10.0 + WorkingClock.MAX_STEP_S)
+    assert clock.now() - start == pytest.approx(10.0 + WorkingClock.MAX_STEP_S)
