@@ -1,4 +1,4 @@
-"""Positions for the engine's tests: seeded random games, and a digest of all that kernels say."""
+"""Recorded games, seeded random games and shared assertions for the engine tests."""
 
 import gzip
 import json
@@ -34,22 +34,22 @@ DATA = Path(__file__).parent / "data"
 
 
 def subset_games() -> list[dict[str, Any]]:
-    """The recorded games that the suite carries."""
+    """Load the recorded games bundled with the test suite."""
     with gzip.open(DATA / "corpus-subset.jsonl.gz", "rt") as lines:
         return [json.loads(line) for line in lines]
 
 
 def load_vectors() -> list[dict[str, Any]]:
-    """The recorded contract vectors that have a position."""
+    """Load the contract test vectors that have a usable position."""
     with gzip.open(DATA / "vectors.jsonl.gz", "rt") as lines:
         records = [json.loads(line) for line in lines]
     return [record for record in records if record["status"] != "unusable"]
 
 
 def random_game(t: Tables, seed: int, start: Row | None = None) -> Iterator[tuple[Row, list[int]]]:
-    """Every position of a uniformly random game with its legal codes, the final one included.
+    """Yield every position of a random game, including the last, with its legal move codes.
 
-    The row is the same array all the time: copy it to keep it.
+    The same array is yielded each time, so copy it to keep a position.
     """
     s = new_state(t) if start is None else start.copy()
     scratch = new_scratch(t)
@@ -64,7 +64,7 @@ def random_game(t: Tables, seed: int, start: Row | None = None) -> Iterator[tupl
 
 
 def replay(game: dict[str, Any]) -> Iterator[tuple[Tables, Row, dict[str, int], Scratch]]:
-    """Every position of a recorded game before its move, with its legal texts and codes."""
+    """Yield the position and legal moves before each move of a recorded game."""
     rules = game["rules"]
     t, s = parse_state(
         game["init"], rings_per_player=rules["ringsPerPlayer"], lps_rounds=rules["lpsRounds"]
@@ -80,9 +80,9 @@ _SCRATCHES: dict[int, tuple[Tables, Scratch]] = {}
 
 
 def get_scratch(t: Tables) -> Scratch:
-    """The one scratch for these tables: making one takes longer than most kernels."""
+    """Return cached scratch buffers, because allocation is slower than most kernels."""
     if id(t) not in _SCRATCHES:
-        _SCRATCHES[id(t)] = (t, new_scratch(t))  # with the tables, whose id nobody else gets then
+        _SCRATCHES[id(t)] = (t, new_scratch(t))  # keep `t` alive so that its id is not reused
     return _SCRATCHES[id(t)][1]
 
 
@@ -112,43 +112,45 @@ def apply_choice(t: Tables, s: Row, choice: int) -> Row:
 def assert_symmetries_commute(
     t: Tables, y: Symmetries, s: Row, ks: range, seen: Counter[str]
 ) -> None:
-    """Assert that symmetries commute with what can be chosen here and what comes of it, counting
-    in `seen` what was equal, and the rules' own exceptions (see `Symmetries`)."""
+    """Assert that symmetries commute with move generation, encoding and move application.
+
+    `seen` counts the matches and the known asymmetries in the rules (see `Symmetries`).
+    """
     choices, planes = get_choices(t, s), encode_planes(t, s)
     scratch = new_scratch(t)
     for k in ks:
-        turned = transform_position(t, y, k, s)
+        transformed = transform_position(t, y, k, s)
         images = [transform_choice(t, y, k, s, choice, scratch) for choice in choices]
-        # Of equally long runs through a slide's end, another may be the one on the earlier axis.
-        ties = s[PART] != 0 and sorted(images) != sorted(get_choices(t, turned))
+        # A symmetry can change which of two equally long runs is on the earlier axis.
+        ties = s[PART] != 0 and sorted(images) != sorted(get_choices(t, transformed))
         if ties:
-            seen["another of equally long runs"] += 1
+            seen["axis tie-break"] += 1
             continue
-        assert sorted(images) == sorted(get_choices(t, turned))
-        indices = [int(action_index(t, turned, choice)) for choice in images]
+        assert sorted(images) == sorted(get_choices(t, transformed))
+        indices = [int(action_index(t, transformed, choice)) for choice in images]
         assert len(set(indices)) == len(indices)
-        there = np.zeros_like(planes)
-        there[:, y.cell[k]] = planes
-        assert np.array_equal(encode_planes(t, turned), there)
+        expected_planes = np.zeros_like(planes)
+        expected_planes[:, y.cell[k]] = planes
+        assert np.array_equal(encode_planes(t, transformed), expected_planes)
         for choice, mapped in zip(choices, images, strict=True):
             one, other = (
                 transform_position(t, y, k, apply_choice(t, s, choice)),
-                apply_choice(t, turned, mapped),
+                apply_choice(t, transformed, mapped),
             )
             same = position_hash(t, one) == position_hash(t, other)
             assert same == (format_state(t, one) == format_state(t, other)) or one[PART] != 0
             if same:
                 seen["equal"] += 1
             elif move_kind(choice) == REGION and not y.exact[k]:
-                seen["askew border"] += 1
+                seen["asymmetric border"] += 1
             else:
-                # The last part of a recovery: the run that collapses lies on another axis.
+                # This completes a recovery, and the axis tie-break selected a different run.
                 assert s[PART] != 0, format_state(t, s)
-                seen["another of equally long runs"] += 1
+                seen["axis tie-break"] += 1
 
 
 def kernel_digest(max_games: int, max_steps: int) -> str:
-    """SHA-256 over rows, choices, indices, planes and ranks along the shortest recorded games."""
+    """Hash the positions, moves, indices, planes and ranks of the shortest recorded games."""
     games = sorted(subset_games(), key=lambda game: (game["n_steps"], game["id"]))
     digest = sha256()
     for game in [g for g in games if g["n_steps"] <= max_steps][:max_games]:

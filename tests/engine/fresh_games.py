@@ -1,11 +1,10 @@
-"""Fresh games in which every rule about positions is checked; many when run as a program.
+"""Check engine invariants in randomly generated games. Run as a script for a longer test.
 
     .venv/bin/python tests/engine/fresh_games.py 2000 [config ...]
 
-Half are played uniformly, half by a skewed taste that leads elsewhere. Every step: rings add up for
-each colour, counters and pools agree with the cells, progress never falls, no choice comes twice.
-Now and then: the text reads back to the same, and a symmetry commutes with choices, effects,
-indices and planes.
+Half of the games use a skewed move distribution to reach different positions. Every step checks
+that rings are conserved, counters and the ring pool match the board, progress never decreases and
+moves are unique. Periodic checks cover the notation round trip and symmetries.
 """
 
 import sys
@@ -47,8 +46,11 @@ SKEWS = (1.0, 1.0, 3.0, 1 / 3)
 
 @kernel
 def find_violation(t: Tables, s: Row, counted: Moves, used: Moves) -> int:
-    """0 when a row is sound; else which of the checks failed. counted[16] and used[pool] are work
-    space: stacks, markers, rings and territory by seat, and the pool nodes that were met."""
+    """Return the number of the first violated invariant, or 0 if the position is consistent.
+
+    `counted` [16] is a buffer for per-seat stack, marker, ring and territory counts. `used` [pool]
+    is a buffer for pool node reference counts.
+    """
     counted[:] = 0
     used[:] = 0
     for c in range(t.cells):
@@ -97,7 +99,7 @@ def find_violation(t: Tables, s: Row, counted: Moves, used: Moves) -> int:
 
 
 def progress(s: Row) -> int:
-    """markers + 2 x collapsed + eliminated: never falls (RULES, termination)."""
+    """Return markers + 2 x collapsed + eliminated, the monotone measure behind termination."""
     v = s.astype(np.int64)
     return int(
         v[MARKERS : MARKERS + 4].sum() + 2 * v[TERR : TERR + 4].sum() + v[ELIM : ELIM + 4].sum()
@@ -105,7 +107,7 @@ def progress(s: Row) -> int:
 
 
 def check_game(config: Config, seed: int, every: int) -> Counter[str]:
-    """Play one game to its end, thoroughly looked at every so many steps; what was looked at."""
+    """Check one game, running the slow checks at intervals of `every` steps; return counts."""
     t, y, seen = tables_for(config), symmetries_for(config), Counter[str]()
     scratch, rng, s = new_scratch(t), seed_rng(seed), new_state(t)
     counted, used = np.zeros(16, np.int64), np.zeros(t.pool, np.int64)
@@ -137,7 +139,7 @@ def check_game(config: Config, seed: int, every: int) -> Counter[str]:
 
 
 def main(games: int, names: list[str]) -> None:
-    """Check that many games of each config, and tell what was seen."""
+    """Check `games` games per configuration and print the counts."""
     for config in [Config.parse(name) for name in names] or CONFIGS:
         began, seen = time.monotonic(), Counter[str]()
         every = 20 if config.board_spec.cells < 100 else 300

@@ -1,10 +1,10 @@
-"""Choose the recorded games that the test suite carries.
+"""Select the recorded games to bundle with the test suite.
 
     python tests/engine/make_subset.py CORPUS.jsonl.gz VECTORS.jsonl.gz
 
-Greedy cover: every kind of move, ending and start of every config, every pie-rule and rule-override
-flavour, at the fewest steps. Recorded legal lists and all states but the last are dropped: their
-hashes stay.
+A greedy set cover minimizes total steps while including every move kind, ending and start type per
+configuration, and every rule variant. Legal move lists and intermediate states are kept only as
+hashes.
 """
 
 import gzip
@@ -27,7 +27,7 @@ def move_kind(text: str) -> str:
     return " ".join(words[: 1 + WITH_SUBKIND.get(words[0], 0)])
 
 
-def traits(game: dict[str, Any]) -> set[tuple[str, ...]]:
+def coverage_keys(game: dict[str, Any]) -> set[tuple[str, ...]]:
     config = f"{game['board']}_{game['players']}p"
     rules = game["rules"]
     found = {(config, move_kind(step["m"])) for step in game["steps"]}
@@ -39,8 +39,8 @@ def traits(game: dict[str, Any]) -> set[tuple[str, ...]]:
     return found
 
 
-def choose(games: list[dict[str, Any]]) -> list[dict[str, Any]]:
-    wanted = {id(game): traits(game) for game in games}
+def select_games(games: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    wanted = {id(game): coverage_keys(game) for game in games}
     missing: set[tuple[str, ...]] = set().union(*wanted.values())
     chosen: list[dict[str, Any]] = []
     while missing:
@@ -50,7 +50,7 @@ def choose(games: list[dict[str, Any]]) -> list[dict[str, Any]]:
     return sorted(chosen, key=lambda game: game["id"])
 
 
-def slim(game: dict[str, Any]) -> dict[str, Any]:
+def strip_details(game: dict[str, Any]) -> dict[str, Any]:
     keep = ("m", "p", "ph", "n", "lh", "sh")
     steps = [{key: step[key] for key in keep} for step in game["steps"]]
     steps[-1]["state"] = game["steps"][-1]["state"]
@@ -69,7 +69,7 @@ def read(path: str) -> list[dict[str, Any]]:
 
 if __name__ == "__main__":
     DATA.mkdir(exist_ok=True)
-    subset = [slim(game) for game in choose(read(sys.argv[1]))]
+    subset = [strip_details(game) for game in select_games(read(sys.argv[1]))]
     write("corpus-subset.jsonl.gz", subset)
     write("vectors.jsonl.gz", read(sys.argv[2]))
     print(f"{len(subset)} games, {sum(game['n_steps'] for game in subset)} steps")

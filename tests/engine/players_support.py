@@ -1,4 +1,4 @@
-"""Games between baselines, and a digest of what the stronger ones choose."""
+"""Helpers for playing games between baseline players."""
 
 from collections.abc import Iterator, Sequence
 from hashlib import sha256
@@ -16,7 +16,7 @@ from ringrift.engine.state import SEAT, TURN, WINNER, Moves, Row, Tables, new_st
 def play_decisions(
     t: Tables, s: Row, seats: Sequence[Baseline], seed: int
 ) -> Iterator[tuple[Row, int]]:
-    """Play `s` on in place: every decision's position, before its move, and the move chosen."""
+    """Play out `s` in place, yielding each decision and its chosen move before applying it."""
     scratch, rng = new_scratch(t), seed_rng(seed)
     out: Moves = np.zeros(t.max_moves, dtype=np.int64)
     while True:
@@ -29,7 +29,7 @@ def play_decisions(
 
 
 def random_opening(t: Tables, seed: int, turns: int) -> Row:
-    """The start of the turn after so many random ones."""
+    """Return the position after `turns` random turns."""
     s = new_state(t)
     for _ in play_decisions(t, s, [find_baseline("random-1")(t)] * t.players, seed):
         if s[TURN] > turns:
@@ -38,7 +38,7 @@ def random_opening(t: Tables, seed: int, turns: int) -> Row:
 
 
 def measure_win_rate(name: str, player: str, opponent: str, openings: int) -> float:
-    """The fraction of games won by `player`, in every seat of every opening."""
+    """Return the win rate of `player`, playing every opening from every seat."""
     t = tables_for(Config.parse(name))
     candidate, other = find_baseline(player)(t), find_baseline(opponent)(t)
     won = 0
@@ -54,7 +54,7 @@ def measure_win_rate(name: str, player: str, opponent: str, openings: int) -> fl
 
 
 def choices_digest() -> str:
-    """SHA-256 over the ends of small walks along a random game of each of two configs."""
+    """Hash the results of small turn searches along two random games."""
     digest = sha256()
     for name in ("square8_2p", "hex8_3p"):
         t = tables_for(Config.parse(name))

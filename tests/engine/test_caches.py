@@ -1,4 +1,4 @@
-"""Compiled kernels have a place, whoever the user is and whatever he may write."""
+"""Cache directory selection and its fallbacks."""
 
 import tempfile
 from pathlib import Path
@@ -14,8 +14,8 @@ from ringrift.engine.caches import (
 
 
 @pytest.fixture
-def nowhere(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """A home in which nobody can make files, not even root."""
+def no_home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Set HOME to a path that even root cannot create, and return the test directory."""
     (tmp_path / "file").touch()
     (tmp_path / "temporary").mkdir()
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path / "temporary"))
@@ -24,39 +24,39 @@ def nowhere(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path
 
 
-def test_a_user_has_caches_at_home(nowhere: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("HOME", str(nowhere / "home"))
-    assert cache_directory(nowhere / "cache") == nowhere / "home" / ".cache"
+def test_user_cache_directory_is_preferred(no_home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("HOME", str(no_home / "home"))
+    assert cache_directory(no_home / "cache") == no_home / "home" / ".cache"
     monkeypatch.setenv("XDG_CACHE_HOME", "relative")
-    assert cache_directory() == nowhere / "home" / ".cache"
-    monkeypatch.setenv("XDG_CACHE_HOME", str(nowhere / "own"))
-    assert cache_directory() == nowhere / "own"
+    assert cache_directory() == no_home / "home" / ".cache"
+    monkeypatch.setenv("XDG_CACHE_HOME", str(no_home / "own"))
+    assert cache_directory() == no_home / "own"
 
 
-def test_a_node_without_a_home_has_them_with_its_data(nowhere: Path) -> None:
-    environment = build_cache_environment({"A": "b"}, nowhere / "cache")
-    assert environment == {"A": "b", "XDG_CACHE_HOME": str(nowhere / "cache")}
+def test_unwritable_home_falls_back_to_the_data_directory(no_home: Path) -> None:
+    environment = build_cache_environment({"A": "b"}, no_home / "cache")
+    assert environment == {"A": "b", "XDG_CACHE_HOME": str(no_home / "cache")}
 
 
-def test_who_has_neither_gets_a_directory_that_nobody_else_writes(nowhere: Path) -> None:
-    found = cache_directory(nowhere / "no data yet" / "cache")
+def test_temporary_cache_must_be_private(no_home: Path) -> None:
+    found = cache_directory(no_home / "no data yet" / "cache")
     assert found == temporary_cache_path() == cache_directory()
     assert found.stat().st_mode & 0o777 == 0o700
     found.chmod(0o777)
     with pytest.raises(CacheError, match="XDG_CACHE_HOME"):
         cache_directory()
     found.rmdir()
-    found.symlink_to(nowhere)
+    found.symlink_to(no_home)
     with pytest.raises(CacheError, match="XDG_CACHE_HOME"):
         cache_directory()
 
 
-def test_without_a_name_in_the_list_of_users_it_is_the_same(
-    nowhere: Path, monkeypatch: pytest.MonkeyPatch
+def test_missing_passwd_entry_falls_back_to_the_data_directory(
+    no_home: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def unknown(_: int) -> None:
         raise KeyError
 
     monkeypatch.delenv("HOME")
     monkeypatch.setattr("pwd.getpwuid", unknown)
-    assert cache_directory(nowhere / "cache") == nowhere / "cache"
+    assert cache_directory(no_home / "cache") == no_home / "cache"

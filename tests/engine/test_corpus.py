@@ -1,4 +1,4 @@
-"""The engine against the recorded games and vectors that the suite carries."""
+"""Engine conformance with the bundled game records and test vectors."""
 
 import gzip
 import json
@@ -12,8 +12,8 @@ from ringrift.engine.config import CONFIGS, EngineError
 from ringrift.engine.verify import Report, verify_file
 
 
-def _silent(report: Report) -> None:
-    assert report.differences >= 0
+def _ignore_progress(report: Report) -> None:
+    """Discard a progress update."""
 
 
 def test_subset_covers_every_config_move_ending_and_start() -> None:
@@ -55,7 +55,7 @@ def test_subset_covers_every_config_move_ending_and_start() -> None:
     assert payments == {"line", "territory", "recovery"}
 
 
-def test_every_step_of_the_subset_matches() -> None:
+def test_recorded_games_replay_without_differences() -> None:
     reports: list[int] = []
     report = verify_file(
         DATA / "corpus-subset.jsonl.gz", lambda report: reports.append(report.games)
@@ -65,14 +65,14 @@ def test_every_step_of_the_subset_matches() -> None:
     assert reports == list(range(1, 110))
 
 
-def test_vectors_hold_and_illegal_ones_are_refused() -> None:
-    report = verify_file(DATA / "vectors.jsonl.gz", _silent)
+def test_legal_vectors_pass_and_illegal_vectors_are_rejected() -> None:
+    report = verify_file(DATA / "vectors.jsonl.gz", _ignore_progress)
     assert report.examples == []
     counts = (report.vectors_held, report.vectors_refused, report.vectors_skipped)
     assert counts == (52, 27, 13)
 
 
-def _tampered(path: Path, change: Any) -> Path:
+def _write_modified_game(path: Path, change: Any) -> Path:
     game = min(subset_games(), key=lambda g: g["n_steps"])
     change(game)
     path.write_bytes(gzip.compress(json.dumps(game).encode()))
@@ -90,10 +90,10 @@ def _set_result(key: str, value: object) -> Any:
 @pytest.mark.parametrize(
     ("change", "named"),
     [
-        (_set_step("lh", "0" * 16), "hash of legal choices"),
+        (_set_step("lh", "0" * 16), "hash of legal moves"),
         (_set_step("sh", "0" * 16), "state hash"),
-        (_set_step("n", 99999), "number of legal choices"),
-        (_set_step("legal", []), "legal choices"),
+        (_set_step("n", 99999), "number of legal moves"),
+        (_set_step("legal", []), "legal moves"),
         (_set_step("state", "RR1"), "state"),
         (_set_step("p", 9), "seat"),
         (_set_step("ph", "movement?"), "phase"),
@@ -103,36 +103,36 @@ def _set_result(key: str, value: object) -> Any:
         (_set_result("ranking", [7]), "ranking"),
     ],
 )
-def test_each_binding_fact_is_compared(tmp_path: Path, change: Any, named: str) -> None:
-    report = verify_file(_tampered(tmp_path / "game.jsonl.gz", change), _silent)
+def test_modified_record_field_is_reported(tmp_path: Path, change: Any, field: str) -> None:
+    report = verify_file(_write_modified_game(tmp_path / "game.jsonl.gz", change), _ignore_progress)
     assert report.differences >= 1
-    assert f" {named} is " in report.examples[0].replace(": ", ":  ")
+    assert f" {field} is " in report.examples[0].replace(": ", ":  ")
 
 
 @pytest.mark.parametrize(
     ("content", "why"),
     [
         (b"", "is empty"),
-        (b"not json\n", "is not JSON on line 1"),
-        (b"[1]\n", "line 1: this is no object"),
-        (b"{}\n", "lacks 'steps or status' on line 1"),
-        (b'{"steps": []}\n', "lacks 'rules' on line 1"),
+        (b"not json\n", "invalid JSON on line 1"),
+        (b"[1]\n", "line 1: Expected a JSON object"),
+        (b"{}\n", "missing 'steps or status' on line 1"),
+        (b'{"steps": []}\n', "missing 'rules' on line 1"),
         (b"\x1f\x8b garbage", "cannot be read"),
-        (gzip.compress(b'{"status": "unusable", "id": 1}\n' * 9, mtime=0)[:30], "is cut off"),
-        (b"\xff\xfe\n", "is cut off or not text"),
+        (gzip.compress(b'{"status": "unusable", "id": 1}\n' * 9, mtime=0)[:30], "truncated"),
+        (b"\xff\xfe\n", "truncated or corrupt"),
     ],
 )
-def test_unusable_files_are_refused_in_one_sentence(
-    tmp_path: Path, content: bytes, why: str
+def test_invalid_file_is_rejected_with_a_short_error(
+    tmp_path: Path, content: bytes, message: str
 ) -> None:
     path = tmp_path / "file.jsonl"
     path.write_bytes(content)
     with pytest.raises(EngineError) as error:
-        verify_file(path, _silent)
-    assert why in str(error.value)
+        verify_file(path, _ignore_progress)
+    assert message in str(error.value)
     assert str(error.value).count(". ") == 0
 
 
-def test_missing_file_is_refused(tmp_path: Path) -> None:
+def test_missing_file_is_rejected(tmp_path: Path) -> None:
     with pytest.raises(EngineError, match="cannot be read"):
-        verify_file(tmp_path / "absent.jsonl", _silent)
+        verify_file(tmp_path / "absent.jsonl", _ignore_progress)

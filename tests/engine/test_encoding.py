@@ -12,7 +12,7 @@ from ringrift.engine.notation import format_state, parse_state
 from ringrift.engine.state import PHASE, PHASE_PLANES, SEAT_PLANES, Row, Tables, tables_for
 
 
-def _planes(t: Tables, s: Row) -> np.ndarray:
+def _encode(t: Tables, s: Row) -> np.ndarray:
     out = np.full((t.planes, t.height, t.width), np.nan, dtype=np.float32)
     write_planes(t, s, out, new_scratch(t))
     return out
@@ -22,7 +22,7 @@ def _planes(t: Tables, s: Row) -> np.ndarray:
 def test_start_position_planes(config: Config) -> None:
     t = tables_for(config)
     s, _ = next(random_game(t, 1))
-    planes = _planes(t, s)
+    planes = _encode(t, s)
     board = np.zeros(t.height * t.width, dtype=bool)
     board[t.grid] = True
     board = board.reshape(t.height, t.width)
@@ -34,8 +34,8 @@ def test_start_position_planes(config: Config) -> None:
     assert board.sum() == t.cells
 
 
-def _rotate(text: str, players: int) -> str:
-    """The same position with every seat's number raised by one, the last becoming 1."""
+def _rotate_seats(text: str, players: int) -> str:
+    """Renumber each seat to the next one, wrapping the last seat to 1."""
 
     def seat(digit: str) -> str:
         return str(int(digit) % players + 1)
@@ -58,30 +58,30 @@ def _rotate(text: str, players: int) -> str:
 
 
 @pytest.mark.parametrize("name", ["hex8_3p", "square8_4p"])
-def test_planes_and_indices_see_seats_relative_to_the_mover(name: str) -> None:
+def test_planes_and_indices_are_relative_to_the_mover(name: str) -> None:
     t = tables_for(Config.parse(name))
     phases: Counter[int] = Counter()
     for s, legal in random_game(t, 11):
         if not legal:
             break
         phases[int(s[PHASE])] += 1
-        text = _rotate(format_state(t, s), t.players)
-        _, turned = parse_state(text)
-        assert (_planes(t, turned) == _planes(t, s)).all()
+        text = _rotate_seats(format_state(t, s), t.players)
+        _, rotated = parse_state(text)
+        assert (_encode(t, rotated) == _encode(t, s)).all()
         scratch = new_scratch(t)
-        n = list_choices(t, turned, scratch.moves, scratch)
-        indices = {action_index(t, turned, choice) for choice in scratch.moves[:n].tolist()}
+        n = list_choices(t, rotated, scratch.moves, scratch)
+        indices = {action_index(t, rotated, choice) for choice in scratch.moves[:n].tolist()}
         n = list_choices(t, s, scratch.moves, scratch)
         assert indices == {action_index(t, s, choice) for choice in scratch.moves[:n].tolist()}
     assert len(phases) >= 5
 
 
-def test_planes_show_what_a_position_holds() -> None:
+def test_known_position_has_expected_planes() -> None:
     t, s = parse_state(
         "RR1|square8|n=2|ph=capture|p=2|hand=9,6|elim=3,0|terr=0,1|S=3,3:1122;3,4:1|M=0,1:1"
         "|C=7,7:2|must=3,3|pend=-|rec=0|act=1|lps=1:1-:2:1|swap=0|win=-"
     )
-    planes = _planes(t, s)
+    planes = _encode(t, s)
     mine, theirs = planes[:SEAT_PLANES], planes[SEAT_PLANES : 2 * SEAT_PLANES]
     np.testing.assert_allclose(mine[:5, 3, 3], [1, 0.4, 0.2, 0.2, 0], rtol=1e-6)
     np.testing.assert_allclose(theirs[:5, 3, 3], [0, 0, 0, 0.4, 1], rtol=1e-6)

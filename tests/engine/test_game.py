@@ -1,4 +1,4 @@
-"""The facade: plays, refuses, reports."""
+"""The `Game` and `Config` APIs."""
 
 import pytest
 from engine_support import subset_games
@@ -7,7 +7,7 @@ from ringrift.engine.config import BOARDS, CONFIGS, Config, EngineError
 from ringrift.engine.game import Game, Result
 
 
-def test_a_recorded_game_through_the_facade() -> None:
+def test_recorded_game_replays_to_the_recorded_result() -> None:
     recorded = next(
         g for g in subset_games() if g["start"] == "initial" and g["board"] == "square8"
     )
@@ -27,7 +27,7 @@ def test_a_recorded_game_through_the_facade() -> None:
     assert f"seat {want['winner']} won by {want['reason']}" in repr(game)
 
 
-def test_refused_moves_change_nothing() -> None:
+def test_rejected_move_leaves_the_game_unchanged() -> None:
     game = Game.new("hex8_2p")
     before = game.state
     for text in ("skip_capture", "place_ring 9,9,9 1", "nonsense", "place_ring 0,0,0 4"):
@@ -46,7 +46,7 @@ def test_pie_rule() -> None:
     game.play("swap_sides")
     assert game.state == before.replace("swap=1", "swap=0")
     assert "swap_sides" not in game.legal()
-    with pytest.raises(EngineError, match="swap is on for hex8_3p"):
+    with pytest.raises(EngineError, match="swap for hex8_3p"):
         Game.new("hex8_3p", swap=True)
 
 
@@ -54,7 +54,7 @@ def test_pie_rule() -> None:
     "text",
     ["x" * 10**5, "place_ring " + "9" * 10**5, "move_stack 0,0 " + "y" * 10**5],
 )
-def test_a_refusal_does_not_repeat_endless_input(text: str) -> None:
+def test_long_input_is_truncated_in_errors(text: str) -> None:
     game = Game.new("square8_2p")
     before = game.state
     with pytest.raises(EngineError) as caught:
@@ -64,22 +64,22 @@ def test_a_refusal_does_not_repeat_endless_input(text: str) -> None:
     assert game.state == before
 
 
-def test_a_finished_text_tells_the_winner_only() -> None:
+def test_parsed_final_position_reports_only_the_winner() -> None:
     over = subset_games()[0]
     game = Game.from_text(over["steps"][-1]["state"])
     assert game.result == Result(over["result"]["winner"], None, None)
     assert "unknown means" in repr(game)
 
 
-def test_configs() -> None:
+def test_config_parsing_and_validation() -> None:
     assert len(CONFIGS) == len({c.name for c in CONFIGS}) == 12
     assert all(Config.parse(c.name) is c for c in CONFIGS)
     assert BOARDS["hex8"].line_length(2) == 4
     assert BOARDS["hex8"].line_length(3) == 3
     for wrong in ("hex8", "hex8_1p", "hex8_5p", "HEX8_2p", ""):
-        with pytest.raises(EngineError, match="is unknown; use one of square8_2p"):
+        with pytest.raises(EngineError, match="one of square8_2p"):
             Config.parse(wrong)
-    with pytest.raises(EngineError, match="board 'hex9' is unknown"):
+    with pytest.raises(EngineError, match="board 'hex9'"):
         Config("hex9", 2)
-    with pytest.raises(EngineError, match="players is 5"):
+    with pytest.raises(EngineError, match="players 5"):
         Config("hex8", 5)

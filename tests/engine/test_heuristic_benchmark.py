@@ -1,4 +1,4 @@
-"""The programs that measure and tune the heuristics play on today's engine."""
+"""The heuristic benchmark and tuning scripts."""
 
 import heuristic
 import tune_heuristic
@@ -9,7 +9,7 @@ from ringrift.engine.heuristic import HEURISTIC_NAME
 from ringrift.engine.state import tables_for
 
 
-def test_a_match_of_the_benchmark_counts_its_games_and_times_its_turns() -> None:
+def test_benchmark_match_counts_games_and_times_turns() -> None:
     t = tables_for(Config.parse("hex8_2p"))
     one, other = find_baseline(HEURISTIC_NAME)(t), find_baseline(RANDOM_NAME)(t)
     score, timed, _ = heuristic.match(t, one, other, games=8, seed=3)
@@ -17,6 +17,8 @@ def test_a_match_of_the_benchmark_counts_its_games_and_times_its_turns() -> None
     assert len(timed.turns) > 8
 
 
-def test_a_round_of_tuning_compares_two_sets_of_weights() -> None:
+def test_tuning_prefers_default_weights_to_negated_weights() -> None:
     weights = tune_heuristic.WEIGHTS
-    assert -1 <= tune_heuristic.outcome(weights, weights._replace(hand=0.0), seed=1) <= 1
+    negated = weights._make(-weight for weight in weights)
+    assert tune_heuristic.outcome(weights, negated, seed=1) >= 0.5
+    assert tune_heuristic.outcome(negated, weights, seed=1) <= -0.5

@@ -1,4 +1,4 @@
-"""What holds in every position of every game, whatever the rules did to get there."""
+"""Invariants that hold in every position."""
 
 from collections import Counter
 
@@ -20,7 +20,7 @@ from ringrift.engine.state import (
 
 
 @pytest.mark.parametrize("config", CONFIGS, ids=lambda c: c.name)
-def test_rows_stay_consistent_in_fresh_games(config: Config) -> None:
+def test_positions_stay_consistent_in_random_games(config: Config) -> None:
     small = config.board_spec.cells < 100
     seen = Counter[str]()
     for seed in range(8 if small else 2):
@@ -29,7 +29,7 @@ def test_rows_stay_consistent_in_fresh_games(config: Config) -> None:
 
 
 @pytest.mark.parametrize("config", CONFIGS, ids=lambda c: c.name)
-def test_a_finished_game_ranks_every_seat(config: Config) -> None:
+def test_finished_game_ranks_every_seat(config: Config) -> None:
     t = tables_for(config)
     s = next(s for s, codes in random_game(t, 1) if not codes)
     assert s[SEAT] == -1
@@ -39,7 +39,7 @@ def test_a_finished_game_ranks_every_seat(config: Config) -> None:
     assert sorted(ranks.tolist())[:2] == [1, 2]
 
 
-def test_advance_folds_exactly_the_forced_steps() -> None:
+def test_advance_plays_exactly_the_forced_moves() -> None:
     t = tables_for(Config.parse("hex8_3p"))
     scratch = new_scratch(t)
     out = np.zeros(t.max_moves, dtype=np.int64)

@@ -1,4 +1,4 @@
-"""Compiled and plain-Python kernels agree, and stale caches cannot be read."""
+"""Kernel compilation, cache sharing and cache invalidation."""
 
 import os
 import shutil
@@ -16,9 +16,8 @@ GAMES, STEPS = 40, 150
 SUPPORT = Path(__file__).parent / "engine_support.py"
 
 
-def test_compiled_kernels_do_what_plain_python_does() -> None:
-    """Compiled code checks no bounds. In plain Python numpy does, at every index, and warns of any
-    number that outgrows its type: whoever says the same there has stayed within them."""
+def test_compiled_kernels_match_interpreted_kernels() -> None:
+    """Without JIT, NumPy checks bounds and overflow, which compiled code does not."""
     command = [sys.executable, "-W", "error", str(SUPPORT), str(GAMES), str(STEPS)]
     plain = os.environ | {"NUMBA_DISABLE_JIT": "1"}
     done = subprocess.run(command, env=plain, capture_output=True, text=True, check=True)
@@ -35,8 +34,8 @@ def test_every_config_runs_the_same_compiled_code() -> None:
         assert len(entry.signatures) == 1  # pyright: ignore
 
 
-def test_children_are_told_no_cache_folder_but_a_users_own() -> None:
-    """They would take it for his, and compile the search once more into it."""
+def test_import_does_not_set_numba_cache_dir() -> None:
+    """Subprocesses would treat the variable as a user override and recompile."""
     code = "import os, ringrift.engine.jit; print(os.environ.get('NUMBA_CACHE_DIR'))"
     for chosen in ({}, {"NUMBA_CACHE_DIR": "/here"}):
         rest = {name: value for name, value in os.environ.items() if name != "NUMBA_CACHE_DIR"}
@@ -46,7 +45,7 @@ def test_children_are_told_no_cache_folder_but_a_users_own() -> None:
         assert done.stdout.decode().strip() == chosen.get("NUMBA_CACHE_DIR", "None")
 
 
-def test_digest_follows_names_and_contents(tmp_path: Path) -> None:
+def test_digest_depends_on_file_names_and_contents(tmp_path: Path) -> None:
     def digest(name: str, text: str) -> str:
         folder = tmp_path / f"{len(list(tmp_path.iterdir()))}"
         folder.mkdir()
@@ -58,11 +57,11 @@ def test_digest_follows_names_and_contents(tmp_path: Path) -> None:
     assert len({same, digest("a.py", "x = 2"), digest("b.py", "x = 1")}) == 3
 
 
-def test_a_processor_is_of_the_highest_level_that_it_has_all_of() -> None:
+def test_x86_level_requires_all_features_of_lower_levels() -> None:
     second = {"cx16", "popcnt", "sahf", "sse4.2", "ssse3", "aes"}
     third = second | {"avx2", "bmi", "bmi2", "f16c", "fma", "lzcnt", "movbe"}
     fourth = third | {"avx512f", "avx512bw", "avx512cd", "avx512dq", "avx512vl"}
-    levels = [jit.detect_x86_level(able) for able in (second, third, fourth)]
+    levels = [jit.detect_x86_level(features) for features in (second, third, fourth)]
     assert levels == ["x86-64-v2", "x86-64-v3", "x86-64-v4"]
     assert jit.detect_x86_level(third - {"fma"}) == "x86-64-v2"
     assert jit.detect_x86_level(fourth - {"fma"}) == "x86-64-v2"
@@ -87,13 +86,13 @@ print(sum(double.stats.cache_hits.values()))
 """
 
 
-def hits(checkout: Path, cache: Path, *brought: Path, text: str = KERNEL) -> int:
-    """How often a checkout with one kernel finds it compiled."""
+def count_cache_hits(checkout: Path, cache: Path, *precompiled: Path, text: str = KERNEL) -> int:
+    """Run a one-kernel script in `checkout` and return its number of cache hits."""
     source = checkout / "kernels" / "double.py"
     source.parent.mkdir(parents=True, exist_ok=True)
     source.write_text(text)
     done = subprocess.run(
-        [sys.executable, source, *brought],
+        [sys.executable, source, *precompiled],
         env=os.environ | {"XDG_CACHE_HOME": str(cache)},
         capture_output=True,
         text=True,
@@ -102,29 +101,31 @@ def hits(checkout: Path, cache: Path, *brought: Path, text: str = KERNEL) -> int
     return int(done.stdout)
 
 
-def test_another_checkout_finds_what_was_compiled(tmp_path: Path) -> None:
-    assert hits(tmp_path / "here", tmp_path) == 0
-    assert hits(tmp_path / "there", tmp_path) == 1
-    assert hits(tmp_path / "changed", tmp_path, text=KERNEL + "\n") == 0
+def test_checkouts_share_the_kernel_cache(tmp_path: Path) -> None:
+    assert count_cache_hits(tmp_path / "here", tmp_path) == 0
+    assert count_cache_hits(tmp_path / "there", tmp_path) == 1
+    assert count_cache_hits(tmp_path / "changed", tmp_path, text=KERNEL + "\n") == 0
 
 
-def test_what_a_wheel_brings_is_not_compiled_again(tmp_path: Path) -> None:
-    assert hits(tmp_path / "built", tmp_path / "build") == 0
-    brought, own = tmp_path / "build" / "ringrift" / "numba", tmp_path / "own"
-    assert hits(tmp_path / "installed", own) == 0
+def test_wheel_kernels_are_not_recompiled(tmp_path: Path) -> None:
+    assert count_cache_hits(tmp_path / "built", tmp_path / "build") == 0
+    precompiled, own = tmp_path / "build" / "ringrift" / "numba", tmp_path / "own"
+    assert count_cache_hits(tmp_path / "installed", own) == 0
     shutil.rmtree(own)
-    assert hits(tmp_path / "installed", own, brought) == 1
+    assert count_cache_hits(tmp_path / "installed", own, precompiled) == 1
     assert not [*own.rglob("double*")]
 
 
 def test_damaged_wheel_kernel_is_recompiled_into_the_users_cache(tmp_path: Path) -> None:
-    assert hits(tmp_path / "built", tmp_path / "build") == 0
+    assert count_cache_hits(tmp_path / "built", tmp_path / "build") == 0
     wheel = tmp_path / "build" / "ringrift" / "numba"
     next(wheel.rglob("*.nbc")).write_bytes(b"")
-    assert [hits(tmp_path / "installed", tmp_path / "own", wheel) for _ in range(2)] == [0, 1]
+    assert [
+        count_cache_hits(tmp_path / "installed", tmp_path / "own", wheel) for _ in range(2)
+    ] == [0, 1]
 
 
-def test_importing_players_names_their_versions() -> None:
+def test_baseline_names_include_their_version() -> None:
     assert baselines.RANDOM_NAME == "random-1"
     assert heuristic.HEURISTIC_NAME == "heuristic-1"
     assert (heuristic.TURN_NAME, heuristic.REPLY_NAME) == ("heuristic-2", "heuristic-3")

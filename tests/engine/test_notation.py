@@ -1,4 +1,4 @@
-"""State and move texts: canonical out, exact in, refused in one sentence."""
+"""Formatting, parsing and validation of state and move notation."""
 
 from collections import deque
 from itertools import islice
@@ -23,13 +23,13 @@ from ringrift.engine.state import PHASE, new_state, tables_for
 SMALL = [c for c in CONFIGS if c.board_spec.cells < 100]
 START = "RR1|hex8|n=2|ph=ring_placement|p=1|hand=18,18|elim=0,0|terr=0,0|S=|M=|C=|must=-|pend=-"
 START += "|rec=0|act=0|lps=1:1-:0:0|swap=0|win=-"
-BUSY = (
+MIDGAME = (
     "RR1|square8|n=2|ph=movement|p=1|hand=15,17|elim=0,0|terr=0,1|S=3,3:11;3,4:2|M=0,0:1;0,1:2"
     "|C=7,7:2|must=3,3|pend=-|rec=0|act=1|lps=1:1-:0:0|swap=0|win=-"
 )
 
 
-def test_start_text() -> None:
+def test_initial_position_notation() -> None:
     t = tables_for(Config.parse("hex8_2p"))
     assert format_state(t, new_state(t)) == START
 
@@ -46,9 +46,7 @@ def test_cells_are_named_in_cell_order() -> None:
     seed=st.integers(0, 2**64 - 1),
     at=st.integers(0, 200),
 )
-def test_positions_and_choices_survive_the_trip_through_text(
-    config: Config, seed: int, at: int
-) -> None:
+def test_positions_and_moves_round_trip(config: Config, seed: int, at: int) -> None:
     t = tables_for(config)
     s, _ = deque(islice(random_game(t, seed), at + 1), maxlen=1)[0]
     text = format_state(t, s)
@@ -62,7 +60,7 @@ def test_positions_and_choices_survive_the_trip_through_text(
         assert format_move(t, s, code) == move
 
 
-def test_overridden_rules_reach_the_tables() -> None:
+def test_rule_overrides_are_applied() -> None:
     t, _ = parse_state(START.replace("18,18", "3,3"), rings_per_player=3, lps_rounds=2)
     assert (t.rings, t.threshold, t.lps_rounds) == (3, 3, 2)
     t, _ = parse_state(START, victory_threshold=7)
@@ -77,8 +75,8 @@ def test_overridden_rules_reach_the_tables() -> None:
         ({"lps_rounds": 0}, "lps_rounds"),
     ],
 )
-def test_senseless_overrides_are_refused(override: dict[str, int], named: str) -> None:
-    with pytest.raises(EngineError, match=named):
+def test_out_of_range_overrides_are_rejected(override: dict[str, int], field: str) -> None:
+    with pytest.raises(EngineError, match=field):
         parse_state(START, **override)
 
 
@@ -124,40 +122,40 @@ def test_senseless_overrides_are_refused(override: dict[str, int], named: str) -
         ("win=-", "win=1", "win"),
     ],
 )
-def test_malformed_states_name_the_field(old: str, new: str, named: str) -> None:
-    parse_state(BUSY)
-    assert old in BUSY
-    with pytest.raises(EngineError, match=rf"^state field {named} is .*; it must be .*\.$"):
-        parse_state(BUSY.replace(old, new, 1))
+def test_malformed_state_error_names_the_field(old: str, new: str, field: str) -> None:
+    parse_state(MIDGAME)
+    assert old in MIDGAME
+    with pytest.raises(EngineError, match=f"state field {field}: expected"):
+        parse_state(MIDGAME.replace(old, new, 1))
 
 
-def test_positions_without_a_choice_are_refused() -> None:
+def test_unfinished_position_without_legal_moves_is_rejected() -> None:
     with pytest.raises(EngineError, match="state field ph"):
         parse_state(
-            BUSY.replace("ph=movement", "ph=forced_elimination")
+            MIDGAME.replace("ph=movement", "ph=forced_elimination")
             .replace("=3,3|", "=-|")
             .replace("3,3:11;", "")
         )
 
 
-def test_positions_with_too_many_rings_have_room_for_them() -> None:
-    crowded = BUSY.replace("3,3:11;", f"3,3:{'1' * 50};").replace("must=3,3", "must=-")
+def test_ring_pool_grows_to_fit_extra_rings() -> None:
+    crowded = MIDGAME.replace("3,3:11;", f"3,3:{'1' * 50};").replace("must=3,3", "must=-")
     t, s = parse_state(crowded)
     assert t.pool == 50 + 1 + 15 + 17
     assert format_state(t, s) == crowded
-    with pytest.raises(EngineError, match="rings in play are 19998"):
+    with pytest.raises(EngineError, match="19998"):
         parse_state(START.replace("18,18", "9999,9999"))
 
 
-def test_a_state_with_a_field_too_few_is_refused() -> None:
-    with pytest.raises(EngineError, match="17 fields; it must have 18"):
-        parse_state(BUSY.rsplit("|", 1)[0])
+def test_state_with_a_missing_field_is_rejected() -> None:
+    with pytest.raises(EngineError, match=r"expected 18 fields.*got 17"):
+        parse_state(MIDGAME.rsplit("|", 1)[0])
 
 
 @settings(max_examples=300)
 @given(data=st.data())
-def test_damaged_texts_are_refused_or_read_exactly(data: st.DataObject) -> None:
-    text = data.draw(st.sampled_from([START, BUSY]))
+def test_mutated_state_is_rejected_or_round_trips(data: st.DataObject) -> None:
+    text = data.draw(st.sampled_from([START, MIDGAME]))
     at = data.draw(st.integers(0, len(text) - 1))
     cut = data.draw(st.integers(0, 3))
     put = data.draw(st.text(alphabet="0123456789,;:|=-RSMCabc \n²", max_size=3))
@@ -165,12 +163,12 @@ def test_damaged_texts_are_refused_or_read_exactly(data: st.DataObject) -> None:
     try:
         t, s = parse_state(damaged)
     except EngineError as error:
-        assert str(error).startswith(("state ", "rings in play "))
+        assert str(error).startswith(("Invalid state", "Too many rings"))
     else:
         assert format_state(t, s) == damaged
 
 
-def test_finished_positions_read_back() -> None:
+def test_finished_position_round_trips() -> None:
     over = max(subset_games(), key=lambda g: g["n_steps"])["steps"][-1]["state"]
     t, s = parse_state(over)
     assert format_state(t, s) == over
@@ -183,23 +181,26 @@ def test_finished_positions_read_back() -> None:
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        ("", "move '' is unknown"),
-        ("teleport 3,3", "move 'teleport' is unknown"),
-        ("move_stack 3,3", "has 1 fields after its name; it must have 2"),
-        ("move_stack 3,3 0,3 0,4", "field 3 is '0,4'; it must be absent"),
-        ("move_stack 3,3 9,9", "field 2 is '9,9'; it must be a cell of square8"),
-        ("move_stack 3,3  0,3", "field 2 is ''"),
-        ("place_ring 3,3 4", "field 2 is '4'; it must be 1 or 2 or 3"),
-        ("process_line 1,2;1,1", "field 1 is '1,2;1,1'; it must be cells of square8 in cell order"),
-        ("recovery_slide sideways 1,1 1,2 1,3", "it must be fallback or stack_strike or line."),
-        ("recovery_slide line 1,1 1,2 3 1,3", "field 4 is '3'; it must be 1 or 2"),
-        ("eliminate_rings_from_stack all 1,1", "field 1 is 'all'"),
+        ("", "Unknown move ''"),
+        ("teleport 3,3", "Unknown move 'teleport'"),
+        ("move_stack 3,3", "expected 2, got 1"),
+        ("move_stack 3,3 0,3 0,4", "field 3 of move_stack: expected no further fields"),
+        ("move_stack 3,3 9,9", "field 2 of move_stack: expected a cell of square8, got '9,9'"),
+        ("move_stack 3,3  0,3", "got ''"),
+        ("place_ring 3,3 4", "field 2 of place_ring: expected 1 or 2 or 3, got '4'"),
+        (
+            "process_line 1,2;1,1",
+            "field 1 of process_line: expected cells of square8 in cell order",
+        ),
+        ("recovery_slide sideways 1,1 1,2 1,3", "expected fallback or stack_strike or line"),
+        ("recovery_slide line 1,1 1,2 3 1,3", "field 4 of recovery_slide: expected 1 or 2"),
+        ("eliminate_rings_from_stack all 1,1", "got 'all'"),
         ("move_stack 3,3 3,2", "is not legal for seat 1 in movement"),
         ("skip_capture", "is not legal for seat 1 in movement"),
     ],
 )
-def test_malformed_and_illegal_moves_are_refused(text: str, message: str) -> None:
-    t, s = parse_state(BUSY)
+def test_malformed_and_illegal_moves_are_rejected(text: str, message: str) -> None:
+    t, s = parse_state(MIDGAME)
     with pytest.raises(EngineError) as error:
         parse_move(t, s, text)
     assert message in str(error.value)
@@ -207,8 +208,8 @@ def test_malformed_and_illegal_moves_are_refused(text: str, message: str) -> Non
 
 @settings(max_examples=200)
 @given(text=st.text(alphabet="recovery_slide line move_stack0123, ;-", max_size=40))
-def test_any_words_are_refused_without_a_traceback(text: str) -> None:
-    t, s = parse_state(BUSY)
+def test_random_move_text_raises_only_engine_error(text: str) -> None:
+    t, s = parse_state(MIDGAME)
     before = s.copy()
     if text not in format_legal_moves(t, s, new_scratch(t)):
         with pytest.raises(EngineError):
@@ -216,7 +217,7 @@ def test_any_words_are_refused_without_a_traceback(text: str) -> None:
     assert (s == before).all()
 
 
-def test_every_legal_move_of_the_vectors_has_a_sound_grammar() -> None:
+def test_legal_moves_in_test_vectors_round_trip() -> None:
     parsed = 0
     for vector in load_vectors():
         t, s = parse_state(vector["before"], victory_threshold=vector.get("victoryThreshold"))

@@ -1,4 +1,4 @@
-"""Random play and strength 1: same seed, same game; the heuristic is worth its name."""
+"""The random player, heuristic-1 and the random number generator."""
 
 from collections import Counter
 
@@ -13,7 +13,7 @@ from ringrift.engine.rng import next_u64, randbelow, seed_rng, uniform
 from ringrift.engine.state import SEAT, WINNER, Tables, new_state, tables_for
 
 
-def _duel(t: Tables, seed: int, heuristic_seat: int) -> tuple[int, bytes]:
+def _play_game(t: Tables, seed: int, heuristic_seat: int) -> tuple[int, bytes]:
     s, scratch, rng = new_state(t), new_scratch(t), seed_rng(seed)
     out = np.zeros(t.max_moves, dtype=np.int64)
     while True:
@@ -30,17 +30,17 @@ def _duel(t: Tables, seed: int, heuristic_seat: int) -> tuple[int, bytes]:
 @pytest.mark.parametrize(("name", "games", "wins"), [("hex8_2p", 100, 85), ("square8_2p", 100, 85)])
 def test_heuristic_beats_random(name: str, games: int, wins: int) -> None:
     t = tables_for(Config.parse(name))
-    won = sum(_duel(t, seed, seed % 2)[0] == seed % 2 for seed in range(games))
+    won = sum(_play_game(t, seed, seed % 2)[0] == seed % 2 for seed in range(games))
     assert won >= wins
 
 
-def test_same_seed_same_game() -> None:
+def test_same_seed_produces_the_same_game() -> None:
     t = tables_for(Config.parse("hex8_3p"))
-    assert _duel(t, 4, 1) == _duel(t, 4, 1)
-    assert _duel(t, 4, 1) != _duel(t, 5, 1)
+    assert _play_game(t, 4, 1) == _play_game(t, 4, 1)
+    assert _play_game(t, 4, 1) != _play_game(t, 5, 1)
 
 
-def test_heuristic_leaves_position_and_choices_alone() -> None:
+def test_heuristic_does_not_modify_its_inputs() -> None:
     t = tables_for(Config.parse("square19_2p"))
     s, scratch, rng = new_state(t), new_scratch(t), seed_rng(1)
     out = np.zeros(t.max_moves, dtype=np.int64)
@@ -61,7 +61,7 @@ def test_baselines_are_found_by_name_and_version() -> None:
         extra = () if name == "random-1" else (scratch,)
         choice = find_baseline(name)(t).choose(s, out[:n], seed_rng(3))
         assert choice == function(t, s, out[:n], n, *extra, seed_rng(3))
-    with pytest.raises(EngineError, match=r"^player 'heuristic-9' is unknown; use one of random-1"):
+    with pytest.raises(EngineError, match="'heuristic-9': expected one of random-1"):
         find_baseline("heuristic-9")
 
 
@@ -75,7 +75,7 @@ def test_splitmix64_reference_values() -> None:
     ]
 
 
-def test_below_is_even_and_uniform_stays_in_range() -> None:
+def test_randbelow_is_unbiased_and_uniform_stays_in_range() -> None:
     rng = seed_rng(-1)
     counts = Counter(randbelow(rng, 6) for _ in range(6000))
     assert set(counts) == set(range(6))

@@ -1,4 +1,4 @@
-"""Positions of search: recoveries in parts, indices of their own, planes that tell them apart."""
+"""Multi-part recovery choices, their policy indices and their input planes."""
 
 from collections import Counter
 from functools import cache
@@ -22,8 +22,8 @@ from ringrift.engine.moves import RECOVER_LINE, RECOVER_STRIKE, RECOVER_WINDOW, 
 from ringrift.engine.state import OPTION, PART, Row, Tables, tables_for
 
 
-def completions(t: Tables, s: Row) -> dict[tuple[int, ...], int]:
-    """Every sequence of action indices from a state to a whole move, with that move."""
+def enumerate_completions(t: Tables, s: Row) -> dict[tuple[int, ...], int]:
+    """Map each sequence of policy indices that completes a move to that move."""
     found: dict[tuple[int, ...], int] = {}
     waiting: list[tuple[tuple[int, ...], Row]] = [((), s)]
     while waiting:
@@ -44,8 +44,8 @@ def completions(t: Tables, s: Row) -> dict[tuple[int, ...], int]:
 
 
 @cache
-def recorded() -> list[tuple[Tables, Row, list[int]]]:
-    """Every third position of recorded games that begin amid recoveries, with its legal moves."""
+def recovery_positions() -> list[tuple[Tables, Row, list[int]]]:
+    """Return every third position of the recorded recovery games, with its legal moves."""
     return [
         (t, s.copy(), list(legal.values()))
         for game in subset_games()
@@ -54,11 +54,11 @@ def recorded() -> list[tuple[Tables, Row, list[int]]]:
     ][::3]
 
 
-def test_distinct_moves_are_distinct_sequences_of_indices() -> None:
+def test_distinct_moves_have_distinct_index_sequences() -> None:
     kinds: Counter[int] = Counter()
     lengths: Counter[int] = Counter()
-    for t, s, legal in recorded():
-        found = completions(t, s)
+    for t, s, legal in recovery_positions():
+        found = enumerate_completions(t, s)
         assert sorted(found.values()) == sorted(legal)
         kinds.update(move_kind(move) for move in legal)
         lengths.update(len(path) for path in found)
@@ -67,16 +67,16 @@ def test_distinct_moves_are_distinct_sequences_of_indices() -> None:
 
 
 @pytest.mark.parametrize("name", ["square8_2p", "hex8_3p", "hexagonal_2p"])
-def test_in_random_play_every_position_has_indices_of_its_own(name: str) -> None:
+def test_policy_indices_are_unique_in_random_play(name: str) -> None:
     t = tables_for(Config.parse(name))
     for number, (s, legal) in enumerate(random_game(t, 5)):
         if number % 7 == 0 and legal:
-            assert sorted(completions(t, s).values()) == sorted(legal)
+            assert sorted(enumerate_completions(t, s).values()) == sorted(legal)
 
 
-def test_a_move_is_reached_by_its_parts() -> None:
+def test_playing_a_move_in_parts_matches_playing_it_whole() -> None:
     lengths: Counter[int] = Counter()
-    for t, s, legal in recorded():
+    for t, s, legal in recovery_positions():
         scratch = get_scratch(t)
         for move in legal:
             whole, parts, position = s.copy(), 0, s.copy()
@@ -93,9 +93,9 @@ def test_a_move_is_reached_by_its_parts() -> None:
     assert lengths.keys() == {1, 2, 3}
 
 
-def test_settling_completes_what_leaves_no_choice() -> None:
+def test_settle_completes_forced_recovery_parts() -> None:
     forced_parts = 0
-    for t, s, legal in recorded():
+    for t, s, legal in recovery_positions():
         scratch, out = get_scratch(t), np.zeros(t.max_moves, dtype=np.int64)
         log = np.zeros(256, dtype=np.int64)
         for choice in get_choices(t, s):
@@ -109,9 +109,9 @@ def test_settling_completes_what_leaves_no_choice() -> None:
     assert forced_parts > 0
 
 
-def test_planes_tell_positions_with_other_choices_apart() -> None:
-    """By their bytes; the indices of the choices are what search sees of them."""
-    shown: dict[tuple[str, bytes], frozenset[int]] = {}
+def test_positions_with_different_choices_have_different_planes() -> None:
+    """Compare choices by policy index, which is how search identifies them."""
+    seen: dict[tuple[str, bytes], frozenset[int]] = {}
     positions = 0
     for config in CONFIGS:
         if config.board not in ("square8", "hex8"):
@@ -120,34 +120,36 @@ def test_planes_tell_positions_with_other_choices_apart() -> None:
         for seed in range(6):
             for s, legal in random_game(t, seed):
                 if legal:
-                    _show(config.name, t, s, shown)
+                    _assert_planes_determine_choices(config.name, t, s, seen)
                     positions += 1
-    for t, s, _ in recorded():
-        for position in (s, *_partial(t, s)):
-            _show(f"{t.cells} {t.players} {t.rings}", t, position, shown)
+    for t, s, _ in recovery_positions():
+        for position in (s, *_partial_recoveries(t, s)):
+            _assert_planes_determine_choices(f"{t.cells} {t.players} {t.rings}", t, position, seen)
     assert positions > 5_000
 
 
-def _partial(t: Tables, s: Row) -> list[Row]:
-    """The positions in the midst of a recovery from here."""
+def _partial_recoveries(t: Tables, s: Row) -> list[Row]:
+    """Return the positions reachable from `s` with a partially chosen recovery."""
     found: list[Row] = []
     for choice in get_choices(t, s):
         after = s.copy()
         if choose(t, after, choice, get_scratch(t)) == INCOMPLETE:
-            found += [after, *_partial(t, after)]
+            found += [after, *_partial_recoveries(t, after)]
     return found
 
 
-def _show(name: str, t: Tables, s: Row, shown: dict[tuple[str, bytes], frozenset[int]]) -> None:
+def _assert_planes_determine_choices(
+    name: str, t: Tables, s: Row, seen: dict[tuple[str, bytes], frozenset[int]]
+) -> None:
     planes = np.full((t.planes, t.height, t.width), np.nan, dtype=np.float32)
     write_planes(t, s, planes, get_scratch(t))
     indices = frozenset(int(action_index(t, s, choice)) for choice in get_choices(t, s))
-    assert shown.setdefault((name, planes.tobytes()), indices) == indices
+    assert seen.setdefault((name, planes.tobytes()), indices) == indices
 
 
-def test_a_whole_move_may_be_given_where_no_part_is_chosen() -> None:
+def test_choose_accepts_complete_moves() -> None:
     windows = 0
-    for t, s, legal in recorded():
+    for t, s, legal in recovery_positions():
         scratch = get_scratch(t)
         for move in legal:
             one, other = s.copy(), s.copy()

@@ -1,4 +1,4 @@
-"""Symmetries commute with everything that positions go through, but for the exceptions named."""
+"""Symmetries commute with the rules and the encoding, apart from documented exceptions."""
 
 from collections import Counter
 from collections.abc import Iterator
@@ -28,16 +28,16 @@ from ringrift.engine.state import Row, Tables, tables_for
 SMALL = [config for config in CONFIGS if config.board in ("square8", "hex8")]
 
 
-def with_parts(t: Tables, s: Row) -> Iterator[Row]:
-    """The position, and those in the midst of its recoveries."""
+def with_partial_recoveries(t: Tables, s: Row) -> Iterator[Row]:
+    """Yield the position and each position with a recovery slide selected."""
     yield s
     for choice in get_choices(t, s):
         if move_kind(choice) == SLIDE:
-            yield from with_parts(t, apply_choice(t, s, choice))
+            yield from with_partial_recoveries(t, apply_choice(t, s, choice))
 
 
 @pytest.mark.parametrize("config", CONFIGS, ids=lambda c: c.name)
-def test_they_are_a_group(config: Config) -> None:
+def test_symmetries_form_a_group(config: Config) -> None:
     y = symmetries_for(config)
     count = 12 if config.board_spec.is_hex else 8
     assert y.cell.shape == (count, config.board_spec.cells)
@@ -49,17 +49,17 @@ def test_they_are_a_group(config: Config) -> None:
 
 
 @pytest.mark.parametrize("config", SMALL, ids=lambda c: c.name)
-def test_they_commute_in_random_play(config: Config) -> None:
+def test_symmetries_commute_with_random_moves(config: Config) -> None:
     t, y, seen = tables_for(config), symmetries_for(config), Counter[str]()
     for number, (s, legal) in enumerate(random_game(t, 3)):
         if legal and (number % 5 == 0 or any(move_kind(move) == REGION for move in legal)):
             assert_symmetries_commute(t, y, s, range(len(y.exact)), seen)
     assert seen["equal"] > 1_000
-    assert seen["another of equally long runs"] == 0
+    assert seen["axis tie-break"] == 0
 
 
 @pytest.mark.parametrize("board", ["square19", "hexagonal"])
-def test_they_commute_on_the_large_boards(board: str) -> None:
+def test_symmetries_commute_with_moves_on_large_boards(board: str) -> None:
     config = Config.parse(f"{board}_2p")
     t, y, seen = tables_for(config), symmetries_for(config), Counter[str]()
     for number, (s, legal) in enumerate(random_game(t, 8)):
@@ -69,7 +69,7 @@ def test_they_commute_on_the_large_boards(board: str) -> None:
     assert seen.keys() == {"equal"}
 
 
-def test_they_commute_with_recoveries_and_regions() -> None:
+def test_symmetries_commute_with_recoveries_and_regions() -> None:
     seen = Counter[str]()
     kinds = Counter[int]()
     for game in subset_games():
@@ -82,16 +82,16 @@ def test_they_commute_with_recoveries_and_regions() -> None:
                 if recovers and number % 3 == 0:
                     kinds.update(move_kind(move) for move in legal.values())
                     ks = range(number % 4, len(y.exact), 4)
-                    for position in with_parts(t, s):
+                    for position in with_partial_recoveries(t, s):
                         assert_symmetries_commute(t, y, position, ks, seen)
     assert all(kinds[kind] > 0 for kind in range(RECOVER_LINE, RECOVER_STRIKE + 1))
     assert seen["equal"] > 1_000
-    # Declared, counted, and rare.
-    assert seen["another of equally long runs"] < seen["equal"] / 50
+    # This documented asymmetry must stay rare.
+    assert seen["axis tie-break"] < seen["equal"] / 50
 
 
 @pytest.mark.parametrize("config", SMALL, ids=lambda c: c.name)
-def test_equal_positions_have_equal_hashes_and_others_do_not(config: Config) -> None:
+def test_hashes_are_equal_only_for_equal_positions(config: Config) -> None:
     t, texts, positions = tables_for(config), dict[int, str](), set[str]()
     for seed in range(3):
         for s, _ in random_game(t, seed):
@@ -101,7 +101,7 @@ def test_equal_positions_have_equal_hashes_and_others_do_not(config: Config) -> 
     assert len(texts) == len(positions) > 250
 
 
-def test_images_that_the_rules_treat_alike_share_one_hash() -> None:
+def test_canonical_hash_is_invariant_under_exact_symmetries() -> None:
     for config in SMALL:
         t, y = tables_for(config), symmetries_for(config)
         found: dict[int, str] = {}

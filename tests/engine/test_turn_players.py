@@ -1,4 +1,4 @@
-"""Strengths 2 and 3: they see their own turn to its end, keep their bounds, and are worth it."""
+"""Search correctness, budgets and playing strength of heuristic-2 and heuristic-3."""
 
 import os
 import subprocess
@@ -52,10 +52,10 @@ SUPPORT = Path(__file__).parent / "players_support.py"
 HEX8 = tables_for(Config.parse("hex8_2p"))
 
 
-def ends_of_turn(t: Tables, s: Row) -> list[Row]:
-    """Every different end of the turn that `s` is in, by listing everything."""
+def enumerate_turn_ends(t: Tables, s: Row) -> list[Row]:
+    """Return all distinct end-of-turn positions by exhaustive search."""
     scratch = new_scratch(t)
-    met, ends, left = {int(position_hash(t, s))}, [], [s]
+    visited, ends, left = {int(position_hash(t, s))}, [], [s]
     while left:
         here = left.pop()
         codes = scratch.moves[: list_choices(t, here, scratch.moves, scratch)].tolist()
@@ -63,16 +63,16 @@ def ends_of_turn(t: Tables, s: Row) -> list[Row]:
             child = here.copy()
             choose(t, child, code, scratch)
             h = int(position_hash(t, child))
-            if h in met:
+            if h in visited:
                 continue
-            met.add(h)
+            visited.add(h)
             over = child[TURN] != s[TURN] or child[PHASE] == GAME_OVER
             (ends if over else left).append(child)
     return ends
 
 
 @pytest.mark.parametrize("name", ["hex8_2p", "square8_3p"])
-def test_the_best_end_of_all_is_found(name: str) -> None:
+def test_turn_search_matches_exhaustive_search(name: str) -> None:
     t = tables_for(Config.parse(name))
     w, scratch, rng = new_turn_search(t, nodes=100_000), new_scratch(t), seed_rng(1)
     scores = np.zeros(t.players)
@@ -82,36 +82,38 @@ def test_the_best_end_of_all_is_found(name: str) -> None:
             if len(codes) < 2 or s[PHASE] == RING_PLACEMENT or s[TURN] % 3:
                 continue
             found, _ = search_turn(t, s, w, scratch, rng, NO_CUTOFF)
-            values = [evaluate(t, end, int(s[SEAT]), WEIGHTS, scores) for end in ends_of_turn(t, s)]
+            values = [
+                evaluate(t, end, int(s[SEAT]), WEIGHTS, scores) for end in enumerate_turn_ends(t, s)
+            ]
             assert found == 1
             assert w.end_values[0] == pytest.approx(max(values), abs=1e-5)
             compared += 1
     assert compared > 20
 
 
-def test_wins_that_take_several_steps_are_found() -> None:
+def test_multi_move_wins_are_found() -> None:
     player, won = TurnPlayer(HEX8), 0
     seats = [player, find_baseline("heuristic-1")(HEX8)]
     w, scratch = new_turn_search(HEX8), new_scratch(HEX8)
     for seed in range(8):
-        s, turn, steps, sure = random_opening(HEX8, seed, 4), 0, 0, False
+        s, turn, steps, win_found = random_opening(HEX8, seed, 4), 0, 0, False
         for _ in play_decisions(HEX8, s, seats, seed):
             if s[SEAT] != 0:
                 continue
             if s[TURN] != turn:
-                assert not sure  # a win that was seen is not missed
+                assert not win_found  # a win found on the previous turn must have been played
                 turn, steps = int(s[TURN]), 0
                 search_turn(HEX8, s, w, scratch, seed_rng(0), NO_CUTOFF)
-                sure = bool(w.end_values[0] >= WIN)
+                win_found = bool(w.end_values[0] >= WIN)
             steps += 1
-        if sure:
+        if win_found:
             assert s[WINNER] == 0
             won += steps > 1
     assert won >= 2
 
 
 @pytest.mark.parametrize("config", CONFIGS, ids=str)
-def test_choices_are_legal_everywhere_and_leave_the_position_alone(config: Config) -> None:
+def test_players_choose_legal_moves_without_modifying_inputs(config: Config) -> None:
     t = tables_for(config)
     scratch = new_scratch(t)
     for player in (TurnPlayer(t), ReplyPlayer(t, ends=2)):
@@ -131,7 +133,7 @@ def test_choices_are_legal_everywhere_and_leave_the_position_alone(config: Confi
 
 
 @pytest.mark.parametrize("nodes", [1, 2, 50])
-def test_budgets_are_kept(nodes: int) -> None:
+def test_node_budget_is_respected(nodes: int) -> None:
     w, plenty = new_turn_search(HEX8, kept=4, nodes=nodes), new_turn_search(HEX8, kept=4)
     scratch, rng = new_scratch(HEX8), seed_rng(1)
     more = 0
@@ -145,29 +147,27 @@ def test_budgets_are_kept(nodes: int) -> None:
     assert more > 5
 
 
-def test_a_walk_stops_at_an_end_that_is_good_enough() -> None:
+def test_turn_search_stops_at_the_cutoff() -> None:
     w, scratch, s = new_turn_search(HEX8), new_scratch(HEX8), random_opening(HEX8, 1, 6)
     _, all_nodes = search_turn(HEX8, s, w, scratch, seed_rng(1), NO_CUTOFF)
     assert search_turn(HEX8, s, w, scratch, seed_rng(1), -WIN)[1] < all_nodes
 
 
 @pytest.mark.parametrize("name", ["heuristic-2", "heuristic-3"])
-def test_the_same_seed_plays_the_same_game(name: str) -> None:
+def test_same_seed_produces_the_same_game(name: str) -> None:
     t = tables_for(Config.parse("hex8_3p"))
 
-    def played(seed: int) -> list[int]:
+    def play_moves(seed: int) -> list[int]:
         seats = [find_baseline(name)(t)] * t.players
         return [move for _, move in islice(play_decisions(t, new_state(t), seats, seed), 5)]
 
-    assert played(4) == played(4)
-    assert played(4) != played(5)
+    assert play_moves(4) == play_moves(4)
+    assert play_moves(4) != play_moves(5)
 
 
 @pytest.mark.parametrize("kind", [TurnPlayer, ReplyPlayer])
 @pytest.mark.parametrize("lead", [0, 1])
-def test_sides_are_swapped_when_the_opponents_is_better(
-    kind: type[TurnPlayer | ReplyPlayer], lead: int
-) -> None:
+def test_player_swaps_sides_when_behind(kind: type[TurnPlayer | ReplyPlayer], lead: int) -> None:
     s, scratch = new_state(HEX8, swap=True), new_scratch(HEX8)
     seats = [find_baseline("random-1")(HEX8)] * 2
     for _ in play_decisions(HEX8, s, seats, 1):
@@ -193,14 +193,14 @@ def test_sides_are_swapped_when_the_opponents_is_better(
         ("hex8_3p", "heuristic-2", "random-1", 3, 0.6),
     ],
 )
-def test_each_strength_beats_the_one_below(
+def test_stronger_baseline_beats_weaker_baseline(
     name: str, player: str, opponent: str, openings: int, rate: float
 ) -> None:
     assert measure_win_rate(name, player, opponent, openings) >= rate
 
 
-def test_plain_python_chooses_as_machine_code_does() -> None:
-    # Hashes and random bits wrap around, of which scalars of numpy warn.
+def test_compiled_turn_search_matches_interpreted_search() -> None:
+    # Hashing and the RNG overflow intentionally, which triggers NumPy warnings.
     done = subprocess.run(
         [sys.executable, "-W", "ignore::RuntimeWarning", str(SUPPORT)],
         env=os.environ | {"NUMBA_DISABLE_JIT": "1"},

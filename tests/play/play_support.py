@@ -1,4 +1,4 @@
-"""Sessions for the tests of playing, and the recorded games that the engine's tests carry."""
+"""Session factories and simulated input for the terminal play tests."""
 
 import gzip
 import json
@@ -25,7 +25,7 @@ def new_session(config: str, *seats: str, seed: int = 1, swap: bool = False) -> 
 
 
 def replay_with_humans(game: dict[str, Any], steps: int) -> Session:
-    """A recorded game after so many steps, all seats taken by people."""
+    """Return a session after `steps` moves of a recorded game, with a human in every seat."""
     rules = game["rules"]
     start = Start(game["init"], game["start"], rules["ringsPerPlayer"], rules["lpsRounds"])
     moves = tuple(step["m"] for step in game["steps"][:steps])
@@ -33,13 +33,13 @@ def replay_with_humans(game: dict[str, Any], steps: int) -> Session:
 
 
 def advance_to_human(session: Session) -> None:
-    """Play on until a person is asked or the game is over."""
+    """Play forced and computer moves until a human must act or the game ends."""
     while session.waiting_for in ("forced", "computer"):
         session.step()
 
 
 def move_cursor(view: View, cell: str) -> None:
-    """Bring the cursor to a cell by arrow keys."""
+    """Move the cursor to a cell with the arrow keys."""
     places = Position.read(view.session.game.state).coordinates
     x, y = places[cell]
     for _ in range(200):
@@ -64,7 +64,7 @@ def play_by_text(view: View, text: str) -> None:
 
 
 def play_by_cursor(view: View, text: str) -> None:
-    """Pick the cells of a choice on the board, then find what remains on the list."""
+    """Select a move's cells on the board, then choose any remaining options from the list."""
     steps = len(view.session.played)
     for cells in selection_steps(text)[len(view.picked) :]:
         move_cursor(view, min(cells))

@@ -1,4 +1,4 @@
-"""Every legal choice can be reached by number, by text and by cursor; undo is exact."""
+"""Selecting moves by number, text and cursor, and undoing them."""
 
 import random
 
@@ -18,39 +18,39 @@ from play_support import (
 from ringrift.engine.terminal.screen import View
 from ringrift.engine.terminal.session import Session, abbreviate_move, build_prompt, match_moves
 
-WAYS = (play_by_number, play_by_text, play_by_cursor)
-MOST_TRIED = 10
+INPUT_METHODS = (play_by_number, play_by_text, play_by_cursor)
+MAX_MOVES_TRIED = 10
 
 
-def try_all(session: Session, most: int) -> None:
-    """Make choices in every way, and take each back to the very same row."""
+def check_input_methods(session: Session, limit: int) -> None:
+    """Play a sample of moves with each input method and check that undo restores the position."""
     legal, before = session.legal, session.game.row.tobytes()
-    for text in random.Random(1).sample(legal, min(most, len(legal))):
-        for way in WAYS:
-            way(View(session), text)
-            assert session.played[-1].text == text, (way, text)
+    for text in random.Random(1).sample(legal, min(limit, len(legal))):
+        for method in INPUT_METHODS:
+            method(View(session), text)
+            assert session.played[-1].text == text, (method, text)
             session.run_command("u")
             assert session.game.row.tobytes() == before
             assert session.legal == legal
 
 
-def test_every_kind_of_choice_in_every_way() -> None:
-    """In recorded games, the shortest first, at the first step of each kind."""
-    had: set[str] = set()
+def test_every_move_kind_works_with_every_input_method() -> None:
+    """Use the first occurrence of each move kind, starting with the shortest recorded games."""
+    covered: set[str] = set()
     for game in sorted(load_recorded_games(), key=lambda game: (game["n_steps"], game["id"])):
         for number, step in enumerate(game["steps"]):
             kind = " ".join(step["m"].split(" ")[: 1 + step["m"].startswith(("rec", "elim"))])
-            if step["n"] > 1 and kind not in had:
-                had.add(kind)
-                try_all(replay_with_humans(game, number), MOST_TRIED)
-    assert had >= {"recovery_slide line", "recovery_slide fallback", "choose_line_option"}
-    assert had >= {"forced_elimination", "choose_territory_option", "process_line"}
-    assert had >= {"overtaking_capture", "continue_capture_segment", "skip_capture"}
+            if step["n"] > 1 and kind not in covered:
+                covered.add(kind)
+                check_input_methods(replay_with_humans(game, number), MAX_MOVES_TRIED)
+    assert covered >= {"recovery_slide line", "recovery_slide fallback", "choose_line_option"}
+    assert covered >= {"forced_elimination", "choose_territory_option", "process_line"}
+    assert covered >= {"overtaking_capture", "continue_capture_segment", "skip_capture"}
 
 
 @pytest.mark.parametrize("config", BOARDS)
-def test_a_game_on_every_board(config: str) -> None:
-    """One person in turns by number, text and cursor against random players."""
+def test_play_and_undo_on_every_board(config: str) -> None:
+    """A human cycles through the input methods against random players."""
     session = new_session(config, "human", *["random"] * (int(config[-2]) - 1))
     view, rng = View(session), random.Random(5)
     rows: list[bytes] = []
@@ -60,16 +60,16 @@ def test_a_game_on_every_board(config: str) -> None:
         if session.waiting_for == "over":
             break
         rows.append(session.game.row.tobytes())
-        WAYS[decision % 3](view, rng.choice(session.legal))
+        INPUT_METHODS[decision % 3](view, rng.choice(session.legal))
         view.render(80, 24)
     for row in reversed(rows):
         view.handle_key("u")
         assert session.game.row.tobytes() == row
-    assert session.run_command("u") == ["there is no decision to take back"]
+    assert session.run_command("u") == ["Nothing to undo"]
     assert session.game.row.tobytes() == new_session(config, *session.seats).game.row.tobytes()
 
 
-def test_parts_of_a_text_mean_it() -> None:
+def test_partial_text_matches_moves() -> None:
     legal = ["place_ring 1,1 1", "place_ring 1,1 2", "place_ring 1,10 1", "skip_placement"]
     assert match_moves(legal, "skip") == ["skip_placement"]
     assert match_moves(legal, "1,1") == legal[:2]
@@ -85,17 +85,17 @@ def test_parts_of_a_text_mean_it() -> None:
     )
 
 
-def test_an_unclear_line_narrows_and_a_number_decides() -> None:
+def test_ambiguous_input_narrows_the_numbered_list() -> None:
     session = new_session("square8_2p", "human", "human")
-    assert session.run_command("3,4")[:2] == ["3 choices are meant:", "   1 place_ring 3,4 1"]
-    assert session.run_command("7") == ["there are 3 choices, from 1 on"]
+    assert session.run_command("3,4")[:2] == ["3 moves match:", "   1 place_ring 3,4 1"]
+    assert session.run_command("7") == ["Enter a number from 1 to 3"]
     assert session.run_command("2") == []
     assert session.played[-1].text == "place_ring 3,4 2"
-    assert session.run_command("place") == ["no choice is 'place'; ? helps"]
-    assert session.run_command("9" * 5000)[0].startswith("no choice is '999")
+    assert session.run_command("place") == ["No legal move matches 'place'. Type ? for help."]
+    assert session.run_command("9" * 5000)[0].startswith("No legal move matches '999")
 
 
-def test_another_stack_can_be_picked_instead() -> None:
+def test_selected_stack_can_be_changed() -> None:
     session = new_session("square8_2p", "human", "human")
     for line in ("0,0 1", "0,0 0,1", "7,7 1", "7,7 7,6", "5,0 1", "5,0 5,1", "skip", "7,6 7,5"):
         advance_to_human(session)
@@ -111,7 +111,7 @@ def test_another_stack_can_be_picked_instead() -> None:
     view = View(session)
     move_cursor(view, "5,1")
     view.handle_key("enter")
-    assert view.message == "5,1 cannot be picked here"
+    assert view.message == "Cannot select 5,1"
 
 
 @pytest.mark.parametrize(
@@ -129,10 +129,10 @@ def test_another_stack_can_be_picked_instead() -> None:
         ("capture", "-", [], "Capture, or stop here"),
     ],
 )
-def test_what_is_asked(phase: str, pending: str, texts: list[str], words: str) -> None:
-    assert build_prompt(phase, pending, texts) == words
+def test_prompt_matches_the_phase(phase: str, pending: str, texts: list[str], prompt: str) -> None:
+    assert build_prompt(phase, pending, texts) == prompt
 
 
-def test_long_choices_are_shown_in_brief() -> None:
+def test_long_moves_are_abbreviated() -> None:
     assert abbreviate_move("choose_territory_option 0,0;0,1;1,0") == "territory 0,0..1,0 (3 cells)"
     assert abbreviate_move("no_line_action") == "no line"

@@ -1,4 +1,4 @@
-"""Text that people hand over is read as they meant it, however it was saved or typed."""
+"""Decoding and normalization of user-supplied text."""
 
 import gzip
 import io
@@ -18,7 +18,7 @@ SAVED = '{"a": "ü"}\n{"b": 2}\n'
 RECORDS = [{"a": "ü"}, {"b": 2}]
 
 
-def records(path: Path) -> list[object]:
+def read_records(path: Path) -> list[object]:
     with open_text(path) as text:
         return [json.loads(line) for _, line in json_lines(text)]
 
@@ -41,27 +41,27 @@ def records(path: Path) -> list[object]:
         "\n".join(json.dumps(each, indent=2) for each in RECORDS).encode(),
     ],
 )
-def test_every_ordinary_way_to_save_records_is_read(tmp_path: Path, content: bytes) -> None:
+def test_common_encodings_and_layouts_are_accepted(tmp_path: Path, content: bytes) -> None:
     path = tmp_path / "saved"
     path.write_bytes(content)
-    assert records(path) == RECORDS
+    assert read_records(path) == RECORDS
 
 
-def test_lines_keep_their_numbers_and_none_but_a_title_is_left_out() -> None:
+def test_json_lines_preserves_line_numbers_and_skips_only_a_title() -> None:
     assert list(json_lines(["Title\n", "\n", "{}\n"])) == [(3, "{}")]
     assert list(json_lines(["no record\n", "nor this\n"])) == [(1, "no record"), (2, "nor this")]
     assert list(json_lines(['"cut": 1}\n', "{}\n"])) == [(1, '"cut": 1}'), (2, "{}")]
     assert list(json_lines(["{\n", '"a": 1\n'])) == [(1, '{ "a": 1')]
 
 
-def test_letters_of_another_encoding_harm_only_what_has_them(tmp_path: Path) -> None:
+def test_undecodable_bytes_do_not_affect_other_lines(tmp_path: Path) -> None:
     path = tmp_path / "saved"
     path.write_bytes("# Büro\nport = 1\n".encode("latin-1"))
     with open_text(path) as text:
         assert text.read().endswith("ro\nport = 1\n")
 
 
-def test_what_other_keyboards_and_word_processors_write_is_plain() -> None:
+def test_typographic_and_full_width_input_is_normalized() -> None:
     assert normalize_input("\ufeffplace ３，４ −1 “a”") == 'place 3,4 -1 "a"'
     assert list(read_input_lines(io.BufferedReader(io.BytesIO("b\r\n1".encode("utf-16"))))) == [  # type: ignore[arg-type]
         "b\n",

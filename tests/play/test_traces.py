@@ -1,4 +1,4 @@
-"""What is saved is a recorded game; what is loaded is one, or is refused in a sentence."""
+"""Saving and loading games, and rejecting invalid files."""
 
 import gzip
 import json
@@ -22,46 +22,46 @@ from ringrift.engine.terminal.trace import load
 from ringrift.engine.verify import verify_file
 
 
-def loaded(path: Path) -> Session:
+def load_session(path: Path) -> Session:
     trace = load(path)
     assert trace.seats is not None and trace.seed is not None
     return Session(trace.start, trace.moves, tuple(trace.seats.split(",")), trace.seed)
 
 
-def differences(path: Path) -> int:
+def count_differences(path: Path) -> int:
     return verify_file(path, lambda _: None).differences
 
 
 @pytest.mark.parametrize("config", ["square8_2p", "square19_3p", "hex8_4p", "hexagonal_2p"])
-def test_a_finished_game_there_and_back(config: str, tmp_path: Path) -> None:
+def test_finished_game_round_trips(config: str, tmp_path: Path) -> None:
     path = tmp_path / "game.jsonl"
     session = new_session(config, *["random"] * int(config[-2]), seed=4)
     advance_to_human(session)
     assert " won by " in session.result_text
-    assert session.run_command(f"s {path}") == [f"saved to {path}"]
-    assert differences(path) == 0
-    again = loaded(path)
+    assert session.run_command(f"s {path}") == [f"Saved to {path}"]
+    assert count_differences(path) == 0
+    again = load_session(path)
     assert again.played == session.played
     assert (again.result_text, again.is_saved) == (session.result_text, True)
     assert rows_equal(again.game, session.game)
 
 
-def test_an_unfinished_game_goes_on_as_it_would_have(tmp_path: Path) -> None:
+def test_loaded_game_resumes_deterministically(tmp_path: Path) -> None:
     path = tmp_path / "game.jsonl"
     session = new_session("square8_2p", "human", "heuristic", seed=9, swap=True)
     for line in ("3,4 2", "3,4 3,6", "0,0 1", "0,0 0,1"):
         advance_to_human(session)
         session.run_command(line)
     session.run_command(f"s {path}")
-    assert differences(path) == 0
-    again = loaded(path)
+    assert count_differences(path) == 0
+    again = load_session(path)
     assert rows_equal(again.game, session.game)
     advance_to_human(again)
     advance_to_human(session)
     assert again.played == session.played
 
 
-def test_a_resignation_is_kept(tmp_path: Path) -> None:
+def test_resignation_is_saved_and_can_be_undone(tmp_path: Path) -> None:
     path = tmp_path / "game.jsonl"
     session = new_session("hex8_2p", "human", "human")
     session.run_command("0,0 1")
@@ -69,12 +69,12 @@ def test_a_resignation_is_kept(tmp_path: Path) -> None:
     assert (session.waiting_for, session.legal) == ("over", [])
     session.run_command(f"s {path}")
     assert json.loads(path.read_text())["resigned"] == 1
-    assert differences(path) == 0
-    assert session.run_command("u") == ["the resignation is taken back"]
+    assert count_differences(path) == 0
+    assert session.run_command("u") == ["Resignation undone"]
     assert session.waiting_for == "person"
 
 
-def test_the_pie_rule_changes_places() -> None:
+def test_pie_rule_swaps_players() -> None:
     session = new_session("hex8_2p", "human", "random", swap=True)
     for line in ("0,0 1", "0,0 2,0"):
         advance_to_human(session)
@@ -87,38 +87,38 @@ def test_the_pie_rule_changes_places() -> None:
     assert session.players == ("random", "human")
 
 
-def test_a_corpus_verified_by_the_engine_can_be_played_on() -> None:
+def test_corpus_game_loads_into_a_session() -> None:
     game = load_recorded_games()[0]
     assert replay_with_humans(game, game["n_steps"]).result_text.startswith("Seat")
 
 
-def test_a_foreign_file_is_not_written_over(tmp_path: Path) -> None:
+def test_save_does_not_overwrite_unrelated_files(tmp_path: Path) -> None:
     session, mine, theirs = new_session("hex8_2p", "human", "human"), tmp_path / "a", tmp_path / "b"
     theirs.write_text("a diary")
     session.run_command("0,0 1")
-    assert "is there already" in session.run_command(f"s {theirs}")[0]
+    assert "already exists" in session.run_command(f"s {theirs}")[0]
     assert theirs.read_text() == "a diary"
     for _ in range(2):
-        assert session.run_command(f"s {mine}") == [f"saved to {mine}"]
-    assert "not saved" in session.run_command(f"s {tmp_path}/none/x")[0]
-    assert "not saved" in session.run_command("s ~nobody-of-that-name/x")[0]
-    assert "not saved" in session.run_command("s a\0b")[0]
-    assert session.run_command("s") == ["s needs the name of a file"]
+        assert session.run_command(f"s {mine}") == [f"Saved to {mine}"]
+    assert "Cannot save" in session.run_command(f"s {tmp_path}/none/x")[0]
+    assert "Cannot save" in session.run_command("s ~nobody-of-that-name/x")[0]
+    assert "Cannot save" in session.run_command("s a\0b")[0]
+    assert session.run_command("s") == ["Usage: s FILE"]
     assert sorted(each.name for each in tmp_path.iterdir()) == ["a", "b"]
 
 
-def test_leaving_offers_to_save(tmp_path: Path) -> None:
+def test_quit_offers_to_save(tmp_path: Path) -> None:
     session = new_session("hex8_2p", "human", "human")
     session.run_command("0,0 1")
     assert "Save first?" in session.run_command("q")[0]
-    assert "not saved" in session.run_command(f"{tmp_path}/none/x")[0]
+    assert "Cannot save" in session.run_command(f"{tmp_path}/none/x")[0]
     assert not session.left
     session.run_command("q")
-    assert session.run_command(f"{tmp_path}/x") == [f"saved to {tmp_path}/x"]
+    assert session.run_command(f"{tmp_path}/x") == [f"Saved to {tmp_path}/x"]
     assert session.left
 
 
-def hostile() -> dict[str, bytes]:
+def invalid_files() -> dict[str, bytes]:
     game = min(load_recorded_games(), key=lambda game: game["n_steps"])
     line = json.dumps(game)
     return {
@@ -142,22 +142,22 @@ def hostile() -> dict[str, bytes]:
     }
 
 
-@pytest.mark.parametrize("what", hostile())
-def test_a_hostile_file_is_one_sentence(
-    what: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+@pytest.mark.parametrize("case", invalid_files())
+def test_invalid_file_prints_a_one_line_error(
+    case: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     path = tmp_path / "game.jsonl"
-    path.write_bytes(hostile()[what])
+    path.write_bytes(invalid_files()[case])
     with pytest.raises(EngineError):
         load(path)
-    refused(capsys, load=path)
+    assert_usage_error(capsys, load=path)
 
 
-def refused(capsys: pytest.CaptureFixture[str], **options: object) -> None:
+def assert_usage_error(capsys: pytest.CaptureFixture[str], **options: object) -> None:
     with pytest.raises(SystemExit) as stopped:
         play(**options)  # type: ignore[arg-type]
-    said = capsys.readouterr()
-    assert (stopped.value.code, said.out, said.err.count("\n")) == (2, "", 1), said.err
+    output = capsys.readouterr()
+    assert (stopped.value.code, output.out, output.err.count("\n")) == (2, "", 1), output.err
 
 
 @pytest.mark.parametrize(
@@ -175,13 +175,13 @@ def refused(capsys: pytest.CaptureFixture[str], **options: object) -> None:
         {"load": Path("x"), "config": "hex8_2p"},
     ],
 )
-def test_bad_options_are_one_sentence(
+def test_invalid_options_print_a_one_line_error(
     options: dict[str, object], capsys: pytest.CaptureFixture[str]
 ) -> None:
-    refused(capsys, **options)
+    assert_usage_error(capsys, **options)
 
 
-def test_the_engine_verifies_and_play_prints_moves(
+def test_saved_game_can_be_verified_and_printed(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     path = tmp_path / "game.jsonl"

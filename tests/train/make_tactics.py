@@ -1,16 +1,14 @@
-"""Choose the tactical positions that the test suite carries: data/tactics.json.
+"""Generate the tactical test positions in data/tactics.json.
 
     python tests/train/make_tactics.py
 
-They come from games of the heuristic against itself, by seed, at most one of a kind a game. How
-hard they are is decided by the rules and the budget alone, never by what a search makes of them:
+Positions come from seeded heuristic self-play, with at most one of each kind per game. Selection
+depends only on the rules and the budget, never on how the search performs:
 
-"turn", 256 simulations, 8-64 choices: no choice wins at once, at most a third win within the turn,
-and a walk that tries everything evenly meets a win behind a right choice in the simulations that
-the first round of sequential halving gives it.
-
-"reply", 512 simulations, 3-16 choices a node: nothing wins within the turn, at most a third is
-right, and the own turn and the reply together hold at most 128 positions, a quarter of the budget.
+- "turn" (256 simulations, 8 to 64 choices): no choice wins immediately and at most a third win
+  within the turn. Uniform exploration finds a win within the first round of sequential halving.
+- "reply" (512 simulations, 3 to 16 choices per node): no choice wins within the turn and at most a
+  third are correct. The turn and reply contain at most 128 positions, a quarter of the budget.
 """
 
 from contextlib import suppress
@@ -26,19 +24,19 @@ from ringrift.engine.notation import format_move, format_state
 from ringrift.engine.rng import seed_rng
 from ringrift.engine.state import PART, SEAT, TURN, WINNER, Row, Tables, new_state, tables_for
 
-WANTED = (
+CASE_COUNTS = (
     ("turn", "hex8_2p", 15),
     ("turn", "square8_2p", 10),
     ("reply", "hex8_2p", 15),
     ("reply", "square8_2p", 10),
 )
 GAMES = 3000
-MOST_NODES = {"turn": 3_000, "reply": 20_000}
-MOST_POSITIONS = 128
+MAX_NODES = {"turn": 3_000, "reply": 20_000}
+MAX_POSITIONS = 128
 
 
-def decisions_of(tables: Tables, seed: int) -> list[Row]:
-    """The decisions of a game between two heuristic players, the last first."""
+def play_heuristic_game(tables: Tables, seed: int) -> list[Row]:
+    """Return the decisions of a game between two heuristic players, in reverse order."""
     solver, scratch, rng = Solver(tables), new_scratch(tables), seed_rng(seed)
     state, found = new_state(tables), list[Row]()
     while moves := solver.choices(state):
@@ -49,11 +47,13 @@ def decisions_of(tables: Tables, seed: int) -> list[Row]:
     return found[::-1]
 
 
-def looks(solver: Solver, state: Row, seat: int, turn: int, budget: int) -> int | None:
-    """Simulations after which an even walk must have met a win of `seat` in its turn.
+def simulations_to_find_win(
+    solver: Solver, state: Row, seat: int, turn: int, budget: int
+) -> int | None:
+    """Return the most simulations that uniform exploration needs to find a win this turn.
 
-    None when there is none, or it takes more than `budget`. One simulation looks at the position
-    itself; a walk below visits every choice n times before any n + 1 times.
+    Return None if there is no win within `budget`. The first simulation evaluates the position
+    itself, and later ones visit its choices round-robin.
     """
     if state[WINNER] >= 0:
         return 1 if state[WINNER] == seat else None
@@ -64,33 +64,35 @@ def looks(solver: Solver, state: Row, seat: int, turn: int, budget: int) -> int 
     if wins:
         needed = len(after) - wins + 2
     else:
-        deeper = [looks(solver, a, seat, turn, budget // len(after)) for a in after]
+        deeper = [
+            simulations_to_find_win(solver, a, seat, turn, budget // len(after)) for a in after
+        ]
         fewest = min((n for n in deeper if n is not None), default=budget)
         needed = len(after) * (fewest - 1) + 2
     return needed if needed <= budget else None
 
 
-def right_within_turn(tables: Tables, state: Row) -> list[bool] | None:
-    """Which choices win, if the position is a case of kind "turn"."""
-    solver = Solver(tables, MOST_NODES["turn"])
+def solve_turn_case(tables: Tables, state: Row) -> list[bool] | None:
+    """Return which choices win, or None if the position is not a valid "turn" case."""
+    solver = Solver(tables, MAX_NODES["turn"])
     after = solver.successors(state)
     if not 8 <= len(after) <= 64 or solver.wins_at_once(state):
         return None
     first_round = 256 // ((len(after) - 1).bit_length() * len(after))
     seat, turn = int(state[SEAT]), int(state[TURN])
-    if all(looks(solver, a, seat, turn, first_round) is None for a in after):
+    if all(simulations_to_find_win(solver, a, seat, turn, first_round) is None for a in after):
         return None
     right = [value == 1 for value in solver.values(state, 1)]
     if 3 * sum(right) > len(right):
         return None
-    # A sure win later is no mistake, as far as it can be proven.
+    # A provable win on a later turn also counts as correct.
     with suppress(TooManyError):
         right = [value == 1 for value in solver.values(state, 3)]
     return right if 3 * sum(right) <= len(right) else None
 
 
 def is_small(solver: Solver, state: Row) -> bool:
-    """Whether this turn and the reply hold few positions, and no node many choices."""
+    """Return whether this turn and the reply are within the size and branching limits."""
     until, open_, seen = int(state[TURN]) + 2, [state], 0
     while open_:
         at = open_.pop()
@@ -98,15 +100,15 @@ def is_small(solver: Solver, state: Row) -> bool:
         if at[WINNER] >= 0 or at[TURN] >= until:
             continue
         after = solver.successors(at)
-        if len(after) > 16 or seen + len(open_) + len(after) > MOST_POSITIONS:
+        if len(after) > 16 or seen + len(open_) + len(after) > MAX_POSITIONS:
             return False
         open_ += after
     return True
 
 
-def right_after_reply(tables: Tables, state: Row) -> list[bool] | None:
-    """Which choices are right, if the position is a case of kind "reply"."""
-    solver = Solver(tables, MOST_NODES["reply"])
+def solve_reply_case(tables: Tables, state: Row) -> list[bool] | None:
+    """Return which choices are correct, or None if the position is not a valid "reply" case."""
+    solver = Solver(tables, MAX_NODES["reply"])
     if len(solver.choices(state)) < 3 or not is_small(solver, state):
         return None
     values = solver.values(state, 2)
@@ -118,19 +120,19 @@ def right_after_reply(tables: Tables, state: Row) -> list[bool] | None:
     return right if lasting else None
 
 
-JUDGES = {"turn": right_within_turn, "reply": right_after_reply}
+SOLVERS = {"turn": solve_turn_case, "reply": solve_reply_case}
 
 
 def find_cases(kind: str, config: str, wanted: int) -> list[Case]:
-    """The first `wanted` cases by seed; of a game, the one nearest to its end."""
+    """Return the first `wanted` cases in seed order, using the latest match in each game."""
     tables, cases = tables_for(Config.parse(config)), list[Case]()
     for game in range(GAMES):
-        for state in decisions_of(tables, game):
+        for state in play_heuristic_game(tables, game):
             choices = Solver(tables).choices(state)
             if state[PART] or any(move_kind(choice) >= SLIDE for choice in choices):
-                continue  # a part of a move has no text
+                continue  # partial recoveries have no notation
             try:
-                right = JUDGES[kind](tables, state)
+                right = SOLVERS[kind](tables, state)
             except TooManyError:
                 continue
             if right is not None:
@@ -145,4 +147,4 @@ def find_cases(kind: str, config: str, wanted: int) -> list[Case]:
 
 
 if __name__ == "__main__":
-    write_cases([case for wanted in WANTED for case in find_cases(*wanted)])
+    write_cases([case for wanted in CASE_COUNTS for case in find_cases(*wanted)])

@@ -1,4 +1,4 @@
-"""Evaluators without a network, and an independent search to compare the kernels with."""
+"""Fake evaluators and an independent reference implementation of the search."""
 
 import hashlib
 import math
@@ -17,7 +17,7 @@ from ringrift.train.search.search import Budget, Decision, Search
 
 
 def hash_uniform(seed: int, n: int) -> NDArray[np.float64]:
-    """n numbers in [0, 1) by integer hashing (splitmix64 finaliser)."""
+    """Return `n` pseudorandom numbers in [0, 1) from the splitmix64 finalizer."""
     with np.errstate(over="ignore"):
         z = np.uint64(seed) + np.arange(1, n + 1, dtype=np.uint64) * np.uint64(0x9E3779B97F4A7C15)
         z = (z ^ (z >> np.uint64(30))) * np.uint64(0xBF58476D1CE4E5B9)
@@ -27,14 +27,14 @@ def hash_uniform(seed: int, n: int) -> NDArray[np.float64]:
 
 
 class HashEvaluator:
-    """Opinions that depend on every bit of a position's planes, and on nothing else."""
+    """An evaluator whose outputs are a deterministic hash of the input planes."""
 
     def __init__(self, tables: Tables) -> None:
         self.tables = tables
 
     def evaluate(self, planes):
-        answers = [self.evaluate_one(p) for p in planes]
-        return np.stack([a[0] for a in answers]), np.stack([a[1] for a in answers])
+        outputs = [self.evaluate_one(p) for p in planes]
+        return np.stack([a[0] for a in outputs]), np.stack([a[1] for a in outputs])
 
     def evaluate_one(self, planes):
         digest = hashlib.blake2b(planes.tobytes(), digest_size=8).digest()
@@ -47,7 +47,7 @@ class HashEvaluator:
 
 
 class ConstantEvaluator:
-    """The same opinion of every position: no preference, the given values relative to the mover."""
+    """An evaluator that returns a uniform policy and fixed mover-relative values."""
 
     def __init__(self, tables: Tables, values) -> None:
         self.tables = tables
@@ -59,7 +59,7 @@ class ConstantEvaluator:
 
 
 def random_game_decisions(config: str, seed: int) -> tuple[Tables, list[Row]]:
-    """Every decision of a game played at random."""
+    """Return the tables and every decision of a random game."""
     tables = tables_for(Config.parse(config))
     referee, rng = Referee(tables), seed_rng(seed)
     state = new_state(tables)
@@ -88,7 +88,7 @@ def decisions_equal(a: Decision, b: Decision) -> bool:
 
 
 def random_position(config: str, seed: int, turns: int) -> tuple[Tables, Row]:
-    """A decision after `turns` random turns, or at most that many: never a finished game."""
+    """Return a decision after `turns` random turns, or fewer if the game would be over."""
     tables = tables_for(Config.parse(config))
     referee = Referee(tables)
     for shorter in range(turns, -1, -1):
@@ -110,7 +110,7 @@ class Node:
     visits: int = 0
 
     def proven(self) -> int | None:
-        """With two seats: who wins, as far as the ends reached so far tell."""
+        """Return the proven winner of a two-player position, or None."""
         if len(self.own) != 2:
             return None
         if self.seat < 0:
@@ -134,21 +134,21 @@ class Node:
 
 
 class ReferenceSearch:
-    """The search written from the paper once more, with objects and lists, for one game."""
+    """A simple single-game implementation of the search, written directly from the paper."""
 
     def __init__(self, tables: Tables, evaluator, c_scale: float) -> None:
         self.t, self.evaluator, self.c_scale = tables, evaluator, c_scale
         self.referee, self.scratch = Referee(tables), new_scratch(tables)
 
     def run(self, state: Row, simulations: int, considered: int, noise: list[float] | None = None):
-        root = self.grow(state.copy())
+        root = self.expand(state.copy())
         root.visits = 1
         self.noise = noise or [0.0] * len(root.moves)
         for wanted in considered_visits(min(considered, len(root.moves)), simulations):
             self.simulate(root, wanted)
-        return root, self.best(root), self.improved(root)
+        return root, self.best_edge(root), self.improved_policy(root)
 
-    def grow(self, state: Row) -> Node:
+    def expand(self, state: Row) -> Node:
         legal, _ = self.referee.apply_forced_moves(state)
         if len(legal) == 0:
             return Node(state, [], -1, own=utilities(self.t, state))
@@ -156,94 +156,94 @@ class ReferenceSearch:
         write_planes(self.t, state, planes, self.scratch)
         logits, values = self.evaluator.evaluate(planes[None])
         seat = int(state[SEAT])
-        own = self.absolute([float(v) for v in values[0]], seat)
+        own = self.to_absolute([float(v) for v in values[0]], seat)
         at = [float(logits[0][action_index(self.t, state, m)]) for m in legal]
         return Node(state, [int(m) for m in legal], seat, own, at)
 
-    def absolute(self, values: list[float], seat: int) -> list[float]:
-        """Values of each seat, from those relative to `seat`, the mover."""
+    def to_absolute(self, values: list[float], seat: int) -> list[float]:
+        """Convert values relative to the mover, `seat`, to absolute seat order."""
         n = len(values)
         return [values[(absolute - seat) % n] for absolute in range(n)]
 
-    def worth(self, node: Node, child: Node) -> float:
-        """What a child is worth to the mover of a node."""
+    def q_value(self, node: Node, child: Node) -> float:
+        """Return the child's mean value for the node's mover."""
         return child.mean(node.seat)
 
     def prior(self, node: Node) -> list[float]:
         return softmax(node.logits)
 
-    def verdict(self, node: Node, i: int) -> int:
-        """1 when choice i is proven to win for the mover, -1 to lose, else 0."""
+    def proof_sign(self, node: Node, i: int) -> int:
+        """Return 1 if choice `i` is a proven win for the mover, -1 if a proven loss, else 0."""
         winner = node.children[i].proven() if i in node.children else None
         return 0 if winner is None else 1 if winner == node.seat else -1
 
     def scores(self, node: Node) -> list[float]:
-        most = max((c.visits for c in node.children.values()), default=0)
+        max_visits = max((c.visits for c in node.children.values()), default=0)
         prior = self.prior(node)
         seen = sum(c.visits for c in node.children.values())
         mixed = node.own[node.seat]
         if node.children:
             mass = sum(prior[i] for i in node.children)
-            mean = sum(prior[i] * self.worth(node, c) for i, c in node.children.items()) / mass
+            mean = sum(prior[i] * self.q_value(node, c) for i, c in node.children.items()) / mass
             mixed = (mixed + seen * mean) / (1 + seen)
         q = [
-            self.worth(node, node.children[i]) if i in node.children else mixed
+            self.q_value(node, node.children[i]) if i in node.children else mixed
             for i in range(len(node.moves))
         ]
         return [
-            x + (50 + most) * self.c_scale * v + 1e6 * self.verdict(node, i)
+            x + (50 + max_visits) * self.c_scale * v + 1e6 * self.proof_sign(node, i)
             for i, (x, v) in enumerate(zip(node.logits, q, strict=True))
         ]
 
-    def improved(self, node: Node) -> list[float]:
+    def improved_policy(self, node: Node) -> list[float]:
         return softmax(self.scores(node))
 
     def visits(self, node: Node, i: int) -> int:
         return node.children[i].visits if i in node.children else 0
 
-    def best(self, root: Node) -> int:
+    def best_edge(self, root: Node) -> int:
         scores = self.scores(root)
         return max(
             range(len(root.moves)),
             key=lambda i: (
-                self.verdict(root, i),
+                self.proof_sign(root, i),
                 self.visits(root, i),
                 self.noise[i] + scores[i],
                 -i,
             ),
         )
 
-    def at_root(self, root: Node, wanted: int) -> int:
+    def select_root_edge(self, root: Node, wanted: int) -> int:
         scores = self.scores(root)
         won = root.proven() == root.seat
-        able = [i for i in range(len(root.moves)) if won or self.visits(root, i) == wanted]
-        return max(able, key=lambda i: (self.noise[i] + scores[i], -i))
+        eligible = [i for i in range(len(root.moves)) if won or self.visits(root, i) == wanted]
+        return max(eligible, key=lambda i: (self.noise[i] + scores[i], -i))
 
-    def below(self, node: Node) -> int:
-        policy = self.improved(node)
+    def select_edge(self, node: Node) -> int:
+        policy = self.improved_policy(node)
         seen = sum(c.visits for c in node.children.values())
         lag = [p - self.visits(node, i) / (1 + seen) for i, p in enumerate(policy)]
         return max(range(len(lag)), key=lambda i: (lag[i], -i))
 
     def simulate(self, root: Node, wanted: int) -> None:
-        path, edge = [root], self.at_root(root, wanted)
+        path, edge = [root], self.select_root_edge(root, wanted)
         while edge in path[-1].children:
             path.append(path[-1].children[edge])
             if path[-1].seat < 0 or path[-1].proven() is not None:
                 break
-            edge = self.below(path[-1])
+            edge = self.select_edge(path[-1])
         else:
             parent = path[-1]
             state = parent.state.copy()
             self.referee.play(state, parent.moves[edge])
-            parent.children[edge] = self.grow(state)
+            parent.children[edge] = self.expand(state)
             path.append(parent.children[edge])
         for node in path:
             node.visits += 1
 
 
 def utilities(tables: Tables, state: Row) -> list[float]:
-    """Of each seat at an end: 0.8 for the win, 0.2 for the seats left behind, ties halved."""
+    """Return terminal utilities: 0.8 for winning plus 0.2 times the share of seats outranked."""
     n = tables.players
     ranks = np.zeros(n, np.int64)
     ranking(tables, state, ranks)
@@ -252,18 +252,18 @@ def utilities(tables: Tables, state: Row) -> list[float]:
 
 
 class FlipsSigns(ReferenceSearch):
-    """A planted bug: taking it for granted that the other seat decides next."""
+    """A planted bug: assumes that seats alternate at every node."""
 
-    def worth(self, node: Node, child: Node) -> float:
+    def q_value(self, node: Node, child: Node) -> float:
         if child.seat < 0:
             return child.mean(node.seat)
         return 1.0 - child.mean(child.seat)
 
 
 class CountsSeatsBackwards(ReferenceSearch):
-    """A planted bug: the values after the mover's are taken to be of the seats before it."""
+    """A planted bug: reads mover-relative values in reverse turn order."""
 
-    def absolute(self, values: list[float], seat: int) -> list[float]:
+    def to_absolute(self, values: list[float], seat: int) -> list[float]:
         n = len(values)
         return [values[(seat - absolute) % n] for absolute in range(n)]
 

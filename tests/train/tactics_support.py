@@ -1,6 +1,6 @@
-"""An exhaustive solver for two seats, and the stored positions whose answers it proved.
+"""An exhaustive two-player solver and the tactical positions that it has solved.
 
-It knows the rules and nothing of search: plain recursion over every choice up to a turn number.
+The solver is plain minimax up to a turn limit and shares no code with the search.
 """
 
 from dataclasses import dataclass
@@ -17,26 +17,26 @@ FILE = Path(__file__).parent / "data" / "tactics.json"
 
 
 class TooManyError(Exception):
-    """The solver met more positions than it was allowed."""
+    """The solver exceeded its position limit."""
 
 
 class Solver:
-    """What every choice leads to by force, for whoever asks, until a given turn begins."""
+    """A memoized minimax solver that finds forced results before a given turn."""
 
     def __init__(self, tables: Tables, limit: int = 100_000) -> None:
         self.tables = tables
         self._limit = limit
         self._scratch = new_scratch(tables)
-        self._room = np.zeros(tables.max_moves, dtype=np.int64)
-        self._known: dict[tuple[bytes, int, int], int] = {}
+        self._buffer = np.zeros(tables.max_moves, dtype=np.int64)
+        self._cache: dict[tuple[bytes, int, int], int] = {}
 
     def choices(self, state: Row) -> list[int]:
-        """The choices of a position; none when the game is over."""
-        n = list_choices(self.tables, state, self._room, self._scratch)
-        return self._room[:n].tolist()
+        """Return the position's choices, or an empty list if the game is over."""
+        n = list_choices(self.tables, state, self._buffer, self._scratch)
+        return self._buffer[:n].tolist()
 
     def after(self, state: Row, choice: int) -> Row:
-        """The next decision, or the end, that `choice` leads to."""
+        """Apply `choice` and any forced moves, and return the resulting position."""
         state = state.copy()
         choose(self.tables, state, choice, self._scratch)
         while len(forced := self.choices(state)) == 1:
@@ -44,21 +44,22 @@ class Solver:
         return state
 
     def successors(self, state: Row) -> list[Row]:
-        """What each choice leads to, in their order."""
+        """Return the position after each choice, in choice order."""
         return [self.after(state, choice) for choice in self.choices(state)]
 
     def value(self, state: Row, seat: int, until: int) -> int:
-        """1: `seat` wins by force before turn `until` begins; -1: it loses by force; 0: neither.
+        """Return 1 for a forced win by `seat` before turn `until`, -1 for a forced loss, else 0.
 
-        Raises TooManyError beyond the limit.
+        Raises:
+            TooManyError: The position limit was exceeded.
         """
         if state[WINNER] >= 0:
             return 1 if state[WINNER] == seat else -1
         if state[TURN] >= until:
             return 0
         key = (state.tobytes(), seat, until)
-        if key not in self._known:
-            if len(self._known) >= self._limit:
+        if key not in self._cache:
+            if len(self._cache) >= self._limit:
                 raise TooManyError
             sign = 1 if state[SEAT] == seat else -1
             best = -1
@@ -66,28 +67,26 @@ class Solver:
                 best = max(best, sign * self.value(after, seat, until))
                 if best == 1:
                     break
-            self._known[key] = sign * best
-        return self._known[key]
+            self._cache[key] = sign * best
+        return self._cache[key]
 
     def values(self, state: Row, turns: int) -> list[int]:
-        """`value` of each choice for the seat that makes it, over this turn and what follows of
-        `turns` in all.
-        """
+        """Return each choice's value for the mover over `turns` turns, including this one."""
         seat, until = int(state[SEAT]), int(state[TURN]) + turns
         return [self.value(after, seat, until) for after in self.successors(state)]
 
     def wins_at_once(self, state: Row) -> bool:
-        """Whether a single choice wins."""
+        """Return whether any single choice wins the game."""
         return any(after[WINNER] == state[SEAT] for after in self.successors(state))
 
 
 @dataclass(frozen=True, slots=True)
 class Case:
-    """A position of a real game and the choices that are right in it.
+    """A position from a real game and its correct choices (`right`).
 
-    `kind` "turn": they win before the own turn ends, or by force within three turns as far as that
-    was proven. "reply": they win by force before the opponent's turn ends, or else are the only
-    ones that do not lose by then, nor within four turns.
+    For kind "turn", correct choices win this turn or provably force a win within three turns. For
+    kind "reply", they force a win by the end of the opponent's turn, or else are the only choices
+    that avoid a loss both by then and within four turns.
     """
 
     kind: str

@@ -1,4 +1,4 @@
-"""Weights and planes must mean the same: whoever changes the encoding must say so."""
+"""Guard against encoding changes that would silently invalidate existing models."""
 
 import hashlib
 
@@ -15,7 +15,7 @@ from ringrift.train.network.weights import ENCODING_VERSION
 PINNED = {2: "7688f7717a899ce898c0393bd23b58ad10ec1c136f0ab6b32cac0331ad6de815"}
 
 
-def digest_of_a_random_game(config: str) -> bytes:
+def hash_random_game(config: str) -> bytes:
     t = tables_for(Config.parse(config))
     scratch, rng, state = new_scratch(t), seed_rng(1), new_state(t)
     legal, log = np.zeros(t.max_moves, np.int64), np.zeros(256, np.int64)
@@ -32,7 +32,7 @@ def digest_of_a_random_game(config: str) -> bytes:
     return digest.digest()
 
 
-def test_a_change_of_planes_or_policy_indices_raises_the_encoding_version():
-    """If this fails, raise ENCODING_VERSION in train/network/weights.py and pin the new digest here."""
-    found = b"".join(digest_of_a_random_game(config) for config in ("hex8_2p", "square8_3p"))
+def test_encoding_matches_the_digest_pinned_for_its_version():
+    """If this fails, increment ENCODING_VERSION in network/weights.py and pin the new digest."""
+    found = b"".join(hash_random_game(config) for config in ("hex8_2p", "square8_3p"))
     assert hashlib.sha256(found).hexdigest() == PINNED[ENCODING_VERSION]

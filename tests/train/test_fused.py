@@ -1,4 +1,4 @@
-"""The fused network answers as the network that it was made of."""
+"""The fused CPU kernels match PyTorch."""
 
 import numpy as np
 import pytest
@@ -21,24 +21,24 @@ from ringrift.train.network.winograd import build_patches
 @pytest.mark.parametrize(
     "changes", [{}, {"squeeze": 0, "stem": 1, "channels": 20}, {"channels": 48}]
 )
-def test_it_answers_as_the_network(config, changes):
-    assert_same_answers(lively_network(Config.parse(config), **changes))
+def test_fused_outputs_match_pytorch(config, changes):
+    assert_outputs_match(lively_network(Config.parse(config), **changes))
 
 
 @pytest.mark.parametrize("size", [(4, 3, 8), (6, 2, 8), (8, 3, 16), (6, 4, 16), (8, 2, 16)])
-def test_it_does_with_the_tiles_of_every_processor(instead, size):
+def test_every_tile_shape_matches_pytorch(instead, size):
     instead(select_tile, lambda _channels: make_tile(*size))
-    assert_same_answers(lively_network(Config.parse("square8_2p"), channels=40))
+    assert_outputs_match(lively_network(Config.parse("square8_2p"), channels=40))
 
 
-def test_an_answer_does_not_depend_on_the_other_positions():
+def test_outputs_are_independent_of_other_batch_entries():
     network = lively_network()
-    fused, given = FusedNetwork(fold_batch_norm(network)), torch.as_tensor(planes(network, 9))
-    given[3] = torch.nan
-    together = fused(given).policy
+    fused, inputs = FusedNetwork(fold_batch_norm(network)), torch.as_tensor(planes(network, 9))
+    inputs[3] = torch.nan
+    together = fused(inputs).policy
     assert together[3].isnan().any()
-    for place in (0, 2, 7, 8):
-        assert torch.equal(fused(given[place][None]).policy[0], together[place])
+    for index in (0, 2, 7, 8):
+        assert torch.equal(fused(inputs[index][None]).policy[0], together[index])
 
 
 @pytest.mark.parametrize("board", BOARDS)
@@ -48,13 +48,13 @@ def test_patches_cover_every_cell_once(board):
     assert sorted(covered[covered < len(xy)]) == list(range(len(xy)))
 
 
-def assert_same_answers(network):
+def assert_outputs_match(network):
     fused = FusedNetwork(fold_batch_norm(network))
     for batch in (1, 7):
-        given = torch.as_tensor(planes(network, batch))
+        inputs = torch.as_tensor(planes(network, batch))
         with torch.inference_mode():
-            expected = network(given)
-        found = fused(given)
+            expected = network(inputs)
+        found = fused(inputs)
         np.testing.assert_allclose(found.policy, expected.policy, atol=1e-4)
         np.testing.assert_allclose(found.wins, expected.wins, atol=1e-4)
         assert (found.ranks is None) == (expected.ranks is None)
@@ -62,17 +62,17 @@ def assert_same_answers(network):
             np.testing.assert_allclose(found.ranks, expected.ranks, atol=1e-4)
 
 
-def test_an_evaluator_of_one_thread_uses_it(
+def test_single_threaded_evaluator_uses_the_fused_network(
     monkeypatch: pytest.MonkeyPatch, instead: ObjectPatcher
 ) -> None:
     used: list[int] = []
 
-    class Watched(FusedNetwork):
+    class RecordingNetwork(FusedNetwork):
         def __call__(self, planes: torch.Tensor, wanted=None) -> Outputs:
             used.append(len(planes))
             return super().__call__(planes, wanted)
 
-    instead(FusedNetwork, Watched)
+    instead(FusedNetwork, RecordingNetwork)
     monkeypatch.setattr(torch, "get_num_threads", lambda: 1)
     network = lively_network(channels=48)
     batch = planes(network, 3)
@@ -84,7 +84,7 @@ def test_an_evaluator_of_one_thread_uses_it(
     assert used
 
 
-def test_what_has_other_layers_is_left_to_torch() -> None:
+def test_unsupported_architectures_are_not_fused() -> None:
     assert can_fuse(lively_network().architecture)
     assert not can_fuse(lively_network(**RICH).architecture)
     assert not can_fuse(lively_network(scalars=3).architecture)

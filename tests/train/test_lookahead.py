@@ -1,4 +1,4 @@
-"""The outlook tells what the engine finds when it plays a turn out, and networks can use it."""
+"""Lookahead features, checked against exhaustive search with the full engine."""
 
 import hashlib
 import random
@@ -30,8 +30,8 @@ SMALL = [Config(board, seats) for board in ("hex8", "square8") for seats in (2, 
 
 
 @cache
-def decisions(config):
-    """All of a few random games."""
+def sample_decisions(config):
+    """Return every decision from a few random games."""
     t, rng, found = s.tables_for(config), random.Random(1), []
     referee = Referee(t)
     while len(found) < 500:
@@ -43,26 +43,28 @@ def decisions(config):
     return np.stack(found)
 
 
-def planes_of(config, rows):
+def encode_batch(config, rows):
     t = s.tables_for(config)
     planes = np.zeros((len(rows), t.planes, t.height, t.width), np.float32)
     write_batch(t, rows, planes, new_scratch(t))
     return planes
 
 
-def outlooks(config, rows):
+def compute_features(config, rows):
     t = s.tables_for(config)
-    cells = planes_of(config, rows).reshape(len(rows), t.planes, -1)[:, :, t.grid].swapaxes(1, 2)
+    cells = encode_batch(config, rows).reshape(len(rows), t.planes, -1)[:, :, t.grid].swapaxes(1, 2)
     return Lookahead(config)(torch.as_tensor(cells)).numpy()[:, :, t.planes :]
 
 
-def choices(t, row, scratch):
+def get_choices(t, row, scratch):
     return scratch.moves[: list_choices(t, row, scratch.moves, scratch)].tolist()
 
 
-def by_the_engine(t, row, first, scratch):
-    """Whether turns that begin with one of `first` and claim once can win, and the most rings and
-    cells that they gain; None if they make a line or are many."""
+def compute_exact_gains(t, row, first, scratch):
+    """Return the best (win, rings, cells) over single-claim turns that start with `first`.
+
+    Return None if a turn forms a line or the step limit is reached.
+    """
     seat, ends, steps = row[s.SEAT], [], 0
     waiting = [(row, choice, False) for choice in first]
     while waiting:
@@ -76,17 +78,17 @@ def by_the_engine(t, row, first, scratch):
         choose(t, after, choice, scratch)
         if after[s.WINNER] < 0 and after[s.TURN] == row[s.TURN]:
             claimed |= kind == moves.REGION
-            waiting += [(after, each, claimed) for each in choices(t, after, scratch)]
+            waiting += [(after, each, claimed) for each in get_choices(t, after, scratch)]
         else:
             won = after[s.WINNER] == seat and after[s.REASON] <= s.REASON_TERRITORY
             ends.append((won, *(after - row)[[s.ELIM + seat, s.TERR + seat]]))
     return np.max(ends, axis=0).tolist()
 
 
-def starts(t, row, scratch):
-    """The choices that are always followed in depth, by the kind and cell of their outlook."""
+def group_deep_choices(t, row, scratch):
+    """Group the choices that are always searched in depth by feature kind and cell."""
     found = {}
-    for choice in choices(t, row, scratch):
+    for choice in get_choices(t, row, scratch):
         kind, cell = move_kind(choice), field_a(choice)
         if kind == moves.PLACE and row[s.CELLS + cell] >= s.STACK:
             found[lookahead.PLACE_ONE, cell] = [choice]
@@ -98,88 +100,92 @@ def starts(t, row, scratch):
 
 
 @pytest.mark.parametrize("config", SMALL, ids=lambda config: config.name)
-def test_gains_are_those_that_the_engine_finds(config):
-    t, rows = s.tables_for(config), decisions(config)
+def test_gains_match_exhaustive_search(config):
+    t, rows = s.tables_for(config), sample_decisions(config)
     below_caps = rows[:, t.at_height : t.at_cap] - rows[:, t.at_cap : t.at_top]
-    rows = rows[(below_caps.max(axis=1) <= 2) & (rows[:, s.REC] == 0)][::2]  # planes show all
+    rows = rows[(below_caps.max(axis=1) <= 2) & (rows[:, s.REC] == 0)][::2]  # lossless planes
     scratch, compared = new_scratch(t), []
-    for row, seen in zip(rows, outlooks(config, rows), strict=True):
-        for (kind, cell), first in starts(t, row, scratch).items():
-            expected = by_the_engine(t, row, first, scratch)
+    for row, features in zip(rows, compute_features(config, rows), strict=True):
+        for (kind, cell), first in group_deep_choices(t, row, scratch).items():
+            expected = compute_exact_gains(t, row, first, scratch)
             if expected is None and kind == lookahead.LEAVE:
-                break  # its landings share its steps
+                break  # destination features share this step limit
             if expected is not None:
-                possible, wins, rings, cells, _ = seen[cell, kind * GAINS :][:GAINS]
+                possible, wins, rings, cells, _ = features[cell, kind * GAINS :][:GAINS]
                 assert possible
                 assert [wins, (2 * rings) ** 2, (4 * cells) ** 2] == pytest.approx(expected, 1e-5)
                 compared.append(expected)
     assert len(compared) > 100 and max(cells for _, _, cells in compared) > 5
 
 
-def seen_in(stacks, markers):
-    """The outlook of each cell of square8, where seat 1 is to place."""
+def features_by_cell(stacks, markers):
+    """Return the features of each square8 cell in a position with seat 1 to place."""
     _, row = parse_state(
         f"RR1|square8|n=2|ph=ring_placement|p=1|hand=9,9|elim=0,0|terr=0,0|S={stacks}|M={markers}|C="
         "|must=-|pend=-|rec=0|act=0|lps=1:1-:0:0|swap=0|win=-"
     )
-    [seen] = outlooks(Config.parse("square8_2p"), row[None])
-    return {name: seen[cell] for name, cell in cell_numbers("square8").items()}
+    [features] = compute_features(Config.parse("square8_2p"), row[None])
+    return {name: features[cell] for name, cell in cell_numbers("square8").items()}
 
 
-def test_it_sees_the_ring_that_walls_itself_in_and_claims_the_board():
-    seen = seen_in("6,3:222", "0,1:1")
-    assert seen["1,0"][turns.WINS] == 1
-    assert seen["4,4"][turns.WINS] == 0
-    assert all(cell[lookahead.BEST + turns.WINS] == 1 for cell in seen.values())
-    assert seen_in("6,3:222", "3,3:1")["0,0"][lookahead.BEST + turns.WINS] == 0
+def test_winning_corner_enclosure_is_detected():
+    features = features_by_cell("6,3:222", "0,1:1")
+    assert features["1,0"][turns.WINS] == 1
+    assert features["4,4"][turns.WINS] == 0
+    assert all(cell[lookahead.BEST + turns.WINS] == 1 for cell in features.values())
+    assert features_by_cell("6,3:222", "3,3:1")["0,0"][lookahead.BEST + turns.WINS] == 0
 
 
-def test_it_sees_the_line_that_the_marker_left_behind_completes():
-    leaving = seen_in("3,4:1111;7,7:2", "3,1:1;3,2:1;3,3:1")["3,4"][lookahead.LEAVE * GAINS :]
+def test_line_completed_by_the_departure_marker_is_detected():
+    leaving = features_by_cell("3,4:1111;7,7:2", "3,1:1;3,2:1;3,3:1")["3,4"][
+        lookahead.LEAVE * GAINS :
+    ]
     assert (2 * leaving[turns.RINGS]) ** 2 == 1 and (4 * leaving[turns.TERRITORY]) ** 2 == 4
 
 
-def test_it_sees_the_pocket_between_a_new_line_and_the_markers_of_another():
-    seen = seen_in("6,3:222;6,6:2", "0,3:2;0,5:2;1,2:1;1,3:1;1,4:1")
-    assert seen["1,5"][turns.WINS] == 1
+def test_enclosure_by_a_new_line_and_enemy_markers_is_detected():
+    features = features_by_cell("6,3:222;6,6:2", "0,3:2;0,5:2;1,2:1;1,3:1;1,4:1")
+    assert features["1,5"][turns.WINS] == 1
 
 
-def test_it_tells_whose_markers_cut_a_cell_off():
-    seen = seen_in("3,3:1", "0,1:1;1,0:1;6,7:2;7,6:2")
-    cut = {name: cell[lookahead.CUT_OFF :][:2].tolist() for name, cell in seen.items()}
+def test_enclosure_features_distinguish_marker_owners():
+    features = features_by_cell("3,3:1", "0,1:1;1,0:1;6,7:2;7,6:2")
+    cut = {name: cell[lookahead.CUT_OFF :][:2].tolist() for name, cell in features.items()}
     assert {name: by for name, by in cut.items() if any(by)} == {"0,0": [1, 0], "7,7": [0, 1]}
 
 
-def test_an_outlook_does_not_depend_on_those_before_it():
-    rows = decisions(HEX8)
-    assert np.array_equal(outlooks(HEX8, rows), outlooks(HEX8, rows[::-1].copy())[::-1])
+def test_features_are_independent_of_batch_order():
+    rows = sample_decisions(HEX8)
+    assert np.array_equal(
+        compute_features(HEX8, rows), compute_features(HEX8, rows[::-1].copy())[::-1]
+    )
 
 
-def test_outlooks_are_what_trained_networks_have_learned_to_read():
+def test_features_match_the_pinned_digest():
     digest = hashlib.sha256()
     for config in SMALL:
-        digest.update(outlooks(config, decisions(config)).tobytes())
+        digest.update(compute_features(config, sample_decisions(config)).tobytes())
     assert digest.hexdigest()[:16] == "e9ec43a7036ae523"
 
 
 @pytest.mark.parametrize("config", SMALL[::5], ids=lambda config: config.name)
-def test_a_move_has_the_logits_of_its_start_and_landing_and_no_choice_that_of_another(config):
+def test_logits_are_distinct_and_sum_origin_and_destination(config):
     t, head = s.tables_for(config), Lookahead(config)
-    said = np.random.default_rng(0).random((t.cells, head.outputs))
-    logits, scratch = head.logits(torch.as_tensor(said)[None])[0].numpy(), new_scratch(t)
-    for row in decisions(config)[::3]:
-        found = {each: logits[action_index(t, row, each)] for each in choices(t, row, scratch)}
+    cell_outputs = np.random.default_rng(0).random((t.cells, head.outputs))
+    logits, scratch = head.logits(torch.as_tensor(cell_outputs)[None])[0].numpy(), new_scratch(t)
+    for row in sample_decisions(config)[::3]:
+        found = {each: logits[action_index(t, row, each)] for each in get_choices(t, row, scratch)}
         assert len({0, *found.values()}) == 1 + len(found)
         for choice, logit in found.items():
             if moves.MOVE <= move_kind(choice) <= moves.CAPTURE_NEXT:
-                assert logit == said[field_a(choice), 0] + said[field_b(choice), 1]
+                assert logit == cell_outputs[field_a(choice), 0] + cell_outputs[field_b(choice), 1]
 
 
 @pytest.mark.parametrize("config", SMALL[::5], ids=lambda config: config.name)
-def test_search_gets_the_answers_that_training_gets(config):
+def test_inference_matches_the_training_forward_pass(config):
     network = lively_network(config, outlook=True, stem=1, channels=32)
     torch.nn.init.normal_(network.value.wins.weight, 0, 0.02, torch.Generator().manual_seed(0))
-    planes, evaluator = planes_of(config, decisions(config)[:40]), Evaluator(network)
+    planes, evaluator = encode_batch(config, sample_decisions(config)[:40]), Evaluator(network)
     with torch.inference_mode():
         expected = network(torch.as_tensor(planes))
     logits, values = evaluator.evaluate(planes)
@@ -190,30 +196,30 @@ def test_search_gets_the_answers_that_training_gets(config):
     assert np.array_equal(picked.take(wanted), logits.take(wanted))
 
 
-def saved(directory, preset):
+def save_preset(directory, preset):
     network = initial_network(HEX8, 0, preset)
     info = WeightsInfo(config=HEX8.name, architecture=network.architecture, parent=None, run_id="")
     return save_weights(directory, network, info)
 
 
-def test_only_files_with_an_outlook_name_what_earlier_versions_refuse(tmp_path):
-    assert b"outlook" not in saved(tmp_path, "tiny").path.read_bytes()
-    assert load_weights(saved(tmp_path, "scout").path, HEX8)[0].architecture.outlook
+def test_weights_omit_the_lookahead_field_when_disabled(tmp_path):
+    assert b"outlook" not in save_preset(tmp_path, "tiny").path.read_bytes()
+    assert load_weights(save_preset(tmp_path, "scout").path, HEX8)[0].architecture.outlook
 
 
-def test_a_job_on_a_card_computes_its_outlooks_itself(tmp_path, monkeypatch):
+def test_gpu_job_evaluates_lookahead_models_in_process(tmp_path, monkeypatch):
     monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "3")
-    file = saved(tmp_path, "scout")
-    with open_inference_backend(HEX8.name) as judge:
-        assert judge(Weights(file.sha256, str(file.path)), 0, 16).is_fused
+    file = save_preset(tmp_path, "scout")
+    with open_inference_backend(HEX8.name) as get_evaluator:
+        assert get_evaluator(Weights(file.sha256, str(file.path)), 0, 16).is_fused
 
 
 @pytest.mark.parametrize("config", ["square19_2p", "hexagonal_3p"])
-def test_large_boards_have_none(config):
-    with pytest.raises(ArchitectureError, match="outlook is only for hex8 and square8"):
+def test_lookahead_is_rejected_on_large_boards(config):
+    with pytest.raises(ArchitectureError, match="only hex8 and square8"):
         initial_network(Config.parse(config), 0, "scout")
 
 
-def test_planes_of_another_board_are_refused():
-    with pytest.raises(ValueError, match="not those of square8_2p"):
+def test_planes_with_the_wrong_shape_are_rejected():
+    with pytest.raises(ValueError, match="wrong shape for square8_2p"):
         initial_network(Config.parse("square8_2p"), 0, "scout")(torch.zeros(1, 44, 4, 4))

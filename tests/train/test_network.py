@@ -1,4 +1,4 @@
-"""The family: shapes for every board and preset, switches that leave no trace, seeds decide all."""
+"""Network presets, output shapes, optional heads and initialization."""
 
 import pytest
 import torch
@@ -18,8 +18,8 @@ from ringrift.train.network import (
 
 HEX8 = Config.parse("hex8_2p")
 HEADS = ("owner", "eliminations")
-# Each with every kind of layer, small enough for a moment.
-EVERYTHING = {
+# A small, fast architecture that uses every layer type.
+ALL_LAYERS = {
     "blocks": 2,
     "channels": 16,
     "squeeze": 4,
@@ -31,7 +31,7 @@ EVERYTHING = {
 }
 
 
-def planes(network: Network, batch: int, seed: int = 0) -> torch.Tensor:
+def random_planes(network: Network, batch: int, seed: int = 0) -> torch.Tensor:
     a = network.architecture
     generator = torch.Generator().manual_seed(seed)
     return torch.rand(batch, a.planes, a.height, a.width, generator=generator)
@@ -56,7 +56,7 @@ BOARDS = ("square8_4p", "hex8_2p", "square19_3p", "hexagonal_4p")
         *((config.name, "tiny") for config in CONFIGS),
     ],
 )
-def test_every_preset_fits_every_board(name: str, preset: str):
+def test_output_shapes_for_every_preset_and_board(name: str, preset: str):
     config = Config.parse(name)
     t = tables_for(config)
     architecture = architecture_for(config, preset, **dict.fromkeys(HEADS, True))
@@ -78,11 +78,11 @@ def test_every_preset_fits_every_board(name: str, preset: str):
 
 @pytest.mark.parametrize("preset", ["scout", "tiny", "v2", "v4", "v5-heavy"])
 @pytest.mark.parametrize("config", ["hex8_2p", "square8_3p"])
-def test_presets_answer_and_learn(config: str, preset: str):
+def test_presets_produce_finite_nonzero_gradients(config: str, preset: str):
     network = initial_network(Config.parse(config), 1, preset)
     count = network.architecture.scalars
     scalars = torch.rand(2, count) if count else None
-    outputs = network.train()(planes(network, 2), scalars)
+    outputs = network.train()(random_planes(network, 2), scalars)
     torch.autograd.backward(outputs.policy.square().mean() + outputs.wins[:, 0].sum())
     (stem,) = network.trunk.stem.filter.parameters()
     gradient = stem.grad
@@ -90,20 +90,20 @@ def test_presets_answer_and_learn(config: str, preset: str):
     assert float(gradient.abs().max()) > 0
 
 
-def test_sizes_are_those_that_the_document_tells():
-    """docs/networks.md: millions of parameters on hex8_2p."""
-    told = {"tiny": 0.16, "tiny64": 0.27, "v2": 0.83, "v3": 6.67, "v4": 2.71, "v5": 3.80}
-    told |= {"v5-heavy": 3.85, "v5-heavy-large": 15.86, "scout": 0.04, "scout64": 0.25}
-    assert set(told) == set(PRESETS)
+def test_parameter_counts_match_the_documentation():
+    """docs/networks.md lists these counts, in millions, for hex8_2p."""
+    expected = {"tiny": 0.16, "tiny64": 0.27, "v2": 0.83, "v3": 6.67, "v4": 2.71, "v5": 3.80}
+    expected |= {"v5-heavy": 3.85, "v5-heavy-large": 15.86, "scout": 0.04, "scout64": 0.25}
+    assert set(expected) == set(PRESETS)
     board = build_board(tables_for(HEX8))
-    for preset, millions in told.items():
+    for preset, millions in expected.items():
         with torch.device("meta"):
             network = Network(architecture_for(HEX8, preset), board)
         count = sum(parameter.numel() for parameter in network.parameters())
         assert abs(count / 1e6 - millions) < 0.01, preset
 
 
-def test_a_head_that_is_off_leaves_no_tensor_and_is_not_computed():
+def test_disabled_head_has_no_parameters_or_output():
     plain = initial_network(HEX8, 1, blocks=1, channels=16)
     assert not [name for name in plain.state_dict() if name.startswith("auxiliary")]
     for head in HEADS:
@@ -111,27 +111,28 @@ def test_a_head_that_is_off_leaves_no_tensor_and_is_not_computed():
         added = network.state_dict().keys() - plain.state_dict().keys()
         assert added == {f"auxiliary.{head}.weight", f"auxiliary.{head}.bias"}
         network.eval()
-        assert shapes(network(planes(network, 1)))[3:] == [None] * 2
-        taught = network(planes(network, 1), auxiliary=True)._asdict()
-        assert [name for name in HEADS if taught[name] is not None] == [head]
-        # So that an ablation starts from the same trunk.
+        assert shapes(network(random_planes(network, 1)))[3:] == [None] * 2
+        auxiliary = network(random_planes(network, 1), auxiliary=True)._asdict()
+        assert [name for name in HEADS if auxiliary[name] is not None] == [head]
+        # Adding a head must not change the trunk's initialization, so that ablations are
+        # comparable.
         stems = (next(n.trunk.stem.filter.parameters()) for n in (plain, network))
         assert torch.equal(*stems)
 
 
-def test_an_untrained_network_is_close_to_uniform():
+def test_untrained_network_is_nearly_uniform():
     for config, preset in (("hex8_2p", "tiny"), ("square8_4p", "v5")):
         network = initial_network(Config.parse(config), 5, preset).eval()
         with torch.no_grad():
-            outputs = network(planes(network, 4))
+            outputs = network(random_planes(network, 4))
         assert float(outputs.policy.abs().max()) < 2.5
         assert float(outputs.wins.abs().max()) == 0
         assert outputs.ranks is None or float(outputs.ranks.abs().max()) == 0
 
 
-def test_a_seed_decides_every_weight():
+def test_initialization_is_determined_by_the_seed():
     one, same, other = (
-        initial_network(HEX8, seed, "tiny", **EVERYTHING, scalars=3).state_dict()
+        initial_network(HEX8, seed, "tiny", **ALL_LAYERS, scalars=3).state_dict()
         for seed in (3, 3, 4)
     )
     assert all(torch.equal(one[name], same[name]) for name in one)
@@ -140,9 +141,9 @@ def test_a_seed_decides_every_weight():
     assert not any(torch.equal(one[name], other[name]) for name in weights)
 
 
-def test_answers_do_not_depend_on_the_rest_of_the_batch():
-    network = initial_network(HEX8, 2, "tiny", **EVERYTHING).eval()
-    batch = planes(network, 5)
+def test_outputs_are_independent_of_other_batch_entries():
+    network = initial_network(HEX8, 2, "tiny", **ALL_LAYERS).eval()
+    batch = random_planes(network, 5)
     together = network(batch, auxiliary=True)
     alone = [network(batch[i : i + 1], auxiliary=True) for i in range(5)]
     for index, tensor in enumerate(together):
@@ -151,42 +152,42 @@ def test_answers_do_not_depend_on_the_rest_of_the_batch():
             assert torch.allclose(tensor, parts, atol=1e-5)
 
 
-def test_scalars_matter_where_they_are_and_are_refused_elsewhere():
+def test_scalars_affect_outputs_and_must_match_the_architecture():
     network = initial_network(HEX8, 1, blocks=1, channels=16, scalars=3).eval()
-    batch = planes(network, 2)
+    batch = random_planes(network, 2)
     assert network.trunk.film is not None
     with torch.no_grad():
         network.trunk.film.out.weight.normal_(generator=torch.Generator().manual_seed(0))
         one, other = network(batch, torch.zeros(2, 3)), network(batch, torch.ones(2, 3))
     assert not torch.allclose(one.policy, other.policy)
     for wrong in (None, torch.zeros(2, 4)):
-        with pytest.raises(ArchitectureError, match="needs 3 a position"):
+        with pytest.raises(ArchitectureError, match="expects 3 scalars"):
             network(batch, wrong)
     plain = initial_network(HEX8, 1, blocks=1, channels=16)
-    with pytest.raises(ArchitectureError, match="needs 0 a position"):
+    with pytest.raises(ArchitectureError, match="expects 0 scalars"):
         plain(batch, torch.zeros(2, 3))
 
 
 @pytest.mark.parametrize(
-    ("preset", "changes", "told"),
+    ("preset", "changes", "expected"),
     [
-        ("v9", {}, r"preset 'v9' is unknown; use one of scout, "),
+        ("v9", {}, "preset 'v9'.*scout"),
         ("tiny", {"chanels": 3}, "unknown field `chanels`"),
         ("tiny", {"channels": 0}, r"channels"),
         ("tiny", {"blocks": 1.5}, r"blocks"),
-        ("tiny", {"players": 3}, "players follows from hex8_2p"),
-        ("tiny", {"stem": 4}, "stem is 4; filters need an odd width"),
-        ("tiny", {"squeeze": 64}, "squeeze is 64; at most the 48 channels"),
-        ("v4", {"attention_heads": 3}, "attention_heads is 3; it must divide the 128 channels"),
+        ("tiny", {"players": 3}, "players.*hex8_2p"),
+        ("tiny", {"stem": 4}, "stem 4"),
+        ("tiny", {"squeeze": 64}, "squeeze 64.*48"),
+        ("v4", {"attention_heads": 3}, "attention_heads 3.*128"),
     ],
 )
-def test_what_cannot_be_is_refused(preset: str, changes: dict[str, float], told: str):
-    with pytest.raises(ArchitectureError, match=told) as refused:
+def test_invalid_architecture_is_rejected(preset: str, changes: dict[str, float], expected: str):
+    with pytest.raises(ArchitectureError, match=expected) as error:
         architecture_for(HEX8, preset, **changes)
-    assert str(refused.value).count("\n") == 0
+    assert str(error.value).count("\n") == 0
 
 
-def test_every_switch_is_part_of_the_architecture():
-    architecture = architecture_for(HEX8, "tiny", **EVERYTHING, scalars=3)
-    assert all(getattr(architecture, name) == value for name, value in EVERYTHING.items())
+def test_overrides_are_stored_in_the_architecture():
+    architecture = architecture_for(HEX8, "tiny", **ALL_LAYERS, scalars=3)
+    assert all(getattr(architecture, name) == value for name, value in ALL_LAYERS.items())
     assert isinstance(architecture, Architecture) and architecture.planes == tables_for(HEX8).planes

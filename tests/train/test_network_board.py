@@ -1,7 +1,4 @@
-"""Filters, norms and pools on boards: cells alone count, and on a hexagonal one its own neighbours.
-
-Layers are compared with torch's convolutions on the grid of planes.
-"""
+"""Board-aware convolution, normalization and pooling, compared with PyTorch on the full grid."""
 
 import pytest
 import torch
@@ -25,42 +22,42 @@ KINDS = {
 }
 
 
-def board(name: str) -> Board:
+def make_board(name: str) -> Board:
     return build_board(tables_for(Config.parse(name)))
 
 
-def features(cells: int, channels: int, *, batch: int = 3) -> Tensor:
+def random_features(cells: int, channels: int, *, batch: int = 3) -> Tensor:
     generator = torch.Generator().manual_seed(0)
     return torch.randn(batch, cells, channels, generator=generator, dtype=torch.float64)
 
 
 @pytest.mark.parametrize("name", ["hex8_2p", "hexagonal_2p"])
-def test_the_cells_around_one_are_its_neighbours_in_the_engine(name: str):
-    t, around = tables_for(Config.parse(name)), board(name).neighbour_indices(3)
+def test_hex_neighbours_match_the_engine(name: str):
+    t, neighbours = tables_for(Config.parse(name)), make_board(name).neighbour_indices(3)
     for cell in range(t.cells):
         near = [t.cells if n < 0 else int(n) for n in t.nbr[cell][: t.directions]]
-        assert sorted(around[cell].tolist()) == sorted([cell, *near])
+        assert sorted(neighbours[cell].tolist()) == sorted([cell, *near])
 
 
 @pytest.mark.parametrize("size", [3, 5, 7])
-def test_what_is_around_is_mirrored(size: int):
-    here = board("hex8_2p")
-    around = here.neighbour_indices(size)
-    count = around.shape[1]
+def test_neighbour_order_is_symmetric(size: int):
+    layout = make_board("hex8_2p")
+    neighbours = layout.neighbour_indices(size)
+    count = neighbours.shape[1]
     assert count == {3: 7, 5: 19, 7: 37}[size]
-    for cell in range(here.cells):
-        assert around[cell, count // 2] == cell
-        for k, other in enumerate(around[cell].tolist()):
-            assert other == here.cells or around[other, count - 1 - k] == cell
+    for cell in range(layout.cells):
+        assert neighbours[cell, count // 2] == cell
+        for k, other in enumerate(neighbours[cell].tolist()):
+            assert other == layout.cells or neighbours[other, count - 1 - k] == cell
 
 
 @pytest.mark.parametrize("size", [3, 5])
-def test_a_hexagonal_filter_is_a_convolution_without_the_far_corners(size: int):
-    """And its gradients are those that torch finds on the grid."""
-    here = board("hex8_2p")
-    layer = HexFilter(4, 6, size, here).double()
-    x = features(here.cells, 4).requires_grad_()
-    grid = torch.zeros(3, 81, 4, dtype=torch.float64).index_copy(1, here.grid_indices, x)
+def test_hex_filter_matches_a_masked_conv2d(size: int):
+    """Compare both outputs and gradients."""
+    layout = make_board("hex8_2p")
+    layer = HexFilter(4, 6, size, layout).double()
+    x = random_features(layout.cells, 4).requires_grad_()
+    grid = torch.zeros(3, 81, 4, dtype=torch.float64).index_copy(1, layout.grid_indices, x)
     weight = torch.zeros(6, 4, size, size, dtype=torch.float64)
     reach, taps = size // 2, layer.product.weight.reshape(6, -1, 4)
     steps = range(size)
@@ -69,7 +66,7 @@ def test_a_hexagonal_filter_is_a_convolution_without_the_far_corners(size: int):
         weight[:, :, i, j] = taps[:, k]
     planes = grid.reshape(3, 9, 9, 4).permute(0, 3, 1, 2)
     filtered = functional.conv2d(planes, weight, padding=reach).flatten(2)
-    expected = filtered[:, :, here.grid_indices].transpose(1, 2)
+    expected = filtered[:, :, layout.grid_indices].transpose(1, 2)
     torch.testing.assert_close(layer(x), expected)
     for wanted in (x, layer.product.weight):
         one, other = (
@@ -79,9 +76,9 @@ def test_a_hexagonal_filter_is_a_convolution_without_the_far_corners(size: int):
         torch.testing.assert_close(one, other)
 
 
-def test_a_square_filter_is_torchs_convolution():
-    layer = GridFilter(4, 6, 3, board("square8_2p")).double()
-    x = features(64, 4)
+def test_grid_filter_matches_conv2d():
+    layer = GridFilter(4, 6, 3, make_board("square8_2p")).double()
+    x = random_features(64, 4)
     planes = x.reshape(3, 8, 8, 4).permute(0, 3, 1, 2)
     expected = functional.conv2d(planes, layer.convolution.weight, padding=1)
     torch.testing.assert_close(layer(x), expected.permute(0, 2, 3, 1).reshape(3, 64, 6))
@@ -89,7 +86,7 @@ def test_a_square_filter_is_torchs_convolution():
 
 @pytest.mark.parametrize("training", [False, True], ids=["eval", "train"])
 @pytest.mark.parametrize("kind", KINDS)
-def test_garbage_off_the_board_changes_no_answer(kind: str, training: bool):
+def test_off_board_inputs_do_not_affect_outputs(kind: str, training: bool):
     network = initial_network(HEX8, 2, "tiny", **KINDS[kind], owner=True)
     network.train(training)
     a, on_board = network.architecture, torch.tensor(tables_for(HEX8).board).reshape(9, 9)
@@ -103,8 +100,8 @@ def test_garbage_off_the_board_changes_no_answer(kind: str, training: bool):
 
 
 @pytest.mark.parametrize("config", [HEX8, SQUARE8], ids=["hex", "square"])
-def test_a_cell_is_read_from_its_place_and_answered_at_its_actions(config: Config):
-    """A network of no depth answers a plane of the input at the very place where it stood."""
+def test_input_cells_align_with_policy_cells(config: Config):
+    """With only 1 x 1 layers, an input affects the policy only at the same grid position."""
     t = tables_for(config)
     network = initial_network(config, 1, blocks=0, channels=8, stem=1).eval()
     for cell in (0, 7, t.cells - 1):
@@ -116,9 +113,9 @@ def test_a_cell_is_read_from_its_place_and_answered_at_its_actions(config: Confi
         assert places.tolist() == [int(t.grid[cell])]
 
 
-def test_norms_take_the_statistics_of_the_cells():
-    layer = BoardConvolution(3, 5, 3, board("hex8_2p"), relu=False).double()
-    x = features(61, 3, batch=6)
+def test_batch_norm_statistics_cover_only_board_cells():
+    layer = BoardConvolution(3, 5, 3, make_board("hex8_2p"), relu=False).double()
+    x = random_features(61, 3, batch=6)
     out = layer.train()(x)
     assert torch.allclose(out.mean((0, 1)), torch.zeros(5).double(), atol=1e-5)
     assert torch.allclose(out.var((0, 1), correction=0), torch.ones(5).double(), atol=1e-2)
@@ -127,6 +124,6 @@ def test_norms_take_the_statistics_of_the_cells():
     assert torch.allclose(layer.norm.running_mean, 0.1 * filtered, atol=1e-6)
 
 
-def test_pools_are_means_and_maxima_of_cells():
-    x = features(61, 3) - 5
+def test_board_pool_concatenates_mean_and_max():
+    x = random_features(61, 3) - 5
     torch.testing.assert_close(board_pool(x), torch.cat([x.mean(1), x.amax(1)], 1))

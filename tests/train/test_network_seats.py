@@ -1,4 +1,4 @@
-"""Seats are no more than an order: who sits where changes no answer, only whose it is."""
+"""Network outputs are equivariant under rotation of the seats."""
 
 import numpy as np
 import pytest
@@ -31,28 +31,28 @@ from ringrift.train.inference.evaluator import Evaluator
 from ringrift.train.network import initial_network
 from ringrift.train.search.tree import absolute_values
 
-A_SEAT_EACH = (HAND, ELIM, TERR, GONE, LPS_MASK, STACKS, MARKERS, RINGS)
-SEATS_A_KIND = 4
+PER_SEAT_FIELDS = (HAND, ELIM, TERR, GONE, LPS_MASK, STACKS, MARKERS, RINGS)
+MAX_SEATS = 4
 
 
-def reseated(t: Tables, row: Row, by: int) -> Row:
-    """The same position with what was seat q's now seat (q + by) % n's."""
+def rotate_seats(t: Tables, row: Row, by: int) -> Row:
+    """Return the position with each seat q renumbered to (q + by) % n."""
     out, n = row.copy(), t.players
     for slot in (SEAT, LPS_FIRST, LPS_HOLDER):
         if row[slot] >= 0:
             out[slot] = (row[slot] + by) % n
-    for first in A_SEAT_EACH:
+    for first in PER_SEAT_FIELDS:
         out[first : first + n] = np.roll(row[first : first + n], by)
     content = row[CELLS : CELLS + t.cells]
-    kind, seat = np.divmod(content - MARKER, SEATS_A_KIND)
-    moved = MARKER + SEATS_A_KIND * kind + (seat + by) % n
+    kind, seat = np.divmod(content - MARKER, MAX_SEATS)
+    moved = MARKER + MAX_SEATS * kind + (seat + by) % n
     out[CELLS : CELLS + t.cells] = np.where(content >= MARKER, moved, content)
     owners = slice(t.at_owner, t.at_owner + t.pool)
     out[owners] = (row[owners] + by) % n
     return out
 
 
-def decisions_of_a_game(config: Config, count: int) -> list[Row]:
+def sample_decisions(config: Config, count: int) -> list[Row]:
     t = tables_for(config)
     referee, rng, state = Referee(t), seed_rng(3), new_state(t)
     rows: list[Row] = []
@@ -64,18 +64,18 @@ def decisions_of_a_game(config: Config, count: int) -> list[Row]:
 
 
 @pytest.mark.parametrize("name", ["hex8_2p", "square8_3p", "hex8_4p"])
-def test_changing_seats_permutes_utilities_and_leaves_policies(name: str):
+def test_rotating_seats_permutes_utilities_and_preserves_the_policy(name: str):
     config = Config.parse(name)
     t = tables_for(config)
     scratch, referee = new_scratch(t), Referee(t)
-    rows = decisions_of_a_game(config, 12)
+    rows = sample_decisions(config, 12)
     network = initial_network(config, 1, blocks=1, channels=16)
     network.value.wins.weight.data.normal_()
     evaluator = Evaluator(network, "float32", "cpu")
     for row in rows:
-        answers: list[tuple[np.ndarray, ...]] = []
+        outputs: list[tuple[np.ndarray, ...]] = []
         for by in range(t.players):
-            state = reseated(t, row, by)
+            state = rotate_seats(t, row, by)
             planes = np.zeros((1, t.planes, t.height, t.width), np.float32)
             write_batch(t, state[None], planes, scratch)
             legal, steps = referee.apply_forced_moves(state)
@@ -85,8 +85,8 @@ def test_changing_seats_permutes_utilities_and_leaves_policies(name: str):
             logits, relative = evaluator.evaluate(planes)
             absolute = np.zeros(t.players)
             absolute_values(relative[0], int(state[SEAT]), absolute)
-            answers.append((planes, np.sort(actions), logits, np.roll(absolute, -by)))
-        for other in answers[1:]:
-            for one, same in zip(answers[0], other, strict=True):
+            outputs.append((planes, np.sort(actions), logits, np.roll(absolute, -by)))
+        for other in outputs[1:]:
+            for one, same in zip(outputs[0], other, strict=True):
                 np.testing.assert_array_equal(one, same)
-        assert np.ptp(answers[0][3]) > 0
+        assert np.ptp(outputs[0][3]) > 0

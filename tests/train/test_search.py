@@ -32,14 +32,16 @@ POSITIONS = (
 )
 
 
-def alone(config: str, seed: int, turns: int, budget: Budget, *, noisy: bool = False) -> Decision:
+def search_position(
+    config: str, seed: int, turns: int, budget: Budget, *, noisy: bool = False
+) -> Decision:
     tables, state = random_position(config, seed, turns)
     search = Search(tables, HashEvaluator(tables), slots=1, simulations=budget.simulations)
     return run_search(search, 0, state, budget, seed_rng(seed) if noisy else None)
 
 
 @pytest.mark.parametrize("players", [2, 3, 4])
-def test_values_belong_to_the_mover_and_those_after_it(players):
+def test_relative_values_map_to_absolute_seats(players):
     relative = np.arange(players, dtype=np.float32)
     for seat in range(players):
         absolute = np.zeros(players)
@@ -51,7 +53,7 @@ def test_values_belong_to_the_mover_and_those_after_it(players):
 
 @pytest.mark.parametrize(("config", "seed", "turns"), POSITIONS)
 @pytest.mark.parametrize("c_scale", [0.1, 1.0])
-def test_equals_the_reference(config, seed, turns, c_scale):
+def test_search_matches_the_reference_implementation(config, seed, turns, c_scale):
     tables, state = random_position(config, seed, turns)
     evaluator = HashEvaluator(tables)
     search = Search(tables, evaluator, slots=1, simulations=48, c_scale=c_scale)
@@ -66,8 +68,8 @@ def test_equals_the_reference(config, seed, turns, c_scale):
 
 
 @pytest.mark.parametrize("bug", [FlipsSigns, CountsSeatsBackwards])
-def test_a_bug_in_whose_value_it_is_shows(bug):
-    """The comparison with the reference would tell: a reference with the bug disagrees."""
+def test_reference_comparison_detects_seat_bugs(bug):
+    """A reference search with a planted bug must disagree with the real search."""
     tables, state = random_position("square8_3p", 4, 12)
     evaluator = HashEvaluator(tables)
     found = run_search(Search(tables, evaluator, slots=1, simulations=48), 0, state, Budget(48, 6))
@@ -84,7 +86,7 @@ def test_a_bug_in_whose_value_it_is_shows(bug):
         ((2, 2, 2, 1), (0.2 / 3, 0.2 / 3, 0.2 / 3, 1)),
     ],
 )
-def test_an_end_is_worth_the_win_and_a_little_the_rank(ranks, utilities):
+def test_terminal_utilities_combine_win_and_rank(ranks, utilities):
     out = np.zeros(len(ranks))
     write_utilities(np.array(ranks, dtype=np.int64), out)
     assert np.allclose(out, utilities)
@@ -93,12 +95,12 @@ def test_an_end_is_worth_the_win_and_a_little_the_rank(ranks, utilities):
 
 @pytest.mark.parametrize(("config", "seed", "turns"), POSITIONS)
 def test_golden_trees(config, seed, turns):
-    """Pinned results; when rules, planes or search change on purpose, see `write_golden`."""
+    """After an intentional change to the rules, encoding or search, run `write_golden`."""
     wanted = json.loads(GOLDEN.read_text())[f"{config} {seed} {turns}"]
-    assert summary(alone(config, seed, turns, Budget(64, 8), noisy=True)) == wanted
+    assert summarize(search_position(config, seed, turns, Budget(64, 8), noisy=True)) == wanted
 
 
-def summary(found: Decision) -> dict[str, object]:
+def summarize(found: Decision) -> dict[str, object]:
     visited = np.flatnonzero(found.visits).tolist()
     return {
         "choices": len(found.moves),
@@ -110,43 +112,44 @@ def summary(found: Decision) -> dict[str, object]:
 
 
 def write_golden() -> None:
-    """Run this file as a program to pin the trees of the present code."""
+    """Regenerate golden_trees.json. Run this file as a script to call it."""
     trees = {
-        f"{c} {s} {t}": summary(alone(c, s, t, Budget(64, 8), noisy=True)) for c, s, t in POSITIONS
+        f"{c} {s} {t}": summarize(search_position(c, s, t, Budget(64, 8), noisy=True))
+        for c, s, t in POSITIONS
     }
     GOLDEN.write_text(json.dumps(trees, indent=1) + "\n")
 
 
 @pytest.mark.parametrize("threads", [1, 2, 3])
 @pytest.mark.parametrize("slots", [3, 8])
-def test_threads_and_batches_change_nothing(threads, slots):
-    """The golden trees once more, in batches of any size, walked by any number of threads."""
+def test_results_are_independent_of_threads_and_batch_size(threads, slots):
+    """Reproduce the golden trees with different slot and thread counts."""
     golden = json.loads(GOLDEN.read_text())
     name = "hex8_2p"
     cases = [case for case in POSITIONS if case[0] == name] * 3
     tables = tables_for(Config.parse(name))
     search = Search(tables, HashEvaluator(tables), slots=slots, simulations=64, threads=threads)
-    waiting, at, done = list(cases), {}, 0
-    while waiting or at:
-        for slot in set(range(slots)) - set(at):
+    waiting, active, done = list(cases), {}, 0
+    while waiting or active:
+        for slot in set(range(slots)) - set(active):
             if waiting:
-                at[slot] = waiting.pop()
-                _, seed, turns = at[slot]
+                active[slot] = waiting.pop()
+                _, seed, turns = active[slot]
                 state = random_position(name, seed, turns)[1]
                 search.begin(slot, state, Budget(64, 8), seed_rng(seed))
         for slot in search.step():
-            _, seed, turns = at.pop(slot)
-            assert summary(search.result(slot)) == golden[f"{name} {seed} {turns}"]
+            _, seed, turns = active.pop(slot)
+            assert summarize(search.result(slot)) == golden[f"{name} {seed} {turns}"]
             done += 1
     assert done == len(cases)
 
 
-def test_company_changes_nothing():
-    """Another slot, other games, other budgets, later starts: the same result."""
+def test_results_are_independent_of_other_slots():
+    """Vary the slot index, the other games, their budgets and the start time."""
     tables, state = random_position("hex8_2p", 3, 14)
     evaluator = HashEvaluator(tables)
     budget = Budget(32, 8)
-    lonely = run_search(
+    isolated = run_search(
         Search(tables, evaluator, slots=1, simulations=32), 0, state, budget, seed_rng(9)
     )
     search = Search(tables, evaluator, slots=5, simulations=40)
@@ -155,10 +158,10 @@ def test_company_changes_nothing():
         search.begin(slot, other, Budget(40 - slot, 8), seed_rng(slot))
     search.step()
     search.step()
-    assert decisions_equal(run_search(search, 4, state, budget, seed_rng(9)), lonely)
+    assert decisions_equal(run_search(search, 4, state, budget, seed_rng(9)), isolated)
 
 
-def test_slots_can_be_used_again():
+def test_slots_can_be_reused():
     tables, state = random_position("hex8_2p", 3, 14)
     search = Search(tables, HashEvaluator(tables), slots=1, simulations=32)
     first = run_search(search, 0, state, Budget(32, 8))
@@ -166,17 +169,19 @@ def test_slots_can_be_used_again():
     assert decisions_equal(run_search(search, 0, state, Budget(32, 8)), first)
 
 
-def test_trees_grow_beyond_their_first_room():
-    """Hundreds of moves a position are more than there is room for, if few simulations are."""
+def test_edge_arrays_grow_on_demand():
+    """Large-board positions exceed the edge capacity allocated for a small budget."""
     tables, state = random_position("square19_2p", 1, 40)
     evaluator = HashEvaluator(tables)
-    roomy = run_search(Search(tables, evaluator, slots=1, simulations=400), 0, state, Budget(32, 8))
+    preallocated = run_search(
+        Search(tables, evaluator, slots=1, simulations=400), 0, state, Budget(32, 8)
+    )
     narrow = Search(tables, evaluator, slots=3, simulations=32)
     narrow.begin(1, new_state(tables), Budget(32, 8), seed_rng(5))
-    assert decisions_equal(run_search(narrow, 0, state, Budget(32, 8)), roomy)
+    assert decisions_equal(run_search(narrow, 0, state, Budget(32, 8)), preallocated)
 
 
-def test_nodes_are_decisions_or_ends():
+def test_nodes_are_decisions_or_terminal_positions():
     tables, state = random_position("hex8_2p", 3, 34)
     search = Search(tables, ConstantEvaluator(tables, (0.5, 0.5)), slots=1, simulations=200)
     run_search(search, 0, state, Budget(200, 16))
@@ -189,8 +194,8 @@ def test_nodes_are_decisions_or_ends():
 
 
 @pytest.mark.parametrize("config", ["hex8_2p", "hex8_3p"])
-def test_no_sign_by_depth(config):
-    """After a placement the same seat moves: its opinion of itself stays its own."""
+def test_values_are_not_negated_by_depth(config):
+    """The same seat moves again after a placement, so its value must be preserved."""
     tables = tables_for(Config.parse(config))
     values = (0.7, 0.2, 0.1) if tables.players == 3 else (0.9, 0.1)
     search = Search(tables, ConstantEvaluator(tables, values), slots=1, simulations=16)
@@ -200,8 +205,8 @@ def test_no_sign_by_depth(config):
     assert np.allclose(found.root_value, values)
 
 
-def test_an_opinion_counts_for_the_seat_that_holds_it():
-    """Values are relative to whoever is to move at a node, however deep, and kept by seat."""
+def test_node_values_are_stored_by_absolute_seat():
+    """Evaluator outputs are relative to each node's mover, at every depth."""
     tables, state = random_position("hex8_3p", 11, 34)
     search = Search(tables, ConstantEvaluator(tables, (0.7, 0.2, 0.1)), slots=1, simulations=300)
     run_search(search, 0, state, Budget(300, 300))
@@ -211,40 +216,40 @@ def test_an_opinion_counts_for_the_seat_that_holds_it():
     for node in range(used):
         seat = int(f.seat[0, node])
         if seat >= 0:
-            turned = [f.own[0, node, (seat + i) % 3] for i in range(3)]
-            assert np.allclose(turned, (0.7, 0.2, 0.1))
+            rotated = [f.own[0, node, (seat + i) % 3] for i in range(3)]
+            assert np.allclose(rotated, (0.7, 0.2, 0.1))
     children = np.flatnonzero(f.parent[0, :used] == 0)
     assert np.allclose(f.total[0, 0], f.own[0, 0] + f.total[0, children].sum(axis=0))
 
 
 def test_policy_and_values_are_distributions():
-    found = alone("hex8_4p", 5, 17, Budget(32, 8), noisy=True)
+    found = search_position("hex8_4p", 5, 17, Budget(32, 8), noisy=True)
     assert found.policy.sum() == pytest.approx(1)
     assert found.root_value.sum() == pytest.approx(1)
     assert found.visits.sum() == 32
     assert np.all(found.policy > 0)
 
 
-def test_noise_spreads_choices_and_its_lack_does_not():
+def test_only_noise_varies_the_selected_move():
     tables = tables_for(Config.parse("hex8_2p"))
     search = Search(tables, ConstantEvaluator(tables, (0.5, 0.5)), slots=1, simulations=8)
     state = new_state(tables)
-    quiet = {run_search(search, 0, state, Budget(8, 4)).winner for _ in range(3)}
-    loud = {run_search(search, 0, state, Budget(8, 4), seed_rng(s)).winner for s in range(12)}
-    assert len(quiet) == 1
-    assert len(loud) > 8
+    without_noise = {run_search(search, 0, state, Budget(8, 4)).winner for _ in range(3)}
+    with_noise = {run_search(search, 0, state, Budget(8, 4), seed_rng(s)).winner for s in range(12)}
+    assert len(without_noise) == 1
+    assert len(with_noise) > 8
 
 
-def test_refuses_what_it_cannot_search():
+def test_invalid_search_requests_are_rejected():
     tables, state = random_position("hex8_2p", 1, 0)
     search = Search(tables, HashEvaluator(tables), slots=1, simulations=8)
-    with pytest.raises(ValueError, match="simulations is 9"):
+    with pytest.raises(ValueError, match="9 simulations"):
         search.begin(0, state, Budget(9, 4), None)
     with pytest.raises(ValueError, match="no finished search"):
         search.result(0)
     over = state.copy()
     over[PHASE] = GAME_OVER
-    with pytest.raises(ValueError, match="no decision"):
+    with pytest.raises(ValueError, match="fewer than two"):
         search.begin(0, over, Budget(8, 4), None)
     assert search.step() == []
 

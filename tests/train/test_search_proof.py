@@ -1,4 +1,4 @@
-"""Proven results between two seats, against a solver that shares no code with the search."""
+"""Two-player proofs, checked against a solver that shares no code with the search."""
 
 from collections import Counter
 
@@ -10,18 +10,18 @@ from ringrift.engine.state import SEAT, WINNER
 from ringrift.train.data.replay import Referee
 from ringrift.train.search.search import Budget, Search
 
-TOO_MANY = 600
+MAX_POSITIONS = 600
 
 
 class Solver:
-    """Who wins by best play, by trying everything; None when that takes too long."""
+    """An exhaustive solver that finds the winner, or None if it exceeds its position limit."""
 
     def __init__(self, tables) -> None:
         self.referee = Referee(tables)
         self.left = 0
 
     def winner(self, state):
-        self.left = TOO_MANY
+        self.left = MAX_POSITIONS
         return self._winner(state)
 
     def _winner(self, state):
@@ -42,18 +42,18 @@ class Solver:
         return None if None in results else results.pop()
 
 
-def searched(config: str, seed: int, back: int, simulations: int, considered: int = 16):
+def search_endgame(config: str, seed: int, back: int, simulations: int, considered: int = 16):
     tables, states = random_game_decisions(config, seed)
     state = states[-back]
     search = Search(tables, HashEvaluator(tables), slots=1, simulations=simulations)
     return search, run_search(search, 0, state, Budget(simulations, considered)), state
 
 
-def test_what_is_proven_is_true():
-    """Nodes of searches near the end of games, each proof checked by trying everything."""
+def test_proofs_match_the_exhaustive_solver():
+    """Check the proven nodes of endgame searches."""
     seen: Counter[str] = Counter()
     for seed in range(40):
-        search, _, _ = searched("hex8_2p", seed, 1 + seed % 4, 150)
+        search, _, _ = search_endgame("hex8_2p", seed, 1 + seed % 4, 150)
         solver, f = Solver(search._tables), search._forest
         proven = np.flatnonzero(f.proof[0, : f.nodes[0]] >= 0)
         decided = [int(n) for n in proven if f.choices[0, n] > 0][:12]
@@ -68,8 +68,8 @@ def test_what_is_proven_is_true():
     assert seen["loss"] >= 3
 
 
-def test_what_is_small_enough_is_proven():
-    """Given the simulations to try everything, the root is proven, for whom the solver says."""
+def test_small_endgames_are_solved():
+    """With enough simulations, the root is proven and agrees with the solver."""
     solved = 0
     for seed in range(20):
         tables, states = random_game_decisions("hex8_2p", seed)
@@ -86,9 +86,9 @@ def test_what_is_small_enough_is_proven():
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_a_win_at_hand_is_taken(seed):
-    """The last choice of a game was its winner's in most games: then it is found at once."""
-    search, found, state = searched("hex8_2p", seed, 1, 64, considered=200)
+def test_proven_win_is_played(seed):
+    """The winner usually makes a game's last decision, so search should find that win quickly."""
+    search, found, state = search_endgame("hex8_2p", seed, 1, 64, considered=200)
     f, mover = search._forest, int(state[SEAT])
     assert found.visits.sum() == 64
     if f.proof[0, 0] != mover:
@@ -107,17 +107,17 @@ def test_a_win_at_hand_is_taken(seed):
     assert state[WINNER] == mover
 
 
-def test_some_wins_are_at_hand():
+def test_sample_positions_include_proven_wins():
     won = 0
     for seed in range(8):
-        search, _, state = searched("hex8_2p", seed, 1, 64, considered=200)
+        search, _, state = search_endgame("hex8_2p", seed, 1, 64, considered=200)
         won += int(search._forest.proof[0, 0]) == int(state[SEAT])
     assert won >= 4
 
 
-def test_a_proven_loss_is_the_last_choice():
-    """Whoever believes that everything else is lost still does not choose what surely is."""
-    met = 0
+def test_proven_loss_is_avoided():
+    """Avoid a proven loss even if the evaluator also rates every alternative as lost."""
+    checked = 0
     for seed in range(25):
         tables, states = random_game_decisions("hex8_2p", seed)
         for state in states[-4:]:
@@ -129,16 +129,16 @@ def test_a_proven_loss_is_the_last_choice():
             proofs = np.where(children >= 0, f.proof[0, children], -1)
             lost = proofs == 1 - int(state[SEAT])
             if 0 < lost.sum() < n:
-                met += 1
+                checked += 1
                 assert not lost[found.winner]
                 assert found.policy[lost].sum() == 0
-    assert met >= 3
+    assert checked >= 3
 
 
-def test_totals_stay_sums_of_what_lies_below():
-    """Of the node's own evaluation and its children, unless the node is proven: then exact."""
+def test_node_totals_are_consistent_after_proofs():
+    """A total is the node's evaluation plus its children's totals, or exact if it is proven."""
     for seed in range(6):
-        search, _, _ = searched("hex8_2p", seed, 2 + seed, 150)
+        search, _, _ = search_endgame("hex8_2p", seed, 2 + seed, 150)
         f = search._forest
         for node in range(int(f.nodes[0])):
             if f.visits[0, node] == 0 or f.choices[0, node] == 0:
@@ -151,8 +151,8 @@ def test_totals_stay_sums_of_what_lies_below():
             assert np.allclose(f.total[0, node], expected)
 
 
-def test_with_three_seats_nothing_is_proven():
-    search, found, _ = searched("hex8_3p", 2, 1, 64)
+def test_three_player_search_has_no_proofs():
+    search, found, _ = search_endgame("hex8_3p", 2, 1, 64)
     f = search._forest
     assert np.any(f.choices[0, : f.nodes[0]] == 0)
     assert np.all(f.proof[0, : f.nodes[0]] == -1)

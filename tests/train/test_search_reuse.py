@@ -1,4 +1,4 @@
-"""The subtree below the next position saves evaluations and changes nothing else."""
+"""Subtree reuse saves evaluations without changing search results."""
 
 import pytest
 from search_support import (
@@ -16,8 +16,8 @@ from ringrift.train.search.search import Budget, Search
 FULL, CHEAP = Budget(32, 8), Budget(12, 6)
 
 
-def play(config: str, start: int, *, symmetric: bool, keep: bool):
-    """(decisions, evaluations) of a game that searches play to its end from decision `start`."""
+def play_game(config: str, start: int, *, symmetric: bool, keep: bool):
+    """Play from decision `start` to the end and return (search results, evaluation count)."""
     tables, states = random_game_decisions(config, 5)
     state, referee = states[start], Referee(tables)
     evaluator = HashEvaluator(tables)
@@ -37,16 +37,16 @@ def play(config: str, start: int, *, symmetric: bool, keep: bool):
 
 @pytest.mark.parametrize("config", ["hex8_2p", "square8_3p"])
 @pytest.mark.parametrize("symmetric", [False, True])
-def test_whole_games_are_the_same_with_fewer_evaluations(config, symmetric):
-    kept, asked = play(config, 12, symmetric=symmetric, keep=True)
-    fresh, wanted = play(config, 12, symmetric=symmetric, keep=False)
+def test_reuse_gives_identical_games_with_fewer_evaluations(config, symmetric):
+    kept, reused_count = play_game(config, 12, symmetric=symmetric, keep=True)
+    fresh, fresh_count = play_game(config, 12, symmetric=symmetric, keep=False)
     assert len(kept) == len(fresh) > 15
     assert all(decisions_equal(a, b) for a, b in zip(kept, fresh, strict=True))
-    assert asked < 0.95 * wanted
+    assert reused_count < 0.95 * fresh_count
 
 
-def test_a_position_below_several_edges_is_found():
-    """As for a player of matches, who sees only the positions in which it is to move."""
+def test_deep_descendant_is_reused():
+    """In a match, each player searches only the positions where it is to move."""
     tables, state = random_position("hex8_2p", 3, 14)
     evaluator, referee = HashEvaluator(tables), Referee(tables)
     search = Search(tables, evaluator, slots=1, simulations=200)
@@ -69,7 +69,7 @@ def test_a_position_below_several_edges_is_found():
     )
 
 
-def test_another_game_finds_nothing_of_the_last():
+def test_unrelated_position_reuses_nothing():
     tables, states = random_game_decisions("hex8_2p", 5)
     other = random_game_decisions("hex8_2p", 6)[1][20]
     evaluator = HashEvaluator(tables)
@@ -81,8 +81,8 @@ def test_another_game_finds_nothing_of_the_last():
     assert search.evaluations - before == fresh.evaluations
 
 
-def test_what_is_kept_is_bounded():
-    """However long the same position is searched, with other noise each time."""
+def test_reused_tree_size_is_bounded():
+    """Search the same position repeatedly with different noise."""
     tables, state = random_position("hex8_2p", 1, 2)
     evaluator = HashEvaluator(tables)
     search = Search(tables, evaluator, slots=1, simulations=16)
@@ -96,14 +96,14 @@ def test_what_is_kept_is_bounded():
     assert max(used) == search._forest.state.shape[1] == 33
 
 
-def test_an_abandoned_search_leaves_no_false_judgement():
+def test_abandoned_search_leaves_no_invalid_evaluation():
     tables, states = random_game_decisions("hex8_2p", 5)
     evaluator = HashEvaluator(tables)
     search = Search(tables, evaluator, slots=1, simulations=32)
     search.begin(0, states[20], FULL, None)
     for _ in range(7):
         search.step()
-    search._walk(0, search.slots)  # a leaf waits
+    search._select_leaves(0, search.slots)  # leave one leaf unevaluated
     fresh = Search(tables, evaluator, slots=1, simulations=32)
     assert decisions_equal(
         run_search(search, 0, states[20], FULL), run_search(fresh, 0, states[20], FULL)

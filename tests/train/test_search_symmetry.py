@@ -1,4 +1,4 @@
-"""Leaves judged under symmetries: whoever is indifferent to them finds the same."""
+"""Leaf evaluation under random board symmetries."""
 
 import numpy as np
 import pytest
@@ -18,8 +18,8 @@ from ringrift.engine.state import PLACE_PLANES, new_state, tables_for
 from ringrift.train.search.search import Budget, Search
 
 
-class Indifferent:
-    """Opinions that turn with the board: whole numbers from the planes of a cell, and their sum."""
+class EquivariantEvaluator:
+    """An evaluator that is exactly equivariant under symmetries, using integer arithmetic."""
 
     def __init__(self, tables) -> None:
         t = self.tables = tables
@@ -30,7 +30,7 @@ class Indifferent:
         kinds[:PLACE_PLANES] = [11, 12, 13]
         kinds[PLACE_PLANES : PLACE_PLANES + travel] = 20 + np.arange(travel) % t.distances
         kinds[PLACE_PLANES + travel] = 50
-        # Of lines and regions the cell is no cell of the choice's own: nothing is said of them.
+        # Lines and regions have no symmetry-independent cell, so their logits stay 0.
         slides = PLACE_PLANES + travel + 1 + 2 * t.axes + t.players + 1
         kinds[slides : slides + t.directions] = 60
         self.kinds = kinds[:, None, None]
@@ -48,21 +48,23 @@ class Indifferent:
 @pytest.mark.parametrize(
     ("config", "seed"), [("hex8_2p", 5), ("square8_2p", 6), ("hexagonal_3p", 7)]
 )
-def test_an_indifferent_evaluator_leads_to_the_same(config, seed):
+def test_symmetries_do_not_change_results_of_an_equivariant_evaluator(config, seed):
     tables, states = random_game_decisions(config, seed)
     states = states[:: max(1, len(states) // 25)]
-    plain, turned = (
-        Search(tables, Indifferent(tables), slots=1, simulations=24, symmetric=symmetric)
+    plain, augmented = (
+        Search(tables, EquivariantEvaluator(tables), slots=1, simulations=24, symmetric=symmetric)
         for symmetric in (False, True)
     )
+    used = set()
     for salt, state in enumerate(states):
         expected = run_search(plain, 0, state, Budget(24, 8), salt=salt)
-        assert decisions_equal(run_search(turned, 0, state, Budget(24, 8), salt=salt), expected)
-    assert turned._forest.turned[0] >= 0
+        assert decisions_equal(run_search(augmented, 0, state, Budget(24, 8), salt=salt), expected)
+        used.add(int(augmented._forest.turned[0]))
+    assert len(used) > 1
 
 
-class Listener:
-    """Says of every action its own number, and remembers what it was shown."""
+class RecordingEvaluator:
+    """An evaluator that records its input and returns each action's index as its logit."""
 
     def __init__(self, tables) -> None:
         self.tables = tables
@@ -75,14 +77,14 @@ class Listener:
 
 
 @pytest.mark.parametrize("config", ["hex8_2p", "square8_4p"])
-def test_the_image_is_shown_and_its_choices_are_asked_about(config):
+def test_planes_and_logits_use_the_same_symmetry(config):
     tables = tables_for(Config.parse(config))
     y, scratch = symmetries_for(Config.parse(config)), new_scratch(tables)
     image, planes = new_state(tables), np.zeros((tables.planes, tables.height, tables.width))
     planes = planes.astype(np.float32)
     choices = np.zeros(tables.max_moves, dtype=np.int64)
-    listener = Listener(tables)
-    search = Search(tables, listener, slots=1, simulations=1, symmetric=True)
+    recorder = RecordingEvaluator(tables)
+    search = Search(tables, recorder, slots=1, simulations=1, symmetric=True)
     used, special = set(), 0
     for seed in range(12):
         for number, state in enumerate(random_game_decisions(config, seed)[1]):
@@ -92,25 +94,25 @@ def test_the_image_is_shown_and_its_choices_are_asked_about(config):
             k, n = int(f.turned[0]), int(f.choices[0, 0])
             transform_row(tables, y, k, state, image)
             write_planes(tables, image, planes, scratch)
-            assert np.array_equal(listener.planes[0], planes)
+            assert np.array_equal(recorder.planes[0], planes)
             assert list_choices(tables, image, choices, scratch) == n
-            asked = f.logit[0, :n].astype(int).tolist()
-            assert len(set(asked)) == n
-            assert set(asked) == {action_index(tables, image, c) for c in choices[:n]}
+            indices = f.logit[0, :n].astype(int).tolist()
+            assert len(set(indices)) == n
+            assert set(indices) == {action_index(tables, image, c) for c in choices[:n]}
             used.add(k)
-            special += k > 0 and any(depends(move_kind(m)) for m in f.move[0, :n])
+            special += k > 0 and any(is_position_dependent(move_kind(m)) for m in f.move[0, :n])
     assert used == set(np.flatnonzero(y.exact).tolist())
     assert special > 5
 
 
-def depends(kind: int) -> bool:
+def is_position_dependent(kind: int) -> bool:
     return LINE <= kind <= LINE_WINDOW or kind in (REGION, SLIDE_WHOLE, SLIDE_WINDOW)
 
 
 def test_symmetries_vary_with_game_and_position():
     tables, state = random_position("square8_2p", 1, 6)
     other = random_position("square8_2p", 1, 7)[1]
-    search = Search(tables, Listener(tables), slots=1, simulations=1, symmetric=True)
+    search = Search(tables, RecordingEvaluator(tables), slots=1, simulations=1, symmetric=True)
     drawn = []
     for salt in range(200):
         for s in (state, other):

@@ -1,6 +1,6 @@
-"""Positions of real games whose right choices are proven, and found by search without knowledge.
+"""Search solves proven tactical positions without a trained model.
 
-Two bugs that a search of turns with several decisions invites are planted, and must fail here.
+Two planted bugs, both typical of games with several decisions per turn, must fail the same cases.
 """
 
 from collections.abc import Callable
@@ -23,28 +23,28 @@ REQUIRED = {"turn": 0.95, "reply": 0.80}
 KINDS = tuple(BUDGETS)
 
 Planes = NDArray[np.float32]
-Answers = tuple[NDArray[np.float32], NDArray[np.float32]]
+Evaluations = tuple[NDArray[np.float32], NDArray[np.float32]]
 MakeEvaluator = Callable[[Tables], SearchEvaluator]
 
 
-def of_kind(kind: str) -> list[Case]:
+def select_cases(kind: str) -> list[Case]:
     return [case for case in CASES if case.kind == kind]
 
 
-class NoOpinion(ConstantEvaluator):
-    """Every choice is as likely, every position as good for both."""
+class UniformEvaluator(ConstantEvaluator):
+    """An evaluator with a uniform policy and equal values for both seats."""
 
     def __init__(self, tables: Tables) -> None:
         super().__init__(tables, (0.5, 0.5))
 
 
-class Progress:
-    """Prefers whoever is further on the way to a win by eliminations or territory."""
+class ProgressEvaluator:
+    """An evaluator that favours the seat closer to an elimination or territory victory."""
 
     def __init__(self, tables: Tables) -> None:
         self.tables = tables
 
-    def evaluate(self, planes: Planes) -> Answers:
+    def evaluate(self, planes: Planes) -> Evaluations:
         eliminated = planes[:, 8 : 2 * SEAT_PLANES : SEAT_PLANES].max(axis=(2, 3))
         territory = planes[:, 9 : 2 * SEAT_PLANES : SEAT_PLANES].max(axis=(2, 3))
         weights = np.exp(4 * np.maximum(eliminated, territory))
@@ -52,43 +52,43 @@ class Progress:
         return logits, weights / weights.sum(axis=1, keepdims=True)
 
 
-class WrongSeat(Progress):
-    """Planted bug: as if the map from relative to absolute seats were off by one."""
+class WrongSeat(ProgressEvaluator):
+    """A planted bug: the mapping from relative to absolute seats is off by one."""
 
-    def evaluate(self, planes: Planes) -> Answers:
+    def evaluate(self, planes: Planes) -> Evaluations:
         logits, values = super().evaluate(planes)
         return logits, np.roll(values, 1, axis=1)
 
 
 class SignByDepth(Search):
-    """Planted bug: the sign of a value turns at every level, as if seats always alternated."""
+    """A planted bug: values are negated at every level, as if seats always alternated."""
 
     def __init__(
         self, tables: Tables, evaluator: SearchEvaluator, *, slots: int, simulations: int
     ) -> None:
         super().__init__(tables, evaluator, slots=slots, simulations=simulations)
-        self._turned = [1] * slots
+        self._processed = [1] * slots
 
     def step(self) -> list[int]:
         done = super().step()
         for slot in range(self.slots):
-            for node in range(self._turned[slot], int(self._forest.nodes[slot])):
+            for node in range(self._processed[slot], int(self._forest.nodes[slot])):
                 self._negate(slot, node)
-            self._turned[slot] = int(self._forest.nodes[slot])
+            self._processed[slot] = int(self._forest.nodes[slot])
         return done
 
     def begin(self, slot: int, state: Row, budget: Budget, rng: Rng | None) -> None:
         super().begin(slot, state, budget, rng)
-        self._turned[slot] = 1
+        self._processed[slot] = 1
 
     def _negate(self, slot: int, node: int) -> None:
         f = self._forest
         parent = int(f.parent[slot, node])
-        judge = parent  # the end of a game is good for whoever brought it about
+        perspective = parent  # score terminal nodes for the seat that moved last
         if f.seat[slot, node] >= 0:
             f.seat[slot, node] = 1 - f.seat[slot, parent]
-            judge = node
-        if f.seat[slot, judge] == f.state[slot, judge, SEAT]:
+            perspective = node
+        if f.seat[slot, perspective] == f.state[slot, perspective, SEAT]:
             return
         own = f.own[slot, node].copy()
         f.own[slot, node] = own[::-1]
@@ -98,34 +98,36 @@ class SignByDepth(Search):
             node = int(f.parent[slot, node])
 
 
-def share_found(kind: str, make: MakeEvaluator, search_type: type[Search] = Search) -> float:
-    """The share of cases in which search chooses rightly."""
-    cases, budget, right = of_kind(kind), BUDGETS[kind], 0
+def solve_rate(kind: str, make: MakeEvaluator, search_type: type[Search] = Search) -> float:
+    """Return the fraction of cases in which search selects a correct choice."""
+    cases, budget, right = select_cases(kind), BUDGETS[kind], 0
     for config in sorted({case.config for case in cases}):
         tables = tables_for(Config.parse(config))
-        mine = [case for case in cases if case.config == config]
-        search = search_type(tables, make(tables), slots=len(mine), simulations=budget.simulations)
-        states = [case.load()[1] for case in mine]
+        subset = [case for case in cases if case.config == config]
+        search = search_type(
+            tables, make(tables), slots=len(subset), simulations=budget.simulations
+        )
+        states = [case.load()[1] for case in subset]
         for slot, state in enumerate(states):
             search.begin(slot, state, budget, None)
-        while len(search.step()) < len(mine):
+        while len(search.step()) < len(subset):
             pass
-        for slot, (case, state) in enumerate(zip(mine, states, strict=True)):
+        for slot, (case, state) in enumerate(zip(subset, states, strict=True)):
             found = search.result(slot)
             right += case.is_right(tables, state, int(found.moves[found.winner]))
     return right / len(cases)
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_there_are_enough_cases_and_chance_solves_few(kind: str):
-    cases = of_kind(kind)
+def test_cases_are_numerous_and_hard_to_guess(kind: str):
+    cases = select_cases(kind)
     assert len(cases) >= 25
     assert len({(case.config, case.game) for case in cases}) == len(cases)
     assert mean(len(case.right) / case.choices for case in cases) < 0.3
 
 
-@pytest.mark.parametrize("case", of_kind("turn"), ids=str)
-def test_wins_within_the_turn_are_proven_again(case: Case):
+@pytest.mark.parametrize("case", select_cases("turn"), ids=str)
+def test_turn_cases_match_the_solver(case: Case):
     tables, state = case.load()
     solver = Solver(tables)
     choices, seat, turn = solver.choices(state), int(state[SEAT]), int(state[TURN])
@@ -133,14 +135,14 @@ def test_wins_within_the_turn_are_proven_again(case: Case):
     assert state[PART] == 0 and len(choices) == case.choices
     assert any(wins) and not solver.wins_at_once(state)
     for choice, won in zip(choices, wins, strict=True):
-        # What is right and does not win now wins within three turns.
+        # A correct choice that does not win this turn must win within three turns.
         later = not won and case.is_right(tables, state, choice)
         assert not later or solver.value(solver.after(state, choice), seat, turn + 3) == 1
         assert (won or later) == case.is_right(tables, state, choice)
 
 
-@pytest.mark.parametrize("case", of_kind("reply"), ids=str)
-def test_what_the_reply_decides_is_proven_again(case: Case):
+@pytest.mark.parametrize("case", select_cases("reply"), ids=str)
+def test_reply_cases_match_the_solver(case: Case):
     tables, state = case.load()
     solver = Solver(tables)
     choices, values = solver.choices(state), solver.values(state, 2)
@@ -152,8 +154,8 @@ def test_what_the_reply_decides_is_proven_again(case: Case):
         assert (value == best) == case.is_right(tables, state, choice)
 
 
-@pytest.mark.parametrize("case", of_kind("reply")[::6], ids=str)
-def test_what_holds_against_the_reply_holds_on(case: Case):
+@pytest.mark.parametrize("case", select_cases("reply")[::6], ids=str)
+def test_defensive_solutions_hold_for_four_turns(case: Case):
     tables, state = case.load()
     solver = Solver(tables)
     if max(solver.values(state, 2)) == 1:
@@ -162,17 +164,17 @@ def test_what_holds_against_the_reply_holds_on(case: Case):
         assert (value >= 0) == case.is_right(tables, state, choice)
 
 
-@pytest.mark.parametrize("make", [NoOpinion, Progress])
+@pytest.mark.parametrize("make", [UniformEvaluator, ProgressEvaluator])
 @pytest.mark.parametrize("kind", KINDS)
-def test_search_finds_what_is_right(kind: str, make: MakeEvaluator):
-    assert share_found(kind, make) >= REQUIRED[kind]
+def test_search_solves_tactics(kind: str, make: MakeEvaluator):
+    assert solve_rate(kind, make) >= REQUIRED[kind]
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_a_sign_by_depth_is_caught(kind: str):
-    assert share_found(kind, NoOpinion, SignByDepth) < REQUIRED[kind]
+def test_negating_values_by_depth_is_detected(kind: str):
+    assert solve_rate(kind, UniformEvaluator, SignByDepth) < REQUIRED[kind]
 
 
-def test_values_of_the_wrong_seat_are_caught():
-    """Where the reply decides: wins within the turn are found whatever the values say."""
-    assert share_found("reply", WrongSeat) < REQUIRED["reply"]
+def test_values_for_the_wrong_seat_are_detected():
+    """Use reply cases, because wins within the turn are found regardless of the values."""
+    assert solve_rate("reply", WrongSeat) < REQUIRED["reply"]
