@@ -12,7 +12,8 @@ from tests.cli.in_process import ringrift as run_cli
 from tests.node.process_support import DEADLINE_S, PROFILE, Site
 
 NAMES = ("first", "second", "third")
-SETTINGS = PROFILE.replace('name = "tester"', 'name = ""') + '[peers]\nlisten = "127.0.0.1"\n'
+SETTINGS = PROFILE.replace('name = "tester"', 'name = ""')
+SETTINGS += '[discovery]\nmdns = false\ntailscale = false\n[peers]\nlisten = "127.0.0.1"\n'
 # Use larger shards and longer jobs to reduce replication and process startup overhead.
 for old, new in (
     ("'0.5'", "'2'"),

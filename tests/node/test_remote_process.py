@@ -75,10 +75,8 @@ def test_remote_roles_are_enforced_and_revocation_is_permanent() -> None:
             person = _make_node(directory, "person")
             person.data = operator
             assert "user credentials of olga-" in person.startup_error("ringrift.node")
-            assert (
-                f"ringrift tui --url {get_peer_url(voter)} --profile {voter.profile} --data {operator}"
-                in output
-            )
+            flags = f"--url {get_peer_url(voter)} --profile {voter.profile} --data {operator}"
+            assert f"ringrift tui {flags}" in output
             join(voter, "viewer", viewer, "vera", voter.profile)
             _check_remote_actions(voter, observer, operator, viewer)
 
