@@ -22,7 +22,7 @@ from ringrift.node.lifecycle.duplicates import has_joined
 from ringrift.node.lifecycle.environment.monitor import EnvironmentMonitor
 from ringrift.node.lifecycle.exit_request import ExitRequest
 from ringrift.node.lifecycle.member import Membership, node_name
-from ringrift.node.lifecycle.restarts import EXIT_RESTART, describe_exit_code
+from ringrift.node.lifecycle.restarts import is_planned_restart
 from ringrift.node.pipeline.allocation import ShareAllocator, Shares
 from ringrift.node.raft.observer import Observer
 from ringrift.node.raft.voter import Voter
@@ -238,7 +238,7 @@ class LocalNode:
             joined=has_joined(
                 replica.state, self._node.base.identity.node_id, self._node.base.boot
             ),
-            planned_boot=self._node.base.options.previous_exit == describe_exit_code(EXIT_RESTART),
+            planned_boot=is_planned_restart(self._node.base.options.previous_exit),
             stopping=self._node.exit.requested.is_set(),
             diverged=bool(cluster.divergence),
         )
