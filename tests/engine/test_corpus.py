@@ -88,7 +88,7 @@ def _set_result(key: str, value: object) -> Any:
 
 
 @pytest.mark.parametrize(
-    ("change", "named"),
+    ("change", "field"),
     [
         (_set_step("lh", "0" * 16), "hash of legal moves"),
         (_set_step("sh", "0" * 16), "state hash"),
@@ -110,7 +110,7 @@ def test_modified_record_field_is_reported(tmp_path: Path, change: Any, field: s
 
 
 @pytest.mark.parametrize(
-    ("content", "why"),
+    ("content", "message"),
     [
         (b"", "is empty"),
         (b"not json\n", "invalid JSON on line 1"),

@@ -68,7 +68,7 @@ def test_rule_overrides_are_applied() -> None:
 
 
 @pytest.mark.parametrize(
-    ("override", "named"),
+    ("override", "field"),
     [
         ({"rings_per_player": 0}, "rings_per_player"),
         ({"victory_threshold": 0}, "victory_threshold"),
@@ -81,7 +81,7 @@ def test_out_of_range_overrides_are_rejected(override: dict[str, int], field: st
 
 
 @pytest.mark.parametrize(
-    ("old", "new", "named"),
+    ("old", "new", "field"),
     [
         ("RR1|", "RR2|", "version"),
         ("square8", "square9", "board"),

@@ -115,7 +115,7 @@ def test_selected_stack_can_be_changed() -> None:
 
 
 @pytest.mark.parametrize(
-    ("phase", "pending", "texts", "words"),
+    ("phase", "pending", "texts", "prompt"),
     [
         ("ring_placement", "-", ["place_ring 0,0 3", "skip_placement"], "Place 1-3 rings, or skip"),
         ("ring_placement", "-", ["place_ring 0,0 1"], "Place 1 ring"),
