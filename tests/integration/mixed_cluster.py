@@ -18,7 +18,7 @@ from typing import NamedTuple
 from ringrift.node.lifecycle.backup import load
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.views import StatusView
-from tests.node.process_support import Site
+from tests.node.process_support import NodeProcess
 
 TIMEOUT_S = 120.0
 PROFILE = """
@@ -83,7 +83,7 @@ class Build:
         self._cli.communicate()
 
 
-class Node(Site):
+class Node(NodeProcess):
     """A node under its sentinel. Voters run no jobs; workers are ephemeral non-voters."""
 
     def __init__(self, directory: Path, build: Build, role: str) -> None:

@@ -9,7 +9,7 @@ from pathlib import Path
 from ringrift.wire.actions import CreateToken
 from ringrift.wire.views import StatusView
 from tests.cli.in_process import ringrift as run_cli
-from tests.node.process_support import DEADLINE_S, PROFILE, Site
+from tests.node.process_support import DEADLINE_S, PROFILE, NodeProcess
 
 NAMES = ("first", "second", "third")
 SETTINGS = PROFILE.replace('name = "tester"', 'name = ""')
@@ -33,11 +33,11 @@ class Cluster:
     """Three nodes, each running under a sentinel."""
 
     def __init__(self, directory: Path, stack: ExitStack) -> None:
-        self.sites: dict[str, Site] = {}
+        self.sites: dict[str, NodeProcess] = {}
         self.stack = stack
         for name in NAMES:
             (directory / name).mkdir()
-            site = self.sites[name] = Site(directory / name)
+            site = self.sites[name] = NodeProcess(directory / name)
             site.profile.write_text(SETTINGS)
 
     def found(self) -> None:

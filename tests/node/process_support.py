@@ -52,7 +52,7 @@ def free_offset() -> int:
             return offset
 
 
-class Site:
+class NodeProcess:
     """A node's data directory, profile and API client."""
 
     def __init__(self, directory: Path) -> None:

@@ -15,20 +15,20 @@ import pytest
 from ringrift.client import RefusedError
 from ringrift.node.lifecycle import backup
 from ringrift.wire.actions import RestartNode
-from tests.node.process_support import DEADLINE_S, Site
+from tests.node.process_support import DEADLINE_S, NodeProcess
 
 RINGRIFT = str(Path(sys.executable).with_name("ringrift"))
 IDLE = "[node]\ndisk_floor_bytes = 0\n[worker]\nkinds = []\n"
 
 
-class CliSite(Site):
+class CliSite(NodeProcess):
     def command(self, module: str) -> list[str]:
         options = ["--profile", "../test.toml", "--data", "../d", "--port-offset", str(self.offset)]
         return [RINGRIFT, module, *options]
 
 
 @pytest.fixture
-def site(monkeypatch: pytest.MonkeyPatch) -> Iterator[Site]:
+def site(monkeypatch: pytest.MonkeyPatch) -> Iterator[NodeProcess]:
     with tempfile.TemporaryDirectory(prefix="ringrift-") as directory:
         site = CliSite(Path(directory))
         site.profile.write_text(IDLE)
@@ -41,7 +41,7 @@ def site(monkeypatch: pytest.MonkeyPatch) -> Iterator[Site]:
 
 
 def test_node_survives_changes_and_rescues_its_state(
-    site: Site, monkeypatch: pytest.MonkeyPatch
+    site: NodeProcess, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """One scenario, because every node start costs seconds."""
     root = site.data.parent

@@ -25,7 +25,7 @@ from ringrift.node.state.state import ClusterState
 from ringrift.wire.actions import RestartNode, SetNodeMode
 from tests.node.process_support import (
     DEADLINE_S,
-    Site,
+    NodeProcess,
     descendants,
     games,
     is_gone,
@@ -35,15 +35,15 @@ T = TypeVar("T")
 
 
 @pytest.fixture
-def site() -> Iterator[Site]:
+def site() -> Iterator[NodeProcess]:
     # pytest's tmp_path includes the test name, which makes the Unix socket path too long.
     with tempfile.TemporaryDirectory(prefix="ringrift-") as directory:
-        subject = Site(Path(directory))
+        subject = NodeProcess(Path(directory))
         yield subject
         subject.client.close()
 
 
-def test_node_runs_drains_and_stops_cleanly(site: Site) -> None:
+def test_node_runs_drains_and_stops_cleanly(site: NodeProcess) -> None:
     with site.running("ringrift.node") as node:
         status = site.until(lambda s: s.configs != () and s.configs[0].champion is not None)
         assert (status.alive_peers, status.voter_quorum_ok) == (0, True)
@@ -89,7 +89,7 @@ def load_state(data: Path) -> ClusterState:
     return trio.run(run)
 
 
-def kill_once(site: Site) -> int:
+def kill_once(site: NodeProcess) -> int:
     """Kill a busy node, wait until it resumes work and return the killed PID."""
     before = site.until(lambda s: games(s) >= 16 and s.work_counts["claimed"] > 0)
     children = [child.pid for child in descendants(before.pid)]
@@ -100,7 +100,7 @@ def kill_once(site: Site) -> int:
     return before.pid
 
 
-def test_killed_node_restarts_without_losing_or_repeating_games(site: Site) -> None:
+def test_killed_node_restarts_without_losing_or_repeating_games(site: NodeProcess) -> None:
     with site.running("ringrift.node.lifecycle.sentinel") as sentinel:
         pids = {kill_once(site) for _ in range(3)}
         after = site.until(lambda s: s.pid not in pids)
@@ -119,7 +119,7 @@ def test_killed_node_restarts_without_losing_or_repeating_games(site: Site) -> N
     assert len(numbers) >= games(after)
 
 
-def test_requested_restart_starts_new_process(site: Site) -> None:
+def test_requested_restart_starts_new_process(site: NodeProcess) -> None:
     with site.running("ringrift.node.lifecycle.sentinel"):
         before = site.until(lambda s: games(s) > 0)
         site.act(RestartNode(node=before.node_id))
@@ -130,7 +130,7 @@ def test_requested_restart_starts_new_process(site: Site) -> None:
         assert shown["last_exit"] == "restart requested"
 
 
-def test_node_exits_when_sentinel_dies(site: Site) -> None:
+def test_node_exits_when_sentinel_dies(site: NodeProcess) -> None:
     with site.running("ringrift.node.lifecycle.sentinel") as sentinel:
         status = site.until(lambda s: s.work_counts["claimed"] > 0)
         family = [status.pid, *(child.pid for child in descendants(status.pid))]
@@ -144,7 +144,7 @@ def test_node_exits_when_sentinel_dies(site: Site) -> None:
             time.sleep(0.05)
 
 
-def test_two_nodes_cannot_share_directory_or_port(site: Site) -> None:
+def test_two_nodes_cannot_share_directory_or_port(site: NodeProcess) -> None:
     with site.running("ringrift.node") as node:
         site.until(lambda s: True)
         assert f"(pid {node.pid})" in site.startup_error("ringrift.node")
@@ -164,7 +164,9 @@ print(*(main(arguments) for arguments in json.loads(sys.argv[2])))
 
 
 @pytest.mark.parametrize("module", ["ringrift.node.__main__", "ringrift.node.lifecycle.sentinel"])
-def test_invalid_profile_or_directory_exits_2_with_one_line_error(site: Site, module: str) -> None:
+def test_invalid_profile_or_directory_exits_2_with_one_line_error(
+    site: NodeProcess, module: str
+) -> None:
     good, wrong = site.profile, site.profile.with_name("wrong.toml")
     good.write_text("")
     wrong.write_text("[worker]\n\nslotz = 3\n")
@@ -216,7 +218,7 @@ print(gc.get_freeze_count() > 10 * len(gc.get_objects()))
 
 @pytest.mark.parametrize("module", ["ringrift.node", "ringrift.node.lifecycle.sentinel"])
 @pytest.mark.parametrize("arguments", [["--profile", "evil\x1b[2J.toml"], ["--evil\x1b[2J"]])
-def test_startup_errors_omit_control_characters(site: Site, module: str, arguments) -> None:
+def test_startup_errors_omit_control_characters(site: NodeProcess, module: str, arguments) -> None:
     result = subprocess.run(
         site.command(module) + arguments, capture_output=True, check=False, timeout=DEADLINE_S
     )

@@ -6,7 +6,7 @@ import time
 from ringrift.node.runtime.settings import WorkerSettings
 from ringrift.wire.views import StatusView
 from tests.node.process_cluster import SETTINGS, Cluster, cluster, is_converged
-from tests.node.process_support import DEADLINE_S, Site, games, is_gone
+from tests.node.process_support import DEADLINE_S, NodeProcess, games, is_gone
 
 # Disable training, because a node cannot play offline with a model that it has not downloaded.
 SELFPLAY_ONLY = SETTINGS.replace("[worker]", "[worker]\noffline_selfplay_after_s = 1").replace(
@@ -16,7 +16,7 @@ MAX_SHUTDOWN_S = WorkerSettings().stop_grace_s
 """The jobs' grace period, which is far longer than it takes to detect that there is no leader."""
 
 
-def list_pending_shards(site: Site) -> set[str]:
+def list_pending_shards(site: NodeProcess) -> set[str]:
     """Return the offline self-play shards that have not been registered yet."""
     return {path.stem for path in site.data.glob("work/0-*/out/*.shard")}
 

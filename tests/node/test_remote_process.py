@@ -13,13 +13,13 @@ from ringrift.wire.actions import CreateToken, RevokeMember, SetConfigMode
 from ringrift.wire.views import LoopView, StatusView
 from tests.cli.in_process import ringrift as run_cli
 from tests.node.process_cluster import SETTINGS, ringrift
-from tests.node.process_support import DEADLINE_S, Site
+from tests.node.process_support import DEADLINE_S, NodeProcess
 
 PRIVATE = b"-----BEGIN PRIVATE KEY-----"
 
 
 @contextmanager
-def start_cluster() -> Iterator[tuple[Site, Site, Path, ExitStack]]:
+def start_cluster() -> Iterator[tuple[NodeProcess, NodeProcess, Path, ExitStack]]:
     """Start a one-voter cluster and admit a non-voter, which the caller starts."""
     with tempfile.TemporaryDirectory(prefix="rr-") as name, ExitStack() as stack:
         directory = Path(name)
@@ -37,14 +37,14 @@ def start_cluster() -> Iterator[tuple[Site, Site, Path, ExitStack]]:
             observer.client.close()
 
 
-def _make_node(directory: Path, name: str) -> Site:
+def _make_node(directory: Path, name: str) -> NodeProcess:
     (directory / name).mkdir()
-    site = Site(directory / name)
+    site = NodeProcess(directory / name)
     site.profile.write_text(SETTINGS)
     return site
 
 
-def join(voter: Site, role: str, data: Path, name: str, profile: Path) -> str:
+def join(voter: NodeProcess, role: str, data: Path, name: str, profile: Path) -> str:
     token = voter.act(CreateToken(role=role, lifetime_s=600)).token  # type: ignore[arg-type]
     assert token is not None
     return ringrift("join", token, "--name", name, "--data", data, "--profile", profile)
@@ -58,7 +58,7 @@ def run_rejected(*arguments: str | Path) -> str:
     return message
 
 
-def get_peer_url(site: Site) -> str:
+def get_peer_url(site: NodeProcess) -> str:
     return f"https://127.0.0.1:{8775 + site.offset}"
 
 
@@ -100,7 +100,9 @@ def test_remote_roles_are_enforced_and_revocation_is_permanent() -> None:
         _assert_keys_not_leaked(voter, observer)
 
 
-def _check_remote_actions(voter: Site, observer: Site, operator: Path, viewer: Path) -> None:
+def _check_remote_actions(
+    voter: NodeProcess, observer: NodeProcess, operator: Path, viewer: Path
+) -> None:
     pause, resume = (SetConfigMode(config="hex8_2p", mode=mode) for mode in ("paused", "active"))
     token = CreateToken(role="viewer", lifetime_s=60)
     for site in (voter, observer):
@@ -129,7 +131,7 @@ def _check_remote_actions(voter: Site, observer: Site, operator: Path, viewer: P
     )
 
 
-def _assert_keys_not_leaked(*all_sites: Site) -> None:
+def _assert_keys_not_leaked(*all_sites: NodeProcess) -> None:
     """Check that each private key appears only in its own file."""
     keys = [
         line

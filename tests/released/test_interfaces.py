@@ -11,7 +11,7 @@ from msgspec import inspect
 from ringrift.cli.main import build_parser
 from ringrift.node.runtime.settings import SECTIONS
 from ringrift.wire.views import ModelsView, SentinelView, StatusView
-from tests.node.process_support import DEADLINE_S, Site
+from tests.node.process_support import DEADLINE_S, NodeProcess
 from tests.released.test_names import missing
 
 HERE = Path(__file__).parent
@@ -87,7 +87,7 @@ def test_running_node_serves_released_routes_and_metrics():
         return httpx.get(url, timeout=DEADLINE_S, trust_env=False).raise_for_status()
 
     with tempfile.TemporaryDirectory(prefix="rr-") as directory:
-        site = Site(Path(directory))
+        site = NodeProcess(Path(directory))
         shutil.copytree(HERE / "laptop", site.data)
         with site.client, site.running("ringrift.node.lifecycle.sentinel"):
             site.until(lambda status: status.readiness == "ready" and bool(status.configs))

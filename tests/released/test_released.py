@@ -45,7 +45,7 @@ from ringrift.node.state.work import Needs
 from ringrift.train.data.shards import read_shard
 from ringrift.train.network.weights import load_weights
 from ringrift.wire.job import ShardQuality
-from tests.node.process_support import Site
+from tests.node.process_support import NodeProcess
 
 HERE = Path(__file__).parent
 BOARD = Config.parse(CONFIG)
@@ -303,7 +303,7 @@ def test_a_run_of_learning_goes_on_with_all_it_had(tmp_path: Path) -> None:
 
 def test_a_node_lives_on_in_a_released_directory_and_refuses_one_of_a_later_version() -> None:
     with tempfile.TemporaryDirectory(prefix="rr-") as directory:
-        site = Site(Path(directory))
+        site = NodeProcess(Path(directory))
         shutil.copytree(HERE / "laptop", site.data)
         with site.running("ringrift.node"):
             status = site.until(lambda told: told.leader_id is not None and bool(told.configs))
@@ -313,7 +313,7 @@ def test_a_node_lives_on_in_a_released_directory_and_refuses_one_of_a_later_vers
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(formats, "NEWEST", known + 1)
             trio.run(raise_format, site.data)
-        assert site.refusal("ringrift.node") == (
+        assert site.startup_error("ringrift.node") == (
             f"ringrift: The cluster's state has format {known + 1}, and this version of ringrift "
             f"understands {known}; upgrade it on this machine."
         )

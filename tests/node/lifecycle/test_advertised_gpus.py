@@ -14,7 +14,7 @@ from trio.testing import MockClock
 from ringrift.node.health.machine import GpuReading
 from ringrift.node.lifecycle.member import find_gpu_model
 from tests.node.driver_support import make_membership, run_voter
-from tests.node.process_support import DEADLINE_S, PROFILE, Site, games
+from tests.node.process_support import DEADLINE_S, PROFILE, NodeProcess, games
 
 GPUS = (
     GpuReading("Tesla T4", number=0, id="GPU-a"),
@@ -77,7 +77,7 @@ async def test_gpu_is_withdrawn_while_all_gpus_fail(
 
 def test_gpu_profile_falls_back_to_cpu_with_warning() -> None:
     with tempfile.TemporaryDirectory(prefix="ringrift-") as directory:
-        site = Site(Path(directory))
+        site = NodeProcess(Path(directory))
         site.profile.write_text(f'extends = "h100"\n{PROFILE}')
         with subprocess.Popen(
             site.command("ringrift.node.lifecycle.sentinel"),

@@ -21,7 +21,7 @@ from ringrift.node.runtime.directory import NodePaths, PathError, lock_data_dire
 from ringrift.wire.actions import CreateToken, SetConfigMode
 from ringrift.wire.views import StatusView
 from tests.node.process_cluster import SETTINGS
-from tests.node.process_support import DEADLINE_S, Site, games
+from tests.node.process_support import DEADLINE_S, NodeProcess, games
 
 CONFIG = "hex8_2p"
 
@@ -59,7 +59,7 @@ def run_rejected(*arguments: object, typed: str = "") -> str:
     return result.stderr.strip()
 
 
-class Machine(Site):
+class Machine(NodeProcess):
     """A node that can be started and killed together with its sentinel."""
 
     def __init__(self, directory: Path) -> None:

@@ -14,7 +14,7 @@ from ringrift.node.runtime.variables import variable_name, variable_warnings
 from ringrift.wire.actions import ShareSettings
 from ringrift.wire.setting_names import DISPLAY_NAMES
 from tests.cli.in_process import ringrift
-from tests.node.process_support import Site
+from tests.node.process_support import NodeProcess
 
 OLD, NEW = "pipeline.card_batch_size", "pipeline.gpu_batch_size"
 VALUES = {
@@ -80,7 +80,7 @@ def test_profile_show_keeps_old_names_only_in_json():
 @pytest.fixture(scope="module")
 def node():
     with tempfile.TemporaryDirectory(prefix="rr-") as directory:
-        site = Site(Path(directory))
+        site = NodeProcess(Path(directory))
         site.profile.write_text(
             "worker.kinds = []\npeers.listen = '127.0.0.1'\n"
             "[discovery]\nmdns = false\ntailscale = false"
