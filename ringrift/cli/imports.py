@@ -182,7 +182,7 @@ class _Batch:
     def finish(self) -> None:
         """Print the totals, and exit with an error code if any file failed."""
         skipped = f" Skipped {self._skipped}." if self._skipped else ""
-        print(f"{self._imported} of {len(self._origins)} files are imported.{skipped}")
+        print(f"{self._imported} of {len(self._origins)} files imported.{skipped}")
         if self._exit_code:
             raise SystemExit(self._exit_code)
 

@@ -1,4 +1,4 @@
-"""`ringrift init`, `token` and `join`: from nothing to a cluster, and into one."""
+"""`ringrift init` and `ringrift join`: create or join a cluster."""
 
 import datetime as dt
 import os
@@ -100,12 +100,12 @@ def _write_root_key(path: Path, pem: bytes) -> None:
     from ringrift.node.net.credentials import write_private_file
 
     if os.path.lexists(path):
-        fail(f"{path} exists; name another file with --root", 2)
+        fail(f"{path} exists; choose another file with --root", 2)
     try:
         write_private_file(path, pem)
     except OSError as error:
         problem = f"The root key cannot be written to {path} ({error.strerror})"
-        fail(f"{problem}; name another file with --root", 2)
+        fail(f"{problem}; choose another file with --root", 2)
 
 
 def _finish_setup(paths: "NodePaths", profile: str, data: Path | None) -> None:

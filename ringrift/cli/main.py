@@ -1,6 +1,6 @@
 """The `ringrift` entry point.
 
-The top-level help is formatted without the argument parser, which takes 0.2 s of CPU time to import.
+The top-level help is formatted without the argument parser, which takes 0.2 s to import.
 """
 
 import codecs

@@ -92,7 +92,7 @@ def parse_addresses(values: tuple[str, ...]) -> tuple[Place, ...]:
         try:
             addresses.append(convert([host.strip("[]"), int(port)], Place))
         except ValueError:
-            fail(f"--at {text!r}: give HOST:PORT", 2)
+            fail(f"Invalid --at {text!r}: expected HOST:PORT", 2)
     return tuple(addresses)
 
 

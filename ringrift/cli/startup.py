@@ -1,4 +1,4 @@
-"""Settle which cluster `node` and `up` run in: an existing one, a token's, or a new one."""
+"""Determine which cluster `node` and `up` run in: an existing one, a token's, or a new one."""
 
 import os
 import shlex

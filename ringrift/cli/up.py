@@ -405,7 +405,7 @@ def _start(profile: str, directory: Path, port_offset: int, notes: list[str]) ->
     except OSError as error:
         fail(f"Cannot use data directory {directory}: {error.strerror}; choose another --data.", 2)
     with log:
-        begun = log.seek(0, os.SEEK_END)
+        log_offset = log.seek(0, os.SEEK_END)
         _print_line(" ".join([f"Starting a node in {directory} (log file: {LOG_NAME}).", *notes]))
         # In a new session, the node does not receive Ctrl-C. This command stops it gracefully.
         process = subprocess.Popen(
@@ -415,7 +415,7 @@ def _start(profile: str, directory: Path, port_offset: int, notes: list[str]) ->
             stderr=log,
             start_new_session=True,
         )
-    return _SentinelProcess(process, directory / LOG_NAME, begun)
+    return _SentinelProcess(process, directory / LOG_NAME, log_offset)
 
 
 def _wait_for_startup(client: "Client", sentinel: _SentinelProcess) -> None:

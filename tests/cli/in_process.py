@@ -1,4 +1,4 @@
-"""Runs the program as its `main` does, but in this process: another takes a second to start."""
+"""Run the CLI in the test process, which avoids a second of interpreter startup per command."""
 
 import io
 import os
@@ -15,7 +15,7 @@ from ringrift.cli.main import main
 
 
 class CommandResult(NamedTuple):
-    """How a call ended, and what it said."""
+    """A command's exit code and output."""
 
     returncode: int
     stdout: str
@@ -23,8 +23,8 @@ class CommandResult(NamedTuple):
 
 
 def ringrift(*arguments: str | Path) -> CommandResult:
-    """Type `ringrift` with these arguments into a shell without a terminal."""
-    streams = {"stdin": _stream(), "stdout": _stream(), "stderr": _stream()}
+    """Run `ringrift` with these arguments and no terminal."""
+    streams = {"stdin": _make_stream(), "stdout": _make_stream(), "stderr": _make_stream()}
     with ExitStack() as stack:
         stack.callback(time.tzset)
         stack.enter_context(patch.dict(os.environ, {"COLUMNS": "100", "TZ": "UTC"}))
@@ -32,19 +32,19 @@ def ringrift(*arguments: str | Path) -> CommandResult:
         for name, stream in streams.items():
             stack.enter_context(patch.object(sys, name, stream))
         time.tzset()
-        # Its parser takes it for a mistake that under pytest it reads `sys.argv`.
+        # Cyclopts warns if it reads `sys.argv` under pytest.
         stack.enter_context(warnings.catch_warnings())
         warnings.filterwarnings("ignore", message="Cyclopts application invoked without tokens")
-        code = _exit_code(main)
+        code = _run_for_exit_code(main)
     out, err = (streams[name].detach().getvalue().decode() for name in ("stdout", "stderr"))
     return CommandResult(code, out, err)
 
 
-def _stream() -> io.TextIOWrapper:
+def _make_stream() -> io.TextIOWrapper:
     return io.TextIOWrapper(io.BytesIO(), encoding="utf-8", write_through=True)
 
 
-def _exit_code(program: Callable[[], None]) -> int:
+def _run_for_exit_code(program: Callable[[], None]) -> int:
     try:
         program()
     except SystemExit as end:

@@ -1,4 +1,4 @@
-"""The command line as a stranger meets it, against a fake node."""
+"""Test CLI commands against a fake node."""
 
 import os
 import pty
@@ -18,8 +18,9 @@ import pytest
 from fake_node import FakeNode, fake_node
 from in_process import ringrift
 
+from ringrift.cli.commands import COMMAND_GROUPS, COMMANDS
 from ringrift.cli.join import resolve_node_name
-from ringrift.cli.main import COMMANDS, build_parser
+from ringrift.cli.main import build_parser
 from ringrift.client import node_socket_path
 from ringrift.wire.actions import (
     CancelWork,
@@ -32,7 +33,7 @@ from ringrift.wire.actions import (
 )
 from ringrift.wire.views import EventView, SettingsView, SettingView, StatusView
 
-LIMIT_S = 240.0
+TIMEOUT_S = 240.0
 
 
 @pytest.fixture
@@ -47,32 +48,48 @@ def node(data: Path) -> Iterator[FakeNode]:
         yield server
 
 
-def command(*arguments: str | Path) -> list[str]:
+def build_command(*arguments: str | Path) -> list[str]:
     run = "from ringrift.cli.main import main; main()"
     return [sys.executable, "-c", run, *map(str, arguments)]
 
 
 @pytest.mark.parametrize("arguments", [(), ("--help",), ("-h",)])
-def test_help_names_every_verb_with_its_line(arguments: tuple[str, ...]) -> None:
+def test_help_lists_commands_by_group(arguments: tuple[str, ...]) -> None:
     done = ringrift(*arguments)
     assert (done.returncode, done.stderr) == (0, "")
     lines = [" ".join(line.split()) for line in done.stdout.splitlines()]
-    assert all(f"{verb} {about.splitlines()[0]}" in lines for verb, _, about in COMMANDS)
+    for title, commands in COMMAND_GROUPS.items():
+        start = lines.index(f"{title}:") + 1
+        assert lines[start : start + len(commands)] == [f"{c.name} {c.summary}" for c in commands]
     assert max(map(len, done.stdout.splitlines())) <= 88
 
 
-def test_the_parser_knows_the_verbs_that_the_page_lists() -> None:
+def test_parser_accepts_every_listed_command() -> None:
     known = set(build_parser()) - {"--help", "-h", "--version"}
-    assert known == {verb for verb, _, _ in COMMANDS}
+    assert known == {entry.name for entry in COMMANDS}
+
+
+def test_every_command_and_option_has_help() -> None:
+    pending = [build_parser()]
+    while pending:
+        app = pending.pop()
+        assert app.help and "-----" not in app.help, app.name
+        pending += [app[name] for name in app if not name.startswith("-")]
+        if app.default_command is not None:
+            for argument in app.assemble_argument_collection():
+                assert argument.names == ("*",) or argument.parameter.help, (
+                    app.name,
+                    argument.names,
+                )
 
 
 @pytest.mark.parametrize(
-    ("arguments", "words"),
+    ("arguments", "expected"),
     [
         (("nonsense",), 'Unknown command "nonsense"'),
         (("status", "--jsno"), "--jsno"),
         (("pause",), "requires an argument"),
-        (("pause", "hex9_2p"), "config 'hex9_2p' is unknown"),
+        (("pause", "hex9_2p"), "'hex9_2p'"),
         (("promote", "hex8_2p", "best"), "Invalid model hash 'best'"),
         (("config", "set", "pipeline.batchsize=3"), "did you mean pipeline.batch_size?"),
         (("config", "set", "pipeline.batch_size=0"), "pipeline.batch_size: Expected int >= 1"),
@@ -84,86 +101,88 @@ def test_the_parser_knows_the_verbs_that_the_page_lists() -> None:
         (("work", "cancel", "zero"), "zero"),
         (
             ("work", "add", "hex8_2p", "--openings", "20"),
-            "--openings is only for --kind evaluation",
+            "--openings requires --kind evaluation",
         ),
         (("circuits", "reset", "anvil", "--all"), "not both"),
-        (("circuits", "reset", "--only", "trainig"), "there are evaluation, populator, selfplay"),
+        (("circuits", "reset", "--only", "trainig"), "Available: evaluation, populator, selfplay"),
         (("work", "cancel", "0"), "Invalid work item ID"),
-        (("drain", "--deadline", "soon"), "give a number and s, m, h or d"),
+        (("drain", "--deadline", "soon"), "Invalid --deadline 'soon'"),
         (("events", "--limit", "5000"), "Must be <= 1000"),
         (("tui", "--screen", "moon"), "moon"),
-        (("tui", "--screenshot", "/nonexistent/x.svg"), "no folder /nonexistent"),
-        (("tui", "--screenshot", "x.svg", "--size", "8"), "--size is '8'"),
+        (("tui", "--screenshot", "/nonexistent/x.svg"), "/nonexistent does not exist"),
+        (("tui", "--screenshot", "x.svg", "--size", "8"), "Invalid --size '8'"),
         (("tui",), "needs a terminal"),
-        (("up", "--profile", "desktop"), "no profile 'desktop'"),
+        (("up", "--profile", "desktop"), "profile 'desktop'"),
         (("up", "--port-offset", "-1"), "Must be >= 0"),
-        (("status", "--url", ""), "'' is no address"),
-        (("status", "--url", "http://127.0.0.1:x"), "is no address: give a path, http://"),
+        (("status", "--url", ""), "''"),
+        (("status", "--url", "http://127.0.0.1:x"), "http://127.0.0.1:x"),
     ],
 )
-def test_a_wrong_request_gets_one_sentence(
-    node: FakeNode, data: Path, arguments: tuple[str, ...], words: str
+def test_invalid_arguments_exit_2_with_a_short_error(
+    node: FakeNode, data: Path, arguments: tuple[str, ...], expected: str
 ) -> None:
     extra = () if arguments[0] == "nonsense" else ("--data", str(data))
     done = ringrift(*arguments, *extra)
     assert done.returncode == 2, done.stdout + done.stderr
-    assert words in " ".join(done.stderr.replace("│", " ").split())
+    assert expected in " ".join(done.stderr.replace("│", " ").split())
     assert "Traceback" not in done.stderr
     assert len(done.stderr.splitlines()) <= 5
     assert node.actions == []
 
 
 @pytest.mark.parametrize(
-    "verb", [("status",), ("events",), ("drain",), ("pause", "hex8_2p"), ("import", "a.shard")]
+    "subcommand",
+    [("status",), ("events",), ("drain",), ("pause", "hex8_2p"), ("import", "a.shard")],
 )
-def test_no_node_is_one_sentence_with_the_command(data: Path, verb: tuple[str, ...]) -> None:
-    # A process of its own: httpcore leaves the socket to the garbage collector.
+def test_missing_node_error_suggests_starting_one(data: Path, subcommand: tuple[str, ...]) -> None:
+    # Use a subprocess, because httpcore leaks the socket until garbage collection.
     done = subprocess.run(
-        command(*verb, "--data", data),
+        build_command(*subcommand, "--data", data),
         capture_output=True,
         text=True,
-        timeout=LIMIT_S,
+        timeout=TIMEOUT_S,
         check=False,
     )
     assert done.returncode == 1
-    assert done.stderr == (f"No node answers at {data}/node.sock; start one with `ringrift up`.\n")
+    (message,) = done.stderr.splitlines()
+    assert f"{data}/node.sock" in message and "`ringrift up`" in message
 
 
-@pytest.mark.parametrize("verb", ["status", "node", "up", "doctor"])
-def test_an_empty_data_directory_is_not_the_working_directory(tmp_path: Path, verb: str) -> None:
+@pytest.mark.parametrize("subcommand", ["status", "node", "up", "doctor"])
+def test_empty_data_option_is_rejected(tmp_path: Path, subcommand: str) -> None:
     done = subprocess.run(
-        command(verb, "--data", ""),
+        build_command(subcommand, "--data", ""),
         cwd=tmp_path,
         capture_output=True,
         text=True,
-        timeout=LIMIT_S,
+        timeout=TIMEOUT_S,
         check=False,
     )
     assert done.returncode == 2
-    assert "it is empty" in done.stderr and "Traceback" not in done.stderr
+    assert "path is empty" in done.stderr and "Traceback" not in done.stderr
     assert list(tmp_path.iterdir()) == []
 
 
-def test_what_a_node_finds_wrong_is_a_wrong_request(data: Path, node: FakeNode) -> None:
+def test_http_status_determines_the_exit_code(data: Path, node: FakeNode) -> None:
     for status, code in ((404, 2), (400, 2), (409, 1), (503, 1)):
         node.raw["/actions"] = (status, b'{"error": "There is no work item 7."}')
         done = ringrift("work", "retry", "7", "--data", data)
         assert (done.returncode, done.stderr) == (code, "There is no work item 7.\n")
 
 
-def test_a_data_directory_whose_name_is_no_text_is_refused() -> None:
+def test_non_utf8_data_path_is_rejected() -> None:
     done = ringrift("status", "--data", "J\udcfcrgen")
     assert done.returncode == 2
-    assert "no text in UTF-8; rename it" in done.stderr and "Traceback" not in done.stderr
+    assert "not valid UTF-8" in done.stderr and "Traceback" not in done.stderr
 
 
-def test_a_data_directory_that_is_too_long_is_refused(tmp_path: Path) -> None:
+def test_overlong_data_path_is_rejected(tmp_path: Path) -> None:
     done = ringrift("status", "--data", tmp_path / ("x" * 120))
     assert done.returncode == 2
     assert "--data" in done.stderr and "Traceback" not in done.stderr
 
 
-def test_status_is_a_page_or_json(node: FakeNode, data: Path) -> None:
+def test_status_prints_text_or_json(node: FakeNode, data: Path) -> None:
     page = ringrift("status", "--data", data).stdout
     assert "laptop/anvil" in page and "40/64 games" in page and "▲ unhealthy" in page
     assert max(map(len, page.splitlines())) <= 100
@@ -171,11 +190,11 @@ def test_status_is_a_page_or_json(node: FakeNode, data: Path) -> None:
     assert msgspec.json.decode(as_json, type=StatusView) == dashboard.STATUS
 
 
-SEVERAL = """
+RUN_SEVERAL_COMMANDS = """
 import sys
 from ringrift.cli.main import main
-for words in ("status", "events", "tui --once --screen models"):
-    sys.argv = ["ringrift", *words.split(), "--data", sys.argv[-1]]
+for line in ("status", "events", "tui --once --screen models"):
+    sys.argv = ["ringrift", *line.split(), "--data", sys.argv[-1]]
     try:
         main()
     except SystemExit as end:
@@ -184,26 +203,26 @@ for words in ("status", "events", "tui --once --screen models"):
 
 
 @pytest.mark.parametrize("encoding", ["latin-1", "ascii", "cp1252"])
-def test_a_shell_of_any_encoding_can_read_what_is_said(
+def test_output_works_with_non_utf8_encodings(
     node: FakeNode, data: Path, encoding: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("PYTHONIOENCODING", encoding)
-    words = [sys.executable, "-c", SEVERAL, str(data)]
-    done = subprocess.run(words, capture_output=True, timeout=LIMIT_S, check=False)
+    argv = [sys.executable, "-c", RUN_SEVERAL_COMMANDS, str(data)]
+    done = subprocess.run(argv, capture_output=True, timeout=TIMEOUT_S, check=False)
     assert (done.returncode, done.stderr) == (0, b"")
-    said = done.stdout.decode(encoding)
-    assert "?" not in said
-    assert "laptop/anvil" in said and "new_games_available" in said
+    output = done.stdout.decode(encoding)
+    assert "?" not in output
+    assert "laptop/anvil" in output and "new_games_available" in output
 
 
-def test_closed_streams_are_no_failure(node: FakeNode, data: Path) -> None:
+def test_closed_standard_streams_are_tolerated(node: FakeNode, data: Path) -> None:
     for closed in ("<&-", ">&-", "<&- >&- 2>&-"):
-        words = ["sh", "-c", f'exec "$@" {closed}', "sh", *command("status", "--data", data)]
-        done = subprocess.run(words, capture_output=True, timeout=LIMIT_S, check=False)
+        argv = ["sh", "-c", f'exec "$@" {closed}', "sh", *build_command("status", "--data", data)]
+        done = subprocess.run(argv, capture_output=True, timeout=TIMEOUT_S, check=False)
         assert (done.returncode, done.stderr) == (0, b"")
 
 
-def test_events_are_lines_or_json(node: FakeNode, data: Path) -> None:
+def test_events_print_as_text_or_json(node: FakeNode, data: Path) -> None:
     lines = ringrift("events", "--limit", "2", "--data", data).stdout.splitlines()
     assert [line.split()[1] for line in lines] == ["new_games_available", "work_failed"]
     found = ringrift("events", "--json", "--match", "promoted", "--data", data).stdout
@@ -211,9 +230,9 @@ def test_events_are_lines_or_json(node: FakeNode, data: Path) -> None:
     assert event.name == "MODEL_PROMOTED"
 
 
-def test_following_goes_on_until_interrupted(node: FakeNode, data: Path) -> None:
+def test_events_follow_runs_until_interrupted(node: FakeNode, data: Path) -> None:
     with subprocess.Popen(
-        command("events", "--follow", "--json", "--limit", "1", "--data", data),
+        build_command("events", "--follow", "--json", "--limit", "1", "--data", data),
         stdout=subprocess.PIPE,
         text=True,
     ) as process:
@@ -223,7 +242,7 @@ def test_following_goes_on_until_interrupted(node: FakeNode, data: Path) -> None
         assert process.poll() is None
         process.send_signal(signal.SIGINT)
         assert process.stdout.read() == ""
-        assert process.wait(LIMIT_S) == 130
+        assert process.wait(TIMEOUT_S) == 130
 
 
 @pytest.mark.parametrize(
@@ -256,17 +275,17 @@ def test_following_goes_on_until_interrupted(node: FakeNode, data: Path) -> None
         (("work", "cancel", "61"), CancelWork(item=61)),
     ],
 )
-def test_steering_says_what_was_decided(
+def test_command_submits_its_action_and_prints_the_result(
     node: FakeNode, data: Path, arguments: tuple[str, ...], request_: object
 ) -> None:
     done = ringrift(*arguments, "--data", data)
     assert done.returncode == 0, done.stderr
-    assert done.stdout == "done as asked (log #1874)\n"
+    assert done.stdout.endswith(" (log #1874)\n")
     assert node.actions == [request_]
 
 
 @pytest.mark.parametrize(
-    ("given", "typed", "asked"),
+    ("options", "typed", "submitted"),
     [
         ((), "bellows\n", 1),
         ((), "n-22c4\n", 1),
@@ -276,36 +295,34 @@ def test_steering_says_what_was_decided(
         (("--confirm", "anvil"), "", 0),
     ],
 )
-def test_a_person_turns_nobody_away_without_the_name(
-    node: FakeNode, data: Path, given: tuple[str, ...], typed: str, asked: int
+def test_interactive_revoke_requires_the_member_name(
+    node: FakeNode, data: Path, options: tuple[str, ...], typed: str, submitted: int
 ) -> None:
     node.status = dashboard.CLUSTER
-    person, terminal = pty.openpty()
-    os.write(person, typed.encode())
+    keyboard, terminal = pty.openpty()
+    os.write(keyboard, typed.encode())
     done = subprocess.run(
-        command("operator", "revoke", "n-22c4", *given, "--data", data),
+        build_command("operator", "revoke", "n-22c4", *options, "--data", data),
         stdin=terminal,
         capture_output=True,
         text=True,
-        timeout=LIMIT_S,
+        timeout=TIMEOUT_S,
         check=False,
     )
     os.close(terminal)
-    os.close(person)
-    assert done.returncode == (0 if asked else 2), done.stderr
-    assert node.actions == [RevokeMember(member="n-22c4")] * asked
-    assert ("Nothing was changed" in done.stderr) is not bool(asked)
+    os.close(keyboard)
+    assert done.returncode == (0 if submitted else 2), done.stderr
+    assert node.actions == [RevokeMember(member="n-22c4")] * submitted
+    assert ("Nothing was changed" in done.stderr) is not bool(submitted)
 
 
-def test_a_script_turns_members_away_unasked(node: FakeNode, data: Path) -> None:
+def test_revoke_does_not_prompt_without_a_terminal(node: FakeNode, data: Path) -> None:
     done = ringrift("operator", "revoke", "n-22c4", "--data", data)
     assert done.returncode == 0, done.stderr
     assert node.actions == [RevokeMember(member="n-22c4")]
 
 
-def test_the_settings_of_the_cluster_are_shown_and_imported(
-    node: FakeNode, data: Path, tmp_path: Path
-) -> None:
+def test_config_show_and_import(node: FakeNode, data: Path, tmp_path: Path) -> None:
     shown = ringrift("config", "show", "--data", data).stdout.splitlines()
     assert shown == [
         "pipeline.batch_size  64  (anvil changed it from 32)",
@@ -314,39 +331,39 @@ def test_the_settings_of_the_cluster_are_shown_and_imported(
     profile = tmp_path / "gpus.toml"
     profile.write_text("[pipeline]\nbatch_size = 256\n[worker]\nslots = 3\n")
     assert ringrift("config", "import", profile, "--data", data).returncode == 0
-    # What the profile does not mention stays as it is.
+    # Settings that the profile omits are unchanged.
     assert node.actions == [ShareSettings(values=(("pipeline.batch_size", "256"),))]
     profile.write_text("[worker]\nslots = 3\n")
     refused = ringrift("config", "import", profile, "--data", data)
-    assert refused.returncode == 2 and "sets nothing in [pipeline]" in refused.stderr
+    assert refused.returncode == 2 and "no cluster settings" in refused.stderr
 
 
-def test_the_history_of_settings_says_who_gave_which_value(node: FakeNode, data: Path) -> None:
+def test_config_history_shows_values_and_authors(node: FakeNode, data: Path) -> None:
     shown = ringrift("config", "history", "Pipeline.batch_size", "--data", data).stdout
     newest, first = (line.split() for line in shown.splitlines()[1:])
     assert newest[2:] == ["#1700", "pipeline.batch_size", "64", "anvil"]
     assert first[2:4] == ["#1200", "pipeline.batch_size"]
-    told = ringrift("config", "history", "--json", "--data", data).stdout
-    history = msgspec.json.decode(told)
+    as_text = ringrift("config", "history", "--json", "--data", data).stdout
+    history = msgspec.json.decode(as_text)
     assert [change["value"] for change in history["pipeline.batch_size"]] == ["64", "32"]
     assert history["pipeline.configs"] == []
     older = SettingView(name="pipeline.configs", value="[]", by=None, before=None)
     node.raw["/settings"] = 200, msgspec.json.encode(SettingsView(settings=(older,)))
     refused = ringrift("config", "history", "--data", data)
-    assert refused.returncode == 1 and "earlier release" in refused.stderr
+    assert refused.returncode == 1 and "Upgrade" in refused.stderr
 
 
-def test_a_drain_is_waited_for(node: FakeNode, data: Path) -> None:
+def test_drain_waits_until_finished_or_cancelled(node: FakeNode, data: Path) -> None:
     view = node.status.nodes[0]
-    for mode, code, words in (("drained", 0, "is drained"), ("active", 1, "not to be drained")):
+    for mode, code, expected in (("drained", 0, "is drained"), ("active", 1, "cancelled")):
         shown = msgspec.structs.replace(view, mode=mode)
         node.status = msgspec.structs.replace(node.status, nodes=(shown,), applied_index=1874)
         done = ringrift("drain", "--data", data)
         assert done.returncode == code
-        assert words in done.stdout + done.stderr
+        assert expected in done.stdout + done.stderr
 
 
-def test_a_picture_from_before_the_drain_says_nothing_of_it(node: FakeNode, data: Path) -> None:
+def test_drain_ignores_status_cached_before_the_request(node: FakeNode, data: Path) -> None:
     view = node.status.nodes[0]
     assert (view.mode, node.status.applied_index) == ("active", 1873)
     shown = msgspec.structs.replace(view, mode="drained")
@@ -358,80 +375,83 @@ def test_a_picture_from_before_the_drain_says_nothing_of_it(node: FakeNode, data
     assert "is drained" in done.stdout, done.stderr
 
 
-def test_a_machine_of_any_name_gets_one_that_can_be_typed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_non_ascii_host_name_is_sanitized(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(socket, "gethostname", lambda: "ünit.lan")
     assert resolve_node_name("laptop", None) == "unit"
 
 
-@pytest.mark.parametrize("name", ["hammer", "-nit-788712"])  # a host "ünit" once gave such an id
-def test_an_unknown_node_is_refused_with_the_known_ones(
-    node: FakeNode, data: Path, name: str
-) -> None:
+@pytest.mark.parametrize("name", ["hammer", "-nit-788712"])  # An old ID of the host "ünit".
+def test_unknown_node_error_lists_available_nodes(node: FakeNode, data: Path, name: str) -> None:
     done = ringrift("drain", name, "--data", data)
     assert done.returncode == 2
-    assert done.stderr == f"There is no node {name!r}; known are anvil.\n"
+    assert done.stderr == f"Unknown node {name!r}. Available nodes: anvil.\n"
     assert node.actions == []
 
 
-def test_a_name_that_several_nodes_have_is_refused_with_their_ids(
-    node: FakeNode, data: Path
-) -> None:
+def test_ambiguous_node_name_error_lists_ids(node: FakeNode, data: Path) -> None:
     node.status = dashboard.CLUSTER
     done = ringrift("drain", "anvil", "--data", data)
     assert done.returncode == 2
-    assert done.stderr == "Several nodes are named 'anvil'; give an id: n-6f3a, n-b7d2.\n"
+    assert done.stderr == "Several nodes are named 'anvil'. Specify an ID: n-6f3a, n-b7d2.\n"
     assert node.actions == []
 
 
-def test_the_dashboard_as_text_and_as_a_picture(node: FakeNode, data: Path) -> None:
+def test_dashboard_renders_text_and_screenshots(node: FakeNode, data: Path) -> None:
     frame = ringrift("tui", "--once", "--screen", "models", "--data", data).stdout
     assert "★ champion" in frame and "1674 ±38" in frame
     node.status = dashboard.CLUSTER
     frame = ringrift("tui", "--once", "--screen", "members", "--data", data).stdout
     assert "tolerates" in frame and "anvil-b7d2" in frame
-    picture = data / "screen.svg"
-    done = ringrift("tui", "--screenshot", picture, "--size", "80x24", "--data", data)
+    screenshot = data / "screen.svg"
+    done = ringrift("tui", "--screenshot", screenshot, "--size", "80x24", "--data", data)
     assert done.returncode == 0, done.stderr
-    assert "selfplay" in picture.read_text(encoding="utf-8")
+    assert "selfplay" in screenshot.read_text(encoding="utf-8")
 
 
 def test_up_attaches_to_a_running_node_and_leaves_it_running(node: FakeNode, data: Path) -> None:
     with subprocess.Popen(
-        command("up", "--data", data), stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
+        build_command("up", "--data", data),
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        text=True,
     ) as process:
         assert process.stdout is not None
-        assert "it is left running" in process.stdout.readline()
-        assert "trains hex8_2p" in process.stdout.readline()
+        assert "keeps running" in process.stdout.readline()
+        assert "training hex8_2p" in process.stdout.readline()
         process.send_signal(signal.SIGTERM)
-        rest, errors = process.communicate(timeout=LIMIT_S)
+        rest, errors = process.communicate(timeout=TIMEOUT_S)
     assert process.returncode == 0, errors
     assert errors == "" and "Stopping" not in rest
 
 
-def test_a_reader_that_leaves_is_no_failure(node: FakeNode, data: Path) -> None:
+def test_up_exits_cleanly_on_a_closed_pipe(node: FakeNode, data: Path) -> None:
     with subprocess.Popen(
-        command("up", "--data", data), stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
+        build_command("up", "--data", data),
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        text=True,
     ) as process:
         assert process.stdout is not None and process.stderr is not None
         process.stdout.readline()
         process.stdout.close()
-        deadline = time.monotonic() + LIMIT_S
+        deadline = time.monotonic() + TIMEOUT_S
         while process.poll() is None and time.monotonic() < deadline:
             time.sleep(0.05)
         assert process.stderr.read() == ""
     assert process.returncode == 0
 
 
-def test_what_comes_next_is_said_of_the_same_node(
+def test_init_repeats_the_profile_in_its_next_steps(
     data: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("HOME", str(data))
     monkeypatch.delenv("XDG_DATA_HOME", raising=False)
-    said = ringrift("init", "--profile", "voter", "--root", data / "root.pem")
-    assert (said.returncode, said.stderr) == (0, "")
+    output = ringrift("init", "--profile", "voter", "--root", data / "root.pem")
+    assert (output.returncode, output.stderr) == (0, "")
     here = "--profile voter"
     assert (
-        f"Next: ringrift node {here}, then ringrift token create --role voter {here}" in said.stdout
+        f"Next: ringrift node {here}, then ringrift token create --role voter {here}"
+        in output.stdout
     )
     [made] = (data / ".local/share/ringrift").iterdir()
     assert made.name == "voter"

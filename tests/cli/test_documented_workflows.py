@@ -1,4 +1,4 @@
-"""What the manual tells people to type, typed: a cluster, a game, a match, and the built wheel."""
+"""Run the documented workflows end to end: cluster setup, a game, a match and the wheel."""
 
 import json
 import os
@@ -18,7 +18,7 @@ from unittest.mock import patch
 
 import psutil
 import pytest
-from in_process import ringrift as called
+from in_process import ringrift as run_in_process
 
 from ringrift.engine.config import Config
 from ringrift.train.network import initial_network
@@ -26,24 +26,29 @@ from ringrift.train.network.weights import WeightsInfo, save_weights
 from tests.node.process_support import FAKE, free_offset
 
 ROOT = Path(__file__).parents[2]
-LIMIT_S = 900.0  # kernels may have to be compiled first, once on a machine
+TIMEOUT_S = 900.0  # The first run may have to compile kernels.
 
 
-def typed(line: str) -> list[str]:
-    """A command line as a shell would take it, with the program that is tested."""
+def build_command(line: str) -> list[str]:
+    """Convert a documented command line to arguments that run this checkout."""
     program, *arguments = shlex.split(line, comments=True)
     assert program == "ringrift"
     return [sys.executable, "-c", "from ringrift.cli.main import main; main()", *arguments]
 
 
-def ringrift(line: str, **how: object) -> "subprocess.CompletedProcess[str]":
+def ringrift(line: str, **options: object) -> "subprocess.CompletedProcess[str]":
     return subprocess.run(
-        typed(line), capture_output=True, text=True, timeout=LIMIT_S, check=False, **how
+        build_command(line),
+        capture_output=True,
+        text=True,
+        timeout=TIMEOUT_S,
+        check=False,
+        **options,
     )  # type: ignore[call-overload]
 
 
 class Machine:
-    """Somebody's home and terminals; its children are stand-ins that compute nothing."""
+    """A simulated machine with its own home directory. Its jobs are stand-ins."""
 
     def __init__(self, home: Path) -> None:
         home.mkdir()
@@ -59,29 +64,29 @@ class Machine:
             "RINGRIFT_WORKER_SLOTS": "1",
         }
 
-    def type(self, line: str) -> str:
-        """What a verb says; it runs in this process, which has its modules already."""
+    def run(self, line: str) -> str:
+        """Run a command in this process and return its output."""
         with chdir(self.home), patch.dict(os.environ, self.environment):
-            done = called(*shlex.split(line, comments=True)[1:])
+            done = run_in_process(*shlex.split(line, comments=True)[1:])
         assert done.returncode == 0, done.stderr
         return done.stdout
 
-    def leave_running(self, line: str) -> None:
-        command = typed(f"{line} --port-offset {self.offset}")
+    def start(self, line: str) -> None:
+        command = build_command(f"{line} --port-offset {self.offset}")
         with (self.home / "log").open("ab") as log:
             self.running.append(
                 subprocess.Popen(command, cwd=self.home, env=self.environment, stderr=log)
             )
 
-    def ask(self, url: str) -> dict[str, object]:
-        """What `curl` gets at an address of the manual, once somebody answers there."""
+    def get_json(self, url: str) -> dict[str, object]:
+        """Poll a documented URL, adjusted for the port offset, and return its JSON."""
         host, port, path = re.fullmatch(r"([a-z]+):(\d+)(/.*)", url).groups()  # type: ignore[union-attr]
-        deadline = time.monotonic() + LIMIT_S
+        deadline = time.monotonic() + TIMEOUT_S
         while True:
             try:
                 moved = f"http://{host}:{int(port) + self.offset}{path}"
-                with urllib.request.urlopen(moved, timeout=10) as answer:
-                    return json.load(answer)
+                with urllib.request.urlopen(moved, timeout=10) as response:
+                    return json.load(response)
             except OSError:
                 assert time.monotonic() < deadline, (self.home / "log").read_text()
                 time.sleep(0.2)
@@ -90,18 +95,18 @@ class Machine:
 @pytest.fixture
 def machines() -> Iterator[list[Machine]]:
     with tempfile.TemporaryDirectory(prefix="rr-") as folder:  # a socket's path must be short
-        made = [Machine(Path(folder) / name) for name in ("one", "two")]
-        yield made
-        started = [process for machine in made for process in machine.running]
-        family = [child for p in started for child in psutil.Process(p.pid).children(True)]
+        created = [Machine(Path(folder) / name) for name in ("one", "two")]
+        yield created
+        started = [process for machine in created for process in machine.running]
+        descendants = [child for p in started for child in psutil.Process(p.pid).children(True)]
         for process in started:
             process.terminate()
         for process in started:
-            process.wait(LIMIT_S)
-        psutil.wait_procs(family, LIMIT_S)
+            process.wait(TIMEOUT_S)
+        psutil.wait_procs(descendants, TIMEOUT_S)
 
 
-def test_a_cluster_as_the_manual_founds_it(machines: list[Machine]) -> None:
+def test_documented_cluster_setup_works(machines: list[Machine]) -> None:
     page = (ROOT / "docs" / "cluster.md").read_text()
     lines = page.partition("```sh\n")[2].partition("```")[0].splitlines()
     here, token = machines[0], ""
@@ -109,35 +114,35 @@ def test_a_cluster_as_the_manual_founds_it(machines: list[Machine]) -> None:
         if line.startswith("# on each other machine"):
             here = machines[1]
         elif line.startswith("ringrift node"):
-            here.leave_running(line)
-            here.ask("localhost:8770/status")
+            here.start(line)
+            here.get_json("localhost:8770/status")
         elif line.startswith("ringrift token"):
-            token = here.type(line).strip()
+            token = here.run(line).strip()
         elif line.startswith("ringrift"):
-            here.type(line.replace("rr1.…", token))
+            here.run(line.replace("rr1.…", token))
     first, second = machines
-    asked = re.findall(r"^curl -s (\S+) \| jq '\{(.*)\}'", page, re.MULTILINE)
-    assert len(asked) == 2
-    for url, fields in asked:
+    queries = re.findall(r"^curl -s (\S+) \| jq '\{(.*)\}'", page, re.MULTILINE)
+    assert len(queries) == 2
+    for url, fields in queries:
         for machine in machines:
-            assert set(fields.split(", ")) <= machine.ask(url).keys()
-    deadline = time.monotonic() + LIMIT_S
-    while second.ask("localhost:8770/status")["leader_id"] is None:
+            assert set(fields.split(", ")) <= machine.get_json(url).keys()
+    deadline = time.monotonic() + TIMEOUT_S
+    while second.get_json("localhost:8770/status")["leader_id"] is None:
         assert time.monotonic() < deadline
         time.sleep(0.2)
-    members = second.type("ringrift members")
-    assert all(str(m.ask("localhost:8770/status")["node_id"]) in members for m in machines)
-    assert "selfplay" in first.type("ringrift work list")
+    members = second.run("ringrift members")
+    assert all(str(m.get_json("localhost:8770/status")["node_id"]) in members for m in machines)
+    assert "selfplay" in first.run("ringrift work list")
     # Not in its home, where the rules would have to be compiled once more.
     data = first.home / ".local" / "share" / "ringrift" / "laptop"
-    examined = ringrift(f"ringrift doctor --json --data {data} --port-offset {first.offset}")
-    assert examined.returncode in (0, 1) and examined.stdout, examined
-    found = {check["name"]: check["state"] for check in json.loads(examined.stdout)}
+    doctor = ringrift(f"ringrift doctor --json --data {data} --port-offset {first.offset}")
+    assert doctor.returncode in (0, 1) and doctor.stdout, doctor
+    found = {check["name"]: check["state"] for check in json.loads(doctor.stdout)}
     assert "crashed" not in found.values()
     assert found["golden games"] == "ok"
 
 
-def test_a_game_at_the_terminal_is_played_saved_and_gone_on_with(tmp_path: Path) -> None:
+def test_game_can_be_played_saved_and_resumed(tmp_path: Path) -> None:
     lines = "?\n1\n1\ns game.json\nq\n"
     played = ringrift("ringrift play --seats human,random --seed 1", cwd=tmp_path, input=lines)
     assert played.returncode == 0, played.stderr
@@ -148,7 +153,7 @@ def test_a_game_at_the_terminal_is_played_saved_and_gone_on_with(tmp_path: Path)
     assert "won by" in rest.stdout.splitlines()[-1]
 
 
-def test_a_match_is_played_and_its_results_are_kept(tmp_path: Path) -> None:
+def test_match_saves_its_results(tmp_path: Path) -> None:
     config = Config.parse("hex8_2p")
     network = initial_network(config, seed=1, blocks=1, channels=16)
     info = WeightsInfo(
@@ -159,11 +164,11 @@ def test_a_match_is_played_and_its_results_are_kept(tmp_path: Path) -> None:
     done = ringrift(f"{line} --out {tmp_path}", cwd=tmp_path)
     assert done.returncode == 0, done.stderr
     assert "random-1" in done.stdout
-    [kept] = (tmp_path / "matches.jsonl").read_text().splitlines()
-    assert len(json.loads(kept)["blocks"]) == 20
+    [record] = (tmp_path / "matches.jsonl").read_text().splitlines()
+    assert len(json.loads(record)["blocks"]) == 20
 
 
-def test_the_wheel_holds_all_that_the_program_needs(tmp_path: Path) -> None:
+def test_wheel_contains_all_runtime_files(tmp_path: Path) -> None:
     source, installed = tmp_path / "source", tmp_path / "installed"
     source.mkdir()
     for name in ("pyproject.toml", "README.md", "LICENSE", "hatch_build.py"):
@@ -171,7 +176,7 @@ def test_the_wheel_holds_all_that_the_program_needs(tmp_path: Path) -> None:
     for name in ("ringrift", "profiles"):
         shutil.copytree(ROOT / name, source / name, ignore=shutil.ignore_patterns("__pycache__"))
     pip = [sys.executable, "-m", "pip", "wheel", "--no-deps", "--no-build-isolation", "--no-index"]
-    subprocess.run([*pip, "-q", "-w", tmp_path, source], check=True, timeout=LIMIT_S)
+    subprocess.run([*pip, "-q", "-w", tmp_path, source], check=True, timeout=TIMEOUT_S)
     [wheel] = tmp_path.glob("ringrift-*.whl")
     with zipfile.ZipFile(wheel) as archive:
         archive.extractall(installed)
@@ -179,10 +184,12 @@ def test_the_wheel_holds_all_that_the_program_needs(tmp_path: Path) -> None:
     data = {path.name for path in files if path.is_file() and path.suffix not in (".py", ".pyc")}
     assert {"laptop.toml", "golden.jsonl"} <= data
     assert data <= {path.name for path in installed.rglob("*")}
-    alone = os.environ | {"PYTHONPATH": str(installed)}
-    version = ringrift("ringrift --version", cwd=tmp_path, env=alone)
+    environment = os.environ | {"PYTHONPATH": str(installed)}
+    version = ringrift("ringrift --version", cwd=tmp_path, env=environment)
     assert re.fullmatch(r"(ringrift )?\d+\.\d+\.\d+.*\n", version.stdout), version.stderr
-    examined = ringrift(f"ringrift doctor --json --data {tmp_path / 'd'}", cwd=tmp_path, env=alone)
-    found = {check["name"]: check["state"] for check in json.loads(examined.stdout)}
+    doctor = ringrift(
+        f"ringrift doctor --json --data {tmp_path / 'd'}", cwd=tmp_path, env=environment
+    )
+    found = {check["name"]: check["state"] for check in json.loads(doctor.stdout)}
     assert "crashed" not in found.values()
     assert found["golden games"] == "ok"

@@ -1,11 +1,11 @@
-"""`ringrift engine bench` measures, and refuses what it cannot."""
+"""Test the output and argument validation of `ringrift engine bench`."""
 
 import pytest
 
 from ringrift.cli.engine import bench
 
 
-def test_it_prints_a_line_a_config(capsys: pytest.CaptureFixture[str]) -> None:
+def test_bench_prints_one_line_per_configuration(capsys: pytest.CaptureFixture[str]) -> None:
     bench("hex8_2p", "square8_3p", seconds=0.05)
     lines = capsys.readouterr().out.splitlines()
     assert [line.split()[0] for line in lines[3:]] == ["hex8_2p", "square8_3p"]
@@ -13,10 +13,10 @@ def test_it_prints_a_line_a_config(capsys: pytest.CaptureFixture[str]) -> None:
 
 
 @pytest.mark.parametrize(("configs", "seconds", "word"), [(("hex9",), 1, "hex9"), ((), 0, "0")])
-def test_nonsense_is_one_sentence(
+def test_invalid_arguments_exit_2_with_one_line(
     configs: tuple[str, ...], seconds: float, word: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     with pytest.raises(SystemExit) as ended:
         bench(*configs, seconds=seconds)
-    told = capsys.readouterr().err
-    assert ended.value.code == 2 and word in told and len(told.splitlines()) == 1
+    error = capsys.readouterr().err
+    assert ended.value.code == 2 and word in error and len(error.splitlines()) == 1

@@ -1,4 +1,4 @@
-"""`ringrift engine`: what it prints and how it exits."""
+"""Test the output and exit codes of `ringrift engine`."""
 
 import gzip
 import json
@@ -19,9 +19,9 @@ STATE = (
 )
 
 
-def _run(*words: str) -> int:
+def _run(*arguments: str) -> int:
     with pytest.raises(SystemExit) as stopped:
-        app(list(words))
+        app(list(arguments))
     assert isinstance(stopped.value.code, int)
     return stopped.value.code
 
@@ -36,14 +36,16 @@ def _write(path: Path, game: dict[str, Any]) -> str:
     return str(path)
 
 
-def test_verify_agrees(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_verify_accepts_valid_games_and_vectors(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     game = _short_game()
     path = _write(tmp_path / "game.jsonl", game)
     assert _run("verify", path, str(DATA / "vectors.jsonl.gz")) == 0
     out = capsys.readouterr().out
     assert f"{path}: 0 differences" in out
     assert f"1 games, {game['n_steps']} steps" in out
-    assert "52 vectors hold, 27 illegal ones refused, 13 unusable skipped" in out
+    assert "52 vectors passed, 27 rejected as illegal, 13 skipped as unusable" in out
 
 
 def test_verify_reports_differences(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -56,7 +58,7 @@ def test_verify_reports_differences(tmp_path: Path, capsys: pytest.CaptureFixtur
     assert "winner is" in out
 
 
-def test_a_game_that_went_through_other_programs_verifies(
+def test_verify_accepts_a_reformatted_game(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     game = _short_game()
@@ -79,7 +81,7 @@ def test_a_game_that_went_through_other_programs_verifies(
         ({"rules": {"ringsPerPlayer": "many"}}, "ringsPerPlayer is 'many'; it must be a whole"),
     ],
 )
-def test_a_wrong_field_is_named_with_its_line(
+def test_invalid_field_error_includes_the_line_number(
     change: dict[str, object], message: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert _run("verify", _write(tmp_path / "game.jsonl", _short_game() | change)) == 2
@@ -87,17 +89,17 @@ def test_a_wrong_field_is_named_with_its_line(
 
 
 @pytest.mark.parametrize(
-    ("words", "message"),
+    ("arguments", "message"),
     [
-        ((), "verify needs at least one FILE"),
+        ((), "at least one file"),
         (("absent.jsonl",), "absent.jsonl cannot be read"),
         ((__file__,), "is not JSON on line 1"),
     ],
 )
-def test_verify_refuses_in_one_sentence(
-    words: tuple[str, ...], message: str, capsys: pytest.CaptureFixture[str]
+def test_verify_rejects_unusable_files(
+    arguments: tuple[str, ...], message: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert _run("verify", *words) == 2
+    assert _run("verify", *arguments) == 2
     captured = capsys.readouterr()
     assert message in captured.err
     assert captured.err.count("\n") == 1
@@ -127,7 +129,7 @@ def test_show_shifts_hex_rows(capsys: pytest.CaptureFixture[str]) -> None:
     assert lines[1].startswith(f"{'':8}y-4  -1      ·       ·")
 
 
-def test_show_refuses_a_bad_state(capsys: pytest.CaptureFixture[str]) -> None:
+def test_show_rejects_an_invalid_state(capsys: pytest.CaptureFixture[str]) -> None:
     assert _run("show", STATE.replace("p=1", "p=7")) == 2
     assert "state field p is '7'" in capsys.readouterr().err
 

@@ -1,4 +1,4 @@
-"""`ringrift feedback`: what is measured, what follows, and the switches."""
+"""Test listing, enabling and disabling feedback loops."""
 
 import json
 import tempfile
@@ -19,7 +19,7 @@ VELOCITY = FeedbackView(
     unit="Elo for an hour of a slot", effect="its share of selfplay", factor=1.5, low=0.5,
     high=1.5, on=False,
 )  # fmt: skip
-NOT_KNOWN = replace(VELOCITY, signal=None, error=None, age_s=None, factor=1.0, on=True)
+UNMEASURED = replace(VELOCITY, signal=None, error=None, age_s=None, factor=1.0, on=True)
 
 
 @pytest.fixture
@@ -31,46 +31,46 @@ def data() -> Iterator[Path]:
 @pytest.fixture
 def node(data: Path) -> Iterator[FakeNode]:
     with fake_node(node_socket_path(data)) as server:
-        server.status = replace(server.status, feedback=(VELOCITY, NOT_KNOWN))
+        server.status = replace(server.status, feedback=(VELOCITY, UNMEASURED))
         yield server
 
 
-def test_each_loop_says_what_it_does_or_would_do(node: FakeNode, data: Path) -> None:
+def test_feedback_shows_signals_and_effects(node: FakeNode, data: Path) -> None:
     lines = ringrift("feedback", "--data", data).stdout.splitlines()
     first, second = (" ".join(line.split()) for line in lines)
     assert first.startswith("hex8_2p velocity off 12.0 ± 3.0 Elo for an hour of a slot, 1 min ago")
     assert first.endswith(": would be × 1.5 on its share of selfplay (0.5 to 1.5)")
     assert second == "hex8_2p velocity on not measured yet (Elo for an hour of a slot)"
-    told = json.loads(ringrift("feedback", "--json", "--data", data).stdout)
-    assert [row["signal"] for row in told] == [12.0, None]
+    rows = json.loads(ringrift("feedback", "--json", "--data", data).stdout)
+    assert [row["signal"] for row in rows] == [12.0, None]
     node.status = replace(node.status, feedback=None)
     older = ringrift("feedback", "--data", data)
     assert (older.returncode, older.stderr.count("\n")) == (1, 1)
 
 
-def test_a_loop_says_since_when_it_acts_and_who_turned_it_on(node: FakeNode, data: Path) -> None:
+def test_feedback_shows_duration_and_who_changed_it(node: FakeNode, data: Path) -> None:
     member = node.status.nodes[0]
-    acts = replace(VELOCITY, on=True, by=member.id, since_s=7_500.0)
-    silent = replace(NOT_KNOWN, on=False, by="somebody-gone")
-    node.status = replace(node.status, feedback=(acts, silent))
+    enabled = replace(VELOCITY, on=True, by=member.id, since_s=7_500.0)
+    disabled = replace(UNMEASURED, on=False, by="former-member")
+    node.status = replace(node.status, feedback=(enabled, disabled))
     first, second = ringrift("feedback", "--data", data).stdout.splitlines()
     assert first.endswith(f"(0.5 to 1.5), for 2 h 05 min; {member.name} turned it on")
-    assert second.endswith("hour of a slot); somebody-gone turned it off")
+    assert second.endswith("hour of a slot); former-member turned it off")
 
 
-def test_priorities_are_set_as_they_are_written(node: FakeNode, data: Path) -> None:
-    given = "pipeline.priorities=hexagonal_4p=2, hex8_2p=0.5"
-    assert ringrift("config", "set", given, "--data", data).returncode == 0
-    words = '["hexagonal_4p=2","hex8_2p=0.5"]'
-    assert node.actions == [ShareSettings(values=(("pipeline.priorities", words),))]
+def test_config_set_parses_priorities(node: FakeNode, data: Path) -> None:
+    assignment = "pipeline.priorities=hexagonal_4p=2, hex8_2p=0.5"
+    assert ringrift("config", "set", assignment, "--data", data).returncode == 0
+    expected = '["hexagonal_4p=2","hex8_2p=0.5"]'
+    assert node.actions == [ShareSettings(values=(("pipeline.priorities", expected),))]
 
 
-@pytest.mark.parametrize(("verb", "value"), [("on", "true"), ("off", "false")])
-def test_a_switch_is_a_setting_of_the_cluster(
-    node: FakeNode, data: Path, verb: str, value: str
+@pytest.mark.parametrize(("command", "value"), [("on", "true"), ("off", "false")])
+def test_on_and_off_change_a_cluster_setting(
+    node: FakeNode, data: Path, command: str, value: str
 ) -> None:
-    assert ringrift("feedback", verb, "velocity", "--data", data).returncode == 0
+    assert ringrift("feedback", command, "velocity", "--data", data).returncode == 0
     assert node.actions == [ShareSettings(values=(("pipeline.feedback_velocity", value),))]
-    wrong = ringrift("feedback", verb, "velocitee", "--data", data)
+    wrong = ringrift("feedback", command, "velocitee", "--data", data)
     assert wrong.returncode == 2
     assert "velocity" in wrong.stderr

@@ -1,4 +1,4 @@
-"""What a match leaves behind for others to compute again."""
+"""Test match seatings and the raw results that `ringrift match` saves."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -15,7 +15,7 @@ def plan(config: str, opponent: Weights | str) -> MatchPlan:
     return MatchPlan(config, ONE, opponent, 20, 64, "s")
 
 
-def done(plan: MatchPlan, rotations: int) -> EvaluationDone:
+def make_result(plan: MatchPlan, rotations: int) -> EvaluationDone:
     names = [f"{n:016x}" for n in range(20)]
     return EvaluationDone(
         opponent=plan.opponent if isinstance(plan.opponent, str) else plan.opponent.sha256,
@@ -30,26 +30,26 @@ def done(plan: MatchPlan, rotations: int) -> EvaluationDone:
     )
 
 
-def test_more_than_two_networks_meet_both_ways() -> None:
+def test_multiplayer_models_play_in_both_directions() -> None:
     assert expand_seatings(plan("hex8_2p", OTHER)) == [plan("hex8_2p", OTHER)]
     assert expand_seatings(plan("hex8_3p", "random-1")) == [plan("hex8_3p", "random-1")]
-    there, back = expand_seatings(plan("hex8_3p", OTHER))
-    assert back == replace(there, reverse=True)
-    assert all(job.reverse for job in back.split_into_jobs())
+    forward, backward = expand_seatings(plan("hex8_3p", OTHER))
+    assert backward == replace(forward, reverse=True)
+    assert all(job.reverse for job in backward.split_into_jobs())
 
 
-def test_a_result_says_who_sat_alone(tmp_path: Path) -> None:
+def test_result_records_which_model_had_one_seat(tmp_path: Path) -> None:
     for each in expand_seatings(plan("hex8_3p", OTHER)):
-        save_result(tmp_path, each, done(each, 3))
-    there, back = read_raw(tmp_path / "matches.jsonl")
-    assert (there.lone, there.others) == (back.others, back.lone)
-    assert "1" * 64 in there.lone
+        save_result(tmp_path, each, make_result(each, 3))
+    forward, backward = read_raw(tmp_path / "matches.jsonl")
+    assert (forward.lone, forward.others) == (backward.others, backward.lone)
+    assert "1" * 64 in forward.lone
 
 
-def test_a_network_without_search_is_another_player(tmp_path: Path) -> None:
+def test_model_without_search_is_rated_separately(tmp_path: Path) -> None:
     searching = plan("hex8_2p", "random-1")
     for each in (searching, replace(searching, simulations=0)):
-        save_result(tmp_path, each, done(each, 2))
+        save_result(tmp_path, each, make_result(each, 2))
     one, other = read_raw(tmp_path / "matches.jsonl")
     assert one.lone != other.lone
     assert list(other.searches.values()) == [{"simulations": 0, "considered": 1}]

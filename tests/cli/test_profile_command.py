@@ -1,4 +1,4 @@
-"""`ringrift profile`: what a machine of some kind is set to, and a file of one's own."""
+"""Test listing, showing, validating and creating profiles."""
 
 import json
 from pathlib import Path
@@ -9,7 +9,7 @@ from in_process import ringrift
 from ringrift.node.runtime.profile import list_builtin_profiles, load_settings
 
 
-def test_every_profile_is_listed_with_what_it_is_for_and_can_be_used() -> None:
+def test_builtin_profiles_are_described_and_valid() -> None:
     listed = json.loads(ringrift("profile", "list", "--json").stdout)
     assert listed.keys() == list_builtin_profiles().keys() >= {"laptop", "h100", "voter"}
     for name, purpose in listed.items():
@@ -17,7 +17,7 @@ def test_every_profile_is_listed_with_what_it_is_for_and_can_be_used() -> None:
         assert ringrift("profile", "check", name).returncode == 0
 
 
-def test_a_setting_is_shown_with_the_place_that_decides_it(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_show_reports_the_origin_of_each_setting(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("RINGRIFT_WORKER_SLOTS", "3")
     shown = json.loads(ringrift("profile", "show", "h100", "--origin", "--json").stdout)
     assert shown["worker.slots"] == {"value": 3, "origin": "variable RINGRIFT_WORKER_SLOTS"}
@@ -28,17 +28,17 @@ def test_a_setting_is_shown_with_the_place_that_decides_it(monkeypatch: pytest.M
     assert any(line.startswith("http.port ") and line.endswith("8770  (default)") for line in lines)
 
 
-def test_a_profile_of_ones_own_begins_like_another(tmp_path: Path) -> None:
+def test_new_profile_inherits_from_its_parent(tmp_path: Path) -> None:
     path = tmp_path / "it's mine.toml"
     assert ringrift("profile", "new", path, "--extends", "ephemeral").returncode == 0
     assert load_settings(path, {}).node.ephemeral
-    heir = tmp_path / "sub" / "heir.toml"
-    heir.parent.mkdir()
-    assert ringrift("profile", "new", heir, "--extends", path).returncode == 0
-    assert load_settings(heir, {}).node.ephemeral
+    derived = tmp_path / "sub" / "heir.toml"
+    derived.parent.mkdir()
+    assert ringrift("profile", "new", derived, "--extends", path).returncode == 0
+    assert load_settings(derived, {}).node.ephemeral
     again = ringrift("profile", "new", path)
     assert (again.returncode, again.stderr) == (
-        2, f"{path} is there already; give another name.\n",
+        2, f"{path} already exists; choose another name.\n",
     )  # fmt: skip
     assert ringrift("profile", "new", tmp_path / "mine").returncode == 2
     unknown = ringrift("profile", "new", tmp_path / "b.toml", "--extends", "h1000")
@@ -48,7 +48,7 @@ def test_a_profile_of_ones_own_begins_like_another(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "words"),
+    ("text", "expected"),
     [
         ('extends = "own.toml"', "own.toml:1: extends: own extends itself"),
         ('extends = "../own/own.toml"', "own.toml:1: extends: own extends itself"),
@@ -61,12 +61,10 @@ def test_a_profile_of_ones_own_begins_like_another(tmp_path: Path) -> None:
         ('extends = "cuda"\n[worker]\nslots = "x"', "own.toml:3: [worker] slots: "),
     ],
 )
-def test_what_is_wrong_with_a_profile_is_said_with_its_line(
-    tmp_path: Path, text: str, words: str
-) -> None:
+def test_profile_errors_include_the_line_number(tmp_path: Path, text: str, expected: str) -> None:
     path = tmp_path / "own" / "own.toml"
     path.parent.mkdir()
     path.write_text(text)
     done = ringrift("profile", "check", path)
     assert done.returncode == 2
-    assert words in done.stderr
+    assert expected in done.stderr

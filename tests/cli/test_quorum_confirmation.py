@@ -1,4 +1,4 @@
-"""An action that would lose the quorum asks on a terminal and warns in scripts."""
+"""An action that would lose the quorum prompts on a terminal and only warns in scripts."""
 
 import io
 from contextlib import nullcontext
@@ -6,7 +6,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from ringrift.cli import submit
+from ringrift.cli import nodes, operator, submit
 from ringrift.wire.actions import ActionReply
 from ringrift.wire.impact import ActionWarning
 
@@ -18,7 +18,7 @@ class Terminal(io.StringIO):
 
 @pytest.mark.parametrize(
     ("command", "arguments"),
-    [(submit.restart, ()), (submit.remove_peer, ("b",)), (submit.timing, ("wan",))],
+    [(nodes.restart, ()), (operator.remove_peer, ("b",)), (operator.timing, ("wan",))],
 )
 @pytest.mark.parametrize(
     ("stdin", "typed", "yes", "submitted"),
@@ -32,7 +32,7 @@ class Terminal(io.StringIO):
 )
 def test_quorum_warning(monkeypatch, capsys, command, arguments, stdin, typed, yes, submitted):
     client = Mock(act=Mock(return_value=ActionReply(1, "done")))
-    monkeypatch.setattr(submit, "client_of", lambda _: nullcontext(client))
+    monkeypatch.setattr(f"{command.__module__}.open_client", lambda _: nullcontext(client))
     monkeypatch.setattr(submit, "action_warnings", lambda *_: (ActionWarning("quorum", "at risk"),))
     monkeypatch.setattr("sys.stdin", stdin(typed))
     with nullcontext() if submitted else pytest.raises(SystemExit, match="2"):

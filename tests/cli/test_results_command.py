@@ -1,4 +1,4 @@
-"""`ringrift results`: every figure computed again, and how it exits."""
+"""Test summarizing and verifying match results."""
 
 import json
 from pathlib import Path
@@ -10,9 +10,9 @@ from ringrift.cli.match import app
 SHA = "ab" * 32
 
 
-def _run(*words: str) -> int:
+def _run(*arguments: str) -> int:
     with pytest.raises(SystemExit) as stopped:
-        app(list(words))
+        app(list(arguments))
     return int(stopped.value.code or 0)
 
 
@@ -38,7 +38,9 @@ def folder(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def test_what_was_summarised_verifies(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_fresh_summary_passes_verification(
+    folder: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert _run("summarise", str(folder / "hex8_2p")) == 0
     assert _run("verify", str(folder)) == 0
     out = capsys.readouterr().out
@@ -46,46 +48,46 @@ def test_what_was_summarised_verifies(folder: Path, capsys: pytest.CaptureFixtur
     assert "0 differ" in out
 
 
-def test_a_changed_figure_is_found(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_modified_summary_is_detected(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
     _run("summarise", str(folder / "hex8_2p"))
     path = folder / "hex8_2p" / "summary.json"
     path.write_text(path.read_text().replace('"score": 0.75', '"score": 0.85'))
     assert _run("verify", str(folder), "--quiet") == 1
     out = capsys.readouterr().out
-    assert "differs  matches[0].score: stated 0.85, the raw matches give 0.75" in out
+    assert "differs  matches[0].score: stated 0.85, computed 0.75" in out
     assert "equal   " not in out
 
 
-def test_a_changed_game_is_found(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_modified_match_is_detected(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
     _run("summarise", str(folder / "hex8_2p"))
     path = folder / "hex8_2p" / "matches.jsonl"
     path.write_text(path.read_text().replace('"blocks": [2', '"blocks": [1'))
     assert _run("verify", str(folder)) == 1
-    assert "differs  matches[0].first_places: stated 6, the raw" in capsys.readouterr().out
+    assert "differs  matches[0].first_places: stated 6, computed" in capsys.readouterr().out
 
 
 @pytest.mark.parametrize(
-    ("spoil", "words"),
+    ("damage", "expected"),
     [
-        ("no summary", "has no summary.json in its folder or above"),
+        ("no summary", "has no summary.json"),
         ("no matches", "holds no raw matches"),
         ("torn match", "matches.jsonl, line 1"),
         ("torn summary", "summary.json: "),
     ],
 )
-def test_bad_input_is_one_sentence(
-    spoil: str, words: str, folder: Path, capsys: pytest.CaptureFixture[str]
+def test_invalid_input_exits_2_with_one_line(
+    damage: str, expected: str, folder: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     run = folder / "hex8_2p"
     _run("summarise", str(run))
-    if spoil == "no summary":
+    if damage == "no summary":
         (run / "summary.json").unlink()
-    elif spoil == "no matches":
+    elif damage == "no matches":
         (run / "matches.jsonl").unlink()
     else:
-        path = run / ("matches.jsonl" if spoil == "torn match" else "summary.json")
+        path = run / ("matches.jsonl" if damage == "torn match" else "summary.json")
         path.write_text(path.read_text()[:40])
     assert _run("verify", str(folder)) == 2
     error = capsys.readouterr().err
-    assert words in error
+    assert expected in error
     assert error.count("\n") == 1

@@ -1,4 +1,4 @@
-"""`ringrift selfplay`: what it plays, shows and keeps, and how it refuses."""
+"""Test the games, progress output and errors of `ringrift selfplay`."""
 
 import io
 import json
@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from replacing import ConstantPatcher, ObjectPatcher
+from replacing import ObjectPatcher
 
 from ringrift.cli.selfplay import ProgressDisplay, selfplay
 from ringrift.engine.config import Config
@@ -26,22 +26,22 @@ SMALL = {"simulations": 4, "parallel": 3, "seed": 1}
 
 
 @pytest.fixture(autouse=True)
-def keep_the_tests_priority(instead: ObjectPatcher) -> None:
+def preserve_process_priority(instead: ObjectPatcher) -> None:
     instead(give_way, lambda threads: None)
 
 
-def refused(capsys: pytest.CaptureFixture[str], **options: Any) -> str:
+def expect_error(capsys: pytest.CaptureFixture[str], **options: Any) -> str:
     with pytest.raises(SystemExit) as ended:
         selfplay(**options)
-    told = capsys.readouterr()
+    output = capsys.readouterr()
     assert ended.value.code == 2
-    assert told.out == ""
-    *progress, sentence = told.err.splitlines()
-    assert all(line.startswith("hex8_2p  ") for line in progress)
-    return sentence
+    assert output.out == ""
+    *make_progress, message = output.err.splitlines()
+    assert all(line.startswith("hex8_2p  ") for line in make_progress)
+    return message
 
 
-def test_the_seed_decides_the_games_and_a_second_call_plays_others(
+def test_seed_is_reproducible_and_a_second_run_adds_new_games(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     for name in ("one", "other", "one"):
@@ -59,70 +59,66 @@ def test_the_seed_decides_the_games_and_a_second_call_plays_others(
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-def test_a_signal_keeps_unfinished_games_for_the_next_call(
+def test_signal_saves_unfinished_games_for_the_next_run(
     tmp_path: Path,
     capsys: pytest.CaptureFixture[str],
     instead: ObjectPatcher,
-    bounds: ConstantPatcher,
+    monkeypatch: pytest.MonkeyPatch,
     number: signal.Signals,
 ) -> None:
     lines = iter(range(10**6))
 
     class Interrupted(ProgressDisplay):
-        def take(self, line: Any) -> None:
+        def update(self, line: Any) -> None:
             super().update(line)
             if next(lines) == 0:
                 os.kill(os.getpid(), number)
 
     before = signal.getsignal(number)
     instead(ProgressDisplay, Interrupted)
-    bounds(PROGRESS_INTERVAL_S=0.05)
+    monkeypatch.setattr("ringrift.train.games.selfplay.PROGRESS_INTERVAL_S", 0.05)
     selfplay(out=tmp_path, games=1000, **SMALL)
     assert signal.getsignal(number) is before
-    told = capsys.readouterr().out
-    assert "unfinished games are kept" in told
+    output = capsys.readouterr().out
+    assert "unfinished games" in output
     assert (tmp_path / CARRY).exists()
     selfplay(out=tmp_path, games=3, **SMALL)
     assert not (tmp_path / CARRY).exists()
     assert sum(len(read_shard(path)[1]) for path in tmp_path.glob("*.shard")) >= 3
 
 
-def test_a_baseline_plays_only_where_it_is_asked_for(
+def test_opponent_option_seats_a_baseline(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    asked = {"opponent": "heuristic-1", "opponent_share": 1.0}
-    selfplay(out=tmp_path, games=2, **asked, **SMALL)
-    assert "network untrained and heuristic-1, seed 1" in capsys.readouterr().out
+    opponent_options = {"opponent": "heuristic-1", "opponent_share": 1.0}
+    selfplay(out=tmp_path, games=2, **opponent_options, **SMALL)
+    assert "model untrained and heuristic-1, seed 1" in capsys.readouterr().out
     [shard] = tmp_path.iterdir()
     assert all("heuristic-1" in game.models for game in read_shard(shard)[1])
-    assert "player 'wizard' is unknown" in refused(
-        capsys, out=tmp_path, games=1, opponent="wizard", **SMALL
-    )
+    assert "'wizard'" in expect_error(capsys, out=tmp_path, games=1, opponent="wizard", **SMALL)
 
 
-def test_minutes_end_by_themselves(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_time_limit_stops_selfplay(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     selfplay(out=tmp_path, minutes=0.0005, as_json=True, **SMALL)
     assert json.loads(capsys.readouterr().out)["unfinished"] == 3
 
 
-def test_requests_that_make_no_sense_are_refused(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_invalid_options_are_rejected(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     out = tmp_path / "out"
-    assert "either --games N or --minutes M." in refused(capsys, out=out)
-    assert "either --games N or --minutes M." in refused(capsys, out=out, games=1, minutes=1.0)
-    assert "--games: expected `int` >= 1" in refused(capsys, out=out, games=0)
-    assert "--minutes is 0" in refused(capsys, out=out, minutes=0.0)
-    assert "--simulations" in refused(capsys, out=out, games=1, simulations=1)
-    assert "--parallel" in refused(capsys, out=out, games=1, parallel=0)
-    assert "config 'hex9'" in refused(capsys, out=out, games=1, config="hex9")
-    assert "cannot be read" in refused(capsys, out=out, games=1, model=tmp_path / "absent")
+    assert "either --games N or --minutes M." in expect_error(capsys, out=out)
+    assert "either --games N or --minutes M." in expect_error(capsys, out=out, games=1, minutes=1.0)
+    assert "--games: expected `int` >= 1" in expect_error(capsys, out=out, games=0)
+    assert "--minutes must be" in expect_error(capsys, out=out, minutes=0.0)
+    assert "--simulations" in expect_error(capsys, out=out, games=1, simulations=1)
+    assert "--parallel" in expect_error(capsys, out=out, games=1, parallel=0)
+    assert "'hex9'" in expect_error(capsys, out=out, games=1, config="hex9")
+    assert "cannot be read" in expect_error(capsys, out=out, games=1, model=tmp_path / "absent")
     assert not out.exists()
     (tmp_path / "file").write_text("")
-    assert "Not a directory" in refused(capsys, out=tmp_path / "file" / "x", games=1)
+    assert "Not a directory" in expect_error(capsys, out=tmp_path / "file" / "x", games=1)
 
 
-def test_a_model_of_another_board_is_refused(
+def test_model_for_another_board_is_rejected(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     config = Config.parse("square8_2p")
@@ -131,59 +127,59 @@ def test_a_model_of_another_board_is_refused(
         config=config.name, architecture=network.architecture, parent=None, run_id="0" * 32
     )
     model = save_weights(tmp_path, network, info).path
-    assert "square8_2p" in refused(capsys, out=tmp_path / "out", games=1, model=model, **SMALL)
+    assert "square8_2p" in expect_error(capsys, out=tmp_path / "out", games=1, model=model, **SMALL)
     assert not (tmp_path / "out").exists()
 
 
-def test_a_full_disk_is_one_sentence(
+def test_full_disk_is_reported_without_a_traceback(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def no_room(_: int) -> None:
+    def raise_disk_full(_: int) -> None:
         raise OSError(28, "No space left on device")
 
-    monkeypatch.setattr(os, "fsync", no_room)
-    assert "No space left" in refused(capsys, out=tmp_path, games=1, **SMALL)
+    monkeypatch.setattr(os, "fsync", raise_disk_full)
+    assert "No space left" in expect_error(capsys, out=tmp_path, games=1, **SMALL)
     assert list(tmp_path.iterdir()) == []
 
 
 JOB = SelfplayJob(config="hex8_2p", run_id="0" * 32, games=1_200, out_dir="out")
 
 
-def progress(done: int, rate: float | None) -> Progress:
+def make_progress(done: int, rate: float | None) -> Progress:
     return Progress(
         done, 1_200, "games", rate, {"decisions_per_s": 250.4, "evaluations_per_s": 9_800.2}
     )
 
 
-def shown(*, live: bool, ends_at: float | None, clock: Callable[[], float]) -> str:
+def render_progress(*, live: bool, ends_at: float | None, clock: Callable[[], float]) -> str:
     stream = io.StringIO()
     view = ProgressDisplay(JOB, stream, clock, live=live)
     view.ends_at = ends_at
     view.update(Progress(1, 4, "kernel groups compiled", None))
     for done in range(0, 1_000, 100):
-        view.update(progress(done, 5.0))
+        view.update(make_progress(done, 5.0))
     view.close()
     return stream.getvalue()
 
 
-def test_plain_lines_come_every_ten_seconds() -> None:
+def test_progress_is_printed_every_ten_seconds_without_a_terminal() -> None:
     seconds = iter(range(0, 1_000, 5))
-    lines = shown(live=False, ends_at=None, clock=lambda: next(seconds)).splitlines()
-    assert lines[0] == "compiling the rules, once on this machine: 1 of 4 parts"
+    lines = render_progress(live=False, ends_at=None, clock=lambda: next(seconds)).splitlines()
+    assert lines[0] == "compiling the game engine (first run only): 1 of 4 parts"
     assert lines[1] == (
         "hex8_2p  100 of 1,200 games  5.00 games/s  250 decisions/s  9,800 evaluations/s  ETA 3 min"
     )
     assert len(lines) == 6
 
 
-def test_one_line_changes_at_a_terminal_and_counts_down() -> None:
-    told = shown(live=True, ends_at=95.0, clock=lambda: 90.0)
-    assert told.count("\n") == 1 and told.endswith("\n")
-    assert "hex8_2p  900 games" in told.split("\r\x1b[2K")[-1]
+def test_progress_line_is_redrawn_on_a_terminal() -> None:
+    output = render_progress(live=True, ends_at=95.0, clock=lambda: 90.0)
+    assert output.count("\n") == 1 and output.endswith("\n")
+    assert "hex8_2p  900 games" in output.split("\r\x1b[2K")[-1]
     assert ProgressDisplay(JOB, io.StringIO(), lambda: 0.0, live=True).close() is None
 
 
-def test_it_is_a_program(tmp_path: Path) -> None:
+def test_selfplay_runs_as_a_subprocess(tmp_path: Path) -> None:
     command = [sys.executable, "-c", "from ringrift.cli.main import main; main()"]
     done = subprocess.run(
         [

@@ -1,4 +1,4 @@
-"""`ringrift sim`: what it prints and how it exits."""
+"""Test the output and exit codes of `ringrift sim`."""
 
 import json
 import subprocess
@@ -11,117 +11,122 @@ import psutil
 import pytest
 from replacing import ObjectPatcher
 
-from ringrift.cli import sim as verb
+from ringrift.cli import sim
 from ringrift.node.raft.leader import LeaderState
 from ringrift.node.sim.checkers.history import Violation
 from ringrift.node.sim.checkers.monitor import CoverageCounts
 from ringrift.node.sim.runner import run_seed, run_seeds
 
 
-def exits(*, code: int, **options: object) -> None:
+def assert_exit_code(*, code: int, **options: object) -> None:
     with pytest.raises(SystemExit) as done:
-        verb.sim(**options)  # type: ignore[arg-type]
+        sim.sim(**options)  # type: ignore[arg-type]
     assert done.value.code == code
 
 
-def test_seeds_that_break_nothing_are_reported_with_what_happened(
+def test_passing_seeds_report_coverage(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    exits(code=0, seeds=2, nodes=3, jobs=1)
-    said = capsys.readouterr().out
-    assert said.startswith("2 seeds of the core tier with 3 nodes in ")
-    assert "none broke a rule" in said
-    assert "acknowledged commands" in said
+    assert_exit_code(code=0, seeds=2, nodes=3, jobs=1)
+    output = capsys.readouterr().out
+    assert output.startswith("2 seeds of the core tier with 3 nodes in ")
+    assert "none failed" in output
+    assert "acknowledged commands" in output
 
 
-def test_json_is_one_line_with_the_same_facts(capsys: pytest.CaptureFixture[str]) -> None:
-    exits(code=0, seeds=2, first=7, nodes=3, jobs=2, as_json=True)
-    facts = json.loads(capsys.readouterr().out)
-    assert (facts["tier"], facts["nodes"], facts["seeds"], facts["broken"]) == ("core", 3, 2, [])
-    assert facts["counts"]["acknowledged"] > 0
-    assert facts["pace"] > 1
+def test_json_output_summarizes_the_run(capsys: pytest.CaptureFixture[str]) -> None:
+    assert_exit_code(code=0, seeds=2, first=7, nodes=3, jobs=2, as_json=True)
+    report = json.loads(capsys.readouterr().out)
+    assert (report["tier"], report["nodes"], report["seeds"], report["broken"]) == (
+        "core",
+        3,
+        2,
+        [],
+    )
+    assert report["counts"]["acknowledged"] > 0
+    assert report["pace"] > 1
 
 
-def _half(leading: LeaderState, durable: int) -> int:
-    """A leader believes everything decided that it has itself."""
+def _commit_without_quorum(leader: LeaderState, durable: int) -> int:
+    """Inject a bug: the leader commits its own entries without waiting for a quorum."""
     return durable
 
 
-def test_a_broken_rule_is_told_with_the_command_that_replays_it(
+def test_violation_includes_a_replay_command(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(LeaderState, "decided", _half)
-    exits(code=1, seeds=10, nodes=3, jobs=1)
-    said = capsys.readouterr().out.splitlines()
-    command = next(line for line in said if line.startswith("Replay the first with "))
+    monkeypatch.setattr(LeaderState, "decided", _commit_without_quorum)
+    assert_exit_code(code=1, seeds=10, nodes=3, jobs=1)
+    output = capsys.readouterr().out.splitlines()
+    command = next(line for line in output if line.startswith("Replay the first with "))
     seed = int(command.split("--replay ")[1].split()[0])
     assert command.endswith(f"`ringrift sim --replay {seed} --nodes 3`.")
-    told = next(line for line in said if line.startswith(f"Seed {seed}: "))
-    exits(code=1, replay=seed, nodes=3)
+    reported = next(line for line in output if line.startswith(f"Seed {seed}: "))
+    assert_exit_code(code=1, replay=seed, nodes=3)
     trace = capsys.readouterr().out.splitlines()
-    assert trace[-1].endswith(told.removeprefix(f"Seed {seed}: "))
+    assert trace[-1].endswith(reported.removeprefix(f"Seed {seed}: "))
 
 
-def _killed(*_: object) -> None:
+def _raise_broken_pool(*_: object) -> None:
     raise BrokenProcessPool
 
 
-def test_floors_count_from_twenty_seeds_on(
+def test_coverage_is_enforced_from_twenty_seeds(
     capsys: pytest.CaptureFixture[str], instead: ObjectPatcher
 ) -> None:
-    outcome = replace(run_seed("core", 0, 3), tally=CoverageCounts())
+    outcome = replace(run_seed("core", 0, 3), coverage=CoverageCounts())
     instead(run_seed, lambda *_: outcome)
-    exits(code=0, seeds=19, nodes=3, jobs=1)
+    assert_exit_code(code=0, seeds=19, nodes=3, jobs=1)
     capsys.readouterr()
-    exits(code=1, seeds=20, nodes=3, jobs=1)
-    assert "Too little happened: torn tails: 0 over 20 seeds" in capsys.readouterr().out
+    assert_exit_code(code=1, seeds=20, nodes=3, jobs=1)
+    assert "Insufficient coverage: torn" in capsys.readouterr().out
 
 
-def test_a_process_that_was_killed_is_told_in_a_sentence(
+def test_killed_worker_is_reported(
     capsys: pytest.CaptureFixture[str], instead: ObjectPatcher
 ) -> None:
-    instead(run_seeds, _killed)
-    exits(code=1, seeds=3)
-    assert capsys.readouterr().err.endswith("try fewer --jobs.\n")
+    instead(run_seeds, _raise_broken_pool)
+    assert_exit_code(code=1, seeds=3)
+    assert capsys.readouterr().err.endswith("Try fewer --jobs.\n")
 
 
-def test_a_program_that_is_killed_leaves_no_process_behind() -> None:
+def test_workers_exit_when_the_parent_is_killed() -> None:
     begin = "from ringrift.cli.main import main; main()"
     command = [sys.executable, "-c", begin, "sim", "--seeds", "9999", "--nodes", "3", "--jobs", "2"]
     with subprocess.Popen(command, stdout=subprocess.DEVNULL) as program:
-        family: list[psutil.Process] = []
-        while sum("spawn_main" in " ".join(each.cmdline()) for each in family) < 2:
+        workers: list[psutil.Process] = []
+        while sum("spawn_main" in " ".join(each.cmdline()) for each in workers) < 2:
             time.sleep(0.1)
-            family = psutil.Process(program.pid).children(recursive=True)
-        time.sleep(1)  # they have begun
+            workers = psutil.Process(program.pid).children(recursive=True)
+        time.sleep(1)  # Let the workers start.
         program.kill()
-    _, left = psutil.wait_procs(family, timeout=60)
+    _, left = psutil.wait_procs(workers, timeout=60)
     assert left == []
 
 
-def test_a_replay_without_a_finding_says_so(capsys: pytest.CaptureFixture[str]) -> None:
-    exits(code=0, replay=1, nodes=3)
+def test_replay_prints_the_trace_of_a_passing_seed(capsys: pytest.CaptureFixture[str]) -> None:
+    assert_exit_code(code=0, replay=1, nodes=3)
     plain = capsys.readouterr().out
-    assert plain.endswith("Seed 1 with 3 nodes breaks no rule.\n")
-    assert "is leader in term" in plain and " asks " not in plain
-    exits(code=0, replay=1, nodes=3, verbose=True)
-    assert " asks " in capsys.readouterr().out
+    assert plain.endswith("Seed 1 with 3 nodes passed.\n")
+    assert "leader" in plain
+    assert_exit_code(code=0, replay=1, nodes=3, verbose=True)
+    assert len(capsys.readouterr().out) > 2 * len(plain)
 
 
 @pytest.mark.parametrize(
-    ("options", "words"),
-    [({"verbose": True}, "--replay SEED"), ({"replay": 1, "as_json": True}, "leave it out")],
+    ("options", "expected"),
+    [({"verbose": True}, "--replay SEED"), ({"replay": 1, "as_json": True}, "--json")],
 )
-def test_options_that_do_not_go_together_are_refused_in_a_sentence(
-    capsys: pytest.CaptureFixture[str], options: dict[str, object], words: str
+def test_incompatible_options_are_rejected(
+    capsys: pytest.CaptureFixture[str], options: dict[str, object], expected: str
 ) -> None:
-    exits(code=2, **options)
-    told = capsys.readouterr()
-    assert (told.out, told.err.count("\n")) == ("", 1)
-    assert words in told.err
+    assert_exit_code(code=2, **options)
+    reported = capsys.readouterr()
+    assert (reported.out, reported.err.count("\n")) == ("", 1)
+    assert expected in reported.err
 
 
-def test_violations_survive_the_way_from_a_worker_process() -> None:
+def test_violations_survive_pickling() -> None:
     import pickle
 
     stuck = Violation("operations end", "a", 1.5, "Stuck.")

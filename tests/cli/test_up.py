@@ -1,4 +1,4 @@
-"""`ringrift up` with a stand-in for the sentinel: start, watch, stop in order, or say why not."""
+"""Test startup, shutdown and error reporting of `ringrift up` with a stand-in sentinel."""
 
 import os
 import pty
@@ -15,7 +15,7 @@ from in_process import ringrift
 
 from ringrift.node.runtime.directory import NodePaths, save_profile_name
 
-LIMIT_S = 240.0
+TIMEOUT_S = 240.0
 TESTS = Path(__file__).parents[1]
 
 UP = """
@@ -27,7 +27,7 @@ up.sentinel_command = lambda profile, data, port_offset: [sys.executable, "-c", 
 sys.argv = ["ringrift", "up", "--data", data]
 main()
 """
-SERVES = f"""
+HEALTHY_SENTINEL = f"""
 import pathlib, signal, sys, threading
 sys.path.insert(0, {str(TESTS)!r})
 from fake_node import fake_node
@@ -35,21 +35,21 @@ ended = threading.Event()
 signal.signal(signal.SIGTERM, lambda *_: ended.set())
 with fake_node(pathlib.Path(sys.argv[1]) / "node.sock"):
     ended.wait()
-pathlib.Path(sys.argv[1], "handed-in").touch()
+pathlib.Path(sys.argv[1], "stopped-cleanly").touch()
 """
-REFUSES = "import sys; print('ringrift: port 8770 is taken by nginx'); sys.exit(2)"
-DIES = "import os, sys; print('out of luck', file=sys.stderr); os._exit(7)"
-ALSO_LOGS = """
+PORT_IN_USE = "import sys; print('ringrift: port 8770 is taken by nginx'); sys.exit(2)"
+CRASH = "import os, sys; print('out of luck', file=sys.stderr); os._exit(7)"
+ERROR_THEN_LOG_RECORD = """
 print("ringrift: identity.json is damaged")
 print('{"event": "the node ended", "level": "info"}')
 raise SystemExit(2)
 """
-FAILS_AT_ONCE = """
+TRACEBACK = """
 print("  | PermissionError: [Errno 13] Permission denied: 'vote'")
 print("  +------------------------------------")
 raise SystemExit(1)
 """
-TRIES_AGAIN = """
+RETRYING_SENTINEL = """
 import time
 print("ringrift: the disk is full; make room", flush=True)
 print('{"event": "the node ended", "then": "Start(pause_s=300.0)"}', flush=True)
@@ -74,61 +74,59 @@ def start(data: Path, sentinel: str, *before: str, script: str = UP) -> "subproc
     )
 
 
-def test_a_node_says_which_profile_it_took_and_keeps_it(
-    data: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_node_reports_and_reuses_its_profile(data: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     started: list[list[str]] = []
 
-    def becomes(_: str, command: list[str]) -> None:
+    def fake_execv(_: str, command: list[str]) -> None:
         started.append(command)
 
-    monkeypatch.setattr("os.execv", becomes)
-    taken = ringrift("node", "--data", data).stdout
-    assert re.fullmatch(r"Profile \w+: this .* cores, .*\. --profile names another\.\n", taken)
+    monkeypatch.setattr("os.execv", fake_execv)
+    output = ringrift("node", "--data", data).stdout
+    assert re.fullmatch(r"Profile \w+: .*cores.*\. Use --profile to override\.\n", output)
     assert ringrift("node", "--data", data, "--profile", "voter").stdout == ""
     data.mkdir()
     save_profile_name(NodePaths(data), "ephemeral")
-    assert "had it before" in ringrift("node", "--data", data).stdout
+    assert "Profile ephemeral" in ringrift("node", "--data", data).stdout
     profiles = [command[command.index("--profile") + 1] for command in started]
-    assert profiles == [taken.split()[1].rstrip(":"), "voter", "ephemeral"]
+    assert profiles == [output.split()[1].rstrip(":"), "voter", "ephemeral"]
     assert all(command[command.index("--data") + 1] == str(data) for command in started)
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
-def test_it_founds_starts_watches_and_stops_in_order(data: Path, number: signal.Signals) -> None:
-    with start(data, SERVES) as process:
+def test_up_starts_a_node_and_stops_it_gracefully(data: Path, number: signal.Signals) -> None:
+    with start(data, HEALTHY_SENTINEL) as process:
         assert process.stdout is not None
-        assert re.search(r"Starting a node .* Profile \w+: this ", process.stdout.readline())
-        assert "trains hex8_2p" in process.stdout.readline()
+        assert re.search(r"Starting a node .* Profile \w+: ", process.stdout.readline())
+        assert "training hex8_2p" in process.stdout.readline()
         process.send_signal(number)
-        rest, errors = process.communicate(timeout=LIMIT_S)
+        rest, errors = process.communicate(timeout=TIMEOUT_S)
     assert process.returncode == 0, errors
     assert rest.splitlines()[-2:] == [
-        "Stopping the node: its children hand in what they have.",
+        "Stopping the node; running jobs are saving their results.",
         "Stopped.",
     ]
-    assert (data / "handed-in").exists()
-    assert data.stat().st_mode & 0o077 == 0  # as the node founds it: nobody else's business
+    assert (data / "stopped-cleanly").exists()
+    assert data.stat().st_mode & 0o077 == 0  # The directory is private to its owner.
 
 
-def test_an_interrupt_counts_even_where_a_shell_had_it_ignored(data: Path) -> None:
-    with start(data, SERVES, "sh", "-c", "trap '' INT; exec \"$@\"", "sh") as process:
+def test_sigint_works_even_if_the_shell_ignored_it(data: Path) -> None:
+    with start(data, HEALTHY_SENTINEL, "sh", "-c", "trap '' INT; exec \"$@\"", "sh") as process:
         assert process.stdout is not None
         process.stdout.readline()
-        assert "trains hex8_2p" in process.stdout.readline()
+        assert "training hex8_2p" in process.stdout.readline()
         process.send_signal(signal.SIGINT)
-        rest, _ = process.communicate(timeout=LIMIT_S)
+        rest, _ = process.communicate(timeout=TIMEOUT_S)
     assert process.returncode == 0
     assert rest.endswith("Stopped.\n")
 
 
 @pytest.mark.parametrize("unbuffered", ["", "1"])
 @pytest.mark.parametrize("lines", [1, 2])  # `up | head -1`, and `up | tee log` with Ctrl-C
-def test_the_node_ends_when_the_reader_of_a_pipe_has_left(
+def test_node_stops_when_the_output_pipe_closes(
     data: Path, lines: int, unbuffered: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("PYTHONUNBUFFERED", unbuffered)
-    with start(data, SERVES) as process:
+    with start(data, HEALTHY_SENTINEL) as process:
         assert process.stdout is not None and process.stderr is not None
         for _ in range(lines):
             process.stdout.readline()
@@ -136,61 +134,61 @@ def test_the_node_ends_when_the_reader_of_a_pipe_has_left(
         if lines > 1:
             process.send_signal(signal.SIGINT)
         errors = process.stderr.read()
-        process.wait(LIMIT_S)
+        process.wait(TIMEOUT_S)
     assert process.returncode == 0
     assert "Stopping the node" in errors
     assert "Traceback" not in errors and "BrokenPipe" not in errors
-    assert (data / "handed-in").exists()
+    assert (data / "stopped-cleanly").exists()
 
 
-def test_the_node_ends_when_the_terminal_is_closed(data: Path) -> None:
+def test_node_stops_when_the_terminal_closes(data: Path) -> None:
     terminal, inside = pty.openpty()
-    words = [sys.executable, "-c", UP, str(data), SERVES]
+    argv = [sys.executable, "-c", UP, str(data), HEALTHY_SENTINEL]
     with subprocess.Popen(
-        words, stdin=subprocess.DEVNULL, stdout=inside, stderr=inside, start_new_session=True
+        argv, stdin=subprocess.DEVNULL, stdout=inside, stderr=inside, start_new_session=True
     ) as process:
         os.close(inside)
         seen = b""
-        while b"trains hex8_2p" not in seen:
+        while b"training hex8_2p" not in seen:
             seen += os.read(terminal, 4096)
         os.close(terminal)
-        for _ in range(3):  # the kernel and the shell both say so
+        for _ in range(3):  # Both the kernel and the shell send SIGHUP.
             process.send_signal(signal.SIGHUP)
-        process.wait(LIMIT_S)
-    assert (data / "handed-in").exists()
+        process.wait(TIMEOUT_S)
+    assert (data / "stopped-cleanly").exists()
 
 
-def test_a_node_that_says_why_it_cannot_start_is_not_waited_for(data: Path) -> None:
-    impatient = UP.replace("up.up(", "up.START_ERROR_GRACE_S = 0.0; up.up(")
-    with start(data, TRIES_AGAIN, script=impatient) as process:
-        _, errors = process.communicate(timeout=LIMIT_S)
+def test_startup_error_shortens_the_wait(data: Path) -> None:
+    script = UP.replace("\nmain()", "\nup.START_ERROR_GRACE_S = 0.0\nmain()")
+    with start(data, RETRYING_SENTINEL, script=script) as process:
+        _, errors = process.communicate(timeout=TIMEOUT_S)
     assert process.returncode == 1
     assert errors.endswith("s: ringrift: the disk is full; make room.\n")
 
 
 @pytest.mark.parametrize(
-    ("sentinel", "code", "words"),
+    ("sentinel", "code", "expected"),
     [
-        (ALSO_LOGS, 2, "exit status 2: ringrift: identity.json is damaged."),
-        (FAILS_AT_ONCE, 1, "exit status 1: PermissionError: [Errno 13] Permission denied: 'vote'."),
-        (REFUSES, 2, "The node ended with exit status 2: ringrift: port 8770 is taken by nginx."),
-        (DIES, 1, "The node ended with exit status 7: out of luck."),
-        ("import sys; sys.exit(1)", 1, "it said nothing"),
+        (ERROR_THEN_LOG_RECORD, 2, "code 2: ringrift: identity.json is damaged."),
+        (TRACEBACK, 1, "code 1: PermissionError: [Errno 13] Permission denied: 'vote'."),
+        (PORT_IN_USE, 2, "The node exited with code 2: ringrift: port 8770 is taken by nginx."),
+        (CRASH, 1, "The node exited with code 7: out of luck."),
+        ("import sys; sys.exit(1)", 1, "no output"),
     ],
 )
-def test_a_node_that_ends_at_once_says_why(
-    data: Path, sentinel: str, code: int, words: str
+def test_early_exit_reports_the_last_log_message(
+    data: Path, sentinel: str, code: int, expected: str
 ) -> None:
     with start(data, sentinel) as process:
-        _, errors = process.communicate(timeout=LIMIT_S)
+        _, errors = process.communicate(timeout=TIMEOUT_S)
     assert process.returncode == code
-    assert words in errors
+    assert expected in errors
     assert len(errors.splitlines()) == 1
 
 
-def test_a_directory_that_cannot_be_made_is_one_sentence(tmp_path: Path) -> None:
+def test_unusable_data_directory_is_reported(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
-    with start(tmp_path / "file" / "data", SERVES) as process:
-        _, errors = process.communicate(timeout=LIMIT_S)
+    with start(tmp_path / "file" / "data", HEALTHY_SENTINEL) as process:
+        _, errors = process.communicate(timeout=TIMEOUT_S)
     assert process.returncode == 2
-    assert "cannot be used" in errors and "Traceback" not in errors
+    assert "Cannot use" in errors and "Traceback" not in errors

@@ -14,7 +14,7 @@ from ringrift.node.pipeline.ratings import build_models_view, snapshot_registry
 from ringrift.node.state import commands as c
 from ringrift.wire.peer import SoftState
 from ringrift.wire.views import StatusView
-from tests.node.health.test_problems import cluster, observed
+from tests.node.health.health_support import cluster, observed
 
 STEP_S = 0.5
 NODES = ("n", "a", "b", "x")

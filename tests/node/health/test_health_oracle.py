@@ -1,7 +1,7 @@
-"""Nothing is called well that is not, nor ill that is well: 500 situations, and an oracle.
+"""Compare health reports with an independent oracle in 500 random scenarios.
 
-The oracle knows which machines live, what each can do and whether it works out, and nothing of the
-code that it judges: can the cluster decide, do games come, and can it train and measure?
+The oracle knows which nodes are up, what they can run and which jobs fail. From that alone it
+predicts whether the cluster can commit, generate games, train and evaluate.
 """
 
 import random
@@ -31,115 +31,115 @@ from ringrift.node.state.work import EvaluationWork, Kind, Outcome, Payload
 from ringrift.tui.health import verdict
 from ringrift.wire.peer import SoftState
 from ringrift.wire.views import HealthView, ProblemView
-from tests.node.health.test_problems import observed
+from tests.node.health.health_support import observed
 
 KINDS: tuple[Kind, ...] = ("selfplay", "training", "evaluation")
-SAID = {
-    "selfplay": f"{CONFIG} gets no games",
-    "training": f"{CONFIG} is not trained",
-    "evaluation": f"networks of {CONFIG} are not measured",
+TITLES = {
+    "selfplay": f"self-play is stalled for {CONFIG}",
+    "training": f"training is stalled for {CONFIG}",
+    "evaluation": f"evaluation is stalled for {CONFIG}",
 }
-Found = tuple[ProblemView, ...]
-HOUR_S, LASTS_H = 3600.0, 5
-"""Games are late after four of the hours in which they usually come."""
+Problems = tuple[ProblemView, ...]
+HOUR_S, DURATION_H = 3600.0, 5
+"""Games normally arrive hourly, so they are overdue after four hours."""
 
 
 @dataclass
 class Machine:
     name: str
     votes: bool
-    does: tuple[Kind, ...]
-    lives: bool = True
-    drains: bool = False
+    kinds: tuple[Kind, ...]
+    alive: bool = True
+    draining: bool = False
     full: bool = False
 
-    def can(self, kind: Kind) -> bool:
-        return self.lives and not self.drains and not self.full and kind in self.does
+    def can_run(self, kind: Kind) -> bool:
+        return self.alive and not self.draining and not self.full and kind in self.kinds
 
 
-def machines(rng: random.Random) -> list[Machine]:
-    """Some vote, and in some clusters not all do every kind of work."""
+def make_machines(rng: random.Random) -> list[Machine]:
+    """Generate voters and non-voters. In some clusters, nodes run only some kinds of work."""
     lacks = rng.choice((0.0, 0.15))
     votes, others = rng.choice((1, 3, 5, 7)), rng.randrange(4)
     return [
         Machine(
             name=f"m{place}" if place else "n",
             votes=place < votes,
-            does=tuple(kind for kind in KINDS if rng.random() >= lacks) or ("selfplay",),
+            kinds=tuple(kind for kind in KINDS if rng.random() >= lacks) or ("selfplay",),
         )
         for place in range(votes + others)
     ]
 
 
 @dataclass
-class Town:
-    """A cluster, which lives through one trouble after the other.
+class Scenario:
+    """A simulated cluster that goes through successive sets of faults.
 
-    Of the kinds in `fails` every item fails; while it is `silent`, nodes play and no game comes.
+    Every item of a kind in `fails` fails. While `silent` is set, self-play produces no games.
     """
 
     rng: random.Random
     machines: list[Machine]
     ledger: Ledger
-    known: ProblemTracker = field(default_factory=ProblemTracker)
+    tracker: ProblemTracker = field(default_factory=ProblemTracker)
     now: float = 0.0
     files: int = 1
     fails: tuple[Kind, ...] = ()
     silent: bool = False
 
     @staticmethod
-    def founded(rng: random.Random) -> "Town":
+    def create(rng: random.Random) -> "Scenario":
         ledger = Ledger.bootstrap(state_format=IMPORTS)
         ledger.register(1)
-        town = Town(rng, machines(rng), ledger)
-        for machine in town.machines:
-            said = replace(
-                make_boot(2, supports=IMPORTS), abilities=make_abilities(kinds=machine.does)
+        scenario = Scenario(rng, make_machines(rng), ledger)
+        for machine in scenario.machines:
+            boot = replace(
+                make_boot(2, supports=IMPORTS), abilities=make_abilities(kinds=machine.kinds)
             )
-            ledger.do(c.JoinMember(node=machine.name, name=machine.name, life=said))
-        ledger.state.voters = tuple(each.name for each in town.machines if each.votes)
-        return town
+            ledger.do(c.JoinMember(node=machine.name, name=machine.name, life=boot))
+        ledger.state.voters = tuple(each.name for each in scenario.machines if each.votes)
+        return scenario
 
-    def befall(self) -> None:
-        """Most is well, or in trouble everywhere, or in between."""
-        rng, trouble = self.rng, self.rng.choice((0.0, 0.0, 0.1, 0.3, 0.6, 0.9))
+    def inject_faults(self) -> None:
+        """Replace the current faults with random ones, ranging from none to nearly all."""
+        rng, fault_rate = self.rng, self.rng.choice((0.0, 0.0, 0.1, 0.3, 0.6, 0.9))
         for machine in self.machines:
-            machine.lives = machine.name == "n" or rng.random() >= trouble
-            machine.full = rng.random() < trouble / 2
-            drained, machine.drains = machine.drains, rng.random() < trouble / 2
-            if machine.drains != drained:
-                mode = "draining" if machine.drains else "active"
+            machine.alive = machine.name == "n" or rng.random() >= fault_rate
+            machine.full = rng.random() < fault_rate / 2
+            drained, machine.draining = machine.draining, rng.random() < fault_rate / 2
+            if machine.draining != drained:
+                mode = "draining" if machine.draining else "active"
                 self.ledger.do(c.SetNodeMode(node=machine.name, mode=mode, by="n"))
-        self.fails = tuple(kind for kind in KINDS if rng.random() < trouble / 3)
-        self.silent = rng.random() < trouble / 3
+        self.fails = tuple(kind for kind in KINDS if rng.random() < fault_rate / 3)
+        self.silent = rng.random() < fault_rate / 3
 
     @property
-    def decides(self) -> bool:
+    def has_quorum(self) -> bool:
         voters = [machine for machine in self.machines if machine.votes]
-        return 2 * sum(machine.lives for machine in voters) > len(voters)
+        return 2 * sum(machine.alive for machine in voters) > len(voters)
 
-    def who_can(self, kind: Kind) -> Machine | None:
-        return next((machine for machine in self.machines if machine.can(kind)), None)
+    def find_worker(self, kind: Kind) -> Machine | None:
+        return next((machine for machine in self.machines if machine.can_run(kind)), None)
 
-    def plays(self) -> None:
-        """An hour in which games come, if they can."""
+    def advance_hour(self) -> None:
+        """Advance one hour, adding games if self-play is possible."""
         self.now += HOUR_S
         self.ledger.clock_offset_ms = int(1000 * self.now)
-        if self.who_can("selfplay") and "selfplay" not in self.fails and not self.silent:
+        if self.find_worker("selfplay") and "selfplay" not in self.fails and not self.silent:
             self.files += 1
             self.ledger.register(self.files)
 
-    def works(self) -> None:
-        """Each kind of work is done if it can be, and the next item waits."""
+    def run_all_kinds(self) -> None:
+        """Run each kind of work if a node can, and leave one item of each kind pending."""
         for item in list(self.ledger.state.work.pending()):
             self.ledger.do(c.CancelWork(item=item.id, by="n"))
         for kind in KINDS:
-            worker = self.who_can(kind)
+            worker = self.find_worker(kind)
             if worker is not None:
-                self.work(kind, worker.name)
+                self.run_job(kind, worker.name)
             self.ledger.add(self.payload(kind))
 
-    def work(self, kind: Kind, node: str) -> None:
+    def run_job(self, kind: Kind, node: str) -> None:
         item = self.ledger.add(self.payload(kind), attempts=1)
         claimed = self.ledger.do(c.ClaimWork(node=node, boot=2, kinds=(kind,), slots=1))
         assert isinstance(claimed, Claimed)
@@ -160,7 +160,7 @@ class Town:
             return SELFPLAY
         if kind == "training":
             return training((sha(1),))
-        self.files += 1  # nobody meets the same opponent twice
+        self.files += 1  # Use a new model, because a pairing cannot be repeated.
         model = sha(self.files)
         self.ledger.do(
             c.ImportNetwork(
@@ -170,91 +170,93 @@ class Town:
         )  # fmt: skip
         return EvaluationWork(model, "random-1", openings=20, simulations=8)
 
-    def look(
-        self, later_s: float, *, elects: bool = False
+    def poll(
+        self, later_s: float, *, electing: bool = False
     ) -> tuple[tuple[ProblemView, ...], HealthView]:
-        """What the node "n" tells after some more seconds."""
+        """Advance the clock and return the problems and health that node "n" reports."""
         self.now += later_s
-        why = tuple((kind, "no room") for kind in KINDS)
+        reasons = tuple((kind, "no room") for kind in KINDS)
         here = observed(
-            tuple(machine.name for machine in self.machines if not machine.lives),
+            tuple(machine.name for machine in self.machines if not machine.alive),
             {
-                machine.name: SoftState(sick_loops=(), hindered=why if machine.full else ())
+                machine.name: SoftState(sick_loops=(), hindered=reasons if machine.full else ())
                 for machine in self.machines
             },
-            leader="n" if self.decides and not elects else None,
-            alive=tuple(machine.name for machine in self.machines if machine.lives),
+            leader="n" if self.has_quorum and not electing else None,
+            alive=tuple(machine.name for machine in self.machines if machine.alive),
             now_ms=int(1000 * self.now),
         )
-        found = self.known.update(self.ledger.state, here, self.now)
+        found = self.tracker.update(self.ledger.state, here, self.now)
         return found, cluster_health(self.ledger.state, here, found)
 
 
-def says(found: Found, health: HealthView) -> str:
-    """The verdict on the second line of every screen."""
+def get_verdict(found: Problems, health: HealthView) -> str:
+    """Return the dashboard's health summary."""
     status = SimpleNamespace(
         problems=found, health=health, voter_quorum_ok=True, readiness="ready", healthy=True
     )
     return verdict(status)[0].text  # type: ignore[arg-type]
 
 
-def causes(found: Found, said: str) -> list[str]:
-    """Why something is, wherever it is told."""
-    told = [f"{each.because}; {each.so}" for each in found if each.what == said]
-    follows = [words for each in found for words in each.so.split("; ")]
-    return told + [words for words in follows if words.startswith(said)]
+def find_causes(found: Problems, title: str) -> list[str]:
+    """Return the causes given for a problem, whether it is listed separately or merged."""
+    direct = [f"{each.because}; {each.so}" for each in found if each.what == title]
+    effects = [effect for each in found for effect in each.so.split("; ")]
+    return direct + [effect for effect in effects if effect.startswith(title)]
 
 
-def test_no_cluster_is_called_well_that_is_not_and_the_cause_is_named() -> None:
-    seen_well = seen_lost = seen_stuck = seen_failed = seen_silent = 0
+def test_health_reports_match_the_oracle() -> None:
+    seen_healthy = seen_lost = seen_stuck = seen_failed = seen_silent = 0
     for seed in range(250):
-        town = Town.founded(random.Random(seed))
+        scenario = Scenario.create(random.Random(seed))
         for _ in range(2):
-            town.befall()
-            for _ in range(LASTS_H):
-                if town.decides:
-                    town.plays()
-                town.look(0.0)
-            if town.decides:
-                town.works()
+            scenario.inject_faults()
+            for _ in range(DURATION_H):
+                if scenario.has_quorum:
+                    scenario.advance_hour()
+                scenario.poll(0.0)
+            if scenario.has_quorum:
+                scenario.run_all_kinds()
             for later_s in (1.0, 200.0):
-                town.look(later_s)
-            assert says(*town.look(1.0, elects=True)) != "● all is well", seed
-            found, health = town.look(1.0)
-            away = [machine for machine in town.machines if not machine.lives]
-            if not town.decides:
+                scenario.poll(later_s)
+            assert get_verdict(*scenario.poll(1.0, electing=True)) != "● all is well", seed
+            found, health = scenario.poll(1.0)
+            down = [machine for machine in scenario.machines if not machine.alive]
+            if not scenario.has_quorum:
                 seen_lost += 1
                 assert [each.kind for each in found] == ["quorum_lost"], seed
-                assert all(machine.name in found[0].because for machine in away if machine.votes)
+                assert all(machine.name in found[0].because for machine in down if machine.votes)
                 assert health.level == "CRITICAL", seed
                 continue
-            well = not away
+            healthy = not down
             for kind in KINDS:
-                why = causes(found, SAID[kind])
-                able_but = [m for m in town.machines if m.lives and not m.drains and kind in m.does]
-                if town.who_can(kind) is None:
+                reasons = find_causes(found, TITLES[kind])
+                eligible = [
+                    m for m in scenario.machines if m.alive and not m.draining and kind in m.kinds
+                ]
+                if scenario.find_worker(kind) is None:
                     seen_stuck += 1
                     expected = {
-                        "away": bool(away),
+                        "unreachable": bool(down),
                         "drain": any(
-                            m.lives and m.drains and kind in m.does for m in town.machines
+                            m.alive and m.draining and kind in m.kinds for m in scenario.machines
                         ),
-                        "no room": any(machine.full for machine in able_but),
+                        "no room": any(machine.full for machine in eligible),
                     }
-                elif kind in town.fails:
+                elif kind in scenario.fails:
                     seen_failed += 1
-                    expected = {"failed for good: a fault": True}
-                elif kind == "selfplay" and town.silent:
+                    expected = {"failed permanently: a fault": True}
+                elif kind == "selfplay" and scenario.silent:
                     seen_silent += 1
-                    expected = {"no node claims any of them": True}
+                    expected = {"no node has claimed": True}
                 else:
-                    assert not why, (seed, found)
+                    assert not reasons, (seed, found)
                     continue
-                well = False
-                assert why, (seed, kind, found)
+                healthy = False
+                assert reasons, (seed, kind, found)
                 for words, named in expected.items():
-                    assert any(words in each for each in why) == named, (seed, kind, found)
+                    assert any(words in each for each in reasons) == named, (seed, kind, found)
                 assert health.level != "HEALTHY", seed
-            seen_well += well
-            assert (says(found, health) == "● all is well") == well, (seed, found, health)
-    assert min(seen_well, seen_lost, seen_stuck, seen_failed, seen_silent) >= 10
+            seen_healthy += healthy
+            assert (get_verdict(found, health) == "● all is well") == healthy, (seed, found, health)
+    assert min(seen_healthy, seen_lost, seen_stuck, seen_failed, seen_silent) >= 10

@@ -1,4 +1,4 @@
-"""Fits and matches that come late: told once, with their cause, and never where all is well."""
+"""Overdue training and evaluation are reported once, with a cause and without false alarms."""
 
 import dataclasses
 
@@ -11,16 +11,19 @@ from ringrift.node.state import commands as c
 from ringrift.node.state.models import Verdict
 from ringrift.wire.peer import SoftState
 from ringrift.wire.views import ProblemView
-from tests.node.health.test_problems import cluster, observed
+from tests.node.health.health_support import cluster, observed
 from tests.node.pipeline.toy_learner import ToyLearner
 
-FITS, MATCHES = f"{CONFIG} is not trained", f"networks of {CONFIG} are not measured"
+TRAINING_STALLED, EVALUATION_STALLED = (
+    f"training is stalled for {CONFIG}",
+    f"evaluation is stalled for {CONFIG}",
+)
 ALL = 10**6
-"""More games than there are: a fit that saw so many leaves none for the next."""
+"""A game count so high that a model trained on it leaves no new samples."""
 
 
-def paced(every_s: int) -> Ledger:
-    """A cluster that made ten networks, one after the other, and has decided on each."""
+def make_steady_cluster(every_s: int) -> Ledger:
+    """Return a cluster that published and rejected ten models at regular intervals."""
     ledger = cluster("a", "b")
     for number in range(100, 110):
         ledger.clock_offset_ms += 1000 * every_s
@@ -30,8 +33,10 @@ def paced(every_s: int) -> Ledger:
     return ledger
 
 
-def told(ledger: Ledger, later_s: float, seen: Observation | None = None) -> dict[str, ProblemView]:
-    """What is wrong so long after the newest entry, where ten new rows are enough for a fit."""
+def problems_after(
+    ledger: Ledger, later_s: float, seen: Observation | None = None
+) -> dict[str, ProblemView]:
+    """Return the problems `later_s` after the last entry. Training needs ten new samples."""
     now_ms = int(ledger.clock_offset_ms + 1000 * later_s)
     due = Shares({}, {}, {}, required_samples={CONFIG: 10})
     seen = dataclasses.replace(seen or observed(), now_ms=now_ms, shares=due)
@@ -41,90 +46,95 @@ def told(ledger: Ledger, later_s: float, seen: Observation | None = None) -> dic
     }
 
 
-def test_a_fit_that_is_due_and_not_queued_is_late_by_the_usual_pace() -> None:
-    ledger = paced(600)
-    assert told(ledger, 9_000) == {}  # there is nothing new to learn from
+def test_training_deadline_follows_the_usual_interval() -> None:
+    ledger = make_steady_cluster(600)
+    assert problems_after(ledger, 9_000) == {}  # there is nothing new to learn from
     ledger.register(2)
-    assert told(ledger, 2_390) == {}
-    found = told(ledger, 2_410)[FITS]
+    assert problems_after(ledger, 2_390) == {}
+    found = problems_after(ledger, 2_410)[TRAINING_STALLED]
     assert (found.severity, found.about) == ("problem", CONFIG)
-    assert found.because == "160 new rows are enough for a fit, and none is queued"
+    assert found.because == "160 new samples are ready, but no training job is queued"
     ledger.add(training((sha(2),)))
-    assert told(ledger, 2_410) == {}
+    assert problems_after(ledger, 2_410) == {}
 
 
-def test_what_explains_that_no_fit_is_queued_is_told_alone() -> None:
-    ledger = paced(600)
+def test_overdue_training_is_not_reported_if_otherwise_explained() -> None:
+    ledger = make_steady_cluster(600)
     ledger.register(2)
-    # Files that it needs are on a machine that is away.
+    # The training inputs are on an unreachable node.
     gone = ledger.do(c.ReportFiles(node="x", has=(sha(1), sha(2))))
     assert gone
     ledger.do(c.ReportFiles(node="n", lacks=(sha(1), sha(2))))
-    assert told(ledger, 9_000, observed(("x",))).keys() == {"x is unreachable"}
+    assert problems_after(ledger, 9_000, observed(("x",))).keys() == {"x is unreachable"}
     ledger.do(c.ReportFiles(node="a", has=(sha(2), sha(109))))
-    assert told(ledger, 9_000, observed(("x",))).keys() == {"x is unreachable", FITS}
-    sick = observed(soft={"n": SoftState(sick_loops=("training-trigger",))})
-    assert told(ledger, 9_000, sick).keys() == {"a background loop is failing on n"}
+    assert problems_after(ledger, 9_000, observed(("x",))).keys() == {
+        "x is unreachable",
+        TRAINING_STALLED,
+    }
+    failing = observed(soft={"n": SoftState(sick_loops=("training-trigger",))})
+    assert problems_after(ledger, 9_000, failing).keys() == {"a background loop is failing on n"}
     ledger.do(c.SetConfigMode(config=CONFIG, mode="paused", by="n"))
-    assert told(ledger, 9_000) == {}
+    assert problems_after(ledger, 9_000) == {}
 
 
-def test_a_young_configuration_is_not_late() -> None:
-    ledger = paced(60)
+def test_new_configuration_gets_a_warmup_period() -> None:
+    ledger = make_steady_cluster(60)
     ledger.register(2)
-    assert told(ledger, 2_900) == {}
-    assert told(ledger, 3_100).keys() == {FITS}
+    assert problems_after(ledger, 2_900) == {}
+    assert problems_after(ledger, 3_100).keys() == {TRAINING_STALLED}
     ledger = cluster("a", "b")
     ledger.register(1)
-    assert told(ledger, 14_300) == {}
-    assert told(ledger, 14_500).keys() == {FITS}
+    assert problems_after(ledger, 14_300) == {}
+    assert problems_after(ledger, 14_500).keys() == {TRAINING_STALLED}
 
 
-def test_a_match_is_late_by_the_newest_games() -> None:
-    ledger = paced(600)
+def test_evaluation_delay_is_measured_to_the_newest_games() -> None:
+    ledger = make_steady_cluster(600)
     ledger.publish(110, games=ALL)
-    assert told(ledger, 9_000) == {}  # it may wait for its share, and no games came since
+    assert (
+        problems_after(ledger, 9_000) == {}
+    )  # No games have arrived since the candidate was published.
     for minutes, late in ((30, False), (11, True)):
         ledger.clock_offset_ms += 60_000 * minutes
         ledger.register(minutes)
-        assert (MATCHES in told(ledger, 0)) == late
-    assert "generation 11 waits for a match" in told(ledger, 0)[MATCHES].because
+        assert (EVALUATION_STALLED in problems_after(ledger, 0)) == late
+    assert "generation 11" in problems_after(ledger, 0)[EVALUATION_STALLED].because
 
 
-def test_a_fit_that_runs_for_longer_than_it_may_is_late() -> None:
-    ledger = paced(600)
+def test_training_job_past_its_timeout_is_reported() -> None:
+    ledger = make_steady_cluster(600)
     item = ledger.add(training((sha(1),)), priority=1000)
     ledger.claim()
-    assert told(ledger, 59) == {}
-    found = told(ledger, 65)[FITS]
-    assert found.because == f"training #{item} runs on n for longer than the 1 min that it may"
+    assert problems_after(ledger, 59) == {}
+    found = problems_after(ledger, 65)[TRAINING_STALLED]
+    assert found.because == f"training #{item} on n has exceeded its 1 min timeout"
     short = SoftState(memory_tier="CRITICAL", memory_percent=85.0)
-    (found,) = told(ledger, 65, observed(soft={"n": short})).values()
+    (found,) = problems_after(ledger, 65, observed(soft={"n": short})).values()
     assert found.kind == "memory_short"
-    assert f"training #{item} runs on n" in found.so
+    assert f"training #{item} on n" in found.so
 
 
-class Watched(ToyLearner):
-    """The toy learner, whose health is looked at whenever something ended, and a moment later."""
+class MonitoredLearner(ToyLearner):
+    """A toy learner that checks health before and after each controller run."""
 
-    known, looks = ProblemTracker(), 0
+    tracker, checks = ProblemTracker(), 0
 
     def shares(self) -> Shares:
         return self.allocation.compute(self.ledger.state, self.settings, None, int(1000 * self.now))
 
-    def lead(self) -> None:
-        self.look(0.0)
+    def run_controllers(self) -> None:
+        self.assert_healthy(0.0)
         super().run_controllers()
-        self.look(1.0)
+        self.assert_healthy(1.0)
 
-    def look(self, later_s: float) -> None:
+    def assert_healthy(self, later_s: float) -> None:
         now = self.now + later_s
         seen = dataclasses.replace(observed(now_ms=int(1000 * now)), shares=self.shares())
-        assert self.known.update(self.ledger.state, seen, now) == ()
-        self.looks += 1
+        assert self.tracker.update(self.ledger.state, seen, now) == ()
+        self.checks += 1
 
 
-def test_nothing_is_late_where_the_pipeline_works() -> None:
-    toy = Watched(1)
+def test_working_pipeline_reports_no_problems() -> None:
+    toy = MonitoredLearner(1)
     toy.run(12.0)
-    assert toy.looks > 200
+    assert toy.checks > 200

@@ -1,4 +1,4 @@
-"""Memory tiers and the resilience score: tables of what was measured and what is said of it."""
+"""Test memory pressure tiers and the resilience score."""
 
 import itertools
 
@@ -17,7 +17,7 @@ from ringrift.node.health.resilience import (
 START = MemoryPressure(thresholds=(60.0, 70.0, 80.0, 90.0), hysteresis=3.0, samples=3)
 
 
-def tiers(*percents: float) -> list[str]:
+def track_tiers(*percents: float) -> list[str]:
     state, seen = START, []
     for percent in percents:
         state = state.with_sample(percent)
@@ -40,19 +40,21 @@ def tiers(*percents: float) -> list[str]:
         ((65, 65, 65, 75, 50, 75, 50, 75), "CAUTION"),
     ],
 )
-def test_tiers_change_with_patience(percents: tuple[float, ...], last: str) -> None:
-    assert tiers(*percents)[-1] == last
+def test_tier_changes_need_consecutive_samples_and_apply_hysteresis(
+    percents: tuple[float, ...], last: str
+) -> None:
+    assert track_tiers(*percents)[-1] == last
 
 
 @given(st.lists(st.floats(0, 100), max_size=60))
-def test_a_tier_never_changes_before_enough_measurements(percents: list[float]) -> None:
-    seen = ["NORMAL", *tiers(*percents)]
+def test_tier_never_changes_before_enough_samples(percents: list[float]) -> None:
+    seen = ["NORMAL", *track_tiers(*percents)]
     changes = [at for at in range(1, len(seen)) if seen[at] != seen[at - 1]]
     assert all(b - a >= START.samples for a, b in itertools.pairwise([0, *changes]))
 
 
-def asked_for(tier: int, percent: float) -> int:
-    """The tier that one measurement speaks for, by its limits as docs and settings give them."""
+def reference_tier(tier: int, percent: float) -> int:
+    """Return the tier for one reading, using the documented thresholds."""
     enters, leaves = (60, 70, 80, 90), (57, 67, 77, 87)
     while tier < 4 and percent >= enters[tier]:
         tier += 1
@@ -62,67 +64,73 @@ def asked_for(tier: int, percent: float) -> int:
 
 
 @given(st.lists(st.sampled_from([50, 56, 58, 65, 68, 75, 78, 85, 88, 95]), max_size=60))
-def test_a_tier_is_what_three_measurements_in_a_row_agree_on(percents: list[float]) -> None:
+def test_tiers_match_a_reference_implementation(percents: list[float]) -> None:
     tier, changed, expected = 0, 0, []
-    for place, percent in enumerate(percents, 1):
+    for position, percent in enumerate(percents, 1):
         recent = [
-            asked_for(tier, each) - tier for each in percents[max(changed, place - 3) : place]
+            reference_tier(tier, each) - tier
+            for each in percents[max(changed, position - 3) : position]
         ]
         if len(recent) == 3 and (min(recent) > 0 or max(recent) < 0):
-            tier, changed = asked_for(tier, percent), place
+            tier, changed = reference_tier(tier, percent), position
         expected.append(TIERS[tier])
-    assert tiers(*percents) == expected
+    assert track_tiers(*percents) == expected
 
 
 @given(st.floats(0, 100), st.integers(0, 4))
-def test_a_steady_measurement_settles(percent: float, start: int) -> None:
+def test_constant_usage_reaches_a_stable_tier(percent: float, start: int) -> None:
     state = MemoryPressure(START.thresholds, START.hysteresis, START.samples, TIERS[start])
     for _ in range(START.samples):
         state = state.with_sample(percent)
     assert state.with_sample(percent).tier == state.tier
 
 
-def test_all_well_is_one() -> None:
+def test_healthy_node_scores_one() -> None:
     whole = compute_resilience("NORMAL", True, True, (True, True, None))
     assert whole.score == pytest.approx(1.0)
     assert whole.components.keys() == WEIGHTS.keys()
     assert sum(WEIGHTS.values()) == pytest.approx(1.0)
 
 
-def test_the_terms_are_weighed() -> None:
-    judged = compute_resilience("WARNING", False, True, (True, False))
-    assert judged.score == pytest.approx(0.30 * 0.5 + 0.30 * 0.3 + 0.25 + 0.15 * 0.5)
+def test_components_are_weighted() -> None:
+    result = compute_resilience("WARNING", False, True, (True, False))
+    assert result.score == pytest.approx(0.30 * 0.5 + 0.30 * 0.3 + 0.25 + 0.15 * 0.5)
 
 
 @given(st.sampled_from(TIERS), st.booleans(), st.booleans(), st.integers(0, 9), st.integers(0, 9))
-def test_the_score_is_a_sum_of_hundredths(
-    memory: str, leads: bool, quorum: bool, well: int, sick: int
+def test_score_matches_the_documented_formula(
+    memory: str, has_leader: bool, quorum: bool, healthy: int, failing: int
 ) -> None:
-    loops = (True,) * well + (False,) * sick + (None,)
-    found = compute_resilience(memory, leads, quorum, loops).score
-    if not well + sick:
+    loops = (True,) * healthy + (False,) * failing + (None,)
+    found = compute_resilience(memory, has_leader, quorum, loops).score
+    if not healthy + failing:
         assert found is None
         return
-    hundredths = 30 - 7.5 * TIERS.index(memory) + (30 if leads else 9) + 15 * well / (well + sick)
-    expected = hundredths + 25 if quorum else min(hundredths, 44)
+    points = (
+        30
+        - 7.5 * TIERS.index(memory)
+        + (30 if has_leader else 9)
+        + 15 * healthy / (healthy + failing)
+    )
+    expected = points + 25 if quorum else min(points, 44)
     assert found == pytest.approx(expected / 100)
 
 
-def test_a_lost_quorum_is_critical_however_well_all_else_is() -> None:
+def test_lost_quorum_is_always_critical() -> None:
     score = compute_resilience("NORMAL", True, False, (True,)).score
     assert score is not None
     assert classify_score(score) == "CRITICAL"
 
 
-def test_what_is_not_known_makes_the_score_unknown_and_is_shown_as_unknown() -> None:
-    judged = compute_resilience(None, True, True, (None,))
-    assert judged.score is None
-    assert judged.components == {"memory": None, "coordinator": 1, "quorum": 1, "daemons": None}
+def test_unknown_component_makes_the_score_unknown() -> None:
+    result = compute_resilience(None, True, True, (None,))
+    assert result.score is None
+    assert result.components == {"memory": None, "coordinator": 1, "quorum": 1, "daemons": None}
 
 
 @pytest.mark.parametrize(
     ("score", "name"),
     [(0.44, "CRITICAL"), (0.45, "DEGRADED"), (0.65, "WARNING"), (0.85, "HEALTHY")],
 )
-def test_levels_begin_at_their_marks(score: float, name: str) -> None:
+def test_level_thresholds_are_inclusive(score: float, name: str) -> None:
     assert classify_score(score) == name

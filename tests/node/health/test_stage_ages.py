@@ -1,4 +1,4 @@
-"""When each stage of a configuration ended last, and by when the next is due."""
+"""Test the age, deadline and busy flag of each pipeline stage."""
 
 import dataclasses
 
@@ -7,12 +7,12 @@ from cluster_support import CONFIG, Ledger, sha, training
 from ringrift.node.health.stages import EXPORT_UNIT, FETCH_UNIT, stage_ages
 from ringrift.node.state import commands as c
 from ringrift.wire.views import ProgressView, StageAgeView
-from tests.node.health.test_problems import observed
+from tests.node.health.health_support import observed
 
 ENDED = {"NEW_GAMES_AVAILABLE": 9_000, "TRAINING_COMPLETED": 4_000, "PROMOTION_REJECTED": 7_000}
 
 
-class Past:
+class FakeHistory:
     def games_per_s(self, config: str) -> float | None:
         return None
 
@@ -20,22 +20,24 @@ class Past:
         return ENDED.get(event) if config == CONFIG else None
 
 
-def ages(ledger: Ledger, said: dict[tuple[int, int], str]) -> dict[str, dict[str, StageAgeView]]:
+def get_stages(
+    ledger: Ledger, units: dict[tuple[int, int], str]
+) -> dict[str, dict[str, StageAgeView]]:
     progress = {
         key: ProgressView(done=1, total=2, unit=unit, rate=None, age_s=0.0)
-        for key, unit in said.items()
+        for key, unit in units.items()
     }
-    seen = dataclasses.replace(observed(now_ms=10_000), past=Past(), progress=progress)
+    seen = dataclasses.replace(observed(now_ms=10_000), history=FakeHistory(), progress=progress)
     return {
         config: {stage.name: stage for stage in stages}
         for config, stages in stage_ages(ledger.state, seen).items()
     }
 
 
-def test_every_stage_of_every_configuration_has_its_own_age() -> None:
+def test_ages_are_tracked_per_stage_and_configuration() -> None:
     ledger = Ledger.bootstrap()
     ledger.do(c.SetConfigMode(config="hex8_3p", mode="active", by="n"))
-    found = ages(ledger, {})
+    found = get_stages(ledger, {})
     assert {name: stage.age_s for name, stage in found[CONFIG].items()} == {
         "SELFPLAY": 1.0,
         "SYNC": 6.0,
@@ -48,25 +50,25 @@ def test_every_stage_of_every_configuration_has_its_own_age() -> None:
     assert all(stage.age_s is None and not stage.busy for stage in found["hex8_3p"].values())
 
 
-def test_a_fit_is_busy_with_one_stage_after_the_other() -> None:
+def test_training_progress_selects_the_busy_stage() -> None:
     ledger = Ledger.bootstrap()
     ledger.register(1)
     item = ledger.add(training((sha(1),)))
     key = item, ledger.claim().claim
-    for said, stage in (
+    for units, stage in (
         ({key: FETCH_UNIT}, "SYNC"),
         ({key: EXPORT_UNIT}, "NPZ_EXPORT"),
         ({key: "rows"}, "TRAINING"),
         ({}, "TRAINING"),
     ):
-        found = ages(ledger, said)[CONFIG]
+        found = get_stages(ledger, units)[CONFIG]
         assert [name for name, each in found.items() if each.busy] == [stage]
 
 
-def test_limits_are_those_by_which_games_are_told_to_be_late() -> None:
+def test_selfplay_limit_matches_the_stall_deadline() -> None:
     ledger = Ledger.bootstrap()
-    assert ages(ledger, {})[CONFIG]["SELFPLAY"].limit_s == 7_200
+    assert get_stages(ledger, {})[CONFIG]["SELFPLAY"].limit_s == 7_200
     for number in range(1, 11):
         ledger.clock_offset_ms += 600_000
         ledger.register(number)
-    assert 2_399 < ages(ledger, {})[CONFIG]["SELFPLAY"].limit_s < 2_401
+    assert 2_399 < get_stages(ledger, {})[CONFIG]["SELFPLAY"].limit_s < 2_401

@@ -1,4 +1,4 @@
-"""What a node tells of its status between two looks."""
+"""Test the events generated from changes in a node's status."""
 
 from types import SimpleNamespace
 
@@ -13,71 +13,76 @@ from ringrift.wire.events import (
     ProblemEnded,
 )
 from ringrift.wire.views import CircuitView, ProblemView, StatusView
-from tests.node.health.test_problems import cluster, observed
+from tests.node.health.health_support import cluster, observed
 
 
-def test_what_changed_between_two_looks_is_told_as_events() -> None:
-    def look(at: float, leader: str | None, *kinds: str) -> StatusView:
+def test_leader_and_problem_changes_become_events() -> None:
+    def make_status(at: float, leader: str | None, *kinds: str) -> StatusView:
         found = tuple(
-            ProblemView(kind=kind, severity="problem", what=kind, because="of it", since_s=9.0)
+            ProblemView(kind=kind, severity="problem", what=kind, because="a cause", since_s=9.0)
             for kind in kinds
         )
         return SimpleNamespace(
             at=at, leader_id=leader, term=int(at), members=(), nodes=(), problems=found, circuits=()
         )  # type: ignore[return-value]
 
-    news = StatusChangeDetector()
+    detector = StatusChangeDetector()
 
-    def tell(status: StatusView) -> list[AnyEvent]:
-        return news.detect(status, status.problems or ())
+    def detect(status: StatusView) -> list[AnyEvent]:
+        return detector.detect(status, status.problems or ())
 
-    assert tell(look(1.0, "a")) == []
-    assert tell(look(2.0, None, "no_leader")) == [
-        ProblemBegan(kind="no_leader", what="no_leader", because="of it")
+    assert detect(make_status(1.0, "a")) == []
+    assert detect(make_status(2.0, None, "no_leader")) == [
+        ProblemBegan(kind="no_leader", what="no_leader", because="a cause")
     ]
-    assert tell(look(4.5, "b")) == [
+    assert detect(make_status(4.5, "b")) == [
         LeaderElected(node="b", term=4, without_s=3.5),
         ProblemEnded(kind="no_leader", what="no_leader", seconds=9.0),
     ]
 
 
-def test_a_night_with_a_lost_quorum_reads_as_it_was() -> None:
-    state, known, news = cluster("a", "b").state, ProblemTracker(), StatusChangeDetector()
-    told = list[tuple[int, str]]()
+def test_quorum_loss_does_not_repeat_other_problem_events() -> None:
+    state, tracker, detector = cluster("a", "b").state, ProblemTracker(), StatusChangeDetector()
+    events = list[tuple[int, AnyEvent]]()
     for at in range(400):
-        away = {"a": at >= 10, "b": 100 <= at < 300}
-        names = tuple(name for name, gone in away.items() if gone)
-        # It takes a moment until a leader notices, and until there is another.
+        down = {"a": at >= 10, "b": 100 <= at < 300}
+        names = tuple(name for name, gone in down.items() if gone)
+        # Stepping down and electing a new leader each take a moment.
         leader = None if 102 <= at < 302 else "n"
         seen = observed(names, leader=leader)
         status = SimpleNamespace(
             at=float(at), leader_id=leader, term=1, members=(), nodes=(), circuits=(),
-            problems=known.update(state, seen, float(at)),
+            problems=tracker.update(state, seen, float(at)),
         )  # fmt: skip
-        told += [(at, event.summary()) for event in news.detect(status, known.active)]  # type: ignore[arg-type]
-    assert [(at, said.partition(",")[0]) for at, said in told] == [
-        (10, "a is unreachable: it does not respond"),
-        (100, "no quorum: a and b are unreachable; quorum is 2 of 3 voters"),
-        (302, "over after 201 s: no quorum"),
+        events += [(at, event) for event in detector.detect(status, tracker.active)]  # type: ignore[arg-type]
+    assert [(at, type(event), event.kind) for at, event in events] == [
+        (10, ProblemBegan, "node_away"),
+        (100, ProblemBegan, "quorum_lost"),
+        (302, ProblemEnded, "quorum_lost"),
     ]
+    assert events[-1][1].seconds == 201
 
 
-def test_another_pressure_on_the_memory_of_a_node_is_news() -> None:
-    def look(tier: str | None) -> StatusView:
+def test_memory_tier_change_becomes_an_event() -> None:
+    def make_status(tier: str | None) -> StatusView:
         node = SimpleNamespace(id="a-1", name="a", restarting=False, memory_pressure_tier=tier)
         return SimpleNamespace(
             at=1.0, leader_id=None, members=(), nodes=(node,), problems=(), circuits=()
         )  # type: ignore[return-value]
 
-    news = StatusChangeDetector()
-    assert news.detect(look("NORMAL"), ()) == news.detect(look("NORMAL"), ()) == []
-    assert news.detect(look(None), ()) == []
-    (told,) = news.detect(look("EMERGENCY"), ())
-    assert told.summary() == "memory of a: EMERGENCY, before NORMAL"
+    detector = StatusChangeDetector()
+    assert (
+        detector.detect(make_status("NORMAL"), ())
+        == detector.detect(make_status("NORMAL"), ())
+        == []
+    )
+    assert detector.detect(make_status(None), ()) == []
+    (event,) = detector.detect(make_status("EMERGENCY"), ())
+    assert (event.node, event.tier, event.before) == ("a", "EMERGENCY", "NORMAL")
 
 
-def test_a_circuit_is_news_once_it_failed_again_and_again_and_when_it_is_closed() -> None:
-    def look(state: str, failures: int) -> StatusView:
+def test_circuit_events_follow_repeated_failures_and_recovery() -> None:
+    def make_status(state: str, failures: int) -> StatusView:
         circuit = CircuitView(
             name="training", state=state, failures=failures, since_s=1.0, retry_in_s=None,
             reason="no memory",
@@ -86,10 +91,14 @@ def test_a_circuit_is_news_once_it_failed_again_and_again_and_when_it_is_closed(
             at=1.0, leader_id=None, members=(), nodes=(), problems=(), circuits=(circuit,)
         )
 
-    news = StatusChangeDetector()
-    assert news.detect(look("open", 2), ()) == []
+    detector = StatusChangeDetector()
+    assert detector.detect(make_status("open", 2), ()) == []
     opened = CircuitOpened(circuit="training", failures=3, reason="no memory")
-    assert news.detect(look("open", 3), ()) == [opened]
-    assert news.detect(look("half open", 3), ()) == news.detect(look("open", 4), ()) == []
-    assert news.detect(look("closed", 0), ()) == [CircuitClosed(circuit="training")]
-    assert news.detect(look("closed", 0), ()) == []
+    assert detector.detect(make_status("open", 3), ()) == [opened]
+    assert (
+        detector.detect(make_status("half open", 3), ())
+        == detector.detect(make_status("open", 4), ())
+        == []
+    )
+    assert detector.detect(make_status("closed", 0), ()) == [CircuitClosed(circuit="training")]
+    assert detector.detect(make_status("closed", 0), ()) == []
