@@ -1,6 +1,6 @@
-"""The whole loop on one machine without a server: play, train, evaluate, promote, again.
+"""`ringrift learn`: self-play, training, evaluation and promotion on one machine.
 
-A run is a node that is a cluster of one, without port or socket (`run`). Besides what a node keeps,
-it has a journal of events (`events`, `journal`), from which follows how it stands (`progress`,
-`view`). A run that is killed at any moment goes on: what was acknowledged is kept.
+A run is an embedded standalone node with no port or socket (`run`). It also writes a journal of
+events (`events`, `journal`), from which its status is derived (`progress`, `view`). A run can be
+killed at any time and resumed without losing committed results.
 """

@@ -1,7 +1,7 @@
-"""What a run of learning remembers: one event a line of its journal, nothing else.
+"""Journal events of a learning run. Their tags and fields are a frozen file format.
 
-`at_s` is the compute time of the run when it happened: seconds in which it worked, on however many
-cores, added up over restarts.
+`at_s` is the run's elapsed time in seconds, summed over restarts and independent of the number of
+cores. In field names, "rows" are training samples.
 """
 
 from typing import Annotated, Literal
@@ -14,12 +14,16 @@ Stage = Literal["selfplay", "training", "evaluation"]
 
 
 class Settings(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Everything that decides what a run learns, fixed when it is founded.
+    """Run settings, fixed when the run is created. docs/learning.md explains the defaults.
 
-    Searches are small, and half of the games open with random turns: docs/learning.md says why.
-    `first_rows` and `most_rows` bound the new full-search rows that a fit waits for, `rows_share`
-    is their share of all so far in between. The first network of a `warm_start` learns from games
-    of that baseline. `preset` is of the first network; empty, the one that suits the board.
+    `heads`, `random_openings` and `opening_turns` are part of the format but have no effect.
+
+    Attributes:
+        warm_start: Baseline whose games train the first model, if any.
+        preset: Architecture of the first model. If empty, it is chosen for the board.
+        first_rows: Lower limit on the new full-search samples required per training job.
+        most_rows: Upper limit on that requirement.
+        rows_share: That requirement as a fraction of all full-search samples so far.
     """
 
     config: ConfigName
@@ -48,14 +52,14 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
 
 
 class RunCreated(msgspec.Struct, frozen=True, tag="founded"):
-    """The run began; `version` is the ringrift that founded it."""
+    """The run was created by the given ringrift `version`."""
 
     settings: Settings
     version: str
 
 
 class JobStarted(msgspec.Struct, frozen=True, tag="started"):
-    """A child is about to start; its number makes its run id unlike any other's."""
+    """A job process is about to start. `number` counts the starts within this run."""
 
     number: int
     stage: Stage
@@ -63,7 +67,7 @@ class JobStarted(msgspec.Struct, frozen=True, tag="started"):
 
 
 class ShardAdded(msgspec.Struct, frozen=True, tag="kept"):
-    """A shard of finished games is acknowledged: from here on these games count."""
+    """A shard was committed, and its games now count towards the totals."""
 
     sha256: Sha256
     bytes: int
@@ -78,14 +82,16 @@ class ShardAdded(msgspec.Struct, frozen=True, tag="kept"):
 
 
 class TrainingStarted(msgspec.Struct, frozen=True, tag="fitting"):
-    """A fit of the first `seen_rows` full-search rows has begun; if killed, it is taken up so."""
+    """Training started on the first `seen_rows` full-search samples. A restart uses the same
+    set.
+    """
 
     seen_rows: int
     at_s: float
 
 
 class TrainingFinished(msgspec.Struct, frozen=True, tag="trained"):
-    """A fit published a candidate. `seen_rows`: full-search rows there were when it was begun."""
+    """A training job published a candidate. `seen_rows` is as in `TrainingStarted`."""
 
     sha256: Sha256
     state_sha256: Sha256 | None
@@ -103,9 +109,9 @@ class TrainingFinished(msgspec.Struct, frozen=True, tag="trained"):
 
 
 class MatchPlayed(msgspec.Struct, frozen=True, tag="matched"):
-    """Some blocks of a match were played; `opponent` is a baseline's name or a network's sha256.
+    """Part of a match was played against `opponent`, a baseline name or model hash.
 
-    `openings` and `finals` are hashes, as in `wire.job.EvaluationDone`.
+    `openings` and `finals` are position hashes, as in `wire.job.EvaluationDone`.
     """
 
     candidate: Sha256
@@ -121,7 +127,7 @@ class MatchPlayed(msgspec.Struct, frozen=True, tag="matched"):
 
 
 class PromotionDecided(msgspec.Struct, frozen=True, tag="ruled"):
-    """A decision on a candidate, with its reasons: whether it becomes champion."""
+    """A promotion decision was made. Each check is (name, required, actual, passed)."""
 
     candidate: Sha256
     decision: Literal["promoted", "rejected", "undecided"]
@@ -132,10 +138,7 @@ class PromotionDecided(msgspec.Struct, frozen=True, tag="ruled"):
 
 
 class MatchFailed(msgspec.Struct, frozen=True, tag="unplayed"):
-    """A match of a candidate could not be played, for this reason; there will be no other try.
-
-    A child that said so itself ends the tries, or the third in a row that died.
-    """
+    """A candidate's match failed and will not be retried."""
 
     candidate: Sha256
     opponent: str
@@ -144,21 +147,21 @@ class MatchFailed(msgspec.Struct, frozen=True, tag="unplayed"):
 
 
 class TrainingFailed(msgspec.Struct, frozen=True, tag="unfit"):
-    """A fit failed, for this reason; the next start begins it anew, with rows in another order."""
+    """A training job failed. The next start retries it with a different sample order."""
 
     reason: str
     at_s: float
 
 
 class ShardLost(msgspec.Struct, frozen=True, tag="lost"):
-    """A shard that was acknowledged is missing or damaged: from here on its games do not count."""
+    """A committed shard is missing or damaged, and its games no longer count."""
 
     sha256: Sha256
     at_s: float
 
 
 class RolledBack(msgspec.Struct, frozen=True, tag="rolled_back"):
-    """The next fit continues from the champion, because the networks since became worse."""
+    """Training restarts from the champion because newer models regressed."""
 
     champion: Sha256
     reason: str
@@ -166,7 +169,7 @@ class RolledBack(msgspec.Struct, frozen=True, tag="rolled_back"):
 
 
 class CpuTimeUsed(msgspec.Struct, frozen=True, tag="worked"):
-    """So many seconds of cores went into a stage since the last such line of it."""
+    """Core-seconds spent on a stage since its previous `CpuTimeUsed` event."""
 
     stage: Stage
     core_seconds: float

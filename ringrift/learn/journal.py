@@ -1,7 +1,7 @@
-"""The append-only file in which a run remembers: a checksum and an event a line.
+"""Append-only journal with one checksummed event per line.
 
-An event is durable when `append` returns. The last line may be torn by a kill: it was never
-acknowledged, so it is cut. Any other bad line is damage, and is said rather than skipped.
+An event is durable once `append` returns. A torn last line was never acknowledged and is truncated.
+Any other invalid line raises an error.
 """
 
 import fcntl
@@ -20,55 +20,57 @@ from ringrift.wire.decoding import json_decoder
 
 MAX_JOURNAL_BYTES = GIB
 _LOCK_ATTEMPTS = 10
-_LOCK_PAUSE_S = 0.1
+_LOCK_RETRY_INTERVAL_S = 0.1
 
-# What a kill may leave of the very first line; anything else is somebody's file.
-_BEGINNING = 8
+# A torn first line starts with checksum digits. Any other file is not ours to truncate.
+_CHECKSUM_DIGITS = 8
 _TORN = re.compile(rb"[0-9a-f]{1,8}")
 
 _decoder: msgspec.json.Decoder[Event] = json_decoder(Event)
 
 
 class JournalError(ValueError):
-    """A journal that cannot be used; one sentence that names the file and the fix."""
+    """A journal cannot be used. The message names the file and the fix."""
 
 
 def read_events(content: bytes, name: str) -> tuple[list[Event], int]:
-    """The events of a journal and how many bytes of it are whole.
+    """Return a journal's events and the length of its intact prefix in bytes.
 
-    Raises JournalError when a line before the last one is damaged, or one is of another version.
+    Raises:
+        JournalError: The file is not a journal, a line before the last is damaged, or an event is
+            from an incompatible version.
     """
     events: list[Event] = []
-    at = 0
-    while (end := content.find(b"\n", at)) >= 0:
-        checksum, _, body = content[at:end].partition(b" ")
+    offset = 0
+    while (end := content.find(b"\n", offset)) >= 0:
+        checksum, _, body = content[offset:end].partition(b" ")
         if checksum != b"%08x" % zlib.crc32(body):
             if end < len(content) - 1:
                 raise JournalError(
-                    f"{name} is damaged at line {len(events) + 1}; restore it from a copy, "
-                    "or begin anew in another directory."
+                    f"{name} is damaged at line {len(events) + 1}. Restore it from a backup, or "
+                    "start a new run in another directory."
                 )
             break
         try:
             events.append(_decoder.decode(body))
         except msgspec.DecodeError as error:
             raise JournalError(
-                f"{name}, line {len(events) + 1}, is of another version of ringrift ({error}); go "
-                "on with that one, or begin anew in another directory."
+                f"{name}, line {len(events) + 1}, was written by another version of ringrift "
+                f"({error}). Use that version, or start a new run in another directory."
             ) from error
-        at = end + 1
-    if not events and content and not _TORN.fullmatch(content[:_BEGINNING]):
-        raise JournalError(f"{name} is no journal of ringrift learn; choose another --out.")
-    return events, at
+        offset = end + 1
+    if not events and content and not _TORN.fullmatch(content[:_CHECKSUM_DIGITS]):
+        raise JournalError(f"{name} is not a `ringrift learn` journal. Choose another --out.")
+    return events, offset
 
 
 def encode_event(event: Event) -> bytes:
-    """The line that stands for `event`, its end included."""
+    """Encode an event as a journal line, including the newline."""
     body = msgspec.json.encode(event)
     return b"%08x %s\n" % (zlib.crc32(body), body)
 
 
-def _locked(file: int) -> bool:
+def _try_lock(file: int) -> bool:
     try:
         fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
@@ -77,13 +79,13 @@ def _locked(file: int) -> bool:
 
 
 class Journal:
-    """The journal of one directory, which one process at a time may hold."""
+    """An open journal, locked exclusively by this process."""
 
     def __init__(self, path: Path, wait: Callable[[float], object]) -> None:
-        """Open or begin it; raises JournalError when it is damaged or another process has it.
+        """Open or create the journal. Raise JournalError if it is damaged or in use.
 
-        `wait` lets so many seconds pass: a child that was just being started when its parent was
-        killed holds the journal for a moment longer.
+        `wait` sleeps between lock attempts. Retrying is necessary because a job that was being
+        forked when its parent was killed holds the lock briefly.
         """
         try:
             create_directory(path.parent)
@@ -91,16 +93,17 @@ class Journal:
             fsync_path(path.parent)
         except OSError as error:
             raise JournalError(
-                f"{path} cannot be written ({error.strerror}); choose another --out."
+                f"{path} cannot be written ({error.strerror}). Choose another --out."
             ) from error
         for _ in range(_LOCK_ATTEMPTS):
-            if _locked(self._file):
+            if _try_lock(self._file):
                 break
-            wait(_LOCK_PAUSE_S)
+            wait(_LOCK_RETRY_INTERVAL_S)
         else:
             os.close(self._file)
             raise JournalError(
-                f"{path} is in use: another learning runs there; end it, or choose another --out."
+                f"{path} is in use by another `ringrift learn` process. Stop it, or choose "
+                "another --out."
             )
         try:
             content = read_bounded(path, MAX_JOURNAL_BYTES)
@@ -109,11 +112,11 @@ class Journal:
             raise JournalError(
                 f"Cannot read {path} ({error.strerror}). Choose another --out."
             ) from error
-        self.events, whole = read_events(content, str(path))
-        os.ftruncate(self._file, whole)
+        self.events, intact_bytes = read_events(content, str(path))
+        os.ftruncate(self._file, intact_bytes)
 
     def append(self, event: Event) -> None:
-        """Remember `event`; it is on the disk when this returns. Raises OSError (disk full)."""
+        """Durably append an event. On OSError, the journal is left unchanged."""
         line = encode_event(event)
         before = os.fstat(self._file).st_size
         try:

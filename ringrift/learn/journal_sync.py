@@ -1,7 +1,7 @@
-"""Puts into the words of the journal what the node of a run has decided. Pure.
+"""Derive missing journal events from the node's state.
 
-The node's log is what counts; the journal is what people and programs read of it. Both survive any
-kill by themselves, so whatever the journal lacks is found by comparing the two, whenever that is.
+The Raft log is the source of truth, and the journal is a view of it for users and scripts. Both are
+crash-safe, so comparing them at any time finds the events that the journal lacks.
 """
 
 from ringrift.learn.events import (
@@ -24,39 +24,39 @@ from ringrift.node.worker.jobs import UNTRAINED
 
 
 def missing_events(state: ClusterState, progress: Progress, at_s: float) -> list[Event]:
-    """What was decided and is not in the journal yet, in the order in which it was."""
-    told = [*_shards(state, progress, at_s), *_fits(state, progress, at_s)]
+    """Return events for committed changes that are not yet in the journal, in order."""
+    events = [*_shard_events(state, progress, at_s), *_training_events(state, progress, at_s)]
     return [
-        *(event for _, event in sorted(told, key=lambda each: each[0])),
-        *_decisions(state, progress, at_s),
+        *(event for _, event in sorted(events, key=lambda each: each[0])),
+        *_evaluation_events(state, progress, at_s),
     ]
 
 
-def _shards(state: ClusterState, progress: Progress, at_s: float) -> list[tuple[int, Event]]:
-    """Shards that came, and those whose files are gone: these count for the node, but not here."""
-    shards, told = state.shards, progress.shards
+def _shard_events(state: ClusterState, progress: Progress, at_s: float) -> list[tuple[int, Event]]:
+    """Return events for new and lost shards. Unlike the node, the journal subtracts lost games."""
+    shards, recorded = state.shards, progress.shards
     unreadable = {sha256 for sha256, shard in shards.rows.items() if not shard.holders}
     counted = shards.totals_for(progress.settings.config).shards - len(unreadable)
-    if counted == len(told) and unreadable.isdisjoint(told):
+    if counted == len(recorded) and unreadable.isdisjoint(recorded):
         return []
     new = [
-        (shard.index, _kept(shard, at_s))
+        (shard.index, _shard_added_event(shard, at_s))
         for sha256, shard in shards.rows.items()
-        if sha256 not in told and sha256 not in unreadable
+        if sha256 not in recorded and sha256 not in unreadable
     ]
-    # Old ones leave the index, too, and count on.
+    # Retired shards also leave the index, but their games still count.
     gone = [
         sha256
-        for sha256, shard in told.items()
+        for sha256, shard in recorded.items()
         if sha256 not in shards.rows and not shards.was_retired(shard.run_id, shard.first_game)
     ]
-    lost = [sha256 for sha256 in told if sha256 in unreadable]
-    forgotten = len(told) - len(lost) + len(new) - counted
+    lost = [sha256 for sha256 in recorded if sha256 in unreadable]
+    forgotten = len(recorded) - len(lost) + len(new) - counted
     lost += gone[-forgotten:] if forgotten > 0 else []
     return [*((0, ShardLost(sha256, at_s)) for sha256 in lost), *new]
 
 
-def _kept(shard: Shard, at_s: float) -> ShardAdded:
+def _shard_added_event(shard: Shard, at_s: float) -> ShardAdded:
     facts = shard.facts
     return ShardAdded(
         sha256=facts.sha256,
@@ -72,29 +72,33 @@ def _kept(shard: Shard, at_s: float) -> ShardAdded:
     )
 
 
-def _fits(state: ClusterState, progress: Progress, at_s: float) -> list[tuple[int, Event]]:
-    """Fits that began, brought a network, or failed for good."""
-    config, told = progress.settings.config, list[tuple[int, Event]]()
+def _training_events(
+    state: ClusterState, progress: Progress, at_s: float
+) -> list[tuple[int, Event]]:
+    """Return events for training jobs that started, finished or failed permanently."""
+    config, events = progress.settings.config, list[tuple[int, Event]]()
     known = {candidate.sha256 for candidate in progress.candidates}
-    fitting = progress.training_rows is not None
+    is_training = progress.training_rows is not None
     for model in state.models.for_config(config):
         if model.sha256 not in known:
-            if not fitting:
-                told.append((model.item, TrainingStarted(model.rows_seen, at_s)))
-            told.append((model.index, _trained(model, at_s)))
-            fitting = False
-    fits = sorted(
+            if not is_training:
+                events.append((model.item, TrainingStarted(model.rows_seen, at_s)))
+            events.append((model.index, _training_finished_event(model, at_s)))
+            is_training = False
+    jobs = sorted(
         (item for item in state.work.rows.values() if isinstance(item.payload, TrainingWork)),
         key=lambda item: item.id,
     )
-    if not fitting:
-        return told + (_begun(fits[-1], at_s) if fits and fits[-1].live else [])
-    # Where games come fast, the next one is queued before this one is seen to have failed.
-    begun = next((item for item in fits if _rows_seen(item) >= (progress.training_rows or 0)), None)
-    if begun is not None and not begun.live:
-        reason = str(begun.error or f"training #{begun.id} was {begun.state}")
-        told.append((begun.id, TrainingFailed(f"training failed: {reason}", at_s)))
-    return told
+    if not is_training:
+        return events + (_training_started_events(jobs[-1], at_s) if jobs and jobs[-1].live else [])
+    # If games arrive quickly, the next job may be queued before this failure is noticed.
+    started = next(
+        (item for item in jobs if _rows_seen(item) >= (progress.training_rows or 0)), None
+    )
+    if started is not None and not started.live:
+        reason = str(started.error or f"training #{started.id} was {started.state}")
+        events.append((started.id, TrainingFailed(f"training failed: {reason}", at_s)))
+    return events
 
 
 def _rows_seen(item: Item) -> int:
@@ -102,50 +106,52 @@ def _rows_seen(item: Item) -> int:
     return item.payload.rows_seen
 
 
-def _begun(item: Item, at_s: float) -> list[tuple[int, Event]]:
+def _training_started_events(item: Item, at_s: float) -> list[tuple[int, Event]]:
     work = item.payload
     assert isinstance(work, TrainingWork)
-    told: list[tuple[int, Event]] = [(item.id, TrainingStarted(work.rows_seen, at_s))]
+    events: list[tuple[int, Event]] = [(item.id, TrainingStarted(work.rows_seen, at_s))]
     if work.rollback is not None and work.parent is not None:
-        told.append((item.id, RolledBack(work.parent, work.rollback, at_s)))
-    return told
+        events.append((item.id, RolledBack(work.parent, work.rollback, at_s)))
+    return events
 
 
-def _trained(model: Model, at_s: float) -> TrainingFinished:
-    fit = model.training
-    assert fit is not None, model
+def _training_finished_event(model: Model, at_s: float) -> TrainingFinished:
+    outcome = model.training
+    assert outcome is not None, model
     return TrainingFinished(
         sha256=model.sha256,
-        state_sha256=fit.state,
+        state_sha256=outcome.state,
         parent=model.parent,
         seen_rows=model.rows_seen,
-        rows=fit.rows,
-        rows_drawn=fit.rows_drawn,
-        reuse=fit.reuse,
-        policy_loss=fit.policy_loss,
-        value_loss=fit.value_loss,
-        holdout_policy_loss=fit.holdout_policy_loss,
-        holdout_value_loss=fit.holdout_value_loss,
-        seconds=fit.seconds,
+        rows=outcome.rows,
+        rows_drawn=outcome.rows_drawn,
+        reuse=outcome.reuse,
+        policy_loss=outcome.policy_loss,
+        value_loss=outcome.value_loss,
+        holdout_policy_loss=outcome.holdout_policy_loss,
+        holdout_value_loss=outcome.holdout_value_loss,
+        seconds=outcome.seconds,
         at_s=at_s,
     )
 
 
-def _decisions(state: ClusterState, progress: Progress, at_s: float) -> list[Event]:
-    """Matches that could not be played, and decisions on candidates."""
-    told: list[Event] = []
-    open_ones = {c.sha256: c for c in progress.candidates if c.verdict is None}
+def _evaluation_events(state: ClusterState, progress: Progress, at_s: float) -> list[Event]:
+    """Return events for failed matches and promotion decisions."""
+    events: list[Event] = []
+    undecided = {c.sha256: c for c in progress.candidates if c.verdict is None}
     for item in state.work.rows.values():
         work = item.payload
         if item.state == "failed" and isinstance(work, EvaluationWork):
-            candidate = open_ones.get(work.candidate)
+            candidate = undecided.get(work.candidate)
             if candidate is not None and candidate.match_failure is None:
-                told.append(MatchFailed(work.candidate, work.opponent, str(item.error or ""), at_s))
+                events.append(
+                    MatchFailed(work.candidate, work.opponent, str(item.error or ""), at_s)
+                )
     for model in state.models.for_config(progress.settings.config):
         verdict = model.verdict
-        if verdict is not None and (model.sha256 in open_ones or _is_new(model, progress)):
+        if verdict is not None and (model.sha256 in undecided or _is_new(model, progress)):
             checks = tuple((c.name, c.required, c.actual, c.passed) for c in verdict.checks)
-            told.append(
+            events.append(
                 PromotionDecided(
                     candidate=model.sha256,
                     decision=verdict.decision,
@@ -155,7 +161,7 @@ def _decisions(state: ClusterState, progress: Progress, at_s: float) -> list[Eve
                     reason=str(verdict.reason),
                 )
             )
-    return told
+    return events
 
 
 def _is_new(model: Model, progress: Progress) -> bool:

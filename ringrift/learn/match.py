@@ -1,7 +1,7 @@
-"""Matches of fixed length between a network and others, for figures that are stated somewhere.
+"""Run fixed-length matches for reproducible results.
 
-Each match is played in parts, one core a part, by the children that evaluate for a node; the parts
-are joined in order of their openings, so that the result does not depend on the number of cores.
+Each match is split into single-core evaluation jobs. Their results are merged in opening order, so
+the outcome does not depend on the number of cores.
 """
 
 import itertools
@@ -17,6 +17,7 @@ from ringrift.node.runtime.clock import Clock
 from ringrift.node.worker.process import JobProcess, ProcessLimits
 from ringrift.processes import PYTHON
 from ringrift.wire.job import (
+    GAMES_UNIT,
     EvaluationDone,
     EvaluationJob,
     Failed,
@@ -27,18 +28,18 @@ from ringrift.wire.job import (
 
 COMMAND = (*PYTHON, "-m", "ringrift.train.job")
 LIMITS = ProcessLimits(silence_s=120.0, run_s=24 * 3600.0, grace_s=60.0)
-_PART = 20  # openings; a job has no fewer
+_OPENINGS_PER_JOB = 20  # the minimum size of an evaluation job
 
 
 class MatchError(Exception):
-    """A match that cannot be played or kept; one sentence."""
+    """A match cannot be played or saved."""
 
 
 @dataclass(frozen=True, slots=True)
 class MatchPlan:
-    """A match to play: `candidate` against `opponent` from `openings` openings.
+    """A match between `candidate` and `opponent` over a number of `openings`.
 
-    The candidate sits alone against copies of the opponent, or with `reverse` the other way round.
+    The candidate takes one seat and the opponent takes the rest. `reverse` swaps these roles.
     """
 
     config: str
@@ -51,8 +52,8 @@ class MatchPlan:
     reverse: bool = False
 
     def split_into_jobs(self) -> list[EvaluationJob]:
-        """Jobs of about `_PART` openings that together are the match."""
-        count = max(1, self.openings // _PART)
+        """Split the match into jobs of about `_OPENINGS_PER_JOB` openings."""
+        count = max(1, self.openings // _OPENINGS_PER_JOB)
         edges = [self.openings * i // count for i in range(count + 1)]
         return [
             EvaluationJob(
@@ -73,9 +74,11 @@ class MatchPlan:
 
 @dataclass(slots=True)
 class MatchRunner:
-    """Plays plans on `cores` cores in `directory`.
+    """Runner that plays matches in up to `cores` job processes.
 
-    `told` hears (plan number, games finished), `ended` (plan number, result) when a match is over.
+    Attributes:
+        on_progress: Called with (plan index, games finished).
+        on_result: Called with (plan index, result) when a match finishes.
     """
 
     directory: Path
@@ -86,47 +89,53 @@ class MatchRunner:
     _games: dict[tuple[int, int], int] = field(default_factory=dict[tuple[int, int], int])
 
     async def play(self, plans: Sequence[MatchPlan]) -> None:
-        """Play all plans in order; raises MatchError when a child fails."""
+        """Play the matches in order. Raise MatchError if a job fails."""
         results: list[dict[int, EvaluationDone]] = [{} for _ in plans]
-        waiting = [
-            (number, place, job)
-            for number, plan in enumerate(plans)
-            for place, job in enumerate(plan.split_into_jobs())
+        pending = [
+            (plan_index, job_index, job)
+            for plan_index, plan in enumerate(plans)
+            for job_index, job in enumerate(plan.split_into_jobs())
         ][::-1]
 
         async def work() -> None:
-            while waiting:
-                number, place, job = waiting.pop()
-                parts = results[number]
-                parts[place] = await self._part(number, place, job)
-                if len(parts) == len(plans[number].split_into_jobs()):
-                    self.on_result(number, merge_results([parts[place] for place in sorted(parts)]))
+            while pending:
+                plan_index, job_index, job = pending.pop()
+                parts = results[plan_index]
+                parts[job_index] = await self._run_job(plan_index, job_index, job)
+                if len(parts) == len(plans[plan_index].split_into_jobs()):
+                    self.on_result(
+                        plan_index, merge_results([parts[job_index] for job_index in sorted(parts)])
+                    )
 
         async with trio.open_nursery() as nursery:
             for _ in range(self.cores):
                 nursery.start_soon(work)
 
-    async def _part(self, number: int, place: int, job: EvaluationJob) -> EvaluationDone:
+    async def _run_job(self, plan_index: int, job_index: int, job: EvaluationJob) -> EvaluationDone:
         self.directory.mkdir(parents=True, exist_ok=True)
-        child = JobProcess(COMMAND, job, self.directory, LIMITS, self.clock)
-        end = await child.run(self._started, partial(self._heard, number, place))
-        if isinstance(end, Failed):
-            raise MatchError(end.reason)
-        if not isinstance(end.result, EvaluationDone):
-            raise MatchError("the match was ended from outside; play it again.")
-        return end.result
+        process = JobProcess(COMMAND, job, self.directory, LIMITS, self.clock)
+        outcome = await process.run(
+            self._on_job_started, partial(self._on_job_line, plan_index, job_index)
+        )
+        if isinstance(outcome, Failed):
+            raise MatchError(outcome.reason)
+        if not isinstance(outcome.result, EvaluationDone):
+            raise MatchError("The match was interrupted. Run it again.")
+        return outcome.result
 
-    async def _started(self, pid: int) -> None:
-        """Nobody needs the number of the child's process."""
+    async def _on_job_started(self, pid: int) -> None:
+        """Ignore the PID, which is not needed here."""
 
-    async def _heard(self, number: int, place: int, line: JobLine) -> None:
-        if isinstance(line, Progress) and line.unit == "games":
-            self._games[number, place] = line.done
-            self.on_progress(number, sum(n for (m, _), n in self._games.items() if m == number))
+    async def _on_job_line(self, plan_index: int, job_index: int, line: JobLine) -> None:
+        if isinstance(line, Progress) and line.unit == GAMES_UNIT:
+            self._games[plan_index, job_index] = line.done
+            self.on_progress(
+                plan_index, sum(n for (m, _), n in self._games.items() if m == plan_index)
+            )
 
 
 def merge_results(parts: Sequence[EvaluationDone]) -> EvaluationDone:
-    """One match of parts that follow each other; `seconds` are added up over cores."""
+    """Merge consecutive parts of a match. The merged `seconds` is the sum over all parts."""
     openings = tuple(key for part in parts for key in part.openings)
     finals = tuple(games for part in parts for games in part.finals)
     return msgspec.structs.replace(

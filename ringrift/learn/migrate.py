@@ -1,8 +1,7 @@
-"""Takes over a run that was made before runs had nodes: its games, networks, matches and decisions.
+"""Migrate a legacy run, which has only a journal, to a standalone node.
 
-Such a run kept its files in `shards/` and `models/` and decided by its journal. They become the
-blobs, and the state, of a new cluster of one. Until its identity is written nothing has changed, so
-that a kill at any moment leaves either the old run or the new node, and the next start goes on.
+Files in `shards/` and `models/` become blobs, and the journal becomes cluster state. Writing the
+node identity commits the migration, so a crash leaves either the legacy run or the new node.
 """
 
 import shutil
@@ -39,7 +38,7 @@ from ringrift.node.worker.workspace import CACHE_DIRECTORY
 from ringrift.train.base.artifacts import create_directory
 
 UNKNOWN_DATASET = "0" * 64
-"""Journals did not say which games a fit could draw from."""
+"""Placeholder, because the journal does not record dataset hashes."""
 
 
 def migrate_legacy_run(
@@ -49,49 +48,52 @@ def migrate_legacy_run(
     now_ms: int,
     hex_digits: Callable[[int], str],
 ) -> None:
-    """Make a node's directory of that of an old run, if it is one; `remember` hears of lost games.
+    """Migrate `directory` if it holds a legacy run, reporting lost shards to `record_event`.
 
-    Raises PathError or DiskFullError, with nothing changed.
+    Raises:
+        PathError, DiskFullError: The migration failed and was not committed.
     """
     paths = NodePaths(directory)
     with lock_data_directory(paths):
         if read_identity(paths) is None and (progress.shards or progress.candidates):
-            _take_files(paths, progress, record_event)
+            _import_files(paths, progress, record_event)
             identity = Identity(f"learn-{hex_digits(6)}", hex_digits(32), 0)
             began_ms = now_ms - int(1000 * progress.at_s)
             state = build_cluster_state(
                 progress, identity.node_id, began_ms, BlobStore(paths.blobs)
             )
-            founder = InitialVoter(identity.node_id, "learn", None)
-            founding = build_initial_entry(state, founder, state.term + 1, now_ms)
-            stage_log(paths, identity, state, founding)
+            voter = InitialVoter(identity.node_id, "learn", None)
+            entry = build_initial_entry(state, voter, state.term + 1, now_ms)
+            stage_log(paths, identity, state, entry)
             switch_cluster(paths, identity)
         if read_identity(paths) is not None:
-            _leave(paths)
+            _remove_legacy_files(paths)
 
 
-def _take_files(paths: NodePaths, progress: Progress, remember: Callable[[Event], object]) -> None:
-    """Have every file of the run among the node's blobs, too."""
+def _import_files(
+    paths: NodePaths, progress: Progress, record_event: Callable[[Event], object]
+) -> None:
+    """Add shards and models to the blob store, and move carry files to the node's cache."""
     blobs, models = BlobStore(paths.blobs), paths.data / "models"
     for shard in list(progress.shards.values()):
         try:
             blobs.add(paths.data / f"shards/{shard.sha256}.shard", shard.sha256, shard.bytes)
         except BlobError:
-            remember(ShardLost(shard.sha256, progress.at_s))
+            record_event(ShardLost(shard.sha256, progress.at_s))
     for candidate in progress.candidates:
         state = candidate.trained.state_sha256
         for name, sha256 in (("safetensors", candidate.sha256), ("state", state)):
             source = models / f"{sha256}.{name}"
             if sha256 is not None and source.exists():
                 blobs.add(source, sha256, source.stat().st_size)
-    kept = paths.work / CACHE_DIRECTORY / progress.settings.config
-    create_directory(kept)
+    cache = paths.work / CACHE_DIRECTORY / progress.settings.config
+    create_directory(cache)
     for unfinished in paths.data.glob("unfinished-*.carry"):
-        unfinished.replace(kept / unfinished.name)
+        unfinished.replace(cache / unfinished.name)
 
 
-def _leave(paths: NodePaths) -> None:
-    """Remove what the node does not read: names of files that it has, and work half done."""
+def _remove_legacy_files(paths: NodePaths) -> None:
+    """Delete migrated files and partial work that the node does not use."""
     for old in (paths.data / "shards", paths.work / "fit", paths.work / "exports"):
         shutil.rmtree(old, ignore_errors=True)
     for state in (paths.data / "models").glob("*.state"):
@@ -101,7 +103,7 @@ def _leave(paths: NodePaths) -> None:
 def build_cluster_state(
     progress: Progress, node: str, began_ms: int, blobs: BlobStore
 ) -> ClusterState:
-    """What a cluster of one node would have decided, had it made this run."""
+    """Build the state that a standalone node would have after this run."""
     state, config = ClusterState(), progress.settings.config
     state.members.rows[node] = Member(id=node, name="learn", role="voter")
     shards = list(progress.shards.values())
@@ -111,16 +113,16 @@ def build_cluster_state(
         generation=len(progress.candidates),
         generator=progress.generator,
         champion=progress.champion,
-        games_fitted=_games_seen(shards, progress.seen_rows),
+        games_fitted=_count_games_seen(shards, progress.seen_rows),
         rows_fitted=progress.seen_rows,
     )
-    for kept in shards:
+    for added in shards:
         state.index += 1
         state.shards.register(
             Shard(
-                facts=_facts(kept, config),
+                facts=_build_shard_facts(added, config),
                 index=state.index,
-                at_ms=began_ms + int(1000 * kept.at_s),
+                at_ms=began_ms + int(1000 * added.at_s),
                 item=0,
                 late=False,
                 maker=node,
@@ -128,22 +130,25 @@ def build_cluster_state(
         )
     for candidate in progress.candidates:
         state.index += 1
-        fit, ruled = candidate.trained, candidate.verdict
+        training, decision = candidate.trained, candidate.verdict
         state.models.publish(
             Model(
-                sha256=fit.sha256,
+                sha256=training.sha256,
                 config=config,
                 generation=candidate.number,
-                parent=fit.parent,
+                parent=training.parent,
                 index=state.index,
-                at_ms=began_ms + int(1000 * fit.at_s),
+                at_ms=began_ms + int(1000 * training.at_s),
                 item=0,
                 maker=node,
-                games_seen=_games_seen(shards, fit.seen_rows),
-                rows_seen=fit.seen_rows,
-                training=_outcome(fit, progress.settings, blobs),
-                matches={name: _match(name, played) for name, played in candidate.pairings.items()},
-                verdict=None if ruled is None else _verdict(ruled),
+                games_seen=_count_games_seen(shards, training.seen_rows),
+                rows_seen=training.seen_rows,
+                training=_build_training_outcome(training, progress.settings, blobs),
+                matches={
+                    name: _build_evaluation_outcome(name, played)
+                    for name, played in candidate.pairings.items()
+                },
+                verdict=None if decision is None else _build_verdict(decision),
             )
         )
     state.index, state.term, state.voters = state.index + 1, 1, (node,)
@@ -151,47 +156,49 @@ def build_cluster_state(
     return state
 
 
-def _games_seen(shards: list[ShardAdded], rows: int) -> int:
-    """The games that a fit of so many rows knew: rows are counted in the order of the shards."""
+def _count_games_seen(shards: list[ShardAdded], rows: int) -> int:
+    """Count the games in the shards that hold the first `rows` full-search samples."""
     known = accumulate((shard.full_rows for shard in shards), initial=0)
     return sum(s.games for s, before in zip(shards, known, strict=False) if before < rows)
 
 
-def _facts(kept: ShardAdded, config: str) -> ShardFacts:
+def _build_shard_facts(added: ShardAdded, config: str) -> ShardFacts:
     return ShardFacts(
-        sha256=kept.sha256,
-        bytes=kept.bytes,
+        sha256=added.sha256,
+        bytes=added.bytes,
         config=config,
-        run_id=kept.run_id,
-        first_game=kept.first_game,
-        games=kept.games,
-        decisions=kept.decisions,
-        full_rows=kept.full_rows,
-        steps=kept.steps,
-        source=kept.generator or UNTRAINED,
+        run_id=added.run_id,
+        first_game=added.first_game,
+        games=added.games,
+        decisions=added.decisions,
+        full_rows=added.full_rows,
+        steps=added.steps,
+        source=added.generator or UNTRAINED,
     )
 
 
-def _outcome(fit: TrainingFinished, settings: Settings, blobs: BlobStore) -> TrainingOutcome:
+def _build_training_outcome(
+    training: TrainingFinished, settings: Settings, blobs: BlobStore
+) -> TrainingOutcome:
     return TrainingOutcome(
-        model=fit.sha256,
-        bytes=blobs.path(fit.sha256).stat().st_size if blobs.has(fit.sha256) else 0,
+        model=training.sha256,
+        bytes=blobs.path(training.sha256).stat().st_size if blobs.has(training.sha256) else 0,
         dataset=UNKNOWN_DATASET,
-        rows=fit.rows,
-        rows_drawn=fit.rows_drawn,
-        steps=ceil(fit.rows_drawn / settings.batch_size),
-        reuse=fit.reuse,
-        policy_loss=fit.policy_loss,
-        value_loss=fit.value_loss,
-        holdout_policy_loss=fit.holdout_policy_loss,
-        holdout_value_loss=fit.holdout_value_loss,
+        rows=training.rows,
+        rows_drawn=training.rows_drawn,
+        steps=ceil(training.rows_drawn / settings.batch_size),
+        reuse=training.reuse,
+        policy_loss=training.policy_loss,
+        value_loss=training.value_loss,
+        holdout_policy_loss=training.holdout_policy_loss,
+        holdout_value_loss=training.holdout_value_loss,
         parameters_changed=settings.learning_rate > 0,
-        seconds=fit.seconds,
-        state=fit.state_sha256,
+        seconds=training.seconds,
+        state=training.state_sha256,
     )
 
 
-def _match(opponent: str, pairing: Pairing) -> EvaluationOutcome:
+def _build_evaluation_outcome(opponent: str, pairing: Pairing) -> EvaluationOutcome:
     score = pairing.score()
     return EvaluationOutcome(
         histogram=pairing.histogram,
@@ -202,10 +209,12 @@ def _match(opponent: str, pairing: Pairing) -> EvaluationOutcome:
     )
 
 
-def _verdict(ruled: PromotionDecided) -> Verdict:
+def _build_verdict(decision: PromotionDecided) -> Verdict:
     checks = tuple(
         Check(name[:200], required[:200], actual[:200], passed)
-        for name, required, actual, passed in ruled.checks
+        for name, required, actual, passed in decision.checks
     )
-    reason = ruled.reason or "; ".join(f"{c.name}: {c.actual}" for c in checks if c.passed is False)
-    return Verdict(ruled.decision, ruled.against, checks, truncate_reason(reason))
+    reason = decision.reason or "; ".join(
+        f"{c.name}: {c.actual}" for c in checks if c.passed is False
+    )
+    return Verdict(decision.decision, decision.against, checks, truncate_reason(reason))

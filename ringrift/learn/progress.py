@@ -1,4 +1,4 @@
-"""What holds now in a run of learning: its events, folded. Knows no clock and no disk."""
+"""Compute the state of a learning run from its journal events."""
 
 from collections.abc import Iterable
 from dataclasses import dataclass, field
@@ -25,13 +25,13 @@ from ringrift.train.stats.window import WARM_START_SAMPLES, rows_due
 
 
 def is_model(player: str) -> bool:
-    """Whether this names a network (its sha256) rather than a baseline."""
+    """Return whether `player` is a model hash rather than a baseline name."""
     return len(player) == 64
 
 
 @dataclass(slots=True)
 class Pairing:
-    """All blocks that a candidate has played against one opponent, in order of their openings."""
+    """A candidate's blocks against one opponent, in opening order."""
 
     rotations: int
     seconds: float = 0.0
@@ -44,7 +44,7 @@ class Pairing:
         return build_histogram(self.blocks, self.rotations)
 
     def score(self, blocks: int | None = None) -> Score:
-        """The first `blocks` blocks, or all, summed up."""
+        """Return the score over the first `blocks` blocks (default: all)."""
         finals = {final for block in self.finals[:blocks] for final in block}
         histogram = build_histogram(self.blocks[:blocks], self.rotations)
         return Score(histogram, len(set(self.openings[:blocks])), len(finals))
@@ -52,9 +52,9 @@ class Pairing:
 
 @dataclass(slots=True)
 class Candidate:
-    """A trained network: how it was made, whom it met, what was decided."""
+    """A trained model with its match results and promotion decision."""
 
-    number: int  # from 1
+    number: int  # 1-based
     trained: TrainingFinished
     pairings: dict[str, Pairing] = field(default_factory=dict[str, Pairing])
     match_failure: MatchFailed | None = None
@@ -67,11 +67,14 @@ class Candidate:
 
 @dataclass(slots=True)
 class Progress:
-    """A run so far. Counts are of acknowledged games only; a game counts once.
+    """The state of a run. Totals count each committed game once.
 
-    `unfit` counts fits that failed, `clashes` shards that were refused because some of their games
-    were there already, `lost` the games of shards that are missing or damaged. `fitting` is how
-    many full-search rows the fit that has begun knows of. `shards` are by sha256, oldest first.
+    Attributes:
+        seen_rows: Full-search samples available to the last finished training job.
+        training_rows: Full-search samples available to the running training job, if any.
+        duplicate_shards: Shards ignored because they overlap with earlier games.
+        lost_shards: Games in missing or damaged shards.
+        shards: Shards by hash, oldest first.
     """
 
     settings: Settings
@@ -94,7 +97,7 @@ class Progress:
 
     @property
     def new_rows(self) -> int:
-        """Full-search rows that no fit has seen, nor the one that has begun."""
+        """The number of full-search samples that no finished or running training job covers."""
         return self.full_rows - (self.training_rows or self.seen_rows)
 
     @property
@@ -103,7 +106,7 @@ class Progress:
 
     @property
     def required_samples(self) -> int:
-        """New full-search rows that the next fit waits for."""
+        """The number of new full-search samples required for the next training job."""
         settings = self.settings
         if settings.warm_start and not self.candidates and self.full_rows < WARM_START_SAMPLES:
             return WARM_START_SAMPLES
@@ -116,22 +119,22 @@ class Progress:
 
     @property
     def generator(self) -> str | None:
-        """Who played the newest games; None for the untrained network."""
+        """The hash of the latest self-play model, or None if it is untrained."""
         return next((shard.generator for shard in reversed(self.shards.values())), None)
 
     def candidate(self, sha256: str) -> Candidate:
-        """The newest candidate of that hash; raises KeyError for one that never was."""
+        """Return the newest candidate with this hash, or raise KeyError."""
         for found in reversed(self.candidates):
             if found.sha256 == sha256:
                 return found
         raise KeyError(sha256)
 
     def display_name(self, player: str) -> str:
-        """What people call a baseline or a network of this run."""
-        return f"network {self.candidate(player).number}" if is_model(player) else player
+        """Return the user-facing name of a model or baseline."""
+        return f"model {self.candidate(player).number}" if is_model(player) else player
 
     def apply(self, event: Event) -> None:
-        """Let `event` have happened."""
+        """Update the state with an event."""
         if not isinstance(event, RunCreated):
             self.at_s = max(self.at_s, event.at_s)
         match event:
@@ -140,21 +143,21 @@ class Progress:
             case JobStarted():
                 self.starts = max(self.starts, event.number)
             case ShardAdded():
-                self._keep(event)
+                self._add_shard(event)
             case TrainingStarted():
                 self.training_rows = event.seen_rows
             case TrainingFinished():
                 self.seen_rows, self.training_rows = event.seen_rows, None
                 self.candidates.append(Candidate(len(self.candidates) + 1, event))
             case MatchPlayed():
-                self._match(event)
+                self._add_match(event)
             case MatchFailed():
                 self.candidate(event.candidate).match_failure = event
             case TrainingFailed():
                 self.training_failures += 1
                 self.training_rows = None
             case ShardLost():
-                self._lose(event.sha256)
+                self._remove_shard(event.sha256)
             case PromotionDecided():
                 self.candidate(event.candidate).verdict = event
                 if event.decision == "promoted":
@@ -163,10 +166,10 @@ class Progress:
                 spent = self.core_s.get(event.stage, 0.0)
                 self.core_s[event.stage] = spent + event.core_seconds
 
-    def _keep(self, shard: ShardAdded) -> None:
+    def _add_shard(self, shard: ShardAdded) -> None:
         numbers = range(shard.first_game, shard.first_game + shard.games)
         known = self._ranges.setdefault(shard.run_id, [])
-        if any(had.start < numbers.stop and numbers.start < had.stop for had in known):
+        if any(other.start < numbers.stop and numbers.start < other.stop for other in known):
             self.duplicate_shards += 1
             return
         known.append(numbers)
@@ -175,11 +178,11 @@ class Progress:
         self.decisions += shard.decisions
         self.full_rows += shard.full_rows
 
-    def _lose(self, sha256: str) -> None:
+    def _remove_shard(self, sha256: str) -> None:
         before = 0
         for shard in self.shards.values():
             if shard.sha256 == sha256:
-                # Rows are counted as seen, and as given to a fit, in the order of the shards.
+                # Both counters cover a prefix of the shards, so subtract only the overlap.
                 self.seen_rows -= min(shard.full_rows, max(0, self.seen_rows - before))
                 if self.training_rows is not None:
                     self.training_rows -= min(shard.full_rows, max(0, self.training_rows - before))
@@ -193,11 +196,11 @@ class Progress:
                 return
             before += shard.full_rows
 
-    def _match(self, event: MatchPlayed) -> None:
+    def _add_match(self, event: MatchPlayed) -> None:
         pairings = self.candidate(event.candidate).pairings
         pairing = pairings.setdefault(event.opponent, Pairing(event.rotations))
         if event.first_opening != len(pairing.blocks):
-            return  # these blocks were handed in once before
+            return  # duplicate submission
         pairing.seconds += event.seconds
         pairing.blocks.extend(event.blocks)
         pairing.openings.extend(event.openings)
@@ -205,15 +208,16 @@ class Progress:
 
 
 def replay_events(events: Iterable[Event]) -> Progress | None:
-    """The run that these events make; None when there are none.
+    """Return the state after `events`, or None if there are no events.
 
-    Raises ValueError when they do not begin with `RunCreated`.
+    Raises:
+        ValueError: The first event is not `RunCreated`.
     """
     progress: Progress | None = None
     for event in events:
         if progress is None:
             if not isinstance(event, RunCreated):
-                raise ValueError("the journal does not begin with the founding of a run.")
+                raise ValueError("the journal does not start with a run creation event.")
             progress = Progress(event.settings, event.version)
         progress.apply(event)
     return progress

@@ -1,8 +1,7 @@
-"""Runs the node of a run until its time is up, and keeps the journal of what it does.
+"""Run an embedded standalone node and record its progress in the journal.
 
-The node is a cluster of one, without port or socket. It decides, plays, trains and measures as any
-other (`ringrift.node`); here is added what a run in a terminal has besides: a limit in compute
-time, a journal that programs read, an end when something cannot go on.
+The node uses the regular pipeline (`ringrift.node`). This module adds a time limit and the journal,
+and exits on persistent errors instead of retrying.
 """
 
 import hashlib
@@ -56,19 +55,19 @@ from ringrift.wire.job import Progress as Advance
 
 POLL_INTERVAL_S = 0.1
 CPU_TIME_RECORD_INTERVAL_S = 10.0
-_IMPORTED = (
-    "{0} has imported networks, of which a journal cannot tell how they were trained; go on with "
+_IMPORTED_MODELS_MESSAGE = (
+    "{0} contains imported models, which `ringrift learn` does not support. Continue with "
     "`ringrift up --data {0}`."
 )
 
 
 class LearnError(Exception):
-    """Work that cannot go on; one sentence. What was acknowledged is untouched."""
+    """The run cannot continue. Committed results are preserved."""
 
 
 @dataclass(slots=True)
 class LearningRun:
-    """One run in `directory`. `changed` is called after every event and line of a child."""
+    """A run in `directory`. `on_change` receives each event, and None after each poll."""
 
     directory: Path
     journal: Journal
@@ -83,101 +82,109 @@ class LearningRun:
     _node: Node | None = None
     _stopping: bool = False
     _failure: LearnError | None = None
-    _heard: deque[Event] = field(default_factory=deque[Event])
+    _pending_events: deque[Event] = field(default_factory=deque[Event])
     _spent: dict[Stage, float] = field(default_factory=lambda: defaultdict[Stage, float](float))
-    _asked: float | None = None  # when time was counted last
+    _counted_at: float | None = None  # None until the run's clock starts
     _at_s: float = 0.0
-    _told_s: float = 0.0
+    _cpu_recorded_at_s: float = 0.0
     _starts: int = 0
-    _fits: int = 0
+    _initial_candidates: int = 0
 
     @property
     def at_s(self) -> float:
-        """Compute time of the run: what earlier sittings took, and this one so far."""
+        """Elapsed run time in seconds, including earlier invocations."""
         return max(self._at_s, self.progress.at_s)
 
     def stop(self) -> None:
-        """End soon: selfplay hands in its games, a match or fit is given up."""
+        """Request a graceful stop. Self-play saves its games, and other jobs are interrupted."""
         self._stopping = True
 
     def send_signal(self, number: Signals) -> None:
-        """Send a signal to every child and all below it."""
+        """Send a signal to all descendant processes."""
         for child in psutil.Process().children(recursive=True):
             child.send_signal(number)
 
     async def run(self) -> None:
-        """Work until the time is up or `stop` was called; raises LearnError."""
-        self._at_s = self._told_s = self.progress.at_s
-        self._starts, self._fits = self.progress.starts, len(self.progress.candidates)
+        """Run until the time limit or a call to `stop`. Raise LearnError on failure."""
+        self._at_s = self._cpu_recorded_at_s = self.progress.at_s
+        self._starts, self._initial_candidates = self.progress.starts, len(self.progress.candidates)
         now_ms = self.clock.wall_ms()
         try:
-            migrate_legacy_run(self.directory, self.progress, self._remember, now_ms, random_hex)
+            migrate_legacy_run(
+                self.directory, self.progress, self._record_event, now_ms, random_hex
+            )
             with ExitStack() as stack:
-                await self._live(stack)
+                await self._run_node(stack)
         except STARTUP_ERRORS as error:
             raise LearnError(str(error)) from error
-        except OSError as error:  # DiskFullError is one
-            raise self._no_room(error) from error
+        except OSError as error:  # includes DiskFullError
+            raise self._write_error(error) from error
         if self._failure is not None:
             raise self._failure
 
-    async def _live(self, stack: ExitStack) -> None:
+    async def _run_node(self, stack: ExitStack) -> None:
         settings = node_settings(self.progress, self.cores, self.command)
         options = Options(settings, NodePaths(self.directory), embedded=True)
-        equip = partial(replace, heard=self._hear, run_id=self._run_id)
-        node = self._node = Node(await bootstrap(options, stack, self.clock), equip)
+        configure_worker = partial(replace, heard=self._on_job_line, run_id=self._derive_run_id)
+        node = self._node = Node(await bootstrap(options, stack, self.clock), configure_worker)
         try:
-            await node.run(partial(self._keep_journal, node))
+            await node.run(partial(self._journal_loop, node))
         except* ReplicaStoppedError as errors:
             self._failure = LearnError(str(errors.exceptions[0]))
-        await self._say(node, last=True)
+        await self._sync_journal(node, last=True)
 
-    def _run_id(self, item: Item | None) -> str:
-        """Names a run by the seed. The number of a claim never returns, nor does a game's name."""
+    def _derive_run_id(self, item: Item | None) -> str:
+        """Derive a job's run ID from the seed. Claim indices keep self-play IDs unique."""
         settings, progress = self.progress.settings, self.progress
         if item is not None and item.kind != "selfplay":
-            return _hex(item.kind, settings.seed, len(progress.candidates), item.attempts)
+            return _hash_run_id(item.kind, settings.seed, len(progress.candidates), item.attempts)
         self._starts += 1
-        self._heard.append(JobStarted(number=self._starts, stage="selfplay", at_s=self.at_s))
+        self._pending_events.append(
+            JobStarted(number=self._starts, stage="selfplay", at_s=self.at_s)
+        )
         claim = 0 if item is None or item.claim is None else item.claim.index
-        return _hex("run", settings.config, settings.seed, claim, 0 if item is None else item.id)
+        return _hash_run_id(
+            "run", settings.config, settings.seed, claim, 0 if item is None else item.id
+        )
 
-    # What the node's children say, as they say it.
+    # Job output
 
-    def _hear(self, item: Item, line: JobLine) -> None:
-        self._count()
+    def _on_job_line(self, item: Item, line: JobLine) -> None:
+        self._update_elapsed()
         if isinstance(line, Finished | Failed):
             self.activities.pop(item.id, None)
             if isinstance(line, Finished) and isinstance(line.result, EvaluationDone):
-                self._heard.append(self._matched(item, line.result))
+                self._pending_events.append(self._build_match_event(item, line.result))
             return
-        doing = self.activities.get(item.id)
-        if doing is None:
+        activity = self.activities.get(item.id)
+        if activity is None:
             cores = slots_required(item.kind, self.cores)
-            doing = self.activities[item.id] = JobActivity(item.kind, self._about(item), cores)
+            activity = self.activities[item.id] = JobActivity(
+                item.kind, self._describe_work(item), cores
+            )
         if isinstance(line, Advance):
-            doing.stage = "preparing" if line.unit == COMPILING else item.kind
-            doing.advance = line
-            if doing.stage != "preparing" and self._asked is None:
-                self._asked = self.clock.now()  # what came before is no time of the run
+            activity.stage = "preparing" if line.unit == COMPILING else item.kind
+            activity.advance = line
+            if activity.stage != "preparing" and self._counted_at is None:
+                self._counted_at = self.clock.now()  # exclude startup and compilation
 
-    def _about(self, item: Item) -> str:
+    def _describe_work(self, item: Item) -> str:
         assert self._node is not None
         models = self._node.replica.state.models.rows
 
-        def name_of(player: str) -> str:
-            return f"network {models[player].generation}" if player in models else player
+        def display_name(player: str) -> str:
+            return f"model {models[player].generation}" if player in models else player
 
         match item.payload:
             case EvaluationWork(candidate=candidate, opponent=opponent):
-                return f"{name_of(candidate)} against {name_of(opponent)}"
+                return f"{display_name(candidate)} against {display_name(opponent)}"
             case SelfplayWork(weights=weights) as work:
-                untrained = work.active_teacher or "the untrained network"
-                return untrained if weights is None else name_of(weights)
+                untrained = work.active_teacher or "the untrained model"
+                return untrained if weights is None else display_name(weights)
             case TrainingWork():
-                return f"network {len(self.progress.candidates) + 1}"
+                return f"model {len(self.progress.candidates) + 1}"
 
-    def _matched(self, item: Item, done: EvaluationDone) -> MatchPlayed:
+    def _build_match_event(self, item: Item, done: EvaluationDone) -> MatchPlayed:
         work = item.payload
         assert isinstance(work, EvaluationWork)
         return MatchPlayed(
@@ -193,72 +200,72 @@ class LearningRun:
             at_s=self.at_s,
         )
 
-    # The journal, and the end.
+    # Journal and shutdown
 
-    async def _keep_journal(self, node: Node) -> None:
+    async def _journal_loop(self, node: Node) -> None:
         while not node.exit.requested.is_set():
-            await self._say(node)
-            if (reason := self._over(node)) is not None:
+            await self._sync_journal(node)
+            if (reason := self._stop_reason(node)) is not None:
                 node.exit.request(EXIT_STOPPED, reason)
             await self.clock.sleep(POLL_INTERVAL_S)
-        while True:  # until all is handed in
-            self._count()
+        while True:  # keep counting time while jobs submit their results
+            self._update_elapsed()
             await self.clock.sleep(POLL_INTERVAL_S)
 
-    def _over(self, node: Node) -> str | None:
-        """Why the run is to end now, None as long as it goes on."""
+    def _stop_reason(self, node: Node) -> str | None:
+        """Return the reason to stop the run, or None to continue."""
         replica = node.replica
         if isinstance(replica, Voter) and replica.disk_is_full:
-            self._fail(self._no_room(OSError(ENOSPC, os.strerror(ENOSPC))))
-        if trouble := node.worker.failure_reason("selfplay"):
-            self._fail(LearnError(trouble))
+            self._fail(self._write_error(OSError(ENOSPC, os.strerror(ENOSPC))))
+        if failure := node.worker.failure_reason("selfplay"):
+            self._fail(LearnError(failure))
         if self._failure is not None:
             return str(self._failure)
-        if self.once and len(self.progress.candidates) > self._fits:
-            return "one fit was asked for"
+        if self.once and len(self.progress.candidates) > self._initial_candidates:
+            return "the requested training job finished"
         if self.limit_s is not None and self.at_s >= self.limit_s:
-            return "its time is up"
-        return "it was asked to end" if self._stopping else None
+            return "time limit reached"
+        return "stop requested" if self._stopping else None
 
-    def _count(self) -> None:
-        """Add the time since the last look to the run's, and to the stages that cores were in."""
-        if self._asked is None:
+    def _update_elapsed(self) -> None:
+        """Add the time since the previous call to the run and to each active stage."""
+        if self._counted_at is None:
             return
         now = self.clock.now()
-        passed, self._asked = now - self._asked, now
-        self._at_s += passed
-        for doing in self.activities.values():
-            if doing.stage != "preparing":
-                self._spent[doing.stage] += passed * doing.cores
+        elapsed, self._counted_at = now - self._counted_at, now
+        self._at_s += elapsed
+        for activity in self.activities.values():
+            if activity.stage != "preparing":
+                self._spent[activity.stage] += elapsed * activity.cores
 
-    async def _say(self, node: Node, *, last: bool = False) -> None:
-        """Have the journal say what it does not say yet."""
-        self._count()
+    async def _sync_journal(self, node: Node, *, last: bool = False) -> None:
+        """Append all pending events to the journal."""
+        self._update_elapsed()
         if any(model.imported is not UNSET for model in node.replica.state.models.rows.values()):
-            self._fail(LearnError(_IMPORTED.format(self.directory)))
+            self._fail(LearnError(_IMPORTED_MODELS_MESSAGE.format(self.directory)))
             return
         events = missing_events(node.replica.state, self.progress, self.at_s)
-        while self._heard:
-            events.append(self._heard.popleft())
-        if last or self.at_s - self._told_s >= CPU_TIME_RECORD_INTERVAL_S:
-            spent, self._told_s = dict(self._spent), self.at_s
+        while self._pending_events:
+            events.append(self._pending_events.popleft())
+        if last or self.at_s - self._cpu_recorded_at_s >= CPU_TIME_RECORD_INTERVAL_S:
+            spent, self._cpu_recorded_at_s = dict(self._spent), self.at_s
             self._spent.clear()
             events += [CpuTimeUsed(stage, seconds, self.at_s) for stage, seconds in spent.items()]
         try:
             for event in events:
                 await node.base.blocking(partial(self.journal.append, event))
-                self._happened(event)
+                self._apply_event(event)
                 if isinstance(event, TrainingFinished):
-                    await node.base.blocking(partial(self._name, node, event.sha256))
+                    await node.base.blocking(partial(self._export_model, node, event.sha256))
         except OSError as error:
-            self._fail(self._no_room(error))
+            self._fail(self._write_error(error))
         self.on_change(None)
 
-    def _remember(self, event: Event) -> None:
+    def _record_event(self, event: Event) -> None:
         self.journal.append(event)
-        self._happened(event)
+        self._apply_event(event)
 
-    def _happened(self, event: Event) -> None:
+    def _apply_event(self, event: Event) -> None:
         self.progress.apply(event)
         if isinstance(event, TrainingFailed):
             self._fail(LearnError(event.reason))
@@ -267,21 +274,21 @@ class LearningRun:
     def _fail(self, error: LearnError) -> None:
         self._failure = self._failure or error
 
-    def _name(self, node: Node, network: str) -> None:
+    def _export_model(self, node: Node, sha256: str) -> None:
         """Copy a model from the blob store to the `models` directory."""
         models = self.directory / "models"
         models.mkdir(exist_ok=True)
-        path = models / f"{network}.safetensors"
+        path = models / f"{sha256}.safetensors"
         if not path.exists():
-            weights = node.workplace.blobs.path(network).read_bytes()
+            weights = node.workplace.blobs.path(sha256).read_bytes()
             write_file(path, lambda file: file.write(weights))
 
-    def _no_room(self, error: OSError) -> LearnError:
+    def _write_error(self, error: OSError) -> LearnError:
         return LearnError(
-            f"{self.directory} cannot be written ({error.strerror}); make room there and start "
-            "again: everything acknowledged so far is kept."
+            f"{self.directory} cannot be written ({error.strerror}). Free up space and run the "
+            "command again. All committed results are preserved."
         )
 
 
-def _hex(*parts: str | int) -> str:
+def _hash_run_id(*parts: str | int) -> str:
     return hashlib.sha256("\0".join(map(str, parts)).encode()).hexdigest()[:32]

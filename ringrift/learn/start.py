@@ -1,4 +1,4 @@
-"""Begins a run in a directory, or takes up the one that is there; says what its node is set to."""
+"""Create or resume a run, and derive its node settings."""
 
 from typing import Literal
 
@@ -15,13 +15,13 @@ from ringrift.wire.presets import TRUNKS
 
 
 class StartError(ValueError):
-    """Wishes that do not fit each other or the run that is there; one sentence."""
+    """The options are invalid or conflict with the existing run."""
 
 
 def build_run_settings(
     config: str, seed: int, learning_rate: float | None, warm_start: Teacher | Literal[""] = ""
 ) -> Settings:
-    """The settings that these wishes make; raises StartError when they are bad."""
+    """Build run settings from command-line options. Raise StartError if they are invalid."""
     try:
         settings = Settings(config=Config.parse(config).name, seed=seed, warm_start=warm_start)
     except EngineError as error:
@@ -29,18 +29,20 @@ def build_run_settings(
     if learning_rate is None:
         return settings
     if not 0 <= learning_rate <= 1:
-        raise StartError(f"learning-rate is {learning_rate:g}; it must lie in 0 to 1.")
+        raise StartError(f"--learning-rate must be between 0 and 1, got {learning_rate:g}.")
     return msgspec.structs.replace(settings, learning_rate=learning_rate)
 
 
 def create_or_resume_run(
     journal: Journal, settings: Settings, *, explicit_rate: bool = False
 ) -> Progress:
-    """The run of `journal`, founded now with `settings` if it is empty.
+    """Return the journal's run, creating it with `settings` if the journal is empty.
 
-    Raises StartError when a run of another config or seed is there, one that began otherwise than
-    with a wished warm start, or, with `explicit_rate`, one of another learning rate; JournalError when
-    the journal is of no run; OSError when it is full.
+    Raises:
+        StartError: The existing run has a different configuration, seed, requested warm start or
+            (if `explicit_rate`) learning rate.
+        JournalError: The journal does not describe a run.
+        OSError: The journal cannot be written.
     """
     if not journal.events:
         journal.append(RunCreated(settings, __version__))
@@ -49,30 +51,31 @@ def create_or_resume_run(
     except ValueError as error:
         raise JournalError(f"This directory cannot be used: {error}") from error
     assert progress is not None
-    there = progress.settings
-    if (there.config, there.seed) != (settings.config, settings.seed) or (
-        explicit_rate and there.learning_rate != settings.learning_rate
+    existing = progress.settings
+    if (existing.config, existing.seed) != (settings.config, settings.seed) or (
+        explicit_rate and existing.learning_rate != settings.learning_rate
     ):
         raise StartError(
-            f"a run of {there.config} with seed {there.seed} and learning rate "
-            f"{there.learning_rate:g} is there already; name these, or choose another --out."
+            f"This directory already has a {existing.config} run with seed {existing.seed} and "
+            f"learning rate {existing.learning_rate:g}. Use the same options, or choose another "
+            "--out."
         )
-    if settings.warm_start not in ("", there.warm_start):
-        began = f"games of {there.warm_start}" if there.warm_start else "random weights"
-        raise StartError(f"the run that is there began with {began}; choose another --out.")
+    if settings.warm_start not in ("", existing.warm_start):
+        origin = f"{existing.warm_start} games" if existing.warm_start else "random weights"
+        raise StartError(f"The existing run started from {origin}. Choose another --out.")
     return progress
 
 
 GAMES_PER_ITEM = 10_000
-"""A child plays until another network does: each start of one costs the time of dozens of games."""
+"""Large enough to last until the model changes, since starting a job costs dozens of games."""
 
 
 def node_settings(progress: Progress, cores: int, command: tuple[str, ...]) -> node.Settings:
-    """What the run's node is set to; `command` is that of its children, () for the usual one."""
+    """Return the run's node settings. A non-empty `command` overrides the job command."""
     run = progress.settings
     return node.Settings(
         profile="learn",
-        # Somebody watches this run, and would rather have it go on than spare the machine.
+        # This run is interactive, so favour progress over resource reserves.
         node=node.NodeSettings(disk_floor_bytes=0, memory_tiers=(90.0, 95.0, 97.0, 99.0)),
         worker=node.WorkerSettings(
             slots=cores, command=command, heartbeat_timeout_s=120.0, stop_grace_s=60.0

@@ -1,14 +1,16 @@
-"""From games to a stronger player, on one machine and without a cluster.
+"""Self-play, training and evaluation on one machine, independent of the cluster.
 
-An `evaluator` (a `network` with its `weights`) and the engine feed `search`; `selfplay` turns the
-games of a `generation` into shards (`records`). `dataset` replays a shard into rows once and joins
-the newest of them; `fit` goes on from the weights, their average and the optimiser that the fit
-before left (`learner`) with `batches` of drawn rows (`sampling`), and publishes a candidate;
-`together` does so in several processes. `evaluation` plays it against others. From all matches come
-bounds, ratings and their velocity (`rating`), from all of them a verdict (`promotion`). `results`
-keeps the raw matches, so that every stated figure can be computed again. `feedback` answers
-measured signals. `job` is the child process that runs any job for a node.
+Subpackages:
+    runner: Fork server, kernel precompilation and validation of imported files.
+    training: The training loop, losses and multi-GPU support.
+    games: Self-play, warm-start games and evaluation matches.
+    inference: Model evaluators and the inference server.
+    data: Shards, replay, datasets and batches.
+    network, search: Network architectures and tree search.
+    feedback: Formulas used by the feedback loops.
+    stats: Ratings, promotion tests and match results.
+    base: Job context, process setup, GPU errors and durable files.
 
-`promotion`, `rating` and `results` are pure decisions on measured numbers and import neither torch
-nor numba: the node uses them in its own process. All else computes and belongs in a child.
+`job` is the entry point of a job process, and `together` is the entry point for `torchrun`. The
+node imports `stats` and `feedback`, so they must not import PyTorch or numba.
 """

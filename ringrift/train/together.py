@@ -1,7 +1,7 @@
-"""One training job on several GPUs or machines: `torchrun -m ringrift.train.together job.json`.
+"""Entry point for distributed training: `torchrun -m ringrift.train.together job.json`.
 
-The file holds a `TrainingJob` as JSON. Every process reads the job's shards and writes its own
-exports; the one of rank 0 writes the candidate and writes job lines to stdout, as a child would.
+The file contains a `TrainingJob` as JSON. Every rank reads the shards and builds its own sample
+cache. Rank 0 saves the candidate and writes job lines to stdout, like `ringrift.train.job`.
 """
 
 import signal
@@ -18,31 +18,31 @@ from ringrift.wire.decoding import json_decoder
 from ringrift.wire.job import Failed, Finished, JobLine, TrainingJob
 
 
-def _tell(line: JobLine) -> None:
+def _emit(line: JobLine) -> None:
     print(msgspec.json.encode(line).decode(), flush=True)
 
 
 def main() -> int:
-    """Run the job named on the command line; returns the exit status."""
+    """Run the job named on the command line and return the exit status."""
     if len(sys.argv) != 2:
         print("usage: torchrun -m ringrift.train.together job.json", file=sys.stderr)
         return 2
     try:
         job = json_decoder(TrainingJob).decode(Path(sys.argv[1]).read_bytes())
     except (OSError, msgspec.DecodeError) as error:
-        _tell(Failed(reason=f"{sys.argv[1]} is no training job ({error})."))
+        _emit(Failed(reason=f"{sys.argv[1]} is not a valid training job ({error})."))
         return 2
     stop = StopFlag()
     signal.signal(signal.SIGTERM, lambda signum, frame: stop.set())
     torch.set_num_threads(job.threads)
-    with torchrun_group() as together:
+    with torchrun_group() as group:
         try:
-            done = train_model(job, TrainingContext(_tell, stop.is_set, team=together))
+            done = train_model(job, TrainingContext(_emit, stop.is_set, team=group))
         except ValueError as error:
-            _tell(Failed(reason=f"training of {job.config} failed: {error}"))
+            _emit(Failed(reason=f"training of {job.config} failed: {error}"))
             raise
-    if together.is_main:
-        _tell(Finished(result=done, partial=done is None))
+    if group.is_main:
+        _emit(Finished(result=done, partial=done is None))
     return 0
 
 

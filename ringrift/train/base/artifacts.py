@@ -1,10 +1,8 @@
-"""Files that are whole on disk or not there, most of them named by the sha256 of their bytes.
+"""Atomic, durable writes and verified reads of shards, sample caches, weights and checkpoints.
 
-Shards, exports, weights and checkpoints are all written and checked through here.
-
-A sealed file (a shard, or games that go on later) also says what it is: a magic of eight bytes,
-the format version (u16), the sha256 of version and body, and the body, a zstandard frame around
-msgpack, all little-endian.
+Most artifacts are named after the SHA-256 of their contents. Shards and carry files (unfinished
+games) also use a self-describing *sealed* format: an 8-byte magic number, the format version
+(little-endian u16), the SHA-256 of version and body, and a body of zstandard-compressed msgpack.
 """
 
 import errno
@@ -30,12 +28,12 @@ MAX_SEALED_BYTES = 256 * MIB
 
 
 class ArtifactError(ValueError):
-    """A file that is not what its hash says: one sentence that names it."""
+    """A file is unreadable or does not match its hash."""
 
 
 @dataclass(frozen=True, slots=True)
 class Artifact:
-    """A written file, the hash of its bytes, which mostly names it, and its size."""
+    """The path, SHA-256 and size of a written file."""
 
     path: Path
     sha256: str
@@ -43,19 +41,19 @@ class Artifact:
 
 
 def write_artifact(directory: Path, kind: str, write: Callable[[BinaryIO], object]) -> Artifact:
-    """Let `write` fill a file durably: it is complete under its final name or not at all.
+    """Atomically and durably create `<sha256>.<kind>` in `directory`, using `write` to fill it.
 
-    The directory is made if needed. Raises OSError (disk full, no permission) with nothing left.
+    The directory is created if necessary. On OSError, no partial file remains.
     """
-    return _write(directory, write, lambda sha256: f"{sha256}.{kind}")
+    return _write_atomically(directory, write, lambda sha256: f"{sha256}.{kind}")
 
 
 def write_file(path: Path, write: Callable[[BinaryIO], object]) -> Artifact:
-    """Like `write_artifact`, under a name of the caller's: what was there stays or is replaced."""
-    return _write(path.parent, write, lambda sha256: path.name)
+    """Atomically and durably create or replace `path`, using `write` to fill it."""
+    return _write_atomically(path.parent, write, lambda sha256: path.name)
 
 
-def _write(
+def _write_atomically(
     directory: Path, write: Callable[[BinaryIO], object], name: Callable[[str], str]
 ) -> Artifact:
     create_directory(directory)
@@ -78,16 +76,17 @@ def _write(
 
 
 def read_artifact(path: Path, sha256: str | None = None) -> bytes:
-    """The bytes of a file, which must hash to `sha256` where that is known.
+    """Return a file's contents, verifying `sha256` if given.
 
-    Raises ArtifactError if the file is missing, unreadable or has other bytes.
+    Raises:
+        ArtifactError: The file is missing, unreadable or does not match the hash.
     """
     try:
         content = read_bounded(path, MAX_ARTIFACT_BYTES)
     except OSError as error:
         raise ArtifactError(f"{path} cannot be read ({error.strerror}).") from error
     if sha256 is not None and hashlib.sha256(content).hexdigest() != sha256:
-        raise ArtifactError(f"{path} is damaged: it does not hash to {sha256}; fetch it again.")
+        raise ArtifactError(f"{path} is damaged: expected SHA-256 {sha256}. Fetch it again.")
     return content
 
 
@@ -97,18 +96,21 @@ def hash_in_name(path: Path) -> str | None:
 
 
 def check_artifact(path: Path, sha256: str) -> None:
-    """Raise ArtifactError unless the file is there and hashes to `sha256`; holds little memory."""
+    """Stream a file and raise ArtifactError unless it matches `sha256`.
+
+    Deprecated: use `read_artifact`.
+    """
     try:
         with path.open("rb") as file:
             found = hashlib.file_digest(file, "sha256").hexdigest()
     except OSError as error:
         raise ArtifactError(f"{path} cannot be read ({error.strerror}).") from error
     if found != sha256:
-        raise ArtifactError(f"{path} is damaged: it does not hash to {sha256}; fetch it again.")
+        raise ArtifactError(f"{path} is damaged: expected SHA-256 {sha256}. Fetch it again.")
 
 
 def create_directory(directory: Path, mode: int = 0o777) -> None:
-    """Make a directory, and those above it, outlast a loss of power; one that is there stays."""
+    """Durably create a directory and its parents, unless they exist."""
     if not directory.is_dir():
         create_directory(directory.parent)
         directory.mkdir(mode, exist_ok=True)
@@ -116,12 +118,15 @@ def create_directory(directory: Path, mode: int = 0o777) -> None:
 
 
 def sync_directory(directory: Path) -> None:
-    """Make a directory outlast a loss of power; the name under which programs know `fsync_path`."""
+    """Flush a directory's entries to disk.
+
+    Deprecated: use `fsync_path`.
+    """
     fsync_path(directory)
 
 
 def fsync_path(path: Path) -> None:
-    """Make durable what a file holds, or which names a directory has."""
+    """Flush a file's contents or a directory's entries to disk."""
     descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
         fsync_descriptor(descriptor)
@@ -130,10 +135,10 @@ def fsync_path(path: Path) -> None:
 
 
 def fsync_descriptor(descriptor: int) -> None:
-    """Make an open file or directory durable.
+    """Flush an open file or directory to disk.
 
-    On macOS `fsync` leaves it in the memory of the disk, which a loss of power empties; F_FULLFSYNC
-    does not, where the file system knows it.
+    On macOS, `fsync` does not flush the drive's write cache, so F_FULLFSYNC is used if the file
+    system supports it.
     """
     full: int | None = getattr(fcntl, "F_FULLFSYNC", None)
     if full is not None:
@@ -151,45 +156,47 @@ Kind = Literal["shard", "carry"]
 
 _MAGICS: Final[dict[Kind, bytes]] = {"shard": b"RRSHARD\n", "carry": b"RRCARRY\n"}
 _PREFIX = struct.Struct("<8sH32s")
-_LEVEL = 10
-_LARGEST_BODY = 1 << 30
+_COMPRESSION_LEVEL = 10
+_MAX_BODY_BYTES = 1 << 30
 # A body may always expand to _SMALL_BODY. Beyond that, a higher ratio means a decompression bomb.
 _SMALL_BODY = 32 * MIB
 _MAX_COMPRESSION_RATIO = 100
 
 
 class SealError(ValueError):
-    """Content that is not what it should be; words that follow the name of the file."""
+    """A sealed file is invalid. The caller prefixes the message with the file name."""
 
 
 def seal(kind: Kind, version: int, packed: bytes) -> bytes:
-    """The content of a file of `kind` that holds the msgpack value `packed`."""
-    body = zstandard.ZstdCompressor(level=_LEVEL, write_checksum=True).compress(packed)
+    """Compress the msgpack value `packed` and wrap it in the sealed format."""
+    body = zstandard.ZstdCompressor(level=_COMPRESSION_LEVEL, write_checksum=True).compress(packed)
     return _PREFIX.pack(_MAGICS[kind], version, _digest(version, body)) + body
 
 
 def unseal(kind: Kind, content: bytes, readable: Collection[int]) -> tuple[int, bytes]:
-    """(format version, msgpack value) of a file's content; at most 1 GiB is unpacked.
+    """Return the format version and msgpack body of a sealed file, decompressing at most 1 GiB.
 
-    Raises SealError on any damage, and when the version is not among the `readable` ones.
+    Raises:
+        SealError: The content is damaged, or its version is not in `readable`.
     """
     if len(content) < _PREFIX.size or not content.startswith(_MAGICS[kind]):
-        raise SealError(f"is not a ringrift {kind}, or only its beginning.")
+        raise SealError(f"is not a ringrift {kind} file, or is truncated.")
     _, version, digest = _PREFIX.unpack_from(content)
     body = memoryview(content)[_PREFIX.size :]
     if _digest(version, body) != digest:
-        raise SealError("is damaged: its checksum does not hold.")
+        raise SealError("is damaged: checksum mismatch.")
     if version not in readable:
         raise SealError(
-            f"has format version {version}; this ringrift reads up to {max(readable)}: upgrade it."
+            f"has format version {version}, but this build supports up to {max(readable)}. "
+            "Upgrade ringrift."
         )
-    limit = min(_LARGEST_BODY, max(_SMALL_BODY, _MAX_COMPRESSION_RATIO * len(body)))
+    limit = min(_MAX_BODY_BYTES, max(_SMALL_BODY, _MAX_COMPRESSION_RATIO * len(body)))
     try:
         if zstandard.get_frame_parameters(body).content_size > limit:
-            raise SealError(f"unpacks to more than {limit} bytes.")
+            raise SealError(f"decompresses to more than {limit} bytes.")
         return version, zstandard.ZstdDecompressor().decompress(body, max_output_size=limit)
     except zstandard.ZstdError as error:
-        raise SealError(f"cannot be used: {error}.") from error
+        raise SealError(f"cannot be decompressed: {error}.") from error
 
 
 def _digest(version: int, body: bytes | memoryview) -> bytes:

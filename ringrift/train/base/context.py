@@ -1,4 +1,4 @@
-"""What a running job is handed of the world: time, chance by name, and a way to report."""
+"""Clock, stop flag, progress reporting and seed derivation for a running job."""
 
 import hashlib
 from collections.abc import Callable
@@ -9,7 +9,13 @@ from ringrift.wire.job import JobLine, Progress
 
 @dataclass(frozen=True, slots=True)
 class JobContext:
-    """`clock` gives monotonic seconds, `emit` sends the parent a line, `stopping` asks to end."""
+    """Callbacks that connect a job to its process.
+
+    Attributes:
+        clock: Returns monotonic time in seconds.
+        emit: Sends a job line to the parent process.
+        stopping: Returns True once the job should stop.
+    """
 
     clock: Callable[[], float]
     emit: Callable[[JobLine], None]
@@ -17,66 +23,66 @@ class JobContext:
 
 
 class StopFlag:
-    """Remembers that a job was asked to end, also by a signal.
+    """A flag that is safe to set from a signal handler.
 
-    `threading.Event` takes a lock, for which a second signal would wait for ever within the handler
-    of the first. A job gets two at once: that of its process group, and its launcher's.
+    `threading.Event` takes a lock and would deadlock if a second signal interrupted the handler.
+    Jobs do receive two signals in quick succession: one sent to the process group and one forwarded
+    by the launcher.
     """
 
     def __init__(self) -> None:
-        self._asked = False
+        self._is_set = False
 
     def set(self) -> None:
-        self._asked = True
+        self._is_set = True
 
     def is_set(self) -> bool:
-        return self._asked
+        return self._is_set
 
 
 PROGRESS_INTERVAL_S = 1.0
 
 
 class ProgressReporter:
-    """Turns counters that only grow into `Progress` lines with their rates.
+    """Rate-limited reporter that converts monotonic counters into `Progress` lines.
 
-    Rates count from the first reading, not from the start: until then kernels may have been
-    compiled, which says nothing about speed.
+    Rates are measured from the first report, which excludes the time spent compiling kernels.
     """
 
     def __init__(self, world: JobContext, *, unit: str, total: int) -> None:
-        self._world = world
+        self._context = world
         self._unit = unit
         self._total = total
-        self._told = world.clock()
-        self._since: float | None = None
-        self._first: dict[str, int] = {}
+        self._reported_at = world.clock()
+        self._started_at: float | None = None
+        self._initial_counters: dict[str, int] = {}
         self._first_done = 0
 
     def report(self, done: int, counters: dict[str, int]) -> None:
-        """Emit a line if it is time for one: `done` of the total, each counter as `<name>_per_s`.
+        """Emit a progress line if one is due, with each counter's rate as `<name>_per_s`.
 
-        A rate is None, or missing from the figures, while there is nothing to divide by.
+        Rates are omitted until they can be computed.
         """
-        now = self._world.clock()
-        if self._since is None:
-            self._since, self._first, self._first_done = now, counters, done
-        if now - self._told < PROGRESS_INTERVAL_S:
+        now = self._context.clock()
+        if self._started_at is None:
+            self._started_at, self._initial_counters, self._first_done = now, counters, done
+        if now - self._reported_at < PROGRESS_INTERVAL_S:
             return
-        self._told = now
-        seconds = now - self._since
-        rate, figures = None, dict[str, float]()
+        self._reported_at = now
+        seconds = now - self._started_at
+        rate, metrics = None, dict[str, float]()
         if seconds > 0:
             rate = (done - self._first_done) / seconds if done else None
-            figures = {
-                f"{name}_per_s": (count - self._first[name]) / seconds
+            metrics = {
+                f"{name}_per_s": (count - self._initial_counters[name]) / seconds
                 for name, count in counters.items()
             }
-        self._world.emit(
-            Progress(done=done, total=self._total, unit=self._unit, rate=rate, figures=figures)
+        self._context.emit(
+            Progress(done=done, total=self._total, unit=self._unit, rate=rate, figures=metrics)
         )
 
 
 def derive_seed(*parts: str | int) -> int:
-    """64 bits that depend on every part and on their order."""
+    """Hash an ordered sequence of values into a 64-bit seed."""
     text = "\0".join(str(part) for part in parts)
     return int.from_bytes(hashlib.blake2b(text.encode(), digest_size=8).digest(), "big")

@@ -1,10 +1,10 @@
-"""What only CUDA devices need: recorded batches, and memory that they read by themselves.
+"""CUDA graphs and pinned memory.
 
-Launched layer by layer, a small network keeps the processor busy for longer than the card. A CUDA
-graph is launched as one, but has one shape: a batch is filled up to the next size.
+For small networks, launching kernels layer by layer takes longer than running them. A CUDA graph
+needs only one launch but has a fixed shape, so batches are padded to the next captured size.
 
-No machine of this project has a CUDA device. What is here follows torch's documentation and
-have never been run; all around them is tested with stand-ins.
+This module follows the PyTorch documentation and has never run on a CUDA device. Its callers are
+tested with fakes.
 """
 
 import logging
@@ -17,54 +17,54 @@ from numpy.typing import NDArray
 from torch import Tensor
 
 GRAPH_BATCH_SIZES = (64, 128, 256, 512, 768, 1024, 1536, 2048)
-"""Of a batch of more than 64 at most half is filling. Larger ones are launched layer by layer."""
-_WARM_RUNS = 3
+"""Captured sizes. Above 64, padding is at most half a batch. Larger batches run eagerly."""
+_WARMUP_RUNS = 3
 _LOG = logging.getLogger(__name__)
 
 Forward = Callable[[Tensor], tuple[Tensor, Tensor]]
 Replay = Callable[[], tuple[Tensor, Tensor]]
-"""Computes the recorded batch anew from what its input holds now, into the same memory."""
+"""Callback that replays a captured graph on its input buffer and returns its output buffers."""
 
 
 def is_gpu_usable() -> bool:
-    """Whether torch can use the card that this process was given, which may be out of order."""
+    """Return whether PyTorch can use the GPU assigned to this process."""
     if not torch.cuda.is_available():
         return False
     try:
         torch.zeros(1, device="cuda")
     except RuntimeError as error:
-        return "out of memory" in str(error)  # that one works, for others
+        return "out of memory" in str(error)  # the GPU works but is full
     return True
 
 
 def capture_graph(forward: Forward, given: Tensor) -> Replay:
-    """Record what `forward` does with `given`."""
-    aside = torch.cuda.Stream()
-    aside.wait_stream(torch.cuda.current_stream())
-    with torch.cuda.stream(aside):  # libraries choose their ways, and reserve memory, before
-        for _ in range(_WARM_RUNS):
+    """Capture `forward(given)` as a CUDA graph."""
+    side_stream = torch.cuda.Stream()
+    side_stream.wait_stream(torch.cuda.current_stream())
+    with torch.cuda.stream(side_stream):  # warm up: select algorithms and allocate memory
+        for _ in range(_WARMUP_RUNS):
             forward(given)
-    torch.cuda.current_stream().wait_stream(aside)
+    torch.cuda.current_stream().wait_stream(side_stream)
     graph = torch.cuda.CUDAGraph()
     with torch.cuda.graph(graph):
-        made = forward(given)
+        outputs = forward(given)
 
-    def repeat() -> tuple[Tensor, Tensor]:
+    def replay() -> tuple[Tensor, Tensor]:
         graph.replay()
-        return made
+        return outputs
 
-    return repeat
+    return replay
 
 
 def pin_memory(memory: NDArray[np.float32]) -> Callable[[], None]:
-    """Let cards copy from this memory while the processor goes on, until what it returns is called.
+    """Pin host memory for asynchronous GPU transfers, and return a function that unpins it.
 
-    Copied by one core first, positions would take longer than to be judged.
+    Copying inputs to a staging buffer on one core would take longer than inference itself.
     """
     runtime = cast(Any, torch.cuda.cudart())
     address = memory.ctypes.data
     if int(runtime.cudaHostRegister(address, memory.nbytes, 0)) != 0:
-        _LOG.warning("This card cannot read shared memory by itself: judging takes longer.")
+        _LOG.warning("Cannot pin shared memory for this GPU. Inference will be slower.")
         return lambda: None
 
     def release() -> None:
@@ -75,7 +75,7 @@ def pin_memory(memory: NDArray[np.float32]) -> Callable[[], None]:
 
 
 class GraphedForward:
-    """Answers like `forward`, by a batch of the next larger size that was recorded once."""
+    """Wrapper that pads each batch and runs it through a cached CUDA graph of `forward`."""
 
     def __init__(
         self,
@@ -83,19 +83,19 @@ class GraphedForward:
         record: Callable[[Forward, Tensor], Replay] = capture_graph,
         sizes: Sequence[int] = GRAPH_BATCH_SIZES,
     ) -> None:
-        self._forward, self._record, self._sizes = forward, record, sizes
-        self._known: dict[int, tuple[Tensor, Replay]] = {}
+        self._forward, self._capture, self._sizes = forward, record, sizes
+        self._graphs: dict[int, tuple[Tensor, Replay]] = {}
 
     def __call__(self, planes: Tensor) -> tuple[Tensor, Tensor]:
         rows = len(planes)
         size = next((size for size in self._sizes if size >= rows), None)
         if size is None:
             return self._forward(planes)
-        if size not in self._known:
-            given = planes.new_zeros((size, *planes.shape[1:]))
-            given = given.contiguous(memory_format=torch.channels_last)
-            self._known[size] = given, self._record(self._forward, given)
-        given, repeat = self._known[size]
-        given[:rows] = planes
-        first, second = repeat()
+        if size not in self._graphs:
+            inputs = planes.new_zeros((size, *planes.shape[1:]))
+            inputs = inputs.contiguous(memory_format=torch.channels_last)
+            self._graphs[size] = inputs, self._capture(self._forward, inputs)
+        inputs, replay = self._graphs[size]
+        inputs[:rows] = planes
+        first, second = replay()
         return first[:rows].clone(), second[:rows].clone()

@@ -1,4 +1,4 @@
-"""Reads how large a network is from the first bytes of its file, without loading it."""
+"""Read a model's architecture from its safetensors header without loading the weights."""
 
 import json
 import os
@@ -41,8 +41,8 @@ def read_header(file: BinaryIO) -> dict[str, Any]:
     return header
 
 
-class _Sizes(msgspec.Struct, frozen=True):
-    """What presets differ by; `train.network.Architecture` has all of it."""
+class _TrunkSpec(msgspec.Struct, frozen=True):
+    """The fields of `train.network.Architecture` that distinguish the presets."""
 
     blocks: int
     channels: int
@@ -52,31 +52,31 @@ class _Sizes(msgspec.Struct, frozen=True):
 
 
 def read_architecture(path: Path) -> str | None:
-    """The trunk of a network in words, as docs/networks.md lists presets: "4 × 48".
+    """Describe a model's trunk in the notation of `wire.presets`, such as "4 × 48".
 
-    None when the file is none of ours, or cannot be read.
+    Return None if the file is unreadable or is not a ringrift model.
     """
-    sizes = _sizes_in(path)
-    if sizes is None:
+    trunk = _read_trunk_spec(path)
+    if trunk is None:
         return None
-    parts = [f"{sizes.blocks} × {sizes.channels}"]
-    parts += [f"{sizes.attention} attention"] if sizes.attention else []
-    parts += [f"{sizes.scalars} scalars"] if sizes.scalars else []
-    parts += ["outlook"] if sizes.outlook else []
+    parts = [f"{trunk.blocks} × {trunk.channels}"]
+    parts += [f"{trunk.attention} attention"] if trunk.attention else []
+    parts += [f"{trunk.scalars} scalars"] if trunk.scalars else []
+    parts += ["outlook"] if trunk.outlook else []
     return ", ".join(parts)
 
 
 def has_lookahead(path: Path) -> bool:
-    """Whether a file says that its network has an outlook."""
-    sizes = _sizes_in(path)
-    return sizes is not None and sizes.outlook
+    """Return whether the model at `path` uses lookahead features."""
+    trunk = _read_trunk_spec(path)
+    return trunk is not None and trunk.outlook
 
 
-def _sizes_in(path: Path) -> _Sizes | None:
+def _read_trunk_spec(path: Path) -> _TrunkSpec | None:
     try:
         with path.open("rb") as file:
             length = int.from_bytes(file.read(_LENGTH_BYTES), "little")
             header = cast(dict[str, Any], json.loads(file.read(min(length, MAX_HEADER_BYTES))))
-        return convert(json.loads(header["__metadata__"]["ringrift"])["architecture"], _Sizes)
+        return convert(json.loads(header["__metadata__"]["ringrift"])["architecture"], _TrunkSpec)
     except (OSError, ValueError, KeyError, TypeError, RecursionError):
         return None

@@ -1,4 +1,4 @@
-"""Rows of a dataset as tensors, each under a symmetry of the board."""
+"""Build tensor batches from a dataset, augmented with board symmetries."""
 
 from dataclasses import dataclass, fields
 
@@ -21,10 +21,14 @@ from ringrift.train.data.dataset import Dataset, DatasetError, rank_shares, surp
 
 @dataclass(frozen=True, slots=True, eq=False)
 class PolicyTargets:
-    """A policy target: `rows` int64[R] of the batch have one, over K policy indices at most.
+    """Policy targets for the R full-search samples of a batch, padded to K actions.
 
-    `actions` int64[R, K] is padded where `legal` bool[R, K] is False, and `policy` float32[R, K],
-    sum 1, is 0 there; `weight` float32[R] multiplies the loss of a row.
+    Attributes:
+        rows: int64[R], indices into the batch.
+        actions: int64[R, K], policy indices.
+        legal: bool[R, K], False for padding.
+        policy: float32[R, K], target probabilities, 0 for padding.
+        weight: float32[R], loss weights.
     """
 
     rows: Tensor
@@ -39,11 +43,15 @@ class PolicyTargets:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Batch:
-    """B rows; seats are relative to the mover, who is 0.
+    """Inputs and targets for B samples. Seat 0 is the player to move.
 
-    `planes` float32[B, P, H, W]; `policy` of the full rows; `wins` float32[B, players] is the value
-    target; `ranks` float32[B, players, players] (seat, rank - 1); `owner` int64[B, cells], 0
-    nobody, 1 + seat; `eliminations` float32[B, players], share of the threshold in the end.
+    Attributes:
+        planes: float32[B, P, H, W], network inputs.
+        policy: Targets for the full-search samples.
+        wins: float32[B, players], value targets.
+        ranks: float32[B, players, players], indexed by seat and rank - 1.
+        owner: int64[B, cells], final owner as 1 + seat, or 0 if unowned.
+        eliminations: float32[B, players], final eliminations as a fraction of the threshold.
     """
 
     planes: Tensor
@@ -62,7 +70,7 @@ class Batch:
 
 
 class BatchBuilder:
-    """Makes batches of one dataset; holds the work arrays that this needs."""
+    """Batch builder for one dataset, with reusable scratch arrays."""
 
     def __init__(self, dataset: Dataset) -> None:
         config = Config.parse(dataset.config)
@@ -78,59 +86,72 @@ class BatchBuilder:
 
     @property
     def symmetries(self) -> int:
-        """How many symmetries the board has; the first is the identity."""
+        """The number of board symmetries. Symmetry 0 is the identity."""
         return len(self._symmetries.exact)
 
     def build(
         self, rows: NDArray[np.int64], root_share: float, symmetry: NDArray[np.int64] | None = None
     ) -> Batch:
-        """The batch of `rows`, each under its `symmetry` (None: as recorded).
+        """Build a batch from the given samples.
 
-        `root_share` of each value target is what search said a few turns later. Where a symmetry
-        would bend the rules of a row's choices another one is taken, see `encoding.write_images`.
+        Args:
+            rows: Sample indices.
+            root_share: Weight of the n-step search value in the value target.
+            symmetry: Symmetry for each sample, or None for the identity. Symmetries that do not
+                preserve a sample's legal choices are replaced; see `write_augmented_batch`.
         """
         d, t = self.dataset, self._tables
         used = np.zeros(len(rows), np.int64) if symmetry is None else symmetry.copy()
-        images, policy = self._choices(rows, used)
+        augmented, policy = self._encode_samples(rows, used)
         game = self._game[rows]
         seats = (d.seats_to_move(rows)[:, None] + np.arange(t.players)) % t.players
         ranks = np.take_along_axis(self._ranks[game], seats[:, :, None], axis=1)
         later = np.take_along_axis(d.later[rows], seats, axis=1)
         won = np.take_along_axis(d.ranking[game] == 1, seats, axis=1)
         return Batch(
-            torch.as_tensor(images.planes).contiguous(memory_format=torch.channels_last),
+            torch.as_tensor(augmented.planes).contiguous(memory_format=torch.channels_last),
             policy,
-            _floats((1 - root_share) * won + root_share * later),
-            _floats(ranks),
-            torch.as_tensor(self._owner(game, seats[:, 0], used)),
-            _floats(np.take_along_axis(d.eliminations[game], seats, axis=1)),
+            _to_float_tensor((1 - root_share) * won + root_share * later),
+            _to_float_tensor(ranks),
+            torch.as_tensor(self._build_owner_targets(game, seats[:, 0], used)),
+            _to_float_tensor(np.take_along_axis(d.eliminations[game], seats, axis=1)),
         )
 
-    def _choices(
+    def _encode_samples(
         self, rows: NDArray[np.int64], symmetry: NDArray[np.int64]
     ) -> tuple[AugmentedBatch, PolicyTargets]:
         d, t = self.dataset, self._tables
         starts, sizes = d.offsets[rows], d.offsets[rows + 1] - d.offsets[rows]
-        most = int(sizes.max(initial=1))
-        images = AugmentedBatch(
+        max_choices = int(sizes.max(initial=1))
+        augmented = AugmentedBatch(
             np.empty((len(rows), t.planes, t.height, t.width), np.float32),
-            np.zeros((len(rows), most), np.int32),
+            np.zeros((len(rows), max_choices), np.int32),
             np.zeros(len(rows), np.int32),
         )
-        listed = d.full[rows]
+        has_policy = d.full[rows]
         write_augmented_batch(
-            t, self._symmetries, d.states[rows], listed, symmetry, images, self._work, self._scratch
+            t,
+            self._symmetries,
+            d.states[rows],
+            has_policy,
+            symmetry,
+            augmented,
+            self._work,
+            self._scratch,
         )
-        if not np.array_equal(images.counts, sizes):
-            raise DatasetError("a row has other choices than its policy; export its shard anew.")
-        at = np.flatnonzero(listed)
-        columns = np.arange(most)
+        if not np.array_equal(augmented.counts, sizes):
+            raise DatasetError(
+                "A cached sample's policy does not match its legal choices. Delete the cached "
+                "*.rows.npz files to rebuild them."
+            )
+        at = np.flatnonzero(has_policy)
+        columns = np.arange(max_choices)
         legal = columns < sizes[at, None]
         policy = d.policy[np.where(legal, starts[at, None] + columns, 0)] if len(at) else legal
         policy = np.where(legal, policy, 0).astype(np.float32)
         policy /= policy.sum(axis=1, keepdims=True)
-        actions = images.actions[at].astype(np.int64)
-        return images, PolicyTargets(
+        actions = augmented.actions[at].astype(np.int64)
+        return augmented, PolicyTargets(
             torch.as_tensor(at),
             torch.as_tensor(actions),
             torch.as_tensor(legal),
@@ -138,7 +159,7 @@ class BatchBuilder:
             torch.as_tensor(self._weight[rows[at]]),
         )
 
-    def _owner(
+    def _build_owner_targets(
         self, game: NDArray[np.int64], seat: NDArray[np.int64], symmetry: NDArray[np.int64]
     ) -> NDArray[np.int64]:
         t = self._tables
@@ -150,5 +171,5 @@ class BatchBuilder:
         return owner
 
 
-def _floats(values: NDArray[np.generic]) -> Tensor:
+def _to_float_tensor(values: NDArray[np.generic]) -> Tensor:
     return torch.as_tensor(values.astype(np.float32))

@@ -1,13 +1,12 @@
-"""Rows to learn from: the decisions of whole games with everything that is known of them.
+"""Convert shards into training samples and load the training window.
 
-A shard is replayed once and its rows are kept as an NPZ file, its export; a fit joins the newest of
-them in memory. An export says which format, engine and shard it was made with and hashes its own
-arrays; one that does not fit, or is damaged, is named in the log and made again. Equal shards give
-equal bytes.
+Each shard is replayed once, and its samples are cached in a deterministic NPZ file (an *export*).
+An export records its format, engine and shard, and a hash of its arrays. Stale or damaged exports
+are logged and rebuilt.
 
-Positions are kept as engine rows and become planes batch by batch, which is an order of magnitude
-smaller than planes and leaves the encoding and the symmetries out of what is stored. What all
-decisions of a game share is kept once a game. Seats are absolute throughout.
+Positions are stored as engine states and encoded per batch. This is an order of magnitude smaller
+than input planes and keeps the cache independent of the encoding and symmetries. Seats are absolute
+throughout.
 """
 
 import json
@@ -42,22 +41,22 @@ from ringrift.train.data.shards import GameRecord, RecordError, ShardHeader, rea
 from ringrift.train.search.tree import WIN_SHARE
 from ringrift.wire.job import Weights as LocalFile
 
-# The value target looks this many turns of every seat ahead.
+# Horizon of the n-step value target, in turns per player.
 HORIZON_TURNS = 2
 
-# This share of the weight of policy targets goes by surprise.
+# Fraction of the policy loss weight that is distributed in proportion to surprise.
 SURPRISE_SHARE = 0.5
-# A surprise counts as at most this many times the mean one.
+# Surprise is clipped at this multiple of its mean.
 MAX_SURPRISE_RATIO = 8.0
 
 
 def win_probabilities(utilities: NDArray[np.float32]) -> NDArray[np.float32]:
-    """Chances to win [..., players], sum 1, that utilities in [0, 1] of all seats stand for.
+    """Convert utilities [..., players] in [0, 1] to win probabilities that sum to 1.
 
-    With two players they are the same. With n >= 3 a utility u also holds the expected rank, as
-    .2 r with r = (n - E[rank]) / (n - 1); taking r for linear in the chance p, from 1 at p = 1 and
-    n/2 summed over the seats, gives u = .8 p + .2 (a + (1 - a) p), a = (n/2 - 1) / (n - 1). A seat
-    sure to be last has less than that line allows and counts as 0.
+    They are identical for two players. For n >= 3, a utility u includes a rank term 0.2 r, where r
+    = (n - E[rank]) / (n - 1). Assume that r is linear in the win probability p, equals 1 at p = 1
+    and sums to n/2 over the seats. Then u = 0.8 p + 0.2 (a + (1 - a) p) with a = (n/2 - 1) / (n -
+    1). A seat that is certain to finish last falls below this line and is clipped to 0.
     """
     players = utilities.shape[-1]
     base = (players / 2 - 1) / (players - 1)
@@ -70,11 +69,12 @@ def win_probabilities(utilities: NDArray[np.float32]) -> NDArray[np.float32]:
 def n_step_value_targets(
     turns: NDArray[np.int64], chances: NDArray[np.float32], outcome: NDArray[np.float32]
 ) -> NDArray[np.float32]:
-    """What each of a game's decisions learns from the search some turns later: [rows, players].
+    """Return for each decision the search value `HORIZON_TURNS` turns per player later.
 
-    `turns` [rows] counts the turns of all seats and never falls; `chances` [rows, players] of the
-    absolute seats are those after search. The first decision at least `HORIZON_TURNS` turns of
-    every seat later answers; where the game ended before, `outcome` [players] does.
+    Args:
+        turns: [samples], non-decreasing turn numbers, counting all players' turns.
+        chances: [samples, players], win probabilities after search, by absolute seat.
+        outcome: [players], the target to use if the game ends within the horizon.
     """
     players = len(outcome)
     at = np.searchsorted(turns, turns + HORIZON_TURNS * players)
@@ -82,11 +82,11 @@ def n_step_value_targets(
 
 
 def surprise_weights(surprise: NDArray[np.float32]) -> NDArray[np.float32]:
-    """[rows] how much each policy target weighs in the loss; 1 in the mean.
+    """Return a policy loss weight for each sample, with a mean of 1.
 
-    Half of it is the same for all, half grows with KL(improved || prior), NaN where that is not
-    known (KataGo draws rows more often by it; here the value head, whose targets say nothing more
-    for it, would then see last turns before all else).
+    Half of the weight is uniform and half is proportional to `surprise`, KL(improved || prior),
+    which is NaN if unknown. KataGo uses surprise for sampling instead. Here that would flood the
+    value head with endgame positions whose value targets are no more informative.
     """
     known = surprise[~np.isnan(surprise)]
     mean = known.mean() if len(known) else 0.0
@@ -98,9 +98,9 @@ def surprise_weights(surprise: NDArray[np.float32]) -> NDArray[np.float32]:
 
 
 def rank_shares(ranking: NDArray[np.int8]) -> NDArray[np.float32]:
-    """[games, players] ranks from 1, equal ones tied -> [games, seat, rank - 1] shares, sum 1.
+    """Convert 1-based ranks [games, players] to distributions [games, seat, rank - 1].
 
-    m seats tied at rank r each hold 1/m of the ranks r ... r + m - 1.
+    If m seats tie at rank r, each gets probability 1/m for ranks r to r + m - 1.
     """
     players = ranking.shape[1]
     rank = ranking.astype(np.int64)
@@ -114,24 +114,29 @@ HOLDOUT_SHARE = 0.05
 
 
 class DatasetError(ValueError):
-    """A dataset that cannot be built or read: one sentence that names it."""
+    """A dataset cannot be built or read."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Dataset:
-    """N decisions of G whole games, oldest first, in the order of play.
+    """N samples from G complete games, in chronological order.
 
-    Per decision: `states` int16[N, state_size]; `policy` float16[M] cut by `offsets` int64[N+1],
-    the improved policy of each choice in the engine's order, for rows that are `full` bool[N] and
-    none else; `later` float32[N, players], the chances to win that search gave a few turns later
-    (`n_step_value_targets`); `surprise` float32[N], KL(policy || prior) in nats; `simulations`
-    int32[N].
-
-    Per game: `starts` int64[G+1], its first row; `owner` int8[G, cells], who holds each cell in the
-    end (0 nobody, 1 + seat); `eliminations` float32[G, players], rings eliminated in the end /
-    threshold; `ranking` int8[G, players]; `turns` int32[G], the turn it ended in; `holdout`
-    bool[G], games that no fit may learn from; `source` bytes[G], who played: the sha256 of weights,
-    or a name.
+    Attributes:
+        config: Name of the game configuration.
+        states: int16[N, state_size], engine states.
+        offsets: int64[N + 1], boundaries of each sample's entries in `policy`.
+        policy: float16[M], improved policies in engine order, for full-search samples only.
+        full: bool[N], whether the sample comes from a full search.
+        later: float32[N, players], the result of `n_step_value_targets`.
+        surprise: float32[N], KL(policy || prior) in nats.
+        simulations: int32[N], search simulations.
+        starts: int64[G + 1], index of each game's first sample.
+        owner: int8[G, cells], final owner as 1 + seat, or 0 if unowned.
+        eliminations: float32[G, players], eliminated rings as a fraction of the threshold.
+        ranking: int8[G, players], final ranks.
+        turns: int32[G], final turn number.
+        holdout: bool[G], whether the game is in the validation set.
+        source: bytes[G], hash or name of the model that played the game.
     """
 
     config: str
@@ -152,7 +157,7 @@ class Dataset:
 
     @property
     def rows(self) -> int:
-        """Decisions."""
+        """The number of samples."""
         return len(self.states)
 
     @property
@@ -161,25 +166,25 @@ class Dataset:
 
     @property
     def full_rows(self) -> int:
-        """Decisions with a policy target."""
+        """The number of samples with a policy target."""
         return int(self.full.sum())
 
     def seats_to_move(self, rows: NDArray[np.int64]) -> NDArray[np.int64]:
-        """The seat to act at each of `rows`."""
+        """Return the seat to move in each of the given samples."""
         return self.states[rows, SEAT].astype(np.int64)
 
     def turn_numbers(self, rows: NDArray[np.int64]) -> NDArray[np.int64]:
-        """The turn of the game at each of `rows`, from 1, each seat's turns counted."""
+        """Return the 1-based turn number of each given sample, counting all players' turns."""
         return self.states[rows, TURN].astype(np.int64)
 
     @property
     def game(self) -> NDArray[np.int64]:
-        """[N] the game that a decision is of."""
+        """The game index of each sample."""
         return np.repeat(np.arange(self.games), np.diff(self.starts))
 
     @property
     def held_out(self) -> NDArray[np.bool_]:
-        """[N] whether no fit may learn from the row."""
+        """A mask of the validation samples."""
         return self.holdout[self.game]
 
 
@@ -189,7 +194,7 @@ FIELDS = (*ROW_FIELDS, "offsets", "policy", "starts", *GAME_FIELDS)
 
 
 def is_validation_game(run_id: str, number: int) -> bool:
-    """Whether a game is kept from learning: the same answer in every fit, for 1 game in 20."""
+    """Return whether a game is in the validation set, a deterministic 5% of all games."""
     digest = sha256(f"{run_id} {number}".encode()).digest()
     return int.from_bytes(digest[:8], "little") < HOLDOUT_SHARE * 2**64
 
@@ -210,7 +215,7 @@ def take_newest_games(data: Dataset, games: int) -> Dataset:
 
 
 def concatenate_datasets(parts: Sequence[Dataset]) -> Dataset:
-    """One dataset of several of the same config, in the order given; at least one."""
+    """Concatenate one or more datasets of the same game configuration."""
     rows = np.cumsum([0] + [part.rows for part in parts])
     choices = np.cumsum([0] + [len(part.policy) for part in parts])
     joined: dict[str, Any] = {
@@ -219,19 +224,21 @@ def concatenate_datasets(parts: Sequence[Dataset]) -> Dataset:
     }
     return Dataset(
         config=parts[0].config,
-        offsets=_joined_cuts([part.offsets for part in parts], choices),
-        starts=_joined_cuts([part.starts for part in parts], rows),
+        offsets=_concatenate_offsets([part.offsets for part in parts], choices),
+        starts=_concatenate_offsets([part.starts for part in parts], rows),
         **joined,
     )
 
 
-def _joined_cuts(cuts: Sequence[NDArray[np.int64]], firsts: NDArray[np.int64]) -> NDArray[np.int64]:
-    inner = [cut[:-1] + first for cut, first in zip(cuts, firsts, strict=False)]
+def _concatenate_offsets(
+    offset_arrays: Sequence[NDArray[np.int64]], firsts: NDArray[np.int64]
+) -> NDArray[np.int64]:
+    inner = [cut[:-1] + first for cut, first in zip(offset_arrays, firsts, strict=False)]
     return np.concatenate([*inner, firsts[-1:]]).astype(np.int64)
 
 
 VERSION = 4
-_POLICY_TOLERANCE = 0.05  # a float16 is off by up to .0005 of itself
+_POLICY_TOLERANCE = 0.05  # float16 has a relative error of up to 0.0005
 
 
 _UNREADABLE = (OSError, ValueError, KeyError, EOFError, zipfile.BadZipFile, zlib.error)
@@ -244,68 +251,85 @@ def export_path(directory: Path, shard: LocalFile) -> Path:
 def load_or_export(
     directory: Path, config: Config, shard: LocalFile, note: Callable[[str], None]
 ) -> tuple[Dataset, str]:
-    """The rows of a shard and the sha256 of their arrays, from its export or made now.
+    """Return a shard's samples and their SHA-256, building the cache file if necessary.
 
-    An export that is damaged or of another version is named in a `note` and replaced. Raises
-    RecordError on a damaged shard, DatasetError on one of another config.
+    A damaged or stale cache file is reported through `note` and replaced.
+
+    Raises:
+        RecordError: The shard is damaged.
+        DatasetError: The shard is for another game configuration.
     """
     path = export_path(directory, shard)
     if path.exists():
         try:
             return read_export(path, config, shard.sha256)
         except DatasetError as error:
-            note(f"{error} It is exported anew.")
+            note(f"{error} Rebuilding it.")
     header, games = read_shard(Path(shard.path), shard.sha256)
     if header.config != config.name:
-        raise DatasetError(f"{shard.path} holds games of {header.config}, not {config.name}.")
+        raise DatasetError(f"{shard.path} contains {header.config} games, expected {config.name}.")
     rows = build_dataset(config, header, games)
     digest = _digest(rows)
-    about = json.dumps(_stamp(config, shard.sha256) | {"rows": rows.rows, "sha256": digest})
+    metadata = json.dumps(_cache_key(config, shard.sha256) | {"rows": rows.rows, "sha256": digest})
     arrays = {name: getattr(rows, name) for name in FIELDS}
-    write_file(path, lambda out: np.savez_compressed(out, about=np.array(about), **arrays))
+    write_file(path, lambda out: np.savez_compressed(out, about=np.array(metadata), **arrays))
     return rows, digest
 
 
 def has_export(directory: Path, config: Config, shard: LocalFile) -> bool:
-    """Whether a shard's rows lie there in this version's form; they may still be damaged."""
+    """Return whether a shard has an up-to-date cache file, without verifying its arrays."""
     path = export_path(directory, shard)
     try:
         with path.open("rb") as file, np.load(file, allow_pickle=False) as arrays:
-            about = cast(dict[str, Any], json.loads(str(arrays["about"])))
+            metadata = cast(dict[str, Any], json.loads(str(arrays["about"])))
     except _UNREADABLE:
         return False
-    return _stamp(config, shard.sha256).items() <= about.items()
+    return _cache_key(config, shard.sha256).items() <= metadata.items()
 
 
 def read_export(path: Path, config: Config, shard_sha256: str) -> tuple[Dataset, str]:
-    """Rows and their sha256 from a file; raises DatasetError, which names it, on any misfit."""
+    """Return cached samples and their SHA-256. Raise DatasetError if stale or damaged."""
     try:
         with path.open("rb") as file, np.load(file, allow_pickle=False) as arrays:
-            about = cast(dict[str, Any], json.loads(str(arrays["about"])))
+            metadata = cast(dict[str, Any], json.loads(str(arrays["about"])))
             fields = {name: arrays[name] for name in FIELDS}
     except _UNREADABLE as error:
-        raise DatasetError(f"{path} is not a readable export ({error}).") from error
-    for name, wanted in _stamp(config, shard_sha256).items():
-        if about.get(name) != wanted:
-            raise DatasetError(f"{path} has {name} {about.get(name)}, not {wanted}.")
+        raise DatasetError(f"{path} is not a readable sample cache ({error}).") from error
+    for name, expected in _cache_key(config, shard_sha256).items():
+        if metadata.get(name) != expected:
+            raise DatasetError(f"{path} has {name} {metadata.get(name)}, expected {expected}.")
     rows = Dataset(config=config.name, **fields)
-    if _digest(rows) != about.get("sha256"):
-        raise DatasetError(f"{path} is damaged: its arrays do not hash to what it says.")
-    return rows, about["sha256"]
+    if _digest(rows) != metadata.get("sha256"):
+        raise DatasetError(f"{path} is damaged: checksum mismatch.")
+    return rows, metadata["sha256"]
 
 
 def build_dataset(config: Config, header: ShardHeader, games: Sequence[GameRecord]) -> Dataset:
-    """Replay games to their decisions; raises RecordError when one does not fit its own moves."""
+    """Replay games and extract one training sample per searched decision.
+
+    Args:
+        config: The game configuration.
+        header: The shard header, from `read_shard`.
+        games: One or more games from that shard.
+
+    Returns:
+        The samples in order of play.
+
+    Raises:
+        RecordError: A game's moves, outcome or policies do not match its replay.
+    """
     replayer = Replayer(tables_for(config))
     parts = [
-        _game_rows(tables_for(config), header, game, replayer.decisions(game, swap=header.swap))
+        _extract_samples(
+            tables_for(config), header, game, replayer.decisions(game, swap=header.swap)
+        )
         for game in games
     ]
     return concatenate_datasets(parts)
 
 
-def _stamp(config: Config, shard_sha256: str) -> dict[str, Any]:
-    # States mean what the engine's sources say: an export of other sources is none of ours.
+def _cache_key(config: Config, shard_sha256: str) -> dict[str, Any]:
+    # The state layout depends on the engine's source, so any change to it invalidates the cache.
     engine = sources_digest(ENGINE_FOLDER)
     return {"version": VERSION, "config": config.name, "shard": shard_sha256, "engine": engine}
 
@@ -319,7 +343,7 @@ def _digest(rows: Dataset) -> str:
     return digest.hexdigest()
 
 
-def _game_rows(
+def _extract_samples(
     tables: Tables, header: ShardHeader, game: GameRecord, decisions: Decisions
 ) -> Dataset:
     players, count = tables.players, len(game.rows)
@@ -328,7 +352,7 @@ def _game_rows(
     values = np.array([row.root_value for row in game.rows], dtype=np.float32)
     searched = win_probabilities(values.reshape(count, players))
     outcome = (np.arange(players) == game.winner).astype(np.float32)
-    policies = [_policy(game, decisions, i) for i in range(count)]
+    policies = [_policy_target(game, decisions, i) for i in range(count)]
     sizes = [len(policy) for policy in policies]
     return Dataset(
         config=header.config,
@@ -340,7 +364,7 @@ def _game_rows(
         surprise=np.array([row.surprise for row in game.rows], dtype=np.float32),
         simulations=np.array([row.simulations for row in game.rows], dtype=np.int32),
         starts=np.array([0, count], dtype=np.int64),
-        owner=_owners(tables, final)[None],
+        owner=_cell_owners(tables, final)[None],
         eliminations=(final[None, ELIM : ELIM + players] / tables.threshold).astype(np.float32),
         ranking=np.array([game.ranking], dtype=np.int8),
         turns=np.array([final[TURN]], dtype=np.int32),
@@ -349,15 +373,15 @@ def _game_rows(
     )
 
 
-def _policy(game: GameRecord, decisions: Decisions, i: int) -> NDArray[np.float16]:
-    """The recorded policy of a full row, checked; empty for a cheap one."""
+def _policy_target(game: GameRecord, decisions: Decisions, i: int) -> NDArray[np.float16]:
+    """Validate and return a decision's policy target, which is empty for a cheap search."""
     row = game.rows[i]
     if not row.full:
         return np.zeros(0, np.float16)
     if len(row.policy) != len(decisions.actions[i]):
         raise RecordError(
-            f"game {game.number} step {row.step}: policy of {len(row.policy)} choices, "
-            f"but {len(decisions.actions[i])} are legal."
+            f"game {game.number} step {row.step}: the policy has {len(row.policy)} choices, but "
+            f"{len(decisions.actions[i])} are legal."
         )
     total = float(row.policy.astype(np.float64).sum())
     if not abs(total - 1) < _POLICY_TOLERANCE:
@@ -365,20 +389,20 @@ def _policy(game: GameRecord, decisions: Decisions, i: int) -> NDArray[np.float1
     return row.policy.astype(np.float16)
 
 
-def _owners(tables: Tables, final: Row) -> NDArray[np.int8]:
-    """[cells] 0 nobody, 1 + the seat whose territory or stack a cell is; markers own nothing."""
+def _cell_owners(tables: Tables, final: Row) -> NDArray[np.int8]:
+    """Return 1 + seat for each territory or stack cell, and 0 for empty cells and markers."""
     content = final[CELLS : CELLS + tables.cells].astype(np.int64)
     owner = np.where(content >= STACK, content - STACK, content - COLLAPSED) + 1
     return np.where((content == EMPTY) | (content < COLLAPSED), 0, owner).astype(np.int8)
 
 
 CAPACITY_FACTOR = 1.25
-"""Games of a window may be so much longer than its newest ones before an array has to be moved."""
+"""Spare buffer capacity, in case older games are longer than the newest ones."""
 
 
 @dataclass(frozen=True, slots=True)
 class TrainingWindow:
-    """A dataset and the sha256 that names its games: equal for equal games of equal shards."""
+    """A dataset and a deterministic hash that identifies its games."""
 
     dataset: Dataset
     sha256: str
@@ -395,80 +419,91 @@ def load_training_window(
     stop: Callable[[], bool],
     note: Callable[[str], None],
 ) -> TrainingWindow | None:
-    """Whole games of `shards` (oldest first) with the newest `window_rows` full-search rows.
+    """Load the newest complete games that fit the window, and always at least one.
 
-    At least one game, and at most `most_bytes` in all, which a `note` says where it cuts the
-    window. Exports lie in `directory`; `progress(full rows, window_rows)` is called after each
-    shard, `stop()` before it; None when it says so. Raises RecordError on a damaged shard,
-    DatasetError when one is of another config or there is nothing to learn from.
+    Args:
+        directory: The sample cache directory.
+        config: The game configuration.
+        shards: Available shards, oldest first.
+        window_rows: Maximum number of full-search samples.
+        most_bytes: Memory limit. Reaching it truncates the window and logs a message.
+        progress: Called with (full-search samples loaded, `window_rows`) after each shard.
+        stop: Polled before each shard.
+        note: Logs a message.
+
+    Returns:
+        The window, or None if `stop` returned True.
+
+    Raises:
+        RecordError: A shard is damaged.
+        DatasetError: A shard is for another configuration, or there are no full-search samples.
     """
-    window: _Window | None = None
+    window: _WindowBuffer | None = None
     name = sha256(config.name.encode())
     rows = size = 0
     for shard in reversed(shards):
         if stop():
             return None
-        whole, digest = load_or_export(directory, config, shard, note)
-        games = _fitting(whole, window_rows - rows, at_least=0 if window else 1)
-        size += whole.states.nbytes + whole.policy.nbytes
+        shard_data, digest = load_or_export(directory, config, shard, note)
+        games = _count_games_that_fit(shard_data, window_rows - rows, at_least=0 if window else 1)
+        size += shard_data.states.nbytes + shard_data.policy.nbytes
         if window and size > most_bytes:
-            note(f"The window is cut at {rows} full-search rows: more do not fit in memory.")
+            note(f"Training window truncated to {rows} full-search samples to fit in memory.")
             break
         if games:
-            part = take_newest_games(whole, games)
-            window = window or _Window(part, window_rows)
-            window.put_before(part)
+            part = take_newest_games(shard_data, games)
+            window = window or _WindowBuffer(part, window_rows)
+            window.prepend(part)
             name.update(f"\n{digest} {games}".encode())
             rows += part.full_rows
         progress(min(rows, window_rows), window_rows)
-        if games < whole.games:
+        if games < shard_data.games:
             break
     if window is None or not rows:
-        raise DatasetError("shards hold no full-search decision to learn from; play more games.")
+        raise DatasetError("The shards contain no full-search samples. Play more games.")
     return TrainingWindow(window.dataset(), name.hexdigest())
 
 
-class _Window:
-    """Parts of a dataset, each put before those that came earlier: the newest games come first.
+class _WindowBuffer:
+    """Preallocated arrays for about `rows` full-search samples, filled from newest to oldest.
 
-    Its arrays have room for about `rows` full-search rows from the start, and are filled from the
-    back. The system gives memory only for what is written, so no part is ever there twice, as it is
-    when they are joined at the end.
+    The OS commits only the pages that are written, so this needs half the peak memory of
+    concatenating at the end.
     """
 
-    def __init__(self, like: Dataset, rows: int) -> None:
-        times = 1 + CAPACITY_FACTOR * rows / max(1, like.full_rows)
-        self._config = like.config
+    def __init__(self, template: Dataset, rows: int) -> None:
+        scale = 1 + CAPACITY_FACTOR * rows / max(1, template.full_rows)
+        self._config = template.config
         self._arrays: dict[str, NDArray[Any]] = {}
         self._begin: dict[str, int] = {}
         for name in (*ROW_FIELDS, *GAME_FIELDS, "policy"):
-            array: NDArray[Any] = getattr(like, name)
-            self._begin[name] = int(times * len(array))
+            array: NDArray[Any] = getattr(template, name)
+            self._begin[name] = int(scale * len(array))
             self._arrays[name] = np.empty((self._begin[name], *array.shape[1:]), array.dtype)
         self._sizes: dict[str, list[NDArray[np.int64]]] = {"offsets": [], "starts": []}
 
-    def put_before(self, part: Dataset) -> None:
-        """Copy a part to where there is room, just before the others."""
+    def prepend(self, part: Dataset) -> None:
+        """Copy `part` in front of the existing samples."""
         for name in self._arrays:
             taken: NDArray[Any] = getattr(part, name)
             if len(taken) > self._begin[name]:
-                self._make_room(name, len(taken))
+                self._grow(name, len(taken))
             end = self._begin[name]
             self._begin[name] = end - len(taken)
             self._arrays[name][end - len(taken) : end] = taken
         self._sizes["offsets"].append(np.diff(part.offsets))
         self._sizes["starts"].append(np.diff(part.starts))
 
-    def _make_room(self, name: str, least: int) -> None:
-        """Move an array to the end of a larger one: games were longer than the first ones."""
+    def _grow(self, name: str, min_extra: int) -> None:
+        """Reallocate an array with more free space at the front."""
         old, begin = self._arrays[name], self._begin[name]
-        more = max(least, len(old) // 2)
+        more = max(min_extra, len(old) // 2)
         larger = np.empty((more + len(old), *old.shape[1:]), old.dtype)
         larger[more + begin :] = old[begin:]
         self._arrays[name], self._begin[name] = larger, more + begin
 
     def dataset(self) -> Dataset:
-        """All that was put there."""
+        """Return the samples added so far."""
         fields: dict[str, Any] = {
             name: array[self._begin[name] :] for name, array in self._arrays.items()
         }
@@ -478,16 +513,16 @@ class _Window:
 
 
 def prune_exports(directory: Path, shards: Sequence[LocalFile]) -> None:
-    """Delete the exports in `directory` of all shards but these; another fit makes them anew."""
+    """Delete the cache files in `directory` that do not belong to `shards`."""
     kept = {export_path(directory, shard) for shard in shards}
     for path in directory.glob("*.rows.npz"):
         if path not in kept:
             path.unlink(missing_ok=True)
 
 
-def _fitting(data: Dataset, room: int, at_least: int) -> int:
-    """How many of the newest games have at most `room` full rows, but not fewer than one wants."""
+def _count_games_that_fit(data: Dataset, capacity: int, at_least: int) -> int:
+    """Count the newest games that fit in `capacity` full-search samples, with a lower limit."""
     before = np.concatenate([[0], np.cumsum(data.full)])
     full = np.diff(before[data.starts])
-    within = int((np.cumsum(full[::-1]) <= room).sum())
+    within = int((np.cumsum(full[::-1]) <= capacity).sum())
     return max(within, min(at_least, data.games))

@@ -1,8 +1,8 @@
-"""Replays the shards of a fit that have no export yet, on all cores that the fit was given.
+"""Build missing sample cache files in parallel, using all cores of a training job.
 
-One core replays some thousands of rows a second, and a machine with graphics cards may play more.
-Exports are made here and not where games are played: shards also come from other machines, and who
-trains nothing needs no rows.
+One core replays a few thousand samples per second, and GPU self-play can produce more than that.
+Self-play does not write the cache, because only training nodes need it and they also read remote
+shards.
 """
 
 import multiprocessing
@@ -19,7 +19,7 @@ from ringrift.engine.config import Config
 from ringrift.train.data.dataset import has_export, load_or_export
 from ringrift.wire.job import Weights as LocalFile
 
-_LOOK_S = 0.5
+_POLL_INTERVAL_S = 0.5
 
 
 def export_missing(
@@ -30,58 +30,57 @@ def export_missing(
     progress: Callable[[int, int], None],
     stop: Callable[[], bool],
 ) -> None:
-    """Make the exports that `directory` lacks, in so many processes; with one, or for one, nothing.
+    """Build the missing cache files in `directory` with up to `processes` processes.
 
-    What they leave out, because a shard is damaged or `stop()` said so, is for whoever reads the
-    rows next: `dataset.exported` makes an export, too, and raises what is wrong with a shard.
-    `progress(done, missing)` is called at least twice a second.
+    This is only an optimization, and does nothing with fewer than two processes or missing files.
+    `dataset.load_or_export` later handles any skipped shards and reports damaged ones.
+    `progress(done, missing)` is called at least twice per second.
     """
     missing = [shard for shard in shards if not has_export(directory, config, shard)]
     processes = min(processes, len(missing))
     if processes < 2:
         return
     done = RawArray("q", processes)
-    helpers = [
+    workers = [
         multiprocessing.Process(
-            target=_export,
-            args=(directory, config, missing[place::processes], done, place),
+            target=_export_shards,
+            args=(directory, config, missing[index::processes], done, index),
             daemon=True,
         )
-        for place in range(processes)
+        for index in range(processes)
     ]
-    for helper in helpers:
-        helper.start()
-    running: list[BaseProcess] = [*helpers]
+    for worker in workers:
+        worker.start()
+    running: list[BaseProcess] = [*workers]
     while running:
-        wait([helper.sentinel for helper in running], _LOOK_S)
-        running = [helper for helper in running if helper.is_alive()]
+        wait([worker.sentinel for worker in running], _POLL_INTERVAL_S)
+        running = [worker for worker in running if worker.is_alive()]
         progress(sum(done), len(missing))
         if stop():
-            for helper in running:
-                helper.terminate()
+            for worker in running:
+                worker.terminate()
 
 
-def _export(
+def _export_shards(
     directory: Path,
     config: Config,
     shards: Sequence[LocalFile],
     done: MutableSequence[int],
-    place: int,
+    index: int,
 ) -> None:
-    """Work through a share of the shards, and count those done in its place.
+    """Export `shards`, counting them in `done[index]`.
 
-    After SIGTERM, or without a parent, it ends the one that it has begun: a process that is killed
-    would leave half a file.
+    On SIGTERM or parent exit, finish the current shard first to avoid leaving a partial file.
     """
-    asked: list[int] = []
-    signal.signal(signal.SIGTERM, lambda number, _frame: asked.append(number))
+    signals: list[int] = []
+    signal.signal(signal.SIGTERM, lambda number, _frame: signals.append(number))
     parent = multiprocessing.parent_process()
     for shard in shards:
-        if asked or parent is None or not parent.is_alive():
+        if signals or parent is None or not parent.is_alive():
             return
-        # Who reads the rows next is told what is wrong.
+        # The error is raised again when the training window is loaded.
         with suppress(ValueError, OSError):
             load_or_export(
-                directory, config, shard, lambda sentence: print(sentence, file=sys.stderr)
+                directory, config, shard, lambda message: print(message, file=sys.stderr)
             )
-        done[place] += 1
+        done[index] += 1

@@ -1,6 +1,6 @@
-"""Plays a game choice by choice, live or from its record, back to every exact position.
+"""Apply choices to live games, and replay records to reconstruct their positions.
 
-What is chosen in parts is recorded as the move it becomes.
+A move that is chosen in several parts is recorded as a single move.
 """
 
 from collections.abc import Sequence
@@ -28,7 +28,7 @@ from ringrift.train.data.shards import GameRecord, RecordError
 
 
 class Referee:
-    """Applies moves to rows of one config and keeps the work space for it."""
+    """Move executor for one game configuration, with reusable scratch arrays."""
 
     def __init__(self, tables: Tables) -> None:
         self.tables = tables
@@ -36,9 +36,9 @@ class Referee:
         self._legal = np.zeros(tables.max_moves, dtype=np.int64)
 
     def apply_forced_moves(self, state: Row) -> tuple[Moves, list[int]]:
-        """Apply forced steps to `state`: (choices of the decision reached, the moves played).
+        """Apply forced moves in place and return (next choices, moves played).
 
-        There are at least two choices, or none when the game is over.
+        There are at least two choices, or none if the game is over.
         """
         steps: list[int] = []
         scratch, legal = self._scratch, 1
@@ -48,23 +48,23 @@ class Referee:
         return self._legal[:legal].copy(), steps
 
     def play(self, state: Row, choice: int) -> tuple[Moves, list[int]]:
-        """Take a choice, then settle: (choices of the next decision, all moves played)."""
+        """Apply a choice and any forced moves in place. Return (next choices, moves played)."""
         move = choose(self.tables, state, choice, self._scratch)
         legal, forced = self.apply_forced_moves(state)
         return legal, forced if move == INCOMPLETE else [move, *forced]
 
     def legal_moves(self, state: Row) -> Moves:
-        """Every legal move of a state of which no part of a move is chosen."""
+        """Return the legal moves. `state` must not contain a partly chosen move."""
         return self._legal[: legal_moves(self.tables, state, self._legal, self._scratch)].copy()
 
     def ranking(self, final: Row) -> tuple[int, ...]:
-        """The rank of each seat, from 1, at the end of a game."""
+        """Return each seat's 1-based rank in a finished game."""
         ranks = np.zeros(self.tables.players, dtype=np.int64)
         ranking(self.tables, final, ranks)
         return tuple(ranks.tolist())
 
     def format_moves(self, start: Row, moves: list[int]) -> tuple[tuple[str, ...], Row]:
-        """Canonical texts of `moves` played from `start`, and the position after them."""
+        """Return the notation of `moves` played from `start`, and the resulting position."""
         state = start.copy()
         texts: list[str] = []
         for move in moves:
@@ -74,14 +74,14 @@ class Referee:
 
 
 def winning_seat(state: Row) -> int:
-    """The 0-based seat that won; -1 while the game runs."""
+    """Return the winner's 0-based seat, or -1 if the game is not over."""
     return int(state[WINNER])
 
 
 def play_random_turns(
     referee: Referee, state: Row, turns: int, rng: Rng
 ) -> tuple[Moves, list[int]]:
-    """Play `turns` random turns on `state`: (choices of the decision reached, all moves)."""
+    """Play randomly through turn number `turns`, and return (next choices, moves played)."""
     legal, moves = referee.apply_forced_moves(state)
     while len(legal) > 0 and state[TURN] <= turns:
         legal, played = referee.play(state, int(legal[randbelow(rng, len(legal))]))
@@ -91,8 +91,12 @@ def play_random_turns(
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Decisions:
-    """The positions of a record's rows: `states` int16[rows, state_size]; per row the policy
-    indices int32[k] of its k choices in the engine's order. `final` is the position at the end.
+    """The positions at a game's recorded decisions.
+
+    Attributes:
+        states: int16[decisions, state_size], engine states.
+        actions: For each decision, the policy indices of its legal choices in engine order.
+        final: The final position.
     """
 
     states: NDArray[np.int16]
@@ -101,45 +105,52 @@ class Decisions:
 
 
 class Replayer:
-    """Replays records of one config; holds the work arrays that a replay needs."""
+    """Game record replayer for one configuration, with reusable scratch arrays."""
 
     def __init__(self, tables: Tables) -> None:
         self._tables = tables
         self._scratch = new_scratch(tables)
         self._legal = np.zeros(tables.max_moves, dtype=np.int64)
-        self._texts: dict[int, str] = {}
+        self._notation_cache: dict[int, str] = {}
 
     def decisions(self, game: GameRecord, *, swap: bool) -> Decisions:
-        """Play the record from the normal start.
+        """Replay a game from the initial position.
 
-        Raises RecordError when a move is not legal, the game is not over at its end or was won by
-        another seat, or a row does not stand at a decision.
+        Args:
+            game: The record to replay.
+            swap: Whether the pie rule was enabled, from `ShardHeader.swap`.
+
+        Returns:
+            The position at each recorded decision.
+
+        Raises:
+            RecordError: A move is illegal, or the outcome or decisions do not match the replay.
         """
         t = self._tables
         state = new_state(t, swap)
         states = np.zeros((len(game.rows), t.state_size), dtype=np.int16)
         actions: list[NDArray[np.int32]] = []
-        at = part = move = 0
+        step = part = move = 0
         while True:
             n, forced = settle(t, state, self._legal, self._scratch.log, self._scratch)
-            if forced > 0:  # they complete a move that was begun, if one was
-                at, part = at + forced, 0
-            if n == 0 or at >= len(game.moves):
+            if forced > 0:  # forced steps complete any partly chosen move
+                step, part = step + forced, 0
+            if n == 0 or step >= len(game.moves):
                 break
             if n > 1 and len(actions) < len(game.rows):
                 row = game.rows[len(actions)]
-                if (row.step, row.part) == (at, part):
+                if (row.step, row.part) == (step, part):
                     states[len(actions)] = state
                     actions.append(np.zeros(n, dtype=np.int32))
                     write_actions(t, state, self._legal, n, actions[-1])
             if state[PART] == 0:
-                move = self._find(game.number, game.moves[at], at, state)
+                move = self._parse_move(game.number, game.moves[step], step, state)
             if choose(t, state, next_choice_for_move(t, state, move), self._scratch) == INCOMPLETE:
                 part += 1
             else:
-                at, part = at + 1, 0
-        if n != 0 or at != len(game.moves) or int(state[WINNER]) != game.winner:
-            raise RecordError(f"game {game.number} does not end as recorded after {at} moves.")
+                step, part = step + 1, 0
+        if n != 0 or step != len(game.moves) or int(state[WINNER]) != game.winner:
+            raise RecordError(f"game {game.number} does not end as recorded after {step} moves.")
         if len(actions) != len(game.rows):
             row = game.rows[len(actions)]
             raise RecordError(
@@ -148,29 +159,30 @@ class Replayer:
         return Decisions(states, tuple(actions), state)
 
     def position(self, moves: Sequence[str]) -> tuple[Row, list[int]]:
-        """The position after `moves` from the normal start without the pie rule, and their codes.
+        """Play `moves` without the pie rule, and return the position and the encoded moves.
 
-        Raises RecordError when a move is not legal.
+        Raises:
+            RecordError: A move is illegal.
         """
         state = new_state(self._tables)
         codes: list[int] = []
-        for at, text in enumerate(moves):
-            codes.append(self._find(0, text, at, state))
+        for step, text in enumerate(moves):
+            codes.append(self._parse_move(0, text, step, state))
             choose(self._tables, state, codes[-1], self._scratch)
         return state, codes
 
-    def _find(self, game: int, text: str, at: int, state: Row) -> int:
+    def _parse_move(self, game: int, text: str, step: int, state: Row) -> int:
         n = legal_moves(self._tables, state, self._legal, self._scratch)
         codes: list[int] = self._legal[:n].tolist()
         for code in codes:
-            if self._text(state, code) == text:
+            if self._format_move(state, code) == text:
                 return code
-        raise RecordError(f"game {game} step {at}: {text!r} is not legal there.")
+        raise RecordError(f"game {game} step {step}: move {text!r} is not legal.")
 
-    def _text(self, state: Row, code: int) -> str:
-        text = self._texts.get(code)
+    def _format_move(self, state: Row, code: int) -> str:
+        text = self._notation_cache.get(code)
         if text is None:
             text = format_move(self._tables, state, code, self._scratch)
-            if move_kind(code) != REGION:  # whose text depends on the position besides the code
-                self._texts[code] = text
+            if move_kind(code) != REGION:  # region notation depends on the position
+                self._notation_cache[code] = text
         return text

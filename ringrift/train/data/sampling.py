@@ -1,7 +1,7 @@
-"""Which rows a fit trains on, how often and in which order: pure functions of dataset and seed.
+"""Deterministic weighting and sampling of training data.
 
-Thirteen strategies say how much a row counts beside the others, by facts about it. A strategy that
-needs a fact nobody gave is an error, never equal weights, which nobody would notice.
+A weighting strategy raises an error if it needs a feature that is unavailable. Falling back to
+uniform weights would go unnoticed.
 """
 
 from collections.abc import Callable
@@ -14,29 +14,31 @@ from numpy.typing import NDArray
 from ringrift.engine.state import CHAIN_CAPTURE, PHASE
 from ringrift.train.data.dataset import Dataset, DatasetError
 
-# Cheap searches teach the value only, and less often than a full row by this.
+# Relative sampling weight of cheap-search samples, which have no policy target.
 CHEAP_ROW_WEIGHT = 0.1
 
 
 def row_weights(data: Dataset, strategy: NDArray[np.float32]) -> NDArray[np.float64]:
-    """How often each row is drawn relative to a plain full one, [N]; 0 for held-out games.
+    """Return sampling weights relative to a full-search sample, with 0 for validation games.
 
-    `strategy` [N] multiplies, scaled to a mean of 1. Raises DatasetError without any full row to
-    learn from.
+    `strategy` contains per-sample multipliers, which are normalized to a mean of 1.
+
+    Raises:
+        DatasetError: The training set has no full-search samples.
     """
-    learned = ~data.held_out
-    full = data.full & learned
+    is_training = ~data.held_out
+    full = data.full & is_training
     if not full.any():
-        raise DatasetError("shards hold no full-search decision to learn from; play more games.")
+        raise DatasetError("The shards contain no full-search samples. Play more games.")
     weights = np.where(data.full, 1.0, CHEAP_ROW_WEIGHT)
-    return np.where(learned, weights * strategy / strategy[learned].mean(), 0.0)
+    return np.where(is_training, weights * strategy / strategy[is_training].mean(), 0.0)
 
 
 def draw_rows(weights: NDArray[np.float64], budget: int, *, seed: int) -> NDArray[np.int64]:
-    """`budget` rows in order: passes over all rows, each as often as its weight says in the mean.
+    """Draw `budget` sample indices in shuffled, weighted passes over the dataset.
 
-    A weight of 1.3 is drawn once in every pass and a second time in three of ten. Not all weights
-    may be 0.
+    A sample with weight 1.3 appears once per pass, and a second time with probability 0.3. At least
+    one weight must be positive.
     """
     rng, drawn = np.random.default_rng(seed), np.zeros(0, np.int64)
     while len(drawn) < budget:
@@ -48,25 +50,30 @@ def draw_rows(weights: NDArray[np.float64], budget: int, *, seed: int) -> NDArra
 
 Array = NDArray[np.float32]
 
-# By phase, in the order of `engine.state.PHASE_NAMES`.
+# Weight per phase, in the order of `engine.state.PHASE_NAMES`.
 _PHASES = np.array([0.8, 1.0, 1.2, 1.3, 1.5, 1.5, 1.5], dtype=np.float32)
-# By how much the source of a policy can be trusted: search, a bare policy, anything else.
+# Weight per policy source: search, a raw network policy, or anything else.
 SOURCES = {"high": 3.0, "medium": 1.5, "base": 1.0}
 _CHAIN_START, _CHAIN_REST = 2.0, 0.5
 
 
 class WeightingError(ValueError):
-    """A strategy that is unknown or lacks a fact: one sentence that names it."""
+    """A weighting strategy is unknown or needs an unavailable feature."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class SampleFeatures:
-    """What is known of N rows; None is unknown.
+    """Per-sample inputs to the weighting strategies. Unavailable features are None.
 
-    `progress`: turn of the game / turns it had, in [0, 1]. `phase`: as in `engine.state`. `source`:
-    a key of `SOURCES`. `chain_start`: the first segment of a capture chain (rows of later segments
-    have the phase of one). `quality`: of the game, in [0, 1]. `opponent_elo`: Elo of the strongest
-    other seat. `stored`: a weight computed before.
+    Attributes:
+        rows: Number of samples.
+        progress: Turn number divided by game length, in [0, 1].
+        phase: Turn phase, as defined in `engine.state`.
+        source: A key of `SOURCES`.
+        chain_start: Whether the sample starts a capture chain. `phase` identifies later segments.
+        quality: Game quality in [0, 1].
+        opponent_elo: Rating of the strongest opponent.
+        stored: Precomputed weights.
     """
 
     rows: int
@@ -80,60 +87,60 @@ class SampleFeatures:
 
 
 FeatureLookup = Callable[[str], NDArray[Any]]
-"""Looks a fact up by name; raises WeightingError where it is unknown."""
+"""Function that returns a feature by name, or raises WeightingError if it is unavailable."""
 
 
 def strategy_weights(strategy: str, facts: SampleFeatures) -> Array:
-    """[N] weights of a strategy by name; raises WeightingError naming what is missing."""
+    """Return the named strategy's per-sample weights, or raise WeightingError."""
     if strategy not in STRATEGIES:
         known = ", ".join(STRATEGIES)
-        raise WeightingError(f"weighting {strategy!r} is unknown; use one of {known}.")
+        raise WeightingError(f"Unknown weighting {strategy!r}: expected one of {known}.")
 
-    def fact(name: str) -> NDArray[Any]:
+    def feature(name: str) -> NDArray[Any]:
         found: NDArray[Any] | None = getattr(facts, name)
         if found is None:
             raise WeightingError(
-                f"weighting {strategy} needs {name} of every row, which is unknown here; choose "
-                "another weighting."
+                f"Weighting {strategy} needs {name}, which is not available for these samples. "
+                "Choose another weighting."
             )
         if len(found) != facts.rows:
-            raise WeightingError(f"{name} is given for {len(found)} rows of {facts.rows}.")
+            raise WeightingError(f"Feature {name} has {len(found)} values, expected {facts.rows}.")
         return found
 
     weights = np.ones(facts.rows, dtype=np.float32)
     for factor in STRATEGIES[strategy]:
-        weights = weights * _FACTORS[factor](fact).astype(np.float32)
+        weights = weights * _FACTORS[factor](feature).astype(np.float32)
     return weights
 
 
-def _trusted(names: NDArray[Any]) -> NDArray[Any]:
+def _source_weights(names: NDArray[Any]) -> NDArray[Any]:
     weights = np.zeros(len(names))
     for name, weight in SOURCES.items():
         weights[names == name] = weight
     if not weights.all():
-        odd = str(names[weights == 0][0])
-        raise WeightingError(f"source {odd!r} is none of {', '.join(SOURCES)}.")
+        unknown = str(names[weights == 0][0])
+        raise WeightingError(f"Unknown source {unknown!r}: expected one of {', '.join(SOURCES)}.")
     return weights
 
 
-def _chained(start: NDArray[Any], phase: NDArray[Any]) -> NDArray[Any]:
+def _chain_weights(start: NDArray[Any], phase: NDArray[Any]) -> NDArray[Any]:
     rest = (phase == CHAIN_CAPTURE) & ~start
     return np.where(start, _CHAIN_START, np.where(rest, _CHAIN_REST, 1.0))
 
 
-def _strength(elo: NDArray[Any]) -> NDArray[Any]:
+def _normalize_elo(elo: NDArray[Any]) -> NDArray[Any]:
     return np.clip((elo - 400) / 1600, 0, 1)
 
 
 _FACTORS: dict[str, Callable[[FeatureLookup], NDArray[Any]]] = {
-    "late": lambda fact: 0.5 + 0.5 * fact("progress"),
-    "phase": lambda fact: _PHASES[fact("phase")],
-    "source": lambda fact: _trusted(fact("source")),
-    "chain": lambda fact: _chained(fact("chain_start"), fact("phase")),
-    "quality": lambda fact: 0.5 + 1.5 * fact("quality"),
-    "opponent": lambda fact: 0.5 + 1.5 * _strength(fact("opponent_elo")),
-    "quality of opponent": lambda fact: 0.7 + 0.6 * _strength(fact("opponent_elo")),
-    "stored": lambda fact: fact("stored"),
+    "late": lambda feature: 0.5 + 0.5 * feature("progress"),
+    "phase": lambda feature: _PHASES[feature("phase")],
+    "source": lambda feature: _source_weights(feature("source")),
+    "chain": lambda feature: _chain_weights(feature("chain_start"), feature("phase")),
+    "quality": lambda feature: 0.5 + 1.5 * feature("quality"),
+    "opponent": lambda feature: 0.5 + 1.5 * _normalize_elo(feature("opponent_elo")),
+    "quality of opponent": lambda feature: 0.7 + 0.6 * _normalize_elo(feature("opponent_elo")),
+    "stored": lambda feature: feature("stored"),
 }
 
 STRATEGIES: dict[str, tuple[str, ...]] = {
@@ -154,12 +161,12 @@ STRATEGIES: dict[str, tuple[str, ...]] = {
 
 
 def extract_features(data: Dataset) -> SampleFeatures:
-    """The facts that a dataset knows of its rows; quality, Elo and stored weights are not there."""
+    """Extract weighting features. Datasets lack `quality`, `opponent_elo` and `stored`."""
     rows = np.arange(data.rows)
     phase = data.states[:, PHASE].astype(np.int64)
     game = data.game
     chained = np.append(phase[1:] == CHAIN_CAPTURE, False) & (np.append(game[1:], -1) == game)
-    # Weights and the untrained network played with search; other names are baselines'.
+    # Models (a hash or "untrained") play with search. Any other source is a baseline.
     searched = [len(name) == 64 or name == b"untrained" for name in data.source.tolist()]
     return SampleFeatures(
         rows=data.rows,

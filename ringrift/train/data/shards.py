@@ -1,8 +1,8 @@
-"""Shards: files of finished games with everything that training and replay need.
+"""Read and write shards: files of finished games and their search results.
 
-Inside the seal (`artifacts`) is a header followed by one value a game. Moves are canonical texts,
-so that any engine can replay them to the exact positions; seats are absolute. A later version adds
-a decoder and never changes an old one, so that games stay readable.
+A shard is a sealed file (see `base.artifacts`) containing a header and a list of games. Moves use
+canonical notation, so any engine can replay them. Seats are absolute. To keep old shards readable,
+a new format version must add a decoder instead of changing an existing one.
 """
 
 import math
@@ -30,15 +30,22 @@ from ringrift.wire.job import ShardQuality
 
 @dataclass(frozen=True, slots=True, eq=False)
 class DecisionRow:
-    """One decision (>= 2 legal choices) that search made.
+    """The search result for one decision with k >= 2 legal choices.
 
-    `step` indexes the record's moves: the chosen one, or that of which a part was chosen; `part`
-    counts the choices of that step from 0, so it is 0 where a move is chosen whole. Per choice in
-    the engine's order: its policy index `actions` int32[k], the improved policy `policy` float16[k]
-    (sum 1) and `visits` int32[k]; cheap decisions may leave these three empty. `root_value` and
-    `raw_value` float32[players] are the utility in [0, 1] of each absolute seat after search and by
-    the bare network. `model` says which of the game's models searched. `surprise` is
-    KL(policy || the network's prior) in nats, NaN where nobody noted it.
+    `actions`, `policy` and `visits` are in engine order and may be empty for a cheap search.
+
+    Attributes:
+        step: Index of the chosen move in `GameRecord.moves`.
+        full: Whether the decision used a full search.
+        actions: int32[k], policy indices of the choices.
+        policy: float16[k], the improved policy, which sums to 1.
+        visits: int32[k], visit counts.
+        root_value: float32[players], each absolute seat's utility in [0, 1] after search.
+        raw_value: float32[players], the model's utilities before search.
+        simulations: Number of search simulations.
+        part: 0-based index of this choice within a move that is chosen in parts.
+        model: Index into `GameRecord.models`.
+        surprise: KL(policy || prior) in nats, or NaN if it was not recorded.
     """
 
     step: int
@@ -55,7 +62,7 @@ class DecisionRow:
 
 
 class PackedRows(msgspec.Struct, frozen=True, array_like=True):
-    """Rows by columns: the numbers of all rows one after the other, `choices` of them per row."""
+    """Decisions in columnar form. `choices` holds the length of each decision's policy."""
 
     steps: bytes
     parts: bytes
@@ -89,7 +96,7 @@ def pack_rows(rows: Sequence[DecisionRow]) -> PackedRows:
 
 
 def unpack_rows(packed: PackedRows, players: int) -> tuple[DecisionRow, ...]:
-    """The rows of `packed`; raises ValueError when the columns do not fit each other."""
+    """Decode columnar decisions. Raise ValueError if the columns are inconsistent."""
     columns = (packed.steps, packed.parts, packed.models, packed.simulations, packed.choices)
     steps, parts, models, simulations, choices = (np.frombuffer(c, "<i4") for c in columns)
     full, surprises = np.frombuffer(packed.full, "u1"), np.frombuffer(packed.surprises, "<f4")
@@ -103,7 +110,7 @@ def unpack_rows(packed: PackedRows, players: int) -> tuple[DecisionRow, ...]:
     if np.any(choices < 0) or not (
         len(actions) == len(policy) == len(visits) == int(choices.sum(dtype=np.int64))
     ):
-        raise ValueError("has choices that do not add up.")
+        raise ValueError("has choice counts that do not match its policy data.")
     ends: list[int] = np.cumsum(choices).tolist()
     starts = [0, *ends]
     return tuple(
@@ -128,45 +135,52 @@ P = TypeVar("P", bound=msgspec.Struct)
 
 
 def pack_as(kind: type[P], game: object) -> P:
-    """The struct of that kind, whose fields `game` has too, with its rows by columns."""
+    """Copy the fields of `game` into a `kind` struct, with the decisions in columnar form."""
     fields = {name: getattr(game, name) for name in kind.__struct_fields__}
     return kind(**fields | {"rows": pack_rows(fields["rows"])})
 
 
 def check_rows(rows: Sequence[DecisionRow], *, steps: int, players: int, models: int) -> None:
-    """Raise ValueError unless `rows` are those of a game of so many steps, seats and models."""
+    """Raise ValueError if decisions are inconsistent with the move, player or model count."""
     last = (-1, 0)
     for row in rows:
         if not last < (row.step, row.part) or not 0 <= row.step < steps or row.part < 0:
-            raise ValueError(f"has a decision at step {row.step}, part {row.part}, out of order.")
+            raise ValueError(f"has a decision out of order at step {row.step}, part {row.part}.")
         last = (row.step, row.part)
         if not len(row.actions) == len(row.policy) == len(row.visits):
-            raise ValueError(f"step {row.step}: choices of unequal number.")
+            raise ValueError(f"step {row.step}: actions, policy and visits differ in length.")
         if not len(row.root_value) == len(row.raw_value) == players:
-            raise ValueError(f"step {row.step}: values for the wrong seats.")
+            raise ValueError(f"step {row.step}: expected values for {players} seats.")
         if row.full and not len(row.actions):
-            raise ValueError(f"step {row.step}: a full search without policy.")
+            raise ValueError(f"step {row.step}: the full search has no policy.")
         if not 0 <= row.model < models:
-            raise ValueError(f"step {row.step}: model {row.model} of {models}.")
+            raise ValueError(
+                f"step {row.step}: invalid model index {row.model} for {models} models."
+            )
 
 
 VERSION: Final = 2
-_READABLE: Final = (VERSION,)
+_SUPPORTED_VERSIONS: Final = (VERSION,)
 
 
 class RecordError(ValueError):
-    """A shard that cannot be read or written: one sentence that names it."""
+    """A shard cannot be read, written or replayed."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class GameRecord:
-    """A finished game: all moves incl. forced ones, outcome, decisions.
+    """A finished game.
 
-    `number` counts the games of its run in the order in which they finished, `opened` those of the
-    run that opened it (an earlier one, if the game was carried over) in the order of their start.
-    `winner` is the 0-based seat, `ranking[seat]` its rank from 1. `models` chose its moves, in
-    order of first use: sha256 of weights, "untrained", or a baseline's name; a baseline has no
-    rows. The first `opening_turns` turns were random; None when that is not known.
+    Attributes:
+        number: Index within its run, in order of completion.
+        moves: All moves in canonical notation, including forced moves.
+        winner: The winner's 0-based seat.
+        ranking: Each seat's 1-based rank.
+        rows: The recorded decisions. Moves by a baseline opponent have none.
+        opened: Index in order of starting, within the run that started the game. That is an earlier
+            run if the game was carried over.
+        models: Players in order of first use: a model hash, "untrained" or a baseline name.
+        opening_turns: Number of initial random turns, or None if unknown.
     """
 
     number: int
@@ -180,11 +194,20 @@ class GameRecord:
 
 
 class ShardHeader(msgspec.Struct, frozen=True, kw_only=True):
-    """What all games of a shard have in common.
+    """Metadata shared by all games in a shard.
 
-    They are games (`run_id`, `first_game` … `first_game + games - 1`) of `config`; `source` is the
-    sha256 of the weights of the run that finished them, or "untrained". The rest is the search
-    budget of that run. `swap` says whether the pie rule was on.
+    Attributes:
+        config: Name of the game configuration.
+        run_id: ID of the self-play run that finished the games.
+        first_game: Number of the first game. Games are numbered consecutively.
+        games: Number of games.
+        source: SHA-256 of the run's model, or "untrained".
+        full_simulations: Simulations per full search.
+        full_considered: Root moves considered in a full search.
+        cheap_simulations: Simulations per cheap search.
+        cheap_considered: Root moves considered in a cheap search.
+        full_fraction: Probability that a decision uses a full search.
+        swap: Whether the pie rule was enabled.
     """
 
     config: str
@@ -202,7 +225,7 @@ class ShardHeader(msgspec.Struct, frozen=True, kw_only=True):
 
 @dataclass(frozen=True, slots=True)
 class ShardFile:
-    """A written shard and what it holds."""
+    """The path, hash, size and content counts of a written shard."""
 
     path: Path
     sha256: str
@@ -230,34 +253,34 @@ class _Body(msgspec.Struct, frozen=True, array_like=True):
     quality: ShardQuality | None = None
 
 
-class _Measured(msgspec.Struct, frozen=True, array_like=True):
+class _QualityOnlyBody(msgspec.Struct, frozen=True, array_like=True):
     header: msgspec.Raw
     games: msgspec.Raw
     quality: ShardQuality | None = None
 
 
 def measure_quality(games: Sequence[GameRecord]) -> ShardQuality:
-    """Measure what finished games are worth to those who learn from them."""
+    """Measure the mean simulations, policy entropy and number of repeated decisions."""
     searched = (row for game in games for row in game.rows if row.full and row.simulations)
     full = [row for row in searched if len(row.policy) > 1]
     if not full:
-        return ShardQuality(None, None, _repeated(games))
+        return ShardQuality(None, None, _count_repeated_decisions(games))
     choices = np.array([len(row.policy) for row in full])
     starts = np.cumsum(choices) - choices
     policy = np.concatenate([row.policy for row in full]).astype(np.float64)
     sums = np.maximum(np.add.reduceat(policy, starts), 1e-9)
     spread = np.add.reduceat(policy * np.log(np.maximum(policy, 1e-9)), starts)
-    # -sum of p log p with p = policy / sum, which half precision leaves a little beside 1.
+    # Entropy of policy / sums: float16 policies do not sum to exactly 1.
     entropy = (np.log(sums) - spread / sums) / np.log(choices)
     return ShardQuality(
         simulations=round(float(np.mean([row.simulations for row in full])), 2),
         entropy=round(float(np.clip(entropy, 0, 1).mean()), 4),
-        repeated=_repeated(games),
+        repeated=_count_repeated_decisions(games),
     )
 
 
-def _repeated(games: Sequence[GameRecord]) -> int:
-    # In this order, what a game shares with any before it, it shares with the last one.
+def _count_repeated_decisions(games: Sequence[GameRecord]) -> int:
+    # After sorting, a game's longest prefix shared with an earlier game is with its predecessor.
     count, last = 0, tuple[str, ...]()
     for game in sorted(games, key=lambda game: game.moves):
         pairs = zip(game.moves, last, strict=False)
@@ -265,17 +288,25 @@ def _repeated(games: Sequence[GameRecord]) -> int:
             (at for at, (a, b) in enumerate(pairs) if a != b), min(len(game.moves), len(last))
         )
         if last:
-            # Of a move that is chosen in parts, the first part stands where the move does.
+            # The first part of the first differing move still starts from a shared position.
             count += sum((row.step, row.part) <= (shared, 0) for row in game.rows)
         last = game.moves
     return count
 
 
 def write_shard(directory: Path, header: ShardHeader, games: Sequence[GameRecord]) -> ShardFile:
-    """Write finished games as `<sha256>.shard`; equal games give equal bytes.
+    """Atomically write games to `<sha256>.shard`. The output is deterministic.
 
-    Raises RecordError if the games are not the ones the header names or not well formed, and when
-    the disk does not take them; then no part of the shard is left.
+    Args:
+        directory: Output directory, created if necessary.
+        header: Metadata for the games.
+        games: The games, numbered consecutively from `header.first_game`.
+
+    Returns:
+        A description of the written file.
+
+    Raises:
+        RecordError: The games are malformed or do not match the header, or the write failed.
     """
     _check_games(header, games)
     body = _Body(
@@ -286,8 +317,8 @@ def write_shard(directory: Path, header: ShardHeader, games: Sequence[GameRecord
         file = write_artifact(directory, "shard", lambda out: out.write(content))
     except OSError as error:
         raise RecordError(
-            f"a shard cannot be written to {directory} ({error.strerror}); "
-            "make room there, or choose another directory."
+            f"Cannot write a shard to {directory} ({error.strerror}). Free up space or choose "
+            "another directory."
         ) from error
     return ShardFile(
         file.path,
@@ -301,59 +332,73 @@ def write_shard(directory: Path, header: ShardHeader, games: Sequence[GameRecord
 
 
 def read_shard(path: Path, sha256: str | None = None) -> tuple[ShardHeader, list[GameRecord]]:
-    """Header and games of a shard, which must hash to `sha256` where that is given.
+    """Read and validate a shard, decompressing at most 1 GiB.
 
-    Raises RecordError, one sentence, on any damage; memory is bounded by 1 GiB of unpacked body.
+    This checks the file's structure. Use `Replayer` to check that the moves are legal.
+
+    Args:
+        path: The shard file.
+        sha256: Expected hash of the file, if known.
+
+    Returns:
+        The header and the games, ordered by game number.
+
+    Raises:
+        RecordError: The file is unreadable, damaged or has an unsupported format version.
     """
     try:
-        _, packed = unseal("shard", read_artifact(path, sha256), _READABLE)
+        _, packed = unseal("shard", read_artifact(path, sha256), _SUPPORTED_VERSIONS)
     except ArtifactError as error:
         raise RecordError(str(error)) from error
     except SealError as error:
         raise RecordError(f"shard {path} {error}") from error
     try:
         body = msgpack_decoder(_Body).decode(packed)
-        header, games = body.header, [_unpack(game) for game in body.games]
+        header, games = body.header, [_unpack_game(game) for game in body.games]
         _check_games(header, games)
     except ValueError as error:
-        raise RecordError(f"shard {path} cannot be used: {error}") from error
+        raise RecordError(f"shard {path} is invalid: {error}") from error
     return header, games
 
 
 def read_quality(path: Path) -> ShardQuality | None:
-    """What was measured of a shard's games when they were packed; the games are left packed.
+    """Return a shard's stored quality metrics without decoding its games.
 
-    None of older shards, and of a file that is none: whoever reads the games will say so.
+    Return None if the shard predates these metrics or is invalid; `read_shard` reports the error.
     """
     try:
-        _, packed = unseal("shard", read_artifact(path), _READABLE)
-        return msgpack_decoder(_Measured).decode(packed).quality
+        _, packed = unseal("shard", read_artifact(path), _SUPPORTED_VERSIONS)
+        return msgpack_decoder(_QualityOnlyBody).decode(packed).quality
     except ValueError:
         return None
 
 
 def _check_games(header: ShardHeader, games: Sequence[GameRecord]) -> None:
     if not games or len(games) != header.games:
-        raise RecordError(f"it holds {len(games)} games, its header says {header.games}.")
+        raise RecordError(f"found {len(games)} games, but the header declares {header.games}.")
     for offset, game in enumerate(games):
         if game.number != header.first_game + offset:
-            raise RecordError(f"it has game {game.number} instead of {header.first_game + offset}.")
-        _check(game)
+            raise RecordError(
+                f"expected game {header.first_game + offset}, got game {game.number}."
+            )
+        _check_game(game)
 
 
-def _check(game: GameRecord) -> None:
+def _check_game(game: GameRecord) -> None:
     players = len(game.ranking)
     if not 0 <= game.winner < players:
-        raise RecordError(f"game {game.number} has winner {game.winner} of {players} seats.")
+        raise RecordError(
+            f"game {game.number} has invalid winner {game.winner} for {players} seats."
+        )
     if game.opened < 0 or (game.opening_turns or 0) < 0:
-        raise RecordError(f"game {game.number} has a start number or opening below 0.")
+        raise RecordError(f"game {game.number} has a negative start index or opening length.")
     try:
         check_rows(game.rows, steps=len(game.moves), players=players, models=len(game.models))
     except ValueError as error:
         raise RecordError(f"game {game.number} {error}") from error
 
 
-def _unpack(packed: _PackedGame) -> GameRecord:
+def _unpack_game(packed: _PackedGame) -> GameRecord:
     try:
         rows = unpack_rows(packed.rows, len(packed.ranking))
     except ValueError as error:

@@ -1,28 +1,28 @@
-"""Feedback: from measured signals to what is played, weighted and trained next.
+"""Pure formulas that adjust self-play and training in response to measurements.
 
-`quality` judges data; `curriculum` answers progress and trouble with weights, exploration and a
-training plan measured in rows; `regression` says whether a model got worse and what follows;
-`shares` divides selfplay among the configs and gives each item its search budget.
+`quality` scores training data, `curriculum` sets weights and training intensity, `regression`
+decides on rollbacks, and `shares` divides self-play among game configurations.
 
-Every function is pure: no clock, disk, randomness, torch or numba; times and ages are handed in.
-Four rules hold throughout: an unknown measurement is None and makes unknown what hangs on it, never
-a default; products are clamped, with the clamp stated; velocity is Elo per hour everywhere; what
-grows stale falls towards 0, not to a floor that some gate lets through.
+All modules follow four rules:
+    - A missing measurement is None and propagates to results instead of becoming a default.
+    - Products are clamped to a documented range.
+    - Velocity is measured in Elo per hour.
+    - Stale scores decay to 0, so they cannot keep a gate open.
 """
 
 import math
 
 
 class FeedbackError(ValueError):
-    """A measurement that cannot be: one sentence that names it and its range."""
+    """A measurement is out of range."""
 
 
 def require_in_range(name: str, value: float | None, low: float, high: float = math.inf) -> None:
-    """Refuse a known `value` outside low..high, and NaN."""
+    """Raise FeedbackError if `value` is NaN or outside [low, high]. None is allowed."""
     if value is not None and not low <= value <= high:
-        raise FeedbackError(f"{name} is {value}; it must be from {low:g} to {high:g}.")
+        raise FeedbackError(f"{name} must be between {low:g} and {high:g}, got {value}.")
 
 
 def clamp(value: float, low: float, high: float) -> float:
-    """The number nearest to `value` in low..high."""
+    """Limit `value` to [low, high]."""
     return min(high, max(low, value))

@@ -1,12 +1,11 @@
-"""What measured trouble and progress change: curriculum weights, exploration, training intensity.
+"""Curriculum weights, exploration boosts and training intensity.
 
-How much a config counts in selfplay is a multiplier around 1, within .3 and 3. How much more
-selfplay explores when learning is in trouble is a factor from 1 to 2: anomalies and a stall are
-often the same trouble, so the larger boost counts, not their product.
+A curriculum weight (0.3 to 3) scales a game configuration's share of self-play. An exploration
+boost (1 to 2) responds to loss anomalies or stalled training. These often have the same cause, so
+the larger boost applies instead of their product.
 
-How hard to train is measured in rows, never in epochs: `reuse` is rows drawn (before augmentation)
-a new full-search row, at most 4. The intensities "intensive" and "high" are asked for, never
-concluded.
+Training intensity is expressed as `reuse`: samples drawn per new full-search sample, before
+augmentation, up to 4. The "intensive" and "high" levels are never selected automatically.
 """
 
 from dataclasses import dataclass
@@ -18,12 +17,12 @@ from ringrift.train.feedback.quality import Gate
 
 MIN_WEIGHT = 0.3
 MAX_WEIGHT = 3.0
-_ESCALATES_AFTER = 3
+_ALERT_FAILURES = 3
 
 
 @dataclass(frozen=True, slots=True)
 class CurriculumState:
-    """A config's weight before failures are counted, and its failed promotions in a row."""
+    """A game configuration's base weight and number of consecutive rejected candidates."""
 
     weight: float = 1.0
     failures: int = 0
@@ -34,17 +33,23 @@ class CurriculumState:
 
     @property
     def multiplier(self) -> float:
-        """What selfplay shares are multiplied by, .3 to 3."""
+        """The multiplier for the self-play share, from 0.3 to 3."""
         return clamp(self.weight * min(2.5, 1 + 0.2 * self.failures), MIN_WEIGHT, MAX_WEIGHT)
 
     @property
     def needs_attention(self) -> bool:
-        """Whether failing has lasted so long that somebody should look."""
-        return self.failures >= _ESCALATES_AFTER
+        """Whether enough candidates were rejected to alert an operator.
+
+        Deprecated: unused, and kept only for compatibility.
+        """
+        return self.failures >= _ALERT_FAILURES
 
 
 def after_regression(standing: CurriculumState, elo_drop: float) -> CurriculumState:
-    """`elo_drop` is positive and shown to be one (`regression.severity`)."""
+    """Return the state after a statistically significant drop of `elo_drop` >= 0.
+
+    Deprecated: unused, and kept only for compatibility.
+    """
     require_in_range("elo_drop", elo_drop, 0)
     factor = 0.70 - 0.30 * min(elo_drop, 150) / 150
     return CurriculumState(
@@ -53,26 +58,29 @@ def after_regression(standing: CurriculumState, elo_drop: float) -> CurriculumSt
 
 
 def after_promotion(standing: CurriculumState) -> CurriculumState:
-    """A candidate of the config became champion."""
+    """Return the state after a candidate is promoted."""
     return CurriculumState(clamp(standing.weight + 0.1, MIN_WEIGHT, MAX_WEIGHT), 0)
 
 
 def after_failure(standing: CurriculumState) -> CurriculumState:
-    """A candidate was rejected; "undecided" is no failure."""
+    """Return the state after a candidate is rejected. Undecided candidates do not count."""
     return CurriculumState(standing.weight, standing.failures + 1)
 
 
 def is_mastered(wins: int, games: int) -> bool | None:
-    """Whether an opponent teaches no more; None until 20 games tell."""
+    """Return whether the win rate is at least 85%, or None with fewer than 20 games.
+
+    Deprecated: unused, and kept only for compatibility.
+    """
     if not 0 <= wins <= games:
-        raise FeedbackError(f"wins is {wins}; it must be from 0 to the {games} games.")
+        raise FeedbackError(f"wins must be between 0 and {games}, got {wins}.")
     return wins / games >= 0.85 if games >= 20 else None
 
 
 def transfer_share(source: Config, target: Config, elo_lead: float | None) -> float | None:
-    """The share of `source`'s progress that is worth trying on `target`.
+    """Return the fraction of progress on `source` that is expected to transfer to `target`.
 
-    `elo_lead` is Elo(source) - Elo(target); None is returned when it decides and is unknown.
+    `elo_lead` is Elo(source) - Elo(target). Return None if it is needed but unknown.
     """
     if source == target:
         return 0.0
@@ -88,30 +96,36 @@ def transfer_share(source: Config, target: Config, elo_lead: float | None) -> fl
 
 
 def after_propagation(standing: CurriculumState, share: float) -> CurriculumState:
-    """Another config made progress, of which `share` (`propagation`) concerns this one."""
+    """Return the state after a related configuration improves; see `transfer_share`."""
     require_in_range("share", share, 0, 1)
     return CurriculumState(
         clamp(standing.weight * (1 + 0.2 * share), MIN_WEIGHT, MAX_WEIGHT), standing.failures
     )
 
 
-_MOST = 2.0
-_MOST_BY_STALL = 1.5
+_MAX_BOOST = 2.0
+_MAX_STALL_BOOST = 1.5
 
 
 def required_exploration_boost(anomalies: int, stalled_fits: int) -> float:
-    """The boost that `anomalies` in a row and `stalled_fits` in a row ask for."""
+    """Return the boost for the given numbers of consecutive anomalies and stalled jobs.
+
+    Deprecated: unused, and kept only for compatibility.
+    """
     require_in_range("anomalies", anomalies, 0)
     require_in_range("stalled_fits", stalled_fits, 0)
-    # Twenty-five stalled fits are beyond the limit; the power of more could overflow.
-    stall = min(_MOST_BY_STALL, 1.1 ** (min(stalled_fits, 25) / 5))
-    return max(stall, min(_MOST, 1 + 0.15 * anomalies))
+    # The boost is already at its maximum after 25 jobs, and a larger exponent could overflow.
+    stall = min(_MAX_STALL_BOOST, 1.1 ** (min(stalled_fits, 25) / 5))
+    return max(stall, min(_MAX_BOOST, 1 + 0.15 * anomalies))
 
 
 def next_boost(boost: float, asked: float, velocity: float | None) -> float:
-    """The boost after a fit: it decays with `velocity` (None: holds), not below what is `asked`."""
-    require_in_range("boost", boost, 1, _MOST)
-    require_in_range("asked", asked, 1, _MOST)
+    """Adjust the boost by `velocity`, if known, keeping it at or above `asked`.
+
+    Deprecated: unused, and kept only for compatibility.
+    """
+    require_in_range("boost", boost, 1, _MAX_BOOST)
+    require_in_range("asked", asked, 1, _MAX_BOOST)
     factor = 1.0
     if velocity is not None and velocity > 2:
         factor = 0.98
@@ -119,7 +133,7 @@ def next_boost(boost: float, asked: float, velocity: float | None) -> float:
         factor = 0.90
     elif velocity is not None and velocity < 0:
         factor = 1.05
-    return clamp(boost * factor, asked, _MOST)
+    return clamp(boost * factor, asked, _MAX_BOOST)
 
 
 Intensity = Literal["intensive", "hot_path", "high", "accelerated", "normal", "reduced", "paused"]
@@ -139,7 +153,7 @@ _PLANS: dict[Intensity, tuple[float, int, float]] = {
 
 @dataclass(frozen=True, slots=True)
 class TrainingPlan:
-    """Rows drawn a new row, the factor of the configured learning rate, rows a step."""
+    """Sample reuse, learning rate multiplier and batch size for a training job."""
 
     reuse: float
     rate: float
@@ -147,7 +161,7 @@ class TrainingPlan:
 
 
 def select_intensity(score: float | None, gate: Gate) -> Intensity | None:
-    """What data of quality `score` behind `gate` earn; None while the quality is unknown."""
+    """Choose the training intensity for a data quality score, or None if it is unknown."""
     require_in_range("score", score, 0, 1)
     if score is None or gate == "unknown":
         return None
@@ -167,9 +181,9 @@ def training_plan(
     velocity: float | None = None,
     trend: Trend | None = None,
 ) -> TrainingPlan:
-    """The plan for `intensity` where "normal" draws `base_reuse` rows a new row.
+    """Return the plan for `intensity`, where `base_reuse` is the reuse at "normal".
 
-    `velocity` is in Elo/h; unknown (None), like an unknown trend, it amplifies nothing.
+    `velocity` (Elo per hour) and `trend` adjust the plan only if they are known.
     """
     require_in_range("base_reuse", base_reuse, 0, MAX_REUSE)
     factor, batch, rate = _PLANS[intensity]

@@ -1,7 +1,8 @@
-"""How good the newest training data of a config is, from measurements alone.
+"""Score the quality of a game configuration's recent training data.
 
-The score is confidence x labels x intact x fresh, each in [0, 1]. Age leads to 0, so that no gate
-lets old data pass for ever; few games lower the score once.
+The score is the product of confidence, label quality, integrity and freshness, each in [0, 1].
+Freshness decays to 0, so old data eventually fails every gate. A low game count affects only the
+confidence.
 """
 
 import math
@@ -12,20 +13,26 @@ from ringrift.engine.config import Config
 from ringrift.train.feedback import clamp, require_in_range
 
 _HALF_LIFE_H = 4.0
-_GAMES_TO_HALF = 100
+_HALF_CONFIDENCE_GAMES = 100
 _GATE = 0.50
 _RELAXED_GATE = 0.40
-_GATE_OF_PLAYERS = {3: 0.05, 4: 0.15}
-_GATE_OF_BOARD = {"square8": 0.02, "square19": 0.05, "hexagonal": 0.08}
+_MARGIN_BY_PLAYERS = {3: 0.05, 4: 0.15}
+_MARGIN_BY_BOARD = {"square8": 0.02, "square19": 0.05, "hexagonal": 0.08}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DataMetrics:
-    """What was measured of a config's newest data; None where nobody measured.
+    """Measurements of recent training data. Missing measurements are None.
 
-    `budgets` are (simulations, rows) of full-search rows, `generator_gap` is in Elo, `age_h` in
-    hours since the newest game; `target_entropy` (of log choices) and the rest are shares of 1.
-    Games whose replay no second engine or reader checked (parity) count half.
+    Attributes:
+        games: Number of games.
+        budgets: (simulations, sample count) pairs for the full-search samples.
+        generator_gap: Relative Elo of the self-play model. Negative values lower the score.
+        target_entropy: Policy entropy divided by log(choices).
+        truncated: Fraction of truncated games.
+        duplicates: Fraction of duplicate data.
+        parity_checked: Fraction of games verified by an independent replay. Others count half.
+        age_h: Hours since the newest game.
     """
 
     games: int | None
@@ -44,13 +51,13 @@ class DataMetrics:
         for name in ("target_entropy", "truncated", "duplicates", "parity_checked"):
             require_in_range(name, getattr(self, name), 0, 1)
         for simulations, rows in self.budgets or ():
-            require_in_range("simulations of budgets", simulations, 0)
-            require_in_range("rows of budgets", rows, 0)
+            require_in_range("budget simulations", simulations, 0)
+            require_in_range("budget samples", rows, 0)
 
 
 @dataclass(frozen=True, slots=True)
 class Quality:
-    """The score in [0, 1], or None with the names of the measurements that are missing."""
+    """A score in [0, 1], or None and the names of the missing measurements."""
 
     score: float | None
     missing: tuple[str, ...]
@@ -60,9 +67,9 @@ Gate = Literal["open", "relaxed", "closed", "unknown"]
 
 
 def data_quality(measures: DataMetrics, wanted_simulations: int) -> Quality:
-    """Judge data whose full searches were meant to have `wanted_simulations`.
+    """Score data against a target of `wanted_simulations` per full search.
 
-    Budgets without a single row count as missing.
+    Budgets that contain no samples count as missing.
     """
     require_in_range("wanted_simulations", wanted_simulations, 1)
     m = measures
@@ -75,30 +82,35 @@ def data_quality(measures: DataMetrics, wanted_simulations: int) -> Quality:
     assert m.budgets is not None and m.generator_gap is not None and m.target_entropy is not None
     assert m.truncated is not None and m.duplicates is not None and m.parity_checked is not None
     assert m.age_h is not None and m.games is not None
-    whole = math.log2(1 + wanted_simulations)
-    budget = sum(n * min(1.0, math.log2(1 + sims) / whole) for sims, n in m.budgets) / rows
-    # Beyond ten thousand Elo the power overflows and nothing changes any more.
+    log_target = math.log2(1 + wanted_simulations)
+    budget = sum(n * min(1.0, math.log2(1 + sims) / log_target) for sims, n in m.budgets) / rows
+    # Clamp to avoid overflow. The result saturates long before 10,000 Elo.
     generator = min(1.0, 2 / (1 + 10 ** (-clamp(m.generator_gap, -1e4, 1e4) / 400)))
-    # At 0 soft targets were lost, at 1 they say nothing.
+    # Penalize both one-hot targets (entropy 0) and uniform targets (entropy 1).
     entropy = clamp(min(m.target_entropy / 0.05, (1 - m.target_entropy) / 0.30), 0, 1)
     labels = 0.40 * budget + 0.35 * generator + 0.25 * entropy
     intact = (1 - m.truncated) * (1 - m.duplicates) * (0.5 + 0.5 * m.parity_checked)
-    confidence = 1 - 2 ** (-m.games / _GAMES_TO_HALF)
+    confidence = 1 - 2 ** (-m.games / _HALF_CONFIDENCE_GAMES)
     return Quality(confidence * labels * intact * 2 ** (-m.age_h / _HALF_LIFE_H), ())
 
 
 def required_quality(config: Config) -> float:
-    """The score from which a config's data may be trained on: .50 to .73."""
-    return _GATE + _GATE_OF_PLAYERS.get(config.players, 0.0) + _GATE_OF_BOARD.get(config.board, 0.0)
+    """Return the minimum quality score for training, from 0.50 to 0.73."""
+    return (
+        _GATE
+        + _MARGIN_BY_PLAYERS.get(config.players, 0.0)
+        + _MARGIN_BY_BOARD.get(config.board, 0.0)
+    )
 
 
 def quality_gate(
     config: Config, score: float | None, games: int, hours_since_training: float | None
 ) -> Gate:
-    """Whether `score` lets training start.
+    """Decide whether the data quality allows training to start.
 
-    "relaxed": below the requirement but at least .40, for a config with under 5,000 games or none
-    trained for more than 4 h (None: never). An unknown score is "unknown", which opens nothing.
+    A score of at least 0.40 that misses the requirement gives "relaxed" if there are fewer than
+    5,000 games, or no training has run for over 4 hours (None means never). A missing score gives
+    "unknown", which does not open the gate.
     """
     require_in_range("score", score, 0, 1)
     if score is None:

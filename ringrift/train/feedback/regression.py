@@ -1,12 +1,12 @@
-"""Whether a model got worse, how badly, and when training returns to the champion.
+"""Detect model regressions and decide when training rolls back to the champion.
 
-The worse of two severities counts, after >= 50 games, and each only where the drop exceeds its own
-95 % error: noise is no regression. Two regressions in a row count as one level worse, three force
-action.
+A drop in Elo or win rate counts only after 50 games, and only if it exceeds its 95% margin of
+error. The more severe of the two applies. Two consecutive regressions raise the severity by one
+level, and three require action.
 
-For a rollback, a drop is how far a network's first places lie below its even share against the
-champion, with the standard error of its blocks. The games it asks for are those of the last three
-matches together, for each may have ended at its test's first look.
+For rollbacks, the drop is the shortfall from an even score against the champion, with the standard
+error computed over blocks. Games are counted over the last three matches, because each may have
+stopped at its first interim analysis.
 """
 
 import bisect
@@ -18,15 +18,16 @@ from itertools import takewhile
 from ringrift.train.feedback import require_in_range
 from ringrift.train.stats.rating import NORMAL_95, Histogram, Score, confidence_interval
 
-# From where on a drop is minor, moderate, severe, critical; .05 is 35 Elo, which is not minor.
+# Thresholds for minor, moderate, severe and critical drops. A win rate drop of 0.05 is 35 Elo,
+# which is already moderate.
 _ELO_LEVELS = (20.0, 35.0, 50.0, 75.0)
 _WIN_RATE_LEVELS = (0.05, 0.05, 0.10, 0.15)
 _NORMAL_95 = 1.96
-_FEWEST_GAMES = 50
+_MIN_GAMES = 50
 
 
 class Severity(IntEnum):
-    """From no regression to the worst."""
+    """Regression severity, in increasing order."""
 
     NONE = 0
     MINOR = 1
@@ -37,25 +38,25 @@ class Severity(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Drop:
-    """How much lower a figure is than before (negative: higher), and its standard error."""
+    """The decrease in a metric (negative for an increase) and its standard error."""
 
     size: float
     error: float
 
     def __post_init__(self) -> None:
-        require_in_range("error of a drop", self.error, 0)
-        require_in_range("size of a drop", self.size, -float("inf"))
+        require_in_range("drop error", self.error, 0)
+        require_in_range("drop size", self.size, -float("inf"))
 
 
 def classify_regression(elo: Drop | None, win_rate: Drop | None, games: int) -> Severity | None:
-    """The level before escalation; None (unknown) with under 50 games or neither drop measured."""
+    """Return the severity before escalation, or None with under 50 games or no measurement."""
     require_in_range("games", games, 0)
-    if games < _FEWEST_GAMES or (elo is None and win_rate is None):
+    if games < _MIN_GAMES or (elo is None and win_rate is None):
         return None
-    return max(_level(elo, _ELO_LEVELS), _level(win_rate, _WIN_RATE_LEVELS))
+    return max(_classify_drop(elo, _ELO_LEVELS), _classify_drop(win_rate, _WIN_RATE_LEVELS))
 
 
-def _level(drop: Drop | None, levels: tuple[float, ...]) -> Severity:
+def _classify_drop(drop: Drop | None, levels: tuple[float, ...]) -> Severity:
     if drop is None or drop.size <= _NORMAL_95 * drop.error:
         return Severity.NONE
     return Severity(bisect.bisect_right(levels, drop.size))
@@ -63,14 +64,14 @@ def _level(drop: Drop | None, levels: tuple[float, ...]) -> Severity:
 
 @dataclass(frozen=True, slots=True)
 class Escalation:
-    """A severity that takes into account how long it has lasted."""
+    """A severity adjusted for consecutive regressions, and whether action is required."""
 
     severity: Severity
     act: bool
 
 
 def escalate_severity(severity: Severity, consecutive: int) -> Escalation:
-    """`consecutive` regressions in a row, this one included; no regression stays none."""
+    """Escalate a repeated regression. `consecutive` includes the current one."""
     require_in_range("consecutive", consecutive, 0)
     if severity == Severity.NONE:
         return Escalation(severity, act=False)
@@ -80,7 +81,7 @@ def escalate_severity(severity: Severity, consecutive: int) -> Escalation:
 
 @dataclass(frozen=True, slots=True)
 class Response:
-    """What a regression changes; the curriculum weight is `curriculum.after_regression`'s."""
+    """Self-play adjustments after a regression, returned by `plan_response`."""
 
     exploration: float
     extra_games: int
@@ -88,7 +89,10 @@ class Response:
 
 
 def plan_response(severity: Severity, consecutive: int, elo_drop: float | None) -> Response:
-    """The answer to a regression that is the `consecutive`-th in a row; none needs none."""
+    """Return the self-play adjustments after `consecutive` regressions in a row.
+
+    Deprecated: unused, and kept only for compatibility.
+    """
     require_in_range("consecutive", consecutive, 0)
     if severity == Severity.NONE:
         return Response(1.0, 0, 0)
@@ -102,47 +106,49 @@ def plan_response(severity: Severity, consecutive: int, elo_drop: float | None) 
 def rollback_blockers(
     severity: Severity, consecutive: int, games: int, rolled_back_at: tuple[float, ...], now: float
 ) -> tuple[str, ...]:
-    """Every reason not to go back to the champion now; empty means do it.
+    """Return the reasons not to roll back to the champion, or an empty tuple to proceed.
 
-    `rolled_back_at` holds the times of earlier rollbacks and `now` the present, in seconds of one
-    clock.
+    `rolled_back_at` (the times of earlier rollbacks) and `now` are seconds on the same clock.
     """
     today = [at for at in rolled_back_at if now - at < 86_400]
     checks = (
         (severity >= Severity.SEVERE, f"severity is {severity.name.lower()}, below severe"),
         (consecutive >= 3, f"{consecutive} regressions in a row, fewer than 3"),
         (games >= 20, f"{games} games, fewer than 20"),
-        (len(today) < 3, f"{len(today)} rollbacks within 24 h, the most allowed is 3"),
-        (all(now - at >= 3600 for at in today), "the last rollback is less than 1 h ago"),
+        (len(today) < 3, f"{len(today)} rollbacks within 24 h, the limit is 3"),
+        (all(now - at >= 3600 for at in today), "the last rollback was less than 1 h ago"),
     )
     return tuple(reason for passed, reason in checks if not passed)
 
 
-_ROW = 3  # networks, as `rollback_blockers` asks for
+_CONSECUTIVE_MODELS = 3  # must match the threshold in `rollback_blockers`
 
 
 def rollback_reason(
     matches: Sequence[Histogram], rolled_back_at: tuple[float, ...], now: float
 ) -> str | None:
-    """Why the next fit is to go on from the champion; None when it goes on from the newest network.
+    """Return the reason to resume training from the champion, or None to use the newest model.
 
-    `matches` against the champion are those of the networks since it, or since the last rollback,
-    newest first. `rolled_back_at` are the times of earlier rollbacks, in seconds of the clock that
-    `now` is of.
+    Args:
+        matches: Results against the champion since the last promotion or rollback, newest first.
+        rolled_back_at: Times of earlier rollbacks, in seconds.
+        now: The current time on the same clock.
     """
-    games = sum(Score(histogram).games for histogram in matches[:_ROW])
-    regressions = list(takewhile(bool, (_severity(histogram, games) for histogram in matches)))
+    games = sum(Score(histogram).games for histogram in matches[:_CONSECUTIVE_MODELS])
+    regressions = list(
+        takewhile(bool, (_classify_match(histogram, games) for histogram in matches))
+    )
     newest, consecutive = regressions[0] if regressions else None, len(regressions)
     level = escalate_severity(newest or Severity.NONE, consecutive).severity
     if rollback_blockers(level, consecutive, games, rolled_back_at, now):
         return None
     return (
-        f"{consecutive} networks in a row are worse than the champion, the newest of them "
-        f"{level.name.lower()}ly"
+        f"{consecutive} consecutive models are worse than the champion "
+        f"(latest regression: {level.name.lower()})"
     )
 
 
-def _severity(histogram: Histogram, games: int) -> Severity | None:
+def _classify_match(histogram: Histogram, games: int) -> Severity | None:
     share, _, high = confidence_interval(histogram)
     drop = Drop(Score(histogram).even - share, (high - share) / NORMAL_95)
     return classify_regression(None, drop, games)

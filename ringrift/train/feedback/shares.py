@@ -1,8 +1,8 @@
-"""Which config plays next, and how hard it searches.
+"""Divide self-play among game configurations.
 
-A config's score is the product of factors, each bounded, so that none drowns the others; what was
-not measured has factor 1. Shares follow the scores above a floor: with 1/50 no config gets more
-than 50 times what another gets. Under-served configs (< 3,000 games) have at least 40 % together.
+A configuration's score is a product of bounded factors, so no single factor dominates. A missing
+measurement has factor 1. Each configuration gets a minimum share of 1/50, and the rest is divided
+in proportion to the scores. Configurations with fewer than 3,000 games get at least 40% in total.
 """
 
 import math
@@ -19,7 +19,7 @@ RESERVE = 0.40
 UNDER_SERVED = 3000
 GOAL_ELO = 1900.0
 MAX_SCORE = 50.0
-"""Most that a score can be before the priority that an operator gives."""
+"""Upper limit of a score before the operator's priority is applied."""
 _TIERS = ((20, 20.0), (100, 10.0), (500, 5.0), (3000, 2.5), (5000, 1.5))
 _BOARD_TARGET = {"hex8": 1.0, "square8": 1.2, "square19": 2.0, "hexagonal": 2.5}
 _PLAYERS_TARGET = {2: 1.0, 3: 1.5, 4: 2.5}
@@ -30,7 +30,7 @@ PACE_FACTORS: dict[Pace, float] = {
     "steady": 1.0,
     "fast": 1.5,
 }
-"""What a config's selfplay counts by how fast it gains Elo."""
+"""Self-play weight for each rate of Elo gain."""
 _INTENSITY_BUDGET: dict[Intensity, float] = {
     "intensive": 1.75,
     "hot_path": 1.5,
@@ -44,11 +44,11 @@ _INTENSITY_BUDGET: dict[Intensity, float] = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AllocationInputs:
-    """A config's measured situation; None where unknown. `loops` are the factors that loops of
-    feedback ask for, by their names, `priority` is that of an operator.
+    """Inputs to a game configuration's self-play score. Missing measurements are None.
 
-    Whoever has no such loops may give `velocity` in Elo/h, and the multipliers of
-    `feedback.curriculum`.
+    `loops` maps feedback loop names to their factors, and `priority` is set by an operator. Callers
+    without feedback loops can pass `velocity` (Elo per hour) and the `curriculum` and `exploration`
+    multipliers instead.
     """
 
     games: int
@@ -76,7 +76,7 @@ class AllocationInputs:
 
 
 def target_games(config: Config, elo: float | None) -> int | None:
-    """Games after which a config has had its fill, 0 to 500,000; None while its Elo is unknown."""
+    """Return the target number of games (0 to 500,000), or None if the rating is unknown."""
     if elo is None:
         return None
     scale = _BOARD_TARGET[config.board] * _PLAYERS_TARGET.get(config.players, 1.0)
@@ -84,7 +84,10 @@ def target_games(config: Config, elo: float | None) -> int | None:
 
 
 def information_value(elo: float | None, error: float | None) -> float | None:
-    """What more games would tell and gain, 0 to 1; None while Elo or its error is unknown."""
+    """Estimate the value of more games (0 to 1), or return None if the rating is unknown.
+
+    Deprecated: unused, and kept only for compatibility.
+    """
     if elo is None or error is None:
         return None
     gap = clamp((GOAL_ELO - elo) / 500, 0, 1)
@@ -92,27 +95,29 @@ def information_value(elo: float | None, error: float | None) -> float | None:
 
 
 def weakness_factor(elo: float | None, error: float | None) -> float:
-    """What a config counts by its strength: twice as much for every 200 Elo less, .25 to 4; 1 at
-    1500 and while that is unknown, and the nearer to 1 the less certain it is."""
+    """Return a factor from 0.25 to 4 that doubles for every 200 Elo below 1500.
+
+    The factor approaches 1 as the rating's error grows, and is 1 if the rating is unknown.
+    """
     if elo is None or error is None:
         return 1.0
-    certain = 1 / (1 + (error / 200) ** 2)
-    return 2 ** clamp(certain * (1500 - elo) / 200, -2, 2)
+    confidence = 1 / (1 + (error / 200) ** 2)
+    return 2 ** clamp(confidence * (1500 - elo) / 200, -2, 2)
 
 
 def starvation_factor(games: int) -> float:
-    """The tier's multiplier: 20 for the starved, 1 from 5,000 games on."""
+    """Return a factor that falls from 20 with no games to 1 at 5,000 games."""
     return next((factor for below, factor in _TIERS if games < below), 1.0)
 
 
 def factors(config: Config, need: AllocationInputs) -> dict[str, float]:
-    """By what a config's score is multiplied, each with its name; 1 where nothing is known."""
+    """Return the factors of a configuration's score. Their names are part of the HTTP API."""
     target = target_games(config, need.elo)
     left = 1.0 if target is None else clamp(1 - need.games / max(1, target), 0, 1)
     stale = clamp(((need.hours_since_data or 0) - 1) / 3, 0, 1)
-    # 1.39 Elo/h are 33.3 a day.
+    # 1.39 Elo per hour is 33.3 Elo per day.
     speed = 1 - math.exp(-max(0.0, need.velocity or 0.0) / 1.39)
-    given = {"speed": 1 + speed / 4, "plan": need.curriculum * need.exploration}
+    optional = {"speed": 1 + speed / 4, "plan": need.curriculum * need.exploration}
     return {
         "few games": starvation_factor(need.games),
         "games to go": 0.25 + 0.75 * left,
@@ -120,48 +125,53 @@ def factors(config: Config, need: AllocationInputs) -> dict[str, float]:
         "old games": 1 + 0.5 * stale,
         "fit waits": 1.25 if need.training_waits else 1.0,
         "priority": need.priority,
-        **{name: factor for name, factor in given.items() if factor != 1},
+        **{name: factor for name, factor in optional.items() if factor != 1},
         **need.loops,
     }
 
 
 def score(config: Config, need: AllocationInputs) -> float:
-    """How much `config` should play; comparable between configs, above 0 and up to 50, or to 200 by
-    its priority: that counts in full, however large the rest is."""
+    """Return a configuration's positive self-play weight.
+
+    The weight is capped at 50 before the priority (at most 4) is applied, so the priority always
+    has its full effect.
+    """
     needed = math.prod(factors(config, need).values()) / need.priority
     return need.priority * min(MAX_SCORE, needed)
 
 
 def selfplay_shares(needs: Mapping[Config, AllocationInputs]) -> dict[Config, float]:
-    """Each config's share of selfplay; they sum to 1 and none lies below 1/50.
+    """Return each configuration's share of self-play. Shares are at least 1/50 and sum to 1.
 
-    Raises FeedbackError for no or more than 49 configs.
+    Raises:
+        FeedbackError: There are no configurations, or more than 49.
     """
     n = len(needs)
     if not 0 < n < 1 / MIN_SHARE:
-        raise FeedbackError(f"needs holds {n} configs; selfplay is shared by 1 to 49.")
+        raise FeedbackError(f"Expected 1 to 49 game configurations, got {n}.")
     scores = {config: score(config, need) for config, need in needs.items()}
-    hungry = [config for config, need in needs.items() if need.games < UNDER_SERVED]
-    rest = [config for config in needs if config not in hungry]
-    whole = sum(scores.values())
-    wanted = sum(scores[c] for c in hungry) / whole
+    underserved = [config for config, need in needs.items() if need.games < UNDER_SERVED]
+    rest = [config for config in needs if config not in underserved]
+    total = sum(scores.values())
+    wanted = sum(scores[c] for c in underserved) / total
     free = 1 - n * MIN_SHARE
-    if hungry and rest:
-        wanted = max(wanted, (RESERVE - len(hungry) * MIN_SHARE) / free)
-    shares = _divided(scores, hungry, wanted * free) | _divided(scores, rest, (1 - wanted) * free)
+    if underserved and rest:
+        wanted = max(wanted, (RESERVE - len(underserved) * MIN_SHARE) / free)
+    shares = _divide_proportionally(scores, underserved, wanted * free) | _divide_proportionally(
+        scores, rest, (1 - wanted) * free
+    )
     return {config: MIN_SHARE + shares[config] for config in needs}
 
 
-def _divided(
+def _divide_proportionally(
     scores: Mapping[Config, float], among: list[Config], amount: float
 ) -> dict[Config, float]:
-    """`amount` in proportion to scores."""
-    whole = sum(scores[c] for c in among)
-    return {c: amount * scores[c] / whole for c in among}
+    total = sum(scores[c] for c in among)
+    return {c: amount * scores[c] / total for c in among}
 
 
 def allocate(shares: Mapping[Config, float], games: int) -> dict[Config, int]:
-    """`games` in whole games by largest remainder: the sum is exact, ties go to the first named."""
+    """Apportion `games` by the largest remainder method, breaking ties by order."""
     require_in_range("games", games, 0)
     counts = {config: int(share * games) for config, share in shares.items()}
     left = games - sum(counts.values())
@@ -172,11 +182,13 @@ def allocate(shares: Mapping[Config, float], games: int) -> dict[Config, int]:
 
 
 def search_budget(config: Config, games: int, elo: float | None, intensity: Intensity) -> int:
-    """Simulations of a full search, to be written into the work item and stored with every row.
+    """Return a simulation budget for full searches.
 
-    64 / 150 / 200 under 100 / 500 / 1,000 games, then by Elo 800, 1,600 from 1,800, 3,200 from
-    2,000; an unrated config has not earned more than 200. Intensity multiplies, more than two
-    seats × .8; large boards at most 800, and 400 under 1,000 games.
+    The base is 64, 150 or 200 below 100, 500 or 1,000 games. After that it is 800, rising to 1,600
+    at 1800 Elo and 3,200 at 2000 Elo, or 200 if unrated. It is scaled by intensity, and by 0.8 for
+    more than two players. Large boards are capped at 800, or 400 below 1,000 games.
+
+    Deprecated: unused, and kept only for compatibility.
     """
     require_in_range("games", games, 0)
     bootstrap = games < 1000

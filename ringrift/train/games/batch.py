@@ -1,17 +1,16 @@
-"""Plays many games of selfplay at once; each depends on its own generator and nothing else.
+"""Play a batch of self-play games concurrently, each with an independent RNG.
 
-Of every decision a fair coin with `full_fraction` decides whether it is searched fully, with root
-noise, as a target for the policy, or cheaply and without noise, only to move on (KataGo's playout
-cap randomisation). In the first turns moves are sampled from the improved policy, so that games
-differ; afterwards the choice that sequential halving ended with is played, which under noise is
-itself a sample of an improved policy (Danihelka et al. 2022). Some games open with random turns
-and show the network positions that it would not walk into by itself.
+With probability `full_fraction`, a decision gets a full search with root noise and becomes a policy
+target. Otherwise it gets a cheap search without noise (KataGo's playout cap randomization). Early
+moves are sampled from the improved policy for diversity. Later moves are the winners of sequential
+halving, which with noise are also samples of an improved policy (Danihelka et al. 2022). Some games
+start with random turns to reach positions that the model would otherwise avoid.
 
-Openings and samples count turns, simulations count decisions; nothing counts steps.
+Random openings and move sampling are measured in turns, and search budgets apply per decision.
 
-Games that a run leaves unfinished go into one sealed file, the carry, and a later run plays them
-on. The file is removed as soon as it is read, so that no game can go on twice. Whatever kills a run
-in between costs unfinished games only, never one that was handed in.
+Unfinished games are saved to a *carry file* for a later run to resume. The file is deleted once it
+has been read, so no game is resumed twice. A crash can lose unfinished games but not submitted
+ones.
 """
 
 from collections import deque
@@ -51,15 +50,15 @@ from ringrift.train.search.search import Budget, Decision, Search, SearchEvaluat
 from ringrift.wire.decoding import msgpack_decoder
 
 VERSION: Final = 1
-_SEATS_AT: Final = -2  # the place of the number of seats in a config's name
+_PLAYER_COUNT_INDEX: Final = -2  # index of the player count in a name such as "hex8_2p"
 
 
 class CarryError(ValueError):
-    """Unfinished games that cannot be read or written: one sentence that names the file."""
+    """Unfinished games cannot be saved, read or resumed."""
 
 
 class Opponent(msgspec.Struct, frozen=True, array_like=True):
-    """The baseline, by name and version, that plays one seat of a game."""
+    """A versioned baseline that plays one seat of a game."""
 
     seat: int
     name: str
@@ -67,10 +66,9 @@ class Opponent(msgspec.Struct, frozen=True, array_like=True):
 
 @dataclass(frozen=True, slots=True, eq=False)
 class UnfinishedGame:
-    """A game up to its last whole move, and what its future depends on.
+    """A resumable game, saved at its last complete move.
 
-    `seed` is what its generator began from, `rng` the state of the generator at that point; the
-    other fields are those of `GameRecord`.
+    `seed` and `rng` are the initial and current RNG states. See `GameRecord` for the other fields.
     """
 
     opened: int
@@ -100,32 +98,30 @@ class _Body(msgspec.Struct, frozen=True, array_like=True):
 
 
 def write_carry(path: Path, config: str, games: Sequence[UnfinishedGame]) -> None:
-    """Replace the file at `path` by these games of `config`, whole or not at all.
-
-    Raises CarryError when the disk does not take them.
-    """
+    """Atomically write unfinished games to `path`. Raise CarryError if the write fails."""
     body = _Body(config, tuple(pack_as(_PackedGame, game) for game in games))
     content = seal("carry", VERSION, msgspec.msgpack.encode(body))
     try:
         write_file(path, lambda out: out.write(content))
     except OSError as error:
         raise CarryError(
-            f"{len(games)} unfinished games cannot be written to {path} ({error.strerror}); "
-            "make room there, or choose another file."
+            f"Cannot save {len(games)} unfinished games to {path} ({error.strerror}). Free up "
+            "space or choose another file."
         ) from error
 
 
 def read_carry(path: Path, config: str) -> list[UnfinishedGame]:
-    """The games in the file at `path`.
+    """Read the unfinished games in a carry file.
 
-    Raises CarryError when it is damaged, of another config, or holds games that cannot be.
+    Raises:
+        CarryError: The file is damaged, is for another configuration or has an invalid game.
     """
     try:
         _, packed = unseal("carry", read_bounded(path, MAX_SEALED_BYTES), (VERSION,))
         body = msgpack_decoder(_Body).decode(packed)
         if body.config != config:
-            raise CarryError(f"{path} holds unfinished games of {body.config}, not of {config}.")
-        return [_unpack(game, int(config[_SEATS_AT])) for game in body.games]
+            raise CarryError(f"{path} contains unfinished {body.config} games, expected {config}.")
+        return [_unpack_game(game, int(config[_PLAYER_COUNT_INDEX])) for game in body.games]
     except OSError as error:
         raise CarryError(f"{path} cannot be read ({error.strerror}).") from error
     except SealError as error:
@@ -133,30 +129,30 @@ def read_carry(path: Path, config: str) -> list[UnfinishedGame]:
     except CarryError:
         raise
     except ValueError as error:
-        raise CarryError(f"{path} holds a game that cannot be: {error}") from error
+        raise CarryError(f"{path} contains an invalid game: {error}") from error
 
 
 def remove_carry(path: Path) -> None:
-    """Remove the file for good: also after a loss of power its games do not come back."""
+    """Durably delete a carry file, so that a power failure cannot restore its games."""
     path.unlink()
     fsync_path(path.parent)
 
 
-def _unpack(packed: _PackedGame, players: int) -> UnfinishedGame:
+def _unpack_game(packed: _PackedGame, players: int) -> UnfinishedGame:
     rows = unpack_rows(packed.rows, players)
     check_rows(rows, steps=len(packed.moves), players=players, models=len(packed.models))
     fields: dict[str, Any] = {**asdict(packed), "rows": rows}
     return UnfinishedGame(**fields)
 
 
-# What the rows of cheap searches hold instead of a policy.
+# Shared empty arrays for cheap searches, which store no policy.
 _NO_ACTIONS = np.zeros(0, dtype=np.int32)
 _NO_POLICY = np.zeros(0, dtype=np.float16)
 
 
 @dataclass(frozen=True, slots=True)
 class Budgets:
-    """The two searches of selfplay and the share of decisions that gets the full one."""
+    """Full and cheap search budgets, and the fraction of decisions that use a full search."""
 
     full: Budget
     cheap: Budget
@@ -165,13 +161,16 @@ class Budgets:
 
 @dataclass(frozen=True, slots=True)
 class ExplorationSettings:
-    """What makes games differ from each other; the defaults are those of `SelfplayJob`.
+    """Settings that diversify self-play games. The defaults match `SelfplayJob`.
 
-    A share `random_openings` of the games opens with 1 to `opening_turns` random turns of each
-    seat. In the first `sampled_turns` turns of each seat moves are drawn from the improved policy
-    of the choices that search went through, to the power 1 / `temperature`; 0 plays the winner of
-    the search. In a share `opponent_share` of the games the baseline `opponent` plays one seat,
-    whose decisions make no rows.
+    Attributes:
+        random_openings: Fraction of games that start with random turns.
+        opening_turns: Maximum number of random turns per player.
+        sampled_turns: Number of initial turns per player in which moves are sampled from the
+            improved policy, restricted to visited choices.
+        temperature: Sampling temperature. At 0, the search's best choice is played.
+        opponent: Baseline that plays one seat in some games. Its moves produce no samples.
+        opponent_share: Fraction of games that include `opponent`.
     """
 
     random_openings: float = 0.5
@@ -182,7 +181,7 @@ class ExplorationSettings:
     opponent_share: float = 0.0
 
     def random_turns(self, players: int, rng: Rng) -> int:
-        """With how many random turns, of all seats together, the next game opens."""
+        """Draw the total number of random opening turns for a new game."""
         if uniform(rng) >= self.random_openings:
             return 0
         return (1 + randbelow(rng, self.opening_turns)) * players
@@ -200,19 +199,18 @@ class _Game:
     rows: list[DecisionRow] = field(default_factory=list[DecisionRow])
     models: list[str] = field(default_factory=list[str])
     full: bool = False
-    part: int = 0  # choices made of the move that is being chosen
-    # State of the generator, number of rows and of models when the choice of that move began.
+    part: int = 0  # choices made so far within the current move
+    # RNG state, decision count and model count at the start of the current move.
     before: tuple[int, int, int] = (0, 0, 0)
 
 
 class GameBatch:
-    """Plays `games` games, up to `slots` at once; a finished game's slot is refilled at once.
+    """A self-play run of `games` games, with up to `slots` in progress at a time.
 
-    Games are numbered from 0 as they finish. Those taken up from earlier runs come first and count
-    among `games`; the others are opened here. A game that was opened is played to its end or handed
-    out by `unfinished`, so that long games are as likely to be kept as short ones. It depends on
-    (`run_id`, number of its opening), the budgets and the evaluator, however often it is carried
-    over. `source` names the evaluator in records.
+    Games are numbered from 0 in order of completion. Resumed games start first and count towards
+    `games`. Every game is either completed or returned by `unfinished`, which avoids a bias towards
+    short games. A game is determined by `run_id`, its start index, the settings and the evaluator,
+    even if it is saved and resumed. `source` identifies the model in game records.
     """
 
     def __init__(
@@ -228,10 +226,10 @@ class GameBatch:
         slots: int,
         threads: int = 1,
     ) -> None:
-        """`threads` walk the trees; raises ValueError for an opponent that is no baseline."""
+        """Set up a search with `threads` threads. Raise ValueError for an unknown opponent."""
         self._tables = tables
         self._budgets = budgets
-        self._variety = variety
+        self._exploration = variety
         self._run_id = run_id
         self._source = source
         self._to_start = games
@@ -242,12 +240,12 @@ class GameBatch:
         if variety.opponent is not None:
             self._baselines[variety.opponent] = baseline(variety.opponent, tables)
         self._carried: deque[_Game] = deque()
-        most = max(budgets.full.simulations, budgets.cheap.simulations)
+        max_simulations = max(budgets.full.simulations, budgets.cheap.simulations)
         self._search = Search(
             tables,
             evaluator,
             slots=min(slots, games),
-            simulations=most,
+            simulations=max_simulations,
             symmetric=True,
             threads=threads,
         )
@@ -256,63 +254,65 @@ class GameBatch:
 
     @property
     def evaluations(self) -> int:
-        """Positions the evaluator has judged so far."""
+        """The number of positions evaluated so far."""
         return self._search.evaluations
 
     @property
     def carried(self) -> int:
-        """Games taken up that have no slot yet."""
+        """The number of resumed games that are waiting for a slot."""
         return len(self._carried)
 
     @property
     def is_finished(self) -> bool:
-        """Whether every game has been handed out."""
+        """Whether all games are complete."""
         return self._to_start == 0 and all(game is None for game in self._running)
 
     def step(self) -> list[GameRecord]:
-        """One evaluator call for all running games; returns the games it finished."""
+        """Advance all games by one inference batch, and return those that finished."""
         finished: list[GameRecord] = []
         for slot, game in enumerate(self._running):
             if game is None:
-                self._fill(slot, finished)
+                self._fill_slot(slot, finished)
         for slot in self._search.step():
             game = self._running[slot]
             assert game is not None
-            if self._decide(game, self._search.result(slot)):
+            if self._apply_decision(game, self._search.result(slot)):
                 self._begin_search(slot, game)
             else:
-                finished.append(self._record(game))
+                finished.append(self._build_record(game))
                 self._running[slot] = None
         return finished
 
     def resume_games(self, games: Sequence[UnfinishedGame]) -> None:
-        """Play these games on before any is opened.
+        """Queue saved games ahead of new ones.
 
-        Raises CarryError, and takes up none, when one does not follow the rules.
+        Raises:
+            CarryError: A game is invalid. In that case no games are queued.
         """
         replayer = Replayer(self._tables)
-        self._carried.extend([self._revived(replayer, game) for game in games])
+        self._carried.extend([self._restore_game(replayer, game) for game in games])
 
     def unfinished(self) -> list[UnfinishedGame]:
-        """Every game that is not over, as of its last whole move; searches under way are not kept.
+        """Return a snapshot of each unfinished game at its last complete move.
 
-        They stay here too: take them when no further step follows.
+        Searches in progress are not saved. The games remain in this batch, so call this only after
+        the final `step`.
         """
         running = [game for game in self._running if game is not None]
-        return [self._unfinished(game) for game in (*running, *self._carried)]
+        return [self._snapshot_game(game) for game in (*running, *self._carried)]
 
-    def _fill(self, slot: int, finished: list[GameRecord]) -> None:
+    def _fill_slot(self, slot: int, finished: list[GameRecord]) -> None:
         while self._to_start > 0:
             self._to_start -= 1
-            game = self._carried.popleft() if self._carried else self._open()
+            game = self._carried.popleft() if self._carried else self._start_game()
             if winning_seat(game.state) < 0:
                 self._running[slot] = game
                 self._begin_search(slot, game)
                 return
-            finished.append(self._record(game))
+            finished.append(self._build_record(game))
 
-    def _open(self) -> _Game:
-        variety, players = self._variety, self._tables.players
+    def _start_game(self) -> _Game:
+        variety, players = self._exploration, self._tables.players
         seed = derive_seed(self._run_id, self._opened)
         rng = seed_rng(seed)
         state = new_state(self._tables)
@@ -323,7 +323,7 @@ class GameBatch:
         choices, moves = play_random_turns(self._referee, state, turns, rng)
         game = _Game(self._opened, seed, rng, state, moves, turns, opponent)
         self._opened += 1
-        self._let_opponent_play(game, choices)
+        self._play_opponent_moves(game, choices)
         return game
 
     def _begin_search(self, slot: int, game: _Game) -> None:
@@ -334,36 +334,38 @@ class GameBatch:
         noise = game.rng if game.full else None
         self._search.begin(slot, game.state, budget, noise, salt=game.seed)
 
-    def _decide(self, game: _Game, found: Decision) -> bool:
-        # Plays what was found; whether the game goes on.
+    def _apply_decision(self, game: _Game, decision: Decision) -> bool:
+        """Record a search result and play a move. Return whether the game continues."""
         self.decisions += 1
-        game.rows.append(_row(game, _index(game.models, self._source), found))
-        chosen = found.winner
-        variety = self._variety
+        game.rows.append(
+            _build_decision_row(game, _register_model(game.models, self._source), decision)
+        )
+        chosen = decision.winner
+        variety = self._exploration
         sampled = variety.sampled_turns * self._tables.players
         if variety.temperature > 0 and game.state[TURN] <= sampled:
-            searched = np.where(found.visits > 0, found.policy, 0.0)
-            if searched.any():  # else all that was searched is proven lost, and all else not known
-                chosen = _sample(searched, variety.temperature, game.rng)
-        choices, played = self._referee.play(game.state, int(found.moves[chosen]))
+            searched = np.where(decision.visits > 0, decision.policy, 0.0)
+            if searched.any():  # all weights are 0 if every visited choice is a proven loss
+                chosen = _sample_choice(searched, variety.temperature, game.rng)
+        choices, played = self._referee.play(game.state, int(decision.moves[chosen]))
         game.moves.extend(played)
         game.part = game.part + 1 if game.state[PART] != 0 else 0
-        return self._let_opponent_play(game, choices)
+        return self._play_opponent_moves(game, choices)
 
-    def _let_opponent_play(self, game: _Game, choices: Moves) -> bool:
-        # Until a seat that is searched is to act; whether the game goes on.
+    def _play_opponent_moves(self, game: _Game, choices: Moves) -> bool:
+        """Play the baseline opponent's moves, if any. Return whether the game continues."""
         if game.opponent is None:
             return len(choices) > 0
         player = self._baselines[game.opponent.name]
         while len(choices) > 0 and game.state[SEAT] == game.opponent.seat:
             legal = self._referee.legal_moves(game.state)
             [move] = player.choose([Position(game.state, legal, game.rng)])
-            _index(game.models, game.opponent.name)
+            _register_model(game.models, game.opponent.name)
             choices, played = self._referee.play(game.state, move)
             game.moves.extend(played)
         return len(choices) > 0
 
-    def _record(self, game: _Game) -> GameRecord:
+    def _build_record(self, game: _Game) -> GameRecord:
         texts, final = self._referee.format_moves(new_state(self._tables), game.moves)
         if not np.array_equal(final, game.state):
             raise AssertionError(f"game {game.opened} does not replay to its own final position.")
@@ -379,7 +381,7 @@ class GameBatch:
             opening_turns=game.opening_turns,
         )
 
-    def _unfinished(self, game: _Game) -> UnfinishedGame:
+    def _snapshot_game(self, game: _Game) -> UnfinishedGame:
         rng, rows, models = game.before
         return UnfinishedGame(
             opened=game.opened,
@@ -392,7 +394,7 @@ class GameBatch:
             rng=rng,
         )
 
-    def _revived(self, replayer: Replayer, carried: UnfinishedGame) -> _Game:
+    def _restore_game(self, replayer: Replayer, carried: UnfinishedGame) -> _Game:
         opponent = carried.opponent
         try:
             state, moves = replayer.position(carried.moves)
@@ -402,9 +404,9 @@ class GameBatch:
             raise CarryError(f"game {carried.opened}: {error}") from error
         choices, forced = self._referee.apply_forced_moves(state)
         if len(choices) == 0 or forced:
-            raise CarryError(f"game {carried.opened} does not stand at a decision.")
+            raise CarryError(f"game {carried.opened} was not saved at a decision.")
         if opponent is not None and state[SEAT] == opponent.seat:
-            raise CarryError(f"game {carried.opened} waits for the opponent, who never waits.")
+            raise CarryError(f"game {carried.opened} was saved during the opponent's turn.")
         return _Game(
             opened=carried.opened,
             seed=carried.seed,
@@ -419,33 +421,33 @@ class GameBatch:
         )
 
 
-def _index(models: list[str], name: str) -> int:
+def _register_model(models: list[str], name: str) -> int:
     if name not in models:
         models.append(name)
     return models.index(name)
 
 
-def _sample(policy: NDArray[np.float64], temperature: float, rng: Rng) -> int:
-    # Relative to the largest, so that low temperatures leave something to draw from.
+def _sample_choice(policy: NDArray[np.float64], temperature: float, rng: Rng) -> int:
+    # Normalize by the maximum so that low temperatures do not underflow.
     weights: NDArray[np.float64] = np.power(policy / policy.max(), 1 / temperature)
     sums = np.cumsum(weights)
     at = int(np.searchsorted(sums, uniform(rng) * float(sums[-1]), side="right"))
     return min(at, len(policy) - 1)
 
 
-def _row(game: _Game, model: int, found: Decision) -> DecisionRow:
-    # Cheap searches are no targets for the policy: theirs is not kept.
+def _build_decision_row(game: _Game, model: int, decision: Decision) -> DecisionRow:
+    # Cheap searches are not policy targets, so their policies are not stored.
     full = game.full
     return DecisionRow(
         step=len(game.moves),
         full=full,
-        actions=found.actions if full else _NO_ACTIONS,
-        policy=found.policy.astype(np.float16) if full else _NO_POLICY,
-        visits=found.visits if full else _NO_ACTIONS,
-        root_value=found.root_value.astype(np.float32),
-        raw_value=found.raw_value.astype(np.float32),
-        simulations=found.simulations,
+        actions=decision.actions if full else _NO_ACTIONS,
+        policy=decision.policy.astype(np.float16) if full else _NO_POLICY,
+        visits=decision.visits if full else _NO_ACTIONS,
+        root_value=decision.root_value.astype(np.float32),
+        raw_value=decision.raw_value.astype(np.float32),
+        simulations=decision.simulations,
         part=game.part,
         model=model,
-        surprise=found.surprise,
+        surprise=decision.surprise,
     )

@@ -1,13 +1,12 @@
-"""Plays matches between two players, in blocks of one opening.
+"""Play evaluation matches between two players.
 
-A block, one opening played with the lone player in every seat against copies of the other, is the
-sample; its games share the opening, so they are not independent. With more than two seats a pair
-has two kinds of match: the candidate alone against champions, and the champion alone against
-candidates.
+A *block* is one opening played once per seat, with a lone player facing copies of its opponent.
+Games in a block are correlated, so the block is the statistical unit. With more than two seats,
+either the candidate or its opponent can be the lone player.
 
-Players are noiseless, so openings carry the variety of a match: random full turns from a seeded
-generator, no two alike under the symmetries of the board, and none that a judge thinks decided.
-The k-th opening of a seed is the same however many are asked for.
+Players use no noise, so diversity comes from the openings. These consist of seeded random turns,
+are distinct under board symmetry, and can be filtered for balance by a model (the `judge`). The
+k-th opening of a seed does not depend on how many openings are requested.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -34,71 +33,74 @@ from ringrift.train.search.search import SearchEvaluator
 from ringrift.train.search.tree import WIN_SHARE
 from ringrift.train.stats.promotion import SequentialTest, find_stopping_point
 from ringrift.train.stats.rating import Histogram, Score, build_histogram, check_diversity
-from ringrift.wire.job import EvaluationDone, EvaluationJob, Finished, Weights
+from ringrift.wire.job import GAMES_UNIT, EvaluationDone, EvaluationJob, Finished, Weights
 
 ValueFunction = Callable[[Sequence[Row]], NDArray[np.float32]]
-"""Utilities [B, players] of decisions, relative to their movers."""
+"""Function from B states to utilities [B, players], relative to the player to move."""
 
 MAX_OPENING_IMBALANCE = 0.3
-"""How far from even any seat's utility may lie, by the judge, for an opening to be kept."""
+"""An opening is discarded if any seat's utility is further than this from even."""
 
-_MOST_TURNS = 3
+_MAX_OPENING_TURNS = 3
 _ATTEMPTS_PER_OPENING = 50
-# Attempts are judged in groups that depend on nothing but their numbers: a network's answers differ
-# in the last bits with the size of the batch, and so might which openings are kept.
-_JUDGED_AT_ONCE = 64
-# Positions judged in one batch: more gain nothing on a processor, and cost memory.
-_MOST_SLOTS = 128
-# Games played side by side between two questions whether a test has ended: fewer leave the network
-# with small batches, more are played in vain beyond the end.
-_GAMES_AT_ONCE = 64
+# Openings are evaluated in fixed batches. Model outputs vary slightly with the batch size, which
+# could otherwise change which openings are kept.
+_OPENING_BATCH_SIZE = 64
+# Larger inference batches use more memory and are no faster on a CPU.
+_MAX_SLOTS = 128
+# Games between checks of the sequential test. Fewer would make inference batches small, and more
+# would waste games after the test has stopped.
+_GAMES_PER_CHUNK = 64
 
 
 @dataclass(frozen=True, slots=True)
 class Opening:
-    """A decision at the start of a turn; positions alike under symmetry share the key."""
+    """A starting position and its symmetry-invariant hash."""
 
     start: Row
     key: int
 
 
 def make_value_function(tables: Tables, evaluator: SearchEvaluator) -> ValueFunction:
-    """The judgement of a network (the champion's), without search."""
+    """Return a function that evaluates positions with a model, without search."""
 
     scratch = new_scratch(tables)
 
-    def judge(states: Sequence[Row]) -> NDArray[np.float32]:
+    def evaluate(states: Sequence[Row]) -> NDArray[np.float32]:
         shape = (len(states), tables.planes, tables.height, tables.width)
         planes = np.zeros(shape, dtype=np.float32)
         write_batch(tables, np.stack(states), planes, scratch)
         return evaluator.evaluate(planes)[1]
 
-    return judge
+    return evaluate
 
 
 def even_utility(players: int) -> float:
-    """The utility of every seat when nobody is ahead: half, or .8 / n + .2 / 2 from 3 seats on."""
+    """Return each seat's utility in a balanced position: 0.5, or 0.8 / n + 0.1 for n >= 3."""
     return 0.5 if players == 2 else WIN_SHARE / players + (1 - WIN_SHARE) / 2
 
 
 def random_openings(
     tables: Tables, seed: int, count: int, *, first: int = 0, judge: ValueFunction | None = None
 ) -> list[Opening]:
-    """Openings `first` to `first + count - 1` of `seed`: 1-3 random full turns per seat.
+    """Generate `count` openings of 1 to 3 random turns per seat, starting at index `first`.
 
-    `judge` None keeps all. Raises ValueError when so many cannot be found.
+    If `judge` is given, unbalanced openings are skipped.
+
+    Raises:
+        ValueError: Too few suitable openings were found.
     """
     limit = (first + count) * _ATTEMPTS_PER_OPENING
-    found = list(islice(_openings(tables, seed, judge, limit), first + count))
+    found = list(islice(_generate_openings(tables, seed, judge, limit), first + count))
     if len(found) < first + count:
-        kept = "distinct ones" if judge is None else "distinct and even ones"
+        kept = "distinct" if judge is None else "distinct, balanced"
         raise ValueError(
-            f"openings is {first + count}; only {len(found)} {kept} were found in {limit} attempts."
+            f"Found only {len(found)} of {first + count} {kept} openings in {limit} attempts."
         )
     return found[first:]
 
 
-def _openings(
+def _generate_openings(
     tables: Tables, seed: int, judge: ValueFunction | None, limit: int
 ) -> Iterator[Opening]:
     referee = Referee(tables)
@@ -107,23 +109,25 @@ def _openings(
         new_state(tables),
     )
     seen: set[int] = set()
-    for begin in numbers(0, _JUDGED_AT_ONCE):
+    for begin in numbers(0, _OPENING_BATCH_SIZE):
         if begin >= limit:
             return
         fresh: list[Opening] = []
-        for attempt in range(begin, begin + _JUDGED_AT_ONCE):
+        for attempt in range(begin, begin + _OPENING_BATCH_SIZE):
             rng, start = seed_rng(derive_seed(seed, "opening", attempt)), new_state(tables)
-            turns = (1 + randbelow(rng, _MOST_TURNS)) * tables.players
+            turns = (1 + randbelow(rng, _MAX_OPENING_TURNS)) * tables.players
             if len(play_random_turns(referee, start, turns, rng)[0]) == 0:
-                continue  # the game ended within them
+                continue  # the game ended during the opening
             key = int(canonical_hash(tables, symmetries, start, spare))
             if key not in seen:
                 seen.add(key)
                 fresh.append(Opening(start, key))
-        yield from fresh if judge is None or not fresh else _even(fresh, judge, tables.players)
+        yield from (
+            fresh if judge is None or not fresh else _filter_balanced(fresh, judge, tables.players)
+        )
 
 
-def _even(openings: list[Opening], judge: ValueFunction, players: int) -> list[Opening]:
+def _filter_balanced(openings: list[Opening], judge: ValueFunction, players: int) -> list[Opening]:
     edges = np.abs(judge([opening.start for opening in openings]) - even_utility(players))
     kept = edges.max(axis=1) <= MAX_OPENING_IMBALANCE
     return [opening for opening, even in zip(openings, kept.tolist(), strict=True) if even]
@@ -131,11 +135,14 @@ def _even(openings: list[Opening], judge: ValueFunction, players: int) -> list[O
 
 @dataclass(frozen=True, slots=True)
 class Match:
-    """`blocks[i]`: games won by the lone player from opening `first_opening + i`, one a rotation.
+    """The results of consecutive blocks.
 
-    `openings[i]` is that opening's hash under symmetry, `finals[i]` the hashes of the final
-    positions of its games, by the lone player's seat. `early`: a test watched it and could end it,
-    so that its score is further from even than the truth.
+    Attributes:
+        blocks: The lone player's wins in each block.
+        openings: Symmetry-invariant hash of each block's opening.
+        finals: Final position hashes, indexed by block and the lone player's seat.
+        first_opening: Index of the first block's opening.
+        early: Whether early stopping was enabled, which biases the score away from even.
     """
 
     blocks: tuple[int, ...]
@@ -146,7 +153,7 @@ class Match:
 
     @property
     def rotations(self) -> int:
-        """Games in a block."""
+        """The number of games per block."""
         return len(self.finals[0])
 
     @property
@@ -159,7 +166,7 @@ class Match:
 
     @property
     def distinct_games(self) -> int:
-        """Different final positions."""
+        """The number of distinct final positions."""
         return len({final for block in self.finals for final in block})
 
     @property
@@ -168,7 +175,7 @@ class Match:
 
     @property
     def invalid(self) -> str | None:
-        """Why the match says nothing, if too many of its games are alike."""
+        """The reason that the match is too repetitive to use, or None."""
         return check_diversity(self.score)
 
     def truncate(self, blocks: int) -> "Match":
@@ -181,13 +188,15 @@ class Match:
 
 
 def merge_matches(parts: Sequence[Match]) -> Match:
-    """One match of consecutive parts. Raises ValueError when there are none or one is missing."""
+    """Merge consecutive parts of a match. Raise ValueError if there are none or there is a gap."""
     if not parts:
-        raise ValueError("a match must have at least one part.")
+        raise ValueError("A match must have at least one part.")
     due = parts[0].first_opening
     for part in parts:
         if part.first_opening != due:
-            raise ValueError(f"a part begins at opening {part.first_opening}; {due} is the next.")
+            raise ValueError(
+                f"Expected a part starting at opening {due}, got {part.first_opening}."
+            )
         due += len(part.blocks)
     return Match(
         tuple(wins for part in parts for wins in part.blocks),
@@ -201,7 +210,7 @@ def merge_matches(parts: Sequence[Match]) -> Match:
 @dataclass(slots=True)
 class _Game:
     opening: int
-    seat: int  # of the lone player; the other plays all others
+    seat: int  # the lone player's seat
     state: Row
     legal: Moves
     rng: Rng
@@ -219,12 +228,27 @@ def play_match(
     stopping: Callable[[], bool],
     progress: Callable[[int, int], None],
 ) -> Match | None:
-    """Play every opening with `lone` in every seat; None when asked to stop before the end.
+    """Play each opening with `lone` in every seat, running all games concurrently.
 
-    All games run side by side: each round, a player decides all positions in which it is to move.
-    `progress` is called with (games finished, decisions made) after every round. A block depends on
-    the players, the seed, the judge and the number of its opening only: a match played in parts is
-    the match played at once. Raises ValueError when there are too few openings.
+    A block depends only on the players, seed, judge and opening index, so splitting a match into
+    parts does not change the result.
+
+    Args:
+        tables: Engine tables for the game configuration.
+        lone: The player that takes one seat.
+        others: The player that takes the remaining seats.
+        seed: Random seed for the openings and games.
+        openings: Number of blocks.
+        first_opening: Index of the first opening.
+        judge: Value function used to skip unbalanced openings.
+        stopping: Polled before each round of moves.
+        progress: Called with (games finished, decisions made) after each round.
+
+    Returns:
+        The results, or None if `stopping` returned True.
+
+    Raises:
+        ValueError: Too few suitable openings were found.
     """
     referee = Referee(tables)
     starts = random_openings(tables, seed, openings, first=first_opening, judge=judge)
@@ -271,24 +295,29 @@ def _play_round(referee: Referee, games: list[_Game], lone: Player, others: Play
 
 
 EvaluatorLoader = Callable[[Weights, int], SearchEvaluator]
-"""A network by its weights, for so many positions at once."""
+"""Function that loads an evaluator, given its weights and batch size."""
 
 
 def run_evaluation(
     job: EvaluationJob, world: JobContext, networks: EvaluatorLoader | None = None
 ) -> Finished:
-    """Play the match; partial and without result when asked to stop before its end.
+    """Run an evaluation job. A job that is stopped early has no result.
 
-    Without `networks` this process judges their positions.
+    `networks` loads the evaluators. By default, inference runs in this process.
 
-    Raises ValueError with one sentence when weights or names do not fit, or openings are too few.
+    Raises:
+        ValueError: A model or baseline is invalid, or too few openings were found.
     """
     started = world.clock()
-    arena = _Arena(job, world, networks or (lambda who, _: _loaded(job, who, "auto")))
+    arena = _Arena(
+        job, world, networks or (lambda weights, _: _load_local_evaluator(job, weights, "auto"))
+    )
     if job.error is None:
-        match, verdict = arena.part(0, job.openings), None
+        match, verdict = arena.play_blocks(0, job.openings), None
     else:
-        match, verdict = _until_shown(arena, job.openings, SequentialTest(error=job.error))
+        match, verdict = _play_sequential_match(
+            arena, job.openings, SequentialTest(error=job.error)
+        )
     if match is None:
         return Finished(result=None, partial=True)
     done = EvaluationDone(
@@ -309,31 +338,33 @@ def run_evaluation(
 
 
 class _Arena:
-    """Plays parts of the match of one job, and reports how far it is."""
+    """The players and progress reporting of one evaluation job."""
 
-    def __init__(self, job: EvaluationJob, world: JobContext, networks: EvaluatorLoader) -> None:
+    def __init__(self, job: EvaluationJob, context: JobContext, load: EvaluatorLoader) -> None:
         self.tables = tables_for(Config.parse(job.config))
-        self._job, self._world, self._judged_by = job, world, networks
-        self._networks: list[NetworkPlayer] = []
-        candidate = self._network(job.candidate)
+        self._job, self._context, self._load = job, context, load
+        self._model_players: list[NetworkPlayer] = []
+        candidate = self._create_player(job.candidate)
         opponent = (
             baseline(job.opponent, self.tables)
             if isinstance(job.opponent, str)
-            else self._network(job.opponent)
+            else self._create_player(job.opponent)
         )
         self._lone: Player = opponent if job.reverse else candidate
         self._others: Player = candidate if job.reverse else opponent
-        # On the processor, by itself: all who play pieces of a match are to keep the same openings.
-        self._judge = (
+        # Always use the local CPU, so that every node playing this match selects the same openings.
+        self._value_function = (
             None
             if job.judge is None
-            else make_value_function(self.tables, _loaded(job, job.judge, "cpu"))
+            else make_value_function(self.tables, _load_local_evaluator(job, job.judge, "cpu"))
         )
-        self._pace = ProgressReporter(world, unit="games", total=job.openings * self.tables.players)
+        self._reporter = ProgressReporter(
+            context, unit=GAMES_UNIT, total=job.openings * self.tables.players
+        )
         self._games = self._decisions = 0
 
-    def part(self, first: int, openings: int) -> Match | None:
-        """Openings `first` to `first + openings - 1` of the job; None when asked to stop."""
+    def play_blocks(self, first: int, openings: int) -> Match | None:
+        """Play `openings` blocks from offset `first` in the job. Return None if stopped."""
         games = decisions = 0
 
         def progress(done: int, made: int) -> None:
@@ -341,9 +372,9 @@ class _Arena:
             games, decisions = done, made
             counters = {
                 "decisions": self._decisions + decisions,
-                "evaluations": sum(player.evaluations for player in self._networks),
+                "evaluations": sum(player.evaluations for player in self._model_players),
             }
-            self._pace.report(self._games + games, counters)
+            self._reporter.report(self._games + games, counters)
 
         match = play_match(
             self.tables,
@@ -352,41 +383,45 @@ class _Arena:
             seed=derive_seed(self._job.seed or self._job.run_id, "match"),
             openings=openings,
             first_opening=self._job.first_opening + first,
-            judge=self._judge,
-            stopping=self._world.stopping,
+            judge=self._value_function,
+            stopping=self._context.stopping,
             progress=progress,
         )
         self._games += games
         self._decisions += decisions
         return match
 
-    def _network(self, who: Weights) -> NetworkPlayer:
-        slots = min(self._job.openings * self.tables.players, _MOST_SLOTS)
-        evaluator = self._judged_by(who, slots)
+    def _create_player(self, weights: Weights) -> NetworkPlayer:
+        slots = min(self._job.openings * self.tables.players, _MAX_SLOTS)
+        evaluator = self._load(weights, slots)
         player = match_player(self.tables, evaluator, self._job.simulations, slots=slots)
-        self._networks.append(player)
+        self._model_players.append(player)
         return player
 
 
-def _loaded(job: EvaluationJob, who: Weights, device: Device) -> SearchEvaluator:
-    config, place = Config.parse(job.config), Path(who.path)
-    return load_evaluator(config, place, seed=0, sha256=who.sha256, device=device)
+def _load_local_evaluator(job: EvaluationJob, weights: Weights, device: Device) -> SearchEvaluator:
+    config, path = Config.parse(job.config), Path(weights.path)
+    return load_evaluator(config, path, seed=0, sha256=weights.sha256, device=device)
 
 
-def _until_shown(arena: _Arena, most: int, test: SequentialTest) -> tuple[Match | None, str]:
-    """Play on until the test has ended or `most` openings are played: (match, how it stands)."""
+def _play_sequential_match(
+    arena: _Arena, max_openings: int, test: SequentialTest
+) -> tuple[Match | None, str]:
+    """Play until the test stops or `max_openings` is reached. Return (match, verdict)."""
     seats = arena.tables.players
-    most = min(most, test.max_blocks(seats))
+    max_openings = min(max_openings, test.max_blocks(seats))
     parts: list[Match] = []
     played, verdict = 0, "continue"
-    while verdict == "continue" and played < most:
-        part = arena.part(played, min(max(1, _GAMES_AT_ONCE // seats), most - played))
+    while verdict == "continue" and played < max_openings:
+        part = arena.play_blocks(
+            played, min(max(1, _GAMES_PER_CHUNK // seats), max_openings - played)
+        )
         if part is None:
             return None, verdict
         parts.append(part)
         played += len(part.blocks)
-        counted, seen = find_stopping_point(merge_matches(parts).blocks, seats, test)
-        verdict = seen.verdict
+        counted, result = find_stopping_point(merge_matches(parts).blocks, seats, test)
+        verdict = result.verdict
         if verdict != "continue":
             return replace(merge_matches(parts).truncate(counted), early=True), verdict
     return replace(merge_matches(parts), early=True), verdict

@@ -1,4 +1,4 @@
-"""Players of evaluation matches: noiseless network search, its parts, and the baselines."""
+"""Players for evaluation matches: search, raw policy and baselines."""
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -16,14 +16,14 @@ from ringrift.train.search import kernels, rollouts
 from ringrift.train.search.search import Budget, Search, SearchEvaluator
 from ringrift.train.search.tree import grow_edge_arrays, new_forest, new_search_scratch
 
-# Like a baseline of the engine: its simulations, then the version of everything that it does.
+# Named like the engine's baselines: simulation count, then algorithm version.
 ROLLOUTS_NAME = "rollouts-64-1"
 _ROLLOUTS = 64
 
 
 @dataclass(frozen=True, slots=True)
 class Position:
-    """A decision to be made in one game: where it stands, the choices, the game's own generator."""
+    """A game's state, legal moves and RNG at a decision."""
 
     state: Row
     legal: Moves
@@ -31,15 +31,15 @@ class Position:
 
 
 class Player(Protocol):
-    """Decides many games at once."""
+    """A player that chooses moves for a batch of games."""
 
     def choose(self, positions: Sequence[Position]) -> list[int]:
-        """One legal move a position, independent of the other positions."""
+        """Return a legal move for each position, independently of the other positions."""
         ...
 
 
 class BaselinePlayer:
-    """A baseline of the engine, asked about one position after the other."""
+    """Adapter that calls an engine baseline for each position in turn."""
 
     def __init__(self, player: Baseline) -> None:
         self._player = player
@@ -49,21 +49,23 @@ class BaselinePlayer:
 
 
 class NetworkPlayer(Player, Protocol):
-    """A player that asks a network; `evaluations` counts the positions it has judged so far."""
+    """A player backed by a model. `evaluations` counts the positions evaluated so far."""
 
     @property
     def evaluations(self) -> int: ...
 
 
-def _in_parts(
-    positions: Sequence[Position], most: int, choose: Callable[[Sequence[Position]], list[int]]
+def _choose_in_batches(
+    positions: Sequence[Position],
+    batch_size: int,
+    choose: Callable[[Sequence[Position]], list[int]],
 ) -> list[int]:
-    starts = range(0, len(positions), most)
-    return [move for at in starts for move in choose(positions[at : at + most])]
+    starts = range(0, len(positions), batch_size)
+    return [move for at in starts for move in choose(positions[at : at + batch_size])]
 
 
 class SearchPlayer:
-    """A network that searches without noise, so it plays a position always alike."""
+    """A deterministic player that uses model-guided search without noise."""
 
     def __init__(
         self, tables: Tables, evaluator: SearchEvaluator, budget: Budget, *, slots: int
@@ -76,9 +78,9 @@ class SearchPlayer:
         return self._search.evaluations
 
     def choose(self, positions: Sequence[Position]) -> list[int]:
-        return _in_parts(positions, self._search.slots, self._choose_at_once)
+        return _choose_in_batches(positions, self._search.slots, self._choose_batch)
 
-    def _choose_at_once(self, positions: Sequence[Position]) -> list[int]:
+    def _choose_batch(self, positions: Sequence[Position]) -> list[int]:
         for slot, position in enumerate(positions):
             self._search.begin(slot, position.state, self._budget, None)
         while len(self._search.step()) < len(positions):
@@ -88,7 +90,7 @@ class SearchPlayer:
 
 
 class PolicyPlayer:
-    """A network that does not search: the choice its policy likes best."""
+    """A player that takes the choice with the highest policy logit, without search."""
 
     def __init__(self, tables: Tables, evaluator: SearchEvaluator, *, slots: int) -> None:
         self._tables = tables
@@ -101,24 +103,26 @@ class PolicyPlayer:
         self.evaluations = 0
 
     def choose(self, positions: Sequence[Position]) -> list[int]:
-        return _in_parts(positions, len(self._planes), self._choose_at_once)
+        return _choose_in_batches(positions, len(self._planes), self._choose_batch)
 
-    def _choose_at_once(self, positions: Sequence[Position]) -> list[int]:
+    def _choose_batch(self, positions: Sequence[Position]) -> list[int]:
         planes = self._planes[: len(positions)]
         for position, out in zip(positions, planes, strict=True):
             write_planes(self._tables, position.state, out, self._scratch)
         logits, _ = self._evaluator.evaluate(planes)
         self.evaluations += len(positions)
-        return [self._best(p.state, row) for p, row in zip(positions, logits, strict=True)]
+        return [
+            self._pick_best_choice(p.state, row) for p, row in zip(positions, logits, strict=True)
+        ]
 
-    def _best(self, state: Row, logits: NDArray[np.float32]) -> int:
+    def _pick_best_choice(self, state: Row, logits: NDArray[np.float32]) -> int:
         n = list_choices(self._tables, state, self._choices, self._scratch)
         write_actions(self._tables, state, self._choices, n, self._actions)
         return int(self._choices[np.argmax(logits[self._actions[:n]])])
 
 
 class RolloutPlayer:
-    """Tree search that judges by random games instead of a network (`search.rollouts`)."""
+    """A tree search player that evaluates leaves with random rollouts."""
 
     def __init__(self, tables: Tables, simulations: int) -> None:
         self._tables = tables
@@ -127,32 +131,34 @@ class RolloutPlayer:
         self._work = new_search_scratch(tables, simulations)
 
     def choose(self, positions: Sequence[Position]) -> list[int]:
-        return [self._one(p) for p in positions]
+        return [self._choose_move(p) for p in positions]
 
-    def _one(self, p: Position) -> int:
+    def _choose_move(self, p: Position) -> int:
         root = (self._tables, self._work, 0, p.state, self._simulations, False, False, p.rng)
-        while (wanted := kernels.begin(self._forest, *root)) > self._forest.move.shape[1]:
-            self._forest = grow_edge_arrays(self._forest, wanted)
-        while (wanted := rollouts.simulate(self._forest, self._tables, self._work, p.rng)) > 0:
-            self._forest = grow_edge_arrays(self._forest, wanted)
+        while (needed := kernels.begin(self._forest, *root)) > self._forest.move.shape[1]:
+            self._forest = grow_edge_arrays(self._forest, needed)
+        while (needed := rollouts.simulate(self._forest, self._tables, self._work, p.rng)) > 0:
+            self._forest = grow_edge_arrays(self._forest, needed)
         return int(self._forest.move[0, rollouts.most_visited(self._forest)])
 
 
 def match_budget(simulations: int) -> Budget | None:
-    """The search of evaluation matches: the root starts from a quarter of its simulations, 2..16.
+    """Return the search budget for a match, or None for 0 simulations (no search).
 
-    32 simulations consider 8 choices, the proportion of a full search in selfplay. None for 0: no
-    search. Raises ValueError on 1, which no search can do with.
+    The root considers `simulations // 4` choices, limited to between 2 and 16.
+
+    Raises:
+        ValueError: `simulations` is 1.
     """
     if simulations == 1:
-        raise ValueError("simulations is 1; give 0 for the policy alone, or 2 or more.")
+        raise ValueError("simulations must be 0 (policy only) or at least 2, got 1.")
     if simulations == 0:
         return None
     return Budget(simulations, min(16, max(2, simulations // 4)))
 
 
 def match_settings(simulations: int) -> dict[str, int]:
-    """What tells one way to search in a match from another, as `results.search_hash` takes it."""
+    """Return the settings that identify a match search, for `results.search_hash`."""
     budget = match_budget(simulations)
     considered = 1 if budget is None else budget.considered
     return {"simulations": simulations, "considered": considered}
@@ -161,7 +167,7 @@ def match_settings(simulations: int) -> dict[str, int]:
 def match_player(
     tables: Tables, evaluator: SearchEvaluator, simulations: int, *, slots: int
 ) -> NetworkPlayer:
-    """How a network plays a match with so many simulations; ValueError as in `match_budget`."""
+    """Create a search player, or a policy player for 0 simulations; see `match_budget`."""
     budget = match_budget(simulations)
     if budget is None:
         return PolicyPlayer(tables, evaluator, slots=slots)
@@ -169,13 +175,13 @@ def match_player(
 
 
 def check_baseline(name: str) -> None:
-    """Raises EngineError with the names that there are, when this is none."""
+    """Raise EngineError, listing the valid names, if `name` is not a baseline."""
     if name != ROLLOUTS_NAME:
         find_baseline(name)
 
 
 def baseline(name: str, tables: Tables) -> Player:
-    """The baseline of that name and version; raises EngineError for any other name."""
+    """Create a baseline from its versioned name. Raise EngineError if it is unknown."""
     if name == ROLLOUTS_NAME:
         return RolloutPlayer(tables, _ROLLOUTS)
     return BaselinePlayer(find_baseline(name)(tables))

@@ -1,8 +1,8 @@
-"""Plays a selfplay job's games, cuts them into shards and reports how far it is.
+"""Run a self-play job, write its games to shards and report progress.
 
-Every `games_per_shard` games that have finished make a shard. A run that is asked to stop writes
-the finished rest as one shard more, and its unfinished games into the job's carry file, with which
-a later run, also one with another network, goes on.
+A shard is written every `games_per_shard` games. When the job stops, the remaining finished games
+go into a final shard and unfinished games go into the carry file. A later run can resume them, even
+with a different model.
 """
 
 import logging
@@ -27,7 +27,14 @@ from ringrift.train.games.batch import (
 from ringrift.train.games.warm_start import WarmStartGames
 from ringrift.train.inference.serving.client import ServerLostError
 from ringrift.train.search.search import Budget, SearchEvaluator
-from ringrift.wire.job import ENDLESS_GAMES, Finished, SelfplayDone, SelfplayJob, ShardWritten
+from ringrift.wire.job import (
+    ENDLESS_GAMES,
+    GAMES_UNIT,
+    Finished,
+    SelfplayDone,
+    SelfplayJob,
+    ShardWritten,
+)
 
 _LOG = logging.getLogger(__name__)
 _UNTRAINED = "untrained"
@@ -35,28 +42,31 @@ _UNTRAINED = "untrained"
 
 @dataclass(slots=True)
 class ShardBuffer:
-    """Keeps finished games until those of a whole shard are there."""
+    """Buffer that collects finished games until they fill a shard."""
 
     per_shard: int
     _waiting: list[GameRecord] = field(default_factory=list[GameRecord])
 
     def add(self, game: GameRecord) -> list[GameRecord]:
-        """The games of the shard that `game` completes; empty if none."""
+        """Add a game. Return the buffered games if they fill a shard, otherwise an empty list."""
         self._waiting.append(game)
         return self.flush() if len(self._waiting) >= self.per_shard else []
 
     def flush(self) -> list[GameRecord]:
-        """All games still kept, which are consecutive; it keeps none of them any more."""
+        """Remove and return all buffered games."""
         games, self._waiting = self._waiting, []
         return games
 
 
 def run_selfplay(job: SelfplayJob, evaluator: SearchEvaluator, world: JobContext) -> Finished:
-    """Play the games of `job` and write them as shards, each reported by a `ShardWritten` line.
+    """Play the job's games, emitting a `ShardWritten` line for each shard.
 
-    A game depends on the run that opened it and its number there, on the job's switches and on the
-    evaluator. Raises ValueError, one sentence, when the job's opponent is none or a file cannot be
-    written, and EvaluatorLostError after it has handed in what there was without its evaluator.
+    A game is determined by the run that started it, its start index, the job's settings and the
+    evaluator.
+
+    Raises:
+        ValueError: The opponent is invalid, or a file cannot be written.
+        ServerLostError: The inference server failed. Games are saved before this is raised.
     """
     tables, games = (
         tables_for(Config.parse(job.config)),
@@ -64,9 +74,11 @@ def run_selfplay(job: SelfplayJob, evaluator: SearchEvaluator, world: JobContext
     )
     seed = job.seed or job.run_id
     if job.teacher is not None:
-        lessons = WarmStartGames(tables, job.teacher, _variety(job), run_id=seed, games=games)
-        return _play(job, lessons, world, lambda: 0)
-    play = GameBatch(
+        warm_start = WarmStartGames(
+            tables, job.teacher, _exploration_settings(job), run_id=seed, games=games
+        )
+        return _play_and_write(job, warm_start, world, lambda: 0)
+    batch = GameBatch(
         tables,
         evaluator,
         Budgets(
@@ -74,22 +86,22 @@ def run_selfplay(job: SelfplayJob, evaluator: SearchEvaluator, world: JobContext
             cheap=Budget(job.cheap_simulations, job.cheap_considered),
             full_fraction=job.full_fraction,
         ),
-        _variety(job),
+        _exploration_settings(job),
         run_id=seed,
-        source=_source(job),
+        source=_model_name(job),
         games=games,
         slots=job.parallel_games,
         threads=job.threads,
     )
     for carried in () if job.carry is None else (job.carry, *job.adopt):
-        # Others may take up what this one has no place for.
-        if not job.ongoing or play.carried < job.parallel_games:
-            _take_up(Path(carried), job.config, play)
-    return _play(job, play, world, lambda: _hand_on(job, play))
+        # Once all slots are full, leave the remaining carry files for other jobs.
+        if not job.ongoing or batch.carried < job.parallel_games:
+            _resume_from_carry(Path(carried), job.config, batch)
+    return _play_and_write(job, batch, world, lambda: _save_unfinished(job, batch))
 
 
-class _Plays(Protocol):
-    """What finishes games; counts are of what was decided, and judged by a network, so far."""
+class _GameSource(Protocol):
+    """A source of finished games, with cumulative decision and evaluation counts."""
 
     @property
     def decisions(self) -> int: ...
@@ -100,81 +112,81 @@ class _Plays(Protocol):
     def step(self) -> list[GameRecord]: ...
 
 
-def _play(
-    job: SelfplayJob, play: _Plays, world: JobContext, hand_on: Callable[[], int]
+def _play_and_write(
+    job: SelfplayJob, batch: _GameSource, context: JobContext, save_unfinished: Callable[[], int]
 ) -> Finished:
-    """Write games as they finish; `hand_on` keeps the others in the end, and counts them."""
-    started = world.clock()
-    cutter = ShardBuffer(job.games_per_shard)
-    pace = ProgressReporter(world, unit="games", total=job.games)
+    """Write games as they finish, then call `save_unfinished`, which returns the number saved."""
+    started = context.clock()
+    buffer = ShardBuffer(job.games_per_shard)
+    reporter = ProgressReporter(context, unit=GAMES_UNIT, total=job.games)
     done, decisions = 0, 0
-    lost = None
-    while not (over := play.is_finished or done >= job.games) and not world.stopping():
+    server_error = None
+    while not (complete := batch.is_finished or done >= job.games) and not context.stopping():
         try:
-            finished = play.step()
+            finished = batch.step()
         except ServerLostError as error:
-            lost = error
+            server_error = error
             break
         for game in finished:
             done += 1
             decisions += len(game.rows)
-            shard = cutter.add(game)
+            shard = buffer.add(game)
             if shard:
-                world.emit(_write(job, shard))
-        pace.report(done, {"decisions": play.decisions, "evaluations": play.evaluations})
-    rest = cutter.flush()
+                context.emit(_write_shard(job, shard))
+        reporter.report(done, {"decisions": batch.decisions, "evaluations": batch.evaluations})
+    rest = buffer.flush()
     if rest:
-        world.emit(_write(job, rest))
-    carried = hand_on()
-    if lost is not None:
-        raise lost
+        context.emit(_write_shard(job, rest))
+    carried = save_unfinished()
+    if server_error is not None:
+        raise server_error
     result = SelfplayDone(
-        games=done, decisions=decisions, seconds=world.clock() - started, carried=carried
+        games=done, decisions=decisions, seconds=context.clock() - started, carried=carried
     )
-    return Finished(result=result, partial=not over)
+    return Finished(result=result, partial=not complete)
 
 
-def _take_up(path: Path, config: str, play: GameBatch) -> None:
+def _resume_from_carry(path: Path, config: str, batch: GameBatch) -> None:
     try:
-        # Whoever renames it has it, so that no two runs play the same games on.
-        taken = path.replace(path.with_name(path.name + ".taken"))
+        # Claim the file with an atomic rename so that only one run resumes its games.
+        claimed = path.replace(path.with_name(path.name + ".taken"))
     except FileNotFoundError:
         return
     try:
-        play.resume_games(read_carry(taken, config))
+        batch.resume_games(read_carry(claimed, config))
     except CarryError as error:
-        aside = taken.replace(path.with_name(path.name + ".damaged"))
-        _LOG.warning("Unfinished games are set aside as %s: %s", aside, error)
+        damaged = claimed.replace(path.with_name(path.name + ".damaged"))
+        _LOG.warning("Cannot resume unfinished games; moved them to %s: %s", damaged, error)
         return
-    remove_carry(taken)
+    remove_carry(claimed)
 
 
-def _hand_on(job: SelfplayJob, play: GameBatch) -> int:
-    # How many unfinished games the carry file now holds.
+def _save_unfinished(job: SelfplayJob, batch: GameBatch) -> int:
+    """Write unfinished games to the carry file and return how many were saved."""
     if job.carry is None:
         return 0
-    games = play.unfinished()
+    games = batch.unfinished()
     if games:
         try:
             write_carry(Path(job.carry), job.config, games)
         except CarryError as error:
             if not job.ongoing:
                 raise
-            # All that was asked for is handed in; what was begun beyond it may be lost.
+            # The job's finished games are already submitted, so do not fail it over the extra ones.
             _LOG.warning("%s", error)
             return 0
     return len(games)
 
 
-def _source(job: SelfplayJob) -> str:
+def _model_name(job: SelfplayJob) -> str:
     return _UNTRAINED if job.weights is None else job.weights.sha256
 
 
-def _variety(job: SelfplayJob) -> ExplorationSettings:
+def _exploration_settings(job: SelfplayJob) -> ExplorationSettings:
     if (job.opponent is None) != (job.opponent_share == 0):
         raise ValueError(
-            f"opponent is {job.opponent!r} and opponent_share {job.opponent_share:g}; "
-            "give a baseline and a share above 0, or neither."
+            f"opponent and a positive opponent_share must be set together, got {job.opponent!r} "
+            f"and {job.opponent_share:g}."
         )
     return ExplorationSettings(
         random_openings=job.random_openings,
@@ -186,13 +198,13 @@ def _variety(job: SelfplayJob) -> ExplorationSettings:
     )
 
 
-def _write(job: SelfplayJob, games: list[GameRecord]) -> ShardWritten:
+def _write_shard(job: SelfplayJob, games: list[GameRecord]) -> ShardWritten:
     header = ShardHeader(
         config=job.config,
         run_id=job.run_id,
         first_game=games[0].number,
         games=len(games),
-        source=_source(job),
+        source=_model_name(job),
         full_simulations=job.full_simulations,
         full_considered=job.full_considered,
         cheap_simulations=job.cheap_simulations,

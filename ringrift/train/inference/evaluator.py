@@ -1,10 +1,9 @@
-"""A network as search uses it: numpy planes in, policy logits and utilities out, fast.
+"""Fast inference for search, from NumPy input planes to policy logits and utilities.
 
-A small network on one thread of a processor is evaluated by kernels of our own, unless a check at
-the start finds torch much faster. bfloat16 is used where it is both faster on this device and close
-to float32 on this very network. What is tested is the CPU; CUDA (reduced precision, pinned
-transfers, recorded batches) and MPS (float32) follow torch's documentation, and no machine of this
-project's tests has either.
+Small networks on one CPU thread use fused kernels, unless a startup benchmark finds PyTorch much
+faster. bfloat16 is used if it is both faster on the device and accurate for the model. Only the CPU
+is tested. The CUDA (bfloat16, pinned memory, graphs) and MPS (float32) paths follow the PyTorch
+documentation but have not run on real hardware.
 """
 
 import logging
@@ -30,52 +29,54 @@ from ringrift.train.search.tree import WIN_SHARE
 Device = Literal["auto", "cpu", "cuda", "mps"]
 Precision = Literal["auto", "float32", "bfloat16"]
 
-_LARGEST_ERROR = 0.02
+_MAX_BFLOAT16_ERROR = 0.02
 _CHECK_BATCH, _CHECK_BATCH_CUDA = 32, 512
 _USUAL_CHOICES = 45
 _CHECK_ROUNDS = 20
 _CHECK_SECONDS = 0.5
-_MUCH = 1.25
-"""Of two that are about as fast the same one is taken every time, so that a seed gives the same
-games."""
+_MIN_TORCH_SPEEDUP = 1.25
+"""Speedup needed to prefer PyTorch. The margin keeps the choice, and thus seeded games, stable."""
 
 
 class EvaluatorError(ValueError):
-    """A network that search cannot use: one sentence that says why."""
+    """A model cannot be used for search."""
 
 
 class DeviceError(ValueError):
-    """A device that this machine or this build of torch does not have."""
+    """A device is not available on this machine or in this PyTorch build."""
 
 
 def resolve_device(name: Device) -> torch.device:
-    """The device of that name; "auto" takes CUDA, else MPS, else the CPU.
+    """Return the named device. "auto" prefers CUDA, then MPS, then the CPU.
 
-    Raises DeviceError when it is not there: a run asked to use a GPU must not crawl on without.
+    Raises:
+        DeviceError: The device is unavailable. An explicit GPU request never falls back to the CPU.
     """
-    there = {"cuda": torch.cuda.is_available(), "mps": torch.backends.mps.is_available()}
+    available = {"cuda": torch.cuda.is_available(), "mps": torch.backends.mps.is_available()}
     if name == "auto":
-        name = "cuda" if there["cuda"] else "mps" if there["mps"] else "cpu"
-    if not there.get(name, True):
-        raise DeviceError(f"device is {name!r}, which torch does not find here; use 'cpu'.")
+        name = "cuda" if available["cuda"] else "mps" if available["mps"] else "cpu"
+    if not available.get(name, True):
+        raise DeviceError(f"Device {name!r} is not available to PyTorch. Use 'cpu'.")
     return torch.device(name)
 
 
 def has_native_bfloat16(device: torch.device) -> bool:
-    """Whether this device computes in bfloat16 natively; elsewhere rounding costs time."""
+    """Return whether the device supports bfloat16 without slow emulation."""
     if device.type == "cuda":
         return torch.cuda.is_bf16_supported(including_emulation=False)
-    known = torch.cpu.get_capabilities()
-    return device.type == "cpu" and bool(known.get("avx512_bf16") or known.get("amx_bf16"))
+    capabilities = torch.cpu.get_capabilities()
+    return device.type == "cpu" and bool(
+        capabilities.get("avx512_bf16") or capabilities.get("amx_bf16")
+    )
 
 
-_NO_MEMORY = ("out of memory", "_ALLOC_FAILED", "can't allocate memory")
+_OUT_OF_MEMORY_PATTERNS = ("out of memory", "_ALLOC_FAILED", "can't allocate memory")
 
 
 def is_out_of_memory(error: RuntimeError) -> bool:
-    """Whether a device had too little memory: MPS, cuDNN and the CPU say so in words only."""
+    """Detect an out-of-memory error. MPS, cuDNN and the CPU have no exception type for it."""
     return isinstance(error, torch.OutOfMemoryError) or any(
-        words in str(error) for words in _NO_MEMORY
+        pattern in str(error) for pattern in _OUT_OF_MEMORY_PATTERNS
     )
 
 
@@ -83,25 +84,25 @@ Forward = Callable[[Tensor], tuple[Tensor, Tensor]]
 
 
 class BatchSplitter:
-    """Hands a batch to `forward` whole, or in parts once its memory was too small for it.
+    """Wrapper that splits batches into chunks when `forward` runs out of memory.
 
-    Each time it was, the largest part halves, with a line in the log, and stays so.
+    Each failure logs a warning and permanently halves the chunk size.
     """
 
     def __init__(self, forward: Forward) -> None:
         self._forward = forward
-        self._largest: int | None = None
+        self._chunk_size: int | None = None
 
     def __call__(self, planes: Tensor) -> tuple[Tensor, Tensor]:
-        """`forward(planes)`. Raises what torch does if not even one position fits."""
+        """Return `forward(planes)`, re-raising the error if a single position does not fit."""
         return self.run_in_chunks(len(planes), lambda part: self._forward(planes[part]))
 
     def run_in_chunks(
         self, rows: int, forward: Callable[[slice], tuple[Tensor, Tensor]]
     ) -> tuple[Tensor, Tensor]:
-        """The same of another `forward`, which is told the part of `rows` positions to judge."""
+        """Call `forward` on slices that cover `rows` positions, and concatenate the outputs."""
         while True:
-            size = min(rows, self._largest or rows)
+            size = min(rows, self._chunk_size or rows)
             try:
                 parts = [forward(slice(i, min(i + size, rows))) for i in range(0, rows, size)]
                 if len(parts) == 1:
@@ -112,52 +113,76 @@ class BatchSplitter:
             except RuntimeError as error:
                 if size <= 1 or not is_out_of_memory(error):
                     raise
-                self._largest = size // 2
+                self._chunk_size = size // 2
                 logging.getLogger(__name__).warning(
-                    "GPU memory is too small for %d positions at once; going on with %d.",
+                    "GPU out of memory with a batch of %d positions; retrying with %d.",
                     size,
-                    self._largest,
+                    self._chunk_size,
                 )
 
 
 class Evaluator:
-    """Judges positions of one config with one network, on the calling thread or torch's."""
+    """A model prepared for inference. Use `load_evaluator` to create one from a file.
+
+    Attributes:
+        architecture: The model's architecture.
+    """
 
     def __init__(
         self, network: Network, precision: Precision = "auto", device: Device = "auto"
     ) -> None:
-        """Fold a copy of `network`; "auto" measures whether bfloat16 is faster and close enough.
+        """Copy `network` and fold its batch normalization layers.
 
-        Raises EvaluatorError for a network that needs scalars, DeviceError for a missing device.
+        Args:
+            network: The model. It is not modified.
+            precision: "float32", "bfloat16", or "auto" to use bfloat16 if a short benchmark finds
+                it faster and accurate enough.
+            device: "cpu", "cuda", "mps" or "auto". With "auto", models with lookahead features use
+                the CPU and other models prefer a GPU.
+
+        Raises:
+            EvaluatorError: The model needs scalar inputs.
+            DeviceError: The device is unavailable.
         """
         self.architecture = network.architecture
         if network.architecture.scalars:
             raise EvaluatorError(
-                f"scalars is {network.architecture.scalars}; search hands a network planes alone, "
-                "so use one with scalars=0."
+                f"The model needs {network.architecture.scalars} scalar inputs, which search does "
+                "not provide. Use a model with scalars=0."
             )
-        # An outlook is the processor's work, and more than all that a card could take from it.
-        place = resolve_device(
+        # Lookahead features are computed on the CPU and cost more than a GPU could save.
+        resolved = resolve_device(
             "cpu" if device == "auto" and network.architecture.outlook else device
         )
-        self._judge = _chosen(network, place, precision)
-        self._fitting = BatchSplitter(self._judge)
+        self._backend = _select_backend(network, resolved, precision)
+        self._splitter = BatchSplitter(self._backend)
 
     @property
     def is_fused(self) -> bool:
-        """Whether it judges a few positions at a time, however many it is handed."""
-        return isinstance(self._judge, _FusedJudge)
+        """Whether inference uses the fused CPU kernels, which gain nothing from large batches."""
+        return isinstance(self._backend, _FusedBackend)
 
     @property
     def precision(self) -> str:
-        """ "float32" or "bfloat16", as chosen."""
-        return str(self._judge.dtype).removeprefix("torch.")
+        """The precision in use, either "float32" or "bfloat16"."""
+        return str(self._backend.dtype).removeprefix("torch.")
 
     def evaluate(
         self, planes: NDArray[np.float32]
     ) -> tuple[NDArray[np.float32], NDArray[np.float32]]:
-        """(logits, utilities) in float32, as `search.Evaluates` has them."""
-        logits, values = self._fitting(torch.as_tensor(planes))
+        """Evaluate a batch of positions.
+
+        Args:
+            planes: Encoded positions, float32[B, planes, height, width] with B >= 1.
+
+        Returns:
+            Unmasked policy logits float32[B, actions] and utilities float32[B, players]. Utilities
+            are in [0, 1], and index 0 is the player to move.
+
+        Raises:
+            RuntimeError: The device does not have enough memory for a single position.
+        """
+        logits, values = self._splitter(torch.as_tensor(planes))
         return (
             cast(NDArray[np.float32], logits.numpy()),
             cast(NDArray[np.float32], values.numpy()),
@@ -166,38 +191,49 @@ class Evaluator:
     def evaluate_wanted(
         self, planes: NDArray[np.float32], wanted: NDArray[np.int64]
     ) -> tuple[NDArray[np.float32], NDArray[np.float32]]:
-        """The same, as `search.EvaluatesWanted` has them."""
-        # A subclass with an `evaluate` of its own expects that to be asked.
-        if not isinstance(self._judge, _FusedJudge) or type(self) is not Evaluator:
+        """Evaluate a batch, skipping unneeded logits where possible.
+
+        Args:
+            planes: Encoded positions, as for `evaluate`.
+            wanted: Indices into the flattened [B, actions] logits, ordered by position.
+
+        Returns:
+            The same arrays as `evaluate`. Logits outside `wanted` are unspecified.
+        """
+        # Do not bypass a subclass's `evaluate` override.
+        if not isinstance(self._backend, _FusedBackend) or type(self) is not Evaluator:
             return self.evaluate(planes)
-        logits, values = self._judge(torch.as_tensor(planes), wanted)
+        logits, values = self._backend(torch.as_tensor(planes), wanted)
         return logits.numpy(), values.numpy()
 
     def start(self, given: Sequence[Tensor], wanted: Tensor) -> Callable[[], tuple[Tensor, Tensor]]:
-        """Begin to judge all given; what this returns waits for wanted logits and all utilities.
+        """Start evaluating several inputs as one batch. This is asynchronous only on CUDA.
 
-        `given` are planes as for `evaluate`, to be left alone until then. `wanted` are places in
-        the flat logits[B, actions], those of one position after those of another. Only a CUDA
-        device works on its own meanwhile.
+        Args:
+            given: Tensors of encoded positions. Do not modify them until the result is ready.
+            wanted: Indices into the flattened [B, actions] logits, ordered by position.
+
+        Returns:
+            A function that waits for the requested logits and all utilities, and returns them.
         """
 
         rows = sum(map(len, given))
 
         def forward(part: slice) -> tuple[Tensor, Tensor]:
-            logits, values = self._judge.on_device(_rows(given, part))
+            logits, values = self._backend.on_device(_slice_inputs(given, part))
             places = wanted
             if len(logits) < rows:
                 first, last = part.start * logits.shape[1], part.stop * logits.shape[1]
                 places = wanted[(wanted >= first) & (wanted < last)] - first
             return logits.take(places.to(logits.device, non_blocking=True)), values
 
-        return _fetched(*self._fitting.run_in_chunks(rows, forward))
+        return _copy_to_host(*self._splitter.run_in_chunks(rows, forward))
 
 
-def _rows(given: Sequence[Tensor], part: slice) -> list[Tensor]:
-    """The rows part.start..part.stop-1 of all that is given."""
+def _slice_inputs(inputs: Sequence[Tensor], part: slice) -> list[Tensor]:
+    """Slice a sequence of tensors as if they were concatenated."""
     found, at = list[Tensor](), 0
-    for each in given:
+    for each in inputs:
         rows = each[max(0, part.start - at) : max(0, part.stop - at)]
         at += len(each)
         if len(rows) > 0:
@@ -205,32 +241,34 @@ def _rows(given: Sequence[Tensor], part: slice) -> list[Tensor]:
     return found
 
 
-def _fetched(logits: Tensor, values: Tensor) -> Callable[[], tuple[Tensor, Tensor]]:
-    """Bring answers here; on CUDA behind what has been launched, not behind what will be."""
+def _copy_to_host(logits: Tensor, values: Tensor) -> Callable[[], tuple[Tensor, Tensor]]:
+    """Start copying outputs to the CPU, and return a function that waits for only that copy."""
     if logits.device.type != "cuda":
-        here = logits.cpu(), values.cpu()
-        return lambda: here
-    here = logits.to("cpu", non_blocking=True), values.to("cpu", non_blocking=True)
+        on_host = logits.cpu(), values.cpu()
+        return lambda: on_host
+    on_host = logits.to("cpu", non_blocking=True), values.to("cpu", non_blocking=True)
     arrived = torch.cuda.Event()
     arrived.record()
 
     def wait() -> tuple[Tensor, Tensor]:
         arrived.synchronize()
-        return here
+        return on_host
 
     return wait
 
 
-class _Judge:
-    """A folded network on its device: float32 planes[B, P, H, W] to float32 (logits, utilities)."""
+class _TorchBackend:
+    """PyTorch inference from float32 planes [B, P, H, W] to float32 (logits, utilities)."""
 
     def __init__(self, network: Network, dtype: torch.dtype, device: torch.device) -> None:
         self.dtype = dtype
         self.device = device
         self._network = network.to(device)
-        # What goes by way of the processor cannot be recorded.
-        recorded = device.type == "cuda" and network.outlook is None
-        self._forward = GraphedForward(self._outputs) if recorded else self._outputs
+        # Lookahead features run on the CPU and cannot be captured in a CUDA graph.
+        use_graphs = device.type == "cuda" and network.outlook is None
+        self._forward = (
+            GraphedForward(self._compute_outputs) if use_graphs else self._compute_outputs
+        )
 
     def __call__(self, planes: Tensor) -> tuple[Tensor, Tensor]:
         if self.device.type == "cuda":
@@ -238,22 +276,22 @@ class _Judge:
         logits, values = self.on_device([planes])
         return logits.cpu(), values.cpu()
 
-    def on_device(self, given: Sequence[Tensor]) -> tuple[Tensor, Tensor]:
-        """The same for all given, left on the device."""
+    def on_device(self, inputs: Sequence[Tensor]) -> tuple[Tensor, Tensor]:
+        """Evaluate the concatenated inputs and leave the outputs on the device."""
         with torch.inference_mode():
-            here = [planes.to(self.device, non_blocking=True) for planes in given]
-            planes = here[0] if len(here) == 1 else torch.cat(here)
-            # Rounded first and reordered then: twice as fast as both at once.
+            tensors = [planes.to(self.device, non_blocking=True) for planes in inputs]
+            planes = tensors[0] if len(tensors) == 1 else torch.cat(tensors)
+            # Casting before changing the layout is twice as fast as doing both in one call.
             planes = planes.to(self.dtype).contiguous(memory_format=torch.channels_last)
             return self._forward(planes)
 
-    def _outputs(self, planes: Tensor) -> tuple[Tensor, Tensor]:
+    def _compute_outputs(self, planes: Tensor) -> tuple[Tensor, Tensor]:
         outputs = self._network(planes)
         return outputs.policy.float(), utilities(outputs)
 
 
-class _FusedJudge:
-    """The same for a small network on this thread of the processor."""
+class _FusedBackend:
+    """Single-threaded CPU inference with fused kernels, for small networks."""
 
     dtype = torch.float32
     device = torch.device("cpu")
@@ -267,22 +305,23 @@ class _FusedJudge:
         outputs = self._network(planes, wanted)
         return outputs.policy, utilities(outputs)
 
-    def on_device(self, given: Sequence[Tensor]) -> tuple[Tensor, Tensor]:
-        """The same for all given: the device is this processor."""
-        return self(given[0] if len(given) == 1 else torch.cat(list(given)))
+    def on_device(self, inputs: Sequence[Tensor]) -> tuple[Tensor, Tensor]:
+        """Evaluate the concatenated inputs on the CPU."""
+        return self(inputs[0] if len(inputs) == 1 else torch.cat(list(inputs)))
 
 
 def utilities(outputs: Outputs) -> Tensor:
-    """Each seat's utility float32[B, n] in [0, 1], relative to the mover.
+    """Compute utilities float32[B, n] in [0, 1], relative to the player to move.
 
-    P(wins) for two seats; for more, 0.8 P(wins) + 0.2 (n - E[place]) / (n - 1), place 1 the best.
+    The utility is P(win) for two players, and 0.8 P(win) + 0.2 (n - E[rank]) / (n - 1) for more,
+    where rank 1 is best.
     """
     wins = torch.softmax(outputs.wins.float(), dim=1)
     if outputs.ranks is None:
         return wins
     n = wins.shape[1]
-    worth = torch.linspace(1, 0, n, device=wins.device)
-    places = torch.softmax(outputs.ranks.float(), 2) @ worth
+    rank_values = torch.linspace(1, 0, n, device=wins.device)
+    places = torch.softmax(outputs.ranks.float(), 2) @ rank_values
     return WIN_SHARE * wins + (1 - WIN_SHARE) * places
 
 
@@ -295,56 +334,82 @@ def load_evaluator(
     precision: Precision = "auto",
     device: Device = "auto",
 ) -> Evaluator:
-    """The evaluator of a weights file, or, without one, of the untrained network of `seed`.
+    """Load a model for inference.
 
-    Raises WeightsError when the file is damaged or not of `config`; `sha256` is checked if given.
-    Raises as `Evaluator` otherwise.
+    Args:
+        config: The game configuration.
+        weights: Path to a `.safetensors` file, or None for an untrained model.
+        seed: Random seed for the untrained model. Ignored if `weights` is given.
+        sha256: Expected hash of the file, if known.
+        precision: "float32", "bfloat16" or "auto"; see `Evaluator`.
+        device: "cpu", "cuda", "mps" or "auto"; see `Evaluator`.
+
+    Returns:
+        An evaluator for the model.
+
+    Raises:
+        WeightsError: The file is unreadable, damaged or for another configuration.
+        EvaluatorError: The model needs scalar inputs.
+        DeviceError: The device is unavailable.
     """
     if weights is None:
         return Evaluator(initial_network(config, seed), precision, device)
     return Evaluator(load_weights(weights, config, sha256)[1], precision, device)
 
 
-def _chosen(network: Network, device: torch.device, precision: Precision) -> _Judge | _FusedJudge:
-    """Whatever judges fastest here, within the precision asked for."""
+def _select_backend(
+    network: Network, device: torch.device, precision: Precision
+) -> _TorchBackend | _FusedBackend:
+    """Return the fastest backend for the device and requested precision."""
     fuses = device.type == "cpu" and precision != "bfloat16" and can_fuse(network.architecture)
-    if fuses and network.architecture.outlook:  # noise does not say how long an outlook takes
-        return _FusedJudge(fold_batch_norm(network))
-    judge = _by_torch(network, device, precision)
+    if fuses and network.architecture.outlook:  # random inputs cannot benchmark lookahead
+        return _FusedBackend(fold_batch_norm(network))
+    backend = _create_torch_backend(network, device, precision)
     if not fuses or torch.get_num_threads() > 1:
-        return judge
-    fused = _FusedJudge(fold_batch_norm(network))
+        return backend
+    fused = _FusedBackend(fold_batch_norm(network))
     as_searched = partial(fused, wanted=np.arange(_CHECK_BATCH * _USUAL_CHOICES))
-    return judge if _faster(judge, as_searched, _noise(network), _MUCH) else fused
+    return (
+        backend
+        if _is_faster(backend, as_searched, _random_planes(network), _MIN_TORCH_SPEEDUP)
+        else fused
+    )
 
 
-def _by_torch(network: Network, device: torch.device, precision: Precision) -> _Judge:
-    """The network, rounded where that is asked for or worth it; MPS stays exact."""
-    exact = _Judge(fold_batch_norm(network), torch.float32, device)
+def _create_torch_backend(
+    network: Network, device: torch.device, precision: Precision
+) -> _TorchBackend:
+    """Create a PyTorch backend, using bfloat16 if it is requested or beneficial."""
+    exact = _TorchBackend(fold_batch_norm(network), torch.float32, device)
     if precision == "float32" or (precision == "auto" and not has_native_bfloat16(device)):
         return exact
     rounded = fold_batch_norm(network, torch.bfloat16)
     if device.type == "cpu" and can_pack():
         rounded = pack_weights(rounded)
-    judge = _Judge(rounded, torch.bfloat16, device)
-    return judge if precision == "bfloat16" or _worth_rounding(network, exact, judge) else exact
+    backend = _TorchBackend(rounded, torch.bfloat16, device)
+    return (
+        backend
+        if precision == "bfloat16" or _should_use_bfloat16(network, exact, backend)
+        else exact
+    )
 
 
-def _noise(network: Network, batch: int = _CHECK_BATCH) -> Tensor:
-    """Planes of some positions that never were."""
+def _random_planes(network: Network, batch: int = _CHECK_BATCH) -> Tensor:
+    """Return synthetic inputs for benchmarking."""
     a = network.architecture
     noise = np.random.default_rng(0).random((batch, a.planes, a.height, a.width))
     return torch.as_tensor((noise < 0.2).astype(np.float32))
 
 
-def _worth_rounding(network: Network, exact: _Judge, rounded: _Judge) -> bool:
-    """Whether `rounded` is faster and gives no probability that is off by more than .02.
+def _should_use_bfloat16(network: Network, exact: _TorchBackend, rounded: _TorchBackend) -> bool:
+    """Return whether bfloat16 is faster and changes no probability by more than 0.02.
 
-    Probabilities as search uses them: utilities, and a policy over as many actions as are legal at
-    once.
+    This compares the utilities and a policy over a typical number of legal actions.
     """
-    # Of a few positions a card judges as fast in any precision.
-    planes = _noise(network, _CHECK_BATCH_CUDA if exact.device.type == "cuda" else _CHECK_BATCH)
+    # On a GPU, small batches take the same time at any precision.
+    planes = _random_planes(
+        network, _CHECK_BATCH_CUDA if exact.device.type == "cuda" else _CHECK_BATCH
+    )
     logits, values = exact(planes)
     other_logits, other_values = rounded(planes)
     legal = slice(None, None, max(1, logits.shape[1] // _USUAL_CHOICES))
@@ -353,22 +418,24 @@ def _worth_rounding(network: Network, exact: _Judge, rounded: _Judge) -> bool:
     error = max(
         float((policy - other_policy).abs().max()), float((values - other_values).abs().max())
     )
-    return error <= _LARGEST_ERROR and _faster(rounded, exact, planes)
+    return error <= _MAX_BFLOAT16_ERROR and _is_faster(rounded, exact, planes)
 
 
-def _faster(one: _Judge, other: Forward, planes: Tensor, much: float = 1.0) -> bool:
-    """By the shortest of some runs taken in turn, so that a busy moment does not decide."""
-    # Time of the processor: on a busy machine the wall clock counts the others' work.
+def _is_faster(
+    one: _TorchBackend, other: Forward, planes: Tensor, min_speedup: float = 1.0
+) -> bool:
+    """Compare the best times of interleaved runs, which is robust to load spikes."""
+    # Use CPU time, because wall time on a busy machine includes other processes.
     clock = time.thread_time if one.device.type == "cpu" else time.perf_counter
-    for judge in (one, other):
-        judge(planes)  # the first time code is compiled, or loaded, and memory reserved
+    for backend in (one, other):
+        backend(planes)  # warm up: compile or load kernels and allocate memory
     best = [float("inf")] * 2
-    begun = time.perf_counter()
+    started = time.perf_counter()
     for _ in range(_CHECK_ROUNDS):
-        for i, judge in enumerate((one, other)):
+        for i, backend in enumerate((one, other)):
             start = clock()
-            judge(planes)
+            backend(planes)
             best[i] = min(best[i], clock() - start)
-        if time.perf_counter() - begun > _CHECK_SECONDS:
+        if time.perf_counter() - started > _CHECK_SECONDS:
             break
-    return much * best[0] < best[1]
+    return min_speedup * best[0] < best[1]

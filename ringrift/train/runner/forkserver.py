@@ -1,12 +1,11 @@
-"""The process that jobs are copies of: `python -m ringrift.train.runner.forkserver SOCKET`.
+"""Fork server for job processes: `python -m ringrift.train.runner.forkserver SOCKET`.
 
-Importing torch and loading compiled kernels takes a core for seconds, once for every job. This
-process does it once and says so by a line on stdout. Whoever connects then, as
-`ringrift.train.runner.launch` does, hands over its streams and its directory, and a copy, a fork, does
-there what `ringrift.train.job` does. This process has one thread: no other would be in the copy.
+Importing PyTorch and loading kernels takes several CPU seconds. The server does this once and then
+prints `ready`. A launcher (`runner.launch`) connects and passes its standard streams and working
+directory, and a forked process runs `ringrift.train.job` with them. The server must stay
+single-threaded, because other threads do not survive a fork.
 
-It ends when its stdin does. Copies go on; the end of their own stdin says to them what it always
-does.
+The server exits when its stdin closes. Running jobs are not affected.
 """
 
 import gc
@@ -27,9 +26,9 @@ from ringrift.train.base.process import give_way, keep_memory
 from ringrift.train.runner.launch import NUMBER_BYTES, encode_message
 
 PASSED_FD_COUNT = 5
-"""Stdin, stdout, stderr, the directory, and a pipe that ends with the launcher."""
+"""Stdin, stdout, stderr, the working directory, and a pipe that closes when the launcher exits."""
 LIVENESS_FD, LAUNCHER_FD = 3, 4
-"""What a copy keeps open beside its streams: that pipe, and its way to the launcher."""
+"""Descriptors of the liveness pipe and the launcher connection in a forked job."""
 POLL_INTERVAL_S = 1.0
 MAX_OPEN_FILES = 1024
 MAX_REQUEST_BYTES = 1024
@@ -37,10 +36,10 @@ READY = b"ready\n"
 
 
 def main(path: str) -> int:
-    """Serve copies until stdin ends; returns the exit status."""
+    """Fork jobs until stdin closes. Return the exit status."""
     give_way(threads=1)
     keep_memory()
-    _load()
+    _preload()
     Path(path).unlink(missing_ok=True)
     with socket.socket(socket.AF_UNIX) as listener:
         listener.bind(path)
@@ -53,92 +52,92 @@ def main(path: str) -> int:
     return 0
 
 
-def _load() -> None:
-    """Import what jobs import, and use each kernel once, when another has compiled them."""
+def _preload() -> None:
+    """Import the job modules, wait until the kernels are compiled, and load them."""
     import torch
 
     from ringrift.train.runner import precompile
 
     torch.set_num_threads(1)
-    for name in ("evaluation", "evaluator", "fit", "selfplay"):
+    for name in ("games.match", "inference.evaluator", "training.trainer", "games.selfplay"):
         import_module(f"ringrift.train.{name}")
     while not precompile.is_compiled(precompile.ALL):
-        if _ended(0):
+        if _is_closed(0):
             sys.exit(0)
         time.sleep(POLL_INTERVAL_S)
     precompile.load_kernels()
     gc.collect()
-    gc.freeze()  # a collection in a copy would write to, and so copy, every page of these
+    gc.freeze()  # otherwise garbage collection in each job would trigger copy-on-write
 
 
-def _ended(fd: int) -> bool:
-    """Whether a pipe that nothing is written to has no writer any more."""
+def _is_closed(fd: int) -> bool:
+    """Return whether the write end of an otherwise unused pipe is closed."""
     return bool(select.select([fd], [], [], 0)[0])
 
 
 def _serve(listener: socket.socket) -> None:
-    """Make copies, and tell each launcher how its own ended."""
+    """Fork a job for each launcher and report its exit status."""
     launchers: dict[int, socket.socket] = {}
-    woken, wake = os.pipe()
-    os.set_blocking(wake, False)
-    signal.set_wakeup_fd(wake)
+    wakeup_read, wakeup_write = os.pipe()
+    os.set_blocking(wakeup_write, False)
+    signal.set_wakeup_fd(wakeup_write)
     signal.signal(signal.SIGCHLD, lambda _signal, _frame: None)
     while True:
-        ready, _, _ = select.select([0, listener, woken], [], [])
+        ready, _, _ = select.select([0, listener, wakeup_read], [], [])
         if 0 in ready:
             return
-        if woken in ready:
-            os.read(woken, MAX_OPEN_FILES)
-            _bury(launchers)
+        if wakeup_read in ready:
+            os.read(wakeup_read, MAX_OPEN_FILES)
+            _reap_jobs(launchers)
         if listener in ready:
-            # Who was killed needs no copy; who gets none, for want of memory or files, hears the
-            # end of its connection, and starts a job anew.
-            with suppress(OSError), ExitStack() as unless_copied:
-                launcher = unless_copied.enter_context(listener.accept()[0])
+            # On error, close the connection. Either the launcher is dead, or the fork failed for
+            # lack of resources and the launcher will run the job itself.
+            with suppress(OSError), ExitStack() as cleanup:
+                launcher = cleanup.enter_context(listener.accept()[0])
                 launcher.settimeout(POLL_INTERVAL_S)
-                copy = _copy(launcher)
-                launchers[copy] = launcher
-                unless_copied.pop_all()
-                launcher.sendall(encode_message("p", copy))
+                pid = _fork_job(launcher)
+                launchers[pid] = launcher
+                cleanup.pop_all()
+                launcher.sendall(encode_message("p", pid))
 
 
-def _bury(launchers: dict[int, socket.socket]) -> None:
+def _reap_jobs(launchers: dict[int, socket.socket]) -> None:
     with suppress(ChildProcessError):
-        while (ended := os.waitpid(-1, os.WNOHANG))[0]:
-            with launchers.pop(ended[0]) as launcher, suppress(OSError):
-                launcher.sendall(encode_message("w", ended[1]))
+        while (exited := os.waitpid(-1, os.WNOHANG))[0]:
+            with launchers.pop(exited[0]) as launcher, suppress(OSError):
+                launcher.sendall(encode_message("w", exited[1]))
 
 
-def _copy(launcher: socket.socket) -> int:
-    """The process id of a new copy; raises OSError when there can be none."""
-    said, handed, _, _ = socket.recv_fds(launcher, MAX_REQUEST_BYTES, PASSED_FD_COUNT)
+def _fork_job(launcher: socket.socket) -> int:
+    """Fork a job and return its PID. Raise OSError on failure."""
+    request, fds, _, _ = socket.recv_fds(launcher, MAX_REQUEST_BYTES, PASSED_FD_COUNT)
     try:
-        if len(handed) < PASSED_FD_COUNT:
-            raise ConnectionError("the launcher ended before it had said all")
-        copy = os.fork()
-        if not copy:
-            _work(launcher, said, handed)
-        return copy
+        if len(fds) < PASSED_FD_COUNT:
+            raise ConnectionError("The launcher sent an incomplete request.")
+        pid = os.fork()
+        if not pid:
+            _run_forked_job(launcher, request, fds)
+        return pid
     finally:
-        for fd in handed:
+        for fd in fds:
             os.close(fd)
 
 
-def _work(launcher: socket.socket, said: bytes, handed: list[int]) -> NoReturn:
-    """Be a job: in the launcher's group, with its streams and graphics cards, where it is."""
+def _run_forked_job(launcher: socket.socket, request: bytes, fds: list[int]) -> NoReturn:
+    """Run the job with the launcher's process group, streams, GPUs and working directory."""
     status = 1
     try:
         signal.set_wakeup_fd(-1)
         signal.signal(signal.SIGCHLD, signal.SIG_DFL)
-        os.setpgid(0, int.from_bytes(said[:NUMBER_BYTES], "little"))
-        # Torch has not asked for cards yet. Told of none, it finds none.
-        os.environ["CUDA_VISIBLE_DEVICES"] = said[NUMBER_BYTES:].decode()
-        os.fchdir(handed[3])
-        # Up to five the numbers are the template's own: none of those that are still to be copied.
-        for own, fd in enumerate([*handed[:3], handed[4], launcher.fileno()]):
-            os.dup2(fd, own)
+        os.setpgid(0, int.from_bytes(request[:NUMBER_BYTES], "little"))
+        # CUDA is not initialized yet, so this takes effect. An empty value hides all GPUs.
+        os.environ["CUDA_VISIBLE_DEVICES"] = request[NUMBER_BYTES:].decode()
+        os.fchdir(fds[3])
+        # The server itself uses descriptors 0 to 4, so dup2 cannot overwrite a received one.
+        for target, fd in enumerate([*fds[:3], fds[4], launcher.fileno()]):
+            os.dup2(fd, target)
         os.closerange(LAUNCHER_FD + 1, MAX_OPEN_FILES)
-        threading.Thread(target=_go_with, args=(LIVENESS_FD,), daemon=True).start()
+        threading.Thread(target=_exit_with_launcher, args=(LIVENESS_FD,), daemon=True).start()
         status = job.main()
         sys.stdout.flush()
         sys.stderr.flush()
@@ -147,9 +146,9 @@ def _work(launcher: socket.socket, said: bytes, handed: list[int]) -> NoReturn:
         os._exit(status)
 
 
-def _go_with(leash: int) -> None:
-    """End at once when the launcher does: it was killed, and that was meant for the job."""
-    os.read(leash, 1)
+def _exit_with_launcher(liveness_fd: int) -> None:
+    """Kill this job when the launcher dies, since SIGKILL cannot be forwarded."""
+    os.read(liveness_fd, 1)
     os.kill(os.getpid(), signal.SIGKILL)
 
 

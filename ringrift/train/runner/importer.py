@@ -30,7 +30,7 @@ class UnfinishedWorkError(ImportFileError):
 
 @dataclass(frozen=True, slots=True)
 class ImportedShard:
-    """A shard of finished games, written at some moment."""
+    """A validated shard and its modification time."""
 
     path: Path
     sha256: str
@@ -39,7 +39,7 @@ class ImportedShard:
 
 @dataclass(frozen=True, slots=True)
 class ImportedOptimizer:
-    """What a fit left beside `network`, for the next one to go on with."""
+    """Optimizer state. `network` is the hash of the model that it belongs to."""
 
     path: Path
     sha256: str
@@ -48,7 +48,7 @@ class ImportedOptimizer:
 
 @dataclass(frozen=True, slots=True)
 class ImportedModel:
-    """A network that can play here; `parent` is the one that it was trained from."""
+    """A validated model. `parent` is the hash of the model that it was trained from."""
 
     path: Path
     sha256: str
@@ -67,7 +67,7 @@ def inspect_file(path: Path) -> ImportedFile:
     Optimizer state can only be checked together with its model; see `check_optimizer`.
 
     Raises:
-        BroughtError: The file cannot be imported.
+        ImportFileError: The file cannot be imported.
     """
     try:
         with open_bounded(path, MAX_ARTIFACT_BYTES) as file:
@@ -85,10 +85,10 @@ def inspect_file(path: Path) -> ImportedFile:
     except OSError as error:
         raise ImportFileError(f"{path} cannot be read ({error.strerror}).") from error
     except HeaderError as error:
-        raise _unrecognized(path, str(error)) from error
+        raise _unrecognized_file_error(path, str(error)) from error
     written_ms = max(0, int(1000 * status.st_mtime))
     if header is None:
-        _replay(path, sha256)
+        _validate_shard(path, sha256)
         return ImportedShard(path, sha256, written_ms)
     if hash_in_name(path) not in (None, sha256):  # safetensors files have no checksum of their own
         raise ImportFileError(
@@ -96,12 +96,12 @@ def inspect_file(path: Path) -> ImportedFile:
             "copy, or rename the file if you changed it on purpose."
         )
     if "facts" in header:
-        return _optimizer(path, sha256)
-    return _model(path, sha256, written_ms, header)
+        return _inspect_optimizer(path, sha256)
+    return _inspect_model(path, sha256, written_ms, header)
 
 
 def check_optimizer(model: ImportedModel) -> None:
-    """Raise BroughtError if training cannot resume from the model's optimizer state."""
+    """Raise ImportFileError if training cannot resume from the model's optimizer state."""
     from ringrift.train.network.weights import (
         CheckpointError,
         WeightsError,
@@ -114,9 +114,9 @@ def check_optimizer(model: ImportedModel) -> None:
         return
     config = Config.parse(model.config)
     try:
-        tensors, facts = load_state(state.path, state.sha256)
-        if facts.config != model.config or not 0 <= facts.rows <= 2**53:
-            raise ModelCheckError(f"it reports {facts.rows} samples of {facts.config!r}")
+        tensors, metadata = load_state(state.path, state.sha256)
+        if metadata.config != model.config or not 0 <= metadata.rows <= 2**53:
+            raise ModelCheckError(f"it reports {metadata.rows} samples of {metadata.config!r}")
         check_optimizer_state(tensors, load_weights(model.path, config, model.sha256)[1], config)
     except (CheckpointError, WeightsError) as error:
         raise ImportFileError(str(error)) from error
@@ -124,11 +124,11 @@ def check_optimizer(model: ImportedModel) -> None:
         raise ImportFileError(f"{state.path} is not usable optimizer state: {error}.") from error
 
 
-def _unrecognized(path: Path, reason: str) -> ImportFileError:
+def _unrecognized_file_error(path: Path, reason: str) -> ImportFileError:
     return ImportFileError(f"{path} is not a ringrift shard, model or optimizer state ({reason}).")
 
 
-def _replay(path: Path, sha256: str) -> None:
+def _validate_shard(path: Path, sha256: str) -> None:
     """Build the shard's training samples. One invalid sample would fail every training job."""
     try:
         header, games = read_shard(path, sha256)
@@ -151,7 +151,7 @@ def _replay(path: Path, sha256: str) -> None:
         )
 
 
-def _optimizer(path: Path, sha256: str) -> ImportedOptimizer:
+def _inspect_optimizer(path: Path, sha256: str) -> ImportedOptimizer:
     from ringrift.train.network.weights import CheckpointError, load_checkpoint, load_state
 
     try:
@@ -166,13 +166,15 @@ def _optimizer(path: Path, sha256: str) -> ImportedOptimizer:
         ) from error
 
 
-def _model(path: Path, sha256: str, written_ms: int, header: dict[str, Any]) -> ImportedModel:
+def _inspect_model(
+    path: Path, sha256: str, written_ms: int, header: dict[str, Any]
+) -> ImportedModel:
     try:
         config = Config.parse(json.loads(header["__metadata__"]["ringrift"])["config"])
     except EngineError as error:
         raise ImportFileError(f"{path} is a model for another game: {error}") from error
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
-        raise _unrecognized(path, "no ringrift metadata") from error
+        raise _unrecognized_file_error(path, "no ringrift metadata") from error
 
     from ringrift.train.network.weights import WeightsError
     from ringrift.train.training.validation import load_checked  # loads PyTorch
@@ -189,30 +191,33 @@ def _model(path: Path, sha256: str, written_ms: int, header: dict[str, Any]) -> 
 def order_for_import(
     found: Iterable[ImportedFile],
 ) -> tuple[list[ImportedShard | ImportedModel], list[ImportedOptimizer]]:
-    """Files in the order in which they are to come, and optimisers whose network is not there.
+    """Return the files in import order, and any optimizer states that lack a model.
 
-    Parents come before children, each with its optimiser, and old games before new ones; networks
-    first, so that the first fit on these games has one to go on from.
+    Models come first so that training on the imported games can start from them. Parents precede
+    their children, and each model is paired with its optimizer state. Shards follow, oldest first.
     """
     files = tuple(found)
-    left = {it.network: it for it in files if isinstance(it, ImportedOptimizer)}
-    games = sorted(
-        (it for it in files if isinstance(it, ImportedShard)), key=lambda it: it.written_ms
+    optimizers = {file.network: file for file in files if isinstance(file, ImportedOptimizer)}
+    shards = sorted(
+        (file for file in files if isinstance(file, ImportedShard)),
+        key=lambda file: file.written_ms,
     )
-    networks = [
-        replace(network, optimiser=left.pop(network.sha256, None))
-        for network in _parents_first(it for it in files if isinstance(it, ImportedModel))
+    models = [
+        replace(network, optimiser=optimizers.pop(network.sha256, None))
+        for network in _sort_parents_first(
+            file for file in files if isinstance(file, ImportedModel)
+        )
     ]
-    return [*networks, *games], list(left.values())
+    return [*models, *shards], list(optimizers.values())
 
 
-def _parents_first(networks: Iterable[ImportedModel]) -> list[ImportedModel]:
-    """By age, but none before the one that it was trained from: copies may all be of one age."""
-    waiting = {it.sha256: it for it in sorted(networks, key=lambda it: it.written_ms)}
+def _sort_parents_first(models: Iterable[ImportedModel]) -> list[ImportedModel]:
+    """Sort models by age, but with parents first, since copying can reset timestamps."""
+    waiting = {entry.sha256: entry for entry in sorted(models, key=lambda entry: entry.written_ms)}
     order: list[ImportedModel] = []
     while waiting:
-        line = [next(iter(waiting.values()))]
-        while (parent := waiting.get(line[-1].parent or "")) is not None:
-            line.append(parent)
-        order += [waiting.pop(network.sha256) for network in reversed(line)]
+        lineage = [next(iter(waiting.values()))]
+        while (parent := waiting.get(lineage[-1].parent or "")) is not None:
+            lineage.append(parent)
+        order += [waiting.pop(network.sha256) for network in reversed(lineage)]
     return order

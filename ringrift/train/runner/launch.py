@@ -1,13 +1,12 @@
-"""Starts a job as a copy of the template that listens at a socket, or anew where none does.
+"""Start a job through the fork server, or directly if the server is unavailable.
 
-    python -I -S launch.py SOCKET          speaks and ends as `python -m ringrift.train.job` does
+`python -I -S launch.py SOCKET` has the same protocol and exit status as `python -m
+ringrift.train.job`. One launcher runs per job, so its imports are minimal. Killing it kills the
+job, and signals to its process group reach the job too.
 
-It is there once for every job, so it imports next to nothing. Killing it kills the job; who signals
-its process group signals the job, too.
-
-What it hears are words of one letter and a number: the process id of the copy (p), the exit status
-that the copy gives itself (s), and how the template saw it end (w). When nobody is left who could
-say more, the job is gone.
+It receives messages consisting of a letter and a number: the job's PID (`p`), the exit status
+reported by the job (`s`), and the wait status reported by the server (`w`). The connection closes
+once the job has exited.
 """
 
 import os
@@ -20,12 +19,12 @@ MESSAGE_BYTES = 1 + NUMBER_BYTES
 
 
 def encode_message(letter: str, number: int) -> bytes:
-    """What a template or a copy says."""
+    """Encode a message for the launcher."""
     return letter.encode() + number.to_bytes(NUMBER_BYTES, "little")
 
 
 def receive_message(link: socket.socket) -> tuple[str, int] | None:
-    """The next word, None when there will be no more."""
+    """Return the next message, or None at EOF."""
     data = b""
     while len(data) < MESSAGE_BYTES:
         more = link.recv(MESSAGE_BYTES - len(data))
@@ -36,7 +35,7 @@ def receive_message(link: socket.socket) -> tuple[str, int] | None:
 
 
 def terminate_job(job: int) -> None:
-    """Ask a job to end; it may have done so, and may be asked twice."""
+    """Send SIGTERM to a job unless it has already exited."""
     try:  # noqa: SIM105 - contextlib would be one more import
         os.kill(job, signal.SIGTERM)
     except ProcessLookupError:
@@ -44,47 +43,50 @@ def terminate_job(job: int) -> None:
 
 
 def wait_for_job(link: socket.socket, jobs: list[int], asked: list[int]) -> int | None:
-    """Wait for the copy to be gone; returns its exit status, None when there was no copy."""
-    said: dict[str, int] = {}
-    while (next_word := receive_message(link)) is not None:
-        letter, said[letter] = next_word
+    """Wait for the job and return its exit status, or None if it was never forked.
+
+    The job's PID is appended to `jobs`. `asked` is non-empty if SIGTERM has been received.
+    """
+    received: dict[str, int] = {}
+    while (message := receive_message(link)) is not None:
+        letter, received[letter] = message
         if letter == "p":
-            jobs.append(said["p"])
+            jobs.append(received["p"])
             if asked:
-                terminate_job(said["p"])
-    if "w" in said:
-        return os.waitstatus_to_exitcode(said["w"])
-    return said.get("s", 1 if jobs else None)
+                terminate_job(received["p"])
+    if "w" in received:
+        return os.waitstatus_to_exitcode(received["w"])
+    return received.get("s", 1 if jobs else None)
 
 
 def main(template: str) -> int:
-    """Have the job done; returns its exit status."""
+    """Run a job through the fork server socket at `template`, and return its exit status."""
     jobs: list[int] = []
-    asked: list[int] = []
+    stop_requests: list[int] = []
 
-    def pass_on(*_: object) -> None:
-        asked.append(1)
-        for each in jobs:
-            terminate_job(each)
+    def forward_sigterm(*_: object) -> None:
+        stop_requests.append(1)
+        for pid in jobs:
+            terminate_job(pid)
 
     code = None
-    with socket.socket(socket.AF_UNIX) as link:
+    with socket.socket(socket.AF_UNIX) as connection:
         try:
-            link.connect(template)
-            signal.signal(signal.SIGTERM, pass_on)
-            leash, _held = os.pipe()
-            given = [0, 1, 2, os.open(".", os.O_RDONLY), leash]
-            card = os.environ.get("CUDA_VISIBLE_DEVICES", "").encode()
-            socket.send_fds(link, [os.getpgrp().to_bytes(NUMBER_BYTES, "little") + card], given)
-            code = wait_for_job(link, jobs, asked)
-        except OSError:  # nobody listens, or the template ended before there was a copy
+            connection.connect(template)
+            signal.signal(signal.SIGTERM, forward_sigterm)
+            liveness_fd, _write_end = os.pipe()
+            fds = [0, 1, 2, os.open(".", os.O_RDONLY), liveness_fd]
+            gpus = os.environ.get("CUDA_VISIBLE_DEVICES", "").encode()
+            socket.send_fds(connection, [os.getpgrp().to_bytes(NUMBER_BYTES, "little") + gpus], fds)
+            code = wait_for_job(connection, jobs, stop_requests)
+        except OSError:  # the fork server is not running, or has just exited
             code = 1 if jobs else None
-    if code is None and not asked:
+    if code is None and not stop_requests:
         os.execv(sys.executable, [sys.executable, "-P", "-m", "ringrift.train.job"])
-    ends_by = signal.SIGTERM if code is None else -code
-    if ends_by > 0:
+    exit_signal = signal.SIGTERM if code is None else -code
+    if exit_signal > 0:
         signal.signal(signal.SIGTERM, signal.SIG_DFL)
-        os.kill(os.getpid(), ends_by)
+        os.kill(os.getpid(), exit_signal)
     return code or 0
 
 

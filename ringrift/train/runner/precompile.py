@@ -1,9 +1,8 @@
-"""Compiles the kernels that jobs use, once a machine, in as many processes as have begun a job.
+"""Compile kernels once per machine, sharing the work among concurrent jobs.
 
-Compiling takes a minute or two of a core. Each job on a new machine therefore takes a part that
-nobody else compiles, behind a lock, until all that it needs are there, and tells how far they are;
-every later job finds machine code on the disk. Selfplay needs least: games begin before the kernels
-of baselines and fits are there.
+Compilation takes one or two CPU minutes. Kernels are divided into groups (`parts`). Each job locks
+and compiles missing groups until it has all that it needs, and later jobs load them from the disk
+cache. Self-play needs the fewest groups, so it can start before the rest are compiled.
 """
 
 import fcntl
@@ -58,17 +57,17 @@ from ringrift.train.search.search import Budget
 from ringrift.train.search.tree import new_forest, new_search_scratch
 from ringrift.wire.job import COMPILING, EvaluationJob, JobSpec, Progress, SelfplayJob
 
-# One specialisation serves every board, so the smallest game compiles all there is. `tiny` plays
-# the first games and `scout` the others; a network of another width may need a tile of its own.
+# Kernels do not depend on the board, so the smallest game compiles all of them. The `tiny` and
+# `scout` presets cover default self-play; other network widths may need an extra tile kernel.
 _CONFIG = Config("hex8", 2)
-_WAIT_S = 0.5
+_POLL_INTERVAL_S = 0.5
 
 _in_memory: set[Path] = set()
 """Markers of the parts that this process has loaded. They stay usable if the cache is lost."""
 
 
 def marker_path(part: str = "rows") -> Path:
-    """The file that says that a part, by default the last, is compiled on this machine."""
+    """Return the file that marks a kernel group (by default the last) as compiled."""
     train = Path(__file__).parents[1]
     sources = sources_digest(ENGINE_FOLDER, train / "search", train / "network")
     digest = hashlib.sha256(f"{sources} {COMPILER}".encode()).hexdigest()
@@ -88,9 +87,9 @@ def is_compiled(parts: Collection[str]) -> bool:
 def compile_kernels(
     world: JobContext, wait: Callable[[float], None], parts: Collection[str] | None = None
 ) -> None:
-    """Return when these parts, or all, are compiled, by this process and others that need them.
+    """Compile `parts` (default: all), waiting for any that another process is compiling.
 
-    Asked to stop, it returns after the part that it is at; the job then stops by itself.
+    If the job is stopped, return after the current group.
     """
     parts = ALL if parts is None else parts
     while missing := [part for part in parts if not is_compiled((part,))]:
@@ -99,11 +98,11 @@ def compile_kernels(
         if world.stopping():
             return
         if not any(_compile(part) for part in missing if is_compiled(_PARTS[part].after)):
-            wait(_WAIT_S)
+            wait(_POLL_INTERVAL_S)
 
 
 def load_kernels() -> None:
-    """Use every kernel once, so that this process has their machine code."""
+    """Call every kernel once to load its machine code into this process."""
     for name in _PARTS:
         _load(name)
 
@@ -119,7 +118,7 @@ def _compile(name: str) -> bool:
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
         with path.with_suffix(".lock").open("w") as lock:
-            if not _locked(lock.fileno()) or path.exists():
+            if not _try_lock(lock.fileno()) or path.exists():
                 return False
             _load(name)
             path.touch()
@@ -130,18 +129,18 @@ def _compile(name: str) -> bool:
     return True
 
 
-def _locked(fd: int) -> bool:
+def _try_lock(fd: int) -> bool:
     try:
         fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
         return False
     except OSError:
-        return True  # a file system without locks: compiling twice is slow, and nothing worse
+        return True  # no lock support; at worst the group is compiled twice
     return True
 
 
 class UniformEvaluator:
-    """An evaluator that knows nothing: enough to walk through every kernel of the search."""
+    """A constant evaluator for exercising the search kernels."""
 
     def __init__(self, tables: Tables) -> None:
         self._tables = tables
@@ -149,59 +148,59 @@ class UniformEvaluator:
     def evaluate(
         self, planes: NDArray[np.float32]
     ) -> tuple[NDArray[np.float32], NDArray[np.float32]]:
-        """Flat logits and even values."""
+        """Return zero logits and equal utilities."""
         players = self._tables.players
         logits = np.zeros((len(planes), self._tables.actions), dtype=np.float32)
         return logits, np.full((len(planes), players), 1 / players, dtype=np.float32)
 
 
-def _lists(t: Tables) -> None:
+def _compile_move_lists(t: Tables) -> None:
     row, scratch = new_state(t), new_scratch(t)
     has_real_action(t, row, 0, scratch.moves)
     list_regions(t, row, scratch.moves, scratch, 1)
 
 
-def _choices(t: Tables) -> None:
+def _compile_choices(t: Tables) -> None:
     scratch = new_scratch(t)
     list_choices(t, new_state(t), scratch.moves, scratch)
 
 
-def _moves(t: Tables) -> None:
+def _compile_moves(t: Tables) -> None:
     choose(t, new_state(t), encode(PLACE, 0, 1), new_scratch(t))
 
 
-def _turns(t: Tables) -> None:
+def _compile_forced_moves(t: Tables) -> None:
     scratch = new_scratch(t)
     settle(t, new_state(t), scratch.moves, scratch.log, scratch)
 
 
-def _network(t: Tables, preset: str = "tiny") -> None:
+def _compile_network(t: Tables, preset: str = "tiny") -> None:
     planes = np.zeros((1, t.planes, t.height, t.width), dtype=np.float32)
     write_planes(t, new_state(t), planes[0], new_scratch(t))
     FusedNetwork(fold_batch_norm(initial_network(_CONFIG, 0, preset)))(torch.as_tensor(planes))
 
 
-class _Search:
-    """What the steps of a search are handed, for no leaves at all."""
+class _SearchArguments:
+    """Minimal arguments for calling the search kernels."""
 
     def __init__(self, t: Tables) -> None:
         self.forest = new_forest(t, slots=1, simulations=2, c_scale=1.0)
         self.work = new_search_scratch(t, 2)
 
 
-def _descent(t: Tables) -> None:
-    search = _Search(t)
+def _compile_leaf_selection(t: Tables) -> None:
+    search = _SearchArguments(t)
     kernels.select_leaves(search.forest, t, search.work, 0, 0)
 
 
-def _roots(t: Tables) -> None:
-    search = _Search(t)
+def _compile_root_setup(t: Tables) -> None:
+    search = _SearchArguments(t)
     kernels.begin(search.forest, t, search.work, 0, new_state(t), 2, False, True, seed_rng(0))
 
 
-def _leaves(t: Tables) -> None:
+def _compile_leaf_evaluation(t: Tables) -> None:
     search, images, slots = (
-        _Search(t),
+        _SearchArguments(t),
         build_leaf_symmetries(t, symmetric=True),
         np.zeros(0, dtype=np.int64),
     )
@@ -212,7 +211,7 @@ def _leaves(t: Tables) -> None:
     kernels.apply_evaluations(search.forest, t, images, search.work, slots, logits, values, 0, 0)
 
 
-def _games(t: Tables) -> list[GameRecord]:
+def _play_sample_game(t: Tables) -> list[GameRecord]:
     budget = Budget(simulations=2, considered=2)
     budgets = Budgets(full=budget, cheap=budget, full_fraction=0.5)
     play = GameBatch(
@@ -231,7 +230,7 @@ def _games(t: Tables) -> list[GameRecord]:
     return games
 
 
-def _baselines(t: Tables) -> None:
+def _compile_baselines(t: Tables) -> None:
     for name in BASELINES:
         play_match(
             t,
@@ -244,8 +243,8 @@ def _baselines(t: Tables) -> None:
         )
 
 
-def _rows(t: Tables) -> None:
-    for game in _games(t):
+def _compile_sample_encoding(t: Tables) -> None:
+    for game in _play_sample_game(t):
         Replayer(t).decisions(game, swap=False)
     images = AugmentedBatch(
         np.zeros((1, t.planes, t.height, t.width), dtype=np.float32),
@@ -260,40 +259,40 @@ def _rows(t: Tables) -> None:
 
 
 @dataclass(frozen=True, slots=True)
-class _Part:
-    """Kernels that are compiled by using them once, `after` those that they call."""
+class _KernelGroup:
+    """Kernels that are compiled by calling `use`. `after` lists the groups they depend on."""
 
     use: Callable[[Tables], object]
     after: tuple[str, ...] = ()
 
 
-# What takes longest, with all that waits for it, comes first.
+# Ordered by longest critical path first.
 _PARTS = {
-    "lists": _Part(_lists),
-    "moves": _Part(_moves, ("lists",)),
-    "choices": _Part(_choices, ("lists",)),
-    "turns": _Part(_turns, ("choices", "moves")),
-    "descent": _Part(_descent, ("turns",)),
-    "network": _Part(_network),
-    "roots": _Part(_roots, ("turns",)),
-    "leaves": _Part(_leaves, ("network",)),
-    "games": _Part(_games, ("descent", "leaves", "roots")),
-    "outlook": _Part(partial(_network, preset="scout"), ("network",)),
-    "baselines": _Part(_baselines, ("turns",)),
-    "rows": _Part(_rows, ("games",)),
+    "lists": _KernelGroup(_compile_move_lists),
+    "moves": _KernelGroup(_compile_moves, ("lists",)),
+    "choices": _KernelGroup(_compile_choices, ("lists",)),
+    "turns": _KernelGroup(_compile_forced_moves, ("choices", "moves")),
+    "descent": _KernelGroup(_compile_leaf_selection, ("turns",)),
+    "network": _KernelGroup(_compile_network),
+    "roots": _KernelGroup(_compile_root_setup, ("turns",)),
+    "leaves": _KernelGroup(_compile_leaf_evaluation, ("network",)),
+    "games": _KernelGroup(_play_sample_game, ("descent", "leaves", "roots")),
+    "outlook": _KernelGroup(partial(_compile_network, preset="scout"), ("network",)),
+    "baselines": _KernelGroup(_compile_baselines, ("turns",)),
+    "rows": _KernelGroup(_compile_sample_encoding, ("games",)),
 }
 ALL = tuple(_PARTS)
 MATCHES = tuple(part for part in ALL if part != "rows")
 SELFPLAY = tuple(part for part in MATCHES if part not in ("baselines", "outlook"))
-"""What the first games need."""
+"""The kernel groups needed for the first self-play games."""
 
 
 def required_kernels(spec: JobSpec) -> tuple[str, ...]:
-    """The parts that a job uses; a teacher is a baseline, as in matches."""
+    """Return the kernel groups that a job needs. Warm starts use the baseline kernels."""
     match spec:
         case SelfplayJob(teacher=None, weights=weights):
-            looks = weights is not None and has_lookahead(Path(weights.path))
-            return (*SELFPLAY, "outlook") if looks else SELFPLAY
+            uses_lookahead = weights is not None and has_lookahead(Path(weights.path))
+            return (*SELFPLAY, "outlook") if uses_lookahead else SELFPLAY
         case SelfplayJob() | EvaluationJob():
             return MATCHES
         case _:

@@ -1,23 +1,20 @@
-"""What matches say: scores with their bounds, ratings with their errors, and velocity.
+"""Match scores, confidence intervals, Elo ratings and rating velocity.
 
-A block is one opening played in every seat rotation. Its games share the opening, so they are not
-independent, and the block is the sample. A match is summed up by a histogram over blocks, which can
-be added up over matches: `histogram[k]` blocks in which the candidate won k of its games.
+A *block* is one opening played in every seat rotation. Its games are correlated, so the block is
+the statistical unit. A match is summarized by an additive histogram, where `histogram[k]` is the
+number of blocks in which the candidate won k games.
 
-Ratings are those of maximum likelihood over all matches: Bradley-Terry (1952) on the Elo scale. A
-player of strength g = 10**(elo / 400) who sits alone against m equal opponents takes first place
-with probability g / (g + m * g_opponent). One player, the anchor, is fixed; a player whom no chain
-of matches ties to it has no rating on its scale.
+Ratings are maximum-likelihood Bradley-Terry (1952) estimates on the Elo scale. A player with
+strength g = 10**(elo / 400) beats m identical opponents with probability g / (g + m * g_opponent).
+The anchor's rating is fixed, and players not connected to it by matches are unrated.
 
-With more seats only the first place of the player that sits alone counts, not the order of the
-others: these are copies of one player, so their order among themselves says nothing, and where the
-lone player came below first says little that first places over all rotations do not.
+Only the lone player's wins count. The order among copies of one opponent carries no information,
+and the lone player's lower ranks add little to its wins over all rotations.
 
-As the only prior, each pair that met has one virtual game more, scored at the even share 1/(m+1)
-(two seats: a draw). It keeps ratings finite after 40 : 0 and fades with real games.
+The only prior is one virtual game per pair, with the even score 1 / (m + 1). It keeps ratings
+finite after a 40-0 result.
 
-Velocity is Elo per hour of compute, which the caller counts, so that a night in which the machine
-was off does not make a run look slow. Unknown is None.
+Velocity is Elo per hour of compute time, so downtime does not lower it. Unknown values are None.
 """
 
 import math
@@ -35,26 +32,41 @@ Histogram = tuple[int, ...]
 NORMAL_95 = 1.959963984540054
 
 DISTINCT_SHARE = 0.9
-"""Share of games, and of openings, that must differ: players are noiseless, and the same game over
-and over is one sample, however often it is counted."""
+"""Minimum fraction of distinct games and openings. A repeated game adds no information."""
 
 
 def build_histogram(wins_per_block: Sequence[int], rotations: int) -> Histogram:
-    """Count blocks by their wins; raises ValueError if a block won more than its games."""
+    """Count blocks by their number of wins.
+
+    Args:
+        wins_per_block: The candidate's wins in each block.
+        rotations: Games per block, which equals the number of players.
+
+    Returns:
+        A tuple of `rotations + 1` counts, indexed by wins.
+
+    Raises:
+        ValueError: A win count is outside 0 to `rotations`.
+    """
     counts = [0] * (rotations + 1)
     for wins in wins_per_block:
         if not 0 <= wins <= rotations:
-            raise ValueError(f"a block has {wins} wins; it must have 0 to {rotations}.")
+            raise ValueError(f"Expected 0 to {rotations} wins per block, got {wins}.")
         counts[wins] += 1
     return tuple(counts)
 
 
 @dataclass(frozen=True, slots=True)
 class Score:
-    """A match against one opponent, from the side of the candidate.
+    """A candidate's result against one opponent.
 
-    `distinct_openings` and `distinct_games` (different final positions) are None when nobody
-    counted them. Raises ValueError on a histogram without games in a block or with negative counts.
+    Attributes:
+        histogram: Block counts, indexed by wins.
+        distinct_openings: Number of distinct openings, if known.
+        distinct_games: Number of distinct final positions, if known.
+
+    Raises:
+        ValueError: The histogram has fewer than two entries or a negative count.
     """
 
     histogram: Histogram
@@ -64,17 +76,17 @@ class Score:
     def __post_init__(self) -> None:
         if len(self.histogram) < 2 or min(self.histogram) < 0:
             raise ValueError(
-                f"histogram is {list(self.histogram)}; it must hold 2 or more counts from 0 up."
+                f"Invalid histogram {list(self.histogram)}: expected 2 or more non-negative counts."
             )
 
     @property
     def rotations(self) -> int:
-        """Games in a block, which is the number of seats."""
+        """The number of games per block, which equals the number of seats."""
         return len(self.histogram) - 1
 
     @property
     def openings(self) -> int:
-        """Blocks played."""
+        """The number of blocks played."""
         return sum(self.histogram)
 
     @property
@@ -83,24 +95,24 @@ class Score:
 
     @property
     def wins(self) -> int:
-        """First places of the candidate."""
+        """The number of games that the candidate won."""
         return sum(k * count for k, count in enumerate(self.histogram))
 
     @property
     def even(self) -> float:
-        """The share of an equal player: one in as many as there are seats."""
+        """The expected win rate against equal opponents."""
         return 1 / self.rotations
 
     @property
     def score(self) -> float | None:
-        """First places per game; None before the first game."""
+        """The win rate, or None if there are no games."""
         return self.wins / self.games if self.games else None
 
 
 def check_diversity(score: Score, share: float = DISTINCT_SHARE) -> str | None:
-    """Why a match says nothing: too few of its openings or games differ. None when enough do.
+    """Return why a match is too repetitive to use, or None if it is diverse enough.
 
-    A match whose distinct games nobody counted is not known to be good.
+    At least `share` of the openings and games must be distinct. Unknown counts fail the check.
     """
     counted = (
         ("openings", score.distinct_openings, score.openings),
@@ -108,14 +120,15 @@ def check_diversity(score: Score, share: float = DISTINCT_SHARE) -> str | None:
     )
     for name, distinct, played in counted:
         if distinct is None:
-            return f"nobody counted its distinct {name}"
+            return f"the number of distinct {name} is unknown"
         if distinct < share * played:
+            # Stored in summary files and compared during verification: do not reword.
             return f"{distinct} of {played} {name} are distinct; {share:.0%} are required"
     return None
 
 
 def block_scores(histogram: Histogram, virtual: float) -> tuple[float, float]:
-    """Mean and variance of block scores, with `virtual` blocks more of all wins and of none."""
+    """Return the mean and variance of block scores, adding `virtual` blocks at each extreme."""
     rotations = len(histogram) - 1
     counts = [float(count) for count in histogram]
     counts[0] += virtual
@@ -127,14 +140,12 @@ def block_scores(histogram: Histogram, virtual: float) -> tuple[float, float]:
 
 
 def effective_games(histogram: Histogram) -> float:
-    """How many independent games the blocks are worth: between their number and their games.
+    """Return the effective sample size, between the number of blocks and the number of games.
 
-    The design effect of cluster sampling (Kish 1965): the variance of block scores against that of
-    as many independent games. One block of all wins and one of none are added before it is taken,
-    so that few or one-sided blocks, whose sample variance says nothing, count as one game each
-    rather than as certain. It is never below one: rotations that cancel out the opening's bias make
-    the true error smaller than that of independent games, but whether they do is itself estimated
-    from these few blocks, and a bound must not narrow on that estimate.
+    This divides the games by the design effect of cluster sampling (Kish 1965). One all-win and one
+    all-loss block are added first, so that short or one-sided matches count each block as one game.
+    The design effect is at least 1: seat rotation can reduce the variance, but an estimate from a
+    few blocks is too noisy to justify a narrower interval.
     """
     rotations = len(histogram) - 1
     blocks = sum(histogram)
@@ -146,10 +157,10 @@ def effective_games(histogram: Histogram) -> float:
 
 
 def student_95(freedom: int) -> float:
-    """Two-sided 95 % quantile of Student's t for `freedom` >= 2 degrees, within 1 %.
+    """Return the two-sided 95% quantile of Student's t within 1%, for `freedom` >= 2.
 
-    Expansion of Abramowitz and Stegun 26.7.5 to the third order; at 2 degrees, where it is 5 % off,
-    the tabled value.
+    This is the third-order expansion in Abramowitz and Stegun 26.7.5. It is 5% off at two degrees
+    of freedom, so the exact value is used there.
     """
     if freedom < 3:
         return 4.302652729696142
@@ -163,37 +174,54 @@ def student_95(freedom: int) -> float:
 
 
 def confidence_interval(histogram: Histogram) -> tuple[float, float, float]:
-    """Score with its lower and upper 95 % bound over blocks; raises ValueError without any game.
+    """Compute a match's win rate and 95% confidence interval.
 
-    Wilson's interval (1927), which stays sound at 0 and 100 %, on `effective_games` in place of
-    games and with Student's quantile, since the block variance is itself an estimate.
+    This is the Wilson (1927) interval, which remains valid at 0% and 100%. It uses
+    `effective_games` as the sample size, and Student's t because the variance is estimated.
+
+    Args:
+        histogram: Block counts, indexed by wins.
+
+    Returns:
+        The win rate, lower bound and upper bound, each in [0, 1].
+
+    Raises:
+        ValueError: The histogram is invalid or has no games.
     """
     summary = Score(histogram)
     share = summary.score
     if share is None:
-        raise ValueError("histogram holds no games; bounds need at least one block.")
+        raise ValueError("Cannot compute a confidence interval: the histogram has no games.")
     n = effective_games(histogram)
     t = student_95(summary.openings + 1)
     centre = (share + t * t / (2 * n)) / (1 + t * t / n)
     half = t / (1 + t * t / n) * math.sqrt(share * (1 - share) / n + t * t / (4 * n * n))
-    # At 0 and 100 % rounding would put the bound on the wrong side of the score.
+    # At 0 and 100% rounding would put the bound on the wrong side of the score.
     return share, min(share, max(0.0, centre - half)), max(share, min(1.0, centre + half))
 
 
 ELO_PER_NAT = 400 / math.log(10)
-_NEWTON_STEPS = 100
-_SETTLED = 1e-9
+_MAX_NEWTON_STEPS = 100
+_TOLERANCE = 1e-9
 
 Vector = NDArray[np.float64]
 
 
 @dataclass(frozen=True, slots=True)
 class Match:
-    """`a` alone against `opponents` seats of `b`: first places of `a` in `games` games.
+    """A match result used to fit ratings.
 
-    `effective` is how many independent games these are worth (None: all of them); see
-    `effective_games`. `early`: a test watched the match and could end it, which pushes its
-    score away from even; see `head_to_head_difference`. Raises ValueError on impossible counts.
+    Attributes:
+        a: The lone player.
+        b: The player in all other seats.
+        opponents: Number of seats played by `b`.
+        wins_a: Games won by `a`.
+        games: Games played.
+        effective: Effective sample size (see `effective_games`), or None for independent games.
+        early: Whether early stopping was enabled, which biases the score away from even.
+
+    Raises:
+        ValueError: The players are the same, or a count is out of range.
     """
 
     a: str
@@ -207,20 +235,39 @@ class Match:
     def __post_init__(self) -> None:
         if self.a == self.b or self.opponents < 1 or not 0 <= self.wins_a <= self.games:
             raise ValueError(
-                f"match {self.a} against {self.opponents} x {self.b} with {self.wins_a} of "
-                f"{self.games} won is impossible; it needs two players and 0 to games wins."
+                f"Invalid match of {self.a} against {self.opponents} x {self.b} with "
+                f"{self.wins_a} wins: expected two different players and 0 to {self.games} wins."
             )
 
     @staticmethod
     def from_histogram(a: str, b: str, histogram: Histogram, *, early: bool = False) -> "Match":
-        """The match of `a` against `b` whose blocks are counted in `histogram`."""
+        """Create a match from block counts.
+
+        Args:
+            a: The lone player.
+            b: The player in all other seats.
+            histogram: Block counts, indexed by the wins of `a`.
+            early: Whether early stopping was enabled.
+
+        Returns:
+            The match, with its effective sample size.
+
+        Raises:
+            ValueError: The histogram is invalid, or the players are the same.
+        """
         score = Score(histogram)
-        worth = effective_games(histogram)
-        return Match(a, b, score.rotations - 1, score.wins, score.games, worth, early)
+        sample_size = effective_games(histogram)
+        return Match(a, b, score.rotations - 1, score.wins, score.games, sample_size, early)
 
 
 class Rating(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Elo and its standard error (None: not tied to the anchor), and the games played in all."""
+    """A player's estimated strength.
+
+    Attributes:
+        elo: The rating, or None if no chain of matches connects the player to the anchor.
+        standard_error: Standard error in Elo, or None if unrated.
+        games: Total games played.
+    """
 
     elo: float | None
     standard_error: float | None
@@ -229,7 +276,7 @@ class Rating(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 @dataclass(frozen=True, slots=True)
 class Difference:
-    """How far one player is above another, with its standard error and the games that tell it."""
+    """The Elo difference between two players, with its standard error and game count."""
 
     elo: float
     standard_error: float
@@ -237,18 +284,18 @@ class Difference:
 
     @property
     def low(self) -> float:
-        """Lower 95 % bound."""
+        """Lower 95% bound."""
         return self.elo - NORMAL_95 * self.standard_error
 
     @property
     def high(self) -> float:
-        """Upper 95 % bound."""
+        """Upper 95% bound."""
         return self.elo + NORMAL_95 * self.standard_error
 
 
 @dataclass(frozen=True, slots=True)
 class _Likelihood:
-    """Weighted binomial terms in numbers: player `a[i]` against m equal players `b[i]`."""
+    """Weighted binomial log-likelihood, with one term per pairing of `a[i]` and `b[i]`."""
 
     a: NDArray[np.intp]
     b: NDArray[np.intp]
@@ -261,37 +308,44 @@ class _Likelihood:
         edge = strength[self.a] - strength[self.b] - self.log_opponents
         return float(np.sum(self.wins * edge - self.games * np.logaddexp(0.0, edge)))
 
-    def slopes(self, strength: Vector) -> tuple[Vector, Vector]:
-        """The gradient by all players' strengths, and how much each match tells of its edge."""
+    def derivatives(self, strength: Vector) -> tuple[Vector, Vector]:
+        """Return the gradient by player and the Fisher information of each pairing."""
         edge = strength[self.a] - strength[self.b] - self.log_opponents
         expected = np.exp(-np.logaddexp(0.0, -edge))
         surplus = self.wins - self.games * expected
-        gradient = self.summed(self.a, surplus) - self.summed(self.b, surplus)
+        gradient = self.sum_by_player(self.a, surplus) - self.sum_by_player(self.b, surplus)
         return gradient, self.games * expected * (1 - expected)
 
-    def summed(self, players: NDArray[np.intp], values: Vector) -> Vector:
-        """The sum of the values of each player's matches."""
+    def sum_by_player(self, players: NDArray[np.intp], values: Vector) -> Vector:
         return np.bincount(players, values, self.players).astype(np.float64)
 
 
 def fit_ratings(
     matches: Sequence[Match], anchor: str, anchor_elo: float = 1200.0
 ) -> dict[str, Rating]:
-    """Rate everybody who played, and the anchor, which is `anchor_elo` by definition (error 0).
+    """Fit maximum-likelihood Elo ratings to a set of matches.
 
-    Standard errors are those of the difference to the anchor, from the inverse information.
+    Args:
+        matches: Results for one game configuration, in any order.
+        anchor: The player whose rating is fixed.
+        anchor_elo: The anchor's rating.
+
+    Returns:
+        A rating for the anchor and every player in `matches`. Standard errors are relative to the
+        anchor and come from the inverse Fisher information. Players not connected to the anchor
+        have `elo=None`.
     """
     games: dict[str, int] = defaultdict(int)
     for match in matches:
         games[match.a] += match.games
         games[match.b] += match.games
     played = [match for match in matches if match.games]
-    connected = _connected(played, anchor)
+    connected = _find_connected_players(played, anchor)
     names = sorted(connected - {anchor})
     rated: dict[str, Rating] = {anchor: Rating(anchor_elo, 0.0, games[anchor])}
     if names:
         order = {name: place for place, name in enumerate([anchor, *names])}
-        strength, error = _maximise(_likelihood(played, order))
+        strength, error = _maximize_likelihood(_build_likelihood(played, order))
         for name in names:
             place = order[name]
             elo = anchor_elo + ELO_PER_NAT * float(strength[place])
@@ -302,10 +356,17 @@ def fit_ratings(
 
 
 def head_to_head_difference(matches: Sequence[Match], a: str, b: str) -> Difference | None:
-    """How far `a` is above `b` by the matches that the two played against each other in full.
+    """Estimate an Elo difference from fixed-length matches between two players.
 
-    Matches that a test could end are left out: they end when the score is far from even. None when
-    nothing is left. `a` may have sat alone or not.
+    Matches with early stopping are excluded because their scores are biased.
+
+    Args:
+        matches: Results to search. Either player may be the lone player.
+        a: The first player.
+        b: The second player.
+
+    Returns:
+        Elo(a) - Elo(b), or None if there is no suitable match.
     """
     fixed = [match for match in matches if not match.early and {match.a, match.b} == {a, b}]
     rating = fit_ratings(fixed, b, 0.0).get(a)
@@ -314,7 +375,7 @@ def head_to_head_difference(matches: Sequence[Match], a: str, b: str) -> Differe
     return Difference(rating.elo, rating.standard_error, rating.games)
 
 
-def _connected(matches: Sequence[Match], anchor: str) -> set[str]:
+def _find_connected_players(matches: Sequence[Match], anchor: str) -> set[str]:
     neighbours: dict[str, set[str]] = defaultdict(set)
     for match in matches:
         neighbours[match.a].add(match.b)
@@ -327,7 +388,7 @@ def _connected(matches: Sequence[Match], anchor: str) -> set[str]:
     return found
 
 
-def _likelihood(matches: Sequence[Match], order: dict[str, int]) -> _Likelihood:
+def _build_likelihood(matches: Sequence[Match], order: dict[str, int]) -> _Likelihood:
     wins: dict[tuple[int, int, int], float] = defaultdict(float)
     games: dict[tuple[int, int, int], float] = defaultdict(float)
     for match in matches:
@@ -341,7 +402,7 @@ def _likelihood(matches: Sequence[Match], order: dict[str, int]) -> _Likelihood:
         met[frozenset(key[:2])].append(key)
     for keys in met.values():
         for key in keys:
-            # A pair that met in several ways shares its one virtual game among them.
+            # Split the pair's one virtual game among its seating arrangements.
             games[key] += 1 / len(keys)
             wins[key] += 1 / len(keys) / (key[2] + 1)
     rows = sorted(games)
@@ -355,21 +416,21 @@ def _likelihood(matches: Sequence[Match], order: dict[str, int]) -> _Likelihood:
     )
 
 
-def _maximise(likelihood: _Likelihood) -> tuple[Vector, Vector]:
-    """Strengths in nats and their errors; player 0 stays at 0.
+def _maximize_likelihood(likelihood: _Likelihood) -> tuple[Vector, Vector]:
+    """Return strengths in nats and their standard errors, with player 0 fixed at 0.
 
-    Newton's method on a strictly concave function; a step that does not climb is halved.
+    The log-likelihood is strictly concave, so Newton's method with step halving converges.
     """
-    newton = _Newton.of(likelihood)
+    newton = _NewtonSolver.from_likelihood(likelihood)
     strength = np.zeros(likelihood.players)
     value = likelihood.value(strength)
     step, variance = newton.step(strength)
     taken = 0
-    while float(np.max(np.abs(step))) >= _SETTLED:
-        assert taken < _NEWTON_STEPS, "ratings did not settle, though there is one maximum"
+    while float(np.max(np.abs(step))) >= _TOLERANCE:
+        assert taken < _MAX_NEWTON_STEPS, "ratings did not converge"
         taken += 1
-        least = value - 1e-12 * (1 + abs(value))
-        while likelihood.value(strength + step) < least:
+        min_value = value - 1e-12 * (1 + abs(value))
+        while likelihood.value(strength + step) < min_value:
             step = step / 2
         strength = strength + step
         value = likelihood.value(strength)
@@ -378,13 +439,13 @@ def _maximise(likelihood: _Likelihood) -> tuple[Vector, Vector]:
 
 
 @dataclass(frozen=True, slots=True)
-class _Newton:
-    """Newton's steps without a matrix of all players by all players.
+class _NewtonSolver:
+    """Newton solver that avoids a dense matrix over all players.
 
-    Nearly every network met baselines and champions only. These are the `hubs`: no two of the
-    others, the `leaves`, met, so their part of the information is diagonal and is eliminated first
-    (Schur complement). What is left to invert has a row for each hub but player 0, the anchor.
-    `place` is where a player stands among its kind.
+    Most models (the `leaves`) play only baselines and champions (the `hubs`). Leaves never play
+    each other, so their block of the information matrix is diagonal and is eliminated by a Schur
+    complement. The remaining matrix has one row per hub, excluding the anchor. `place` is a
+    player's index within `hubs` or `leaves`.
     """
 
     likelihood: _Likelihood
@@ -394,8 +455,8 @@ class _Newton:
     place: NDArray[np.intp]
 
     @staticmethod
-    def of(likelihood: _Likelihood) -> "_Newton":
-        """Choose the hubs: whoever met somebody who is none, those with most opponents first."""
+    def from_likelihood(likelihood: _Likelihood) -> "_NewtonSolver":
+        """Choose the hubs as a greedy vertex cover, taking the most connected players first."""
         met: list[set[int]] = [set() for _ in range(likelihood.players)]
         for one, other in zip(likelihood.a, likelihood.b, strict=True):
             a, b = int(one), int(other)
@@ -408,19 +469,21 @@ class _Newton:
         hubs, leaves = np.flatnonzero(is_hub), np.flatnonzero(~is_hub)
         place = np.zeros(likelihood.players, dtype=np.intp)
         place[hubs], place[leaves] = np.arange(len(hubs)), np.arange(len(leaves))
-        return _Newton(likelihood, is_hub, hubs, leaves, place)
+        return _NewtonSolver(likelihood, is_hub, hubs, leaves, place)
 
     def step(self, strength: Vector) -> tuple[Vector, Vector]:
-        """The full step, and the variance of every strength; both are 0 for the anchor."""
+        """Return the Newton step and each strength's variance. Both are 0 for the anchor."""
         games, hubs, leaves = self.likelihood, self.hubs[1:], self.leaves
-        gradient, weight = games.slopes(strength)
-        own = games.summed(games.a, weight) + games.summed(games.b, weight)
+        gradient, weight = games.derivatives(strength)
+        own = games.sum_by_player(games.a, weight) + games.sum_by_player(games.b, weight)
         among_hubs = np.diag(own[self.hubs]).astype(np.float64)
         across = np.zeros((len(leaves), len(self.hubs)))
         for one, other in ((games.a, games.b), (games.b, games.a)):
             both, mixed = self.is_hub[one] & self.is_hub[other], ~self.is_hub[one]
-            among_hubs -= self._matrix(one[both], other[both], weight[both], len(self.hubs))
-            across -= self._matrix(one[mixed], other[mixed], weight[mixed], len(leaves))
+            among_hubs -= self._build_hub_matrix(
+                one[both], other[both], weight[both], len(self.hubs)
+            )
+            across -= self._build_hub_matrix(one[mixed], other[mixed], weight[mixed], len(leaves))
         across = across[:, 1:]
         spread = across / own[leaves][:, None]
         covariance = np.linalg.inv(among_hubs[1:, 1:] - across.T @ spread)
@@ -431,10 +494,10 @@ class _Newton:
         variance[leaves] = 1 / own[leaves] + np.sum((spread @ covariance) * spread, axis=1)
         return step, variance
 
-    def _matrix(
+    def _build_hub_matrix(
         self, rows: NDArray[np.intp], hubs: NDArray[np.intp], weight: Vector, height: int
     ) -> Vector:
-        """The weights of matches against hubs, summed where the same two met: [height, hubs]."""
+        """Sum the weights of matches against hubs into a [height, hubs] matrix."""
         width = len(self.hubs)
         cells = np.bincount(self.place[rows] * width + self.place[hubs], weight, height * width)
         return cells.reshape(height, width).astype(np.float64)
@@ -443,7 +506,7 @@ class _Newton:
 STALLED_BELOW = 2.0
 PLATEAU_BELOW = 10.0
 FAST_ABOVE = 50.0
-"""Elo per hour."""
+"""Velocity thresholds in Elo per hour."""
 
 Pace = Literal["unknown", "stalled", "plateau", "steady", "fast"]
 Trend = Literal["unknown", "plateauing", "accelerating", "stable", "decelerating"]
@@ -451,7 +514,7 @@ Trend = Literal["unknown", "plateauing", "accelerating", "stable", "decelerating
 
 @dataclass(frozen=True, slots=True)
 class Snapshot:
-    """A rating with its standard error (above 0) after `hours` of compute."""
+    """A rating and its positive standard error after `hours` of compute time."""
 
     hours: float
     elo: float
@@ -460,36 +523,41 @@ class Snapshot:
     def __post_init__(self) -> None:
         if not self.standard_error > 0 or not math.isfinite(self.elo + self.hours):
             raise ValueError(
-                f"snapshot at {self.hours} h is {self.elo} ± {self.standard_error}; it needs a "
-                "finite rating and an error above 0."
+                f"Invalid snapshot at {self.hours} h: expected a finite rating and a positive "
+                f"error, got {self.elo} ± {self.standard_error}."
             )
 
 
 @dataclass(frozen=True, slots=True)
 class Velocity:
-    """Elo per hour, and the standard error of that."""
+    """Elo gained per hour, with its standard error."""
 
     elo_per_hour: float
     standard_error: float
 
     @property
     def low(self) -> float:
-        """Lower 95 % bound."""
+        """Lower 95% bound."""
         return self.elo_per_hour - NORMAL_95 * self.standard_error
 
     @property
     def high(self) -> float:
-        """Upper 95 % bound."""
+        """Upper 95% bound."""
         return self.elo_per_hour + NORMAL_95 * self.standard_error
 
 
 def velocity(snapshots: Sequence[Snapshot]) -> Velocity | None:
-    """Slope of the weighted least-squares line through the snapshots, weights 1 / error squared.
+    """Estimate Elo per hour by inverse-variance weighted least squares.
 
-    Its error follows from the snapshots' own; where they scatter about the line by more than that
-    (chi squared above its degrees of freedom), it is widened by as much (Birge 1932). None with
-    fewer than two different hours. Snapshots are taken as independent: those of one anchor share
-    its error, which moves the line and not its slope.
+    If the snapshots scatter more than their errors explain, the error is scaled up by the Birge
+    (1932) ratio. Snapshots are treated as independent, because a shared anchor error shifts the
+    line without changing its slope.
+
+    Args:
+        snapshots: Ratings over time, in any order.
+
+    Returns:
+        The slope and its error, or None with fewer than two distinct times.
     """
     if len({snapshot.hours for snapshot in snapshots}) < 2:
         return None
@@ -507,7 +575,7 @@ def velocity(snapshots: Sequence[Snapshot]) -> Velocity | None:
 
 
 def pace(now: Velocity | None) -> Pace:
-    """A word for a velocity, each only where its 95 % bound allows no other; else "steady"."""
+    """Classify a velocity by its 95% bounds, returning "steady" if they are inconclusive."""
     if now is None:
         return "unknown"
     if now.high < STALLED_BELOW:
@@ -518,10 +586,10 @@ def pace(now: Velocity | None) -> Pace:
 
 
 def trend(now: Velocity | None, before: Velocity | None) -> Trend:
-    """How the velocity changes from one stretch of time to the next; the stretches do not overlap.
+    """Classify the change in velocity between two non-overlapping periods.
 
-    "plateauing" when it is shown to be below that of a plateau; a change counts when it is beyond
-    1.96 of its standard errors.
+    The trend is "plateauing" if the current velocity is significantly below `PLATEAU_BELOW`. A
+    change within 1.96 standard errors is "stable".
     """
     if now is None:
         return "unknown"

@@ -1,9 +1,8 @@
-"""Raw results of matches as JSON lines, and every figure that is stated about them.
+"""Store raw match results and compute verifiable summaries from them.
 
-A file named `matches.jsonl`, or ending in `.matches.jsonl`, holds one `RawMatch` a line: enough to
-compute scores, bounds and ratings from, and to play the match again. The `summary.json` of a folder
-states all figures of the raw files in and below it; `summarise` computes them, and `compare` holds
-them against the stated ones, so that nobody has to take a figure on trust.
+`matches.jsonl` and `*.matches.jsonl` files contain one `RawMatch` per line, with enough detail to
+compute ratings and reproduce the match. A directory's `summary.json` covers all such files under
+it. `summarise` recomputes the summary, and `compare` checks it against the stored one.
 """
 
 import hashlib
@@ -38,16 +37,21 @@ from ringrift.wire.job import EvaluationDone
 
 NO_SEARCH = "none"
 
-_WHO = re.compile(r"[0-9a-f]{64}|[a-z]+(-[a-z0-9]+)*-[0-9]+(v[0-9]+)?")
-_SEARCH = re.compile(r"none|[0-9a-f]{12}")
+_PLAYER_PATTERN = re.compile(r"[0-9a-f]{64}|[a-z]+(-[a-z0-9]+)*-[0-9]+(v[0-9]+)?")
+_SEARCH_PATTERN = re.compile(r"none|[0-9a-f]{12}")
 
 
 @dataclass(frozen=True, slots=True, order=True)
 class RatedPlayer:
-    """`config` as in "hex8_2p"; `who`: sha256 of weights, or a baseline's name with version, as in
-    "heuristic-2"; `search`: the hash of its settings (`search_hash`), NO_SEARCH for a baseline.
+    """The identity under which a player is rated.
 
-    Raises ValueError on anything else.
+    Attributes:
+        config: Game configuration, such as "hex8_2p".
+        who: A model's SHA-256, or a versioned baseline name such as "heuristic-2".
+        search: The `search_hash` of its settings, or `NO_SEARCH` for a baseline.
+
+    Raises:
+        ValueError: A field is malformed.
     """
 
     config: str
@@ -56,32 +60,32 @@ class RatedPlayer:
 
     def __post_init__(self) -> None:
         Config.parse(self.config)
-        if not _WHO.fullmatch(self.who):
+        if not _PLAYER_PATTERN.fullmatch(self.who):
             raise ValueError(
-                f"player {self.who!r} is neither the sha256 of weights nor a baseline with its "
-                "version, as in heuristic-2."
+                f"Invalid player {self.who!r}: expected a model's SHA-256 or a versioned baseline "
+                "such as heuristic-2."
             )
-        if not _SEARCH.fullmatch(self.search):
+        if not _SEARCH_PATTERN.fullmatch(self.search):
             raise ValueError(
-                f"search {self.search!r} is neither {NO_SEARCH!r} nor 12 digits of a hash."
+                f"Invalid search {self.search!r}: expected {NO_SEARCH!r} or 12 hex digits."
             )
 
     @property
     def text(self) -> str:
-        """`config/who/search`, unique to this player."""
+        """The unique identifier, `config/who/search`."""
         return f"{self.config}/{self.who}/{self.search}"
 
     @staticmethod
     def parse(text: str) -> "RatedPlayer":
-        """The player with that text. Raises ValueError when there is none."""
+        """Parse a `config/who/search` identifier. Raise ValueError if it is malformed."""
         parts = text.split("/")
         if len(parts) != 3:
-            raise ValueError(f"player {text!r} must be config/who/search.")
+            raise ValueError(f"Invalid player {text!r}: expected config/who/search.")
         return RatedPlayer(*parts)
 
 
 def search_hash(settings: Mapping[str, int | float | str | bool]) -> str:
-    """12 hex digits that change with any setting of a search, and not with their order."""
+    """Hash search settings to 12 hex digits, ignoring their order."""
     text = json.dumps(dict(settings), sort_keys=True, separators=(",", ":"), allow_nan=False)
     return hashlib.sha256(text.encode()).hexdigest()[:12]
 
@@ -96,14 +100,19 @@ Setting = int | float | str | bool
 
 
 class ResultsError(ValueError):
-    """A results file that cannot be used: one sentence that names the file and the line."""
+    """A results file is invalid. The message gives the file and, if possible, the line."""
 
 
 class RawMatch(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A match as it was played; fields as in `EvaluationDone`, players as `RatedPlayer.text`.
+    """The full record of a match. Fields not listed here are as in `EvaluationDone`.
 
-    `lone` sat alone against copies of `others`. `searches` holds the settings behind each search
-    hash of the two players. `judge` is the sha256 of the network that chose the openings.
+    Attributes:
+        lone: `RatedPlayer.text` of the player that took one seat.
+        others: `RatedPlayer.text` of the player in the remaining seats.
+        searches: The search settings for each player's search hash.
+        seed: Random seed of the match.
+        judge: SHA-256 of the model that filtered the openings, if any.
+        commit: The ringrift commit that played the match.
     """
 
     lone: str
@@ -123,18 +132,20 @@ class RawMatch(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     def __post_init__(self) -> None:
         lone, others = RatedPlayer.parse(self.lone), RatedPlayer.parse(self.others)
         if lone == others or lone.config != others.config:
-            raise ValueError("lone and others must be two players of one config")
+            raise ValueError(
+                "lone and others must be different players with the same configuration"
+            )
         for player in (lone, others):
             settings = self.searches.get(player.search)
             if player.search != NO_SEARCH and (
                 settings is None or search_hash(settings) != player.search
             ):
-                raise ValueError(f"searches must hold the settings behind {player.search}")
+                raise ValueError(f"searches must contain the settings for hash {player.search}")
         seats = Config.parse(lone.config).players
         if not len(self.blocks) == len(self.openings) == len(self.finals) > 0:
-            raise ValueError("blocks, openings and finals must have one entry an opening")
+            raise ValueError("blocks, openings and finals must have one entry per opening")
         if any(len(games) != seats for games in self.finals):
-            raise ValueError(f"finals must have {seats} games an opening")
+            raise ValueError(f"finals must have {seats} games per opening")
         build_histogram(self.blocks, seats)
 
     @property
@@ -149,7 +160,7 @@ class RawMatch(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class MatchSummary(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """What one raw match says. An `invalid` one, with the reason, is in no rating."""
+    """Statistics of one match. If `invalid` gives a reason, the match is excluded from ratings."""
 
     file: str
     line: int
@@ -170,7 +181,7 @@ RatingSummary = Rating
 
 
 class HeadToHeadSummary(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """How far `a` is above `b`, by valid matches of fixed length between the two only."""
+    """Elo(a) - Elo(b), estimated only from valid fixed-length matches between the two."""
 
     a: str
     b: str
@@ -182,8 +193,7 @@ class HeadToHeadSummary(msgspec.Struct, frozen=True, forbid_unknown_fields=True)
 
 
 class Summary(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Every figure of a folder of raw matches. `anchor` is a baseline, `anchor_elo` by definition
-    its rating on every config."""
+    """Statistics of a set of matches. The `anchor` is rated `anchor_elo` in every configuration."""
 
     anchor: str
     anchor_elo: float
@@ -195,7 +205,7 @@ class Summary(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 @dataclass(frozen=True, slots=True)
 class MetricComparison:
-    """One figure by its path in the summary: as stated, and as the raw matches give it."""
+    """The stored and recomputed values at one path in a summary."""
 
     path: str
     stated: object
@@ -203,7 +213,7 @@ class MetricComparison:
 
     @property
     def equal(self) -> bool:
-        """Floats to six digits, all else exactly."""
+        """Whether the values match. Floats are compared to six significant digits."""
         a, b = self.stated, self.computed
         if isinstance(a, float) and isinstance(b, float):
             return math.isclose(a, b, rel_tol=_RELATIVE, abs_tol=_ABSOLUTE)
@@ -220,7 +230,7 @@ def raw_match(
     judge: str | None,
     commit: str,
 ) -> RawMatch:
-    """The raw result of a finished job; with `reverse` it is the opponent that sat alone."""
+    """Build a match record from a job result. If `done.reverse`, pass the opponent as `lone`."""
     return RawMatch(
         lone=lone.text,
         others=others.text,
@@ -238,10 +248,11 @@ def raw_match(
 
 
 def prepare_for_append(path: Path) -> None:
-    """Make the file if it is missing, and end its last line if an editor left that out.
+    """Create the results file if necessary, and add any missing final newline.
 
-    Raises ResultsError if that line is cut off or the file is not UTF-8, OSError if it cannot be
-    written.
+    Raises:
+        ResultsError: The last line is truncated, or the file is not UTF-8.
+        OSError: The file cannot be written.
     """
     create_directory(path.parent)
     if path.exists():
@@ -249,7 +260,7 @@ def prepare_for_append(path: Path) -> None:
     with path.open("a+b") as file:
         file.seek(0)
         if not json.detect_encoding(file.read(4)).startswith("utf-8"):
-            raise ResultsError(f"{path} is saved as UTF-16; save it as UTF-8 to add to it.")
+            raise ResultsError(f"Cannot append to {path} because it is UTF-16. Save it as UTF-8.")
         if file.seek(0, os.SEEK_END) > 0:
             file.seek(-1, os.SEEK_END)
             if file.read(1) not in b"\r\n":
@@ -262,11 +273,11 @@ def _require_record(path: Path, line: bytes) -> None:
     try:
         json_decoder(RawMatch).decode(line)
     except (msgspec.MsgspecError, ValueError) as error:
-        raise ResultsError(f"{path} ends within a line; remove its last line.") from error
+        raise ResultsError(f"{path} ends with a truncated line. Remove its last line.") from error
 
 
 def append_raw(path: Path, match: RawMatch) -> None:
-    """Add one line durably. Raises ResultsError if the file ends within a line."""
+    """Durably append a match. See `prepare_for_append` for the possible errors."""
     prepare_for_append(path)
     with path.open("ab") as file:
         file.write(msgspec.json.encode(match) + b"\n")
@@ -276,33 +287,53 @@ def append_raw(path: Path, match: RawMatch) -> None:
 
 
 def read_raw(path: Path) -> list[RawMatch]:
-    """All matches of a file. Raises ResultsError naming the line that cannot be used."""
+    """Read a results file.
+
+    Args:
+        path: A JSON Lines file of matches.
+
+    Returns:
+        The matches in file order.
+
+    Raises:
+        ResultsError: The file is unreadable or has an invalid line.
+    """
     matches: list[RawMatch] = []
     number = 0
     try:
         with open_text(path, MAX_FILE_BYTES) as text:
-            for number, line in json_lines(text):  # noqa: B007 (it is told when something is wrong)
+            for number, line in json_lines(text):  # noqa: B007 (used in error messages)
                 matches.append(json_decoder(RawMatch).decode(line))
     except OSError as error:
         raise ResultsError(f"{path} cannot be read ({error.strerror or error}).") from error
     except UnicodeError as error:
-        raise ResultsError(f"{path}, line {number}: no text; save it as UTF-8.") from error
+        raise ResultsError(f"{path}, line {number}: invalid encoding; save it as UTF-8.") from error
     except (msgspec.MsgspecError, ValueError, EOFError, RecursionError, zlib.error) as error:
         raise ResultsError(f"{path}, line {number}: {error}.") from None
     return matches
 
 
 def read_folder(folder: Path) -> dict[str, list[RawMatch]]:
-    """All raw files in and below a folder by relative path. Raises ResultsError on none or bad."""
+    """Read all results files under a directory.
+
+    Args:
+        folder: The directory to search recursively.
+
+    Returns:
+        Each file's matches, keyed by relative path.
+
+    Raises:
+        ResultsError: There are no results files, or one is invalid.
+    """
     found = sorted(p for p in folder.rglob("*") if p.name.lower().endswith(_RAW))
     files = {str(path.relative_to(folder)): read_raw(path) for path in found}
     if not files:
-        raise ResultsError(f"{folder} holds no raw matches (matches.jsonl or *.matches.jsonl).")
+        raise ResultsError(f"{folder} contains no raw matches (matches.jsonl or *.matches.jsonl).")
     return files
 
 
 def read_summary(path: Path) -> Summary:
-    """A stated summary. Raises ResultsError when it is none."""
+    """Read a stored summary. Raise ResultsError if it is invalid."""
     try:
         with open_text(path, MAX_FILE_BYTES) as text:
             return json_decoder(Summary).decode(text.read())
@@ -311,7 +342,7 @@ def read_summary(path: Path) -> Summary:
 
 
 def write_summary(path: Path, summary: Summary) -> None:
-    """Write it for people to read, whole or not at all."""
+    """Atomically write a summary as indented JSON."""
     partial = path.with_suffix(".partial")
     partial.write_bytes(msgspec.json.format(msgspec.json.encode(summary), indent=1) + b"\n")
     fsync_path(partial)
@@ -321,13 +352,22 @@ def write_summary(path: Path, summary: Summary) -> None:
 def summarise(
     files: Mapping[str, Sequence[RawMatch]], anchor: str, anchor_elo: float = 1200.0
 ) -> Summary:
-    """Compute every figure of these raw matches. Pure.
+    """Compute scores, ratings and head-to-head differences.
 
-    Raises ResultsError when two of them hold the same games: players are noiseless, so a match of
-    the same seed and openings is the same match, and would count twice.
+    Args:
+        files: Matches by file name, as returned by `read_folder`.
+        anchor: Versioned name of the baseline whose rating is fixed.
+        anchor_elo: The anchor's rating.
+
+    Returns:
+        The summary. Matches that are too repetitive are listed but not rated.
+
+    Raises:
+        ResultsError: Two matches share players, seed and an opening. Play is deterministic, so the
+            same games would be counted twice.
     """
     raw = [(name, i, m) for name in sorted(files) for i, m in enumerate(files[name], start=1)]
-    _refuse_repeated(raw)
+    _reject_duplicate_games(raw)
     configs: dict[str, list[Match]] = {}
     for _, _, match in raw:
         known = configs.setdefault(match.config, [])
@@ -344,16 +384,19 @@ def summarise(
     return Summary(
         anchor,
         anchor_elo,
-        tuple(_match_figures(*entry) for entry in raw),
+        tuple(_summarize_match(*entry) for entry in raw),
         ratings,
-        tuple(figures for _, matches in sorted(configs.items()) for figures in _headlines(matches)),
+        tuple(
+            pairing for _, matches in sorted(configs.items()) for pairing in _compare_pairs(matches)
+        ),
     )
 
 
-def _refuse_repeated(raw: Sequence[tuple[str, int, RawMatch]]) -> None:
+def _reject_duplicate_games(raw: Sequence[tuple[str, int, RawMatch]]) -> None:
     met: dict[tuple[str, str, str], list[tuple[frozenset[str], str]]] = {}
     for name, line, match in raw:
-        # Between two seats both ways are the same games; a judge only leaves some out.
+        # With two seats, swapping the players gives the same games. The judge is not part of the
+        # key because it only filters openings.
         two = len(match.finals[0]) == 2
         one, other = sorted((match.lone, match.others)) if two else (match.lone, match.others)
         openings = frozenset(match.openings)
@@ -361,18 +404,21 @@ def _refuse_repeated(raw: Sequence[tuple[str, int, RawMatch]]) -> None:
         for others, where in seen:
             if openings & others:
                 raise ResultsError(
-                    f"{name}, line {line}, repeats games of {where}; remove one of the two lines."
+                    f"{name}, line {line}, repeats games from {where}. Remove one of the two lines."
                 )
         seen.append((openings, f"{name}, line {line}"))
 
 
 def compare(stated: Summary, computed: Summary) -> list[MetricComparison]:
-    """Every figure of either, in the order of the summary; one that is missing counts as None."""
-    a, b = dict(_leaves(msgspec.to_builtins(stated))), dict(_leaves(msgspec.to_builtins(computed)))
+    """Pair up the values of two summaries in order, using None for a missing value."""
+    a, b = (
+        dict(_flatten(msgspec.to_builtins(stated))),
+        dict(_flatten(msgspec.to_builtins(computed))),
+    )
     return [MetricComparison(path, a.get(path), b.get(path)) for path in {**a, **b}]
 
 
-def _match_figures(file: str, line: int, match: RawMatch) -> MatchSummary:
+def _summarize_match(file: str, line: int, match: RawMatch) -> MatchSummary:
     played = match.score
     score, low, high = confidence_interval(played.histogram)
     return MatchSummary(
@@ -392,8 +438,8 @@ def _match_figures(file: str, line: int, match: RawMatch) -> MatchSummary:
     )
 
 
-def _headlines(matches: Sequence[Match]) -> Iterator[HeadToHeadSummary]:
-    """One for each pair that met, the first to have sat alone first."""
+def _compare_pairs(matches: Sequence[Match]) -> Iterator[HeadToHeadSummary]:
+    """Yield one comparison per pair, with the lone player of their first match as `a`."""
     seen: set[frozenset[str]] = set()
     for match in matches:
         pair = frozenset((match.a, match.b))
@@ -413,12 +459,12 @@ def _headlines(matches: Sequence[Match]) -> Iterator[HeadToHeadSummary]:
             )
 
 
-def _leaves(value: object, path: str = "") -> Iterator[tuple[str, object]]:
+def _flatten(value: object, path: str = "") -> Iterator[tuple[str, object]]:
     if isinstance(value, dict):
         for key, inner in cast(dict[str, object], value).items():
-            yield from _leaves(inner, f"{path}.{key}" if path else key)
+            yield from _flatten(inner, f"{path}.{key}" if path else key)
     elif isinstance(value, list | tuple):
-        for place, inner in enumerate(cast(Sequence[object], value)):
-            yield from _leaves(inner, f"{path}[{place}]")
+        for index, inner in enumerate(cast(Sequence[object], value)):
+            yield from _flatten(inner, f"{path}[{index}]")
     else:
         yield path, value

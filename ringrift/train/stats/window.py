@@ -1,8 +1,7 @@
-"""When a fit is due, on how many cores, and how far back it looks: a window that grows more slowly
-than the games do.
+"""Training frequency, CPU allocation and the size of the training window.
 
-Wu, "Accelerating self-play learning in Go" (2019), appendix C: early games, played by a network
-that knew nothing, leave the window soon; later ones, which differ less, stay longer.
+The window grows sublinearly (Wu, "Accelerating self-play learning in Go", 2019, appendix C). Games
+from weak early models drop out quickly, while later games stay longer.
 """
 
 GROWTH_EXPONENT = 0.75
@@ -11,35 +10,38 @@ LAPTOP_START_ROWS = 20_000
 
 
 WARM_START_SAMPLES = 20_000
-"""Decisions of a baseline that the first fit of a warm start waits for."""
+"""Number of teacher samples required for the first training job of a warm start."""
 
 
 def rows_due(played: int, *, share: float, first: int, most: int) -> int:
-    """New full-search rows that the next fit waits for when `played` have been played in all.
+    """Return the number of new full-search samples required for the next training job.
 
-    `share` of them, but `first` to `most`: early fits are small and frequent, because the first
-    games are worth little later.
+    This is `share * played`, clamped to [`first`, `most`]. Early jobs are small and frequent
+    because early games quickly become obsolete.
     """
     return min(most, max(first, int(share * played)))
 
 
 def training_core_count(cores: int) -> int:
-    """How many of the cores stop playing for a fit; the others play on.
+    """Return how many cores a training job takes from self-play.
 
-    One core was measured to train three quarters as fast as two together at the best of times, and
-    faster at others, so a fit has no more than it takes to keep up (docs/learning.md).
+    CPU training scales poorly (one core reached at least 75% of the speed of two), so it gets just
+    enough cores to keep up.
     """
     return max(1, cores // 4)
 
 
 def window_rows(seen: int, start: int = LAPTOP_START_ROWS) -> int:
-    """The newest full-search rows to draw from when `seen` have been played in all.
+    """Return the window size after N = `seen` full-search samples.
 
-    All of them up to `start` = c; beyond that c (1 + beta ((N/c)^alpha - 1) / alpha), whose slope
-    at c is `GROWTH_SCALE` = beta and falls from there. Raises ValueError on a negative number.
+    The window covers all samples up to c = `start`. After that its size is c (1 + beta ((N/c)^alpha
+    - 1) / alpha), with alpha = `GROWTH_EXPONENT` and beta = `GROWTH_SCALE`.
+
+    Raises:
+        ValueError: `seen` is negative, or `start` is not positive.
     """
     if seen < 0 or start < 1:
-        raise ValueError(f"seen is {seen} and start {start}; they must be at least 0 and 1.")
+        raise ValueError(f"Expected seen >= 0 and start >= 1, got {seen} and {start}.")
     if seen <= start:
         return seen
     grown = ((seen / start) ** GROWTH_EXPONENT - 1) / GROWTH_EXPONENT

@@ -1,8 +1,8 @@
-"""Several processes that train one network as one would: the same sums, each over its own rows.
+"""Data-parallel training that matches single-process training up to rounding.
 
-Gradients are added over the processes rather than averaged, because each process divides its losses
-by the counts of the whole batch; batch norm takes its statistics from the whole batch too. So the
-number of processes changes nothing but the order of additions.
+Each rank divides its losses by the global batch counts, so gradients are summed instead of
+averaged. Batch normalization also uses global statistics. The number of ranks therefore affects
+only the order of additions.
 """
 
 import os
@@ -19,26 +19,26 @@ from numpy.typing import NDArray
 from torch import Tensor, nn
 from torch.distributed.nn import functional
 
-# The stubs of torch leave most of these modules unknown.
+# PyTorch's type stubs for these modules are incomplete.
 processes = cast(Any, torch.distributed)
 differentiable = cast(Any, functional)
 
-_PATIENCE = timedelta(days=7)
-"""How long processes of one machine wait for each other: who fails ends them all."""
+_COLLECTIVE_TIMEOUT = timedelta(days=7)
+"""Effectively unlimited, because the job process stops all local ranks if one fails."""
 
 
 @dataclass(frozen=True, slots=True)
 class ProcessGroup:
-    """This process among `size` that train together, on its `device`.
+    """This process's view of a data-parallel group.
 
-    Each goes through its rows of a step in so many `parts`, or more.
+    `parts` is the minimum number of micro-batches per step on each rank.
     """
 
     rank: int
     size: int
     device: torch.device
     folder: Path | None = None
-    """Where all can read and write, if they are on one machine."""
+    """A shared directory, if all ranks are on one machine."""
     parts: int = 1
 
     @property
@@ -47,7 +47,7 @@ class ProcessGroup:
         return self.rank == 0
 
     def all_reduce(self, tensors: Iterable[Tensor]) -> None:
-        """Replace each tensor by its sum over the team, in one message."""
+        """Sum each tensor in place across ranks, using one collective call."""
         if self.size == 1:
             return
         parts = list(tensors)
@@ -59,20 +59,20 @@ class ProcessGroup:
             start += part.numel()
 
     def any(self, flag: bool) -> bool:
-        """Whether any process says so."""
+        """Return whether `flag` is True on any rank."""
         if self.size == 1:
             return flag
-        said = torch.tensor([float(flag)], device=self.device)
-        processes.all_reduce(said)
-        return bool(said.item() > 0)
+        flags = torch.tensor([float(flag)], device=self.device)
+        processes.all_reduce(flags)
+        return bool(flags.item() > 0)
 
     def barrier(self) -> None:
-        """Return when the whole team is here."""
+        """Wait until all ranks reach this call."""
         if self.size > 1:
             processes.barrier()
 
     def share_arrays(self, given: Mapping[str, NDArray[Any]] | None) -> dict[str, NDArray[Any]]:
-        """The arrays that the leader has `given`, for all to read; they are in memory once."""
+        """Share rank 0's arrays as read-only memory maps. Other ranks pass None."""
         assert self.folder is not None
         for name, array in (given or {}).items():
             np.save(self.folder / name, array)
@@ -82,73 +82,77 @@ class ProcessGroup:
 
 
 def single_process_group() -> ProcessGroup:
-    """A team of one, on the GPU where there is one."""
+    """Return a group with one rank, which uses the GPU if available."""
     return ProcessGroup(0, 1, torch.device("cuda" if torch.cuda.is_available() else "cpu"))
 
 
 @contextmanager
 def torchrun_group() -> Generator[ProcessGroup]:
-    """The team that torchrun started this process in; NCCL between GPUs, gloo otherwise."""
-    device = _device(int(os.environ["LOCAL_RANK"]))
-    processes.init_process_group(_backend(device))
+    """Join the group created by torchrun, using NCCL on GPUs and Gloo otherwise."""
+    device = _select_device(int(os.environ["LOCAL_RANK"]))
+    processes.init_process_group(_select_backend(device))
     yield ProcessGroup(processes.get_rank(), processes.get_world_size(), device)
-    _part()
+    _destroy_group()
 
 
 @contextmanager
 def local_group(folder: Path, rank: int, size: int, parts: int = 1) -> Generator[ProcessGroup]:
-    """The team of `size` processes on this machine that meet in a folder, each with one GPU."""
-    device = _device(0)
+    """Join a group of `size` local ranks with one GPU each, using `folder` for rendezvous."""
+    device = _select_device(0)
     store = processes.FileStore(str(folder / "meeting"), size)
-    store.set_timeout(_PATIENCE)
+    store.set_timeout(_COLLECTIVE_TIMEOUT)
     processes.init_process_group(
-        _backend(device), store=store, rank=rank, world_size=size, timeout=_PATIENCE
+        _select_backend(device),
+        store=store,
+        rank=rank,
+        world_size=size,
+        timeout=_COLLECTIVE_TIMEOUT,
     )
     yield ProcessGroup(rank, size, device, folder, parts)
-    _part()
+    _destroy_group()
 
 
-def _device(card: int) -> torch.device:
+def _select_device(index: int) -> torch.device:
     if not torch.cuda.is_available():
         return torch.device("cpu")
-    device = torch.device("cuda", card)
+    device = torch.device("cuda", index)
     torch.cuda.set_device(device)
     return device
 
 
-def _backend(device: torch.device) -> str:
+def _select_backend(device: torch.device) -> str:
     return "nccl" if device.type == "cuda" else "gloo"
 
 
-def _part() -> None:
-    """Take down the connections of a team that is done.
+def _destroy_group() -> None:
+    """Destroy the process group after a successful run.
 
-    One that failed does without: the others may never come to that, and its process ends.
+    A failed rank exits without calling this, because the others may never reach the barrier.
     """
-    # Who ends first would tear the others' connections down in the midst of their last words.
+    # Without the barrier, the first rank to exit could break connections that are still in use.
     processes.barrier()
     processes.destroy_process_group()
 
 
 class GroupBatchNorm(nn.BatchNorm2d):
-    """Batch norm whose statistics in training are those of all processes' rows together."""
+    """Batch normalization that computes training statistics across all ranks."""
 
-    def forward(self, input: Tensor) -> Tensor:  # noqa: A002  # the name torch gives it
-        """Normalise [rows, channels, height, width]; outside training, as `nn.BatchNorm2d`."""
+    def forward(self, input: Tensor) -> Tensor:  # noqa: A002  # PyTorch's parameter name
+        """Normalize an [N, C, H, W] input. In eval mode this matches `nn.BatchNorm2d`."""
         if not self.training:
             return super().forward(input)
         count = torch.tensor(float(input.numel() // input.shape[1]), device=input.device)
         processes.all_reduce(count)
-        # Sums of bfloat16 would have its few digits.
+        # Accumulate in at least float32, because bfloat16 sums lose too much precision.
         rows = input.to(torch.promote_types(input.dtype, torch.float32))
         mean = cast(Tensor, differentiable.all_reduce(rows.sum((0, 2, 3)))) / count
-        apart = rows - mean[:, None, None]
-        variance = cast(Tensor, differentiable.all_reduce(apart.square().sum((0, 2, 3)))) / count
-        self._remember(mean.detach(), variance.detach() * count / (count - 1))
+        centered = rows - mean[:, None, None]
+        variance = cast(Tensor, differentiable.all_reduce(centered.square().sum((0, 2, 3)))) / count
+        self._update_running_stats(mean.detach(), variance.detach() * count / (count - 1))
         scale = self.weight / torch.sqrt(variance + self.eps)
-        return (apart * scale[:, None, None] + self.bias[:, None, None]).to(input.dtype)
+        return (centered * scale[:, None, None] + self.bias[:, None, None]).to(input.dtype)
 
-    def _remember(self, mean: Tensor, variance: Tensor) -> None:
+    def _update_running_stats(self, mean: Tensor, variance: Tensor) -> None:
         if self.running_mean is None or self.running_var is None:
             return
         if self.num_batches_tracked is not None:
@@ -159,7 +163,7 @@ class GroupBatchNorm(nn.BatchNorm2d):
 
 
 def synchronize_batch_norms(network: nn.Module, team: ProcessGroup) -> None:
-    """Let every batch norm of `network` take its statistics from the whole team."""
+    """Convert the network's batch normalization layers to `GroupBatchNorm` in place."""
     if team.size == 1:
         return
     for module in network.modules():

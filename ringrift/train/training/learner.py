@@ -1,11 +1,11 @@
-"""A network in training: its losses, its running average, and the optimiser's memory of both.
+"""Losses, optimizer steps and weight averaging.
 
-There is one cross entropy or Huber loss a head, summed over its rows. Sums and counts are kept
-apart, so that a batch may be split over processes or accumulated in parts and the loss is still the
-same: the weighted sum over heads of (sum / count of all parts).
+Each head has a cross-entropy or Huber loss. Sums and counts are tracked separately, so splitting a
+batch across ranks or micro-batches does not change the total: the weighted sum of each head's mean
+loss.
 
-The average is what is published, evaluated and played with (Polyak averaging, as in KataGo); the
-bare weights and the optimiser go on from fit to fit in a state file beside it.
+The averaged weights are published and used for play (Polyak averaging, as in KataGo). The raw
+weights and optimizer state are saved in a separate file for the next training job.
 """
 
 import copy
@@ -26,49 +26,50 @@ from ringrift.train.data.batches import Batch
 from ringrift.train.network import Network, Outputs
 from ringrift.train.training.distributed import ProcessGroup, synchronize_batch_norms
 
-_WEIGHT_OF = {
-    # As in Silver et al. 2018; these two alone decide how the network plays.
+_LOSS_WEIGHTS = {
+    # As in Silver et al. 2018. These are the two main heads used for play.
     "policy": 1.0,
     "wins": 1.0,
-    "ranks": 0.3,  # a distribution a seat; from three seats on it has a fifth of the utility
-    "owner": 0.5,  # a mean over cells (KataGo: 1.5 for a mean over points on two classes)
-    "eliminations": 0.5,  # a Huber loss of small numbers, shares of the threshold
+    "ranks": 0.3,  # one distribution per seat; 20% of the utility with three or more players
+    "owner": 0.5,  # mean over cells (KataGo uses 1.5 for a two-class mean over points)
+    "eliminations": 0.5,  # Huber loss on fractions of the elimination threshold
 }
-TERMS, WEIGHTS = tuple(_WEIGHT_OF), tuple(_WEIGHT_OF.values())
+TERMS, WEIGHTS = tuple(_LOSS_WEIGHTS), tuple(_LOSS_WEIGHTS.values())
 
 
 def loss_counts(batch: Batch) -> Tensor:
-    """float32[len(TERMS)] over how many each head's loss is a mean: rows, for `owner` cells."""
+    """Return each head's loss denominator: its number of samples, or cells for `owner`."""
     rows = batch.rows
     cells = batch.owner.numel()
     return torch.tensor([len(batch.policy.rows), rows, rows, cells, rows]).float()
 
 
 def loss_sums(outputs: Outputs, batch: Batch) -> tuple[Tensor, Tensor]:
-    """(sums, present) float32[len(TERMS)]: each head's loss in nats added up over the batch, 0 for
-    heads that are missing; and 1 for those that are there.
+    """Return each head's summed loss and a mask of the heads that are present.
+
+    Both are float32[len(TERMS)] and are 0 for missing heads. Cross entropies are in nats.
     """
     losses: tuple[tuple[Tensor | None, Callable[[Tensor, Batch], Tensor]], ...] = (
-        (outputs.policy, _policy),
-        (outputs.wins, _wins),
-        (outputs.ranks, _ranks),
-        (outputs.owner, _owner),
-        (outputs.eliminations, _eliminations),
+        (outputs.policy, _policy_loss),
+        (outputs.wins, _value_loss),
+        (outputs.ranks, _rank_loss),
+        (outputs.owner, _ownership_loss),
+        (outputs.eliminations, _elimination_loss),
     )
-    nothing = outputs.policy.new_zeros((), dtype=torch.float32)
-    sums = [nothing if out is None else loss(out.float(), batch) for out, loss in losses]
+    zero = outputs.policy.new_zeros((), dtype=torch.float32)
+    sums = [zero if out is None else loss(out.float(), batch) for out, loss in losses]
     present = torch.tensor([float(out is not None) for out, _ in losses])
     return torch.stack(sums), present.to(outputs.policy.device)
 
 
 def total_loss(sums: Tensor, counts: Tensor) -> Tensor:
-    """The scalar to minimise; `counts` may be those of more rows than `sums` has."""
+    """Return the weighted loss. `counts` may cover the global batch and `sums` a micro-batch."""
     weights = torch.tensor(WEIGHTS, dtype=torch.float32, device=sums.device)
     return (weights * sums / counts.clamp(min=1)).sum()
 
 
-def _policy(logits: Tensor, batch: Batch) -> Tensor:
-    """Cross entropy over the legal indices alone; the others' logits mean nothing."""
+def _policy_loss(logits: Tensor, batch: Batch) -> Tensor:
+    """Return the cross entropy over legal actions, ignoring all other logits."""
     target = batch.policy
     chosen = logits[target.rows].gather(1, target.actions).masked_fill(~target.legal, -torch.inf)
     # The padding's log probability is -inf, and -inf * 0 would be NaN.
@@ -76,36 +77,38 @@ def _policy(logits: Tensor, batch: Batch) -> Tensor:
     return -(target.weight * (target.policy * log_policy).sum(1)).sum()
 
 
-def _wins(logits: Tensor, batch: Batch) -> Tensor:
+def _value_loss(logits: Tensor, batch: Batch) -> Tensor:
     return -(batch.wins * functional.log_softmax(logits, 1)).sum()
 
 
-def _ranks(logits: Tensor, batch: Batch) -> Tensor:
-    """Mean over the seats."""
+def _rank_loss(logits: Tensor, batch: Batch) -> Tensor:
+    """Return the rank cross entropy, averaged over seats."""
     return -(batch.ranks * functional.log_softmax(logits, 2)).sum() / logits.shape[1]
 
 
-def _owner(logits: Tensor, batch: Batch) -> Tensor:
+def _ownership_loss(logits: Tensor, batch: Batch) -> Tensor:
     return functional.cross_entropy(logits.flatten(0, 1), batch.owner.flatten(), reduction="sum")
 
 
-def _eliminations(given: Tensor, batch: Batch) -> Tensor:
-    """Mean over the seats."""
-    return functional.huber_loss(given, batch.eliminations, reduction="sum") / given.shape[1]
+def _elimination_loss(predicted: Tensor, batch: Batch) -> Tensor:
+    """Return the Huber loss, averaged over seats."""
+    return (
+        functional.huber_loss(predicted, batch.eliminations, reduction="sum") / predicted.shape[1]
+    )
 
 
 # A loss this many standard deviations above the running mean is a spike.
 SPIKE_DEVIATIONS = 5.0
-# As many spikes in a row end the fit.
+# Training stops after this many consecutive spikes.
 SEVERE_SPIKES = 3
-_MEMORY_STEPS = 100
-_FIRST_STEPS = 50
-_LEAST_DEVIATION = 0.01  # of the mean: a loss that hardly varies must not make spikes of nothing
+_MONITOR_WINDOW_STEPS = 100
+_MONITOR_WARMUP_STEPS = 50
+_MIN_DEVIATION = 0.01  # fraction of the mean; avoids false spikes when the loss is nearly flat
 
 
 @dataclass(slots=True)
 class LossMonitor:
-    """Running mean and variance of the loss over about the last 100 steps, spikes left out."""
+    """Running mean and variance of the loss over about 100 steps, excluding spikes."""
 
     mean: float = 0.0
     variance: float = 0.0
@@ -113,35 +116,36 @@ class LossMonitor:
     spikes: int = 0
 
     def detect_anomaly(self, loss: float) -> str | None:
-        """Take in the loss of the next step; what is wrong with it, None while all is well."""
+        """Record a step's loss. Return a reason to stop training, or None."""
         if not math.isfinite(loss):
             return "the loss is not finite"
-        deviation = max(math.sqrt(self.variance), _LEAST_DEVIATION * abs(self.mean))
+        deviation = max(math.sqrt(self.variance), _MIN_DEVIATION * abs(self.mean))
         bound = self.mean + SPIKE_DEVIATIONS * deviation
-        if self.steps >= _FIRST_STEPS and loss > bound:
+        if self.steps >= _MONITOR_WARMUP_STEPS and loss > bound:
             self.spikes += 1
             if self.spikes >= SEVERE_SPIKES:
-                return f"the loss {loss:.3f} is above {bound:.3f} for {self.spikes} steps in a row"
+                return (
+                    f"the loss ({loss:.3f}) exceeded {bound:.3f} for {self.spikes} steps in a row"
+                )
             return None
         self.spikes = 0
-        share = max(1 / (self.steps + 1), 1 / _MEMORY_STEPS)
-        apart = loss - self.mean
-        self.mean += share * apart
-        self.variance = (1 - share) * (self.variance + share * apart * apart)
+        share = max(1 / (self.steps + 1), 1 / _MONITOR_WINDOW_STEPS)
+        delta = loss - self.mean
+        self.mean += share * delta
+        self.variance = (1 - share) * (self.variance + share * delta * delta)
         self.steps += 1
         return None
 
 
-# The average forgets half of what it was in so many rows, or sooner while training is young.
+# Half-life of the weight average, in samples. It is shorter early in training.
 AVERAGE_HALF_LIFE_ROWS = 16_000
-EARLY_HALF_LIFE_FRACTION = 0.05  # of the rows trained so far
-# The rate rises over the first rows of a fresh optimiser, and over so many steps at least; it is
-# constant from then on.
+EARLY_HALF_LIFE_FRACTION = 0.05  # fraction of the samples trained on so far
+# Minimum length of a new optimizer's learning rate warm-up, in samples and in steps.
 WARM_UP_ROWS, WARM_UP_STEPS = 2_048, 32
 _WEIGHT_DECAY = 1e-4
-_LARGEST_GRADIENT = 4.0
-# Gradients that are nothing but rounding, as of a bias that all choices share, make no step.
-_LEAST_GRADIENT = 1e-5
+_MAX_GRADIENT_NORM = 4.0
+# Large enough to suppress gradients that are only rounding noise, such as a shared policy bias's.
+_ADAM_EPSILON = 1e-5
 
 Precision = Literal["float32", "bfloat16"]
 _MOMENTS = ("exp_avg", "exp_avg_sq")
@@ -149,9 +153,7 @@ _MOMENTS = ("exp_avg", "exp_avg_sq")
 
 @dataclass(frozen=True, slots=True)
 class StepLosses:
-    """What a step saw, of the whole team: per head of `TERMS` its loss summed, and of how
-    many; `loss` is what was minimised.
-    """
+    """One step's loss sums and counts per head across all ranks, and the total `loss`."""
 
     sums: tuple[float, ...]
     counts: tuple[float, ...]
@@ -159,14 +161,15 @@ class StepLosses:
 
 
 class Learner:
-    """Takes training steps on one network; `rows` counts them since the optimiser was fresh.
+    """A network with its optimizer and averaged weights.
 
-    `precision` bfloat16 rounds what torch's autocast rounds; weights and losses stay float32.
+    `rows` counts the samples trained on since the optimizer was created. With bfloat16 precision,
+    the forward pass uses autocast while weights and losses stay float32.
     """
 
     def __init__(self, network: Network, team: ProcessGroup, precision: Precision) -> None:
         self.team = team
-        # The stubs of torch know no `to` by memory format.
+        # PyTorch's type stubs lack the `memory_format` overload of `to`.
         moved = cast(Any, network).to(team.device, memory_format=torch.channels_last)
         self.network = cast(Network, moved)
         self.average = copy.deepcopy(self.network).requires_grad_(False).eval()
@@ -174,7 +177,7 @@ class Learner:
         self.optimiser: torch.optim.Optimizer = torch.optim.AdamW(
             self.network.parameters(),
             lr=0.0,
-            eps=_LEAST_GRADIENT,
+            eps=_ADAM_EPSILON,
             weight_decay=_WEIGHT_DECAY,
             fused=True,
         )
@@ -182,16 +185,16 @@ class Learner:
         self._precision = precision
 
     def learning_rate(self, peak: float, rows: int, batch_size: int = 0) -> float:
-        """Learning rate of the next step of `rows`: constant, after a rise of a fresh optimiser.
+        """Return the rate for the next step of `rows` samples: linear warm-up, then `peak`.
 
-        All steps but the last of a fit have `batch_size` rows.
+        `batch_size` is the job's regular batch size. Only its last step may be smaller.
         """
         return peak * min(1.0, (self.rows + rows) / max(WARM_UP_ROWS, WARM_UP_STEPS * batch_size))
 
     def forward_backward(self, batches: list[Batch], learning: bool) -> StepLosses:
-        """Losses of one step's batch, given in one or more parts; if `learning` also gradients.
+        """Compute losses over one step's micro-batches, and gradients if `learning`.
 
-        Without learning, batch norm gathers no statistics either.
+        If `learning` is False, batch normalization statistics are not updated either.
         """
         self.network.train(learning)
         self.optimiser.zero_grad()
@@ -209,41 +212,43 @@ class Learner:
         gradients = [p.grad for p in self.network.parameters() if p.grad is not None]
         self.team.all_reduce([sums, *gradients])
         loss = float(total_loss(sums, counts))
-        return StepLosses(_numbers(sums), _numbers(counts * present), loss)
+        return StepLosses(_to_floats(sums), _to_floats(counts * present), loss)
 
     def step(self, rate: float, rows: int) -> bool:
-        """Step along the gradients of `look` over `rows`; False if they are not finite."""
-        norm = nn.utils.clip_grad_norm_(self.network.parameters(), _LARGEST_GRADIENT)
+        """Apply the gradients from `forward_backward`. Return False if they are not finite."""
+        norm = nn.utils.clip_grad_norm_(self.network.parameters(), _MAX_GRADIENT_NORM)
         if not bool(torch.isfinite(norm)):
             return False
         for group in self.optimiser.param_groups:
             group["lr"] = rate
         self.optimiser.step()
         self.rows += rows
-        self._average(rows)
+        self._update_average(rows)
         return True
 
     def validate(self, batch: Batch) -> NDArray[np.float64]:
-        """[2, len(TERMS)]: sums and counts of the average's losses, as it would play."""
+        """Return the averaged model's loss sums and counts in eval mode, as [2, len(TERMS)]."""
         with torch.inference_mode(), self._autocast():
             sums, present = loss_sums(self.average(batch.planes, auxiliary=True), batch)
         counts = loss_counts(batch).to(present.device) * present
         return torch.stack([sums, counts]).cpu().double().numpy()
 
     def tensors(self) -> dict[str, Tensor]:
-        """All of it by name, on the CPU: what `restore` takes."""
+        """Return a CPU copy of the weights, averaged weights and optimizer state."""
         named = {f"network/{name}": t for name, t in self.network.state_dict().items()}
         named |= {f"average/{name}": t for name, t in self.average.state_dict().items()}
         for name, parameter in self.network.named_parameters():
-            memory = self.optimiser.state.get(parameter)
-            if memory:
-                named |= {f"{moment}/{name}": memory[moment] for moment in _MOMENTS}
-                named[f"step/{name}"] = memory["step"]
+            state = self.optimiser.state.get(parameter)
+            if state:
+                named |= {f"{moment}/{name}": state[moment] for moment in _MOMENTS}
+                named[f"step/{name}"] = state["step"]
         return {name: tensor.detach().cpu().clone() for name, tensor in named.items()}
 
     def restore(self, tensors: dict[str, Tensor], rows: int) -> None:
-        """Become the learner that gave `tensors` after `rows`; raises KeyError or RuntimeError when
-        they are of another network.
+        """Load the state returned by `tensors` after training on `rows` samples.
+
+        Raises:
+            KeyError, RuntimeError: The state is for a different architecture.
         """
         for part, module in (("network", self.network), ("average", self.average)):
             prefix = f"{part}/"
@@ -258,17 +263,23 @@ class Learner:
                     )
                     for moment in _MOMENTS
                 }
-                # The fused optimiser of a GPU counts its steps there.
+                # The fused optimizer keeps its step count on the parameter's device.
                 step = tensors[f"step/{name}"].to(parameter.device)
                 self.optimiser.state[parameter] = {"step": step} | moments
         self.rows = rows
 
-    def _average(self, rows: int) -> None:
+    def _update_average(self, rows: int) -> None:
         half_life = min(AVERAGE_HALF_LIFE_ROWS, EARLY_HALF_LIFE_FRACTION * self.rows)
-        pairs = list(zip(_state(self.average), _state(self.network), strict=True))
+        pairs = list(
+            zip(
+                _parameters_and_buffers(self.average),
+                _parameters_and_buffers(self.network),
+                strict=True,
+            )
+        )
         moving = [pair for pair in pairs if pair[0].is_floating_point()]
-        means, bare = map(list, zip(*moving, strict=True))
-        get_ema_multi_avg_fn(0.5 ** (rows / half_life))(means, bare, 0)
+        means, raw = map(list, zip(*moving, strict=True))
+        get_ema_multi_avg_fn(0.5 ** (rows / half_life))(means, raw, 0)
         for mean, tensor in pairs:
             if not mean.is_floating_point():
                 mean.copy_(tensor)
@@ -279,9 +290,9 @@ class Learner:
         return nullcontext()
 
 
-def _state(network: Network) -> list[Tensor]:
+def _parameters_and_buffers(network: Network) -> list[Tensor]:
     return [*network.parameters(), *network.buffers()]
 
 
-def _numbers(tensor: Tensor) -> tuple[float, ...]:
+def _to_floats(tensor: Tensor) -> tuple[float, ...]:
     return tuple(cast(Any, tensor).tolist())

@@ -1,20 +1,16 @@
-"""One process judges positions for all selfplay on a graphics card.
+"""Inference server shared by all self-play and evaluation jobs on one GPU.
 
-    selfplay --planes, wanted logits, in shared memory--> evaluator process --answers--> selfplay
-
-`client` is what a search asks, `memory` what both sides see, `server` the process. `batching`
-decides, of what waits, which positions are judged together and when. So a card holds each network
-once, and gets batches that no single game process could fill.
-
-The two talk over a Unix socket in the directory above that of a job, named after the card.
+The server loads each model once and combines requests into larger batches than one job could fill.
+Inputs and outputs pass through shared memory. Notifications use a per-GPU Unix socket in the parent
+of the job's working directory.
 """
 
 import zlib
 
 
 def socket_name(card: str) -> str:
-    """The name of the socket at which the evaluator process of a card is asked.
+    """Return the socket file name of a GPU's inference server.
 
-    A part of a card may be called by fifty characters, and the whole path of a socket has 107.
+    The GPU name is hashed because MIG names can have 50 characters and socket paths only 107.
     """
     return f"gpu-{zlib.crc32(card.encode()):08x}.sock"

@@ -1,7 +1,7 @@
-"""The evaluator process: `python -m ringrift.train.inference.serving DEVICE FD`.
+"""Entry point of the inference server: `python -m ringrift.train.inference.serving DEVICE FD`.
 
-FD is a listening socket, DEVICE "cuda" or "cpu". The process ends when its stdin does, or when it
-has been without clients for a while: whoever holds the socket too starts it again for the next.
+DEVICE is "cuda" or "cpu", and FD is a listening socket. The server exits when stdin closes or after
+an idle timeout. The node keeps the socket open and restarts the server for the next client.
 """
 
 import logging
@@ -22,8 +22,8 @@ IDLE_TIMEOUT_S = 60.0
 
 
 def main(device: "Device", fd: int) -> int:
-    """Serve until the parent ends or nobody comes; returns the exit status."""
-    give_way(threads=1, niceness=NICENESS // 2)  # all games wait for this process
+    """Serve until the parent exits or the idle timeout expires. Return the exit status."""
+    give_way(threads=1, niceness=NICENESS // 2)  # higher priority than the jobs it serves
     keep_memory()
 
     import torch
@@ -35,7 +35,7 @@ def main(device: "Device", fd: int) -> int:
     from ringrift.train.inference.serving.server import InferenceServer
 
     torch.set_num_threads(1)
-    resolve_device(device)  # or everybody would be refused for this one reason
+    resolve_device(device)  # fail at startup instead of rejecting every client
 
     def load(hello: "Hello") -> "Evaluator":
         weights = hello.weights
@@ -56,8 +56,8 @@ def main(device: "Device", fd: int) -> int:
 
 
 if __name__ == "__main__":
-    os.dup2(2, 1)  # whoever started this reads stderr
+    os.dup2(2, 1)  # the parent reads only stderr
     logging.basicConfig(format="%(message)s")
     status = main(cast("Device", sys.argv[1]), int(sys.argv[2]))
     sys.stderr.flush()
-    os._exit(status)  # taking torch down in order takes most of a second
+    os._exit(status)  # skip tearing down PyTorch, which takes most of a second

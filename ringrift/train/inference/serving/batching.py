@@ -1,4 +1,4 @@
-"""Decides which of the waiting positions are judged together, and when. Pure."""
+"""Pure batching policy for the inference server."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class PendingRequest:
-    """Positions that were handed in together, at the time `since`, for one network."""
+    """A request to evaluate `rows` positions with one model, queued at time `since`."""
 
     network: str
     rows: int
@@ -15,7 +15,7 @@ class PendingRequest:
 
 @dataclass(frozen=True, slots=True)
 class BatchingPolicy:
-    """A batch is as large as it may be, or leaves when one has waited for so long."""
+    """Maximum batch size (`most_rows`) and maximum queueing delay (`patience_s`)."""
 
     most_rows: int = 2048
     patience_s: float = 0.002
@@ -23,9 +23,11 @@ class BatchingPolicy:
 
 @dataclass(frozen=True, slots=True)
 class BatchPlan:
-    """`batch` has the places of those to be judged now, together.
+    """The server's next action.
 
-    If it is empty, there will be one in `wait_s`, None as long as nobody else hands in.
+    Attributes:
+        batch: Indices of the requests to run now.
+        wait_s: If `batch` is empty, the time until one is due, or None if nothing is pending.
     """
 
     batch: tuple[int, ...] = ()
@@ -38,24 +40,23 @@ def next_batch(
     now: float,
     rule: BatchingPolicy,
 ) -> BatchPlan:
-    """The next batch of those that wait, oldest first.
+    """Select the next batch from the pending requests, oldest first.
 
-    `searching` counts, by network, who may hand in more before long: when there is nobody, nothing
-    is gained by waiting. Positions that were handed in together stay together, so that one that is
-    larger than a batch may be goes alone.
+    `searching` counts, per model, the groups that may submit a request soon. If there are none, the
+    batch runs immediately. Requests are never split, so an oversized request runs alone.
     """
     wait_s = None
-    for network in dict.fromkeys(each.network for each in waiting):
-        places = [i for i, each in enumerate(waiting) if each.network == network]
-        batch, rows = [places[0]], waiting[places[0]].rows
-        for i in places[1:]:
+    for network in dict.fromkeys(request.network for request in waiting):
+        indices = [i for i, request in enumerate(waiting) if request.network == network]
+        batch, rows = [indices[0]], waiting[indices[0]].rows
+        for i in indices[1:]:
             if rows + waiting[i].rows > rule.most_rows:
                 break
             batch.append(i)
             rows += waiting[i].rows
-        full = len(batch) < len(places) or rows >= rule.most_rows
-        left_s = waiting[places[0]].since + rule.patience_s - now
-        if full or left_s <= 0 or not searching.get(network, 0):
+        full = len(batch) < len(indices) or rows >= rule.most_rows
+        remaining_s = waiting[indices[0]].since + rule.patience_s - now
+        if full or remaining_s <= 0 or not searching.get(network, 0):
             return BatchPlan(tuple(batch))
-        wait_s = left_s if wait_s is None else min(wait_s, left_s)
+        wait_s = remaining_s if wait_s is None else min(wait_s, remaining_s)
     return BatchPlan(wait_s=wait_s)

@@ -1,4 +1,4 @@
-"""Judges positions by asking the evaluator process of a graphics card."""
+"""Client for a GPU's inference server."""
 
 import os
 import socket
@@ -23,60 +23,60 @@ from ringrift.train.search.search import InputBuffer
 from ringrift.wire.decoding import json_decoder
 
 STARTUP_TIMEOUT_S = 180.0
-"""An evaluator process may have to load torch and its driver first, on a busy machine."""
+"""Long enough for the server to load PyTorch and the GPU driver on a busy machine."""
 RESPONSE_TIMEOUT_S = 60.0
 
 
 class ServerUnavailableError(ValueError):
-    """No evaluator process takes this client: one sentence that says why."""
+    """The inference server is unreachable or rejected the connection."""
 
 
 class ServerLostError(ValueError):
-    """The evaluator process ended, or stands still, while it was needed: one sentence."""
+    """The inference server exited or stopped responding."""
 
 
 class SharedEvaluator:
-    """A network in an evaluator process, as `search.EvaluatesLater` has it."""
+    """A `search.PipelinedEvaluator` backed by an inference server."""
 
     def __init__(self, path: Path, hello: Hello) -> None:
-        """Ask at the socket `path`; raises NotServedError when nobody there judges for us."""
+        """Connect to the socket at `path`, or raise ServerUnavailableError."""
         tables = tables_for(Config.parse(hello.config))
         memory = create_shared_memory(bytes_needed(tables, hello.rows))
         try:
-            self._link = _greeted(path, hello, memory)
+            self._connection = _connect(path, hello, memory)
             self._groups = map_group_buffers(memory, tables, hello.rows)
         finally:
             os.close(memory)
         self.desks = tuple(InputBuffer(group.planes, group.wanted) for group in self._groups)
         shape = (GROUPS, hello.rows, tables.actions)
         self._logits = np.zeros(shape, dtype=np.float32)
-        self._answered = [False] * GROUPS
+        self._ready = [False] * GROUPS
 
     def ask(self, group: int, rows: int, wanted: int) -> None:
-        """Have positions judged; raises EvaluatorLostError."""
+        """Submit a group's positions. Raise ServerLostError if the server is gone."""
         self._groups[group].asked[:] = rows, wanted
         try:
-            self._link.sendall(bytes([group]))
+            self._connection.sendall(bytes([group]))
         except OSError as error:
-            raise _lost() from error
+            raise _server_lost_error() from error
 
     def answer(self, group: int) -> tuple[NDArray[np.float32], NDArray[np.float32]]:
-        """Wait for the answer; raises EvaluatorLostError."""
-        while not self._answered[group]:
+        """Wait for a group's logits and utilities. Raise ServerLostError on failure."""
+        while not self._ready[group]:
             try:
-                said = self._link.recv(GROUPS)
+                received = self._connection.recv(GROUPS)
             except TimeoutError as error:
                 raise ServerLostError(
-                    f"the evaluator process has not answered for {RESPONSE_TIMEOUT_S:g} s; its graphics card "
-                    "may hang."
+                    f"The inference server did not respond within {RESPONSE_TIMEOUT_S:g} s. The "
+                    "GPU may have hung."
                 ) from error
             except OSError as error:
-                raise _lost() from error
-            if not said:
-                raise _lost()
-            for done in said:
-                self._answered[done] = True
-        self._answered[group] = False
+                raise _server_lost_error() from error
+            if not received:
+                raise _server_lost_error()
+            for done in received:
+                self._ready[done] = True
+        self._ready[group] = False
         shared, logits = self._groups[group], self._logits[group]
         rows, wanted = shared.asked.tolist()
         logits.reshape(-1)[shared.wanted[:wanted]] = shared.logits[:wanted]
@@ -85,12 +85,12 @@ class SharedEvaluator:
     def evaluate(
         self, planes: NDArray[np.float32]
     ) -> tuple[NDArray[np.float32], NDArray[np.float32]]:
-        """(logits, utilities), all of them, as `search.Evaluates` has them."""
+        """Evaluate positions synchronously, returning all logits and utilities."""
         shared, actions = self._groups[0], self._logits.shape[2]
-        most = len(shared.planes)
+        capacity = len(shared.planes)
         parts: list[tuple[NDArray[np.float32], NDArray[np.float32]]] = []
-        for start in range(0, len(planes), most):
-            part = planes[start : start + most]
+        for start in range(0, len(planes), capacity):
+            part = planes[start : start + capacity]
             wanted = len(part) * actions
             shared.planes[: len(part)] = part
             shared.wanted[:wanted] = np.arange(wanted)
@@ -100,29 +100,35 @@ class SharedEvaluator:
         return np.concatenate([p[0] for p in parts]), np.concatenate([p[1] for p in parts])
 
     def close(self) -> None:
-        """Leave the evaluator process."""
-        self._link.close()
+        """Disconnect from the server."""
+        self._connection.close()
 
 
-def _lost() -> ServerLostError:
-    return ServerLostError("the evaluator process ended while positions were to be judged.")
+def _server_lost_error() -> ServerLostError:
+    return ServerLostError("The inference server exited unexpectedly.")
 
 
-def _greeted(path: Path, hello: Hello, memory: int) -> socket.socket:
-    link = socket.socket(socket.AF_UNIX)
-    link.settimeout(STARTUP_TIMEOUT_S)
+def _connect(path: Path, hello: Hello, memory: int) -> socket.socket:
+    connection = socket.socket(socket.AF_UNIX)
+    connection.settimeout(STARTUP_TIMEOUT_S)
     try:
-        link.connect(str(path))
-        socket.send_fds(link, [msgspec.json.encode(hello)], [memory])
-        said = link.recv(MAX_HANDSHAKE_BYTES)
-        welcome = json_decoder(Welcome).decode(said) if said else Welcome("it ended.")
+        connection.connect(str(path))
+        socket.send_fds(connection, [msgspec.json.encode(hello)], [memory])
+        received = connection.recv(MAX_HANDSHAKE_BYTES)
+        welcome = (
+            json_decoder(Welcome).decode(received) if received else Welcome("connection closed.")
+        )
         if welcome.refused is not None:
-            raise ServerUnavailableError(f"the evaluator process refuses: {welcome.refused}")
+            raise ServerUnavailableError(
+                f"The inference server rejected this job: {welcome.refused}"
+            )
     except (OSError, msgspec.DecodeError) as error:
-        link.close()
-        raise ServerUnavailableError(f"no evaluator process answers at {path}: {error}") from error
+        connection.close()
+        raise ServerUnavailableError(
+            f"Cannot reach the inference server at {path}: {error}"
+        ) from error
     except ServerUnavailableError:
-        link.close()
+        connection.close()
         raise
-    link.settimeout(RESPONSE_TIMEOUT_S)
-    return link
+    connection.settimeout(RESPONSE_TIMEOUT_S)
+    return connection

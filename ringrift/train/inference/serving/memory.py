@@ -1,8 +1,7 @@
-"""What a selfplay process and the evaluator process share: memory without a name, and greetings.
+"""Shared memory layout and handshake messages of the inference server.
 
-The memory belongs to whoever has it open, so nothing of it is left when both are gone, however they
-ended. It does not count as part of /dev/shm, and takes room only where something was written: there
-is room for more choices than any position has.
+The memory is anonymous, so it is freed when both processes exit, even after a crash, and does not
+count against /dev/shm. Buffers are sized for the worst case, but only written pages use memory.
 """
 
 import mmap
@@ -20,16 +19,17 @@ from ringrift.engine.state import Tables
 from ringrift.wire.job import ConfigName, Weights
 
 GROUPS = 2
-"""Games take turns: while the positions of one half are judged, the other half is searched."""
+"""Double buffering: one half of the games is searched while the other half is evaluated."""
 MAX_HANDSHAKE_BYTES = 16_384
 _PAGE_BYTES = 4096
-"""Cards are given whole pages to read."""
+"""Buffers are page-aligned because memory is pinned in whole pages."""
 
 
 class Hello(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """What a client says first, with the memory: its network, and `rows` of each group at most.
+    """The client's handshake, sent along with the shared memory descriptor.
 
-    Without `weights` it is the untrained network of `seed`.
+    `rows` is the maximum number of positions per group. If `weights` is None, the server uses an
+    untrained model initialized from `seed`.
     """
 
     config: ConfigName
@@ -39,22 +39,26 @@ class Hello(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     @property
     def model_key(self) -> str:
-        """Tells one network from another."""
+        """A key that uniquely identifies the model."""
         return f"{self.config} {self.seed}" if self.weights is None else self.weights.sha256
 
 
 class Welcome(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The answer: positions may be handed in, unless it says why they will not be judged."""
+    """The server's handshake response. `refused` is the reason for a rejection, if any."""
 
     refused: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class GroupBuffers:
-    """One group's part of the memory.
+    """One group's views of the shared memory.
 
-    `asked` has the number of positions, then of `wanted` places in their flat logits[row, action].
-    `logits` are the answers at those places.
+    Attributes:
+        asked: The number of positions and the number of requested logits.
+        planes: Encoded positions.
+        wanted: Indices into the flattened [position, action] logits.
+        logits: Output logits at those indices.
+        values: Output utilities.
     """
 
     asked: NDArray[np.int64]
@@ -64,49 +68,50 @@ class GroupBuffers:
     values: NDArray[np.float32]
 
 
-def _arrays(t: Tables, rows: int) -> Iterator[tuple[type[np.generic], tuple[int, ...]]]:
-    most = rows * max(t.actions, t.max_moves)
+def _buffer_layout(t: Tables, rows: int) -> Iterator[tuple[type[np.generic], tuple[int, ...]]]:
+    max_logits = rows * max(t.actions, t.max_moves)
     for _ in range(GROUPS):
         yield np.int64, (2,)
         yield np.float32, (rows, t.planes, t.height, t.width)
-        yield np.int64, (most,)
-        yield np.float32, (most,)
+        yield np.int64, (max_logits,)
+        yield np.float32, (max_logits,)
         yield np.float32, (rows, t.players)
 
 
-def _bytes(kind: type[np.generic], shape: tuple[int, ...]) -> int:
-    exact = np.dtype(kind).itemsize * int(np.prod(shape))
+def _page_aligned_size(dtype: type[np.generic], shape: tuple[int, ...]) -> int:
+    exact = np.dtype(dtype).itemsize * int(np.prod(shape))
     return -(-exact // _PAGE_BYTES) * _PAGE_BYTES
 
 
 def bytes_needed(t: Tables, rows: int) -> int:
-    """The size of the memory for so many positions a group."""
-    return sum(_bytes(*each) for each in _arrays(t, rows))
+    """Return the shared memory size for `rows` positions per group."""
+    return sum(_page_aligned_size(*each) for each in _buffer_layout(t, rows))
 
 
 def map_group_buffers(fd: int, t: Tables, rows: int) -> tuple[GroupBuffers, ...]:
-    """The groups in the memory behind `fd`, which may be closed then.
+    """Map each group's buffers from `fd`, which can be closed afterwards.
 
-    Raises ValueError when the memory is too small.
+    Raises:
+        ValueError: The shared memory is too small.
     """
     size = bytes_needed(t, rows)
     if os.fstat(fd).st_size < size:
-        raise ValueError(f"the shared memory is smaller than the {size} bytes that it has to have.")
-    shared, at = mmap.mmap(fd, size), 0
+        raise ValueError(f"The shared memory is too small: expected at least {size} bytes.")
+    shared, offset = mmap.mmap(fd, size), 0
     arrays: list[NDArray[Any]] = []
-    for kind, shape in _arrays(t, rows):
-        arrays.append(np.ndarray(shape, kind, shared, at))
-        at += _bytes(kind, shape)
+    for dtype, shape in _buffer_layout(t, rows):
+        arrays.append(np.ndarray(shape, dtype, shared, offset))
+        offset += _page_aligned_size(dtype, shape)
     each = len(arrays) // GROUPS
     return tuple(GroupBuffers(*arrays[i * each : (i + 1) * each]) for i in range(GROUPS))
 
 
 def create_shared_memory(size: int) -> int:
-    """A file descriptor of fresh memory."""
+    """Allocate anonymous shared memory and return its file descriptor."""
     if hasattr(os, "memfd_create"):
         fd = os.memfd_create("ringrift")
     else:
-        with tempfile.TemporaryFile() as file:  # its name is gone already
+        with tempfile.TemporaryFile() as file:  # already unlinked
             fd = os.dup(file.fileno())
     os.truncate(fd, size)
     return fd

@@ -1,7 +1,6 @@
-"""Takes clients at a socket and judges what they hand in, each with the network that it names.
+"""Accept clients on a socket and run their inference requests in batches.
 
-A new network is loaded when the first client comes with it; those who still play with another one
-go on meanwhile.
+A model is loaded when its first client connects. Older models stay loaded while clients use them.
 """
 
 import logging
@@ -39,12 +38,12 @@ _LOG = logging.getLogger(__name__)
 
 @dataclass(eq=False, slots=True)
 class _Client:
-    link: socket.socket
+    connection: socket.socket
     network: str
     groups: tuple[GroupBuffers, ...]
     actions: int
-    judged: set[int] = field(default_factory=set[int])
-    """Groups that wait, or are being judged."""
+    in_flight: set[int] = field(default_factory=set[int])
+    """Groups with a queued or running request."""
     release: list[Callable[[], None]] = field(default_factory=list[Callable[[], None]])
 
 
@@ -58,16 +57,16 @@ class _Request:
 
 
 @dataclass(frozen=True, slots=True)
-class _Started:
+class _RunningBatch:
     requests: list[_Request]
-    answers: Callable[[], tuple[Tensor, Tensor]]
+    wait_for_outputs: Callable[[], tuple[Tensor, Tensor]]
 
 
 class InferenceServer:
-    """Judges for all clients of one device.
+    """Inference server for one device.
 
-    With `pin` the device computes on its own: the next batch is started before the last one is
-    fetched. `pin` has it read memory by itself, until what it returns is called.
+    `pin` pins a client's input buffer and returns a function that unpins it. If it is given,
+    batches are pipelined: the next one starts before the previous results are fetched.
     """
 
     def __init__(
@@ -77,27 +76,27 @@ class InferenceServer:
         rule: BatchingPolicy,
         pin: Callable[[NDArray[np.float32]], Callable[[], None]] | None = None,
     ) -> None:
-        self._load, self._clock, self._rule, self._pin = load, clock, rule, pin
-        self._networks: dict[str, Evaluator] = {}
+        self._load, self._clock, self._policy, self._pin = load, clock, rule, pin
+        self._evaluators: dict[str, Evaluator] = {}
         self._clients: dict[socket.socket, _Client] = {}
-        self._waiting: list[_Request] = []
-        self._started: _Started | None = None
+        self._pending: list[_Request] = []
+        self._running: _RunningBatch | None = None
         self._selector = selectors.DefaultSelector()
 
     def serve(self, listener: socket.socket, parent: int, idle_s: float) -> None:
-        """Take clients until `parent` ends, or there has been none for `idle_s`."""
+        """Serve until the `parent` pipe closes or there have been no clients for `idle_s`."""
         try:
             self._serve(listener, parent, idle_s)
         finally:
             self._selector.close()
-            for link in self._clients:
-                link.close()
+            for connection in self._clients:
+                connection.close()
 
     def _serve(self, listener: socket.socket, parent: int, idle_s: float) -> None:
         self._selector.register(listener, selectors.EVENT_READ)
         self._selector.register(parent, selectors.EVENT_READ)
         while True:
-            wait_s = self._judge()
+            wait_s = self._run_due_batch()
             if not self._clients:
                 wait_s = idle_s
             ready = [key.fileobj for key, _ in self._selector.select(wait_s)]
@@ -107,121 +106,123 @@ class InferenceServer:
                 if each is listener:
                     self._accept(listener)
                 else:
-                    self._hear(self._clients[cast(socket.socket, each)])
+                    self._receive_requests(self._clients[cast(socket.socket, each)])
 
-    def _judge(self) -> float | None:
-        """Judge what is due; return how long nothing else will be, None until somebody asks."""
+    def _run_due_batch(self) -> float | None:
+        """Run the next due batch and return the poll timeout (None to wait for a request)."""
         searching = Counter[str]()
         for client in self._clients.values():
-            searching[client.network] += len(client.groups) - len(client.judged)
-        waiting = [PendingRequest(r.client.network, r.rows, r.since) for r in self._waiting]
-        plan = next_batch(waiting, searching, self._clock(), self._rule)
-        before, self._started = self._started, None
+            searching[client.network] += len(client.groups) - len(client.in_flight)
+        waiting = [PendingRequest(r.client.network, r.rows, r.since) for r in self._pending]
+        plan = next_batch(waiting, searching, self._clock(), self._policy)
+        previous, self._running = self._running, None
         if plan.batch:
-            self._started = self._start([self._waiting[i] for i in plan.batch])
+            self._running = self._start_batch([self._pending[i] for i in plan.batch])
             taken = set(plan.batch)
-            self._waiting = [r for i, r in enumerate(self._waiting) if i not in taken]
-        if before is not None:
-            self._deliver(before)
-        if self._started is not None and self._pin is None:
-            self._deliver(self._started)
-            self._started = None
-        busy = self._started is not None or bool(plan.batch) or before is not None
+            self._pending = [r for i, r in enumerate(self._pending) if i not in taken]
+        if previous is not None:
+            self._send_results(previous)
+        if self._running is not None and self._pin is None:
+            self._send_results(self._running)
+            self._running = None
+        busy = self._running is not None or bool(plan.batch) or previous is not None
         return 0.0 if busy else plan.wait_s
 
-    def _start(self, requests: list[_Request]) -> _Started:
-        planes, places, rows = list[Tensor](), list[Tensor](), 0
+    def _start_batch(self, requests: list[_Request]) -> _RunningBatch:
+        planes, indices, rows = list[Tensor](), list[Tensor](), 0
         for request in requests:
             group = request.client.groups[request.group]
             planes.append(torch.as_tensor(group.planes[: request.rows]))
             wanted = torch.as_tensor(group.wanted[: request.wanted])
-            places.append(wanted + rows * request.client.actions)
+            indices.append(wanted + rows * request.client.actions)
             rows += request.rows
-        network = self._networks[requests[0].client.network]
-        return _Started(requests, network.start(planes, torch.cat(places)))
+        network = self._evaluators[requests[0].client.network]
+        return _RunningBatch(requests, network.start(planes, torch.cat(indices)))
 
-    def _deliver(self, started: _Started) -> None:
-        logits, values = (answer.numpy() for answer in started.answers())
-        row = place = 0
+    def _send_results(self, started: _RunningBatch) -> None:
+        logits, values = (output.numpy() for output in started.wait_for_outputs())
+        row = offset = 0
         for request in started.requests:
             client, group = request.client, request.client.groups[request.group]
             group.values[: request.rows] = values[row : row + request.rows]
-            group.logits[: request.wanted] = logits[place : place + request.wanted]
-            row, place = row + request.rows, place + request.wanted
-            client.judged.discard(request.group)
-            with suppress(OSError):  # who is gone is noticed by its link
-                client.link.sendall(bytes([request.group]))
+            group.logits[: request.wanted] = logits[offset : offset + request.wanted]
+            row, offset = row + request.rows, offset + request.wanted
+            client.in_flight.discard(request.group)
+            with suppress(OSError):  # a disconnect is handled on the next read
+                client.connection.sendall(bytes([request.group]))
 
-    def _hear(self, client: _Client) -> None:
-        said = b""
-        with suppress(OSError):  # it was killed
-            said = client.link.recv(len(client.groups))
+    def _receive_requests(self, client: _Client) -> None:
+        received = b""
+        with suppress(OSError):  # the client was killed
+            received = client.connection.recv(len(client.groups))
         try:
-            for group in said:
-                self._waiting.append(self._request(client, group))
-                client.judged.add(group)
+            for group in received:
+                self._pending.append(self._read_request(client, group))
+                client.in_flight.add(group)
         except ValueError as error:
-            _LOG.warning("A client is sent away: %s", error)
-            said = b""
-        if not said:
-            self._selector.unregister(client.link)
-            del self._clients[client.link]
-            client.link.close()
+            _LOG.warning("Disconnecting client: %s", error)
+            received = b""
+        if not received:
+            self._selector.unregister(client.connection)
+            del self._clients[client.connection]
+            client.connection.close()
             for release in client.release:
                 release()
-            self._waiting = [r for r in self._waiting if r.client is not client]
+            self._pending = [r for r in self._pending if r.client is not client]
 
-    def _request(self, client: _Client, group: int) -> _Request:
-        """What a client asks; raises ValueError when it cannot be, which could harm the others."""
-        if group >= len(client.groups) or group in client.judged:
-            raise ValueError(f"it asks for group {group}, which is none, or being judged.")
+    def _read_request(self, client: _Client, group: int) -> _Request:
+        """Read and validate a request, so that a bad one cannot affect other clients."""
+        if group >= len(client.groups) or group in client.in_flight:
+            raise ValueError(f"Group {group} is invalid or already has a pending request.")
         shared = client.groups[group]
         rows, wanted = shared.asked.tolist()
-        places = shared.wanted[:wanted]
+        indices = shared.wanted[:wanted]
         if not (0 < rows <= len(shared.planes) and 0 < wanted <= len(shared.wanted)):
-            raise ValueError(f"it asks for {wanted} logits of {rows} positions.")
-        if places.min() < 0 or places.max() >= rows * client.actions:
-            raise ValueError("it asks for logits that there are not.")
+            raise ValueError(f"Invalid request size: {wanted} logits for {rows} positions.")
+        if indices.min() < 0 or indices.max() >= rows * client.actions:
+            raise ValueError("A requested logit index is out of range.")
         return _Request(client, group, rows, wanted, self._clock())
 
     def _accept(self, listener: socket.socket) -> None:
         try:
-            link, _ = listener.accept()
-        except OSError:  # it has left again
+            connection, _ = listener.accept()
+        except OSError:  # the client already disconnected
             return
         try:
-            client = self._greet(link)
-        except Exception as error:  # noqa: BLE001  # whatever fails is this client's, who is told
-            _LOG.warning("A client is refused: %s", error)
-            _say(link, f"{type(error).__name__}: {error}")
-            link.close()
+            client = self._handshake(connection)
+        except Exception as error:  # noqa: BLE001  # report any failure to this client only
+            _LOG.warning("Rejecting client: %s", error)
+            _send_welcome(connection, f"{type(error).__name__}: {error}")
+            connection.close()
             return
-        _say(link, None)
-        self._clients[link] = client
-        self._selector.register(link, selectors.EVENT_READ)
+        _send_welcome(connection, None)
+        self._clients[connection] = client
+        self._selector.register(connection, selectors.EVENT_READ)
 
-    def _greet(self, link: socket.socket) -> _Client:
-        link.settimeout(HANDSHAKE_TIMEOUT_S)
-        said, handed, _, _ = socket.recv_fds(link, MAX_HANDSHAKE_BYTES, 1)
+    def _handshake(self, connection: socket.socket) -> _Client:
+        connection.settimeout(HANDSHAKE_TIMEOUT_S)
+        received, fds, _, _ = socket.recv_fds(connection, MAX_HANDSHAKE_BYTES, 1)
         try:
-            hello = json_decoder(Hello).decode(said)
+            hello = json_decoder(Hello).decode(received)
             tables = tables_for(Config.parse(hello.config))
-            if not handed:
-                raise ValueError("no memory came with the greeting.")
-            groups = map_group_buffers(handed[0], tables, hello.rows)
+            if not fds:
+                raise ValueError("The handshake did not include a shared memory descriptor.")
+            groups = map_group_buffers(fds[0], tables, hello.rows)
         finally:
-            for fd in handed:
+            for fd in fds:
                 os.close(fd)
-        if hello.model_key not in self._networks:
+        if hello.model_key not in self._evaluators:
             used = {client.network for client in self._clients.values()}
-            self._networks = {name: it for name, it in self._networks.items() if name in used}
-            self._networks[hello.model_key] = self._load(hello)
-        client = _Client(link, hello.model_key, groups, tables.actions)
+            self._evaluators = {
+                name: evaluator for name, evaluator in self._evaluators.items() if name in used
+            }
+            self._evaluators[hello.model_key] = self._load(hello)
+        client = _Client(connection, hello.model_key, groups, tables.actions)
         if self._pin is not None:
             client.release += [self._pin(group.planes) for group in groups]
         return client
 
 
-def _say(link: socket.socket, refused: str | None) -> None:
+def _send_welcome(connection: socket.socket, refused: str | None) -> None:
     with suppress(OSError):
-        link.sendall(msgspec.json.encode(Welcome(refused)))
+        connection.sendall(msgspec.json.encode(Welcome(refused)))
