@@ -1,4 +1,4 @@
-"""Nodes with real doors on loopback that hand out blobs, and a node that fetches from them."""
+"""A cluster of blob servers with real TLS peer ports on loopback."""
 
 import hashlib
 import random
@@ -29,7 +29,7 @@ from tests.node.net.authority import Certificates
 
 
 def random_content(number: int, size: int = 3_000_000) -> bytes:
-    """Bytes that do not repeat, so that no part can pass for another."""
+    """Return seeded random bytes, so that data at a wrong offset is detected."""
     return random.Random(number).randbytes(size)
 
 
@@ -38,7 +38,7 @@ def sha256_hex(data: bytes) -> str:
 
 
 def put_blob(store: BlobStore, data: bytes, sha256: str | None = None) -> str:
-    """Put bytes into a store, under a hash that need not be theirs."""
+    """Write a blob without verification. Pass a different `sha256` to simulate corruption."""
     sha256 = sha256 or sha256_hex(data)
     path = store.path(sha256)
     path.parent.mkdir(parents=True, exist_ok=True)
@@ -46,29 +46,29 @@ def put_blob(store: BlobStore, data: bytes, sha256: str | None = None) -> str:
     return sha256
 
 
-async def _no_peers(stream: trio.abc.Stream, peer: str) -> None:
+async def _reject_peer_stream(stream: trio.abc.Stream, peer: str) -> None:
     await trio.aclose_forcefully(stream)
 
 
 class BlobNode:
-    """A node with a store and a door; `app` stands in for the desk where a test wants another."""
+    """A blob store with a peer port. `app` replaces the default blob endpoints."""
 
     def __init__(
-        self, name: str, contexts: TlsContexts, town: "BlobCluster", app: ASGIApp | None = None
+        self, name: str, contexts: TlsContexts, cluster: "BlobCluster", app: ASGIApp | None = None
     ) -> None:
         self.name, self.contexts = name, contexts
-        self.store = BlobStore(town.directory / name / "blobs")
+        self.store = BlobStore(cluster.directory / name / "blobs")
         self.server = BlobServer(self.store, ThreadRunner(4), SystemClock())
         self.uploads = UploadHandler(self.store, ThreadRunner(4), SystemClock(), 0)
-        desk = Starlette(routes=[blob_route(self.server)])
+        downloads = Starlette(routes=[blob_route(self.server)])
         self.listener = socket.create_server(("127.0.0.1", 0))
         self.peer_port = PeerPort(
             self.listener,
             lambda: contexts,
             SystemClock(),
-            is_trusted=town.is_member,
-            accept=_no_peers,
-            app=app or town.require_membership(with_uploads(desk, self.uploads)),
+            is_trusted=cluster.is_member,
+            accept=_reject_peer_stream,
+            app=app or cluster.require_membership(with_uploads(downloads, self.uploads)),
         )
 
     @property
@@ -81,7 +81,7 @@ class BlobNode:
 
 @dataclass
 class BlobCluster:
-    """Homes, and the state that names them as members."""
+    """A set of blob nodes and the cluster state that lists them as members."""
 
     directory: Path
     certificates: Certificates = field(default_factory=Certificates)
@@ -92,56 +92,56 @@ class BlobCluster:
         return subject in self.certificates.known
 
     def require_membership(self, app: ASGIApp) -> ASGIApp:
-        """The app behind what stands in for `AccessControl`."""
+        """Wrap `app` in a simplified `AccessControl`."""
 
-        async def either(scope: Scope, receive: Receive, send: Send) -> None:
+        async def check_membership(scope: Scope, receive: Receive, send: Send) -> None:
             subject = scope["state"]["subject"]
             if subject is None:
-                await error_response(401, "this is for members")(scope, receive, send)
+                await error_response(401, "a member certificate is required")(scope, receive, send)
             elif not self.is_member(subject):
-                await error_response(403, f"{subject.node} is no member")(scope, receive, send)
+                await error_response(403, f"{subject.node} is not a member")(scope, receive, send)
             else:
                 await app(scope, receive, send)
 
-        return either
+        return check_membership
 
     def add_node(
         self, name: str, app: ASGIApp | None = None, kinds: tuple[Kind, ...] = ("selfplay",)
     ) -> BlobNode:
-        """A node that is a member and has a door."""
-        home = BlobNode(name, self.certificates.contexts(name), self, app)
-        self.nodes.append(home)
-        self.add_member(name, Reach(addresses=(home.address,)), kinds)
-        return home
+        """Create a node and add it as a member."""
+        node = BlobNode(name, self.certificates.contexts(name), self, app)
+        self.nodes.append(node)
+        self.add_member(name, Reach(addresses=(node.address,)), kinds)
+        return node
 
     def add_member(self, name: str, reach: Reach, kinds: tuple[Kind, ...] = ("selfplay",)) -> None:
-        said = make_boot(abilities=make_abilities(kinds=kinds), reach=reach)
-        self.ledger.do(c.JoinMember(node=name, name=name, life=said))
+        boot = make_boot(abilities=make_abilities(kinds=kinds), reach=reach)
+        self.ledger.do(c.JoinMember(node=name, name=name, life=boot))
 
-    def register_shard(self, home: BlobNode, data: bytes, *, stored: bytes | None = None) -> str:
-        """Have a shard made and registered by a node, and kept there (as it is, or otherwise)."""
-        sha256 = put_blob(home.store, data if stored is None else stored, sha256_hex(data))
-        self.ledger.submit(0, 0, c.OpenSession(owner=home.name, boot=1))
-        facts = self._facts(sha256, len(data))
+    def register_shard(self, node: BlobNode, data: bytes, *, stored: bytes | None = None) -> str:
+        """Store and register a shard on a node. Pass `stored` to write different bytes to disk."""
+        sha256 = put_blob(node.store, data if stored is None else stored, sha256_hex(data))
+        self.ledger.submit(0, 0, c.OpenSession(owner=node.name, boot=1))
+        facts = self._build_shard_facts(sha256, len(data))
         command = c.RegisterShard(item=4711, claim=1, shard=facts)
         self.ledger.submit(self.ledger.state.index, 1, command)
-        assert self.ledger.state.shards.rows[sha256].maker == home.name
+        assert self.ledger.state.shards.rows[sha256].maker == node.name
         return sha256
 
-    def _facts(self, sha256: str, size: int) -> c.ShardFacts:
+    def _build_shard_facts(self, sha256: str, size: int) -> c.ShardFacts:
         return c.ShardFacts(
             sha256=sha256, bytes=size, config="hex8_2p", run_id=sha256[:32], first_game=0, games=1,
             decisions=9, full_rows=9, steps=9, source="untrained",
         )  # fmt: skip
 
     def fetcher(
-        self, home: BlobNode, is_member: Callable[[Subject], bool] | None = None
+        self, node: BlobNode, is_member: Callable[[Subject], bool] | None = None
     ) -> Fetcher:
         return Fetcher(
-            home.store,
-            SourceSelector(home.name),
+            node.store,
+            SourceSelector(node.name),
             lambda: self.ledger.state,
-            lambda: home.contexts.https,
+            lambda: node.contexts.https,
             is_member or self.is_member,
             SystemClock(),
             ThreadRunner(4),
@@ -150,14 +150,14 @@ class BlobCluster:
 
     @asynccontextmanager
     async def open(self) -> AsyncIterator[None]:
-        """All doors, for as long as a test may take."""
+        """Serve all peer ports for the duration of the block, with a timeout."""
         with trio.fail_after(240):
             async with trio.open_nursery() as nursery:
-                for home in self.nodes:
-                    nursery.start_soon(home.peer_port.run)
+                for node in self.nodes:
+                    nursery.start_soon(node.peer_port.run)
                 yield
                 nursery.cancel_scope.cancel()
 
     def close(self) -> None:
-        for home in self.nodes:
-            home.listener.close()
+        for node in self.nodes:
+            node.listener.close()

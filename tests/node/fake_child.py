@@ -1,7 +1,10 @@
-"""A stand-in for ``python -m ringrift.train.job``: speaks its protocol, computes nothing.
+"""A fake ``python -m ringrift.train.job`` that implements the job protocol without computing.
 
-The first argument says how it behaves; "good" does what the job module promises, at once. With a
-kind of job behind it ("garbage training") it holds for these jobs only.
+Usage: fake_child.py BEHAVIOUR [SECONDS_PER_STEP]
+
+"good" succeeds, and the other behaviours each simulate a failure. Append a kind of work, as in
+"garbage training", to fail only jobs of that kind. Mixed-version tests run this file from older
+checkouts too, so its path must not change.
 """
 
 import hashlib
@@ -21,15 +24,15 @@ def on_term(*_: object) -> None:
     stopped = True
 
 
-def say(**line: object) -> None:
-    if sys.argv[1] == f"boundless {line['line']}":
+def emit(**line: object) -> None:
+    if sys.argv[1] == f"overflow {line['line']}":
         line.get("result", line)["decisions"] = 2**63 - 1
     sys.stdout.write(json.dumps(line) + "\n")
     sys.stdout.flush()
 
 
-def rest(seconds: float) -> bool:
-    """Sleep; return whether we were told to stop (by SIGTERM or the end of stdin)."""
+def wait_for_stop(seconds: float) -> bool:
+    """Sleep, and return whether SIGTERM or stdin EOF requested a stop."""
     global stopped
     end = time.monotonic() + seconds
     while not stopped and time.monotonic() < end:
@@ -39,16 +42,18 @@ def rest(seconds: float) -> bool:
     return stopped
 
 
-def artefact(out_dir: Path, content: bytes, suffix: str) -> tuple[str, str, int]:
+def write_output(out_dir: Path, content: bytes, suffix: str) -> tuple[str, str, int]:
     sha256 = hashlib.sha256(content).hexdigest()
     path = out_dir / f"{sha256}{suffix}"
     path.write_bytes(content)
     return str(path), sha256, len(content)
 
 
-def shard(spec: dict, first: int, games: int) -> tuple[Path, str, int]:
-    """A real shard of games without decisions: a node that comes back reads those it did not hear
-    of. It is packed here, as `ringrift.train.data.shards` would take half a second to import."""
+def write_shard(spec: dict, first: int, games: int) -> tuple[Path, str, int]:
+    """Write a valid shard without samples, because recovery parses unreported shards.
+
+    The format is duplicated because importing `ringrift.train.data.shards` takes half a second.
+    """
     import msgspec
 
     from ringrift.train.base.artifacts import seal, write_artifact
@@ -70,34 +75,34 @@ def shard(spec: dict, first: int, games: int) -> tuple[Path, str, int]:
     return file.path, file.sha256, file.bytes
 
 
-def selfplay(spec: dict, pace_s: float) -> None:
+def run_selfplay(spec: dict, pace_s: float) -> None:
     played = 0
-    while played < spec["games"] and not rest(pace_s):
+    while played < spec["games"] and not wait_for_stop(pace_s):
         games = min(spec["games_per_shard"], spec["games"] - played)
-        path, sha256, size = shard(spec, played, games)
-        if sys.argv[1] == "unheard":
+        path, sha256, size = write_shard(spec, played, games)
+        if sys.argv[1] == "unreported-shard":
             os.kill(os.getpid(), signal.SIGKILL)
-        say(
+        emit(
             line="shard", path=str(path), sha256=sha256, bytes=size,
             run_id=spec["run_id"], first_game=played, games=games, decisions=20 * games,
             full_rows=5 * games, steps=2 * games,
         )  # fmt: skip
         played += games
-        say(line="progress", done=played, total=spec["games"], unit="games", rate=games / 0.1)
+        emit(line="progress", done=played, total=spec["games"], unit="games", rate=games / 0.1)
     result = {"of": "selfplay", "games": played, "decisions": 0, "seconds": 0.1}
-    say(line="finished", result=result, partial=played < spec["games"])
+    emit(line="finished", result=result, partial=played < spec["games"])
 
 
-def training(spec: dict, pace_s: float) -> None:
-    say(line="progress", done=0, total=1, unit="rows", rate=None)
-    if rest(pace_s):
+def run_training(spec: dict, pace_s: float) -> None:
+    emit(line="progress", done=0, total=1, unit="rows", rate=None)
+    if wait_for_stop(pace_s):
         folder = Path(spec["checkpoint_dir"])
         folder.mkdir(parents=True, exist_ok=True)
-        (folder / f"{spec['run_id']}-it.checkpoint").write_bytes(b"half a fit")
-        say(line="finished", result=None, partial=True)
+        (folder / f"{spec['run_id']}-0.checkpoint").write_bytes(b"checkpoint")
+        emit(line="finished", result=None, partial=True)
         return
-    path, sha256, size = artefact(Path(spec["out_dir"]), os.urandom(64), ".safetensors")
-    state = artefact(Path(spec["out_dir"]), os.urandom(64), ".state")
+    path, sha256, size = write_output(Path(spec["out_dir"]), os.urandom(64), ".safetensors")
+    state = write_output(Path(spec["out_dir"]), os.urandom(64), ".state")
     result = {
         "of": "training", "path": path, "sha256": sha256, "bytes": size,
         "dataset_sha256": hashlib.sha256(b"dataset").hexdigest(), "rows": max(1, spec["new_rows"]),
@@ -106,16 +111,16 @@ def training(spec: dict, pace_s: float) -> None:
         "holdout_value_loss": None, "parameters_changed": spec["learning_rate"] > 0, "seconds": 0.1,
         "state_path": state[0], "state_sha256": state[1], "state_bytes": state[2],
     }  # fmt: skip
-    say(line="finished", result=result, partial=False)
+    emit(line="finished", result=result, partial=False)
 
 
-def evaluation(spec: dict, pace_s: float) -> None:
-    if rest(pace_s):
-        say(line="finished", result=None, partial=True)
+def run_evaluation(spec: dict, pace_s: float) -> None:
+    if wait_for_stop(pace_s):
+        emit(line="finished", result=None, partial=True)
         return
     opponent = spec["opponent"]
     rotations = int(spec["config"][-2])
-    openings = spec["openings"] if spec["error"] is None else 20  # a test would end so soon
+    openings = spec["openings"] if spec["error"] is None else 20  # Simulate early stopping.
     result = {
         "of": "evaluation",
         "opponent": opponent if isinstance(opponent, str) else opponent["sha256"],
@@ -123,40 +128,40 @@ def evaluation(spec: dict, pace_s: float) -> None:
         "distinct_openings": openings, "distinct_games": rotations * openings,
         "seconds": 0.1, "early": spec["error"] is not None,
     }  # fmt: skip
-    say(line="finished", result=result, partial=False)
+    emit(line="finished", result=result, partial=False)
 
 
 def main() -> None:
     behaviour, pace_s = sys.argv[1], float(sys.argv[2]) if len(sys.argv) > 2 else 0.05
-    signal.signal(signal.SIGTERM, signal.SIG_IGN if behaviour == "deaf" else on_term)
+    signal.signal(signal.SIGTERM, signal.SIG_IGN if behaviour == "ignore-sigterm" else on_term)
     spec = json.loads(sys.stdin.readline())
     word, _, kind = behaviour.partition(" ")
     if kind in ("selfplay", "training", "evaluation"):
         behaviour = word if kind == spec["kind"] else "good"
-    say(line="heartbeat")
+    emit(line="heartbeat")
     if behaviour == "garbage":
         print("Loading model... done!", flush=True)
-        rest(60)
+        wait_for_stop(60)
     elif behaviour == "long-line":
         sys.stdout.write("x" * 3_000_000)
         sys.stdout.flush()
-        rest(60)
+        wait_for_stop(60)
     elif behaviour == "dying":
         os.kill(os.getpid(), signal.SIGKILL)
     elif behaviour == "crash":
-        raise SystemExit("out of coffee")
+        raise SystemExit("simulated crash")
     elif behaviour == "refuse":
-        say(line="failed", reason="spec: games must be positive")
+        emit(line="failed", reason="spec: games must be positive")
         sys.exit(2)
-    elif behaviour in ("silent", "deaf"):
+    elif behaviour in ("silent", "ignore-sigterm"):
         while True:
             time.sleep(0.05)
             if stopped:
                 sys.exit(0)
     else:
-        {"selfplay": selfplay, "training": training, "evaluation": evaluation}[spec["kind"]](
-            spec, pace_s
-        )
+        {"selfplay": run_selfplay, "training": run_training, "evaluation": run_evaluation}[
+            spec["kind"]
+        ](spec, pace_s)
 
 
 main()

@@ -19,7 +19,7 @@ from ringrift.node.runtime.loops import LoopRecord, LoopReporter, Wakeup
 from ringrift.node.state import commands as c
 from ringrift.node.state.members import Reach
 from tests.node.blob_cluster import put_blob
-from tests.node.data.test_blob_replication import Fleet, in_line
+from tests.node.data.replication_support import Fleet, run_inline
 from tests.node.virtual_clock import VirtualClock
 
 GRACE_S = 30.0
@@ -35,9 +35,9 @@ class Worker:
         self.state, self.clock = lambda: self.fleet.ledger.state, VirtualClock()
         self.running, self.upload_s, self.record = {"n"}, 1.0, LoopRecord()
         self.receipts = UploadReceipts("n", self.state, self.propose, self.clock)
-        self.shard = self.play(b"games")
+        self.shard = self.add_shard(b"games")
 
-    def play(self, data: bytes) -> str:
+    def add_shard(self, data: bytes) -> str:
         sha256 = put_blob(self.store, data)
         facts = replace(shard(len(data)), sha256=sha256)
         self.fleet.ledger.submit(0, 0, c.OpenSession(owner="w", boot=1))
@@ -75,7 +75,7 @@ class Worker:
             unregistered=lambda: tuple(self.data.glob("*.shard")),
             report=StrandedReporter(self.store, self.data).report,
             clock=self.clock,
-            blocking=in_line,
+            blocking=run_inline,
         ).run(stop_jobs, GRACE_S)
 
     async def replicate(self, seconds: float, unconfirmed=dict) -> Replication:
@@ -89,7 +89,7 @@ class Worker:
             self.try_push,
             self.propose,
             self.clock,
-            in_line,
+            run_inline,
             1e9,
             Wakeup(),
             unconfirmed,
@@ -117,7 +117,7 @@ async def test_old_and_last_minute_files_are_uploaded_and_recorded(
     async def stop_jobs() -> None:
         await trio.sleep(3)
         assert worker.voter_has_everything()
-        worker.play(b"last games")
+        worker.add_shard(b"last games")
 
     assert not await worker.stop(stop_jobs)
     assert worker.voter_has_everything() and trio.current_time() < 5
@@ -199,9 +199,9 @@ async def test_replica_on_a_node_without_contact_is_not_counted(
 
 def test_departed_holders_do_not_hide_a_new_replica() -> None:
     fleet = Fleet(list("abcde"))
-    fleet.play("a", 1)
+    fleet.add_shard("a", 1)
     for node in "abcde":
         fleet.ledger.do(c.ReportFiles(node=node, has=(sha(1),)))
         fleet.ledger.do(c.RevokeMember(member=node, by="n"))
     fleet.disks["n"].add(sha(1))
-    assert fleet.look("n").has == [sha(1)]
+    assert fleet.scan("n").has == [sha(1)]

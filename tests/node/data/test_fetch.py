@@ -1,5 +1,6 @@
-"""Fetching over real TLS: what arrives is what was asked for, whoever sends what."""
+"""Blob downloads over TLS from healthy, unreliable and misbehaving peers."""
 
+import socket
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -20,39 +21,39 @@ DATA = random_content(1)
 
 
 @pytest.fixture
-def town(
+def cluster(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, bounds: ConstantPatcher
 ) -> Iterator[BlobCluster]:
     bounds(RETRY_INTERVAL_S=0.01)
     monkeypatch.setitem(RETRY_WINDOW_S, "unreachable", 0.05)
-    town = BlobCluster(tmp_path)
-    yield town
-    town.close()
+    cluster = BlobCluster(tmp_path)
+    yield cluster
+    cluster.close()
 
 
-def arriving(home: BlobNode) -> list[str]:
-    """What lies half received."""
-    return [path.name for path in home.store.new_incoming_path("x").parent.iterdir()]
+def list_incoming(node: BlobNode) -> list[str]:
+    """Return the names of a node's partially downloaded files."""
+    return [path.name for path in node.store.new_incoming_path("x").parent.iterdir()]
 
 
-class Counting:
-    """A desk that notes what was asked of it, and may do something else at each turn."""
+class ScriptedServer:
+    """A server that records Range headers and plays scripted responses before serving normally."""
 
-    def __init__(self, *turns: ASGIApp | None) -> None:
-        self.home: BlobNode | None = None
+    def __init__(self, *responses: ASGIApp | None) -> None:
+        self.node: BlobNode | None = None
         self.ranges: list[str | None] = []
-        self._turns = list(turns)
+        self._responses = list(responses)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         self.ranges.append(Request(scope).headers.get("range"))
-        turn = self._turns.pop(0) if self._turns else None
-        assert self.home is not None
+        response = self._responses.pop(0) if self._responses else None
+        assert self.node is not None
         scope["path_params"] = {"sha256": scope["path"].removeprefix("/blobs/")}
-        await (turn or self.home.server)(scope, receive, send)
+        await (response or self.node.server)(scope, receive, send)
 
 
-def cut(data: bytes, begin: int, end: int) -> ASGIApp:
-    """Promises all bytes from one on, sends some of them, and hangs up."""
+def truncated_response(data: bytes, begin: int, end: int) -> ASGIApp:
+    """Return an app that announces `data[begin:]` but disconnects at offset `end`."""
 
     async def app(scope: Scope, receive: Receive, send: Send) -> None:
         span = f"bytes {begin}-{len(data) - 1}/{len(data)}"
@@ -68,7 +69,7 @@ def cut(data: bytes, begin: int, end: int) -> ASGIApp:
     return app
 
 
-def answering(status: int, body: bytes = b"", **headers: str) -> ASGIApp:
+def static_response(status: int, body: bytes = b"", **headers: str) -> ASGIApp:
     async def app(scope: Scope, receive: Receive, send: Send) -> None:
         raw = [(name.replace("_", "-").encode(), text.encode()) for name, text in headers.items()]
         await send({"type": "http.response.start", "status": status, "headers": raw})
@@ -77,264 +78,284 @@ def answering(status: int, body: bytes = b"", **headers: str) -> ASGIApp:
     return app
 
 
-def with_desk(town: BlobCluster, name: str, *turns: ASGIApp | None) -> tuple[BlobNode, Counting]:
-    counting = Counting(*turns)
-    counting.home = town.add_node(name, counting)
-    return counting.home, counting
+def add_scripted_node(
+    cluster: BlobCluster, name: str, *responses: ASGIApp | None
+) -> tuple[BlobNode, ScriptedServer]:
+    scripted = ScriptedServer(*responses)
+    scripted.node = cluster.add_node(name, scripted)
+    return scripted.node, scripted
 
 
-async def test_the_maker_is_asked_first_and_the_blob_is_kept(town: BlobCluster) -> None:
-    me, other = town.add_node("me"), with_desk(town, "other")[1]
-    sha256 = town.register_shard(town.add_node("maker"), DATA)
-    fetcher = town.fetcher(me)
-    async with town.open():
+async def test_blob_is_fetched_from_holder_first_and_stored(cluster: BlobCluster) -> None:
+    me, other = cluster.add_node("me"), add_scripted_node(cluster, "other")[1]
+    sha256 = cluster.register_shard(cluster.add_node("holder"), DATA)
+    fetcher = cluster.fetcher(me)
+    async with cluster.open():
         path = await fetcher.fetch(sha256)
         assert path == me.store.verify(sha256)
         assert path.read_bytes() == DATA
         assert await fetcher.fetch(sha256) == path
-    assert other.ranges == [] == arriving(me)
-    figures = fetcher.metrics()
-    assert (figures["fetched"], figures["bytes"], figures["under_way"]) == (1, len(DATA), 0)
+    assert other.ranges == [] == list_incoming(me)
+    metrics = fetcher.metrics()
+    assert (metrics["fetched"], metrics["bytes"], metrics["under_way"]) == (1, len(DATA), 0)
 
 
-async def test_two_nodes_that_pull_the_same_file_both_have_it_whole(town: BlobCluster) -> None:
-    homes, sha256 = (
-        [town.add_node("a"), town.add_node("b")],
-        town.register_shard(town.add_node("maker"), DATA),
+async def test_two_nodes_can_fetch_same_blob_concurrently(cluster: BlobCluster) -> None:
+    nodes, sha256 = (
+        [cluster.add_node("a"), cluster.add_node("b")],
+        cluster.register_shard(cluster.add_node("holder"), DATA),
     )
-    async with town.open(), trio.open_nursery() as nursery:
-        for home in homes:
-            nursery.start_soon(town.fetcher(home).fetch, sha256)
-    for home in homes:
-        assert home.store.verify(sha256).read_bytes() == DATA
-        assert arriving(home) == []
+    async with cluster.open(), trio.open_nursery() as nursery:
+        for node in nodes:
+            nursery.start_soon(cluster.fetcher(node).fetch, sha256)
+    for node in nodes:
+        assert node.store.verify(sha256).read_bytes() == DATA
+        assert list_incoming(node) == []
 
 
-async def test_when_the_maker_is_gone_whoever_has_it_is_asked(town: BlobCluster) -> None:
-    me, maker = town.add_node("me"), town.add_node("maker")
-    sha256 = town.register_shard(maker, DATA)
-    lacks, has = town.add_node("lacks"), town.add_node("has")
+async def test_other_nodes_are_tried_when_holder_is_down(cluster: BlobCluster) -> None:
+    me, holder = cluster.add_node("me"), cluster.add_node("holder")
+    sha256 = cluster.register_shard(holder, DATA)
+    lacks, has = cluster.add_node("lacks"), cluster.add_node("has")
     put_blob(has.store, DATA)
-    town.nodes.remove(maker)
-    maker.listener.close()
-    fetcher = town.fetcher(me)
-    async with town.open():
+    cluster.nodes.remove(holder)
+    holder.listener.close()
+    fetcher = cluster.fetcher(me)
+    async with cluster.open():
         assert (await fetcher.fetch(sha256)).read_bytes() == DATA
     assert not lacks.store.has(sha256)
 
 
-async def test_what_nobody_has_is_said_in_one_sentence(town: BlobCluster) -> None:
-    me = town.add_node("me")
-    town.add_node("a"), town.add_node("b")
-    fetcher = town.fetcher(me)
-    async with town.open():
-        with pytest.raises(BlobError, match=f"{'0' * 64} did not come from the 2 nodes asked"):
+async def test_missing_blob_error_counts_nodes_tried(cluster: BlobCluster) -> None:
+    me = cluster.add_node("me")
+    cluster.add_node("a"), cluster.add_node("b")
+    fetcher = cluster.fetcher(me)
+    async with cluster.open():
+        with pytest.raises(BlobError, match=f"{'0' * 64}: tried 2 nodes"):
             await fetcher.fetch("0" * 64)
     assert fetcher.metrics()["failed"] == 1
 
 
-async def test_without_other_nodes_that_is_said(town: BlobCluster) -> None:
-    me = town.add_node("me")
-    town.add_member("behind-nat", Reach(inbound=False, addresses=(Place("127.0.0.1", 1),)))
-    with pytest.raises(BlobError, match="no node can be asked"):
-        await town.fetcher(me).fetch("0" * 64)
+async def test_fetch_fails_without_reachable_peers(cluster: BlobCluster) -> None:
+    me = cluster.add_node("me")
+    cluster.add_member("behind-nat", Reach(inbound=False, addresses=(Place("127.0.0.1", 1),)))
+    with pytest.raises(BlobError, match="no peer accepts connections"):
+        await cluster.fetcher(me).fetch("0" * 64)
 
 
 @pytest.mark.parametrize("name", ["../../etc/passwd", "", "A" * 64, "0" * 63, "0" * 64 + "\n"])
-async def test_only_hashes_are_asked_for(town: BlobCluster, name: str) -> None:
-    me, other = town.add_node("me"), with_desk(town, "other")[1]
-    async with town.open():
-        with pytest.raises(BlobError, match="no sha256"):
-            await town.fetcher(me).fetch(name)
+async def test_invalid_hash_is_rejected_without_a_request(cluster: BlobCluster, name: str) -> None:
+    me, other = cluster.add_node("me"), add_scripted_node(cluster, "other")[1]
+    async with cluster.open():
+        with pytest.raises(BlobError, match="invalid SHA-256"):
+            await cluster.fetcher(me).fetch(name)
     assert other.ranges == []
 
 
-async def test_a_connection_that_breaks_is_gone_on_with(town: BlobCluster) -> None:
-    me = town.add_node("me")
-    cuts = (cut(DATA, 0, 1_500_000), cut(DATA, 1_500_000, 1_500_007))
-    maker, desk = with_desk(town, "maker", *cuts)
-    sha256 = town.register_shard(maker, DATA)
-    fetcher = town.fetcher(me)
-    async with town.open():
+async def test_interrupted_download_resumes(cluster: BlobCluster) -> None:
+    me = cluster.add_node("me")
+    cuts = (truncated_response(DATA, 0, 1_500_000), truncated_response(DATA, 1_500_000, 1_500_007))
+    holder, server = add_scripted_node(cluster, "holder", *cuts)
+    sha256 = cluster.register_shard(holder, DATA)
+    fetcher = cluster.fetcher(me)
+    async with cluster.open():
         assert (await fetcher.fetch(sha256)).read_bytes() == DATA
-    assert desk.ranges == [None, "bytes=1500000-", "bytes=1500007-"]
+    assert server.ranges == [None, "bytes=1500000-", "bytes=1500007-"]
     assert fetcher.metrics()["resumed"] == 2
-    assert arriving(me) == []
+    assert list_incoming(me) == []
 
 
-async def test_who_knows_no_ranges_is_taken_from_the_start(town: BlobCluster) -> None:
-    me = town.add_node("me")
-    whole = answering(200, DATA, content_length=str(len(DATA)))
-    maker, desk = with_desk(town, "maker", cut(DATA, 0, 1_500_000), whole)
-    sha256 = town.register_shard(maker, DATA)
-    async with town.open():
-        assert (await town.fetcher(me).fetch(sha256)).read_bytes() == DATA
-    assert len(desk.ranges) == 2
+async def test_download_restarts_if_server_ignores_range(cluster: BlobCluster) -> None:
+    me = cluster.add_node("me")
+    whole = static_response(200, DATA, content_length=str(len(DATA)))
+    holder, server = add_scripted_node(
+        cluster, "holder", truncated_response(DATA, 0, 1_500_000), whole
+    )
+    sha256 = cluster.register_shard(holder, DATA)
+    async with cluster.open():
+        assert (await cluster.fetcher(me).fetch(sha256)).read_bytes() == DATA
+    assert len(server.ranges) == 2
 
 
-async def test_who_breaks_off_again_and_again_is_left(
-    town: BlobCluster, monkeypatch: pytest.MonkeyPatch, bounds: ConstantPatcher
+async def test_resume_attempts_are_limited(
+    cluster: BlobCluster, monkeypatch: pytest.MonkeyPatch, bounds: ConstantPatcher
 ) -> None:
     bounds(MAX_RESUMES=3)
     monkeypatch.setitem(RETRY_WINDOW_S, "unreachable", 0.0)
-    me = town.add_node("me")
-    maker, desk = with_desk(town, "maker", *[cut(DATA, n, n + 1) for n in range(9)])
-    sha256 = town.register_shard(maker, DATA)
-    async with town.open():
-        with pytest.raises(BlobError, match="cannot be reached"):
-            await town.fetcher(me).fetch(sha256)
-    assert len(desk.ranges) == 3
+    me = cluster.add_node("me")
+    holder, server = add_scripted_node(
+        cluster, "holder", *[truncated_response(DATA, n, n + 1) for n in range(9)]
+    )
+    sha256 = cluster.register_shard(holder, DATA)
+    async with cluster.open():
+        with pytest.raises(BlobError, match="unreachable at"):
+            await cluster.fetcher(me).fetch(sha256)
+    assert len(server.ranges) == 3
 
 
-async def test_wrong_bytes_are_discarded_and_their_sender_is_asked_last(town: BlobCluster) -> None:
-    me = town.add_node("me")
-    maker, desk = with_desk(town, "maker")
+async def test_corrupt_download_is_discarded_and_sender_deprioritized(cluster: BlobCluster) -> None:
+    me = cluster.add_node("me")
+    holder, server = add_scripted_node(cluster, "holder")
     forged, other = DATA[:-1] + bytes([DATA[-1] ^ 1]), random_content(2)
-    sha256 = town.register_shard(maker, DATA, stored=forged)
-    second = town.register_shard(maker, other)
-    honest = town.add_node("honest")
+    sha256 = cluster.register_shard(holder, DATA, stored=forged)
+    second = cluster.register_shard(holder, other)
+    honest = cluster.add_node("honest")
     put_blob(honest.store, DATA), put_blob(honest.store, other)
-    async with town.open():
-        fetcher = town.fetcher(me)
+    async with cluster.open():
+        fetcher = cluster.fetcher(me)
         assert (await fetcher.fetch(sha256)).read_bytes() == DATA
         assert (await fetcher.fetch(second)).read_bytes() == other
-    assert desk.ranges == [None]
-    assert arriving(me) == []
+    assert server.ranges == [None]
+    assert list_incoming(me) == []
 
 
 @pytest.mark.parametrize(
-    ("turn", "words"),
+    ("response", "message"),
     [
-        (answering(200, DATA + b"!"), "bytes and not 3000000"),
-        (answering(200, DATA[:-1], content_length=str(len(DATA) - 1)), "2999999 bytes and not"),
-        (answering(200, DATA * 2, content_length=str(2 * len(DATA))), "6000000 bytes and not"),
-        (answering(206, DATA, content_range="bytes 7-9/10"), "status 206"),
-        (answering(302, location="https://127.0.0.1:1/"), "status 302"),
-        (answering(500), "status 500"),
+        (static_response(200, DATA + b"!"), "expected 3000000"),
+        (static_response(200, DATA[:-1], content_length=str(len(DATA) - 1)), "2999999, expected"),
+        (static_response(200, DATA * 2, content_length=str(2 * len(DATA))), "6000000, expected"),
+        (static_response(206, DATA, content_range="bytes 7-9/10"), "status 206"),
+        (static_response(302, location="/elsewhere"), "status 302"),
+        (static_response(500), "status 500"),
     ],
 )
-async def test_an_answer_that_cannot_be_right_is_not_taken(
-    town: BlobCluster, turn: ASGIApp, words: str
+async def test_invalid_response_is_rejected(
+    cluster: BlobCluster, response: ASGIApp, message: str
 ) -> None:
-    me = town.add_node("me")
-    maker, desk = with_desk(town, "maker", turn, turn)
-    sha256 = town.register_shard(maker, DATA)
-    async with town.open():
-        with pytest.raises(BlobError, match=words):
-            await town.fetcher(me).fetch(sha256)
-    assert len(desk.ranges) == 1
+    me = cluster.add_node("me")
+    holder, server = add_scripted_node(cluster, "holder", response, response)
+    sha256 = cluster.register_shard(holder, DATA)
+    async with cluster.open():
+        with pytest.raises(BlobError, match=message):
+            await cluster.fetcher(me).fetch(sha256)
+    assert len(server.ranges) == 1
     assert not me.store.has(sha256)
-    assert arriving(me) == []
+    assert list_incoming(me) == []
 
 
-async def test_no_more_is_taken_than_there_may_be(
-    town: BlobCluster, bounds: ConstantPatcher
+async def test_download_of_unknown_size_is_limited(
+    cluster: BlobCluster, bounds: ConstantPatcher
 ) -> None:
-    bounds(MOST_BYTES=2_000_000)
-    me = town.add_node("me")
-    sha256 = put_blob(town.add_node("other").store, DATA)
-    async with town.open():
-        with pytest.raises(BlobError, match="more than the 2000000 bytes"):
-            await town.fetcher(me).fetch(sha256)
-    assert arriving(me) == []
+    bounds(MAX_BLOB_BYTES=2_000_000)
+    me = cluster.add_node("me")
+    sha256 = put_blob(cluster.add_node("other").store, DATA)
+    async with cluster.open():
+        with pytest.raises(BlobError, match="limit of 2000000 bytes"):
+            await cluster.fetcher(me).fetch(sha256)
+    assert list_incoming(me) == []
 
 
-async def test_who_is_busy_is_asked_again(town: BlobCluster) -> None:
-    me = town.add_node("me")
-    busy = answering(503, retry_after="1")
-    maker, desk = with_desk(town, "maker", busy, busy, busy, None)
-    other, others_desk = with_desk(town, "other")
-    sha256 = town.register_shard(maker, DATA)
-    async with town.open():
-        assert (await town.fetcher(me).fetch(sha256)).read_bytes() == DATA
-    assert len(desk.ranges) == 4
-    # Who has not got it is not asked twice.
-    assert len(others_desk.ranges) == 1
+async def test_busy_node_is_retried(cluster: BlobCluster) -> None:
+    me = cluster.add_node("me")
+    busy = static_response(503, retry_after="1")
+    holder, server = add_scripted_node(cluster, "holder", busy, busy, busy, None)
+    other, other_server = add_scripted_node(cluster, "other")
+    sha256 = cluster.register_shard(holder, DATA)
+    async with cluster.open():
+        assert (await cluster.fetcher(me).fetch(sha256)).read_bytes() == DATA
+    assert len(server.ranges) == 4
+    # A node that does not have the blob is not retried.
+    assert len(other_server.ranges) == 1
     assert not other.store.has(sha256)
 
 
-async def test_another_node_at_the_makers_address_is_not_believed(town: BlobCluster) -> None:
-    me = town.add_node("me")
-    other, _ = with_desk(town, "other", *[answering(200, DATA)] * 9)
-    sha256 = town.register_shard(town.add_node("maker"), DATA)
-    town.add_member("maker", Reach(addresses=(other.address,)))
-    town.add_member("other", Reach())
-    async with town.open():
-        with pytest.raises(BlobError, match=r"maker: 127\.0\.0\.1:\d+ is other"):
-            await town.fetcher(me).fetch(sha256)
+async def test_wrong_node_at_holder_address_is_rejected(cluster: BlobCluster) -> None:
+    me = cluster.add_node("me")
+    other, _ = add_scripted_node(cluster, "other", *[static_response(200, DATA)] * 9)
+    sha256 = cluster.register_shard(cluster.add_node("holder"), DATA)
+    cluster.add_member("holder", Reach(addresses=(other.address,)))
+    cluster.add_member("other", Reach())
+    async with cluster.open():
+        with pytest.raises(BlobError, match=r"holder: 127\.0\.0\.1:\d+ belongs to other"):
+            await cluster.fetcher(me).fetch(sha256)
     assert not me.store.has(sha256)
 
 
-async def test_a_node_with_a_key_that_is_not_its_members_is_not_believed(town: BlobCluster) -> None:
-    me = town.add_node("me")
-    maker, desk = with_desk(town, "maker", *[answering(200, DATA)] * 9)
-    sha256 = town.register_shard(maker, DATA)
-    town.certificates.known = {s for s in town.certificates.known if s.node == "me"}
-    async with town.open():
-        with pytest.raises(BlobError, match="its key is not its member's"):
-            await town.fetcher(me).fetch(sha256)
-    assert len(desk.ranges) == 1
+async def test_certificate_with_wrong_key_is_rejected(cluster: BlobCluster) -> None:
+    me = cluster.add_node("me")
+    holder, server = add_scripted_node(cluster, "holder", *[static_response(200, DATA)] * 9)
+    sha256 = cluster.register_shard(holder, DATA)
+    cluster.certificates.known = {s for s in cluster.certificates.known if s.node == "me"}
+    async with cluster.open():
+        with pytest.raises(BlobError, match="certificate does not match"):
+            await cluster.fetcher(me).fetch(sha256)
+    assert len(server.ranges) == 1
     assert not me.store.has(sha256)
 
 
-async def test_a_node_of_another_cluster_is_not_believed(town: BlobCluster, tmp_path: Path) -> None:
-    me = town.add_node("me")
+async def test_node_from_another_cluster_is_rejected(cluster: BlobCluster, tmp_path: Path) -> None:
+    me = cluster.add_node("me")
     foreign = BlobCluster(tmp_path / "foreign", Certificates())
-    maker = foreign.add_node("maker")
-    sha256 = put_blob(maker.store, DATA)
-    town.add_member("maker", Reach(addresses=(maker.address,)))
-    async with town.open(), foreign.open():
+    holder = foreign.add_node("holder")
+    sha256 = put_blob(holder.store, DATA)
+    cluster.add_member("holder", Reach(addresses=(holder.address,)))
+    async with cluster.open(), foreign.open():
         with pytest.raises(BlobError, match="certificate verify failed"):
-            await town.fetcher(me).fetch(sha256)
+            await cluster.fetcher(me).fetch(sha256)
     foreign.close()
 
 
 @pytest.mark.parametrize("host", ["a" * 100, "..", "x y", "[", "no.such.host.invalid", "é" * 40])
-async def test_a_silly_address_is_no_more_than_unreachable(town: BlobCluster, host: str) -> None:
-    me = town.add_node("me")
-    town.add_member("silly", Reach(addresses=(Place(host, 1),)))
-    with trio.fail_after(180), pytest.raises(BlobError, match="did not come from the 1 node"):
-        await town.fetcher(me).fetch("0" * 64)
+async def test_invalid_address_is_treated_as_unreachable(
+    cluster: BlobCluster, host: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    getaddrinfo = socket.getaddrinfo
+
+    def resolve_without_dns(host, port, family=0, type=0, proto=0, flags=0):
+        return getaddrinfo(host, port, family, type, proto, flags | socket.AI_NUMERICHOST)
+
+    monkeypatch.setattr(socket, "getaddrinfo", resolve_without_dns)
+    me = cluster.add_node("me")
+    cluster.add_member("invalid", Reach(addresses=(Place(host, 1),)))
+    with trio.fail_after(180), pytest.raises(BlobError, match="tried 1 node"):
+        await cluster.fetcher(me).fetch("0" * 64)
 
 
-async def test_the_next_address_is_tried(town: BlobCluster) -> None:
-    me, maker, other = town.add_node("me"), town.add_node("maker"), town.add_node("other")
-    sha256 = put_blob(maker.store, DATA)
-    wrong = (Place("127.0.0.1", 1), other.address)
-    town.add_member("maker", Reach(addresses=(*wrong, maker.address)))
-    async with town.open():
-        assert (await town.fetcher(me).fetch(sha256)).read_bytes() == DATA
+async def test_next_address_is_tried_after_failure(cluster: BlobCluster) -> None:
+    me, holder, other = (
+        cluster.add_node("me"),
+        cluster.add_node("holder"),
+        cluster.add_node("other"),
+    )
+    sha256 = put_blob(holder.store, DATA)
+    with socket.socket() as not_listening:
+        not_listening.bind(("127.0.0.1", 0))
+        wrong = (Place(*not_listening.getsockname()), other.address)
+        cluster.add_member("holder", Reach(addresses=(*wrong, holder.address)))
+        async with cluster.open():
+            assert (await cluster.fetcher(me).fetch(sha256)).read_bytes() == DATA
 
 
 class Gate:
-    """A turn that waits to be opened."""
+    """A response that blocks until `opened` is set, and counts concurrent requests."""
 
     def __init__(self) -> None:
-        self.knocked, self.opened = trio.Event(), trio.Event()
-        self.inside = self.most_inside = 0
+        self.requested, self.opened = trio.Event(), trio.Event()
+        self.active = self.max_active = 0
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        self.inside += 1
-        self.most_inside = max(self.most_inside, self.inside)
-        self.knocked.set()
+        self.active += 1
+        self.max_active = max(self.max_active, self.active)
+        self.requested.set()
         await self.opened.wait()
-        self.inside -= 1
-        await answering(200, DATA, content_length=str(len(DATA)))(scope, receive, send)
+        self.active -= 1
+        await static_response(200, DATA, content_length=str(len(DATA)))(scope, receive, send)
 
 
-async def stopped_when(knocked: trio.Event, fetcher: Fetcher, sha256: str) -> None:
+async def cancel_fetch_on(requested: trio.Event, fetcher: Fetcher, sha256: str) -> None:
     async with trio.open_nursery() as nursery:
         nursery.start_soon(fetcher.fetch, sha256)
-        await knocked.wait()
+        await requested.wait()
         nursery.cancel_scope.cancel()
 
 
-async def test_two_who_ask_share_one_transfer_and_its_failure(town: BlobCluster) -> None:
-    me = town.add_node("me")
+async def test_concurrent_callers_share_transfer_and_error(cluster: BlobCluster) -> None:
+    me = cluster.add_node("me")
     gate = Gate()
-    maker, desk = with_desk(town, "maker", gate, answering(404))
-    sha256 = town.register_shard(maker, DATA)
-    fetcher = town.fetcher(me)
+    holder, server = add_scripted_node(cluster, "holder", gate, static_response(404))
+    sha256 = cluster.register_shard(holder, DATA)
+    fetcher = cluster.fetcher(me)
     errors: list[str] = []
 
     async def fail() -> None:
@@ -342,94 +363,94 @@ async def test_two_who_ask_share_one_transfer_and_its_failure(town: BlobCluster)
             await fetcher.fetch("0" * 64)
         errors.append(str(raised.value))
 
-    async with town.open():
+    async with cluster.open():
         async with trio.open_nursery() as nursery:
             for _ in range(3):
                 nursery.start_soon(fetcher.fetch, sha256)
-            await gate.knocked.wait()
+            await gate.requested.wait()
             gate.opened.set()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(fail)
             nursery.start_soon(fail)
-    assert len(desk.ranges) == 2
+    assert len(server.ranges) == 2
     assert len(set(errors)) == 1
     assert me.store.verify(sha256)
 
 
-async def test_when_who_fetches_is_stopped_who_waits_takes_over(town: BlobCluster) -> None:
-    me = town.add_node("me")
+async def test_waiting_caller_takes_over_cancelled_fetch(cluster: BlobCluster) -> None:
+    me = cluster.add_node("me")
     gate = Gate()
-    maker, desk = with_desk(town, "maker", gate, None)
-    sha256 = town.register_shard(maker, DATA)
-    fetcher = town.fetcher(me)
-    async with town.open(), trio.open_nursery() as nursery, trio.open_nursery() as first:
-        first.start_soon(stopped_when, gate.knocked, fetcher, sha256)
-        await gate.knocked.wait()
+    holder, server = add_scripted_node(cluster, "holder", gate, None)
+    sha256 = cluster.register_shard(holder, DATA)
+    fetcher = cluster.fetcher(me)
+    async with cluster.open(), trio.open_nursery() as nursery, trio.open_nursery() as first:
+        first.start_soon(cancel_fetch_on, gate.requested, fetcher, sha256)
+        await gate.requested.wait()
         nursery.start_soon(fetcher.fetch, sha256)
-    assert len(desk.ranges) == 2
+    assert len(server.ranges) == 2
     assert me.store.verify(sha256)
-    assert arriving(me) == []
+    assert list_incoming(me) == []
 
 
-async def test_four_come_at_a_time(town: BlobCluster) -> None:
-    me = town.add_node("me")
+async def test_concurrent_fetches_are_limited(cluster: BlobCluster) -> None:
+    me = cluster.add_node("me")
     gate = Gate()
-    maker, _ = with_desk(town, "maker", *[gate] * 9)
-    hashes = [town.register_shard(maker, random_content(number, 1_000)) for number in range(9)]
-    fetcher = town.fetcher(me)
+    holder, _ = add_scripted_node(cluster, "holder", *[gate] * 9)
+    hashes = [cluster.register_shard(holder, random_content(number, 1_000)) for number in range(9)]
+    fetcher = cluster.fetcher(me)
 
-    async def fetched(sha256: str) -> None:
+    async def expect_failure(sha256: str) -> None:
         with pytest.raises(BlobError):
             await fetcher.fetch(sha256)
 
-    async with town.open(), trio.open_nursery() as nursery:
+    async with cluster.open(), trio.open_nursery() as nursery:
         for sha256 in hashes:
-            nursery.start_soon(fetched, sha256)
-        while gate.inside < MAX_CONCURRENT_FETCHES:
+            nursery.start_soon(expect_failure, sha256)
+        while gate.active < MAX_CONCURRENT_FETCHES:
             await trio.sleep(0.01)
         gate.opened.set()
-    assert gate.most_inside == MAX_CONCURRENT_FETCHES
+    assert gate.max_active == MAX_CONCURRENT_FETCHES
 
 
-async def test_a_disk_that_takes_no_more_is_no_fault_of_the_sender(
-    town: BlobCluster, monkeypatch: pytest.MonkeyPatch
+async def test_full_local_disk_fails_fetch_without_retry(
+    cluster: BlobCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    me = town.add_node("me")
-    maker, desk = with_desk(town, "maker")
-    sha256 = town.register_shard(maker, DATA)
+    me = cluster.add_node("me")
+    holder, server = add_scripted_node(cluster, "holder")
+    sha256 = cluster.register_shard(holder, DATA)
 
-    def full(*_: object) -> None:
+    def raise_disk_full(*_: object) -> None:
         raise OSError(28, "No space left on device")
 
-    monkeypatch.setattr(BlobWriter, "write", full)
-    async with town.open():
-        with pytest.raises(BlobError, match="cannot be kept: No space left"):
-            await town.fetcher(me).fetch(sha256)
-    assert len(desk.ranges) == 1
-    assert arriving(me) == []
+    monkeypatch.setattr(BlobWriter, "write", raise_disk_full)
+    async with cluster.open():
+        with pytest.raises(BlobError, match="No space left"):
+            await cluster.fetcher(me).fetch(sha256)
+    assert len(server.ranges) == 1
+    assert list_incoming(me) == []
 
 
-async def test_the_event_loop_is_not_held_up(town: BlobCluster) -> None:
-    me, maker = town.add_node("me"), town.add_node("maker")
-    sha256 = town.register_shard(maker, random_content(3, 40_000_000))
-    async with town.open():
-        turns = await turns_during(town.fetcher(me), sha256)
-    assert turns > 40
+async def test_download_does_not_block_event_loop(cluster: BlobCluster) -> None:
+    me, holder = cluster.add_node("me"), cluster.add_node("holder")
+    sha256 = cluster.register_shard(holder, random_content(3, 40_000_000))
+    async with cluster.open():
+        ticks = await count_ticks_during_fetch(cluster.fetcher(me), sha256)
+    assert ticks > 40
 
 
-async def turns_during(fetcher: Fetcher, sha256: str) -> int:
-    """How often something else got its turn while a blob came in."""
-    turns = 0
+async def count_ticks_during_fetch(fetcher: Fetcher, sha256: str) -> int:
+    """Count how often another task runs during a download."""
+    ticks = 0
 
     async def count(done: Callable[[], bool]) -> None:
-        nonlocal turns
+        nonlocal ticks
         while not done():
             await trio.sleep(0)
-            turns += 1
+            ticks += 1
 
-    over = False
+    finished = False
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(count, lambda: over)
+        nursery.start_soon(count, lambda: finished)
         await fetcher.fetch(sha256)
-        over = True
-    return turns
+        finished = True
+    return ticks

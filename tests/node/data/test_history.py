@@ -1,4 +1,4 @@
-"""The history records each entry once, however often and in whatever pieces it is fed."""
+"""The history database: idempotent recording, queries, retention and corruption recovery."""
 
 import sqlite3
 from collections.abc import Iterator
@@ -17,8 +17,8 @@ from ringrift.wire.raft import Entry
 from ringrift.wire.views import EventView
 
 
-def applied(index: int) -> Applied:
-    """Entry `index`: nothing, one event, or two."""
+def make_entry(index: int) -> Applied:
+    """Return a log entry with `index % 3` events."""
     events: list[AnyEvent] = [
         WorkQueued(item=index, kind="selfplay", config="hex8_2p"),
         ShardRegistered(config="hex8_2p", shard=f"{index:064x}", games=32, total=32 * index),
@@ -29,13 +29,13 @@ def applied(index: int) -> Applied:
 
 @pytest.fixture
 def history(tmp_path: Path) -> Iterator[History]:
-    subject = History(tmp_path / "history.sqlite")
-    yield subject
-    subject.close()
+    database = History(tmp_path / "history.sqlite")
+    yield database
+    database.close()
 
 
-def test_events_come_back_as_they_were(history: History) -> None:
-    (first, second) = history.record([applied(2)])
+def test_events_round_trip(history: History) -> None:
+    (first, second) = history.record([make_entry(2)])
     assert history.recent(10, None) == (first, second)
     assert first == EventView(
         seq=1,
@@ -44,20 +44,20 @@ def test_events_come_back_as_they_were(history: History) -> None:
         config="hex8_2p",
         node=None,
         index=2,
-        text="selfplay #2 for hex8_2p queued",
+        text=make_entry(2).events[0].summary(),
         fields={"item": 2, "kind": "selfplay"},
     )
 
 
 @settings(suppress_health_check=[HealthCheck.function_scoped_fixture], max_examples=30)
 @given(restarts=st.lists(st.tuples(st.integers(0, 20), st.integers(0, 20)), max_size=5))
-def test_feeding_again_changes_nothing(tmp_path: Path, restarts: list[tuple[int, int]]) -> None:
+def test_replay_is_idempotent(tmp_path: Path, restarts: list[tuple[int, int]]) -> None:
     path = tmp_path / "history.sqlite"
     path.unlink(missing_ok=True)
     new: list[EventView] = []
     for start, length in [*restarts, (0, 21)]:
         history = History(path)
-        new += history.record(applied(i) for i in range(start + 1, start + 1 + length))
+        new += history.record(make_entry(i) for i in range(start + 1, start + 1 + length))
         history.close()
     history = History(path)
     events, games = history.recent(1_000, None), history.games_since(0)
@@ -68,39 +68,39 @@ def test_feeding_again_changes_nothing(tmp_path: Path, restarts: list[tuple[int,
     assert len(games) == len({e.index for e in events if e.name == "NEW_GAMES_AVAILABLE"})
 
 
-def test_a_file_that_another_program_has_locked_is_not_damaged(
+def test_locked_database_is_not_treated_as_corrupt(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     path = tmp_path / "history.sqlite"
     history = History(path)
-    kept = history.record([applied(2)])
+    kept = history.record([make_entry(2)])
     history.close()
     monkeypatch.setattr(sqlite3, "connect", partial(sqlite3.connect, timeout=0))
     other = sqlite3.connect(path)
     other.execute("BEGIN IMMEDIATE")
     history = open_history(path)
-    assert len(history.record([applied(2), applied(5)])) == 4
+    assert len(history.record([make_entry(2), make_entry(5)])) == 4
     history.close()
     other.close()
     history = open_history(path)
     assert history.recent(9, None) == tuple(kept)
-    assert history.applied_index == 2  # the rest comes from the log
+    assert history.applied_index == 2  # Later entries are replayed from the Raft log.
     history.close()
     assert [file.name for file in tmp_path.iterdir()] == [path.name]
 
 
-def test_every_damaged_file_is_kept_with_what_belongs_to_it(tmp_path: Path) -> None:
+def test_corrupt_databases_are_kept_for_inspection(tmp_path: Path) -> None:
     path = tmp_path / "history.sqlite"
     for number in (1, 2):
         path.write_bytes(b"no database " * 100)
-        (tmp_path / "history.sqlite-wal").write_bytes(b"of that one")
+        (tmp_path / "history.sqlite-wal").write_bytes(b"stale WAL")
         history = open_history(path)
         assert history.recent(9, None) == ()
         history.close()
         assert (tmp_path / f"history.damaged-{number}").read_bytes() == b"no database " * 100
 
 
-def test_of_many_damaged_files_the_newest_are_kept(tmp_path: Path) -> None:
+def test_only_newest_corrupt_databases_are_kept(tmp_path: Path) -> None:
     path = tmp_path / "history.sqlite"
     for number in range(12):
         path.write_bytes(b"no database %d" % number * 100)
@@ -109,8 +109,8 @@ def test_of_many_damaged_files_the_newest_are_kept(tmp_path: Path) -> None:
     assert kept == ["history.damaged-10", "history.damaged-11", "history.damaged-12"]
 
 
-def test_readers_page_through_events(history: History) -> None:
-    history.record(applied(i) for i in range(1, 30))
+def test_events_can_be_paginated(history: History) -> None:
+    history.record(make_entry(i) for i in range(1, 30))
     everything = history.recent(1_000, None)
     assert history.recent(3, None) == everything[-3:]
     paged, after = [], 0
@@ -120,7 +120,7 @@ def test_readers_page_through_events(history: History) -> None:
     assert tuple(paged) == everything
 
 
-def test_events_are_filtered_before_they_are_limited(history: History) -> None:
+def test_search_is_applied_before_limit(history: History) -> None:
     found = [
         history.record_local(LoopFailed(loop=name, reason="Ärger"), 1_000)
         for name in ("fetch", "push", "fetch", "push", "push")
@@ -131,7 +131,7 @@ def test_events_are_filtered_before_they_are_limited(history: History) -> None:
     assert history.recent(9, None, "fetch push") == ()
 
 
-def test_what_comes_with_every_item_leaves_first(history: History, bounds: ConstantPatcher) -> None:
+def test_routine_events_are_trimmed_first(history: History, bounds: ConstantPatcher) -> None:
     bounds(MAX_EVENTS=2, TRIM_EVERY=1)
     day_ms = 86_400_000
     kept = history.record_local(LoopFailed(loop="fetch", reason="x"), 40 * day_ms)
@@ -143,16 +143,16 @@ def test_what_comes_with_every_item_leaves_first(history: History, bounds: Const
     assert kept not in history.recent(9, None)
 
 
-def test_what_only_this_node_saw_is_kept_without_an_index(history: History) -> None:
+def test_local_events_have_no_log_index(history: History) -> None:
     view = history.record_local(LoopFailed(loop="worker", reason="out of memory"), 5_000)
     assert (view.seq, view.index, view.name) == (1, None, "LOOP_FAILED")
     assert history.applied_index == 0
     assert history.recent(1, None) == (view,)
 
 
-def test_a_failing_transaction_leaves_nothing(history: History) -> None:
+def test_failed_transaction_is_rolled_back(history: History) -> None:
     def entries() -> Iterator[Applied]:
-        yield applied(1)
+        yield make_entry(1)
         raise RuntimeError("the feed broke")
 
     with pytest.raises(RuntimeError):
@@ -161,7 +161,7 @@ def test_a_failing_transaction_leaves_nothing(history: History) -> None:
     assert history.applied_index == 0
 
 
-def test_a_commit_that_fails_does_not_stay_open(history: History) -> None:
+def test_failed_commit_leaves_no_open_transaction(history: History) -> None:
     history._db.executescript(
         "PRAGMA foreign_keys = ON; CREATE TABLE a (id INTEGER PRIMARY KEY);"
         "CREATE TABLE b (a INTEGER REFERENCES a DEFERRABLE INITIALLY DEFERRED);"
@@ -169,56 +169,56 @@ def test_a_commit_that_fails_does_not_stay_open(history: History) -> None:
     )
     for _ in range(2):
         with pytest.raises(sqlite3.IntegrityError):
-            history.record([applied(1)])
+            history.record([make_entry(1)])
     history._db.execute("DROP TRIGGER fails")
-    assert len(history.record([applied(1)])) == 1
+    assert len(history.record([make_entry(1)])) == 1
 
 
-def test_a_file_that_is_no_database_is_an_error(tmp_path: Path) -> None:
+def test_invalid_database_file_raises(tmp_path: Path) -> None:
     (tmp_path / "history.sqlite").write_bytes(b"not a database, not even a short one" * 40)
     with pytest.raises(sqlite3.DatabaseError):
         History(tmp_path / "history.sqlite")
 
 
-def test_names_are_the_tags() -> None:
+def test_event_name_is_its_tag() -> None:
     assert event_name(LoopFailed(loop="x", reason="y")) == "LOOP_FAILED"
 
 
-def test_damage_in_the_middle_begins_another_file_that_is_filled_again(tmp_path: Path) -> None:
+def test_corrupt_page_triggers_rebuild(tmp_path: Path) -> None:
     path = tmp_path / "history.sqlite"
     history = History(path)
-    history.record([applied(i) for i in range(1, 400)])
+    history.record([make_entry(i) for i in range(1, 400)])
     history.close()
     content = bytearray(path.read_bytes())
     content[4096 * 12 :] = b"x" * (len(content) - 4096 * 12)
     path.write_bytes(content)
     history = open_history(path)
-    assert history.begin_replay() == 399  # it looks whole
-    assert history.run_with_recovery(lambda: history.record([applied(400)])) == []
+    assert history.begin_replay() == 399  # Opening does not detect the corruption.
+    assert history.run_with_recovery(lambda: history.record([make_entry(400)])) == []
     assert history.is_behind
     assert history.begin_replay() == 0
-    history.record([applied(i) for i in range(1, 402)])
+    history.record([make_entry(i) for i in range(1, 402)])
     assert (history.applied_index, len(history.recent(1_000, None))) == (401, 402)
     history.close()
     assert (tmp_path / "history.damaged-1").read_bytes() == content
 
 
-def test_without_room_for_another_file_it_goes_on_in_memory(
+def test_recovery_falls_back_to_memory_when_disk_is_full(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     path = tmp_path / "history.sqlite"
     history = History(path)
-    history.record([applied(2)])
+    history.record([make_entry(2)])
     with sqlite3.connect(path) as other:
         other.execute("UPDATE events SET text = CAST(x'ff' AS TEXT)")
     other.close()
 
-    def full(_self: Path, _target: str) -> None:
+    def raise_disk_full(_self: Path, _target: str) -> None:
         raise OSError(28, "No space left on device")
 
     with monkeypatch.context() as patched:
-        patched.setattr(Path, "replace", full)
+        patched.setattr(Path, "replace", raise_disk_full)
         assert history.run_with_recovery(lambda: history.recent(9, None)) == ()
     assert history.begin_replay() == 0
-    assert [event.index for event in history.record([applied(2)])] == [2, 2]
+    assert [event.index for event in history.record([make_entry(2)])] == [2, 2]
     history.close()

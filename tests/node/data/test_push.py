@@ -1,4 +1,4 @@
-"""A node that nobody can reach sends its blobs to those who can be reached, over real TLS."""
+"""Blob uploads over TLS from nodes that do not accept inbound connections."""
 
 import hashlib
 from collections.abc import Iterator
@@ -18,114 +18,122 @@ from tests.node.blob_cluster import BlobCluster, BlobNode, put_blob, random_cont
 
 
 @pytest.fixture
-def town(tmp_path: Path) -> Iterator[BlobCluster]:
-    made = BlobCluster(tmp_path)
-    yield made
-    made.close()
+def cluster(tmp_path: Path) -> Iterator[BlobCluster]:
+    cluster = BlobCluster(tmp_path)
+    yield cluster
+    cluster.close()
 
 
-def pusher(hidden: BlobNode, *anchors: BlobNode) -> Pusher:
-    places = [(at.name, (at.address.host, at.address.port)) for at in anchors]
+def make_pusher(sender: BlobNode, *relays: BlobNode) -> Pusher:
+    targets = [(peer.name, (peer.address.host, peer.address.port)) for peer in relays]
     return Pusher(
-        hidden.store,
-        lambda: places,
-        lambda: hidden.contexts.https,
+        sender.store,
+        lambda: targets,
+        lambda: sender.contexts.https,
         SystemClock(),
         ThreadRunner(4),
     )
 
 
 async def put(
-    home: BlobNode, to: BlobNode, sha256: str, data: bytes, headers: dict[str, str] | None = None
+    node: BlobNode, to: BlobNode, sha256: str, data: bytes, headers: dict[str, str] | None = None
 ) -> httpx.Response:
-    async with httpx.AsyncClient(verify=home.contexts.https, trust_env=False) as client:
+    async with httpx.AsyncClient(verify=node.contexts.https, trust_env=False) as client:
         return await client.put(to.url(sha256), content=data, headers=headers)
 
 
-async def test_a_blob_is_sent_whole_and_kept_durably(town: BlobCluster) -> None:
-    anchor, hidden = town.add_node("anchor"), town.add_node("hidden")
-    sha256 = put_blob(hidden.store, random_content(1))
-    async with town.open():
-        subject = pusher(hidden, anchor)
-        await subject.push(sha256)
-        assert anchor.store.verify(sha256).read_bytes() == random_content(1)
-        await subject.push(sha256)  # what is there already is taken for sent
-        assert subject.metrics() == {"pushed": 2, "refused": 0}
+async def test_uploaded_blob_is_stored_intact(cluster: BlobCluster) -> None:
+    relay, sender = cluster.add_node("relay"), cluster.add_node("sender")
+    sha256 = put_blob(sender.store, random_content(1))
+    async with cluster.open():
+        pusher = make_pusher(sender, relay)
+        await pusher.push(sha256)
+        assert relay.store.verify(sha256).read_bytes() == random_content(1)
+        await pusher.push(sha256)  # An existing blob counts as uploaded.
+        assert pusher.metrics() == {"pushed": 2, "refused": 0}
 
 
-async def test_the_next_anchor_takes_what_one_cannot(town: BlobCluster) -> None:
-    away, anchor, hidden = town.add_node("away"), town.add_node("anchor"), town.add_node("hidden")
-    sha256 = put_blob(hidden.store, random_content(2, 1000))
-    subject = pusher(hidden, away, anchor)
-    away.listener.close()
-    town.nodes.remove(away)
-    async with town.open():
-        await subject.push(sha256)
-        assert anchor.store.has(sha256)
-        assert subject.metrics() == {"pushed": 1, "refused": 1}
+async def test_upload_falls_back_to_next_target(cluster: BlobCluster) -> None:
+    offline, relay, sender = (
+        cluster.add_node("offline"),
+        cluster.add_node("relay"),
+        cluster.add_node("sender"),
+    )
+    sha256 = put_blob(sender.store, random_content(2, 1000))
+    pusher = make_pusher(sender, offline, relay)
+    offline.listener.close()
+    cluster.nodes.remove(offline)
+    async with cluster.open():
+        await pusher.push(sha256)
+        assert relay.store.has(sha256)
+        assert pusher.metrics() == {"pushed": 1, "refused": 1}
 
 
-async def test_a_blob_is_not_sent_to_another_than_the_anchor(town: BlobCluster) -> None:
-    other, anchor, hidden = town.add_node("other"), town.add_node("anchor"), town.add_node("hidden")
-    sha256 = put_blob(hidden.store, random_content(4, 1000))
-    wrong = ("anchor", (other.address.host, other.address.port))
-    right = ("anchor", (anchor.address.host, anchor.address.port))
-    async with town.open():
-        subject = Pusher(
-            hidden.store,
+async def test_blob_is_not_uploaded_to_wrong_node(cluster: BlobCluster) -> None:
+    other, relay, sender = (
+        cluster.add_node("other"),
+        cluster.add_node("relay"),
+        cluster.add_node("sender"),
+    )
+    sha256 = put_blob(sender.store, random_content(4, 1000))
+    wrong = ("relay", (other.address.host, other.address.port))
+    right = ("relay", (relay.address.host, relay.address.port))
+    async with cluster.open():
+        pusher = Pusher(
+            sender.store,
             lambda: [wrong, right],
-            lambda: hidden.contexts.https,
+            lambda: sender.contexts.https,
             SystemClock(),
             ThreadRunner(4),
         )
-        await subject.push(sha256)
-    assert (other.store.has(sha256), anchor.store.has(sha256)) == (False, True)
-    assert subject.metrics() == {"pushed": 1, "refused": 1}
+        await pusher.push(sha256)
+    assert (other.store.has(sha256), relay.store.has(sha256)) == (False, True)
+    assert pusher.metrics() == {"pushed": 1, "refused": 1}
 
 
-async def test_what_is_not_as_said_is_refused_and_nothing_stays(town: BlobCluster) -> None:
-    anchor, hidden = town.add_node("anchor"), town.add_node("hidden")
+async def test_invalid_uploads_are_rejected_and_cleaned_up(cluster: BlobCluster) -> None:
+    relay, sender = cluster.add_node("relay"), cluster.add_node("sender")
     data = random_content(3, 5000)
     sha256 = sha256_hex(data)
-    async with town.open():
-        wrong = await put(hidden, anchor, sha256, data[::-1])
-        assert (wrong.status_code, "another sha256" in wrong.text) == (422, True)
-        name = await put(hidden, anchor, "..%2f..%2fetc", data)
+    async with cluster.open():
+        wrong = await put(sender, relay, sha256, data[::-1])
+        assert (wrong.status_code, "SHA-256 mismatch" in wrong.text) == (422, True)
+        name = await put(sender, relay, "..%2f..%2fetc", data)
         assert name.status_code == 400
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(server, "MOST_BYTES", 4_999)
-            assert (await put(hidden, anchor, sha256, data)).status_code == 413
-        town.certificates.known = {s for s in town.certificates.known if s.node != "hidden"}
-        revoked = await put(hidden, anchor, sha256, data)
+            patch.setattr(server, "MAX_UPLOAD_BYTES", 4_999)
+            assert (await put(sender, relay, sha256, data)).status_code == 413
+        cluster.certificates.known = {s for s in cluster.certificates.known if s.node != "sender"}
+        revoked = await put(sender, relay, sha256, data)
         assert revoked.status_code == 403
-        assert not anchor.store.has(sha256)
-        assert list((anchor.store.directory / "incoming").glob("*")) == []
+        assert not relay.store.has(sha256)
+        assert list((relay.store.directory / "incoming").glob("*")) == []
 
 
-async def test_a_sender_that_breaks_off_leaves_nothing(town: BlobCluster) -> None:
-    anchor, hidden = town.add_node("anchor"), town.add_node("hidden")
+async def test_interrupted_upload_is_cleaned_up(cluster: BlobCluster) -> None:
+    relay, sender = cluster.add_node("relay"), cluster.add_node("sender")
     sha256 = hashlib.sha256(b"never").hexdigest()
 
-    async def breaks_off():  # type: ignore[no-untyped-def]
+    async def interrupted_body():  # type: ignore[no-untyped-def]
         yield b"x" * 300_000
         raise OSError("gone")
 
-    async with town.open():
+    async with cluster.open():
         with pytest.raises(OSError, match="gone"):
-            async with httpx.AsyncClient(verify=hidden.contexts.https, trust_env=False) as client:
+            async with httpx.AsyncClient(verify=sender.contexts.https, trust_env=False) as client:
                 await client.put(
-                    anchor.url(sha256),
-                    content=breaks_off(),
+                    relay.url(sha256),
+                    content=interrupted_body(),
                     headers={"content-length": "900000"},
                 )
-        incoming = anchor.store.directory / "incoming"
+        incoming = relay.store.directory / "incoming"
         while list(incoming.glob("*")):
             await trio.sleep(0.01)
-        assert not anchor.store.has(sha256)
+        assert not relay.store.has(sha256)
 
 
-async def test_two_that_send_the_same_blob_at_once_do_not_meet(tmp_path: Path) -> None:
-    intake = UploadHandler(BlobStore(tmp_path), ThreadRunner(4), SystemClock(), 0)
+async def test_concurrent_upload_of_same_blob_gets_503(tmp_path: Path) -> None:
+    handler = UploadHandler(BlobStore(tmp_path), ThreadRunner(4), SystemClock(), 0)
     scope = {
         "type": "http",
         "method": "PUT",
@@ -140,7 +148,7 @@ async def test_two_that_send_the_same_blob_at_once_do_not_meet(tmp_path: Path) -
     statuses: list[int] = []
 
     async def send() -> None:
-        statuses.append((await intake.put(Request(scope, receive))).status_code)
+        statuses.append((await handler.put(Request(scope, receive))).status_code)
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(send)

@@ -1,9 +1,9 @@
-"""A rate is measured over long enough to mean something."""
+"""The recorder's game rates, promotion times and recovery from corruption."""
 
 import sqlite3
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 import trio
@@ -13,44 +13,19 @@ from ringrift.node.data.history import MIN_RATE_SPAN_MS, History, Recorder, open
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter
 from ringrift.node.runtime.reporting import EventBus
 from ringrift.node.state.results import Applied, Done
-from ringrift.wire.events import ModelPromoted, ShardRegistered
+from ringrift.wire.events import ModelPromoted
 from ringrift.wire.raft import Entry
+from tests.node.data.history_support import CONFIG, ShardFeed, run_inline
 from tests.node.virtual_clock import VirtualClock
 
-CONFIG = "hex8_2p"
-T = TypeVar("T")
 
-
-async def in_line(function: Callable[[], T]) -> T:
-    await trio.lowlevel.checkpoint()  # as a thread would be waited for
-    return function()
-
-
-class ShardsAt:
-    """A log in which a shard of 32 games is registered at each of these seconds."""
-
-    def __init__(self, clock: VirtualClock, *seconds: float) -> None:
-        self._clock = clock
-        self._seconds = seconds
-
-    async def feed(self, after_index: int) -> AsyncIterator[Applied]:
-        for index, second in enumerate(self._seconds, start=1):
-            if index <= after_index:
-                continue
-            await trio.sleep_until(second)
-            shard = ShardRegistered(config=CONFIG, shard=f"{index:064x}", games=32, total=32)
-            entry = Entry(index, 1, self._clock.wall_ms(), 1, index, b"")
-            yield Applied(entry, index, Done("done"), (shard,))
-        await trio.sleep_forever()
-
-
-async def test_the_first_burst_of_children_that_began_together_is_no_rate(
+async def test_initial_burst_is_not_reported_as_rate(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     clock, start = VirtualClock(), trio.current_time()
-    log: Any = ShardsAt(clock, start + 10, start + 10.5, start + 30, start + 31)
+    log: Any = ShardFeed(clock, start + 10, start + 10.5, start + 30, start + 31)
     history = History(tmp_path / "history.sqlite")
-    recorder = Recorder(history, log, EventBus(1), EventBus(9), in_line, clock)
+    recorder = Recorder(history, log, EventBus(1), EventBus(9), run_inline, clock)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(recorder.run_feed, LoopReporter(LoopRecord(), clock, lambda: None))
         await trio.sleep(11)
@@ -61,13 +36,13 @@ async def test_the_first_burst_of_children_that_began_together_is_no_rate(
     history.close()
 
 
-async def test_a_loop_that_starts_again_counts_no_game_twice(
+async def test_loop_restart_does_not_double_count_games(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     clock, start = VirtualClock(), trio.current_time()
-    log: Any = ShardsAt(clock, start + 10, start + 20)
+    log: Any = ShardFeed(clock, start + 10, start + 20)
     history = History(tmp_path / "history.sqlite")
-    recorder = Recorder(history, log, EventBus(1), EventBus(9), in_line, clock)
+    recorder = Recorder(history, log, EventBus(1), EventBus(9), run_inline, clock)
     for _ in range(3):
         with trio.move_on_after(25):
             await recorder.run_feed(LoopReporter(LoopRecord(), clock, lambda: None))
@@ -75,13 +50,13 @@ async def test_a_loop_that_starts_again_counts_no_game_twice(
     history.close()
 
 
-async def test_a_history_damaged_under_way_is_filled_again_from_the_log(
+async def test_corrupt_history_is_rebuilt_from_log(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     clock, start, path = VirtualClock(), trio.current_time(), tmp_path / "history.sqlite"
-    log: Any = ShardsAt(clock, *(start + second for second in range(1, 201)))
+    log: Any = ShardFeed(clock, *(start + second for second in range(1, 201)))
     history = History(path)
-    recorder = Recorder(history, log, EventBus(1), EventBus(9), in_line, clock)
+    recorder = Recorder(history, log, EventBus(1), EventBus(9), run_inline, clock)
     with trio.move_on_after(150.5):
         await recorder.run_feed(LoopReporter(LoopRecord(), clock, lambda: None))
     history.close()
@@ -91,22 +66,22 @@ async def test_a_history_damaged_under_way_is_filled_again_from_the_log(
         await recorder.run_feed(LoopReporter(LoopRecord(), clock, lambda: None))
     events = await recorder.recent(1_000, None)
     assert [event.index for event in events] == list(range(1, 201))
-    assert events[0].seq > 150  # who follows them by number goes on
+    assert events[0].seq > 150  # Existing cursors stay valid.
     recorder.history.close()
 
 
-async def test_damage_that_a_reader_meets_is_mended_though_nothing_happens(
+async def test_corruption_found_by_reader_is_repaired_while_log_is_idle(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     clock, start, path = VirtualClock(), trio.current_time(), tmp_path / "history.sqlite"
-    log: Any = ShardsAt(clock, start + 1, start + 2, start + 3)
-    recorder = Recorder(History(path), log, EventBus(1), EventBus(9), in_line, clock)
-    told: list[int | None] = []
+    log: Any = ShardFeed(clock, start + 1, start + 2, start + 3)
+    recorder = Recorder(History(path), log, EventBus(1), EventBus(9), run_inline, clock)
+    published: list[int | None] = []
 
     async def follow() -> None:
         with recorder.recorded.subscribe() as events:
             async for event in events:
-                told.append(event.index)
+                published.append(event.index)
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(follow)
@@ -119,14 +94,12 @@ async def test_damage_that_a_reader_meets_is_mended_though_nothing_happens(
         await trio.sleep(5)
         assert [event.index for event in await recorder.recent(9, None)] == [1, 2, 3]
         nursery.cancel_scope.cancel()
-    assert told == [1, 2, 3]
+    assert published == [1, 2, 3]
     recorder.history.close()
 
 
-async def test_it_is_remembered_when_each_network_became_champion(
-    autojump_clock: MockClock, tmp_path: Path
-) -> None:
-    """Also after a restart, when the log has what came last once more."""
+async def test_promotion_times_are_recorded(autojump_clock: MockClock, tmp_path: Path) -> None:
+    """The times stay the same after a restart that replays the last entries."""
     clock, path = VirtualClock(), tmp_path / "history.sqlite"
 
     class Log:
@@ -140,7 +113,7 @@ async def test_it_is_remembered_when_each_network_became_champion(
 
     log: Any = Log()
     for _ in range(2):
-        recorder = Recorder(History(path), log, EventBus(1), EventBus(9), in_line, clock)
+        recorder = Recorder(History(path), log, EventBus(1), EventBus(9), run_inline, clock)
         with trio.move_on_after(1):
             await recorder.run_feed(LoopReporter(LoopRecord(), clock, lambda: None))
         assert recorder.promoted == {"a": (100, 300), "b": (200,)}

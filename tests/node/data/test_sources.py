@@ -1,4 +1,4 @@
-"""Whom to ask for a blob: who has it first, who disappointed last, nobody who cannot serve."""
+"""The order in which peers are tried as download sources."""
 
 import random
 
@@ -27,21 +27,23 @@ from ringrift.node.state.members import Reach
 from ringrift.wire.join import Place
 
 NODES = [f"node-{number}" for number in range(6)]
-AT = Reach(addresses=(Place("10.0.0.1", 8775),))
-REACHES = st.sampled_from([AT, AT, AT, Reach(), Reach(inbound=False, addresses=AT.addresses)])
+REACHABLE = Reach(addresses=(Place("10.0.0.1", 8775),))
+REACHES = st.sampled_from(
+    [REACHABLE, REACHABLE, REACHABLE, Reach(), Reach(inbound=False, addresses=REACHABLE.addresses)]
+)
 
 
-def ledger_of(reaches: dict[str, Reach], trains: set[str]) -> Ledger:
+def build_ledger(reaches: dict[str, Reach], trains: set[str]) -> Ledger:
     ledger = Ledger.bootstrap()
     for node, reach in reaches.items():
         abilities = make_abilities(kinds=ALL_KINDS if node in trains else ("selfplay",))
-        said = make_boot(abilities=abilities, reach=reach)
-        ledger.do(c.JoinMember(node=node, name=node, life=said))
+        boot = make_boot(abilities=abilities, reach=reach)
+        ledger.do(c.JoinMember(node=node, name=node, life=boot))
     return ledger
 
 
-def made_by(ledger: Ledger, node: str, number: int = 7) -> str:
-    """A shard that a node registered."""
+def register_shard(ledger: Ledger, node: str, number: int = 7) -> str:
+    """Register a shard from `node` and return its hash."""
     ledger.submit(0, 0, c.OpenSession(owner=node, boot=1))
     command = c.RegisterShard(item=4711, claim=1, shard=shard(number))
     ledger.submit(ledger.state.index, 1, command)
@@ -56,33 +58,33 @@ def made_by(ledger: Ledger, node: str, number: int = 7) -> str:
     st.sets(st.sampled_from(NODES)),
     st.integers(0, 1000),
 )
-def test_the_order_holds_for_any_town(
+def test_sources_are_ranked_by_failures_then_holders_then_trainers(
     reaches: dict[str, Reach],
     trains: set[str],
-    maker: str,
+    holder: str,
     failed: set[str],
-    lacked: set[str],
+    missed: set[str],
     seed: int,
 ) -> None:
-    ledger = ledger_of(reaches, trains)
-    blob = made_by(ledger, maker)
+    ledger = build_ledger(reaches, trains)
+    blob = register_shard(ledger, holder)
     sources = SourceSelector("node-0")
     for node in failed:
         sources.record_failure(node, 100.0)
-    for node in lacked:
+    for node in missed:
         sources.record_miss(node, blob, 100.0)
     order = sources.order(ledger.state, blob, 101.0, random.Random(seed))
-    asked = [source.id for source in order]
-    serves = {node for node, reach in reaches.items() if reach.inbound and reach.addresses}
-    assert sorted(asked) == sorted(serves - {"node-0"})
-    bad = failed | lacked
-    ranks = [(node in bad, node != maker, node not in trains) for node in asked]
+    ordered_ids = [source.id for source in order]
+    servers = {node for node, reach in reaches.items() if reach.inbound and reach.addresses}
+    assert sorted(ordered_ids) == sorted(servers - {"node-0"})
+    bad = failed | missed
+    ranks = [(node in bad, node != holder, node not in trains) for node in ordered_ids]
     assert ranks == sorted(ranks)
-    assert all(source.reach.addresses == AT.addresses for source in order)
+    assert all(source.reach.addresses == REACHABLE.addresses for source in order)
 
 
-def test_alike_nodes_are_asked_in_any_order_but_the_same_for_the_same_seed() -> None:
-    ledger = ledger_of(dict.fromkeys(NODES, AT), set())
+def test_ties_are_shuffled_deterministically_by_seed() -> None:
+    ledger = build_ledger(dict.fromkeys(NODES, REACHABLE), set())
     sources = SourceSelector("node-0")
 
     def order(seed: int) -> tuple[str, ...]:
@@ -93,9 +95,9 @@ def test_alike_nodes_are_asked_in_any_order_but_the_same_for_the_same_seed() -> 
     assert len({order(seed)[0] for seed in range(50)}) == 5
 
 
-def test_what_is_noted_of_a_node_passes() -> None:
-    ledger = ledger_of(dict.fromkeys(NODES[:3], AT), set())
-    blob = made_by(ledger, "node-1")
+def test_recorded_misses_are_per_blob_and_expire() -> None:
+    ledger = build_ledger(dict.fromkeys(NODES[:3], REACHABLE), set())
+    blob = register_shard(ledger, "node-1")
     sources = SourceSelector("node-0")
 
     def first(sha256: str, now: float) -> str:
@@ -103,21 +105,21 @@ def test_what_is_noted_of_a_node_passes() -> None:
 
     sources.record_miss("node-1", blob, 0.0)
     assert first(blob, 1.0) == "node-2"
-    assert first(made_by(ledger, "node-1", 8), 1.0) == "node-1"
+    assert first(register_shard(ledger, "node-1", 8), 1.0) == "node-1"
     assert first(blob, FAILURE_TTL_S) == "node-1"
     for number in range(2 * MAX_FAILURE_RECORDS):
         sources.record_miss("node-2", sha(number), FAILURE_TTL_S)
     assert first(blob, FAILURE_TTL_S) == "node-1"
 
 
-def test_a_revoked_node_is_not_asked() -> None:
-    ledger = ledger_of(dict.fromkeys(NODES[:3], AT), set())
+def test_revoked_node_is_not_a_source() -> None:
+    ledger = build_ledger(dict.fromkeys(NODES[:3], REACHABLE), set())
     ledger.do(c.RevokeMember(member="node-1", by="n"))
     order = SourceSelector("node-0").order(ledger.state, sha(1), 0.0, random.Random(1))
     assert [source.id for source in order] == ["node-2"]
 
 
-def test_the_origin_of_shards_and_models_is_known_and_of_nothing_else() -> None:
+def test_locate_blob_finds_only_registered_files() -> None:
     ledger = Ledger.bootstrap()
     ledger.register(1)
     item = ledger.add(training((sha(1),)))

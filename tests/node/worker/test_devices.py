@@ -1,4 +1,4 @@
-"""Children share the cards of a machine evenly."""
+"""GPU selection and load balancing."""
 
 from collections import deque
 from contextlib import ExitStack
@@ -22,137 +22,141 @@ from ringrift.wire.job import (
 
 RUN, CONFIG = "ab" * 16, "hex8_2p"
 GAMES = SelfplayJob(CONFIG, RUN, games=1, out_dir="out")
-MATCH = EvaluationJob(CONFIG, RUN, Weights("0" * 64, "it"), "random-1")
+MATCH = EvaluationJob(CONFIG, RUN, Weights("0" * 64, "model"), "random-1")
 
 
-def fit(threads: int = 8, batch_size: int = 64) -> JobSpec:
+def training_job(threads: int = 8, batch_size: int = 64) -> JobSpec:
     return TrainingJob(CONFIG, RUN, "out", (), new_rows=1, threads=threads, batch_size=batch_size)
 
 
-def some(count: int) -> tuple[GpuReading, ...]:
+def make_gpus(count: int) -> tuple[GpuReading, ...]:
     return tuple(
         GpuReading("NVIDIA H100", 50.0, 1, 2, number=n, id=f"GPU-{n}c") for n in range(count)
     )
 
 
 @pytest.mark.parametrize(
-    ("count", "chosen", "cards"),
+    ("count", "visible", "gpus"),
     [
         (0, None, ()),
         (2, None, ("GPU-0c", "GPU-1c")),
         (8, "2, 3", ("2", "3")),
         (8, "GPU-5", ("GPU-5",)),
-        (8, "", ()),  # the operator wants none of them used
-        (8, "1,-1,2", ("1",)),  # so NVIDIA's library reads it
-        (0, "0", ()),  # the variable is there, and no card
+        (8, "", ()),  # An empty value hides all GPUs.
+        (8, "1,-1,2", ("1",)),  # CUDA stops at the first invalid entry.
+        (0, "0", ()),  # The variable is set on a machine without GPUs.
     ],
 )
-def test_an_operator_may_choose_the_cards(count: int, chosen: str | None, cards) -> None:
-    assert select_visible_gpus(some(count), chosen) == cards
+def test_cuda_visible_devices_selects_gpus(count: int, visible: str | None, gpus) -> None:
+    assert select_visible_gpus(make_gpus(count), visible) == gpus
 
 
-def test_a_card_without_an_id_goes_by_its_number() -> None:
+def test_gpu_without_uuid_is_identified_by_index() -> None:
     assert select_visible_gpus([GpuReading("Orin", number=1)], None) == ("1",)
 
 
 @given(st.integers(1, 8), st.lists(st.booleans(), max_size=60))
-def test_a_new_child_gets_a_card_that_fewest_others_have(count: int, steps: list[bool]) -> None:
+def test_new_job_gets_least_loaded_gpu(count: int, steps: list[bool]) -> None:
     devices, held = (
         GpuAllocator(tuple(map(str, range(count)))),
         deque[tuple[str | None, ExitStack]](),
     )
-    for begins in steps:
-        if begins or not held:
-            used = [card for card, _ in held]
-            child = ExitStack()
-            card = child.enter_context(devices.allocate(GAMES))
-            assert used.count(card) == min(used.count(str(each)) for each in range(count))
-            held.append((card, child))
+    for starts in steps:
+        if starts or not held:
+            used = [gpu for gpu, _ in held]
+            stack = ExitStack()
+            gpu = stack.enter_context(devices.allocate(GAMES))
+            assert used.count(gpu) == min(used.count(str(each)) for each in range(count))
+            held.append((gpu, stack))
         else:
             held.popleft()[1].close()
 
 
-@pytest.mark.parametrize("job", [GAMES, MATCH, fit()])
-def test_without_a_card_children_have_none(job: JobSpec) -> None:
-    with GpuAllocator(()).allocate(job) as card:
-        assert card == ""
+@pytest.mark.parametrize("job", [GAMES, MATCH, training_job()])
+def test_allocation_is_empty_without_gpus(job: JobSpec) -> None:
+    with GpuAllocator(()).allocate(job) as gpu:
+        assert gpu == ""
 
 
 @pytest.mark.parametrize(
-    ("children", "taken", "most", "cards"),
+    ("job_counts", "reserved", "limit", "gpus"),
     [
         ({"0": 0, "1": 0}, set(), 8, ("0", "1")),
-        ({"0": 5, "1": 6, "2": 5}, set(), 8, ("0", "1", "2")),  # selfplay goes on beside a fit
+        ({"0": 5, "1": 6, "2": 5}, set(), 8, ("0", "1", "2")),  # Shared with self-play.
         ({"0": 5, "1": 6, "2": 5}, {"0"}, 8, ("1", "2")),
-        ({"0": 3, "1": 2}, {"0", "1"}, 8, ("1",)),  # none is free: the one that fewest have
+        ({"0": 3, "1": 2}, {"0", "1"}, 8, ("1",)),  # All reserved: use the least loaded.
         ({"0": 1, "1": 0, "2": 0}, set(), 2, ("1", "2")),
         ({"0": 1, "1": 0}, set(), 1, ("1",)),
-        ({"MIG-a": 1, "MIG-b": 0}, set(), 8, ("MIG-b",)),  # parts of one card cannot be joined
+        ({"MIG-a": 1, "MIG-b": 0}, set(), 8, ("MIG-b",)),  # MIG instances cannot be combined.
         ({"GPU-a": 0}, set(), 8, ("GPU-a",)),
     ],
 )
-def test_a_fit_has_every_card_that_no_other_fit_has(
-    children: dict[str, int], taken: set[str], most: int, cards: tuple[str, ...]
+def test_training_gets_unreserved_gpus_up_to_limit(
+    job_counts: dict[str, int], reserved: set[str], limit: int, gpus: tuple[str, ...]
 ) -> None:
-    assert choose_training_gpus(children, taken, most) == cards
+    assert choose_training_gpus(job_counts, reserved, limit) == gpus
 
 
-def test_a_fit_holds_its_cards_until_it_ends() -> None:
+def test_training_reserves_gpus_until_it_ends() -> None:
     devices = GpuAllocator(("0", "1", "2"))
     with devices.allocate(MATCH) as match, devices.allocate(GAMES) as games:
         assert (match, games) == ("0", "1")
-        with devices.allocate(fit(threads=2)) as first, devices.allocate(fit()) as second:
+        with (
+            devices.allocate(training_job(threads=2)) as first,
+            devices.allocate(training_job()) as second,
+        ):
             assert (first, second) == ("0,2", "1")
-        with devices.allocate(fit(threads=1)) as cards:
-            assert cards == "2"
-    with devices.allocate(fit()) as cards:
-        assert cards == "0,1,2"
-    with devices.allocate(fit(batch_size=2)) as cards:
-        assert cards == "0,1"
+        with devices.allocate(training_job(threads=1)) as gpus:
+            assert gpus == "2"
+    with devices.allocate(training_job()) as gpus:
+        assert gpus == "0,1,2"
+    with devices.allocate(training_job(batch_size=2)) as gpus:
+        assert gpus == "0,1"
 
 
-def test_a_card_that_does_not_answer_is_given_to_nobody_until_it_does() -> None:
-    devices, (first, second, third) = GpuAllocator(("GPU-0c", "GPU-1c", "GPU-2c")), some(3)
+def test_unresponsive_gpu_is_skipped_until_it_recovers() -> None:
+    devices, (first, second, third) = GpuAllocator(("GPU-0c", "GPU-1c", "GPU-2c")), make_gpus(3)
     assert devices.update((first, second, third)) == ""
-    assert devices.update((first, third)) == "2 of 3 cards work: GPU-1c does not answer"
-    with devices.allocate(fit()) as cards:
-        assert cards == "GPU-0c,GPU-2c"
-    assert devices.update(()) == "0 of 3 cards work: GPU-0c does not answer (and 2 more)"
-    with devices.allocate(fit()) as cards, devices.allocate(GAMES) as card:
-        assert (cards, card) == ("", "")
+    assert devices.update((first, third)) == "2 of 3 GPUs available: GPU-1c is not responding"
+    with devices.allocate(training_job()) as gpus:
+        assert gpus == "GPU-0c,GPU-2c"
+    assert devices.update(()) == "0 of 3 GPUs available: GPU-0c is not responding (and 2 more)"
+    with devices.allocate(training_job()) as gpus, devices.allocate(GAMES) as gpu:
+        assert (gpus, gpu) == ("", "")
     assert devices.update((first, second, third)) == ""
     assert devices.available == devices.names
 
 
-def test_a_card_without_cuda_is_not_tried_again() -> None:
+def test_gpu_unavailable_code_disables_gpu() -> None:
     devices = GpuAllocator(("1", "11"))
-    why = Failed(f"training of hex8_2p failed: {format_cuda_unavailable('11')}")
-    assert devices.record_result("1,11", why) == why
-    assert devices.record_result("1", Failed("no games")) == Failed("no games")
-    assert devices.record_result("", Finished(None)) == Finished(None)
+    devices.record_result("1,11", Failed("any text", code="gpu_unavailable", gpu="11"))
+    devices.record_result("1", Failed(format_cuda_unavailable("1")))  # Only the code is matched.
+    devices.record_result("", Finished(None))
     assert devices.available == ("1",)
-    told = devices.update(some(12))
-    assert told.startswith("1 of 2 cards work: PyTorch cannot use card 11")
+    status = devices.update(make_gpus(12))
+    assert status.startswith(f"1 of 2 GPUs available: {format_cuda_unavailable('11')}")
 
 
-def test_cards_that_pytorch_does_not_find_are_told_and_given_to_nobody() -> None:
+def test_gpus_are_reported_and_disabled_without_cuda() -> None:
     devices = GpuAllocator(("GPU-0c", "GPU-1c"), cuda_available=False)
-    assert devices.update(some(2)).startswith("0 of 2 cards work: PyTorch cannot use card GPU-0c")
-    with devices.allocate(GAMES) as card:
-        assert card == ""
+    assert devices.update(make_gpus(2)).startswith(
+        f"0 of 2 GPUs available: {format_cuda_unavailable('GPU-0c')}"
+    )
+    with devices.allocate(GAMES) as gpu:
+        assert gpu == ""
 
 
-def test_each_card_shows_what_runs_on_it() -> None:
+def test_gpu_views_list_running_jobs() -> None:
     devices = GpuAllocator(("GPU-0c", "GPU-1c"))
-    devices.update(some(2))
+    devices.update(make_gpus(2))
     with (
         devices.allocate(GAMES),
-        devices.allocate(fit()),
+        devices.allocate(training_job()),
         devices.allocate(GAMES),
         devices.allocate(GAMES),
     ):
         first, second = devices.views()
-    assert first.work == ("2 × selfplay of hex8_2p", "training of hex8_2p")
-    assert second.work == ("training of hex8_2p", "selfplay of hex8_2p")
+    assert first.work == ("2 × selfplay hex8_2p", "training hex8_2p")
+    assert second.work == ("training hex8_2p", "selfplay hex8_2p")
     assert (first.name, first.busy_percent, first.memory_bytes) == ("NVIDIA H100", 50.0, 2)
-    assert [card.work for card in devices.views()] == [(), ()]
+    assert [gpu.work for gpu in devices.views()] == [(), ()]

@@ -13,23 +13,23 @@ from ringrift.node.data.blobs import BlobStore
 from ringrift.node.state.commands import RegisterShard
 from ringrift.node.worker.workspace import PROCESS_FILE, ProcessRecord
 from tests.node.blob_cluster import put_blob, random_content
-from tests.node.worker.test_worker import site
+from tests.node.worker.worker_harness import open_node
 
 
 @pytest.mark.parametrize(
     ("change", "attempts"), [("none", 1), ("work", 0), ("deleted", 0), ("corrupted", 0)]
 )
 async def test_only_own_failures_count(tmp_path: Path, change: str, attempts: int) -> None:
-    async with site(tmp_path) as node:
+    async with open_node(tmp_path) as node:
         blobs = BlobStore(tmp_path / "blobs")
         games = put_blob(blobs, random_content(1, 1_000))
         await node.propose(RegisterShard(item=1, claim=1, shard=replace(shard(1), sha256=games)))
         item = await node.add(training((games,)))
         worker = node.worker("good", 60.0)
-        async with node.working(worker):
-            await node.until(lambda: worker.progress() != {})
+        async with node.run_worker(worker):
+            await node.wait_until(lambda: worker.progress() != {})
             crash_job_after(change, tmp_path / "work", blobs.path(games))
-            await node.until(lambda: node.item(item).state == "pending")
+            await node.wait_until(lambda: node.item(item).state == "pending")
             assert node.item(item).attempts == attempts
         assert blobs.has(games) == (change in ("none", "work"))
 

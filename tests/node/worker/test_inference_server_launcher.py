@@ -1,4 +1,4 @@
-"""The evaluator process of a card runs while somebody asks, and never for longer than its node."""
+"""A GPU's inference server starts on demand and never outlives the node."""
 
 import socket
 import sys
@@ -12,25 +12,27 @@ from ringrift.node.runtime.loops import LoopRecord, LoopReporter
 from ringrift.node.worker.inference_server import InferenceServerExitError, InferenceServerLauncher
 from ringrift.train.inference.serving import socket_name
 
-SERVES_ONE = """
+SERVE_ONCE = """
 import os, socket, sys
 listener = socket.socket(fileno=int(sys.argv[1]))
 link, _ = listener.accept()
 link.sendall(os.environ["CUDA_VISIBLE_DEVICES"].encode())
 """
-STAYS = SERVES_ONE + "sys.stdin.read()"
-FAILS = "import sys; sys.exit('this torch knows no CUDA')"
-CARD = "MIG-GPU-5f1c/1/0"
+SERVE_UNTIL_EOF = SERVE_ONCE + "sys.stdin.read()"
+FAIL_AT_STARTUP = "import sys; sys.exit('CUDA is unavailable')"
+GPU = "MIG-GPU-5f1c/1/0"
 
 
-def started(directory: Path, code: str) -> tuple[InferenceServerLauncher, LoopRecord, LoopReporter]:
+def make_launcher(
+    directory: Path, code: str
+) -> tuple[InferenceServerLauncher, LoopRecord, LoopReporter]:
     record = LoopRecord()
-    pulse = LoopReporter(record, SystemClock(), lambda: None)
-    return InferenceServerLauncher(directory, CARD, (sys.executable, "-c", code)), record, pulse
+    reporter = LoopReporter(record, SystemClock(), lambda: None)
+    return InferenceServerLauncher(directory, GPU, (sys.executable, "-c", code)), record, reporter
 
 
-async def asked(directory: Path) -> bytes:
-    path = directory / socket_name(CARD)
+async def query_server(directory: Path) -> bytes:
+    path = directory / socket_name(GPU)
     while not path.exists():
         await trio.sleep(0.01)
     with trio.fail_after(60):
@@ -40,38 +42,38 @@ async def asked(directory: Path) -> bytes:
             return await link.recv(100)
 
 
-async def test_it_starts_for_whoever_asks_and_again_after_it_ended(tmp_path: Path) -> None:
-    card, record, pulse = started(tmp_path / "work", SERVES_ONE)
+async def test_server_starts_on_demand_and_restarts_after_exit(tmp_path: Path) -> None:
+    launcher, record, reporter = make_launcher(tmp_path / "work", SERVE_ONCE)
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(card.run, pulse)
+        nursery.start_soon(launcher.run, reporter)
         for _ in range(2):
-            assert await asked(tmp_path / "work") == CARD.encode()
+            assert await query_server(tmp_path / "work") == GPU.encode()
         assert record.state == "running"
         nursery.cancel_scope.cancel()
     assert not list((tmp_path / "work").iterdir())
 
 
-async def test_it_ends_with_its_node(tmp_path: Path) -> None:
-    card, _, pulse = started(tmp_path, STAYS)
+async def test_server_stops_with_node(tmp_path: Path) -> None:
+    launcher, _, reporter = make_launcher(tmp_path, SERVE_UNTIL_EOF)
     with trio.fail_after(60):
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(card.run, pulse)
-            assert await asked(tmp_path) == CARD.encode()
+            nursery.start_soon(launcher.run, reporter)
+            assert await query_server(tmp_path) == GPU.encode()
             nursery.cancel_scope.cancel()
 
 
-async def test_who_waits_for_one_that_cannot_start_is_let_go(tmp_path: Path) -> None:
-    card, _, pulse = started(tmp_path, FAILS)
-    answers: list[bytes] = []
+async def test_waiting_client_is_disconnected_if_server_fails_to_start(tmp_path: Path) -> None:
+    launcher, _, reporter = make_launcher(tmp_path, FAIL_AT_STARTUP)
+    responses: list[bytes] = []
 
-    async def ask() -> None:
+    async def run_client() -> None:
         try:
-            answers.append(await asked(tmp_path))
+            responses.append(await query_server(tmp_path))
         except ConnectionResetError:
-            answers.append(b"")
+            responses.append(b"")
 
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(ask)
-        with pytest.raises(InferenceServerExitError, match="exit code 1: this torch knows no CUDA"):
-            await card.run(pulse)
-    assert answers == [b""]
+        nursery.start_soon(run_client)
+        with pytest.raises(InferenceServerExitError, match="code 1: CUDA is unavailable"):
+            await launcher.run(reporter)
+    assert responses == [b""]

@@ -1,4 +1,4 @@
-"""All files of a job are fetched together; the first that fails ends the rest."""
+"""Concurrent download of a job's required and optional input files."""
 
 import pytest
 import trio
@@ -7,62 +7,64 @@ from ringrift.node.data.blobs import BlobError
 from ringrift.node.worker.workspace import InputDownload
 
 
-async def test_all_are_asked_for_together_and_counted_as_they_come() -> None:
+async def test_files_are_fetched_concurrently_with_progress() -> None:
     gate, waiting = trio.Event(), trio.Event()
-    asked: list[str] = []
-    said: list[tuple[int, int]] = []
+    requested: list[str] = []
+    progress: list[tuple[int, int]] = []
 
     async def fetch(sha256: str) -> None:
-        asked.append(sha256)
-        if len(asked) == 3:
+        requested.append(sha256)
+        if len(requested) == 3:
             waiting.set()
         await gate.wait()
 
-    supplies = InputDownload(fetch, ["a", "b", "c"], lambda done, total: said.append((done, total)))
+    download = InputDownload(
+        fetch, ["a", "b", "c"], lambda done, total: progress.append((done, total))
+    )
     with trio.fail_after(180):
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(supplies.run)
+            nursery.start_soon(download.run)
             await waiting.wait()
-            assert said == [(0, 3)]
+            assert progress == [(0, 3)]
             gate.set()
-    assert sorted(asked) == ["a", "b", "c"]
-    assert said == [(0, 3), (1, 3), (2, 3), (3, 3)]
+    assert sorted(requested) == ["a", "b", "c"]
+    assert progress == [(0, 3), (1, 3), (2, 3), (3, 3)]
 
 
-async def test_the_first_failure_ends_the_rest() -> None:
+async def test_required_file_failure_cancels_download() -> None:
     async def fetch(sha256: str) -> None:
         if sha256 == "b":
             raise BlobError("b is gone")
         await trio.sleep_forever()
 
-    supplies = InputDownload(fetch, ["a", "b", "c"], lambda done, total: None)
+    download = InputDownload(fetch, ["a", "b", "c"], lambda done, total: None)
     with trio.fail_after(180), pytest.raises(BlobError, match="b is gone"):
-        await supplies.run()
+        await download.run()
 
 
-async def test_without_spare_files_the_others_are_waited_for() -> None:
-    came: list[str] = []
+async def test_optional_file_failure_does_not_cancel_download() -> None:
+    fetched: list[str] = []
 
     async def fetch(sha256: str) -> None:
         if sha256 == "b":
             raise BlobError("b is gone")
         await trio.sleep(0)
-        came.append(sha256)
+        fetched.append(sha256)
 
-    supplies = InputDownload(fetch, ["a", "b", "c"], lambda done, total: None, optional=["b", "c"])
+    download = InputDownload(fetch, ["a", "b", "c"], lambda done, total: None, optional=["b", "c"])
     with trio.fail_after(180):
-        await supplies.run()
-    assert (sorted(came), [*supplies.failures]) == (["a", "c"], ["b"])
+        await download.run()
+    assert (sorted(fetched), [*download.failures]) == (["a", "c"], ["b"])
 
 
-async def test_a_stop_before_the_start_fetches_nothing_to_the_end() -> None:
-    came: list[str] = []
+async def test_stop_before_run_fetches_nothing() -> None:
+    fetched: list[str] = []
 
     async def fetch(sha256: str) -> None:
         await trio.sleep(0)
-        came.append(sha256)
+        fetched.append(sha256)
 
-    supplies = InputDownload(fetch, ["a"], lambda done, total: None)
-    supplies.stop()
-    await supplies.run()
-    assert came == []
+    download = InputDownload(fetch, ["a"], lambda done, total: None)
+    download.stop()
+    await download.run()
+    assert fetched == []

@@ -1,4 +1,4 @@
-"""What an earlier life left: children are ended, finished games registered, the rest cleared."""
+"""Recovery after a restart stops orphaned jobs, registers their shards and cleans up."""
 
 import errno
 import os
@@ -29,15 +29,15 @@ from ringrift.node.worker.workspace import (
 )
 from ringrift.train.data.shards import GameRecord, ShardHeader, write_shard
 
-FAKE = Path(__file__).parents[1] / "fake_child.py"
+FAKE_JOB = Path(__file__).parents[1] / "fake_child.py"
 
 
-class Home:
+class FakeWorkspace:
     def __init__(self, directory: Path) -> None:
         self.directory = directory / "work"
         self.blobs = BlobStore(directory / "blobs")
         self.proposed: list[RegisterShard] = []
-        self.refuse = self.dies = False
+        self.refuse = self.crash = False
         self.published: list[str] = []
 
     async def publish(self, sha256: str) -> None:
@@ -46,13 +46,13 @@ class Home:
 
     async def propose(self, command: Command) -> CommitResult:
         assert isinstance(command, RegisterShard)
-        if self.dies:
+        if self.crash:
             raise trio.EndOfChannel
         self.proposed.append(command)
         kept = ShardKept(command.shard.sha256, late=True)
-        return CommitResult(1, Refused("it overlaps") if self.refuse else kept)
+        return CommitResult(1, Refused("overlapping games") if self.refuse else kept)
 
-    async def clear(self) -> int:
+    async def recover_all(self) -> int:
         settings = WorkerSettings(stop_grace_s=0.3)
         with trio.fail_after(180):
             return await JobRecovery(
@@ -60,7 +60,7 @@ class Home:
             ).recover_all()
 
 
-def left_shard(out: Path, first_game: int, games: int = 3, config: str = "hex8_2p") -> Path:
+def write_test_shard(out: Path, first_game: int, games: int = 3, config: str = "hex8_2p") -> Path:
     header = ShardHeader(
         config=config, run_id="ab" * 16, first_game=first_game, games=games,
         source="untrained", full_simulations=8, full_considered=4, cheap_simulations=8,
@@ -71,136 +71,134 @@ def left_shard(out: Path, first_game: int, games: int = 3, config: str = "hex8_2
     return write_shard(out, header, records).path
 
 
-async def test_finished_games_are_registered_for_the_claim_they_were_made_under(
-    tmp_path: Path, power: PowerLoss
-) -> None:
-    place = claim_directory(tmp_path / "work", 7, 12)
-    place.create()
-    left = [left_shard(place.out, 0), left_shard(place.out, 3)]
-    home = Home(power.copy_durable_state())
-    assert await home.clear() == 6
-    facts = sorted((c.item, c.claim, c.shard.first_game, c.shard.games) for c in home.proposed)
+async def test_shards_are_registered_under_original_claim(tmp_path: Path, power: PowerLoss) -> None:
+    claim_dir = claim_directory(tmp_path / "work", 7, 12)
+    claim_dir.create()
+    paths = [write_test_shard(claim_dir.out, 0), write_test_shard(claim_dir.out, 3)]
+    workspace = FakeWorkspace(power.copy_durable_state())
+    assert await workspace.recover_all() == 6
+    facts = sorted((c.item, c.claim, c.shard.first_game, c.shard.games) for c in workspace.proposed)
     assert facts == [(7, 12, 0, 3), (7, 12, 3, 3)]
-    assert home.proposed[0].shard.steps == 6
-    assert all(home.blobs.verify(path.stem) for path in left)
-    assert list(list_claim_directories(home.directory)) == []
+    assert workspace.proposed[0].shard.steps == 6
+    assert all(workspace.blobs.verify(path.stem) for path in paths)
+    assert list(list_claim_directories(workspace.directory)) == []
 
 
-async def test_games_that_the_log_has_not_taken_are_found_by_the_next_life(tmp_path: Path) -> None:
-    home = Home(tmp_path)
-    place = claim_directory(home.directory, 7, 12)
-    place.create()
-    left_shard(place.out, 0)
-    home.dies = True
+async def test_interrupted_recovery_is_retried_on_next_boot(tmp_path: Path) -> None:
+    workspace = FakeWorkspace(tmp_path)
+    claim_dir = claim_directory(workspace.directory, 7, 12)
+    claim_dir.create()
+    write_test_shard(claim_dir.out, 0)
+    workspace.crash = True
     with pytest.raises(trio.EndOfChannel):
-        await home.clear()
-    home.dies = False
-    assert await home.clear() == 3
-    assert [c.shard.games for c in home.proposed] == [3]
+        await workspace.recover_all()
+    workspace.crash = False
+    assert await workspace.recover_all() == 3
+    assert [c.shard.games for c in workspace.proposed] == [3]
 
 
-async def test_damaged_and_refused_games_are_not_counted(tmp_path: Path) -> None:
-    home = Home(tmp_path)
-    place = claim_directory(home.directory, 7, 12)
-    place.create()
-    damaged = left_shard(place.out, 0)
-    damaged.write_bytes(damaged.read_bytes()[:-1])
-    left_shard(place.out, 3, config="chess")
-    assert await home.clear() == 0
-    assert home.proposed == []
-    place.create()
-    left_shard(place.out, 0)
-    home.refuse = True
-    assert await home.clear() == 0
+async def test_corrupt_and_rejected_shards_are_not_counted(tmp_path: Path) -> None:
+    workspace = FakeWorkspace(tmp_path)
+    claim_dir = claim_directory(workspace.directory, 7, 12)
+    claim_dir.create()
+    corrupt = write_test_shard(claim_dir.out, 0)
+    corrupt.write_bytes(corrupt.read_bytes()[:-1])
+    write_test_shard(claim_dir.out, 3, config="chess")
+    assert await workspace.recover_all() == 0
+    assert workspace.proposed == []
+    claim_dir.create()
+    write_test_shard(claim_dir.out, 0)
+    workspace.refuse = True
+    assert await workspace.recover_all() == 0
 
 
-async def test_a_child_that_outlived_its_node_is_ended(tmp_path: Path) -> None:
-    home = Home(tmp_path)
-    place = claim_directory(home.directory, 7, 12)
-    place.create()
-    command = [sys.executable, str(FAKE), "deaf"]
+async def test_orphaned_job_is_killed(tmp_path: Path) -> None:
+    workspace = FakeWorkspace(tmp_path)
+    claim_dir = claim_directory(workspace.directory, 7, 12)
+    claim_dir.create()
+    command = [sys.executable, str(FAKE_JOB), "ignore-sigterm"]
     with subprocess.Popen(
         command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, process_group=0
-    ) as child:
-        assert child.stdin is not None
-        assert child.stdout is not None
-        child.stdin.write(b'{"kind": "selfplay"}\n')
-        child.stdin.flush()
-        child.stdout.readline()  # deaf from here on
-        place.record_process(child.pid)
-        await home.clear()
-        assert child.wait(60) == -9
+    ) as process:
+        assert process.stdin is not None
+        assert process.stdout is not None
+        process.stdin.write(b'{"kind": "selfplay"}\n')
+        process.stdin.flush()
+        process.stdout.readline()  # The job now ignores SIGTERM.
+        claim_dir.record_process(process.pid)
+        await workspace.recover_all()
+        assert process.wait(60) == -9
 
 
 @pytest.mark.parametrize("step_s", [-3600, 1, 86_400])
-def test_a_child_is_known_whatever_is_done_to_the_clock(
+def test_process_record_survives_clock_change(
     step_s: float, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """psutil and Linux tell when a process started by the time of day, as it is now."""
-    place = claim_directory(tmp_path, 7, 12)
-    place.create()
-    with subprocess.Popen(["cat"], stdin=subprocess.PIPE, process_group=0) as child:
-        place.record_process(child.pid)
+    """psutil reports start times relative to the current wall clock."""
+    claim_dir = claim_directory(tmp_path, 7, 12)
+    claim_dir.create()
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE, process_group=0) as process:
+        claim_dir.record_process(process.pid)
         booted, started = psutil.boot_time(), psutil.Process.create_time
         monkeypatch.setattr(psutil, "boot_time", lambda: booted + step_s)
         monkeypatch.setattr(psutil.Process, "create_time", lambda self: started(self) + step_s)
-        assert place.signal_process(signal.SIGCONT)
-        child.communicate()
-    assert not place.signal_process(signal.SIGCONT)
+        assert claim_dir.signal_process(signal.SIGCONT)
+        process.communicate()
+    assert not claim_dir.signal_process(signal.SIGCONT)
 
 
-def test_a_child_of_an_earlier_version_is_known_by_its_time_of_day(tmp_path: Path) -> None:
-    place = claim_directory(tmp_path, 7, 12)
-    place.create()
-    with subprocess.Popen(["cat"], stdin=subprocess.PIPE, process_group=0) as child:
-        record = ProcessRecord(child.pid, psutil.Process(child.pid).create_time())
-        (place.directory / PROCESS_FILE).write_bytes(msgspec.json.encode(record))
-        assert place.signal_process(signal.SIGCONT)
-        child.communicate()
+def test_legacy_process_record_with_timestamp_is_recognized(tmp_path: Path) -> None:
+    claim_dir = claim_directory(tmp_path, 7, 12)
+    claim_dir.create()
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE, process_group=0) as process:
+        record = ProcessRecord(process.pid, psutil.Process(process.pid).create_time())
+        (claim_dir.directory / PROCESS_FILE).write_bytes(msgspec.json.encode(record))
+        assert claim_dir.signal_process(signal.SIGCONT)
+        process.communicate()
 
 
-def test_what_macos_says_of_a_child_that_has_ended_is_no_error(
+def test_macos_permission_error_means_process_exited(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def refuse(group: int, number: int) -> None:
         raise PermissionError(errno.EPERM, "Operation not permitted")
 
-    place = claim_directory(tmp_path, 7, 12)
-    place.create()
-    with subprocess.Popen(["cat"], stdin=subprocess.PIPE, process_group=0) as child:
-        place.record_process(child.pid)
+    claim_dir = claim_directory(tmp_path, 7, 12)
+    claim_dir.create()
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE, process_group=0) as process:
+        claim_dir.record_process(process.pid)
         monkeypatch.setattr(os, "killpg", refuse)
-        assert not place.signal_process(signal.SIGTERM)
-        child.communicate()
+        assert not claim_dir.signal_process(signal.SIGTERM)
+        process.communicate()
 
 
-async def test_a_stranger_with_the_childs_old_pid_is_left_alone(tmp_path: Path) -> None:
-    home = Home(tmp_path)
-    place = claim_directory(home.directory, 7, 12)
-    place.create()
-    # Like a child, it leads a process group: only that can be signalled.
+async def test_unrelated_process_with_reused_pid_is_not_signalled(tmp_path: Path) -> None:
+    workspace = FakeWorkspace(tmp_path)
+    claim_dir = claim_directory(workspace.directory, 7, 12)
+    claim_dir.create()
+    # Make it a process group leader, because only process groups are signalled.
     with subprocess.Popen(
         ["cat"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, process_group=0
-    ) as stranger:
-        record = ProcessRecord(pid=stranger.pid, started=1.0)
-        (place.directory / PROCESS_FILE).write_bytes(msgspec.json.encode(record))
-        assert await home.clear() == 0
-        assert stranger.communicate(b"still here") == (b"still here", None)
+    ) as unrelated:
+        record = ProcessRecord(pid=unrelated.pid, started=1.0)
+        (claim_dir.directory / PROCESS_FILE).write_bytes(msgspec.json.encode(record))
+        assert await workspace.recover_all() == 0
+        assert unrelated.communicate(b"alive") == (b"alive", None)
 
 
-async def test_what_was_played_without_a_leader_is_left_to_who_plays_it(tmp_path: Path) -> None:
-    home = Home(tmp_path)
-    place = claim_directory(home.directory, OFFLINE_ITEM, 3)
-    place.create()
-    file = left_shard(place.out, 0)
-    assert await home.clear() == 0
+async def test_offline_selfplay_directories_are_skipped(tmp_path: Path) -> None:
+    workspace = FakeWorkspace(tmp_path)
+    claim_dir = claim_directory(workspace.directory, OFFLINE_ITEM, 3)
+    claim_dir.create()
+    file = write_test_shard(claim_dir.out, 0)
+    assert await workspace.recover_all() == 0
     assert file.exists()
-    assert home.proposed == []
+    assert workspace.proposed == []
 
 
-async def test_an_empty_and_a_foreign_directory_are_no_leftovers(tmp_path: Path) -> None:
-    home = Home(tmp_path)
-    assert await home.clear() == 0
-    (home.directory / "notes").mkdir(parents=True)
-    assert await home.clear() == 0
-    assert (home.directory / "notes").is_dir()
+async def test_missing_and_unrelated_directories_are_ignored(tmp_path: Path) -> None:
+    workspace = FakeWorkspace(tmp_path)
+    assert await workspace.recover_all() == 0
+    (workspace.directory / "notes").mkdir(parents=True)
+    assert await workspace.recover_all() == 0
+    assert (workspace.directory / "notes").is_dir()

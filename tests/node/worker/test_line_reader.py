@@ -1,4 +1,4 @@
-"""The reader of children's lines: any cutting of the stream gives the same lines."""
+"""Incremental decoding of job output."""
 
 import itertools
 
@@ -18,25 +18,25 @@ LINES = st.one_of(
 
 
 @given(lines=st.lists(LINES, max_size=8), cuts=st.lists(st.integers(0, 2_000), max_size=8))
-def test_lines_survive_any_cutting(lines: list[JobLine], cuts: list[int]) -> None:
+def test_decoding_is_independent_of_chunk_boundaries(lines: list[JobLine], cuts: list[int]) -> None:
     stream = b"".join(msgspec.json.encode(line) + b"\n" for line in lines)
     edges = [0, *sorted(min(cut, len(stream)) for cut in cuts), len(stream)]
     reader = LineReader()
-    heard = [
+    decoded = [
         line for start, end in itertools.pairwise(edges) for line in reader.feed(stream[start:end])
     ]
-    assert heard == lines
+    assert decoded == lines
 
 
 @given(st.binary(max_size=200))
-def test_any_bytes_are_lines_or_one_sentence(data: bytes) -> None:
+def test_arbitrary_bytes_decode_or_raise_single_line_error(data: bytes) -> None:
     try:
         LineReader().feed(data + b"\n")
     except LineError as error:
         assert "\n" not in str(error)
 
 
-def test_a_line_without_end_is_refused_before_it_fills_the_memory() -> None:
+def test_unterminated_line_is_rejected_at_size_limit() -> None:
     reader = LineReader()
     with pytest.raises(LineError, match=str(MAX_LINE_BYTES)):
         for _ in range(100):

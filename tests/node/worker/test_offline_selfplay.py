@@ -1,4 +1,4 @@
-"""A node that nobody leads plays on, within bounds, and hands all of it in when somebody does."""
+"""Without a leader, a node runs a limited amount of self-play and submits it later."""
 
 import hashlib
 import sys
@@ -25,68 +25,64 @@ from ringrift.node.worker.admission import Admission, Slots
 from ringrift.node.worker.offline import OfflineSelfplay, find_blocker, plan_offline_work
 from ringrift.node.worker.workspace import JobRecovery, Workspace
 
-FAKE = Path(__file__).parents[1] / "fake_child.py"
+FAKE_JOB = Path(__file__).parents[1] / "fake_child.py"
 SETTINGS = WorkerSettings(autonomy_after_s=0.2, stop_grace_s=10.0, heartbeat_timeout_s=20.0)
 ALL = Admission(get_args(Kind))
 
 
 @pytest.mark.parametrize(
-    ("leaderless_s", "admitted", "kept", "words"),
+    ("leaderless_s", "admitted", "pending", "message"),
     [
-        (0.0, ALL, 0, "somebody leads"),
+        (0.0, ALL, 0, "has a leader"),
         (59.0, ALL, 0, "no leader for 59 s"),
         (61.0, ALL, 0, None),
         (61.0, Admission((), "draining"), 0, "draining"),
-        (61.0, Admission(("training",)), 0, "no selfplay"),
+        (61.0, Admission(("training",)), 0, "worker.kinds"),
         (61.0, ALL, (10 << 30) - 1, None),
-        (61.0, ALL, 10 << 30, "GB wait"),
-        # The 24 hours begin when it does, a minute after the last leader was heard of.
+        (61.0, ALL, 10 << 30, "size limit"),
+        # The 24-hour limit starts with offline self-play, one minute after the leader is lost.
         (86_460.0, ALL, 0, None),
         (86_461.0, ALL, 0, "24 h"),
     ],
 )
-def test_a_node_plays_by_itself_within_bounds(
-    leaderless_s: float, admitted: Admission, kept: int, words: str | None
+def test_offline_selfplay_respects_time_and_size_limits(
+    leaderless_s: float, admitted: Admission, pending: int, message: str | None
 ) -> None:
-    against = find_blocker(leaderless_s, admitted, kept, WorkerSettings())
-    assert (against is None) == (words is None)
-    assert words is None or words in str(against)
+    blocker = find_blocker(leaderless_s, admitted, pending, WorkerSettings())
+    assert (blocker is None) == (message is None)
+    assert message is None or message in str(blocker)
 
 
-def test_it_plays_what_is_active_by_the_last_known_generator() -> None:
+def test_active_configs_use_last_known_selfplay_model() -> None:
     ledger = Ledger.bootstrap()
     ledger.do(c.SetConfigMode(config="square8_2p", mode="paused", by="n"))
-    assert played(ledger) == [(CONFIG, None)]
+    assert list_planned_work(ledger) == [(CONFIG, None)]
     ledger.do(c.SetGenerator(config=CONFIG, model=ledger.publish(5), reason="new"))
-    assert played(ledger) == [(CONFIG, sha(5))]
+    assert list_planned_work(ledger) == [(CONFIG, sha(5))]
 
 
-def played(ledger: Ledger) -> list[tuple[str, str | None]]:
-    able = plan_offline_work(ledger.state, "n", PipelineSettings())
-    assert not isinstance(able, str), able
-    return [(config, work.weights) for config, work in able]
+def list_planned_work(ledger: Ledger) -> list[tuple[str, str | None]]:
+    plan = plan_offline_work(ledger.state, "n", PipelineSettings())
+    assert not isinstance(plan, str), plan
+    return [(config, work.weights) for config, work in plan]
 
 
-def test_who_cannot_play_says_why() -> None:
+def test_plan_explains_why_no_work_can_run() -> None:
     ledger, settings = Ledger.bootstrap(), PipelineSettings()
-    assert "knows neither members nor generators" in plan_offline_work(
-        ClusterState(), "n", settings
-    )
-    assert "knows neither members nor generators" in plan_offline_work(
-        ledger.state, "stranger", settings
-    )
+    assert "cluster state" in plan_offline_work(ClusterState(), "n", settings)
+    assert "cluster state" in plan_offline_work(ledger.state, "stranger", settings)
     ledger.do(c.SetNodeMode(node="n", mode="draining", by="n"))
     assert plan_offline_work(ledger.state, "n", settings) == "draining"
     ledger.do(c.SetNodeMode(node="n", mode="active", by="n"))
     ledger.do(join_command("m"))
     ledger.do(c.RevokeMember(member="m", by="n"))
-    assert plan_offline_work(ledger.state, "m", settings) == "this node is no member that works"
+    assert plan_offline_work(ledger.state, "m", settings) == "this node is not eligible for work"
     ledger.do(c.SetConfigMode(config=CONFIG, mode="paused", by="n"))
     assert plan_offline_work(ledger.state, "n", settings) == "no configuration is active"
 
 
-class Apart:
-    """A replica that is led, or not, as the test says; it knows nothing, its log all."""
+class FakeReplica:
+    """A replica with a settable leader, whose state is available only from its uncommitted log."""
 
     def __init__(self, state: ClusterState) -> None:
         self.log = state
@@ -97,52 +93,52 @@ class Apart:
         return self.log
 
 
-async def _until(holds: Callable[[], bool]) -> None:
-    while not holds():
+async def wait_until(condition: Callable[[], bool]) -> None:
+    while not condition():
         await trio.sleep(0.01)
 
 
-class Site:
-    """A node that plays by itself, and what a test asks of it."""
+class OfflineNode:
+    """A node that runs only the offline self-play loop."""
 
     def __init__(self, directory: Path) -> None:
         self.ledger, self.directory = Ledger.bootstrap(), directory
-        self.replica, self.slots = Apart(self.ledger.state), Slots(2, 1)
+        self.replica, self.slots = FakeReplica(self.ledger.state), Slots(2, 1)
         self.blobs, self.record = BlobStore(directory / "blobs"), LoopRecord()
-        self.decides = True
+        self.commits = True
 
     async def propose(self, command: c.Command) -> CommitResult:
-        while self.replica.leader_id is None or not self.decides:
+        while self.replica.leader_id is None or not self.commits:
             await trio.sleep(0.01)
         return CommitResult(self.ledger.state.index + 1, self.ledger.do(command))
 
-    def kept(self) -> list[Path]:
-        """The shards that wait to be registered."""
+    def pending_shards(self) -> list[Path]:
+        """Return the shards that have not been registered yet."""
         return list(self.directory.glob("work/0-*/out/*.shard"))
 
-    async def says(self, words: str) -> None:
-        await _until(lambda: words in self.record.reason)
+    async def wait_for_status(self, message: str) -> None:
+        await wait_until(lambda: message in self.record.reason)
 
     @asynccontextmanager
-    async def playing(self) -> AsyncIterator[None]:
+    async def running(self) -> AsyncIterator[None]:
         clock, blocking, runs = SystemClock(), ThreadRunner(4), iter(range(1, 1_000))
-        place = Workspace(
+        workspace = Workspace(
             node_id="n",
             boot=1,
             directory=self.directory / "work",
-            command=(sys.executable, str(FAKE), "good", "0.01"),
+            command=(sys.executable, str(FAKE_JOB), "good", "0.01"),
             blobs=self.blobs,
             run_id=lambda _item: f"{next(runs):032x}",
         )
         pipeline = msgspec.structs.replace(
             PipelineSettings(), selfplay_games_per_item=8, games_per_shard=4
         )
-        subject = OfflineSelfplay(
-            place,
+        selfplay = OfflineSelfplay(
+            workspace,
             self.replica,  # type: ignore[arg-type]
             lambda: ALL,
             self.slots,
-            JobRecovery(place, SETTINGS, clock, blocking, self.propose),
+            JobRecovery(workspace, SETTINGS, clock, blocking, self.propose),
             SETTINGS,
             pipeline,
             clock,
@@ -151,67 +147,69 @@ class Site:
         )
         with trio.fail_after(360):
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(subject.run, LoopReporter(self.record, clock, lambda: None))
+                nursery.start_soon(selfplay.run, LoopReporter(self.record, clock, lambda: None))
                 yield
                 nursery.cancel_scope.cancel()
 
 
-async def test_what_it_played_is_registered_late_once_somebody_leads(tmp_path: Path) -> None:
-    here = Site(tmp_path)
-    shards = here.ledger.state.shards
-    async with here.playing():
-        await _until(lambda: len(here.kept()) >= 3)
-        assert here.slots.busy <= 2
-        assert here.record.reason == f"nobody leads: playing on ({CONFIG})"
+async def test_shards_are_registered_when_leader_returns(tmp_path: Path) -> None:
+    node = OfflineNode(tmp_path)
+    shards = node.ledger.state.shards
+    async with node.running():
+        await wait_until(lambda: len(node.pending_shards()) >= 3)
+        assert node.slots.busy <= 2
+        assert node.record.reason == f"no leader; running offline self-play ({CONFIG})"
         assert shards.totals_for(CONFIG).games == 0
-        here.replica.leader_id = "n"
-        await _until(lambda: shards.totals_for(CONFIG).shards >= 3)
-        await _until(lambda: here.slots.busy == 0 and not list(tmp_path.glob("work/*")))
-        await _until(lambda: here.record.metrics["recovered"] == shards.totals_for(CONFIG).games)
+        node.replica.leader_id = "n"
+        await wait_until(lambda: shards.totals_for(CONFIG).shards >= 3)
+        await wait_until(lambda: node.slots.busy == 0 and not list(tmp_path.glob("work/*")))
+        await wait_until(
+            lambda: node.record.metrics["recovered"] == shards.totals_for(CONFIG).games
+        )
     assert all(row.late and row.item == 0 for row in shards.rows.values())
-    assert all(here.blobs.verify(row.facts.sha256) for row in shards.rows.values())
+    assert all(node.blobs.verify(row.facts.sha256) for row in shards.rows.values())
 
 
-async def test_a_leader_that_goes_before_all_is_handed_over_stops_nothing(tmp_path: Path) -> None:
-    here = Site(tmp_path)
-    async with here.playing():
-        await _until(lambda: here.kept() != [])
-        here.decides, here.replica.leader_id = False, "n"
-        await _until(lambda: here.slots.busy == 0)
-        await here.says("somebody leads")
-        kept = set(here.kept())
-        here.replica.leader_id = None
-        await _until(lambda: len(set(here.kept()) - kept) >= 3)
-        here.decides, here.replica.leader_id = True, "n"
-        await _until(lambda: here.slots.busy == 0 and not list(tmp_path.glob("work/*")))
-        await _until(
+async def test_selfplay_resumes_if_leader_is_lost_during_submission(tmp_path: Path) -> None:
+    node = OfflineNode(tmp_path)
+    async with node.running():
+        await wait_until(lambda: node.pending_shards() != [])
+        node.commits, node.replica.leader_id = False, "n"
+        await wait_until(lambda: node.slots.busy == 0)
+        await node.wait_for_status("has a leader")
+        pending = set(node.pending_shards())
+        node.replica.leader_id = None
+        await wait_until(lambda: len(set(node.pending_shards()) - pending) >= 3)
+        node.commits, node.replica.leader_id = True, "n"
+        await wait_until(lambda: node.slots.busy == 0 and not list(tmp_path.glob("work/*")))
+        await wait_until(
             lambda: (
-                here.record.metrics["recovered"]
-                == here.ledger.state.shards.totals_for(CONFIG).games
+                node.record.metrics["recovered"]
+                == node.ledger.state.shards.totals_for(CONFIG).games
             )
         )
 
 
-async def test_it_plays_by_weights_that_are_here_and_says_when_they_are_not(tmp_path: Path) -> None:
-    here = Site(tmp_path)
-    model = here.ledger.publish(int(hashlib.sha256(b"weights").hexdigest(), 16))
-    here.ledger.do(c.SetGenerator(config=CONFIG, model=model, reason="new"))
-    async with here.playing():
-        await here.says("the weights of no generator are here")
-        assert here.slots.busy == 0
-        here.blobs.path(model).parent.mkdir(parents=True)
-        here.blobs.path(model).write_bytes(b"weights")
-        await _until(lambda: here.kept() != [])
-        await here.says("playing on")
+async def test_selfplay_waits_for_local_model(tmp_path: Path) -> None:
+    node = OfflineNode(tmp_path)
+    model = node.ledger.publish(int(hashlib.sha256(b"weights").hexdigest(), 16))
+    node.ledger.do(c.SetGenerator(config=CONFIG, model=model, reason="new"))
+    async with node.running():
+        await node.wait_for_status("no model is stored locally")
+        assert node.slots.busy == 0
+        node.blobs.path(model).parent.mkdir(parents=True)
+        node.blobs.path(model).write_bytes(b"weights")
+        await wait_until(lambda: node.pending_shards() != [])
+        await node.wait_for_status("running offline self-play")
 
 
-async def test_a_node_that_was_told_nothing_yet_says_so_and_plays_once_it_was(
+async def test_selfplay_waits_for_cluster_state(
     tmp_path: Path,
 ) -> None:
-    here = Site(tmp_path)
-    here.replica.log = ClusterState()
-    async with here.playing():
-        await here.says("knows neither members nor generators")
-        assert here.slots.busy == 0
-        here.replica.log, here.replica.applied_index = here.ledger.state, 3
-        await _until(lambda: here.kept() != [])
+    node = OfflineNode(tmp_path)
+    node.replica.log = ClusterState()
+    async with node.running():
+        await node.wait_for_status("cluster state")
+        assert node.slots.busy == 0
+        node.replica.log, node.replica.applied_index = node.ledger.state, 3
+        await wait_until(lambda: node.pending_shards() != [])

@@ -1,4 +1,4 @@
-"""Real child processes, well and badly behaved: each ends, and each with a reason."""
+"""Job processes always terminate, and every failure has a reason."""
 
 import errno
 import os
@@ -13,8 +13,8 @@ from ringrift.node.runtime.clock import SystemClock
 from ringrift.node.worker.process import DRAIN_TIMEOUT_S, MAX_LINE_BYTES, JobProcess, ProcessLimits
 from ringrift.wire.job import Failed, Finished, Heartbeat, JobLine, SelfplayJob, ShardWritten
 
-FAKE = Path(__file__).parents[1] / "fake_child.py"
-PATIENT = ProcessLimits(silence_s=20, run_s=30, grace_s=10)
+FAKE_JOB = Path(__file__).parents[1] / "fake_child.py"
+LONG_TIMEOUTS = ProcessLimits(silence_s=20, run_s=30, grace_s=10)
 
 
 def job(directory: Path, games: int = 4) -> SelfplayJob:
@@ -23,7 +23,7 @@ def job(directory: Path, games: int = 4) -> SelfplayJob:
     )
 
 
-class Heard:
+class OutputRecorder:
     def __init__(self) -> None:
         self.pid = 0
         self.lines: list[JobLine] = []
@@ -35,18 +35,18 @@ class Heard:
         self.lines.append(line)
 
 
-def child(
+def make_process(
     directory: Path,
     behaviour: str,
     limits: ProcessLimits,
     pace_s: float = 0.0,
     clock: SystemClock | None = None,
 ) -> JobProcess:
-    command = [sys.executable, str(FAKE), behaviour, str(pace_s)]
+    command = [sys.executable, str(FAKE_JOB), behaviour, str(pace_s)]
     return JobProcess(command, job(directory), directory, limits, clock or SystemClock())
 
 
-def is_gone(pid: int) -> bool:
+def has_exited(pid: int) -> bool:
     try:
         os.kill(pid, 0)
     except ProcessLookupError:
@@ -54,145 +54,153 @@ def is_gone(pid: int) -> bool:
     return False
 
 
-async def run(subject: JobProcess) -> tuple[Finished | Failed, Heard]:
-    heard = Heard()
+async def run(process: JobProcess) -> tuple[Finished | Failed, OutputRecorder]:
+    output = OutputRecorder()
     with trio.fail_after(180):
-        end = await subject.run(heard.on_start, heard.on_line)
-    assert is_gone(heard.pid)
-    return end, heard
+        result = await process.run(output.on_start, output.on_line)
+    assert has_exited(output.pid)
+    return result, output
 
 
-async def test_a_good_child_hands_in_its_shards_and_its_result(tmp_path: Path) -> None:
-    end, heard = await run(child(tmp_path, "good", PATIENT))
-    assert isinstance(end, Finished)
-    assert not end.partial
-    shards = [line for line in heard.lines if isinstance(line, ShardWritten)]
+async def test_successful_job_reports_shards_and_result(tmp_path: Path) -> None:
+    result, output = await run(make_process(tmp_path, "good", LONG_TIMEOUTS))
+    assert isinstance(result, Finished)
+    assert not result.partial
+    shards = [line for line in output.lines if isinstance(line, ShardWritten)]
     assert [(shard.first_game, shard.games) for shard in shards] == [(0, 2), (2, 2)]
 
 
-async def test_a_child_that_has_just_ended_need_not_be_signalled(
+async def test_permission_error_from_signalling_zombie_is_ignored(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def refuse(group: int, number: int) -> None:
-        raise PermissionError(errno.EPERM, "Operation not permitted")  # so macOS puts it
+        raise PermissionError(errno.EPERM, "Operation not permitted")  # As macOS does for zombies.
 
     monkeypatch.setattr("ringrift.node.worker.process.killpg", refuse)
-    subject, heard = child(tmp_path, "good", PATIENT), Heard()
+    process, output = make_process(tmp_path, "good", LONG_TIMEOUTS), OutputRecorder()
 
     async def on_line(line: JobLine) -> None:
-        subject.send_signal(signal.SIGCONT)
+        process.send_signal(signal.SIGCONT)
 
     with trio.fail_after(180):
-        end = await subject.run(heard.on_start, on_line)
-    assert isinstance(end, Finished)
+        result = await process.run(output.on_start, on_line)
+    assert isinstance(result, Finished)
 
 
-async def test_what_a_child_said_is_heard_out_long_after_its_end(tmp_path: Path) -> None:
-    # A shard that has to be sent elsewhere first keeps the lines behind it waiting.
-    heard = Heard()
+async def test_slow_handler_receives_all_output_after_exit(tmp_path: Path) -> None:
+    # Uploading a shard delays the handling of later lines.
+    output = OutputRecorder()
 
-    async def slowly(line: JobLine) -> None:
+    async def handle_slowly(line: JobLine) -> None:
         await trio.sleep(1.1 * DRAIN_TIMEOUT_S if isinstance(line, ShardWritten) else 0)
-        await heard.on_line(line)
+        await output.on_line(line)
 
     with trio.fail_after(180):
-        end = await child(tmp_path, "good", PATIENT).run(heard.on_start, slowly)
-    assert isinstance(end, Finished)
-    assert sum(isinstance(line, ShardWritten) for line in heard.lines) == 2
+        result = await make_process(tmp_path, "good", LONG_TIMEOUTS).run(
+            output.on_start, handle_slowly
+        )
+    assert isinstance(result, Finished)
+    assert sum(isinstance(line, ShardWritten) for line in output.lines) == 2
 
 
 @pytest.mark.parametrize(
-    ("behaviour", "limits", "words"),
+    ("behaviour", "limits", "message"),
     [
-        ("garbage", PATIENT, "'Loading model... done!'"),
-        ("long-line", PATIENT, f"more than {MAX_LINE_BYTES} bytes"),
-        ("crash", PATIENT, "out of coffee"),
-        ("refuse", PATIENT, "games must be positive"),
-        ("silent", ProcessLimits(silence_s=0.3, run_s=30, grace_s=10), "said nothing for 0.3 s"),
-        ("silent", ProcessLimits(silence_s=20, run_s=0.5, grace_s=10), "ran for more than 0.5 s"),
-        ("deaf", ProcessLimits(silence_s=0.3, run_s=30, grace_s=0.3), "said nothing for 0.3 s"),
+        ("garbage", LONG_TIMEOUTS, "'Loading model... done!'"),
+        ("long-line", LONG_TIMEOUTS, f"more than {MAX_LINE_BYTES} bytes"),
+        ("crash", LONG_TIMEOUTS, "simulated crash"),
+        ("refuse", LONG_TIMEOUTS, "games must be positive"),
+        ("silent", ProcessLimits(silence_s=0.3, run_s=30, grace_s=10), "no heartbeat for 0.3 s"),
+        ("silent", ProcessLimits(silence_s=20, run_s=0.5, grace_s=10), "timed out after 0.5 s"),
+        (
+            "ignore-sigterm",
+            ProcessLimits(silence_s=0.3, run_s=30, grace_s=0.3),
+            "no heartbeat for 0.3 s",
+        ),
     ],
 )
-async def test_a_bad_child_is_ended_for_a_reason(
-    tmp_path: Path, behaviour: str, limits: ProcessLimits, words: str
+async def test_misbehaving_job_fails_with_reason(
+    tmp_path: Path, behaviour: str, limits: ProcessLimits, message: str
 ) -> None:
-    end, _ = await run(child(tmp_path, behaviour, limits))
-    assert isinstance(end, Failed)
-    assert words in end.reason
+    result, _ = await run(make_process(tmp_path, behaviour, limits))
+    assert isinstance(result, Failed)
+    assert message in result.reason
 
 
-async def test_silence_does_not_count_while_the_clock_stands_still(tmp_path: Path) -> None:
-    class Sleepy(SystemClock):
+async def test_heartbeat_timeout_excludes_suspended_time(tmp_path: Path) -> None:
+    class SlowClock(SystemClock):
         def now(self) -> float:
             return super().now() / 20
 
     limits = ProcessLimits(silence_s=0.5, run_s=30, grace_s=10)
-    end, _ = await run(child(tmp_path, "good", limits, pace_s=0.6, clock=Sleepy()))
-    assert isinstance(end, Finished)
+    result, _ = await run(make_process(tmp_path, "good", limits, pace_s=0.6, clock=SlowClock()))
+    assert isinstance(result, Finished)
 
 
-async def test_a_stopped_child_hands_in_what_it_has(tmp_path: Path) -> None:
-    subject = child(tmp_path, "good", PATIENT, pace_s=0.3)
+async def test_stopped_job_reports_partial_result(tmp_path: Path) -> None:
+    process = make_process(tmp_path, "good", LONG_TIMEOUTS, pace_s=0.3)
 
-    class StopAtFirstShard(Heard):
+    class StopAtFirstShard(OutputRecorder):
         async def on_line(self, line: JobLine) -> None:
             await super().on_line(line)
             if isinstance(line, ShardWritten):
-                subject.stop()
+                process.stop()
 
-    heard = StopAtFirstShard()
+    output = StopAtFirstShard()
     with trio.fail_after(180):
-        end = await subject.run(heard.on_start, heard.on_line)
-    assert isinstance(end, Finished)
-    assert end.partial
-    assert sum(isinstance(line, ShardWritten) for line in heard.lines) == 1
+        result = await process.run(output.on_start, output.on_line)
+    assert isinstance(result, Finished)
+    assert result.partial
+    assert sum(isinstance(line, ShardWritten) for line in output.lines) == 1
 
 
-async def test_a_child_stopped_before_it_could_listen_hands_in_nothing(tmp_path: Path) -> None:
-    # `sleep` knows no SIGTERM handler, as a child that has not got so far.
-    subject = JobProcess(("sleep", "60"), job(tmp_path), tmp_path, PATIENT, SystemClock())
+async def test_job_stopped_during_startup_returns_empty_result(tmp_path: Path) -> None:
+    # Like a job that is still starting, `sleep` has no SIGTERM handler.
+    process = JobProcess(("sleep", "60"), job(tmp_path), tmp_path, LONG_TIMEOUTS, SystemClock())
 
     async def on_start(_pid: int) -> None:
-        subject.stop()
+        process.stop()
 
     with trio.fail_after(180):
-        end = await subject.run(on_start, Heard().on_line)
-    assert end == Finished(result=None, partial=True)
+        result = await process.run(on_start, OutputRecorder().on_line)
+    assert result == Finished(result=None, partial=True)
 
 
-async def test_cancelling_leaves_no_process_behind(tmp_path: Path) -> None:
-    heard = Heard()
-    spoke = trio.Event()
+async def test_cancellation_kills_process(tmp_path: Path) -> None:
+    output = OutputRecorder()
+    started = trio.Event()
 
     async def on_line(line: JobLine) -> None:
         assert isinstance(line, Heartbeat)
-        spoke.set()
+        started.set()
 
     with trio.fail_after(180):
         async with trio.open_nursery() as nursery:
-            subject = child(tmp_path, "deaf", PATIENT)
-            nursery.start_soon(subject.run, heard.on_start, on_line)
-            await spoke.wait()
+            process = make_process(tmp_path, "ignore-sigterm", LONG_TIMEOUTS)
+            nursery.start_soon(process.run, output.on_start, on_line)
+            await started.wait()
             nursery.cancel_scope.cancel()
-    assert is_gone(heard.pid)
+    assert has_exited(output.pid)
 
 
-async def test_a_failure_of_the_listener_is_not_swallowed_and_ends_the_child(
+async def test_callback_error_propagates_and_kills_process(
     tmp_path: Path,
 ) -> None:
-    heard = Heard()
+    output = OutputRecorder()
 
     async def on_line(line: JobLine) -> None:
         raise RuntimeError("disk full")
 
     with trio.fail_after(180), pytest.raises(ExceptionGroup) as caught:
-        await child(tmp_path, "deaf", PATIENT).run(heard.on_start, on_line)
+        await make_process(tmp_path, "ignore-sigterm", LONG_TIMEOUTS).run(output.on_start, on_line)
     assert caught.group_contains(RuntimeError, match="disk full")
-    assert is_gone(heard.pid)
+    assert has_exited(output.pid)
 
 
-async def test_a_command_that_cannot_run_is_an_error_of_its_own(tmp_path: Path) -> None:
-    heard = Heard()
-    subject = JobProcess(["/no/such/program"], job(tmp_path), tmp_path, PATIENT, SystemClock())
+async def test_missing_executable_raises(tmp_path: Path) -> None:
+    output = OutputRecorder()
+    process = JobProcess(
+        ["/no/such/program"], job(tmp_path), tmp_path, LONG_TIMEOUTS, SystemClock()
+    )
     with pytest.raises(FileNotFoundError):
-        await subject.run(heard.on_start, heard.on_line)
+        await process.run(output.on_start, output.on_line)

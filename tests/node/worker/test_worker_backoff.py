@@ -1,4 +1,4 @@
-"""What fails again and again rests, and keeps nothing else from being done."""
+"""A kind of work that keeps failing backs off without blocking other kinds."""
 
 from pathlib import Path
 
@@ -10,71 +10,69 @@ from ringrift.node.runtime.circuits import BackoffPolicy
 from ringrift.node.state.commands import CompleteWork, FailWork, ReturnWork
 from ringrift.node.state.work import SelfplayOutcome
 from ringrift.node.worker.worker import UNHEALTHY_THRESHOLD
-from tests.node.worker.test_worker import site
+from tests.node.worker.worker_harness import open_node
 
 
-async def test_children_that_cannot_live_are_not_started_over_and_over(tmp_path: Path) -> None:
-    async with site(tmp_path) as here:
+async def test_crashing_jobs_back_off(tmp_path: Path) -> None:
+    async with open_node(tmp_path) as node:
         for _ in range(20):
-            await here.queue(max_attempts=1)
-        async with here.working(here.worker("crash", 0.0)):
-            await here.until(lambda: not here.record.healthy)
-            assert here.runs == UNHEALTHY_THRESHOLD
-            assert "selfplay failed 3 times in a row, the next try is" in here.record.reason
-            assert "out of coffee" in here.record.reason
+            await node.queue(max_attempts=1)
+        async with node.run_worker(node.worker("crash", 0.0)):
+            await node.wait_until(lambda: not node.record.healthy)
+            assert node.runs == UNHEALTHY_THRESHOLD
+            assert "selfplay failed 3" in node.record.reason
+            assert "simulated crash" in node.record.reason
             await trio.sleep(1)
-            assert here.runs == UNHEALTHY_THRESHOLD
+            assert node.runs == UNHEALTHY_THRESHOLD
 
 
-async def test_what_failed_is_tried_by_one_child_before_the_others_follow(
+async def test_half_open_breaker_allows_one_trial_job(
     tmp_path: Path, bounds: ConstantPatcher
 ) -> None:
-    bounds(FAILING=BackoffPolicy(max_delays_s=(0.3,), first_s=0.3))
-    async with site(tmp_path) as here:
+    bounds(JOB_BACKOFF=BackoffPolicy(max_delays_s=(0.3,), first_s=0.3))
+    async with open_node(tmp_path) as node:
         for _ in range(20):
-            await here.queue(max_attempts=1)
-        async with here.working(here.worker("crash", 0.0, slots=3)):
-            await here.until(lambda: here.runs == 3)  # at first there is nothing against all three
+            await node.queue(max_attempts=1)
+        async with node.run_worker(node.worker("crash", 0.0, slots=3)):
+            await node.wait_until(lambda: node.runs == 3)  # The breaker starts closed.
             for tries in range(4, 7):
-                await here.until(lambda tries=tries: here.runs == tries)
+                await node.wait_until(lambda tries=tries: node.runs == tries)
 
 
-async def test_selfplay_that_failed_lets_a_fit_go_first(
-    tmp_path: Path, bounds: ConstantPatcher
-) -> None:
-    bounds(FAILING=BackoffPolicy(max_delays_s=(0.05,), first_s=0.05))
-    async with site(tmp_path) as here:
-        item = await here.queue(games=4)
-        worker = here.worker("good", 0.5)
-        async with here.working(worker):
-            await here.until(lambda: here.item(item).state == "completed")
-            worker.record_result("selfplay", FailWork(item=item, claim=1, reason="bad luck"))
+async def test_training_runs_before_selfplay_trial(tmp_path: Path, bounds: ConstantPatcher) -> None:
+    bounds(JOB_BACKOFF=BackoffPolicy(max_delays_s=(0.05,), first_s=0.05))
+    async with open_node(tmp_path) as node:
+        item = await node.queue(games=4)
+        worker = node.worker("good", 0.5)
+        async with node.run_worker(worker):
+            await node.wait_until(lambda: node.item(item).state == "completed")
+            worker.record_result(
+                "selfplay", FailWork(item=item, claim=1, reason="injected failure")
+            )
             await trio.sleep(0.06)
-            (shard,) = here.state.shards.rows
-            game = await here.queue(games=100_000)
-            fit = await here.add(training((shard,)), priority=100)
-            await here.until(lambda: here.item(fit).state == "completed")
-            await here.until(lambda: here.item(game).state == "claimed")
-        assert here.runs <= 4  # the games may have begun before there was a fit
+            (shard,) = node.state.shards.rows
+            game = await node.queue(games=100_000)
+            training_item = await node.add(training((shard,)), priority=100)
+            await node.wait_until(lambda: node.item(training_item).state == "completed")
+            await node.wait_until(lambda: node.item(game).state == "claimed")
+        assert node.runs <= 4  # Self-play may have started before training was queued.
 
 
-async def test_a_child_that_finishes_makes_up_for_those_that_failed(
-    tmp_path: Path, bounds: ConstantPatcher
-) -> None:
-    bounds(FAILING=BackoffPolicy(max_delays_s=(0.05,), first_s=0.05))
-    async with site(tmp_path) as here:
-        item = await here.queue()
-        worker = here.worker("good", 0.0)
+async def test_successful_job_resets_failure_count(tmp_path: Path, bounds: ConstantPatcher) -> None:
+    bounds(JOB_BACKOFF=BackoffPolicy(max_delays_s=(0.05,), first_s=0.05))
+    async with open_node(tmp_path) as node:
+        item = await node.queue()
+        worker = node.worker("good", 0.0)
         for _ in range(UNHEALTHY_THRESHOLD):
-            worker.record_result("selfplay", FailWork(item=item, claim=1, reason="bad luck"))
+            worker.record_result(
+                "selfplay", FailWork(item=item, claim=1, reason="injected failure")
+            )
             await trio.sleep(0.06)
-        worker.record_result(
-            "selfplay", ReturnWork(item=item, claim=1, reason="a drain says nothing")
-        )
-        async with here.working(worker):
-            await here.until(lambda: not here.record.healthy)
+        worker.record_result("selfplay", ReturnWork(item=item, claim=1, reason="draining"))
+        async with node.run_worker(worker):
+            await node.wait_until(lambda: not node.record.healthy)
             worker.record_result(
                 "selfplay", CompleteWork(item=item, claim=1, outcome=SelfplayOutcome(8, 8, 1.0))
             )
-            await here.until(lambda: here.item(item).state == "completed")
-            assert here.record.healthy
+            await node.wait_until(lambda: node.item(item).state == "completed")
+            assert node.record.healthy

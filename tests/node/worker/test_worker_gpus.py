@@ -1,66 +1,65 @@
-"""A worker gives a fit all cards of its machine, and other children one."""
+"""The worker passes GPU assignments to job processes and reacts to GPU failures."""
 
 from pathlib import Path
 
 import pytest
 from cluster_support import training
 
-from ringrift.train.base.gpus import format_cuda_unavailable
-from tests.node.worker import test_worker
-from tests.node.worker.test_worker import FAKE, site
+from tests.node.worker import worker_harness
+from tests.node.worker.worker_harness import FAKE_JOB, open_node
 
-TELLS = """
+RECORD_GPUS = """
 import os, runpy
-with open({told!r}, "a") as told:
-    print(os.environ.get("CUDA_VISIBLE_DEVICES"), file=told)
+with open({output!r}, "a") as output:
+    print(os.environ.get("CUDA_VISIBLE_DEVICES"), file=output)
 runpy.run_path({fake!r})
 """
 
 
-async def test_a_fit_has_all_cards_and_selfplay_one(
+async def test_training_gets_multiple_gpus_and_selfplay_gets_one(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    told, child = tmp_path / "told", tmp_path / "child.py"
-    child.write_text(TELLS.format(told=str(told), fake=str(FAKE)))
-    monkeypatch.setattr(test_worker, "FAKE", child)
-    async with site(tmp_path) as here:
-        worker = here.worker("good", 0.0, slots=8, cards=("0", "1", "2"))
-        async with here.working(worker):
-            games = await here.queue()
-            await here.until(lambda: here.item(games).state == "completed")
-            fit = await here.add(training(tuple(here.state.shards.rows)))
-            await here.until(lambda: here.item(fit).state == "completed")
-    # A fit has two of eight cores.
-    assert told.read_text().split() == ["0", "0,1"]
+    output, script = tmp_path / "output", tmp_path / "script.py"
+    script.write_text(RECORD_GPUS.format(output=str(output), fake=str(FAKE_JOB)))
+    monkeypatch.setattr(worker_harness, "FAKE_JOB", script)
+    async with open_node(tmp_path) as node:
+        worker = node.worker("good", 0.0, slots=8, gpus=("0", "1", "2"))
+        async with node.run_worker(worker):
+            games = await node.queue()
+            await node.wait_until(lambda: node.item(games).state == "completed")
+            training_item = await node.add(training(tuple(node.state.shards.rows)))
+            await node.wait_until(lambda: node.item(training_item).state == "completed")
+    # Training gets two of the eight cores, and so at most two GPUs.
+    assert output.read_text().split() == ["0", "0,1"]
 
 
-FAILS_TO_FIT = """
+FAIL_TRAINING = """
 import json, os, sys
 spec = os.fdopen(0, "rb", 0, closefd=False).readline()
 if json.loads(spec)["kind"] == "training":
-    print(json.dumps({{"line": "failed", "reason": {reason!r}}}), flush=True)
+    failure = {"line": "failed", "reason": "any text", "code": "gpu_unavailable", "gpu": "0"}
+    print(json.dumps(failure), flush=True)
     sys.exit(1)
-again, given = os.pipe()
-os.write(given, spec)
-os.dup2(again, 0)
+read_fd, write_fd = os.pipe()
+os.write(write_fd, spec)
+os.dup2(read_fd, 0)
 """
 
 
-async def test_a_card_on_which_a_fit_found_no_cuda_is_given_to_nobody(
+async def test_gpu_is_not_assigned_after_cuda_failure(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    told, child = tmp_path / "told", tmp_path / "child.py"
-    fails = FAILS_TO_FIT.format(reason=f"training failed: {format_cuda_unavailable('0')}")
-    child.write_text(fails + TELLS.format(told=str(told), fake=str(FAKE)))
-    monkeypatch.setattr(test_worker, "FAKE", child)
+    output, script = tmp_path / "output", tmp_path / "script.py"
+    script.write_text(FAIL_TRAINING + RECORD_GPUS.format(output=str(output), fake=str(FAKE_JOB)))
+    monkeypatch.setattr(worker_harness, "FAKE_JOB", script)
     async with (
-        site(tmp_path) as here,
-        here.working(here.worker("good", 0.0, slots=8, cards=("0",))),
+        open_node(tmp_path) as node,
+        node.run_worker(node.worker("good", 0.0, slots=8, gpus=("0",))),
     ):
-        games = await here.queue()
-        await here.until(lambda: here.item(games).state == "completed")
-        fit = await here.add(training(tuple(here.state.shards.rows)), max_attempts=1)
-        await here.until(lambda: here.item(fit).state == "failed")
-        games = await here.queue()
-        await here.until(lambda: here.item(games).state == "completed")
-    assert told.read_text().splitlines() == ["0", ""]
+        games = await node.queue()
+        await node.wait_until(lambda: node.item(games).state == "completed")
+        training_item = await node.add(training(tuple(node.state.shards.rows)), max_attempts=1)
+        await node.wait_until(lambda: node.item(training_item).state == "failed")
+        games = await node.queue()
+        await node.wait_until(lambda: node.item(games).state == "completed")
+    assert output.read_text().splitlines() == ["0", ""]
