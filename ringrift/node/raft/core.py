@@ -204,7 +204,7 @@ class Raft:
 
         Raises:
             ProposalDroppedError: This node is not the leader or is transferring leadership.
-            ChangeRefusedError: Another change is uncommitted, the change is not of exactly one
+            ChangeRefusedError: Another change is uncommitted, the sets do not differ by exactly one
                 voter, or the leader has not yet committed an entry in its term.
         """
         leader_state = self.leader_state
