@@ -30,7 +30,10 @@ COMMAND_GROUPS: Final = {
             "up",
             "up:up",
             "Start a node and open its dashboard.",
-            "Creates a standalone node if needed, or joins a cluster if a token is given. Without a terminal, prints progress as plain text. Ctrl-C stops the node after its jobs save their results; run the command again to resume. If a node is already running in the data directory, attaches to it and leaves it running.",
+            "Creates a standalone node if needed, or joins a cluster if a token is given. Without "
+            "a terminal, prints progress as plain text. Ctrl-C stops the node after its jobs save "
+            "their results; run the command again to resume. If a node is already running in the "
+            "data directory, attaches to it and leaves it running.",
         ),
         Command(
             "play",
@@ -42,7 +45,8 @@ COMMAND_GROUPS: Final = {
             "doctor",
             "status:doctor",
             "Diagnose this machine and suggest fixes.",
-            "Exits 1 if a check fails. The first run compiles the game engine, which takes about two minutes.",
+            "Exits 1 if a check fails. The first run compiles the game engine, which takes about "
+            "two minutes.",
         ),
     ),
     "Set up a cluster": (
@@ -50,20 +54,26 @@ COMMAND_GROUPS: Final = {
             "init",
             "join:init",
             "Create a cluster with this machine as its first voter.",
-            "Writes the root key and prints the next steps. A stopped standalone node is converted and keeps its games and models. For a single machine, `ringrift up` is enough.",
+            "Writes the root key and prints the next steps. A stopped standalone node is converted "
+            "and keeps its games and models. For a single machine, `ringrift up` is enough.",
         ),
         Command("token", "tokens:app", "Create, list and revoke join tokens."),
         Command(
             "join",
             "join:join",
             "Join a cluster as a node, operator or viewer.",
-            "Reads the token from an argument, a file, standard input or RINGRIFT_JOIN_TOKEN. Exits 0 if already a member of that cluster. To start a node afterwards, run `ringrift node`.",
+            "Reads the token from an argument, a file, standard input or RINGRIFT_JOIN_TOKEN. "
+            "Exits 0 if already a member of that cluster. To start a node afterwards, run "
+            "`ringrift node`.",
         ),
         Command(
             "node",
             "up:node",
             "Run a node in the foreground, without the dashboard.",
-            "With --join-file or RINGRIFT_JOIN_TOKEN, first joins the cluster if needed, retrying while it is unreachable. Otherwise an empty data directory becomes a standalone node. A sentinel process restarts the node if it crashes or hangs. Ctrl-C or SIGTERM stops it after its jobs save their results.",
+            "With --join-file or RINGRIFT_JOIN_TOKEN, first joins the cluster if needed, retrying "
+            "while it is unreachable. Otherwise an empty data directory becomes a standalone node. "
+            "A sentinel process restarts the node if it crashes or hangs. Ctrl-C or SIGTERM stops "
+            "it after its jobs save their results.",
         ),
         Command("profile", "profile:app", "List, show, validate and create machine profiles."),
     ),
@@ -79,7 +89,8 @@ COMMAND_GROUPS: Final = {
             "health",
             "health:health",
             "Show cluster health, problems and suggested fixes.",
-            "Exits 1 if there is a problem, there is no leader or health is not known yet. Warnings exit 0.",
+            "Exits 1 if there is a problem, there is no leader or health is not known yet. "
+            "Warnings exit 0.",
         ),
         Command("members", "status:members", "List cluster members."),
         Command("events", "status:events", "Show or follow events."),
@@ -106,7 +117,9 @@ COMMAND_GROUPS: Final = {
             "rollback",
             "models:rollback",
             "Undo the latest promotion.",
-            "Rejects the champion and its descendants, and cancels jobs that use them. Self-play and training continue from the previous champion. To undo a rollback, promote the model again.",
+            "Rejects the champion and its descendants, and cancels jobs that use them. Self-play "
+            "and training continue from the previous champion. To undo a rollback, promote the "
+            "model again.",
         ),
     ),
     "Manage nodes": (
@@ -114,7 +127,8 @@ COMMAND_GROUPS: Final = {
             "drain",
             "nodes:drain",
             "Stop a node's jobs and prevent it from claiming work.",
-            "Waits until the jobs have submitted their results and the node's files are replicated. Ctrl-C stops waiting but does not cancel the drain.",
+            "Waits until the jobs have submitted their results and the node's files are "
+            "replicated. Ctrl-C stops waiting but does not cancel the drain.",
         ),
         Command("undrain", "nodes:undrain", "Allow a drained node to claim work again."),
         Command("restart", "nodes:restart", "Restart a node gracefully."),
@@ -128,7 +142,10 @@ COMMAND_GROUPS: Final = {
             "import",
             "imports:import_files",
             "Import games and models from files or directories.",
-            "Run it on a machine with a running node. Every file is validated first, and games that the cluster already has are skipped. A model becomes a candidate, and keeps its optimizer state if that is imported with it. Exits 2 if a file is unusable and 1 if retrying may help; the other files are still imported.",
+            "Run it on a machine with a running node. Every file is validated first, and games "
+            "that the cluster already has are skipped. A model becomes a candidate, and keeps its "
+            "optimizer state if that is imported with it. Exits 2 if a file is unusable and 1 if "
+            "retrying may help; the other files are still imported.",
         ),
         Command("games", "games:app", "Drop games from training, or undo a drop."),
         Command("backup", "backup:app", "Run, monitor, list and verify backups."),
@@ -136,7 +153,8 @@ COMMAND_GROUPS: Final = {
             "restore",
             "restore:restore_backup",
             "Restore cluster state, games and models from a backup.",
-            "Creates a new cluster with this node as its only voter. Requires --root, unless the backup is from a standalone node. If interrupted, run it again to resume.",
+            "Creates a new cluster with this node as its only voter. Requires --root, unless the "
+            "backup is from a standalone node. If interrupted, run it again to resume.",
         ),
     ),
     "Experiment and test": (
@@ -144,13 +162,16 @@ COMMAND_GROUPS: Final = {
             "learn",
             "learn:learn",
             "Train one game configuration on this machine.",
-            "Runs its own standalone node. Starts from random weights, or resumes the run in --out. Ctrl-C stops it and saves unfinished games for the next run.",
+            "Runs its own standalone node. Starts from random weights, or resumes the run in "
+            "--out. Ctrl-C stops it and saves unfinished games for the next run.",
         ),
         Command(
             "selfplay",
             "selfplay:selfplay",
             "Generate self-play games without a node.",
-            "Ctrl-C or SIGTERM saves both finished and unfinished games; run it again with the same --out to resume. The first run compiles the game engine, which takes about two minutes.",
+            "Ctrl-C or SIGTERM saves both finished and unfinished games; run it again with the "
+            "same --out to resume. The first run compiles the game engine, which takes about two "
+            "minutes.",
         ),
         Command(
             "match",
@@ -164,7 +185,8 @@ COMMAND_GROUPS: Final = {
             "sim",
             "sim:sim",
             "Simulate clusters with injected faults and check invariants.",
-            "Exits 1 if an invariant is violated or fault coverage is insufficient. `ringrift sim --replay SEED --nodes 5` prints the trace of one seed.",
+            "Exits 1 if an invariant is violated or fault coverage is insufficient. `ringrift sim "
+            "--replay SEED --nodes 5` prints the trace of one seed.",
         ),
     ),
 }

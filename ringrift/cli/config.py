@@ -14,6 +14,12 @@ from ringrift.tui.cluster import names
 from ringrift.tui.columns import lines
 from ringrift.tui.settings import changes
 from ringrift.wire.actions import ShareSettings
+from ringrift.wire.setting_names import (
+    DuplicateSettingError,
+    display_name,
+    stored_name,
+    with_stored_names,
+)
 from ringrift.wire.views import (
     FEEDBACK_SETTING,
     FROM_PROFILE,
@@ -34,11 +40,11 @@ def show(*, target: Target = LOCAL_NODE, as_json: AsJson = False) -> None:
     if as_json:
         print_json(view)
         return
-    width = max(len(each.name) for each in view.settings)
+    width = max(len(display_name(each.name)) for each in view.settings)
     for each in view.settings:
         changed = each.by is not None and each.before not in (None, each.value)
         by = "" if not changed else f"  ({each.by} changed it from {each.before})"
-        print(f"{each.name:<{width}}  {each.value}{by}")
+        print(f"{display_name(each.name):<{width}}  {each.value}{by}")
 
 
 @app.command(name="set")
@@ -78,9 +84,9 @@ SettingName = Annotated[str, Parameter(help="Setting name, such as pipeline.lear
 def undo(name: SettingName, /, *, target: Target = LOCAL_NODE) -> None:
     """Restore a setting's previous value."""
     with open_client(target) as client:
-        (setting,) = _find_setting(client.settings(), name)
+        setting = _find_setting(client.settings(), name)
     if setting.undo_value is None:
-        fail(f"{setting.name} has no previous value to restore", 1)
+        fail(f"{display_name(setting.name)} has no previous value to restore", 1)
     _submit_settings(target, {setting.name: setting.undo_value})
 
 
@@ -96,9 +102,7 @@ def unset(*settings: SettingName, target: Target = LOCAL_NODE) -> None:
     require_upgraded_node(target)
     with open_client(target) as client:
         view = client.settings()
-    _submit_settings(
-        target, {each.name: FROM_PROFILE for name in settings for each in _find_setting(view, name)}
-    )
+    _submit_settings(target, {_find_setting(view, name).name: FROM_PROFILE for name in settings})
 
 
 @app.command
@@ -110,25 +114,30 @@ def history(
 
     with open_client(target) as client:
         view, member_names = client.settings(), names(client.status())
-    settings = view.settings if name is None else _find_setting(view, name)
+    settings = view.settings if name is None else (_find_setting(view, name),)
     if any(setting.history is None for setting in settings):
         fail("This node's version does not report setting history. Upgrade it", 1)
     if as_json:
         print_json({setting.name: setting.history for setting in settings})
         return
-    print("\n".join(lines(changes(settings, member_names), text_width())))
+    renamed = tuple(msgspec.structs.replace(s, name=display_name(s.name)) for s in settings)
+    print("\n".join(lines(changes(renamed, member_names), text_width())))
 
 
-def _find_setting(view: SettingsView, name: str) -> tuple[SettingView, ...]:
-    """Look up a setting by name, or exit with code 2."""
-    found = tuple(each for each in view.settings if each.name == name.lower())
-    if not found:
-        fail(f"Unknown setting {name!r}{_suggest_name(name, [s.name for s in view.settings])}", 2)
-    return found
+def _find_setting(view: SettingsView, name: str) -> SettingView:
+    """Look up a setting by its display name or stored name, or exit with code 2."""
+    for setting in view.settings:
+        if setting.name == stored_name(name.lower()):
+            return setting
+    fail(f"Unknown setting {name!r}{_suggest_name(name, [s.name for s in view.settings])}", 2)
 
 
 def _submit_settings(target: Target, values: dict[str, str]) -> None:
-    submit_action(target, ShareSettings(values=tuple(values.items())))
+    try:
+        stored = with_stored_names(values.items())
+    except DuplicateSettingError as error:
+        fail(str(error), 2)
+    submit_action(target, ShareSettings(values=tuple(stored.items())))
 
 
 def _parse_assignment(assignment: str) -> tuple[str, str]:
@@ -142,7 +151,7 @@ def _parse_assignment(assignment: str) -> tuple[str, str]:
     if not equals:
         fail(f"Invalid assignment {assignment!r}: expected section.field=value", 2)
     known = [each for each, _ in shared_values(Settings(profile=""))]
-    if name not in known:
+    if stored_name(name) not in known:
         fail(f"Unknown cluster setting {name!r}{_suggest_name(name, known)}", 2)
     try:
         section, _, field = name.partition(".")
@@ -152,7 +161,7 @@ def _parse_assignment(assignment: str) -> tuple[str, str]:
 
 
 def _suggest_name(name: str, known: list[str]) -> str:
-    close = difflib.get_close_matches(name, known, n=1, cutoff=0.5)
+    close = difflib.get_close_matches(name, map(display_name, known), n=1, cutoff=0.5)
     return (
         f"; did you mean {close[0]}?"
         if close
@@ -178,7 +187,8 @@ def show_feedback(*, target: Target = LOCAL_NODE, as_json: AsJson = False) -> No
     for row in found:
         switch = "on " if row.on else "off"
         print(
-            f"{row.config:<13} {row.name:<10} {switch}  {_format_feedback(row)}{_format_author(row, member_names)}"
+            f"{row.config:<13} {row.name:<10} {switch}  "
+            f"{_format_feedback(row)}{_format_author(row, member_names)}"
         )
     if not found:
         print("no configuration is active")

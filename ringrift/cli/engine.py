@@ -137,7 +137,8 @@ def show(
     )
     if choices:
         print(
-            f"seat {position.seat}, {position.phase}: {build_prompt(position.phase, position.pending, choices)}"
+            f"seat {position.seat}, {position.phase}: "
+            f"{build_prompt(position.phase, position.pending, choices)}"
         )
     else:
         print(f"game over: seat {position.winner} won")

@@ -1,6 +1,6 @@
 """`ringrift health` and `ringrift circuits`: cluster health and circuit breakers."""
 
-from typing import Annotated, get_args
+from typing import Annotated
 
 from cyclopts import App, Parameter
 
@@ -10,6 +10,7 @@ from ringrift.node.health.codes import is_link_circuit
 from ringrift.tui.health import details, unsettled
 from ringrift.wire.actions import ResetCircuits
 from ringrift.wire.views import HealthView
+from ringrift.wire.work_kinds import WORK_KINDS
 
 UNSUPPORTED_MESSAGE = "This node's version does not support this command. Upgrade it"
 
@@ -89,13 +90,12 @@ def reset(
     target: Target = LOCAL_NODE,
 ) -> None:
     """Reset a node's circuit breakers so that it retries immediately."""
-    from ringrift.node.state.work import Kind
 
     if node is not None and everywhere:
         fail("Specify either a node or --all, not both.", 2)
     with open_client(target) as client:
         status = client.status()
-    known = {*get_args(Kind), *(circuit.name for circuit in status.circuits or ())}
+    known = {*WORK_KINDS, *(circuit.name for circuit in status.circuits or ())}
     # Another node may have peer links that this node does not know about.
     if only is not None and only not in known and not is_link_circuit(only):
         fail(f"Unknown circuit breaker {only!r}. Available: {', '.join(sorted(known))}", 2)

@@ -175,8 +175,9 @@ def _print_result(plan: "MatchPlan", name: str, result: EvaluationDone) -> None:
     candidate = plan.candidate.sha256[:12]
     pairing = f"{name} against {candidate}" if plan.reverse else f"{candidate} against {name}"
     print(
-        f"{pairing}: {score:.1%} [{low:.1%}, {high:.1%}] of {games} games, {result.distinct_openings} "
-        f"distinct openings, {result.distinct_games} distinct games, {result.seconds:.0f} core seconds"
+        f"{pairing}: {score:.1%} [{low:.1%}, {high:.1%}] of {games} games, "
+        f"{result.distinct_openings} distinct openings, {result.distinct_games} distinct games, "
+        f"{result.seconds:.0f} core seconds"
     )
 
 

@@ -11,6 +11,7 @@ from cyclopts import App, Parameter
 
 from ringrift.cli.target import AsJson, Profile, fail, flag, print_json
 from ringrift.wire.proxy import parse_proxy
+from ringrift.wire.setting_names import display_name
 from ringrift.wire.text import printable
 
 app = App(name="profile")
@@ -65,10 +66,11 @@ def show(
             else values
         )
         return
-    width = max(map(len, values))
+    width = max(len(display_name(name)) for name in values)
     for name, value in values.items():
         where = f"  ({origins.get(name, 'default')})" if origin else ""
-        print(printable(f"{name:<{width}}  {msgspec.json.encode(value).decode()}{where}"))
+        encoded = msgspec.json.encode(value).decode()
+        print(printable(f"{display_name(name):<{width}}  {encoded}{where}"))
 
 
 @app.command

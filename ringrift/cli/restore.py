@@ -312,7 +312,8 @@ class _Restore:
         command += ["--machine-role"] if self._machine_role else []
         fail(
             f"{message} To restore the older snapshot from {format_time(older.at)} with "
-            f"{older.games} games, run `{shlex.join(command)}{format_target_options(flags.profile, flags.data)}`",
+            f"{older.games} games, run "
+            f"`{shlex.join(command)}{format_target_options(flags.profile, flags.data)}`",
             code,
         )
 

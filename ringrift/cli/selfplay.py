@@ -50,7 +50,8 @@ def selfplay(
     simulations: Annotated[
         int,
         Parameter(
-            help="Simulations per full search, which is used for a quarter of the moves. Other moves use a quarter as many simulations."
+            help="Simulations per full search, which is used for a quarter of the moves. Other "
+            "moves use a quarter as many simulations."
         ),
     ] = 32,
     opponent: Annotated[
@@ -299,7 +300,8 @@ def _format_summary(summary: Summary, out: Path) -> str:
         players += f" and {summary.opponent}"
     line = (
         f"{summary.config}: {text.count(summary.games)} games with {text.count(summary.decisions)} "
-        f"decisions, {text.count(summary.full_rows)} of them searched fully, in {summary.shards} new "
+        f"decisions, {text.count(summary.full_rows)} of them searched fully, in {summary.shards} "
+        "new "
         f"shards in {out} ({text.age(summary.seconds)}, model {players}, "
         f"seed {summary.seed})."
     )

@@ -99,7 +99,8 @@ def parse_duration(text: str, option: str, *, minimum: str, maximum: str) -> int
     seconds = int(number) * UNIT_SECONDS[unit] if is_valid else -1
     if not bounds[0] <= seconds <= bounds[1]:
         fail(
-            f"Invalid {option} {text!r}: expected a whole number followed by s, m, h or d, from {minimum} to {maximum}",
+            f"Invalid {option} {text!r}: expected a whole number followed by s, m, h or d, from "
+            f"{minimum} to {maximum}",
             2,
         )
     return seconds
@@ -295,7 +296,8 @@ def renew_if_due(remote: "Remote") -> None:
         return  # The client reports unusable credentials when it connects.
     if now >= certificate.not_valid_after_utc:
         fail(
-            f"The certificate in {remote.tls} expired on {certificate.not_valid_after_utc:%Y-%m-%d}. "
+            f"The certificate in {remote.tls} expired on "
+            f"{certificate.not_valid_after_utc:%Y-%m-%d}. "
             "Join again with a new token and a new --data directory",
             1,
         )

@@ -162,7 +162,8 @@ class LiveView:
             changed = [match for match in model.matches if old.get(match.opponent) != match]
             for match in changed:
                 yield (
-                    f"evaluated {_format_model_name(model)} against {text.player(match.opponent)}: won "
+                    f"evaluated {_format_model_name(model)} against {text.player(match.opponent)}: "
+                    "won "
                     f"{match.wins} of {match.games} = {100 * match.score:.1f}% "
                     f"(95% CI {100 * match.low:.1f} to {100 * match.high:.1f}%, "
                     f"{match.openings} openings)"
@@ -216,7 +217,8 @@ def format_new_model(model: ModelView) -> str:
             f", validation {metrics.holdout_policy_loss:.3f} and {metrics.holdout_value_loss:.3f}"
         )
     return (
-        f"trained {_format_model_name(model)} on {metrics.rows:,} samples in {metrics.steps:,} steps, "
+        f"trained {_format_model_name(model)} on {metrics.rows:,} samples in {metrics.steps:,} "
+        "steps, "
         f"{text.age(metrics.seconds)}: policy loss {metrics.policy_loss:.3f}, value loss "
         f"{metrics.value_loss:.3f}{validation}, sample reuse {metrics.reuse:.1f}"
     )

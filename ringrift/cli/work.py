@@ -23,6 +23,7 @@ from ringrift.cli.target import (
 )
 from ringrift.wire import actions
 from ringrift.wire.views import WorkView
+from ringrift.wire.work_kinds import Kind
 
 work = App(name="work")
 
@@ -57,9 +58,7 @@ def add(
     config: ConfigName,
     /,
     *,
-    kind: Annotated[
-        Literal["selfplay", "training", "evaluation"], Parameter(help="Kind of work.")
-    ] = "selfplay",
+    kind: Annotated[Kind, Parameter(help="Kind of work.")] = "selfplay",
     games: Annotated[
         int | None, number("Number of self-play games. Default: 64.", 1, 100_000)
     ] = None,

@@ -27,7 +27,7 @@ from ringrift.doctor.check import (
     warning,
 )
 from ringrift.engine.caches import can_write
-from ringrift.node.lifecycle.restarts import EXIT_RESTART, describe_exit_code
+from ringrift.node.lifecycle.restarts import is_planned_restart
 from ringrift.node.runtime import hardware
 from ringrift.node.runtime.profile import load_settings
 from ringrift.node.runtime.settings import SettingsError
@@ -318,7 +318,7 @@ def check_sentinel(
     if not view.node_answers:
         ended = f"; last exit: {view.last_exit}" if view.last_exit else ""
         return failed(value, cause=f"its node is not responding{ended}", fix=fix)
-    age_s, was_planned = view.last_restart_age_s, view.last_exit == describe_exit_code(EXIT_RESTART)
+    age_s, was_planned = view.last_restart_age_s, is_planned_restart(view.last_exit)
     if age_s is not None and age_s < RECENT_RESTART_S and not was_planned:
         cause = f"its node restarted {age_s:.0f} s ago"
         return warning(value, cause=f"{cause} ({view.last_exit})", fix=fix)

@@ -29,6 +29,12 @@ ROOT = Path(__file__).parents[2]
 TIMEOUT_S = 900.0  # The first run may have to compile kernels.
 
 
+@pytest.fixture(autouse=True)
+def disable_discovery(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("RINGRIFT_DISCOVERY_MDNS", "false")
+    monkeypatch.setenv("RINGRIFT_DISCOVERY_TAILSCALE", "false")
+
+
 def build_command(line: str) -> list[str]:
     """Convert a documented command line to arguments that run this checkout."""
     program, *arguments = shlex.split(line, comments=True)
@@ -188,7 +194,9 @@ def test_wheel_contains_all_runtime_files(tmp_path: Path) -> None:
     version = ringrift("ringrift --version", cwd=tmp_path, env=environment)
     assert re.fullmatch(r"(ringrift )?\d+\.\d+\.\d+.*\n", version.stdout), version.stderr
     doctor = ringrift(
-        f"ringrift doctor --json --data {tmp_path / 'd'}", cwd=tmp_path, env=environment
+        f"ringrift doctor --json --data {tmp_path / 'd'} --port-offset {free_offset()}",
+        cwd=tmp_path,
+        env=environment,
     )
     found = {check["name"]: check["state"] for check in json.loads(doctor.stdout)}
     assert "crashed" not in found.values()

@@ -36,8 +36,8 @@ def expect_error(capsys: pytest.CaptureFixture[str], **options: Any) -> str:
     output = capsys.readouterr()
     assert ended.value.code == 2
     assert output.out == ""
-    *make_progress, message = output.err.splitlines()
-    assert all(line.startswith("hex8_2p  ") for line in make_progress)
+    *progress, message = output.err.splitlines()
+    assert all(line.startswith("hex8_2p  ") for line in progress)
     return message
 
 
@@ -76,7 +76,7 @@ def test_signal_saves_unfinished_games_for_the_next_run(
 
     before = signal.getsignal(number)
     instead(ProgressDisplay, Interrupted)
-    monkeypatch.setattr("ringrift.train.games.selfplay.PROGRESS_INTERVAL_S", 0.05)
+    monkeypatch.setattr("ringrift.train.base.context.PROGRESS_INTERVAL_S", 0.05)
     selfplay(out=tmp_path, games=1000, **SMALL)
     assert signal.getsignal(number) is before
     output = capsys.readouterr().out

@@ -55,7 +55,7 @@ def _commit_without_quorum(leader: LeaderState, durable: int) -> int:
 def test_violation_includes_a_replay_command(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(LeaderState, "decided", _commit_without_quorum)
+    monkeypatch.setattr(LeaderState, "quorum_match_index", _commit_without_quorum)
     assert_exit_code(code=1, seeds=10, nodes=3, jobs=1)
     output = capsys.readouterr().out.splitlines()
     command = next(line for line in output if line.startswith("Replay the first with "))

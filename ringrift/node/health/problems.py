@@ -28,7 +28,6 @@ from ringrift.node.health.quorum import (
 )
 from ringrift.node.health.readiness import DUPLICATE_NODE, readiness
 from ringrift.node.health.stalls import (
-    KINDS,
     configs_expecting_games,
     find_stalls,
     merge_stalls,
@@ -39,6 +38,7 @@ from ringrift.node.pipeline.expiry import TimeoutTracker
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.peer import SoftState
 from ringrift.wire.views import FixStep, ProblemView
+from ringrift.wire.work_kinds import WORK_KINDS
 
 SCAN_INTERVAL_S = 1.0
 """Time between scans. A scan visits every work item and blocks the event loop for about 10 ms."""
@@ -423,7 +423,7 @@ def _describe_disk_shortage(soft: SoftState) -> str:
     for reason in map(BlockReason.decode, blocked.values()):
         if reason.code is BlockCode.DISK:
             return reason.detail
-    use_default = soft.hindered is None or len(blocked) == len(KINDS)
+    use_default = soft.hindered is None or len(blocked) == len(WORK_KINDS)
     free = soft.disk_free_bytes
     return (
         f"{free / 1e9:.1f} GB free"

@@ -7,6 +7,7 @@ from ringrift.node.runtime.clock import Clock
 from ringrift.node.runtime.conflicts import Conflict, find_conflicts
 from ringrift.node.runtime.loops import Loop, LoopReporter
 from ringrift.node.runtime.settings import Settings
+from ringrift.wire.setting_names import display_name
 from ringrift.wire.views import Advice, FixStep
 
 CHECK_INTERVAL_S = 2.0
@@ -41,7 +42,7 @@ def _is_shared(conflict: Conflict) -> bool:
 
 
 def _suggest_fix(conflict: Conflict) -> FixStep:
-    assignment = f"{conflict.setting}={conflict.value}"
+    assignment = f"{display_name(conflict.setting)}={conflict.value}"
     if _is_shared(conflict):
         return FixStep(text="Change the setting", command=("config", "set", assignment), voter=True)
     return FixStep(text=f"Set {assignment} in the profile, then restart", command=("restart",))

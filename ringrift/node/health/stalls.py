@@ -23,6 +23,7 @@ from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import Item, Kind
 from ringrift.wire.actions import RetryWork, SetNodeMode
 from ringrift.wire.views import FixStep, ProblemView
+from ringrift.wire.work_kinds import WORK_KINDS
 
 PLATEAU_S, PLATEAU_REJECTIONS = 86_400.0, 5
 """A configuration has plateaued if at least five candidates fail to beat the champion in a day."""
@@ -34,7 +35,6 @@ WARMUP_S = 3600.0
 QUEUED_BY = {"training": "training-trigger", "evaluation": "evaluation"}
 """The background loop on the leader that queues each kind of work."""
 
-KINDS: tuple[Kind, ...] = ("selfplay", "training", "evaluation")
 STALL_TITLES: dict[Kind, str] = {
     "selfplay": "self-play is stalled for {}",
     "training": "training is stalled for {}",
@@ -67,7 +67,7 @@ def find_stalls(
         if not state.configs.is_active(config):
             continue
         yield from _detect_plateau(state, observed, config)
-        for kind in KINDS:
+        for kind in WORK_KINDS:
             items = list(state.work.matching(config, kind))
             stuck = _detect_unschedulable(state, observed, items)
             failed = _detect_failure(state, observed, items)

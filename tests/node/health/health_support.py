@@ -32,12 +32,22 @@ def observed(
 ) -> Observation:
     states = dict(soft or {})
     return Observation(
-        me=me, now_ms=now_ms, uptime_s=5.0, leader_id=leader, term=1, commit_index=9,
-        applied_index=9, applied_age_s=None, loops=loops, local=states.pop(me, SoftState()),
-        progress={}, history=EmptyHistory(), standings={node: MemberStatus("dead", 60.0) for node in down},
+        me=me,
+        now_ms=now_ms,
+        uptime_s=5.0,
+        leader_id=leader,
+        term=1,
+        commit_index=9,
+        applied_index=9,
+        applied_age_s=None,
+        loops=loops,
+        local=states.pop(me, SoftState()),
+        progress={},
+        history=EmptyHistory(),
+        standings={node: MemberStatus("dead", 60.0) for node in down},
         linked=frozenset(alive),
         soft={node: SoftStateRecord(1, 1, 0.0, state) for node, state in states.items()},
-    )  # fmt: skip
+    )
 
 
 def cluster(*voters: str) -> Ledger:

@@ -1,25 +1,24 @@
 """Test the GPU and problem metrics in /metrics."""
 
-from cluster_support import Ledger
 from msgspec.structs import replace
 from prometheus_client import generate_latest
 
 from ringrift.node.api.metrics import StatusCollector
 from ringrift.wire.views import GpuView, ProblemView
-from tests.node.api.test_views import page
+from tests.node.health.monitor import Monitor
 
 
 def test_memory_is_exported_for_each_gpu() -> None:
-    status = page(Ledger.bootstrap())
+    status = Monitor().run()
     gpus = (GpuView("H100", 90.0, 5, 80), GpuView("H100 MIG 1g", None, None, None))
-    here = replace(status.nodes[0], cards=gpus)
+    here = replace(status.nodes[0], id=status.node_id, cards=gpus)
     text = generate_latest(StatusCollector(replace(status, nodes=(here,)))).decode()
     lines = [line for line in text.splitlines() if line.startswith("ringrift_gpu_memory")]
     assert lines == ['ringrift_gpu_memory_used_bytes{gpu="0"} 5.0']
 
 
 def export_problems(*found: ProblemView) -> set[str]:
-    text = generate_latest(StatusCollector(replace(page(Ledger.bootstrap()), problems=found)))
+    text = generate_latest(StatusCollector(replace(Monitor().run(), problems=found)))
     return {line for line in text.decode().splitlines() if line.startswith("ringrift_problems{")}
 
 

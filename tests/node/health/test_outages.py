@@ -102,9 +102,9 @@ def test_planned_restarts_raise_no_alarm_and_are_not_flapping() -> None:
 
 def test_timing_change_is_a_planned_restart() -> None:
     monitor, at_ms = Monitor(), 2**42
-    past = SimpleNamespace(last_at_ms=lambda *_: at_ms, games_per_s=lambda _: None)
+    history = SimpleNamespace(last_at_ms=lambda *_: at_ms, games_per_s=lambda _: None)
     for dead in ("", "a", "bx"):
-        monitor.run(8, dead=dead, past=past, now_ms=at_ms)
+        monitor.run(8, dead=dead, history=history, now_ms=at_ms)
     assert monitor.kinds == set()
 
 
