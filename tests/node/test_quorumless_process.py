@@ -57,4 +57,4 @@ def test_node_without_quorum_plays_offline_and_submits_games_later() -> None:
             nodes.start(name)
         before = games(nodes.until(is_converged)["third"])
         survivor.until(lambda s: not kept & list_pending_shards(survivor) and games(s) > before)
-        survivor.until(lambda s: "hex8_2p" not in get_offline_status(s))
+        survivor.until(lambda s: "has a leader" in get_offline_status(s))

@@ -29,15 +29,15 @@ class StoppedCluster:
 
     def __init__(self, root: Path) -> None:
         self.root = root
-        self.founder, self.authority = own.create_cluster_credentials("a", NOW)
-        signer = self.founder.signer
+        self.first_voter, self.authority = own.create_cluster_credentials("a", NOW)
+        signer = self.first_voter.signer
         assert signer is not None
-        self.credentials = {"a": self.founder}
+        self.credentials = {"a": self.first_voter}
         for name in NAMES[1:]:
             key = certificates.new_key()
             certificate = certificates.issue_certificate(signer, name, key.public_key(), NOW)
             chain = [certificate, signer.certificate]
-            self.credentials[name] = own.Credentials(self.founder.root, key, chain)
+            self.credentials[name] = own.Credentials(self.first_voter.root, key, chain)
         self.ledger = Ledger()
         self.set_voters("a")
         self.ledger.submit(0, 0, c.OpenSession(owner="a", boot=1))

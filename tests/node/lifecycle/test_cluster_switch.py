@@ -124,7 +124,7 @@ def test_rejoin_is_atomic_at_every_crash_point(
     paths.seeds.write_text('{"a": [["h", 1]]}')
     places = {"b": (Place("127.0.0.1", 9_098),)}
     rejoin = RejoinToken(
-        NEW, OLD, 1, 99, certificates.root_fingerprint(cluster.founder.root), places
+        NEW, OLD, 1, 99, certificates.root_fingerprint(cluster.first_voter.root), places
     )
     identity = read_identity(paths)
     assert identity is not None

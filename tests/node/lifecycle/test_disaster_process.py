@@ -242,7 +242,7 @@ def get_voter_ids(statuses: list[StatusView]) -> set[str]:
 def is_replicated(statuses: list[StatusView]) -> bool:
     """Return whether the cluster is idle and every needed file has enough replicas."""
     loops = [loop for status in statuses for loop in status.loops if loop.name == "copies"]
-    return is_quiescent(statuses) and all("copies or more" in loop.reason for loop in loops)
+    return is_quiescent(statuses) and all("files have at least" in loop.reason for loop in loops)
 
 
 def list_blobs(machine: Machine) -> set[str]:

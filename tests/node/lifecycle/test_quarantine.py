@@ -83,7 +83,7 @@ async def run_check(
 
 
 async def test_matching_digests_are_healthy(autojump_clock: MockClock) -> None:
-    states = make_states(diverged="nobody")
+    states = make_states(diverged="")
     quarantine, record, _ = await run_check("n", FakeVoter(states["n"]), states)
     assert (quarantine.reason, record.reason) == ("", "state matches 2 peer(s) at entry 1000")
     assert record.metrics == {"entry": 1000, "equal": 2, "odd": 0} and record.healthy
@@ -114,7 +114,7 @@ async def test_diverged_observer_restarts(
 ) -> None:
     states = make_states(diverged="n")
     observer = Observer.__new__(Observer)
-    observer._copy = FakeVoter(states["n"])  # type: ignore[assignment] # pyright: ignore
+    observer._core = FakeVoter(states["n"])  # type: ignore[assignment] # pyright: ignore
     _, _, restarts = await run_check("n", observer, states)
     assert set(restarts) == {"state diverged from the voters at entry 1000"}
 

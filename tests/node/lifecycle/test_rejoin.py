@@ -43,7 +43,7 @@ def read_tree(root: Path) -> dict[Path, bytes]:
 def make_token(cluster: StoppedCluster, term: int, index: int, old: str = OLD) -> RejoinToken:
     places = {"b": (Place("h", 1),)}
     return RejoinToken(
-        NEW, old, term, index, certificates.root_fingerprint(cluster.founder.root), places
+        NEW, old, term, index, certificates.root_fingerprint(cluster.first_voter.root), places
     )
 
 
@@ -152,7 +152,7 @@ def test_only_voter_with_matching_root_can_become_signer(tmp_path: Path) -> None
     mine = own.read(paths.tls)
     assert changed and mine is not None and mine.signer is not None
     assert until == mine.signer.certificate.not_valid_after_utc
-    mine.signer.certificate.verify_directly_issued_by(cluster.founder.root)
+    mine.signer.certificate.verify_directly_issued_by(cluster.first_voter.root)
     assert (paths.tls / own.SIGNER_KEY).stat().st_mode & 0o777 == 0o600
     before = read_tree(paths.data)
     assert authorize_signer(paths, root, NOW) == (False, until)

@@ -9,7 +9,7 @@ from starlette.types import Message
 from trio.testing import MockClock
 
 from ringrift.node.lifecycle.shutdown import REQUEST_TIMEOUT_S, RequestTracker, step_down
-from tests.node.raft.test_voters import ADD, cluster, session_of
+from tests.node.raft.test_voters import ADD, cluster, open_session
 from tests.node.virtual_clock import VirtualClock
 
 
@@ -43,7 +43,7 @@ async def test_last_follower_has_applied_everything_when_the_leader_exits(
         leader = await machines.leader()
         stopped, follower = sorted(machines.voters.keys() - {leader.node_id})
         machines.kill(stopped)
-        committed = await (await session_of(leader)).propose(ADD)
+        committed = await (await open_session(leader)).propose(ADD)
         await step_down(leader, {follower}, VirtualClock())
         assert machines.voters[follower].leader_id == follower
         assert machines.voters[follower].applied_index >= committed.index

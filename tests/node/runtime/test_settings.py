@@ -6,11 +6,11 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from ringrift.node.runtime.render_settings_page import render_settings_page
 
 from ringrift.node.pipeline.expiry import work_timeout_s
 from ringrift.node.runtime.profile import load_settings, sanitize_name
 from ringrift.node.runtime.settings import SECTIONS, SettingsError
+from ringrift.node.runtime.settings_page import render_settings_page
 from ringrift.node.state.commands import AddWork
 from ringrift.node.state.work import Kind
 
@@ -105,7 +105,7 @@ def test_host_name_is_sanitized_for_command_line(host: str, name: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "place", "hint"),
+    ("text", "location", "hint"),
     [
         ("[node]\nname = 'Büro'\n", "own.toml:2", "as in 'Buro'"),
         ("[http]\nport = 1\nPORT = 2\n", "own.toml:3", "set twice"),
