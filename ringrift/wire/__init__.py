@@ -1,7 +1,6 @@
-"""Every message and view that crosses a process boundary, as msgspec structs, and nothing else.
+"""Messages and views that cross process boundaries, and helpers for encoding and showing them.
 
-`job` is spoken between a node and its compute children, `raft` between voters, `peer` between all
-nodes. `views` is what a node shows, `actions` what an operator may ask of it, `events` what
-happened. `join` holds what people carry from one machine to another. Nothing here has behaviour
-beyond encoding, so that two versions can be compared by reading one folder.
+`job` defines the protocol between a node and its job processes, `raft` between voters, and `peer`
+between all nodes. `views`, `actions` and `events` define the HTTP API, and `join` defines join
+tokens. Keeping these msgspec structs in one package makes compatibility changes easy to review.
 """

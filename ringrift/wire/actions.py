@@ -1,7 +1,7 @@
-"""What an operator may ask of a node: bodies of POST /actions, at its Unix socket or peer port.
+"""Operator actions: the request bodies of `POST /actions`.
 
-Every action becomes a command in the replicated log (desired state): the node concerned sees it in
-its own copy of the state and acts, so an action works through any node and survives restarts.
+Each action records desired state in the Raft log. The affected node reacts when it applies the
+entry, so an action can be submitted through another node and survives restarts.
 """
 
 from typing import Annotated, Literal
@@ -21,9 +21,14 @@ class _Action(msgspec.Struct, frozen=True, tag_field="action", forbid_unknown_fi
 
 
 class SetNodeMode(_Action, frozen=True, tag="set_node_mode"):
-    """Drain a node (it claims nothing more, and its children hand in what they have) or undrain it.
+    """Drain a node or make it active again.
 
-    With a deadline its children may go on for so many seconds before they hand in.
+    A draining node claims no new work, and its jobs submit their partial results and stop.
+
+    Attributes:
+        node: The node's ID or unique name.
+        mode: The new mode.
+        deadline_s: Seconds to let running jobs continue. By default they stop immediately.
     """
 
     node: Name
@@ -32,21 +37,34 @@ class SetNodeMode(_Action, frozen=True, tag="set_node_mode"):
 
 
 class RestartNode(_Action, frozen=True, tag="restart_node"):
-    """Have a node end cleanly and its sentinel start it again."""
+    """Stop a node gracefully so that its sentinel restarts it.
+
+    Attributes:
+        node: The node's ID or unique name.
+    """
 
     node: Name
 
 
 class ResetCircuits(_Action, frozen=True, tag="reset_circuits"):
-    """Have a node try again at once what it does not do now because it failed: all, or what one
-    circuit is about."""
+    """Reset a node's circuit breakers so that it retries immediately.
+
+    Attributes:
+        node: The node's ID or unique name.
+        circuit: The circuit breaker to reset. By default, all are reset.
+    """
 
     node: Name
     circuit: Annotated[str, msgspec.Meta(min_length=1, max_length=100)] | None = None
 
 
 class SetConfigMode(_Action, frozen=True, tag="set_config_mode"):
-    """Pause a configuration (no new work for it) or resume it."""
+    """Pause or resume a game configuration. No new work starts while it is paused.
+
+    Attributes:
+        config: The game configuration.
+        mode: The new mode.
+    """
 
     config: ConfigName
     mode: Literal["active", "paused"]
@@ -55,7 +73,10 @@ class SetConfigMode(_Action, frozen=True, tag="set_config_mode"):
 class SetChampion(_Action, frozen=True, tag="set_champion"):
     """Promote a model without evaluating it, and continue self-play and training from it.
 
-    `model` is a hash prefix. None rolls back the latest promotion instead.
+    Attributes:
+        config: The game configuration.
+        model: A prefix of the model's hash. If omitted, the latest promotion is rolled back.
+        reason: The explanation to record.
     """
 
     config: ConfigName
@@ -64,19 +85,34 @@ class SetChampion(_Action, frozen=True, tag="set_champion"):
 
 
 class CancelWork(_Action, frozen=True, tag="cancel_work"):
-    """Cancel one work item, pending or claimed."""
+    """Cancel a pending or claimed work item.
+
+    Attributes:
+        item: The work item's ID.
+    """
 
     item: Annotated[int, msgspec.Meta(ge=1)]
 
 
 class RetryWork(_Action, frozen=True, tag="retry_work"):
-    """Queue a failed or cancelled work item again."""
+    """Queue a failed or cancelled work item again.
+
+    Attributes:
+        item: The work item's ID.
+    """
 
     item: Annotated[int, msgspec.Meta(ge=1)]
 
 
 class AddSelfplay(_Action, frozen=True, tag="add_selfplay"):
-    """Queue one item of selfplay, played by whoever is the generator when it is claimed."""
+    """Queue a self-play job, which uses the self-play model current when it is claimed.
+
+    Attributes:
+        config: The game configuration.
+        games: The number of games to play.
+        priority: Overrides the default priority. Higher values are claimed first.
+        node: The ID or unique name of the node to reserve the job for.
+    """
 
     config: ConfigName
     games: Annotated[int, msgspec.Meta(ge=1, le=100_000)]
@@ -85,7 +121,13 @@ class AddSelfplay(_Action, frozen=True, tag="add_selfplay"):
 
 
 class AddTraining(_Action, frozen=True, tag="add_training"):
-    """Queue a fit of a configuration now, though it is not due."""
+    """Queue a training job now, even if none is due.
+
+    Attributes:
+        config: The game configuration.
+        priority: Overrides the default priority. Higher values are claimed first.
+        node: The ID or unique name of the node to reserve the job for.
+    """
 
     config: ConfigName
     priority: Annotated[int, msgspec.Meta(ge=0, le=1_000)] | None = None
@@ -93,9 +135,15 @@ class AddTraining(_Action, frozen=True, tag="add_training"):
 
 
 class AddEvaluation(_Action, frozen=True, tag="add_evaluation"):
-    """Queue a match of a network: `model` is its hash or the beginning of it, None the champion.
+    """Queue an evaluation match.
 
-    `opponent` is another network, or a baseline by name and version.
+    Attributes:
+        config: The game configuration.
+        opponent: A model's hash prefix, or a baseline such as `heuristic-2`.
+        model: The hash prefix of the model to evaluate. Defaults to the champion.
+        openings: The number of openings. Defaults to `pipeline.evaluation_openings`.
+        priority: Overrides the default priority. Higher values are claimed first.
+        node: The ID or unique name of the node to reserve the job for.
     """
 
     config: ConfigName
@@ -109,8 +157,11 @@ class AddEvaluation(_Action, frozen=True, tag="add_evaluation"):
 class CreateToken(_Action, frozen=True, tag="create_token"):
     """Create a join token. Its secret appears only in the reply.
 
-    A `reusable` token admits any number of nodes until it expires. Nodes admitted by an `ephemeral`
-    token leave the cluster when they stop. Both require the role `node`.
+    Attributes:
+        role: The role of members that join with the token.
+        lifetime_s: Seconds until the token expires.
+        reusable: Admit any number of nodes instead of one. Requires the role `node`.
+        ephemeral: Admitted nodes leave the cluster when they stop. Requires the role `node`.
     """
 
     role: Role
@@ -120,34 +171,55 @@ class CreateToken(_Action, frozen=True, tag="create_token"):
 
 
 class RevokeToken(_Action, frozen=True, tag="revoke_token"):
-    """Revoke a join token by its ID. Members that already joined are not affected."""
+    """Revoke a join token. Members that already joined are not affected.
+
+    Attributes:
+        token: The token's ID, or a prefix of it.
+    """
 
     token: HashPrefix
 
 
 class ChangeRole(_Action, frozen=True, tag="change_role"):
-    """Make a node voter-eligible (autopilot lets it vote soon after) or not, an operator a viewer,
-    or the reverse."""
+    """Change a member's role between `node` and `voter`, or between `viewer` and `operator`.
+
+    The leader adds a node with the `voter` role to the Raft voters shortly afterward.
+
+    Attributes:
+        member: The member's ID or unique name.
+        role: The new role.
+    """
 
     member: Name
     role: Role
 
 
 class RevokeMember(_Action, frozen=True, tag="revoke_member"):
-    """Turn a member away for good."""
+    """Permanently revoke a member's access.
+
+    Attributes:
+        member: The member's ID or unique name.
+    """
 
     member: Name
 
 
 class SetTiming(_Action, frozen=True, tag="set_timing"):
-    """Choose the profile of time; every node restarts with it."""
+    """Change the cluster's timing profile. Every node restarts to apply it.
+
+    Attributes:
+        timing: The profile of heartbeat intervals and timeouts.
+    """
 
     timing: Timing
 
 
 class ShareSettings(_Action, frozen=True, tag="share_settings"):
-    """Have the whole cluster go by some settings, as (`section.field`, JSON); `GET /settings` has
-    them all. The value `null` unsets a setting."""
+    """Change cluster-wide settings. `GET /settings` lists the available settings.
+
+    Attributes:
+        values: Pairs of `section.field` and a JSON-encoded value. `null` unsets a setting.
+    """
 
     values: Annotated[
         tuple[
@@ -162,7 +234,11 @@ class ShareSettings(_Action, frozen=True, tag="share_settings"):
 
 
 class TransferLeadership(_Action, frozen=True, tag="transfer"):
-    """Have another voter lead: the one named, or any that can."""
+    """Transfer Raft leadership to another voter.
+
+    Attributes:
+        to: The voter's ID or unique name. By default, any eligible voter.
+    """
 
     to: Name | None = None
 
@@ -172,8 +248,19 @@ Source = Annotated[str, msgspec.Meta(min_length=1, max_length=200)]
 
 
 class Shard(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """What a shard holds: games `first_game` … `first_game + games - 1` of a run; the rest is as
-    in `node.state.shards.ShardFacts`."""
+    """The metadata of a shard to import.
+
+    Attributes:
+        sha256: The file's hash.
+        config: The game configuration.
+        run_id: The self-play run that produced the games.
+        first_game: The first game's number within the run.
+        games: The number of consecutive games.
+        decisions: The number of recorded decisions.
+        full_rows: The number of full-search samples.
+        steps: The number of engine steps.
+        source: The model or baseline that played the games.
+    """
 
     sha256: Sha256
     config: ConfigName
@@ -187,10 +274,14 @@ class Shard(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
 
 class ImportGames(_Action, frozen=True, tag="import_games"):
-    """Have games count that were played elsewhere; `source` says where.
+    """Register games that were played outside the cluster.
 
-    The file of their `shard` was put among those of the node that is asked, as `ringrift import`
-    does. It was written at that moment, in Unix milliseconds.
+    The file must already be in the receiving node's blob store. `ringrift import` does both steps.
+
+    Attributes:
+        shard: The shard's metadata.
+        written_ms: When the file was written, in Unix milliseconds.
+        source: A label for the origin of the games.
     """
 
     shard: Shard
@@ -199,11 +290,17 @@ class ImportGames(_Action, frozen=True, tag="import_games"):
 
 
 class ImportNetwork(_Action, frozen=True, tag="import_network"):
-    """Have a network that was trained elsewhere measured as a candidate; `source` says where.
+    """Register an externally trained model as a candidate for evaluation.
 
-    Its file, and `state`, that of its optimiser, were put among the files of the node that is
-    asked, as `ringrift import` does. `parent` is the network that it was trained from. `outlook`
-    is set if it has one, which earlier versions cannot load.
+    The files must already be in the receiving node's blob store. `ringrift import` does both steps.
+
+    Attributes:
+        config: The game configuration.
+        model: The hash of the weights file.
+        source: A label for the model's origin.
+        parent: The hash of the model that it was trained from.
+        state: The hash of its optimizer state file.
+        outlook: Set if the model uses lookahead features, which older nodes cannot load.
     """
 
     config: ConfigName
@@ -261,8 +358,13 @@ ActionRequest = (
 
 
 class ActionReply(msgspec.Struct, frozen=True):
-    """The log index at which the action was decided, and what it did in one sentence; `token` is
-    what `CreateToken` made."""
+    """The result of a successful action.
+
+    Attributes:
+        index: The Raft log index at which the action was committed.
+        text: A description of the result, for display.
+        token: The new join token, in the reply to `create_token`.
+    """
 
     index: int
     text: str

@@ -24,12 +24,21 @@ class BackupView(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         state: The result of the last finished run.
+        message: An explanation of the state.
+        location: The backup destination.
+        running: Whether a backup is in progress.
         snapshot: The ID of the last complete snapshot.
         last_success_at: The Unix time of the last complete backup.
+        files_needed: The number of files that a complete backup requires.
+        files_stored: How many of those files are at the destination.
+        uploaded: Files uploaded.
+        verified: Objects verified at the destination.
         damaged: Objects found missing or corrupt at the destination.
         recovered: Files copied from the backup to this node.
+        warnings: Problems that did not stop the backup.
         boot: The node's boot number.
-        requested: Requests received. A request is done when `served` reaches its number.
+        requested: Requests received.
+        served: Requests finished. A request is done when this reaches its `requested` number.
     """
 
     state: BackupState

@@ -1,8 +1,8 @@
-"""Decoders of messages, safe to make from any thread.
+"""Thread-safe construction of msgspec decoders.
 
-msgspec learns a type when it first meets it. A second thread that meets the type meanwhile takes
-what is half learned, and the whole process ends with a segmentation fault. So one thread learns at
-a time, and nobody else asks msgspec for a type.
+msgspec builds type information on first use. A second thread that reads it while it is incomplete
+crashes the process with a segmentation fault. All runtime decoder creation and conversion must
+therefore go through this module, which serializes them with a lock.
 """
 
 from functools import cache
@@ -13,7 +13,7 @@ import msgspec
 
 T = TypeVar("T")
 
-_learning = RLock()  # a type that checks itself may convert others
+_type_lock = RLock()  # Reentrant, because a type's validation may call `convert`.
 
 
 @overload
@@ -22,8 +22,8 @@ def json_decoder(kind: type[T]) -> msgspec.json.Decoder[T]: ...
 def json_decoder(kind: Any) -> msgspec.json.Decoder[Any]: ...
 @cache
 def json_decoder(kind: Any) -> msgspec.json.Decoder[Any]:
-    """The decoder of JSON into `kind`, the same at each call."""
-    with _learning:
+    """Return the cached JSON decoder for `kind`."""
+    with _type_lock:
         return msgspec.json.Decoder(kind)
 
 
@@ -33,8 +33,8 @@ def msgpack_decoder(kind: type[T]) -> msgspec.msgpack.Decoder[T]: ...
 def msgpack_decoder(kind: Any) -> msgspec.msgpack.Decoder[Any]: ...
 @cache
 def msgpack_decoder(kind: Any) -> msgspec.msgpack.Decoder[Any]:
-    """The decoder of MessagePack into `kind`, the same at each call."""
-    with _learning:
+    """Return the cached MessagePack decoder for `kind`."""
+    with _type_lock:
         return msgspec.msgpack.Decoder(kind)
 
 
@@ -47,6 +47,6 @@ def convert(
     value: object, kind: Any, *, strict: bool = True, from_attributes: bool = False
 ) -> Any: ...
 def convert(value: object, kind: Any, *, strict: bool = True, from_attributes: bool = False) -> Any:
-    """Plain values as a `kind`; raises msgspec.ValidationError where they do not fit."""
-    with _learning:
+    """Convert `value` to `kind`. Raises `msgspec.ValidationError` if it is invalid."""
+    with _type_lock:
         return msgspec.convert(value, kind, strict=strict, from_attributes=from_attributes)

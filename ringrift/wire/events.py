@@ -1,7 +1,6 @@
-"""What happened, as typed events: one struct an event, one name each, all fields always present.
+"""Typed cluster and node events. Each has a unique name and always includes all of its fields.
 
-Every command that the cluster decides and every event have a table that tests walk
-(tests/node/test_events.py), so none can be emitted that nobody reads.
+tests/node/test_events.py checks that every event has a source and a one-line summary.
 """
 
 from typing import ClassVar
@@ -10,12 +9,12 @@ import msgspec
 
 
 class Event(msgspec.Struct, frozen=True, kw_only=True, tag=True, tag_field="event"):
-    """Base of every event; `says` is the sentence that people read, with fields in braces."""
+    """The base class for events. `says` is the format string for the event's summary."""
 
     says: ClassVar[str]
 
     def summary(self) -> str:
-        """Return the event as one sentence for people."""
+        """Return a one-line description for display."""
         return self.says.format_map(msgspec.structs.asdict(self))
 
 
@@ -138,21 +137,21 @@ class ConfigModeChanged(Event, frozen=True, tag="CONFIG_MODE_CHANGED"):
     mode: str
 
 
-class _OfItem(Event, frozen=True):
-    """Something happened to a work item."""
+class _WorkEvent(Event, frozen=True):
+    """An event about a work item."""
 
     item: int
     kind: str
     config: str
 
 
-class WorkQueued(_OfItem, frozen=True, tag="WORK_QUEUED"):
+class WorkQueued(_WorkEvent, frozen=True, tag="WORK_QUEUED"):
     """A work item was added to the queue."""
 
     says: ClassVar = "{kind} #{item} for {config} queued"
 
 
-class WorkClaimed(_OfItem, frozen=True, tag="WORK_CLAIMED"):
+class WorkClaimed(_WorkEvent, frozen=True, tag="WORK_CLAIMED"):
     """A node claimed a work item. `claim` is the claim's Raft log index."""
 
     says: ClassVar = "{kind} #{item} for {config} claimed by {node}"
@@ -160,34 +159,34 @@ class WorkClaimed(_OfItem, frozen=True, tag="WORK_CLAIMED"):
     claim: int
 
 
-class WorkCompleted(_OfItem, frozen=True, tag="WORK_COMPLETED"):
+class WorkCompleted(_WorkEvent, frozen=True, tag="WORK_COMPLETED"):
     """A node completed a work item."""
 
     says: ClassVar = "{kind} #{item} for {config} completed by {node}"
     node: str
 
 
-class WorkReturned(_OfItem, frozen=True, tag="WORK_RETURNED"):
+class WorkReturned(_WorkEvent, frozen=True, tag="WORK_RETURNED"):
     """A claimed work item was returned to the queue."""
 
     says: ClassVar = "{kind} #{item} for {config} requeued: {reason}"
     reason: str
 
 
-class WorkFailed(_OfItem, frozen=True, tag="WORK_FAILED"):
+class WorkFailed(_WorkEvent, frozen=True, tag="WORK_FAILED"):
     """A work item failed and will not be retried automatically."""
 
     says: ClassVar = "{kind} #{item} for {config} failed permanently: {reason}"
     reason: str
 
 
-class WorkCancelled(_OfItem, frozen=True, tag="WORK_CANCELLED"):
+class WorkCancelled(_WorkEvent, frozen=True, tag="WORK_CANCELLED"):
     """A work item was cancelled."""
 
     says: ClassVar = "{kind} #{item} for {config} cancelled"
 
 
-class WorkReleased(_OfItem, frozen=True, tag="WORK_RELEASED"):
+class WorkReleased(_WorkEvent, frozen=True, tag="WORK_RELEASED"):
     """A pending work item's placement restrictions were lifted."""
 
     says: ClassVar = "{kind} #{item} for {config} may be claimed by any node"

@@ -1,9 +1,9 @@
-"""The line protocol between a node and its compute children.
+"""The line protocol between a node and its job processes.
 
-A child (``python -m ringrift.train.job``) reads one `JobSpec` as a JSON line from stdin and writes
-`JobLine`s as JSON lines to stdout, at least one every five seconds. Its stdin stays open: its end
-means that the parent is gone, and is answered like SIGTERM, by handing in what there is. The last
-line of every run is `Finished` or `Failed`; a child that ends without either has crashed.
+A job process (`python -m ringrift.train.job`) reads one JSON `JobSpec` from stdin and writes a JSON
+`JobLine` to stdout at least every five seconds. EOF on stdin means that the parent has exited; as
+with SIGTERM, the job reports its partial results and stops. The last line is `Finished` or
+`Failed`. A process that exits without either has crashed.
 """
 
 from typing import Annotated, Final, Literal, get_args
@@ -13,7 +13,7 @@ import msgspec
 Sha256 = Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{64}$")]
 RunId = Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{32}$")]
 ENDLESS_GAMES = 10_000_000
-"""Games of a child that plays until it is stopped."""
+"""The game count for a self-play job that runs until it is stopped."""
 Positive = Annotated[int, msgspec.Meta(ge=1, le=ENDLESS_GAMES)]
 Simulations = Annotated[int, msgspec.Meta(ge=2, le=4096)]
 Threads = Annotated[int, msgspec.Meta(ge=1, le=256)]
@@ -32,11 +32,11 @@ FailureCode = Literal["other", "gpu_unavailable", "gpu_out_of_memory"]
 # Other processes compare progress units, so these values must not change.
 GAMES_UNIT: Final = "games"
 COMPILING = "kernel groups compiled"
-"""The unit in which a child counts while it prepares the machine, before it begins its work."""
+"""The progress unit while a job compiles kernels before starting its work."""
 
 
 class Weights(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A network on the local disk: its content hash and where it lies."""
+    """The content hash and local path of an input file, such as a model or shard."""
 
     sha256: Sha256
     path: Path
@@ -48,33 +48,34 @@ class _Job(msgspec.Struct, frozen=True, tag_field="kind", forbid_unknown_fields=
 
 
 Preset = Literal["scout", "scout64", "tiny", "tiny64", "v2", "v3", "v4", "v5", "v5-heavy-large"]
-"""An architecture that fits can begin with; docs/networks.md has their sizes."""
+"""A named network architecture. See docs/networks.md for their sizes."""
 
 Teacher = Literal["heuristic-2", "heuristic-3"]
-"""A baseline whose games a network can begin with."""
+"""A baseline that can play warm-start games."""
 
 
 class SelfplayJob(_Job, frozen=True, tag="selfplay"):
-    """Play `games` games with search and write them to `out_dir` as shards.
+    """Play games with tree search and write them as shards.
 
-    `run_id` is minted for each start of a child and seeds it; a game's id is (run id, n), where n
-    counts from 0 as games finish. `weights` None means untrained: the child draws a network from
-    `run_id` and plays with that.
-
-    `carry` is a file of unfinished games: taken up first if it is there (they count among `games`),
-    and written when the child is asked to stop. A child without it drops what is unfinished.
-    `adopt` are further such files, of children that will not come back. With `ongoing` the places
-    of finished games are filled until `games` have finished, a few more if some finish at once, and
-    the others are carried on: so no place stands empty while the longest games end.
-
-    The rest makes games differ. A share `random_openings` of them opens with 1 to `opening_turns`
-    random turns of each seat; in the first `sampled_turns` turns of each seat moves are drawn from
-    the improved policy at `temperature` (0: its best). In a share `opponent_share` of the games
-    the baseline `opponent` ("heuristic-1") plays one seat: only where it is asked for.
-
-    A `teacher` plays every seat of every game instead, and what it chooses is the policy to learn.
-
-    `seed`, if set, replaces `run_id` as the random seed.
+    Attributes:
+        run_id: Unique to each process start, and the default random seed. A game's ID is `(run_id,
+            n)`, where n counts finished games from 0.
+        games: The number of games to finish, including resumed games.
+        out_dir: The directory for the shards.
+        weights: The self-play model. None uses random weights seeded by `run_id`.
+        carry: A file of unfinished games, resumed at startup and written when the job stops.
+            Without it, unfinished games are discarded.
+        adopt: Additional carry files, left by jobs that will not resume.
+        ongoing: Keep the batch full by starting new games until `games` have finished (a few more
+            if several finish together), then carry over the rest.
+        random_openings: The fraction of games that start with random turns.
+        opening_turns: The maximum number of random opening turns per seat.
+        sampled_turns: The number of initial turns per seat that sample the improved policy.
+        temperature: The sampling temperature for those turns. 0 selects the best move.
+        opponent: An optional baseline, such as `heuristic-1`, that plays one seat.
+        opponent_share: The fraction of games that include `opponent`.
+        teacher: A baseline that plays every seat instead. Its moves become the policy targets.
+        seed: Replaces `run_id` as the random seed.
     """
 
     games: Positive
@@ -102,20 +103,25 @@ class SelfplayJob(_Job, frozen=True, tag="selfplay"):
 
 
 class TrainingJob(_Job, frozen=True, tag="training"):
-    """Build a dataset from `shards` (oldest first), continue from `parent`, publish a candidate.
+    """Build a dataset from shards, train a model and publish it as a candidate.
 
-    `new_rows` are the full-search rows that no earlier fit has seen: the child draws at most
-    `max_reuse` times as many, from whole games with the newest `window_rows` full-search rows, and
-    reports the ratio it measured. `parent` None starts from a network drawn from `run_id`.
-
-    `parent_state` is what else the fit that made `parent` left: its optimiser and bare weights;
-    None starts a fresh optimiser. A fit that finds its own checkpoint in `checkpoint_dir` goes on
-    from there, bit for bit; None keeps none. Else it goes on from `checkpoint`, which this very fit
-    left on another machine. Shards are exported to `export_dir` (None: `out_dir`)
-    once, for all fits that share it. `precision` bfloat16 is faster where the machine has it, and
-    not reproducible bit for bit; "auto" takes it there. `weighting` is one of
-    `train.data.sampling.STRATEGIES`. `preset` and `heads` decide a network without parent. The dataset
-    takes `dataset_bytes` of memory at most, and fewer rows where that is too little.
+    Attributes:
+        shards: The input shards, oldest first.
+        new_rows: The number of full-search samples that no earlier training job has seen.
+        parent: The starting model. None uses random weights seeded by `run_id`.
+        max_reuse: The maximum ratio of samples drawn to `new_rows`. The actual ratio is reported.
+        window_rows: Train on the whole games that hold this many of the newest full-search samples.
+        parent_state: The parent's optimizer state and raw weights. None starts a new optimizer.
+        checkpoint_dir: Where checkpoints are saved and resumed from, bit for bit. None disables
+            checkpoints.
+        export_dir: A cache of exported shards that jobs can share. Defaults to `out_dir`.
+        precision: bfloat16 is faster on supported hardware but not bitwise reproducible. `auto`
+            uses it where supported.
+        weighting: A strategy from `train.data.sampling.STRATEGIES`.
+        preset: The architecture, if there is no parent.
+        heads: The auxiliary heads, if there is no parent.
+        dataset_bytes: The dataset's memory limit. Fewer samples are loaded if necessary.
+        checkpoint: This job's checkpoint from another node, used if there is no local one.
     """
 
     out_dir: Path
@@ -139,17 +145,20 @@ class TrainingJob(_Job, frozen=True, tag="training"):
 
 
 class EvaluationJob(_Job, frozen=True, tag="evaluation"):
-    """Play `candidate` against one opponent: a baseline's name and version, or other weights.
+    """Play a match in which `candidate` takes one seat and `opponent` takes the others.
 
-    `openings` distinct random openings, each played in every seat rotation; the block of rotations
-    is the sample. Networks search `simulations` without noise; with 0 they take the policy's first
-    choice instead. 1 is refused.
+    Each opening is played in every seat rotation. That block of games is one statistical sample.
 
-    The candidate sits alone against copies of the opponent; `reverse` has the opponent sit alone
-    against copies of the candidate. Openings are numbered from `first_opening`, so that a match can
-    be played in parts; `seed` "" takes the run id, parts of one match share one. `judge` keeps only
-    openings that it holds for even. With `error` the match ends early by the sequential promotion
-    test at that error, and `openings` are the most that are played.
+    Attributes:
+        opponent: A model, or a baseline's name and version.
+        openings: The number of distinct random openings, or the maximum if `error` is set.
+        simulations: Simulations per move, without noise. 0 plays the policy's top move, and 1 is
+            invalid.
+        reverse: Give the opponent one seat and the candidate the others.
+        seed: The seed for openings, shared by all parts of a match. Defaults to the run ID.
+        first_opening: The first opening's number, for playing a match in parts.
+        judge: A model used to filter out unbalanced openings.
+        error: The error rate of the sequential promotion test, which may end the match early.
     """
 
     candidate: Weights
@@ -168,7 +177,7 @@ JobSpec = SelfplayJob | TrainingJob | EvaluationJob
 
 
 class Progress(msgspec.Struct, frozen=True, tag="progress", tag_field="line"):
-    """How far a child is: `done` of `total` in `unit`, and its speed in units a second."""
+    """A job's progress: `done` of `total` in `unit`, at `rate` units per second."""
 
     done: int
     total: int
@@ -178,17 +187,19 @@ class Progress(msgspec.Struct, frozen=True, tag="progress", tag_field="line"):
 
 
 class Heartbeat(msgspec.Struct, frozen=True, tag="heartbeat", tag_field="line"):
-    """The child lives; sent at least every five seconds while nothing else is."""
+    """A liveness signal, sent at least every five seconds when there is no other output."""
 
 
 class ShardQuality(
     msgspec.Struct, frozen=True, forbid_unknown_fields=True, array_like=True, gc=False
 ):
-    """What the games of a shard are worth to those who learn from them, as far as it is measured.
+    """Measurements of a shard's value as training data.
 
-    `simulations` are those of a full search on average, and `entropy` is that of the policies it
-    found: 0 where one choice has all, 1 where all are equal; both None without a full search. At
-    `repeated` decisions another game of the shard had come to the position by the same moves.
+    Attributes:
+        simulations: The mean simulations per full search, or None if there was none.
+        entropy: The normalized entropy of full-search policies, from 0 (deterministic) to 1
+            (uniform), or None if there was no full search.
+        repeated: Decisions whose position another game in the shard reached by the same moves.
     """
 
     simulations: Annotated[float, msgspec.Meta(ge=0, le=1e6)] | None
@@ -197,7 +208,7 @@ class ShardQuality(
 
 
 class ShardWritten(msgspec.Struct, frozen=True, tag="shard", tag_field="line"):
-    """A finished shard: games (run id, `first_game` … `first_game + games - 1`)."""
+    """A completed shard with `games` consecutive games of a run, starting at `first_game`."""
 
     path: str
     sha256: Sha256
@@ -211,9 +222,9 @@ class ShardWritten(msgspec.Struct, frozen=True, tag="shard", tag_field="line"):
 
 
 class SelfplayDone(msgspec.Struct, frozen=True, tag="selfplay", tag_field="of"):
-    """What a selfplay child did in all (its shards were reported one by one).
+    """The totals of a self-play job. Its shards are reported separately.
 
-    `carried` games are unfinished and wait in the job's carry file.
+    `carried` counts the unfinished games saved in the carry file.
     """
 
     games: int
@@ -223,10 +234,13 @@ class SelfplayDone(msgspec.Struct, frozen=True, tag="selfplay", tag_field="of"):
 
 
 class TrainingDone(msgspec.Struct, frozen=True, tag="training", tag_field="of"):
-    """A candidate network and how it was made.
+    """A trained candidate and its training statistics.
 
-    `dataset_sha256` names the games it could draw from, `rows` how many decisions they have.
-    `reuse` is rows drawn per new full-search row. The next fit takes the state as `parent_state`.
+    Attributes:
+        dataset_sha256: Identifies the games in the dataset.
+        rows: The number of samples in the dataset.
+        reuse: Samples drawn per new full-search sample.
+        state_path: The optimizer state, which the next training job takes as `parent_state`.
     """
 
     path: str
@@ -249,15 +263,17 @@ class TrainingDone(msgspec.Struct, frozen=True, tag="training", tag_field="of"):
 
 
 class EvaluationDone(msgspec.Struct, frozen=True, tag="evaluation", tag_field="of"):
-    """A finished match. One block per opening: first places of the lone player in its rotations.
+    """The result of a match of `len(blocks) * rotations` games.
 
-    `blocks[i]` of `rotations` games were won from opening i; `games = len(blocks) * rotations`. The
-    lone player is the candidate, or with `reverse` the opponent.
-    `distinct_games` counts different final positions: below 90 % the match is invalid.
-
-    `openings[i]` is opening i's hash under symmetry and `finals[i]` holds the hashes of its games'
-    final positions, all as 16 hex digits. `early`: a sequential test watched the match and could
-    end it, with `verdict` "accepted" or "rejected", or "continue" when `openings` were too few.
+    Attributes:
+        blocks: The single-seat player's wins from each opening. That player is the candidate, or
+            the opponent if `reverse` is set.
+        rotations: The number of games per opening.
+        distinct_games: The number of distinct final positions. Below 90%, the match is invalid.
+        openings: Each opening's symmetry-invariant hash, as 16 hex digits.
+        finals: The hashes of the final positions from each opening, as 16 hex digits.
+        early: Whether a sequential test was allowed to end the match.
+        verdict: That test's result: `accepted`, `rejected`, or `continue` if openings ran out.
     """
 
     opponent: str
@@ -275,14 +291,20 @@ class EvaluationDone(msgspec.Struct, frozen=True, tag="evaluation", tag_field="o
 
 
 class Finished(msgspec.Struct, frozen=True, tag="finished", tag_field="line"):
-    """The run ended well; `partial` when it was asked to stop and hands in what it has."""
+    """The job succeeded. `partial` is true if it was stopped early and has partial results."""
 
     result: SelfplayDone | TrainingDone | EvaluationDone | None
     partial: bool = False
 
 
 class Failed(msgspec.Struct, frozen=True, tag="failed", tag_field="line", omit_defaults=True):
-    """The run ended badly, for this reason, in one sentence; nothing it did is a result."""
+    """The job failed without producing a result.
+
+    Attributes:
+        reason: The error message, for display.
+        code: The failure category, for programs.
+        gpu: The affected `CUDA_VISIBLE_DEVICES` entry, if `code` is `gpu_unavailable`.
+    """
 
     reason: str
     code: FailureCode = "other"

@@ -1,8 +1,7 @@
-"""How a node gets into a cluster, or follows it: words that people copy, requests and replies.
+"""Tokens and messages for joining a cluster and renewing certificates.
 
-A join token lets one newcomer in. After a disaster recovery, a rejoin word tells the nodes of the
-cluster that ended where the one that goes on is found. It holds no secret: who may come along is in
-the new cluster's member table, by keys.
+A join token admits new members. After disaster recovery, a rejoin token directs the old cluster's
+nodes to its successor. It contains no secret, because the new member table already has their keys.
 """
 
 import base64
@@ -23,42 +22,43 @@ TOKEN_VARIABLE = "RINGRIFT_JOIN_TOKEN"
 MAX_CHARS = 8_192
 MAX_JOIN_BYTES = 16 * 1024
 MAX_TOKEN_ADDRESSES = 16
-"""Most addresses of voters that a token names."""
+"""The maximum number of voter addresses in a join token."""
 
 T = TypeVar("T")
 
 
 class TokenFormatError(ValueError):
-    """A word that is not what it should be; one sentence."""
+    """A token is malformed or truncated."""
 
 
 def encode_token(prefix: str, struct: msgspec.Struct) -> str:
-    """The struct behind a prefix that says what it is."""
+    """Encode a struct as `prefix` followed by URL-safe base64 MessagePack."""
     return prefix + base64.urlsafe_b64encode(msgspec.msgpack.encode(struct)).decode().rstrip("=")
 
 
-# Mail programs and word processors put other dashes in the place of hyphens.
+# Email clients and word processors replace hyphens with typographic dashes.
 _DASHES = str.maketrans({**dict.fromkeys("‐‑‒–−", "-"), "—": "--"})
-_AROUND = re.compile(r"[^A-Za-z0-9_-]+")
+_NON_BASE64 = re.compile(r"[^A-Za-z0-9_-]+")
 _BLANK_LINE = re.compile(r"\n\s*\n")
 
 
 def decode_token(word: str, prefix: str, kind: type[T], name: str) -> T:
-    """What is in a word as it was pasted: wrapped, quoted, within a mail, with other dashes.
+    """Decode a pasted token, tolerating line wraps, quotes, email text and typographic dashes.
 
-    Raises WordError, which calls it by `name`.
+    Raises:
+        TokenFormatError: The text contains no valid token. The message refers to it as `name`.
     """
     pasted = unicodedata.normalize("NFKC", word[: 2 * MAX_CHARS].translate(_DASHES))
     found = re.search(re.escape(prefix), pasted, re.IGNORECASE)
     body = "" if found is None else _BLANK_LINE.split(pasted[found.end() :])[0]
-    body = _AROUND.sub("", body)
+    body = _NON_BASE64.sub("", body)
     if found is None or len(body) > MAX_CHARS:
-        raise TokenFormatError(f"this is no {name}: one begins with {prefix}, copy all of it")
+        raise TokenFormatError(f"invalid {name}: copy the whole token, which starts with {prefix}")
     try:
         data = base64.b64decode(body + "=" * (-len(body) % 4), altchars=b"-_", validate=True)
         return msgpack_decoder(kind).decode(data)
     except (binascii.Error, msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-        raise TokenFormatError(f"the {name} is damaged or cut short: copy all of it") from error
+        raise TokenFormatError(f"the {name} is damaged or truncated: copy the whole token") from error
 
 
 Role = Literal["node", "voter", "operator", "viewer"]
@@ -70,19 +70,25 @@ Port = Annotated[int, msgspec.Meta(ge=1, le=65_535)]
 
 
 class Place(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """Where a node may accept streams: a hint, proven by its certificate only."""
+    """A host and port where a node may be listening. Only TLS verifies its identity."""
 
     host: Host
     port: Port
 
     def __str__(self) -> str:
-        """As people write it: an IPv6 address stands in brackets."""
+        """Format the address as HOST:PORT, with brackets around IPv6 hosts."""
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
 
 
 class Token(msgspec.Struct, frozen=True, array_like=True):
-    """All that a newcomer needs: the cluster, where it is, its root certificate (which pins every
-    other certificate), and a secret that lets one key in, once."""
+    """The contents of a join token.
+
+    Attributes:
+        incarnation: The cluster ID.
+        places: The addresses to send the join request to.
+        root: The cluster's PEM root certificate, used to verify the server.
+        secret: The secret that authorizes joining.
+    """
 
     incarnation: Hex
     places: Annotated[tuple[Place, ...], msgspec.Meta(min_length=1, max_length=MAX_TOKEN_ADDRESSES)]
@@ -91,7 +97,13 @@ class Token(msgspec.Struct, frozen=True, array_like=True):
 
 
 class JoinRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Let me in: `secret` (hex) is the token's, `request` a signing request (PEM) of my key."""
+    """The body of `POST /join`.
+
+    Attributes:
+        secret: The token's secret, in hex.
+        request: A PEM certificate signing request for the new member's key.
+        name: The new member's name.
+    """
 
     secret: Annotated[str, msgspec.Meta(pattern="^([0-9a-f]{2}){16,64}$")]
     request: Pem
@@ -99,7 +111,16 @@ class JoinRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class JoinReply(msgspec.Struct, frozen=True):
-    """You are `node`, in this role: your certificate with its chain (PEM), and where voters are."""
+    """The response of `POST /join`.
+
+    Attributes:
+        node: The new member's ID.
+        role: Its role.
+        incarnation: The cluster ID.
+        timing: The cluster's timing profile.
+        chain: The member's certificate and its intermediate, as PEM.
+        voters: The voters' addresses, by node ID.
+    """
 
     node: str
     role: Role
@@ -110,31 +131,39 @@ class JoinReply(msgspec.Struct, frozen=True):
 
 
 class RenewRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Renew my certificate: `request` is a signing request (PEM) of the key that it is bound to."""
+    """The body of `POST /renew`.
+
+    Attributes:
+        request: A PEM certificate signing request for the member's existing key.
+    """
 
     request: Pem
 
 
 class RenewReply(msgspec.Struct, frozen=True):
-    """The next certificate with its chain (PEM)."""
+    """The response of `POST /renew`.
+
+    Attributes:
+        chain: The new certificate and its intermediate, as PEM.
+    """
 
     chain: str
 
 
 def write_token(token: Token) -> str:
-    """The token as one word that survives copying."""
+    """Encode a join token as a string that is safe to copy and paste."""
     return encode_token(PREFIX, token)
 
 
 def read_token(word: str) -> Token:
-    """The token in a word; raises WordError."""
+    """Decode a join token. Raises `TokenFormatError`."""
     return decode_token(word, PREFIX, Token, "join token")
 
 
 class RejoinToken(msgspec.Struct, frozen=True, array_like=True):
-    """`new` goes on from entry `index` of `term` in the cluster `old`.
+    """Announces that cluster `new` continues cluster `old` from entry `index` in `term`.
 
-    `root` is the sha256 of the root certificate of both, `voters` where the new one is found.
+    `root` is the SHA-256 of their shared root certificate, and `voters` has the new addresses.
     """
 
     new: Hex
@@ -149,10 +178,10 @@ class RejoinToken(msgspec.Struct, frozen=True, array_like=True):
 
 
 def write_rejoin(rejoin: RejoinToken) -> str:
-    """It as one word that survives copying."""
+    """Encode a rejoin token as a string that is safe to copy and paste."""
     return encode_token(REJOIN_PREFIX, rejoin)
 
 
 def read_rejoin(word: str) -> RejoinToken:
-    """What a word says; raises WordError."""
-    return decode_token(word, REJOIN_PREFIX, RejoinToken, "rejoin word")
+    """Decode a rejoin token. Raises `TokenFormatError`."""
+    return decode_token(word, REJOIN_PREFIX, RejoinToken, "rejoin token")

@@ -1,10 +1,10 @@
-"""What two nodes say to each other on their stream: gossip, consensus, requests, the log stream.
+"""Peer link messages: gossip, Raft, leader requests and the log stream.
 
-A stream begins with one `Hello` each way. After it, both sides may say anything, whoever dialled.
-Requests carry a number of the asker's choice, which the answer repeats.
+Each side starts with a `Hello`, after which the protocol is symmetric. A response repeats the ID of
+its request.
 
-Gossip is membership and soft state: a `GossipPacket` begins with the speaker's own `MemberUpdate`, and
-carries news besides.
+Gossip carries membership and soft state. A `GossipPacket` starts with the sender's own
+`MemberUpdate` and piggybacks other recent updates.
 """
 
 from typing import Annotated, Literal
@@ -20,7 +20,7 @@ MAX_GOSSIP_SOFT_STATES = 8
 MAX_SYNC_SOFT_STATES = 24
 MAX_GPUS = MAX_UNHEALTHY_LOOPS = 16
 MAX_REASON_CHARS = 100
-"""With these, the largest message is well below the largest frame."""
+"""These limits keep the largest gossip message well below the frame size limit."""
 
 Status = Literal["alive", "suspect", "dead"]
 MemoryTier = Literal["NORMAL", "CAUTION", "WARNING", "CRITICAL", "EMERGENCY"]
@@ -33,9 +33,9 @@ Digest = Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{64}$")]
 class MemberUpdate(
     msgspec.Struct, frozen=True, gc=False, array_like=True, forbid_unknown_fields=True
 ):
-    """What `by` says of a member in its boot number `boot`.
+    """The status of node `about` during boot `boot`, as reported by node `by`.
 
-    `incarnation` counts within a boot how often the member denied that it was suspect or dead.
+    `incarnation` is SWIM's counter of refutations within that boot.
     """
 
     about: NodeId
@@ -50,7 +50,7 @@ class _Struct(msgspec.Struct, frozen=True, gc=False, forbid_unknown_fields=True)
 
 
 class Gpu(_Struct, frozen=True, gc=False):
-    """One card now."""
+    """A GPU's current utilization and memory usage."""
 
     busy_percent: Percent
     memory_used_bytes: Number
@@ -58,13 +58,15 @@ class Gpu(_Struct, frozen=True, gc=False):
 
 
 class SoftState(_Struct, frozen=True, gc=False, omit_defaults=True):
-    """How a node is, as it saw itself last; None is what it has not measured (yet).
+    """A node's latest measurements of itself. None means not measured.
 
-    `sick_loops` are the names of the loops that are not healthy, if not too many. `mark` is the
-    last entry at which all compare their copies of the state, and the digest of the node's own.
-    `hindered` says of each kind of work that the node may not claim now why not; `circuits` how
-    many of its circuits are not closed, and how many it has. They are told from formats 4 and 8 of
-    the state on, because older nodes refuse a field that they do not know.
+    Older nodes reject unknown fields, so newer fields are sent only from a given state format.
+
+    Attributes:
+        sick_loops: The unhealthy background loops, limited to `MAX_UNHEALTHY_LOOPS`.
+        mark: The log index and state digest at the latest divergence checkpoint.
+        hindered: Each kind of work that the node cannot claim, and the reason. From format 4.
+        circuits: The number of circuit breakers that are not closed, and the total. From format 8.
     """
 
     cpu_percent: Percent | None = None
@@ -88,9 +90,9 @@ class SoftState(_Struct, frozen=True, gc=False, omit_defaults=True):
 class SoftStateUpdate(
     msgspec.Struct, frozen=True, gc=False, array_like=True, forbid_unknown_fields=True
 ):
-    """A node's soft state; a larger (`boot`, `version`) replaces a smaller one.
+    """A versioned soft state. The highest `(boot, version)` wins.
 
-    `age_ms` is how long ago the node said it, as far as the sender knows.
+    `age_ms` is the sender's estimate of the time since the node published it.
     """
 
     node: NodeId
@@ -100,32 +102,32 @@ class SoftStateUpdate(
     state: SoftState
 
 
-class _Said(msgspec.Struct, frozen=True, gc=False, tag_field="say", forbid_unknown_fields=True):
+class _GossipStruct(msgspec.Struct, frozen=True, gc=False, tag_field="say", forbid_unknown_fields=True):
     pass
 
 
-class Ping(_Said, frozen=True, gc=False, tag="ping"):
-    """Answer with an `Ack` of the same number."""
+class Ping(_GossipStruct, frozen=True, gc=False, tag="ping"):
+    """Request an `Ack` with the same probe number."""
 
     probe: Number
 
 
-class Ack(_Said, frozen=True, gc=False, tag="ack"):
-    """The sender, or the member that it was asked to ping, answers."""
+class Ack(_GossipStruct, frozen=True, gc=False, tag="ack"):
+    """A successful direct or indirect probe."""
 
     probe: Number
 
 
-class IndirectPing(_Said, frozen=True, gc=False, tag="ping_for"):
-    """Ping `target` and pass its `Ack` on; say `Nack` while `patience_ms` is not yet over."""
+class IndirectPing(_GossipStruct, frozen=True, gc=False, tag="ping_for"):
+    """Request a ping of `target`. The receiver sends `Ack` or `Nack` within `patience_ms`."""
 
     probe: Number
     target: NodeId
     patience_ms: Annotated[int, msgspec.Meta(ge=1, le=60_000)]
 
 
-class Nack(_Said, frozen=True, gc=False, tag="nack"):
-    """The sender lives, but had no answer of the member that it was asked to ping."""
+class Nack(_GossipStruct, frozen=True, gc=False, tag="nack"):
+    """The sender is alive, but the target of an indirect ping has not responded."""
 
     probe: Number
 
@@ -133,8 +135,8 @@ class Nack(_Said, frozen=True, gc=False, tag="nack"):
 ProbeMessage = Ping | Ack | IndirectPing | Nack
 
 
-class GossipPacket(_Said, frozen=True, gc=False, tag="talk"):
-    """A word of probing, or none, and news."""
+class GossipPacket(_GossipStruct, frozen=True, gc=False, tag="talk"):
+    """An optional probe message (`word`) with piggybacked updates."""
 
     word: ProbeMessage | None
     statements: Annotated[tuple[MemberUpdate, ...], msgspec.Meta(max_length=MAX_GOSSIP_UPDATES)]
@@ -143,8 +145,8 @@ class GossipPacket(_Said, frozen=True, gc=False, tag="talk"):
     ] = ()
 
 
-class SyncRequest(_Said, frozen=True, gc=False, tag="compare"):
-    """All that the sender believes, and which soft states it has; answered by a `SyncReply`."""
+class SyncRequest(_GossipStruct, frozen=True, gc=False, tag="compare"):
+    """The sender's full membership view and soft-state versions. Expects a `SyncReply`."""
 
     statements: Annotated[tuple[MemberUpdate, ...], msgspec.Meta(max_length=MAX_MEMBERS)]
     versions: Annotated[
@@ -152,8 +154,8 @@ class SyncRequest(_Said, frozen=True, gc=False, tag="compare"):
     ]
 
 
-class SyncReply(_Said, frozen=True, gc=False, tag="fill"):
-    """What the receiver lacked; the soft states that it is to send back are of `wants`."""
+class SyncReply(_GossipStruct, frozen=True, gc=False, tag="fill"):
+    """The updates that the receiver lacks. `wants` lists the soft states to send back."""
 
     statements: Annotated[tuple[MemberUpdate, ...], msgspec.Meta(max_length=MAX_MEMBERS)]
     soft: Annotated[tuple[SoftStateUpdate, ...], msgspec.Meta(max_length=MAX_SYNC_SOFT_STATES)] = ()
@@ -169,7 +171,7 @@ DIAL_BACK_PROTOCOL = 3
 MAX_CLAIMS = 256
 MAX_LOG_BATCH_ENTRIES = 256
 MAX_UNACKED_MESSAGES = 16
-"""Messages of a log stream that may be under way: its sender waits for `Taken` beyond that."""
+"""The log stream's flow-control window. When it is full, the sender waits for a `LogAck`."""
 
 
 class _Peer(msgspec.Struct, frozen=True, gc=False, tag_field="say", forbid_unknown_fields=True):
@@ -177,8 +179,10 @@ class _Peer(msgspec.Struct, frozen=True, gc=False, tag_field="say", forbid_unkno
 
 
 class Hello(_Peer, frozen=True, gc=False, tag="hello"):
-    """Who is here, since which `boot`; `version` is for people, `format` the newest form of this
-    protocol that it speaks."""
+    """The first message on a link, identifying the sender and its boot.
+
+    `version` is for display, and `format` is the newest peer protocol that the sender supports.
+    """
 
     node: NodeId
     boot: Number
@@ -187,11 +191,11 @@ class Hello(_Peer, frozen=True, gc=False, tag="hello"):
 
 
 class KeepAlive(_Peer, frozen=True, gc=False, tag="alive"):
-    """Nothing but that the sender lives; said when there was nothing else to say for a while."""
+    """A liveness signal sent on an idle link."""
 
 
 class ClockReport(_Peer, frozen=True, gc=False, tag="shown"):
-    """What the sender's clock shows; said to who speaks format 2 only."""
+    """The sender's wall-clock time. Requires protocol version 2."""
 
     at_ms: Number
 
@@ -215,22 +219,19 @@ class Stopping(_Peer, frozen=True, gc=False, tag="stopping"):
 
 
 class Consensus(_Peer, frozen=True, gc=False, tag="consensus"):
-    """A message of Raft."""
+    """An envelope for a Raft message."""
 
     message: RaftMessage
 
 
 class Gossip(_Peer, frozen=True, gc=False, tag="gossip"):
-    """Who lives, and how each node is."""
+    """An envelope for a gossip message."""
 
     message: GossipMessage
 
 
 class Propose(_Peer, frozen=True, gc=False, tag="propose"):
-    """Have a command decided, as `CommandLog.commit` says; answered by `Proposed` or `RequestFailed`.
-
-    `result` there is the msgpack of a `node.state.results.Result`.
-    """
+    """Request that the leader commit a command. Expects `Proposed` or `RequestFailed`."""
 
     request: Number
     session: Number
@@ -239,7 +240,10 @@ class Propose(_Peer, frozen=True, gc=False, tag="propose"):
 
 
 class Proposed(_Peer, frozen=True, gc=False, tag="proposed"):
-    """The command was decided, and first took effect at `index`."""
+    """The command was committed and first applied at `index`.
+
+    `result` is a MessagePack-encoded `node.state.results.Result`.
+    """
 
     request: Number
     index: Number
@@ -247,21 +251,24 @@ class Proposed(_Peer, frozen=True, gc=False, tag="proposed"):
 
 
 class Barrier(_Peer, frozen=True, gc=False, tag="barrier"):
-    """Ask up to which index all is decided now; answered by `Decided` or `RequestFailed`."""
+    """Request the current commit index. Expects `BarrierReply` or `RequestFailed`."""
 
     request: Number
 
 
 class BarrierReply(_Peer, frozen=True, gc=False, tag="decided"):
-    """Everything that was decided before the question is at or below `index`."""
+    """Every entry committed before the `Barrier` request is at or below `index`."""
 
     request: Number
     index: Number
 
 
 class RequestFailed(_Peer, frozen=True, gc=False, tag="not_proposed"):
-    """No answer: this node does not lead (`leader` may), or whether it was done is `unknown`, or
-    the command is `refused` for the reason in `text`."""
+    """A request to the leader failed.
+
+    `why` is `not_leader` (with an optional `leader` hint), `unknown` if the request may have been
+    applied, or `refused` (with the reason in `text`).
+    """
 
     request: Number
     why: Literal["not_leader", "unknown", "refused"]
@@ -270,38 +277,39 @@ class RequestFailed(_Peer, frozen=True, gc=False, tag="not_proposed"):
 
 
 class Renew(_Peer, frozen=True, gc=False, tag="renew"):
-    """Renew the leases of the asking node's claims, as (item, claim); answered by `Renewed`."""
+    """Renew the leases on the sender's `(item, claim)` pairs. Expects `Renewed`."""
 
     request: Number
     claims: Annotated[tuple[tuple[Number, Number], ...], msgspec.Meta(max_length=MAX_CLAIMS)]
 
 
 class Renewed(_Peer, frozen=True, gc=False, tag="renewed"):
-    """Those of the claims that are not the asking node's (any more)."""
+    """The response to `Renew`, listing the claims that the requester no longer holds."""
 
     request: Number
     stale: Annotated[tuple[tuple[Number, Number], ...], msgspec.Meta(max_length=MAX_CLAIMS)]
 
 
 class Subscribe(_Peer, frozen=True, gc=False, tag="follow"):
-    """Send the asking node every applied entry after an index, until it asks anew or hangs up.
+    """Request all applied entries after an index, replacing any earlier subscription.
 
-    The answer opens with a `LogBatch` that says so; what comes before that answers an earlier question.
+    The stream starts with a `LogBatch` that has `opening` set. Messages before that belong to the
+    previous subscription.
     """
 
     after_index: Number
 
 
 class LogAck(_Peer, frozen=True, gc=False, tag="taken"):
-    """So many messages of the log stream, from the opening one on, have been taken in."""
+    """The number of log stream messages processed, counting from the opening batch."""
 
     messages: Number
 
 
 class LogBatch(_Peer, frozen=True, tag="fed"):
-    """The next entries of the log stream; `commit`, `term` and `leader` are what its sender knows.
+    """The next log entries, with the sender's commit index, term and leader.
 
-    Where that is an observer itself, `age_ms` is how long ago a voter said so.
+    If the sender is an observer, `age_ms` is the time since a voter reported those values.
     """
 
     entries: Annotated[tuple[Entry, ...], msgspec.Meta(max_length=MAX_LOG_BATCH_ENTRIES)]
@@ -313,9 +321,9 @@ class LogBatch(_Peer, frozen=True, tag="fed"):
 
 
 class LogSnapshotChunk(_Peer, frozen=True, gc=False, tag="fed_snapshot"):
-    """The next part of a snapshot, for an observer too far behind; entries follow the final one.
+    """Part of a snapshot for an observer that is too far behind to catch up from the log.
 
-    Part 0 begins a snapshot, also one in place of another that was not finished.
+    Chunk 0 starts a new snapshot and discards any incomplete one. Entries follow the final chunk.
     """
 
     final: bool

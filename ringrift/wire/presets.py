@@ -1,4 +1,4 @@
-"""Says what nodes and their clients know of presets, which cannot be imported without PyTorch."""
+"""Preset metadata for nodes and clients, which must not import PyTorch."""
 
 from typing import Final
 
@@ -15,10 +15,10 @@ TRUNKS: Final[dict[Preset, str]] = {
     "v5": "6 × 160, 5 attention",
     "v5-heavy-large": "10 × 256, 8 attention",
 }
-"""What `/models` calls the architecture of each."""
+"""Each preset's architecture name, as stored with models and shown by `GET /models`."""
 
 LOOKAHEAD_PRESETS: Final[frozenset[Preset]] = frozenset({"scout", "scout64"})
 CPU_PRESETS: Final[frozenset[Preset]] = frozenset({*LOOKAHEAD_PRESETS, "tiny", "tiny64"})
-"""Those that are too small to be worth a graphics card."""
+"""Presets that are too small to benefit from a GPU."""
 LOOKAHEAD_BOARDS: Final = ("hex8", "square8")
-"""Those whose cells are no more than the bits of an integer."""
+"""Boards that support lookahead features because their cells fit in a 64-bit mask."""

@@ -1,8 +1,7 @@
-"""What voters say to each other, and the decided entries that they agree on.
+"""Raft messages and log entries.
 
-The messages are Raft's (Ongaro's thesis, chapters 3, 4, 6 and 9). Each carries the sender's term,
-except that a pre-vote request carries the term its sender would campaign in, and a granted pre-vote
-repeats it.
+See chapters 3, 4, 6 and 9 of Ongaro's thesis. Each message carries the sender's term, except that a
+pre-vote request carries the term it would campaign in, and a granted pre-vote repeats that term.
 """
 
 from typing import Annotated
@@ -10,27 +9,29 @@ from typing import Annotated
 import msgspec
 
 MAX_COMMAND_BYTES = 128 * 1024
-"""Longest encoded command; with it every row of the state, and every record, is bounded."""
+"""The size limit for an encoded command, which also bounds state rows and log records."""
 
 NO_SESSION = 0
-"""Session of the commands that need none: opening a session, and a leader's no-op entry."""
+"""The session ID of sessionless commands, such as opening a session or a leader's no-op."""
 
 MAX_VOTERS = 7
-"""Most voters of a cluster."""
+"""The maximum number of voters in a cluster."""
 
 Voters = tuple[str, ...]
-"""Ids of the nodes whose majority decides: sorted, distinct, 1 to `MAX_VOTERS`."""
+"""The sorted, distinct IDs of 1 to `MAX_VOTERS` voters."""
 
 
 class Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """One entry of the replicated log.
+    """An entry in the Raft log.
 
-    `at_ms` is the proposer's wall clock (Unix milliseconds): for display and archiving, never for a
-    decision of apply. `session` is the log index that opened the session, `seq` the number the
-    session's owner gave to the command (from 1); both are 0 on an entry outside any session.
-    `command` is a msgpack `ringrift.node.state.commands.Command`. `voters`, on an entry that
-    changes them, are those who decide from this entry on: as soon as it is in a log, not when it is
-    committed.
+    Attributes:
+        at_ms: The proposer's wall clock in Unix milliseconds. It is used for display and archiving,
+            never for decisions while applying the entry.
+        session: The log index that opened the client session, or 0 without a session.
+        seq: The command's sequence number in the session, from 1, or 0 without a session.
+        command: A MessagePack-encoded `ringrift.node.state.commands.Command`.
+        voters: The new voter set, if this entry changes it. It takes effect when the entry is
+            appended, without waiting for the commit.
     """
 
     index: int
@@ -46,9 +47,9 @@ Number = Annotated[int, msgspec.Meta(ge=0, le=2**53)]
 NodeId = Annotated[str, msgspec.Meta(min_length=1, max_length=64)]
 
 MAX_APPEND_ENTRIES = 256
-"""Most entries of one append."""
+"""The maximum number of entries in one `Append`."""
 MAX_APPEND_BYTES = 512 * 1024
-"""An append closes with the entry whose command reaches this many bytes."""
+"""An `Append` ends with the entry that brings its commands to this total size."""
 MAX_SNAPSHOT_CHUNK_BYTES = 256 * 1024
 
 
@@ -57,10 +58,10 @@ class _Message(msgspec.Struct, frozen=True, gc=False, tag_field="raft", forbid_u
 
 
 class RequestVote(_Message, frozen=True, gc=False, tag="request_vote"):
-    """Ask for a vote in `term`, for a log that ends at (`last_index`, `last_term`).
+    """Request a vote in `term` for a log that ends at `(last_index, last_term)`.
 
-    `pre` asks whether it would be given, and binds nobody. `forced` follows a leader's own
-    `TimeoutNow`: it need not wait until the leader has fallen silent.
+    `pre` marks a non-binding pre-vote. `forced` marks an election started by `TimeoutNow`, in which
+    nodes may vote despite recent contact with the leader.
     """
 
     term: Number
@@ -71,7 +72,7 @@ class RequestVote(_Message, frozen=True, gc=False, tag="request_vote"):
 
 
 class VoteReply(_Message, frozen=True, gc=False, tag="vote_reply"):
-    """The answer to a `RequestVote` with the same `pre`."""
+    """The response to a `RequestVote`, repeating its `pre` flag."""
 
     term: Number
     granted: bool
@@ -79,10 +80,10 @@ class VoteReply(_Message, frozen=True, gc=False, tag="vote_reply"):
 
 
 class Append(_Message, frozen=True, tag="append"):
-    """Entries that follow (`prev_index`, `prev_term`) in the leader's log; none is a heartbeat.
+    """Raft's AppendEntries request. Without entries, it is a heartbeat.
 
-    `commit` is the leader's commit index. `round` numbers the leader's broadcasts of a term: who
-    answers it has followed the leader since the round began.
+    The entries follow `(prev_index, prev_term)`, and `commit` is the leader's commit index. `round`
+    numbers the leader's broadcasts within a term; a reply confirms its leadership as of that round.
     """
 
     term: Number
@@ -94,10 +95,10 @@ class Append(_Message, frozen=True, tag="append"):
 
 
 class AppendReply(_Message, frozen=True, gc=False, tag="append_reply"):
-    """The answer to an `Append`, with its `prev_index` and `round`.
+    """The response to an `Append`, repeating its `prev_index` and `round`.
 
-    Accepted: the follower's log equals the leader's up to `index`, durably. Refused: `prev_index`
-    does not fit; they can agree at `index` (of term `hint_term`) at the most.
+    If accepted, the follower's durable log matches the leader's through `index`. Otherwise `index`
+    (with term `hint_term`) is the last entry at which the logs could match.
     """
 
     term: Number
@@ -109,7 +110,7 @@ class AppendReply(_Message, frozen=True, gc=False, tag="append_reply"):
 
 
 class SnapshotChunk(_Message, frozen=True, tag="snapshot_chunk"):
-    """Part `number` (from 0) of the leader's snapshot up to entry `index`; `final` is the last."""
+    """Chunk `number` (from 0) of the leader's snapshot at `index`. `final` marks the last."""
 
     term: Number
     index: Number
@@ -119,7 +120,7 @@ class SnapshotChunk(_Message, frozen=True, tag="snapshot_chunk"):
 
 
 class SnapshotAck(_Message, frozen=True, gc=False, tag="snapshot_ack"):
-    """All parts below `number` of the snapshot that ends at entry `index` have come."""
+    """Acknowledges every chunk before `number` of the snapshot at `index`."""
 
     term: Number
     index: Number
@@ -127,7 +128,7 @@ class SnapshotAck(_Message, frozen=True, gc=False, tag="snapshot_ack"):
 
 
 class TimeoutNow(_Message, frozen=True, gc=False, tag="timeout_now"):
-    """The leader hands over: campaign at once."""
+    """Instructs the target of a leadership transfer to start an election immediately."""
 
     term: Number
 
@@ -138,7 +139,7 @@ RaftMessage = (
 
 
 def has_contiguous_entries(append: Append) -> bool:
-    """Whether an append's entries follow its `prev_index` and each other, in index and in term."""
+    """Return whether the entries have consecutive indexes and valid, nondecreasing terms."""
     index, term = append.prev_index, append.prev_term
     for entry in append.entries:
         if entry.index != index + 1 or not term <= entry.term <= append.term:
