@@ -12,8 +12,8 @@ from ringrift.wire.actions import (
     SetNodeMode,
     SetTiming,
 )
-from ringrift.wire.job import KINDS
 from ringrift.wire.views import NodeView, StatusView
+from ringrift.wire.work_kinds import WORK_KINDS
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,4 +88,4 @@ def _worker_warnings(status: StatusView, action: ActionRequest) -> Iterator[Acti
 def _active_kinds(node: NodeView) -> tuple[str, ...]:
     if not node.alive or node.mode != "active":
         return ()
-    return KINDS if node.kinds is None else node.kinds
+    return WORK_KINDS if node.kinds is None else node.kinds

@@ -6,7 +6,7 @@ with SIGTERM, the job reports its partial results and stops. The last line is `F
 `Failed`. A process that exits without either has crashed.
 """
 
-from typing import Annotated, Final, Literal, get_args
+from typing import Annotated, Final, Literal
 
 import msgspec
 
@@ -22,10 +22,6 @@ Share = Annotated[float, msgspec.Meta(ge=0, le=1)]
 Turns = Annotated[int, msgspec.Meta(ge=1, le=100)]
 Head = Literal["owner", "eliminations"]
 ConfigName = Annotated[str, msgspec.Meta(pattern="^(hex8|square8|square19|hexagonal)_[234]p$")]
-
-Kind = Literal["selfplay", "training", "evaluation"]
-KINDS: Final[tuple[Kind, ...]] = get_args(Kind)
-"""The kinds of work that a node can run."""
 
 FailureCode = Literal["other", "gpu_unavailable", "gpu_out_of_memory"]
 

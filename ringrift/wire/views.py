@@ -1,7 +1,7 @@
-"""What a node shows to anybody who may look: the bodies of its GET routes.
+"""The response bodies of a node's read-only HTTP routes.
 
-A figure that is not known is None, never a zero or a default. Ages are seconds before `at`, so that
-a reader never compares two machines' clocks.
+Unknown values are None, never zero or a default. Ages are in seconds before the response's `at`, so
+clients need not compare clocks across machines. Older nodes may omit fields that have defaults.
 """
 
 from typing import Final, Literal
@@ -27,18 +27,19 @@ FeedbackName = Literal["velocity", "promotion", "regression", "quality", "growth
 
 
 class View(msgspec.Struct, frozen=True, kw_only=True):
-    """Base of every view: frozen, keyword-only, tolerant of fields from a newer node."""
+    """The base class for immutable views. Decoding ignores fields added by newer nodes."""
 
 
 class FixStep(View, frozen=True):
-    """One step of a suggested fix: an instruction, and optionally a command that carries it out.
+    """One step of a suggested fix.
 
-    `command` holds the arguments after `ringrift`, without `--data` or `--url`; see `wire.fixes`.
-    `node` is the ID of the node on whose machine the command must run. If it is None, the command
-    runs wherever the operator is. `voter` marks a command that only a voter accepts.
-
-    `wire.fixes` sets `shell` to the complete command line and `host` to the machine to run it on,
-    which is empty for the operator's own.
+    Attributes:
+        text: The instruction.
+        command: The arguments after `ringrift`, without `--data` or `--url`. May be empty.
+        node: The node on whose machine the command must run, or None for any machine.
+        voter: Whether only a voter accepts the command.
+        shell: The complete command line, ready to paste.
+        host: The machine to run `shell` on, or empty for the operator's own.
     """
 
     text: str
@@ -50,10 +51,14 @@ class FixStep(View, frozen=True):
 
 
 class Advice(View, frozen=True):
-    """How to report the failure of a background loop. The loop's `reason` is the cause.
+    """How to report a background loop's failure. The loop's `reason` is the cause.
 
-    `kind` is a stable code such as `backup_failed`, `what` a short title that does not change while
-    the failure lasts, and `so` the consequence. The commands in `fix` run on the failing node.
+    Attributes:
+        kind: A stable problem code, such as `backup_failed`.
+        what: A short title that stays the same while the failure lasts.
+        fix: The steps to run on the failing node.
+        so: The consequence.
+        severity: The severity to report.
     """
 
     kind: str
@@ -64,9 +69,21 @@ class Advice(View, frozen=True):
 
 
 class LoopView(View, frozen=True):
-    """One supervised loop, controller or feedback loop of this node.
+    """A supervised background loop or controller on this node.
 
-    It has been as well, or as unwell, as it is for `since_s`.
+    Attributes:
+        name: The loop's name.
+        state: Its lifecycle state.
+        healthy: Whether it is healthy, or None if unknown.
+        reason: Its latest status or error message.
+        interval_s: Seconds between runs, if it is periodic.
+        last_run_age_s: Seconds since its last run.
+        runs: The number of runs.
+        failures: The number of failures.
+        restarts: The number of restarts.
+        figures: Loop-specific metrics.
+        since_s: Seconds since its health last changed.
+        advice: A suggested fix for its current failure.
     """
 
     name: str
@@ -84,7 +101,15 @@ class LoopView(View, frozen=True):
 
 
 class StageView(View, frozen=True):
-    """One of the seven pipeline stages, by what is happening in it now."""
+    """The current activity in one of the seven pipeline stages.
+
+    Attributes:
+        name: The stage's name, such as `SELFPLAY`.
+        state: Its state.
+        reason: An explanation of the state.
+        last_done_age_s: Seconds since it last completed work.
+        figures: Stage-specific metrics.
+    """
 
     name: str
     state: StageState
@@ -94,9 +119,15 @@ class StageView(View, frozen=True):
 
 
 class ProgressView(View, frozen=True):
-    """The newest progress line of the child working on an item.
+    """The latest progress report from a running job.
 
-    `figures` are its own, as `policy_loss` of a fit; nodes of earlier releases do not tell them.
+    Attributes:
+        done: Units completed.
+        total: Units to complete.
+        unit: What is counted, such as `games`.
+        rate: Units per second.
+        age_s: Seconds since the report.
+        figures: Job-specific metrics, such as `policy_loss`.
     """
 
     done: int
@@ -108,7 +139,24 @@ class ProgressView(View, frozen=True):
 
 
 class WorkView(View, frozen=True):
-    """One work item. `target` is the node that it is reserved for, if any."""
+    """A work item.
+
+    Attributes:
+        id: The item's ID.
+        kind: `selfplay`, `training` or `evaluation`.
+        config: The game configuration.
+        state: Its state in the queue.
+        priority: Its priority. Higher values are claimed first.
+        attempts: The number of attempts used.
+        max_attempts: The attempts allowed before it fails permanently.
+        node: The node that claimed it.
+        claim: The claim's Raft log index.
+        summary: A one-line description.
+        error: The latest error message.
+        age_s: Seconds since it ended, was claimed or was queued, in that order of preference.
+        progress: The running job's progress, if known.
+        target: The node that it is reserved for.
+    """
 
     id: int
     kind: str
@@ -127,10 +175,13 @@ class WorkView(View, frozen=True):
 
 
 class RatingView(View, frozen=True):
-    """Maximum-likelihood rating on the scale of its config's one anchor, with its error.
+    """A maximum-likelihood rating relative to the game configuration's anchor baseline.
 
-    `warm_start` is the baseline whose games the first network learned from, None where all began
-    with noise.
+    Attributes:
+        elo: The Elo rating, or None if unrated.
+        standard_error: The rating's standard error.
+        games: The number of rated games.
+        warm_start: The baseline whose games trained the first model, or None without a warm start.
     """
 
     elo: float | None
@@ -140,9 +191,17 @@ class RatingView(View, frozen=True):
 
 
 class MatchView(View, frozen=True):
-    """All games of one model against one opponent; bounds are 95 %, over blocks.
+    """The combined results of one model against one opponent.
 
-    `early`: a test could end the match, so its score is further from even than the truth.
+    Attributes:
+        opponent: A model hash or baseline name.
+        games: Games played.
+        wins: Games won.
+        openings: Openings played, each in every seat rotation.
+        score: The fraction of games won.
+        low: The lower 95% confidence bound on the score, with each opening as one sample.
+        high: The upper 95% confidence bound.
+        early: Whether early stopping was allowed, which biases the score away from even.
     """
 
     opponent: str
@@ -156,7 +215,14 @@ class MatchView(View, frozen=True):
 
 
 class CheckView(View, frozen=True):
-    """One line of a promotion checklist; `passed` None means reported, not required."""
+    """One promotion check.
+
+    Attributes:
+        name: The check's name.
+        required: The threshold.
+        actual: The measured result.
+        passed: Whether it passed, or None if it is informational.
+    """
 
     name: str
     required: str
@@ -165,7 +231,14 @@ class CheckView(View, frozen=True):
 
 
 class VerdictView(View, frozen=True):
-    """A decision on a candidate and every check behind it; without any, `reason` says why."""
+    """The promotion decision for a candidate.
+
+    Attributes:
+        decision: The outcome.
+        against: The champion that it was compared with, if any.
+        checks: The checks behind the decision.
+        reason: The explanation for a decision made without checks.
+    """
 
     decision: Literal["promoted", "rejected", "undecided"]
     against: str | None
@@ -174,7 +247,20 @@ class VerdictView(View, frozen=True):
 
 
 class TrainingView(View, frozen=True):
-    """How a network was trained."""
+    """Statistics from the training job that produced a model.
+
+    Attributes:
+        rows: Samples in the dataset.
+        rows_drawn: Samples drawn during training.
+        steps: Optimizer steps.
+        reuse: Samples drawn per new full-search sample.
+        policy_loss: The training policy loss.
+        value_loss: The training value loss.
+        holdout_policy_loss: The validation policy loss.
+        holdout_value_loss: The validation value loss.
+        seconds: The job's duration.
+        architecture: The network architecture.
+    """
 
     rows: int
     rows_drawn: int
@@ -189,11 +275,22 @@ class TrainingView(View, frozen=True):
 
 
 class ModelView(View, frozen=True):
-    """One network: where it comes from, how strong it is, what was decided about it.
+    """A model's origin, strength and promotion status.
 
-    `origin` says in words from where, and by whom, one was imported that was trained elsewhere: it
-    has seen no games of this cluster, and how it was trained is not known. `promoted_s` is how long
-    ago it became champion, each time that the node that is asked remembers.
+    Attributes:
+        sha256: The hash of its weights file.
+        config: The game configuration.
+        generation: Its sequence number within the configuration.
+        parent: The model that it was trained from.
+        status: Its current role. `generator` is the self-play model.
+        games_seen: The configuration's game count when it was trained; 0 if it was imported.
+        age_s: Seconds since it was published.
+        rating: Its rating.
+        matches: Its results against each opponent.
+        verdict: Its promotion decision, if any.
+        training: Its training statistics, or None if it was imported.
+        origin: For an imported model, its source and the member that imported it.
+        promoted_s: Seconds since each of its promotions in this node's history.
     """
 
     sha256: str
@@ -212,9 +309,16 @@ class ModelView(View, frozen=True):
 
 
 class StageAgeView(View, frozen=True):
-    """How long ago a stage of one config ended last, None if it never did; over `limit_s` it counts
-    as stalled. `busy` says that it runs now. `uptime_s` is the longest uptime of a current node:
-    a stage is not stalled until the cluster has also been running for `limit_s`."""
+    """How recently a pipeline stage completed work for one game configuration.
+
+    Attributes:
+        name: The stage's name.
+        age_s: Seconds since it last completed, or None if it never has.
+        limit_s: The age beyond which it counts as stalled.
+        busy: Whether it is running.
+        uptime_s: The longest uptime of a current node. A stall requires this to exceed `limit_s`
+            too.
+    """
 
     name: str
     age_s: float | None
@@ -224,9 +328,12 @@ class StageAgeView(View, frozen=True):
 
 
 class ShareView(View, frozen=True):
-    """The part of selfplay, 0 to 1, that one config is to have, and what it got in the last hour.
+    """A game configuration's share of self-play.
 
-    `factors` say what `wanted` comes of: it is their product, divided by that of all configs.
+    Attributes:
+        wanted: The target share, from 0 to 1.
+        got: The actual share over the last hour.
+        factors: Multipliers whose product, normalized across configurations, gives the target.
     """
 
     wanted: float
@@ -235,11 +342,22 @@ class ShareView(View, frozen=True):
 
 
 class FeedbackView(View, frozen=True):
-    """What one loop of feedback does to one config now.
+    """A feedback loop's current effect on one game configuration.
 
-    `signal` is measured, with its standard `error`, `age_s` ago; unknown, it changes nothing, and
-    `factor` is 1, and has been as it is for `since_s`. `effect` says in words what `factor` is
-    applied to. Turned off, by whom `by` says, it tells what it would do.
+    Attributes:
+        name: The feedback loop's name.
+        config: The game configuration.
+        signal: The measured input. If it is None, `factor` is 1.
+        error: The signal's standard error.
+        age_s: Seconds since the measurement.
+        unit: The signal's unit.
+        effect: A description of what `factor` controls.
+        factor: The loop's output.
+        low: The minimum factor.
+        high: The maximum factor.
+        on: Whether the loop is enabled. A disabled loop reports its factor without applying it.
+        by: The member that disabled it.
+        since_s: Seconds since the factor last changed.
     """
 
     name: str
@@ -258,11 +376,15 @@ class FeedbackView(View, frozen=True):
 
 
 class ArchitectureView(View, frozen=True):
-    """What the networks of one architecture have had in one config, and how strong they became.
+    """The cost and strength of one architecture in one game configuration.
 
-    `name` is its trunk as docs/networks.md lists presets, None for networks of earlier versions.
-    `slot_s` are the seconds of slots that their games, fits and matches took, by what a game takes
-    now; `newest_rating` is that of the newest network that has one.
+    Attributes:
+        config: The game configuration.
+        name: The architecture, or None for models that did not record it.
+        networks: The number of models.
+        games: The number of games attributed to those models.
+        slot_s: Slot-seconds of self-play, training and evaluation, at the current cost per game.
+        newest_rating: The rating of the newest rated model.
     """
 
     config: str
@@ -274,11 +396,25 @@ class ArchitectureView(View, frozen=True):
 
 
 class ConfigView(View, frozen=True):
-    """One of the twelve configurations: what is wanted of it and what it has.
+    """The training status of a game configuration.
 
-    `champion_before` is whom a rollback makes champion again; nodes of earlier releases do not tell
-    it. `new_rows` came since the last fit or the last try of one, `rows_due` is how many the next
-    waits for, None for a configuration that nobody trains.
+    Attributes:
+        name: The configuration's name, such as `hex8_2p`.
+        mode: Whether it is active or paused.
+        games: Total games.
+        shards: Total shards.
+        full_rows: Total full-search samples.
+        games_per_s: The recent self-play rate.
+        generation: The latest model generation.
+        generator: The hash of the self-play model.
+        champion: The hash of the champion.
+        champion_rating: The champion's rating.
+        games_since_training: Games added since the last training job.
+        champion_before: The model that a rollback would restore.
+        share: Its share of self-play.
+        stages: How recently each pipeline stage completed.
+        new_rows: Full-search samples added since the last training attempt.
+        rows_due: The new samples required for the next training job, or None if none is planned.
     """
 
     name: str
@@ -300,8 +436,15 @@ class ConfigView(View, frozen=True):
 
 
 class GpuView(View, frozen=True):
-    """One graphics card of a node now, or a part of one that is shared out (MIG), whose load is not
-    known; `work` says what runs on it, as far as this node knows."""
+    """A GPU or MIG instance.
+
+    Attributes:
+        name: The GPU's model name.
+        busy_percent: Its utilization, which is unknown for a MIG instance.
+        memory_used_bytes: Memory in use.
+        memory_bytes: Total memory.
+        work: The jobs running on it. Reported only for this node's GPUs.
+    """
 
     name: str
     busy_percent: float | None
@@ -311,11 +454,31 @@ class GpuView(View, frozen=True):
 
 
 class NodeView(View, frozen=True):
-    """One machine: what is wanted of it and, if it is alive, what it observes now.
+    """A node's desired state and, while it is alive, its latest metrics.
 
-    `items` are those it works on by the queue; `alive` is None where this node cannot know.
-    `kinds` are the kinds of work that it runs. `restarting` is set during a planned restart.
-    `silent` marks a voter that has stopped responding, before gossip confirms that it is down.
+    Attributes:
+        id: The node's ID.
+        name: Its name.
+        votes: Whether it is currently a Raft voter.
+        items: The number of work items that it has claimed.
+        mode: Its drain status.
+        restart_generation: The number of restarts requested.
+        alive: Whether it is alive, or None if unknown.
+        age_s: Seconds since its current boot registered with the cluster.
+        version: Its build ID.
+        slots: Total compute slots.
+        slots_busy: Compute slots in use.
+        cpu_percent: CPU utilization.
+        memory_percent: Memory utilization.
+        memory_pressure_tier: `NORMAL`, `CAUTION`, `WARNING`, `CRITICAL` or `EMERGENCY`.
+        disk_free_bytes: Free disk space.
+        loop_lag_ms: The 99th percentile of event loop lag.
+        gpus_busy_percent: The utilization of each GPU.
+        sick_loops: The names of its unhealthy background loops.
+        cards: Its GPUs.
+        kinds: The kinds of work that it runs.
+        restarting: Whether a planned restart is in progress.
+        silent: Whether it is a voter that stopped responding, even before gossip confirms it.
     """
 
     id: str
@@ -343,12 +506,26 @@ class NodeView(View, frozen=True):
 
 
 class MemberView(View, frozen=True):
-    """One who belongs to the cluster, or did: a machine or a person.
+    """A current or former member: a node, operator or viewer.
 
-    `alive` is None where this node cannot know; `addresses` are as host:port; `warnings`
-    are sentences on what the cluster would lose with it. `version` is its build ID, `instance_id`
-    its ID at the machine's provider and `data` its data directory. `left` marks an ephemeral member
-    that has left.
+    Attributes:
+        id: The member's ID.
+        name: Its name.
+        role: `node`, `voter`, `operator` or `viewer`.
+        machine: Whether its role is `node` or `voter`.
+        votes: Whether it is currently a Raft voter.
+        revoked: Whether its access was revoked.
+        alive: Whether it is alive, or None if unknown.
+        mode: Its drain status.
+        version: Its build ID.
+        addresses: Its advertised addresses, as HOST:PORT.
+        warnings: The consequences of losing this member.
+        supported_format: The newest state format that it supports.
+        ephemeral: Whether it leaves the cluster when it stops.
+        instance_id: Its ID at the hosting provider.
+        left: Whether it is an ephemeral member that has left.
+        data: Its data directory.
+        port_offset: Its `--port-offset`.
     """
 
     id: str
@@ -371,11 +548,20 @@ class MemberView(View, frozen=True):
 
 
 class ProblemView(View, frozen=True):
-    """One cause of trouble: what is wrong for how long, because of what, and what follows from it.
+    """A detected problem, with its cause and a suggested fix.
 
-    `subject` and `about` say where to look: at the node, loop, work item or configuration of that
-    name. `fix` lists the steps that resolve it and `cure` has the same steps on one line. `remedy`
-    is the action that resolves it, if there is one.
+    Attributes:
+        kind: A stable problem code.
+        severity: `problem`, or the less severe `warning`.
+        what: A short title.
+        because: The cause.
+        so: The consequence.
+        cure: The steps of `fix` on one line.
+        subject: The type of object affected.
+        about: The affected node, background loop, work item or game configuration.
+        since_s: The problem's duration in seconds.
+        remedy: An action that resolves it, if there is one.
+        fix: The steps that resolve it.
     """
 
     kind: str
@@ -392,7 +578,14 @@ class ProblemView(View, frozen=True):
 
 
 class ScoreComponentView(View, frozen=True):
-    """A part of a score: what it weighs, and its value from 0 to 1, None when not known."""
+    """One component of a health or resilience score.
+
+    Attributes:
+        name: The component's name.
+        weight: Its weight in the score.
+        value: Its value from 0 to 1, or None if unknown.
+        reason: An explanation of the value.
+    """
 
     name: str
     weight: float
@@ -401,7 +594,13 @@ class ScoreComponentView(View, frozen=True):
 
 
 class HealthView(View, frozen=True):
-    """How well the cluster is, from 0 to 1, and what that was made of; None when not known."""
+    """A health or resilience score.
+
+    Attributes:
+        score: From 0 (worst) to 1 (best), or None if unknown.
+        level: `HEALTHY`, `WARNING`, `DEGRADED` or `CRITICAL`.
+        parts: The score's components.
+    """
 
     score: float | None
     level: str | None
@@ -409,9 +608,15 @@ class HealthView(View, frozen=True):
 
 
 class CircuitView(View, frozen=True):
-    """What a node does not do for a while because it failed: open, or half open for one try.
+    """A circuit breaker, which suspends a failing operation.
 
-    `since_s` is how long it has failed, or of a closed one how long ago it last worked.
+    Attributes:
+        name: The protected operation.
+        state: Its state. A half-open breaker allows one attempt.
+        failures: The number of consecutive failures.
+        since_s: Seconds since failures began or, if it is closed, since the last success.
+        retry_in_s: Seconds until the next attempt.
+        reason: The latest error message.
     """
 
     name: str
@@ -423,7 +628,51 @@ class CircuitView(View, frozen=True):
 
 
 class StatusView(View, frozen=True):
-    """GET /status: the whole node on one page."""
+    """The response of `GET /status`: this node's status and its view of the cluster.
+
+    Attributes:
+        at: When the view was built, in Unix seconds.
+        cluster: The cluster ID.
+        node_id: This node's ID.
+        name: This node's name.
+        version: The ringrift version.
+        profile: The settings profile.
+        pid: The node's process ID.
+        uptime_s: Seconds since the node started.
+        leader_id: The leader's ID, or None if no leader is known.
+        term: The current Raft term.
+        voter_quorum_ok: Whether the cluster has a quorum.
+        voters: The IDs of the Raft voters.
+        alive_peers: The number of other nodes known to be alive.
+        commit_index: The last Raft log index known to be committed.
+        applied_index: The last Raft log index applied on this node.
+        applied_age_s: The age of the last applied entry, in seconds.
+        state_digest: `INDEX:DIGEST`. Nodes at the same index must have the same digest.
+        healthy: Whether this node is healthy, or None if unknown.
+        reason: An explanation of `healthy`.
+        stages: The pipeline stages.
+        loops: This node's background loops.
+        members: All members, including operators, viewers and revoked members.
+        nodes: The current nodes.
+        configs: The game configurations.
+        work_counts: The number of work items in each state.
+        work: Up to 100 work items: claimed, then pending, then recently finished.
+        problems: The current problems.
+        circuits: This node's circuit breakers.
+        health: The cluster's health score.
+        resilience: This node's resilience score.
+        feedback: The feedback loops of each game configuration.
+        architectures: The cost and strength of each architecture.
+        timing: The cluster's timing profile.
+        readiness: The reason code returned by `GET /ready`.
+        build: The build ID: the version and commit.
+        supported_format: The newest state format that this node supports.
+        active_format: The state format that the cluster uses.
+        ephemeral: Whether this node leaves the cluster when it stops.
+        instance_id: This node's ID at the hosting provider.
+        data: This node's data directory.
+        port_offset: This node's `--port-offset`.
+    """
 
     at: float
     cluster: str
@@ -469,7 +718,15 @@ class StatusView(View, frozen=True):
 
 
 class ModelsView(View, frozen=True):
-    """GET /models[?config=…]: every network and rated baseline, oldest first."""
+    """The response of `GET /models`.
+
+    Attributes:
+        at: When the view was built, in Unix seconds.
+        anchor: The baseline that fixes the rating scale.
+        anchor_elo: The anchor's rating.
+        models: The models, oldest first.
+        baselines: Baseline ratings, by game configuration and baseline name.
+    """
 
     at: float
     anchor: str
@@ -479,10 +736,14 @@ class ModelsView(View, frozen=True):
 
 
 class DayView(View, frozen=True):
-    """GET /day: the last 24 hours in equal steps, the last of which ended at `at`; oldest first.
+    """The response of `GET /day`: 24 hours in equal intervals, oldest first.
 
-    `games` came in by configuration, `load` is the share of its processor that each machine used,
-    by its id, and `health` the cluster's score. None where this node has seen nothing of it.
+    Attributes:
+        at: The end of the last interval, in Unix seconds.
+        step_s: The length of each interval.
+        games: Games added in each interval, by game configuration.
+        health: The cluster's health score, or None where this node has no data.
+        load: The fraction of CPU used, by node ID, or None where this node has no data.
     """
 
     at: float
@@ -493,10 +754,17 @@ class DayView(View, frozen=True):
 
 
 class EventView(View, frozen=True):
-    """One event as streamed by GET /events (server-sent, newline JSON in `data:`) and recorded.
+    """A recorded or streamed event.
 
-    `seq` counts events of one node since its data directory was created; `index` is the log entry
-    that caused it, if any; `fields` are the event's own.
+    Attributes:
+        seq: A per-node sequence number, counted since the data directory was created.
+        at: The event's time, in Unix seconds.
+        name: The event type, such as `MODEL_PROMOTED`.
+        config: The game configuration concerned, if any.
+        node: The node concerned, if any.
+        index: The Raft log entry that caused it, if any.
+        text: A one-line summary, for display.
+        fields: The fields specific to the event type.
     """
 
     seq: int
@@ -510,25 +778,31 @@ class EventView(View, frozen=True):
 
 
 class EventsView(View, frozen=True):
-    """GET /events/recent[?limit=…&after=…]: the newest recorded events, oldest first."""
+    """The response of `GET /events/recent`.
+
+    Attributes:
+        events: The matching events, oldest first.
+    """
 
     events: tuple[EventView, ...]
 
 
 FEEDBACK_SETTING: Final = "pipeline.feedback_{}"
-"""The setting that turns a loop of feedback on, by its name."""
+"""The format string for the name of the setting that enables a feedback loop."""
 FROM_PROFILE: Final = "null"
 """The JSON value that unsets a cluster setting, so that the profile applies again."""
 ADOPTED: Final = "settings"
-"""Who gave a setting that the cluster took over from its leader's profile."""
+"""The author recorded for settings adopted from the leader's profile."""
 
 
 class SettingChangeView(View, frozen=True):
-    """The log entry that gave a setting a value (JSON), when, and who wanted it.
+    """One change to a cluster setting.
 
-    `at` is a Unix time, None once the audit has dropped the entry. `value` is None where many
-    settings were given at once and the audit has not all of them: whether this one changed too, and
-    to what, is not known.
+    Attributes:
+        index: The change's Raft log index.
+        at: Its time in Unix seconds, or None if the audit log no longer has it.
+        by: The member that made it, or `settings` if it came from the leader's profile.
+        value: The new JSON value. None means that a truncated audit entry may have changed it.
     """
 
     index: int
@@ -538,11 +812,18 @@ class SettingChangeView(View, frozen=True):
 
 
 class SettingView(View, frozen=True):
-    """A setting of what the cluster does, named `section.field`, its value as JSON.
+    """A cluster setting. Values are JSON-encoded strings.
 
-    `by` is who shared it and `before` the value that it had, both None where the profile of the
-    node that leads decides. `history` has its changes, newest first. What follows `before` is None
-    from nodes that do not tell it yet. `was_unset` means that `before` came from the profile.
+    Attributes:
+        name: The setting's name, as `section.field`.
+        value: The effective value.
+        by: The member that set it, or None if the leader's profile applies.
+        before: The previous value, or None if it has not changed.
+        default: The built-in default.
+        bounds: The allowed values.
+        meaning: A description of the setting.
+        history: Its changes, newest first.
+        was_unset: Whether `before` came from the profile.
     """
 
     name: str
@@ -562,15 +843,25 @@ class SettingView(View, frozen=True):
 
 
 class SettingsView(View, frozen=True):
-    """GET /settings: by what the cluster goes, as far as this node knows."""
+    """The response of `GET /settings`.
+
+    Attributes:
+        settings: The cluster settings, as applied on this node.
+    """
 
     settings: tuple[SettingView, ...]
 
 
 class AuditLineView(View, frozen=True):
-    """What somebody asked for, and what came of it; what was refused was not done.
+    """An entry in the audit log.
 
-    `index` is its log entry, `by` the id of a person or a node, or the name of the leader's loop.
+    Attributes:
+        index: The Raft log index.
+        at: The entry's time, in Unix seconds.
+        by: The requesting member's ID, or the name of a controller on the leader.
+        action: The command and its arguments.
+        result: The result or the reason for refusal.
+        refused: Whether the command was refused and had no effect.
     """
 
     index: int
@@ -582,24 +873,43 @@ class AuditLineView(View, frozen=True):
 
 
 class AuditView(View, frozen=True):
-    """GET /audit[?limit=…]: the newest operations, oldest first."""
+    """The response of `GET /audit`.
+
+    Attributes:
+        lines: The latest entries, oldest first.
+    """
 
     lines: tuple[AuditLineView, ...]
 
 
-class ErrorView(View, frozen=True):
-    """The body of every 4xx and 5xx: one sentence that names the field and the fix."""
+class ErrorView(View, frozen=True, omit_defaults=True):
+    """The body of an HTTP error response.
+
+    Attributes:
+        error: The error message, for display.
+        code: A stable result code, such as `token_used`, if the state machine refused an action.
+    """
 
     error: str
     code: str | None = None
-    """A stable result code if the state machine refused the request, such as `token_used`."""
 
 
 class SentinelView(View, frozen=True):
-    """GET :8790/status, from the parent that keeps a node alive.
+    """The response of `GET /status` on the sentinel's port (8790 by default).
 
-    `resilience_score` is 0…1, None while the node does not answer; `components` are its terms,
-    `formula` says how they were weighed, and `resilience_level` names the score.
+    Attributes:
+        node_pid: The supervised node's process ID.
+        node_alive: Whether the node's process is running.
+        node_answers: Whether the node responds to HTTP requests.
+        restarts: The number of times that the sentinel restarted the node.
+        last_exit: How the node last exited.
+        last_restart_age_s: Seconds since the last restart.
+        resilience_score: From 0 to 1, or None while the node does not respond.
+        resilience_level: `HEALTHY`, `WARNING`, `DEGRADED` or `CRITICAL`.
+        components: The score's components.
+        formula: How the components are weighted.
+        memory_pressure_tier: The machine's memory pressure tier.
+        memory_percent: The machine's memory utilization.
     """
 
     node_pid: int | None

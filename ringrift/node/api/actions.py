@@ -49,6 +49,7 @@ from ringrift.wire.actions import (
     ShareSettings,
     TransferLeadership,
 )
+from ringrift.wire.setting_names import display_name
 from ringrift.wire.setting_text import describe_changes
 from ringrift.wire.tokens import TOKEN_ID_LENGTH
 
@@ -178,7 +179,8 @@ class ActionHandler:
         for command in before:
             await self._submit(command)
         reply = await self._submit(change)
-        return ActionReply(reply.index, f"{describe_changes(change.values)} for the whole cluster")
+        summary = describe_changes((display_name(name), value) for name, value in change.values)
+        return ActionReply(reply.index, f"{summary} for the whole cluster")
 
     async def _change_champion(self, request: SetChampion, by: str) -> ActionReply:
         """Promote the requested model, or roll back if there is none."""

@@ -14,6 +14,7 @@ from ringrift.node.runtime.settings import Settings, SettingsError, validate_set
 from ringrift.node.state import commands, formats
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.presets import LOOKAHEAD_PRESETS
+from ringrift.wire.setting_names import DuplicateSettingError, display_name, with_stored_names
 from ringrift.wire.views import ADOPTED, FROM_PROFILE
 
 
@@ -25,11 +26,17 @@ def setting_commands(
     Raises:
         RequestError: A setting is unknown, a value is invalid, or the change adds a conflict.
     """
+    try:
+        values = with_stored_names(values.items())
+    except DuplicateSettingError as error:
+        raise RequestError(400, str(error)) from error
     defaults = dict(shared_values(profile))
     for name in values:
         if name not in defaults:
-            known = ", ".join(defaults)
-            raise RequestError(404, f"Unknown cluster setting {name}; expected one of {known}")
+            known = ", ".join(map(display_name, defaults))
+            raise RequestError(
+                404, f"Unknown cluster setting {display_name(name)}; expected one of {known}"
+            )
     resolved = {
         name: defaults[name] if value == FROM_PROFILE else value for name, value in values.items()
     }
@@ -50,7 +57,9 @@ def _validate(state: ClusterState, current: Settings, values: dict[str, str]) ->
         try:
             part = with_json_values(getattr(wanted, section), {field: value})
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-            raise RequestError(400, f"{name} cannot be {value[:80]}: {error}") from error
+            raise RequestError(
+                400, f"{display_name(name)} cannot be {value[:80]}: {error}"
+            ) from error
         wanted = msgspec.structs.replace(wanted, **{section: part})
     try:
         validate_settings(wanted, lambda *_: "the cluster's settings")
@@ -76,4 +85,6 @@ def _validate(state: ClusterState, current: Settings, values: dict[str, str]) ->
     }
     for name in values:
         if state.charter.current.format < required_format.get(name, 1):
-            raise RequestError(409, f"{name}: some nodes do not support this; upgrade them first")
+            raise RequestError(
+                409, f"{display_name(name)}: some nodes do not support this; upgrade them first"
+            )

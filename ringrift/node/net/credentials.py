@@ -308,8 +308,8 @@ class CertificateRenewer:
             )
         if signer_expiring:
             messages.append(
-                f"this voter's signing certificate expires in {max(signer_days or 0, 0):.0f} days: run "
-                "`ringrift operator authority --root FILE` here, with the cluster's root key"
+                f"this voter's signing certificate expires in {max(signer_days or 0, 0):.0f} "
+                "days: run `ringrift operator authority --root FILE` here, with the root key"
             )
         pulse.report(
             {"days_left": round(days, 2), "renewed": self.renewed},

@@ -246,6 +246,6 @@ def _reject_duplicate(link: Link, other: Link) -> None:
     new_boot, current_boot = link.hello.boot, other.hello.boot
     if new_boot < current_boot or (new_boot > current_boot and other.is_responsive):
         raise LinkError(
-            f"{link.peer} is already connected with boot {current_boot}, but this connection has boot "
+            f"{link.peer} is connected with boot {current_boot}, but the new link has boot "
             f"{new_boot}. One of them is running from a copied data directory."
         )

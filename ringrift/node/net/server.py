@@ -198,8 +198,8 @@ def bind(host: str, port: int) -> socket.socket:
         if error.errno != errno.EADDRINUSE:
             raise BindError(f"Cannot listen on port {port} of {host}: {error.strerror}") from error
         raise BindError(
-            f"Cannot listen on port {port} of {host}: already in use{_describe_port_owner(port)}. Stop the "
-            "process that uses it, or choose other ports with --port-offset"
+            f"Cannot listen on port {port} of {host}: already in use{_describe_port_owner(port)}. "
+            "Stop the process that uses it, or choose other ports with --port-offset"
         ) from error
     listener.listen(BACKLOG)
     return listener
