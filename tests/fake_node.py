@@ -1,4 +1,4 @@
-"""A node over a Unix socket that answers from fixed data and records what it is asked."""
+"""A fake node that serves fixed data on a Unix socket and records submitted actions."""
 
 import socketserver
 import threading
@@ -17,7 +17,7 @@ from ringrift.wire.views import ErrorView, EventsView
 
 
 class FakeNode(socketserver.ThreadingMixIn, socketserver.UnixStreamServer):
-    """Serves the dashboard's fixture; `raw` overrides a path's answer with (status, body)."""
+    """Serves the dashboard fixtures. `raw` maps a path to a `(status, body)` override."""
 
     daemon_threads = True
 
@@ -41,7 +41,7 @@ class FakeNode(socketserver.ThreadingMixIn, socketserver.UnixStreamServer):
                 return 200, dashboard.SETTINGS
             case "GET", "/events/recent":
                 limit = int(query.get("limit", ["100"])[0])
-                if "after" in query:  # as a node does: the first after it, without it the newest
+                if "after" in query:  # Like a real node, page forward from `after`.
                     after = int(query["after"][0])
                     found = tuple(e for e in dashboard.EVENTS if e.seq > after)[:limit]
                 else:
@@ -52,7 +52,7 @@ class FakeNode(socketserver.ThreadingMixIn, socketserver.UnixStreamServer):
                 self.actions.append(request)
                 return 200, ActionReply(index=1874, text="done as asked")
             case _:
-                return 404, ErrorView(error=f"{method} {url.path} is no route.")
+                return 404, ErrorView(error=f"{method} {url.path} does not exist.")
 
 
 class _Handler(BaseHTTPRequestHandler):
@@ -75,14 +75,14 @@ class _Handler(BaseHTTPRequestHandler):
 
     def _reply(self, body: bytes) -> None:
         if self.path in self.server.raw:
-            status, answer = self.server.raw[self.path]
+            status, content = self.server.raw[self.path]
         else:
             status, view = self.server.respond(self.command, self.path, body)
-            answer = msgspec.json.encode(view)
+            content = msgspec.json.encode(view)
         self.send_response(status)
-        self.send_header("content-length", str(len(answer)))
+        self.send_header("content-length", str(len(content)))
         self.end_headers()
-        self.wfile.write(answer)
+        self.wfile.write(content)
 
     def _stream(self) -> None:
         self.send_response(200)
@@ -95,7 +95,7 @@ class _Handler(BaseHTTPRequestHandler):
 
 @contextmanager
 def fake_node(path: Path) -> Iterator[FakeNode]:
-    """A fake node listening on `path` while the block runs."""
+    """Run a fake node on `path` for the duration of the context."""
     with FakeNode(path) as server:
         thread = threading.Thread(target=server.serve_forever, kwargs={"poll_interval": 0.01})
         thread.start()

@@ -1,4 +1,4 @@
-"""The client against a fake node on a real Unix socket, and its parser against chopped bytes."""
+"""The HTTP clients against a fake node on a Unix socket, and the event stream parser."""
 
 import gc
 import tempfile
@@ -25,6 +25,8 @@ from ringrift.client import (
     node_socket_path,
 )
 from ringrift.wire.actions import SetConfigMode
+from ringrift.wire.backup import BackupRequest
+from tests.node.net.peer_server import reserve_closed_port
 
 
 @pytest.fixture
@@ -45,7 +47,7 @@ def client(node: FakeNode, data: Path) -> Iterator[Client]:
         yield opened
 
 
-def test_shows_what_the_node_shows(client: Client) -> None:
+def test_client_decodes_views(client: Client) -> None:
     assert client.status() == dashboard.STATUS
     assert client.models() == dashboard.MODELS
     assert [e.seq for e in client.recent_events(limit=2)] == [311, 312]
@@ -53,7 +55,7 @@ def test_shows_what_the_node_shows(client: Client) -> None:
     assert [e.seq for e in client.events()] == [310, 311, 312]
 
 
-def test_no_certificates_are_looked_for_where_none_are_shown(
+def test_local_client_ignores_ssl_cert_file(
     node: FakeNode, data: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("SSL_CERT_FILE", "/nonexistent/ca.pem")
@@ -61,32 +63,57 @@ def test_no_certificates_are_looked_for_where_none_are_shown(
         assert client.status() == dashboard.STATUS
 
 
-def test_acts(client: Client, node: FakeNode) -> None:
+def test_client_submits_action(client: Client, node: FakeNode) -> None:
     request = SetConfigMode(config="hex8_2p", mode="paused")
     assert client.act(request).index == 1874
     assert node.actions == [request]
 
 
-def test_a_refusal_is_the_nodes_own_sentence(client: Client, node: FakeNode) -> None:
-    node.raw["/models"] = (503, b'{"error": "the node is starting."}')
-    with pytest.raises(RefusedError, match=r"^the node is starting\.$"):
-        client.models()
+def test_refused_error_has_message_status_and_code(client: Client, node: FakeNode) -> None:
+    for body, code in ((b'{"error":"no"}', None), (b'{"error":"no","code":"used"}', "used")):
+        node.raw["/models"] = (409, body)
+        with pytest.raises(RefusedError) as caught:
+            client.models()
+        assert (str(caught.value), caught.value.status, caught.value.code) == ("no", 409, code)
 
 
-def test_a_refusal_without_reason_names_the_status(client: Client, node: FakeNode) -> None:
+def test_async_client_has_every_client_method() -> None:
+    public = {name for name in vars(Client) if not name.startswith("_")}
+    assert public - set(vars(AsyncClient)) == {"close"}
+
+
+async def test_async_client_reads_administrative_routes(node: FakeNode, data: Path) -> None:
+    node.raw = {
+        "/audit?limit=5": (200, b'{"lines":[]}'),
+        "/tokens": (200, b'{"tokens":[]}'),
+        "/backup": (200, b'{"state":"ok","message":"","requested":3}'),
+        "/snapshot": (200, b"snapshot"),
+    }
+    async with AsyncClient(node_socket_path(data)) as client:
+        assert await client.audit(5) == await client.tokens() == ()
+        assert (await client.backup()).state == "ok"
+        assert (await client.start_backup(BackupRequest())).requested == 3
+        assert b"".join([chunk async for chunk in client.snapshot()]) == b"snapshot"
+        with pytest.raises(InvalidResponseError, match="SentinelView"):
+            await client.sentinel()
+
+
+def test_error_without_message_reports_http_status(client: Client, node: FakeNode) -> None:
     node.raw["/status"] = (502, b"<html>")
     with pytest.raises(RefusedError, match="502"):
         client.status()
 
 
 @pytest.mark.parametrize("body", [b"{", b'{"at": 1}', b"\xff", b"[" * 100_000, b"null"])
-def test_an_unreadable_answer_says_which_view(client: Client, node: FakeNode, body: bytes) -> None:
+def test_invalid_response_error_names_the_view(client: Client, node: FakeNode, body: bytes) -> None:
     node.raw["/status"] = (200, body)
     with pytest.raises(InvalidResponseError, match="StatusView"):
         client.status()
 
 
-def test_an_endless_answer_is_cut(client: Client, node: FakeNode, bounds: ConstantPatcher) -> None:
+def test_oversized_response_is_rejected(
+    client: Client, node: FakeNode, bounds: ConstantPatcher
+) -> None:
     bounds(MAX_BODY_BYTES=1 << 20)
     node.raw["/status"] = (200, b" " * (2 << 20))
     with pytest.raises(InvalidResponseError, match="longer than 1 MiB"):
@@ -95,18 +122,22 @@ def test_an_endless_answer_is_cut(client: Client, node: FakeNode, bounds: Consta
 
 # httpcore leaves the socket of a failed connect to the garbage collector.
 @pytest.mark.filterwarnings("ignore:unclosed <socket:ResourceWarning")
-def test_no_node_says_which_command_starts_one(data: Path) -> None:
+def test_not_running_error_suggests_ringrift_up(data: Path) -> None:
     with Client(node_socket_path(data)) as client:
         with pytest.raises(NotRunningError, match="ringrift up"):
             client.status()
         with pytest.raises(NotRunningError, match="ringrift up"):
             next(client.events())
-    with Client("http://127.0.0.1:9") as client, pytest.raises(NotRunningError):
+    with (
+        reserve_closed_port() as port,
+        Client(f"http://127.0.0.1:{port}") as client,
+        pytest.raises(NotRunningError),
+    ):
         client.status()
     gc.collect()
 
 
-def test_a_socket_path_that_is_too_long_is_refused() -> None:
+def test_overlong_socket_path_is_rejected() -> None:
     with pytest.raises(AddressError, match="107 bytes"):
         Client(Path("/tmp") / ("x" * 120) / "node.sock")
 
@@ -115,18 +146,18 @@ def test_a_socket_path_that_is_too_long_is_refused() -> None:
     "address",
     ["", "here", "127.0.0.1:8770", "ftp://127.0.0.1", "http://", "http://[::1", "http://h:x"],
 )
-def test_an_address_that_is_none_is_refused(address: str) -> None:
+def test_invalid_address_is_rejected(address: str) -> None:
     for kind in (Client, AsyncClient):
-        with pytest.raises(AddressError, match="no address"):
+        with pytest.raises(AddressError, match="Invalid address"):
             kind(address)
 
 
-def test_a_port_that_is_none_is_refused() -> None:
-    with pytest.raises(AddressError, match="no address"):
+def test_out_of_range_port_is_rejected() -> None:
+    with pytest.raises(AddressError, match="Invalid address"):
         Client("http://127.0.0.1:99999")
 
 
-async def test_the_async_client_says_the_same(node: FakeNode, data: Path) -> None:
+async def test_async_client_decodes_views_and_raises_errors(node: FakeNode, data: Path) -> None:
     async with AsyncClient(node_socket_path(data)) as client:
         assert await client.status() == dashboard.STATUS
         assert await client.models() == dashboard.MODELS
@@ -142,7 +173,7 @@ async def test_the_async_client_says_the_same(node: FakeNode, data: Path) -> Non
 
 
 @given(cuts=st.lists(st.integers(0, 4000), max_size=12), crlf=st.booleans())
-def test_the_parser_does_not_care_how_bytes_arrive(cuts: list[int], crlf: bool) -> None:
+def test_event_parser_handles_arbitrary_chunking(cuts: list[int], crlf: bool) -> None:
     wanted = dashboard.EVENTS[:5]
     end = b"\r\n" if crlf else b"\n"
     text = b": comment" + end + end
@@ -154,7 +185,7 @@ def test_the_parser_does_not_care_how_bytes_arrive(cuts: list[int], crlf: bool) 
     assert tuple(found) == wanted
 
 
-def test_the_parser_holds_no_endless_line() -> None:
+def test_event_parser_rejects_oversized_line() -> None:
     parser = EventParser()
     with pytest.raises(InvalidResponseError, match="longer than"):
         for _ in range(100):

@@ -1,4 +1,4 @@
-"""Types are learned safely by threads that meet them at one moment."""
+"""Thread safety of msgspec decoder creation."""
 
 import re
 import subprocess
@@ -9,8 +9,8 @@ import pytest
 
 ROOT = Path(__file__).parents[2]
 
-# Two hundred new types, met by eight threads that take turns as often as Python lets them.
-MEET = """
+# Eight threads decode 200 new types while the interpreter switches threads as often as possible.
+SCRIPT = """
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -28,38 +28,38 @@ rows = {
 Table = msgspec.defstruct("Table", [(name, list[row]) for name, row in rows.items()])
 value = {name: [{"a": 1, "b": [{"x": 1}]}] for name in rows}
 as_json, as_msgpack = msgspec.json.encode(value), msgspec.msgpack.encode(value)
-ways = {
+codecs = {
     "json": lambda: json_decoder(Table).decode(as_json),
     "msgpack": lambda: msgpack_decoder(Table).decode(as_msgpack),
     "convert": lambda: convert(value, Table),
     "mixed": lambda: None,
 }
-ways["mixed"] = lambda: [ways[name]() for name in ("msgpack", "json", "convert")][0]
+codecs["mixed"] = lambda: [codecs[name]() for name in ("msgpack", "json", "convert")][0]
 
 
-def meet(thread):
+def decode(thread):
     time.sleep(thread * 0.0003)
-    return ways[sys.argv[1]]()
+    return codecs[sys.argv[1]]()
 
 
 with ThreadPoolExecutor(8) as pool:
-    tables = list(pool.map(meet, range(8)))
+    tables = list(pool.map(decode, range(8)))
 assert all(table == tables[0] for table in tables) and tables[0].f7[0].b == [{"x": 1}]
 """
 
 
-@pytest.mark.parametrize("way", ["json", "msgpack", "convert", "mixed"])
-def test_threads_learn_a_type_at_one_moment(way: str) -> None:
-    done = subprocess.run([sys.executable, "-c", MEET, way], capture_output=True, check=False)
+@pytest.mark.parametrize("codec", ["json", "msgpack", "convert", "mixed"])
+def test_concurrent_first_use_of_a_type_is_safe(codec: str) -> None:
+    done = subprocess.run([sys.executable, "-c", SCRIPT, codec], capture_output=True, check=False)
     assert done.returncode == 0, done
 
 
-def test_nobody_else_asks_msgspec_for_a_type() -> None:
-    asks = re.compile(r"msgspec\.(\w+\.Decoder\(|convert\(|\w+\.decode\([^\n]*\btype=)")
+def test_decoders_are_created_only_in_decoding_module() -> None:
+    pattern = re.compile(r"msgspec\.(\w+\.Decoder\(|convert\(|\w+\.decode\([^\n]*\btype=)")
     found = [
         f"{path.relative_to(ROOT)}: {line.strip()}"
         for path in sorted((ROOT / "ringrift").rglob("*.py"))
         for line in path.read_text().splitlines()
-        if asks.search(line) and path.name != "decoding.py"
+        if pattern.search(line) and path.name != "decoding.py"
     ]
     assert not found

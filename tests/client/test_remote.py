@@ -1,4 +1,4 @@
-"""The client at a node's peers' port: as whom it is known, and what it says when it is not."""
+"""Remote clients on the peer port: roles, errors and certificate renewal."""
 
 import datetime as dt
 from functools import partial
@@ -23,35 +23,44 @@ from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.state import commands as c
 from ringrift.wire.actions import SetConfigMode
 from tests.node.net.authority import NOW, Certificates
-from tests.node.net.peer_server import ClientIdentity, PeerServer, run_peer_server
+from tests.node.net.peer_server import (
+    ClientIdentity,
+    PeerServer,
+    reserve_closed_port,
+    run_peer_server,
+)
 
 in_thread = trio.to_thread.run_sync
 PAUSE = SetConfigMode(config="hex8_2p", mode="paused")
 
 
-async def failure(here: PeerServer, data: Path, url: str | None = None) -> ClientError:
-    """How asking as whoever lives in a directory fails; the plain client and the other alike."""
-    remote = Remote(url or here.url, data)
+async def capture_error(server: PeerServer, data: Path, url: str | None = None) -> ClientError:
+    """Request with the credentials in `data`, and return the error that both clients raise."""
+    remote = Remote(url or server.url, data)
 
-    def plainly() -> None:
+    def request_sync() -> None:
         with Client(remote) as client:
             client.models()
 
-    with pytest.raises(ClientError) as plain:
-        await in_thread(plainly)
+    with pytest.raises(ClientError) as sync_error:
+        await in_thread(request_sync)
     with pytest.raises(ClientError) as caught:
         async with AsyncClient(remote) as client:
             await client.models()
-    assert type(caught.value) is type(plain.value)
+    assert type(caught.value) is type(sync_error.value)
     assert str(caught.value).rstrip().endswith(".") or isinstance(caught.value, RefusedError)
     return caught.value
 
 
-async def test_members_look_and_operators_act_from_afar(tmp_path: Path) -> None:
-    async with run_peer_server(tmp_path) as here:
-        await here.propose(c.SetConfigMode(config="hex8_2p", mode="active", by=here.voter.node_id))
-        op = Remote(here.url, (await here.admit("op", "operator")).save(tmp_path / "op"))
-        look = Remote(here.url, (await here.admit("look", "viewer")).save(tmp_path / "look"))
+async def test_viewer_can_read_and_operator_can_act(tmp_path: Path) -> None:
+    async with run_peer_server(tmp_path) as server:
+        await server.propose(
+            c.SetConfigMode(config="hex8_2p", mode="active", by=server.voter.node_id)
+        )
+        op = Remote(server.url, (await server.admit("op", "operator")).save(tmp_path / "op"))
+        viewer = Remote(
+            server.url, (await server.admit("viewer", "viewer")).save(tmp_path / "viewer")
+        )
 
         def act(remote: Remote) -> str:
             with Client(remote) as client:
@@ -60,56 +69,57 @@ async def test_members_look_and_operators_act_from_afar(tmp_path: Path) -> None:
                 return client.act(PAUSE).text
 
         assert "paused" in await in_thread(act, op)
-        with pytest.raises(RefusedError, match="look is a viewer, and may look only"):
-            await in_thread(act, look)
-        async with AsyncClient(look) as client:
+        with pytest.raises(RefusedError, match="requires the operator role"):
+            await in_thread(act, viewer)
+        async with AsyncClient(viewer) as client:
             assert (await client.models()).anchor_elo == 1200.0
-            heard = client.events()
+            events = client.events()
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(_revoke_soon, here)
-                assert [event async for event in heard] == []
-            with pytest.raises(RefusedError, match="look was revoked"):
+                nursery.start_soon(_revoke_after_delay, server)
+                assert [event async for event in events] == []
+            with pytest.raises(RefusedError, match="viewer was revoked"):
                 await client.models()
 
 
-async def _revoke_soon(here: PeerServer) -> None:
+async def _revoke_after_delay(server: PeerServer) -> None:
     await trio.sleep(0.2)
-    await here.propose(c.RevokeMember(member="look", by=here.voter.node_id))
+    await server.propose(c.RevokeMember(member="viewer", by=server.voter.node_id))
 
 
-async def test_every_failure_is_one_sentence_that_says_what_to_do(tmp_path: Path) -> None:
-    async with run_peer_server(tmp_path) as here:
-        look = (await here.admit("look", "viewer")).save(tmp_path / "look")
-        none = await failure(here, tmp_path / "none")
-        assert "no credentials" in str(none) and "ringrift join" in str(none)
-        torn = (here.issue_identity("torn")).save(tmp_path / "torn")
+async def test_connection_errors_explain_the_cause(tmp_path: Path) -> None:
+    async with run_peer_server(tmp_path) as server:
+        viewer = (await server.admit("viewer", "viewer")).save(tmp_path / "viewer")
+        none = await capture_error(server, tmp_path / "none")
+        assert "No credentials" in str(none) and "ringrift join" in str(none)
+        torn = (server.issue_identity("torn")).save(tmp_path / "torn")
         (torn / "tls" / "node.pem").write_text("nonsense")
-        assert "cannot be used" in str(await failure(here, torn))
+        assert "cannot be used" in str(await capture_error(server, torn))
         other = Certificates()
-        strange = here.issue_identity("look")
+        strange = server.issue_identity("viewer")
         foreign = ClientIdentity(
-            "look",
+            "viewer",
             strange.key,
             strange.chain,
             certificates.encode_certificates(other.root.certificate),
         )
-        wrong = await failure(here, foreign.save(tmp_path / "foreign"))
-        assert "no node of the cluster" in str(wrong)
-        old = here.issue_identity("look", NOW - dt.timedelta(days=40)).save(tmp_path / "old")
-        assert "hung up" in str(await failure(here, old))
-        gone = await failure(here, look, "https://127.0.0.1:9")
+        wrong = await capture_error(server, foreign.save(tmp_path / "foreign"))
+        assert "Cannot verify" in str(wrong)
+        old = server.issue_identity("viewer", NOW - dt.timedelta(days=40)).save(tmp_path / "old")
+        assert "closed the connection" in str(await capture_error(server, old))
+        with reserve_closed_port() as port:
+            gone = await capture_error(server, viewer, f"https://127.0.0.1:{port}")
         assert isinstance(gone, NotRunningError) and "ringrift members" in str(gone)
-        assert isinstance(await failure(here, look, "https://"), AddressError)
+        assert isinstance(await capture_error(server, viewer, "https://"), AddressError)
 
 
-async def test_credentials_are_renewed_by_using_them(
+async def test_client_certificate_is_renewed_when_due(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    async with run_peer_server(tmp_path) as here:
+    async with run_peer_server(tmp_path) as server:
         late, early = NOW - dt.timedelta(days=21), NOW - dt.timedelta(days=5)
         ended = NOW - dt.timedelta(days=31)
         remotes = {
-            name: Remote(here.url, (await here.admit(name, "viewer", at)).save(tmp_path / name))
+            name: Remote(server.url, (await server.admit(name, "viewer", at)).save(tmp_path / name))
             for name, at in {"late": late, "early": early, "ended": ended}.items()
         }
         before = {name: (each.tls / "node.pem").read_bytes() for name, each in remotes.items()}
@@ -121,37 +131,40 @@ async def test_credentials_are_renewed_by_using_them(
         assert renewed.subject.node == "late"
         with pytest.raises(SystemExit):
             await in_thread(renew_if_due, remotes["ended"])
-        assert "ended on" in capsys.readouterr().err
-        # Nobody is there to renew it: the verb goes on, and people hear of it in the last days.
-        for days, told in ((21, False), (28, True)):
-            guest = here.issue_identity("late", NOW - dt.timedelta(days=days))
-            alone = Remote("https://127.0.0.1:9", guest.save(tmp_path / f"alone-{days}"))
-            await in_thread(partial(renew_if_due, alone))
-            assert ("The certificate ends in" in capsys.readouterr().err) == told
+        assert "expired" in capsys.readouterr().err
+        # If renewal fails, the command continues and warns only when expiry is near.
+        for days, warns in ((21, False), (28, True)):
+            identity = server.issue_identity("late", NOW - dt.timedelta(days=days))
+            with reserve_closed_port() as port:
+                offline = Remote(
+                    f"https://127.0.0.1:{port}", identity.save(tmp_path / f"old-{days}")
+                )
+                await in_thread(renew_if_due, offline)
+            assert ("expires in" in capsys.readouterr().err) == warns
 
 
 @pytest.mark.parametrize("status", ["429 Too Many Requests", "503 Service Unavailable"])
-async def test_when_a_voter_is_busy_the_next_is_asked(tmp_path: Path, status: str) -> None:
-    async def busy(stream: trio.SSLStream[trio.SocketStream]) -> None:
-        asked = b""
-        while not asked.endswith(b"}"):
-            asked += await stream.receive_some()
+async def test_renewal_tries_next_voter_when_one_is_busy(tmp_path: Path, status: str) -> None:
+    async def respond_busy(stream: trio.SSLStream[trio.SocketStream]) -> None:
+        request = b""
+        while not request.endswith(b"}"):
+            request += await stream.receive_some()
         await stream.send_all(f"HTTP/1.1 {status}\r\ncontent-length: 0\r\n\r\n".encode())
 
-    async with run_peer_server(tmp_path) as here, trio.open_nursery() as nursery:
-        guest = await here.admit("late", "viewer", NOW - dt.timedelta(days=21))
-        data = guest.save(tmp_path / "late")
-        NodePaths(data).seeds.write_text(f'{{"first": [["127.0.0.1", {here.port}]]}}')
-        voter = here.issue_identity("busy")
+    async with run_peer_server(tmp_path) as server, trio.open_nursery() as nursery:
+        identity = await server.admit("late", "viewer", NOW - dt.timedelta(days=21))
+        data = identity.save(tmp_path / "late")
+        NodePaths(data).seeds.write_text(f'{{"first": [["127.0.0.1", {server.port}]]}}')
+        voter = server.issue_identity("busy")
         context = certificates.tls_context(
             server=True,
-            root=here.credentials.root,
+            root=server.credentials.root,
             chain=voter.chain,
             key=certificates.encode_key(voter.key),
             alpn=certificates.ALPN_HTTP,
         )
         [listener] = await nursery.start(
-            partial(trio.serve_ssl_over_tcp, busy, 0, context, host="127.0.0.1")
+            partial(trio.serve_ssl_over_tcp, respond_busy, 0, context, host="127.0.0.1")
         )
         port = listener.transport_listener.socket.getsockname()[1]
         await in_thread(renew_if_due, Remote(f"https://127.0.0.1:{port}", data))

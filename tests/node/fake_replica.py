@@ -1,4 +1,4 @@
-"""A replica that stands where a test puts it, to feed others from."""
+"""A replica whose progress is controlled by the test."""
 
 from collections.abc import Iterable, Iterator
 
@@ -10,7 +10,7 @@ from ringrift.wire.raft import Entry
 
 
 class FakeReplica(Replica):
-    """Has applied the first so many of some entries; `forget` leaves the window without them."""
+    """A replica that has applied the first `upto` entries. `compact` discards them."""
 
     def __init__(self, entries: Iterable[Entry], upto: int = 0, leader: str | None = "a") -> None:
         self.entries = list(entries)

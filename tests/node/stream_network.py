@@ -1,4 +1,4 @@
-"""Sources and followers of the feed, linked by streams in memory."""
+"""Log sources and observers connected by in-memory streams."""
 
 import random
 from collections.abc import AsyncIterator
@@ -27,14 +27,14 @@ END = 600
 
 @cache
 def sample_entries() -> list[Entry]:
-    player = Ledger.bootstrap()
-    apply_random_commands(player, random.Random(3), END - player.state.index)
-    return player.entries
+    ledger = Ledger.bootstrap()
+    apply_random_commands(ledger, random.Random(3), END - ledger.state.index)
+    return ledger.entries
 
 
 @dataclass
 class ObserverNode:
-    """A node that follows, and its links by source."""
+    """An observer and its links, keyed by source."""
 
     name: str
     observer: Observer
@@ -49,62 +49,62 @@ class ObserverNode:
 
 
 class StreamNetwork:
-    """Sources and followers, and the streams between them."""
+    """Runs log sources, observers and the links between them."""
 
     def __init__(self, nursery: trio.Nursery) -> None:
         self.nursery = nursery
         self.streams: dict[str, LogStream] = {}
 
     def add_source(self, name: str, replica: Replica) -> None:
-        feeder = LogStream(replica, CLUSTER, VirtualClock(), TIMING)
-        self.streams[name] = feeder
-        self.nursery.start_soon(feeder.run)
+        stream = LogStream(replica, CLUSTER, VirtualClock(), TIMING)
+        self.streams[name] = stream
+        self.nursery.start_soon(stream.run)
 
     def add_observer(self, name: str, source: FakeReplica) -> ObserverNode:
         follower = Observer(CLUSTER_ID, VirtualClock(), TIMING.leader_timeout)
-        fed = ObserverNode(name, follower)
-        self.nursery.start_soon(fed.subscription.run)
-        return fed
+        node = ObserverNode(name, follower)
+        self.nursery.start_soon(node.subscription.run)
+        return node
 
-    async def connect(self, fed: ObserverNode, source: str) -> None:
-        """Link a follower to a source."""
+    async def connect(self, node: ObserverNode, source: str) -> None:
+        """Connect an observer to a source."""
         near, far = memory_stream_pair()
         clock = VirtualClock()
-        mine = Link(near, CLUSTER, source, clock, dialled=True)
-        theirs = Link(far, CLUSTER, fed.name, clock, dialled=False)
-        async with trio.open_nursery() as greeting:
-            greeting.start_soon(mine.handshake, p.Hello(fed.name, 1, "0", 1))
-            greeting.start_soon(theirs.handshake, p.Hello(source, 1, "0", 1))
-        fed.links[source] = mine
-        self.nursery.start_soon(self._follows, fed, source, mine)
-        self.nursery.start_soon(self._feeds, source, theirs)
-        fed.subscription.refresh_sources()
+        outbound = Link(near, CLUSTER, source, clock, dialled=True)
+        inbound = Link(far, CLUSTER, node.name, clock, dialled=False)
+        async with trio.open_nursery() as handshakes:
+            handshakes.start_soon(outbound.handshake, p.Hello(node.name, 1, "0", 1))
+            handshakes.start_soon(inbound.handshake, p.Hello(source, 1, "0", 1))
+        node.links[source] = outbound
+        self.nursery.start_soon(self._run_observer_link, node, source, outbound)
+        self.nursery.start_soon(self._run_source_link, source, inbound)
+        node.subscription.refresh_sources()
 
-    async def _follows(self, fed: ObserverNode, source: str, link: Link) -> None:
+    async def _run_observer_link(self, node: ObserverNode, source: str, link: Link) -> None:
         def receive(message: p.PeerMessage) -> None:
-            fed.received.append(message)
+            node.received.append(message)
             if isinstance(message, p.LogBatch | p.LogSnapshotChunk):
-                fed.subscription.receive(link, message)
+                node.subscription.receive(link, message)
 
         try:
             await link.run(receive)
         except LinkError:
             pass
         finally:
-            fed.links.pop(source, None)
-            fed.subscription.on_disconnected(source)
+            node.links.pop(source, None)
+            node.subscription.on_disconnected(source)
             with trio.CancelScope(shield=True):
                 await link.close_stream()
 
-    async def _feeds(self, source: str, link: Link) -> None:
-        feeder = self.streams[source]
+    async def _run_source_link(self, source: str, link: Link) -> None:
+        stream = self.streams[source]
 
         def receive(message: p.PeerMessage) -> None:
             match message:
                 case p.Subscribe():
-                    feeder.subscribe(link, message)
+                    stream.subscribe(link, message)
                 case p.LogAck():
-                    feeder.acknowledge(link, message)
+                    stream.acknowledge(link, message)
                 case _:
                     pass
 
@@ -113,7 +113,7 @@ class StreamNetwork:
         except LinkError:
             pass
         finally:
-            feeder.on_disconnected(link.peer)
+            stream.on_disconnected(link.peer)
             with trio.CancelScope(shield=True):
                 await link.close_stream()
 
@@ -125,5 +125,5 @@ async def open_stream_network() -> AsyncIterator[StreamNetwork]:
         nursery.cancel_scope.cancel()
 
 
-def count(fed: ObserverNode, kind: type[p.PeerMessage]) -> int:
-    return sum(isinstance(message, kind) for message in fed.received)
+def count(node: ObserverNode, kind: type[p.PeerMessage]) -> int:
+    return sum(isinstance(message, kind) for message in node.received)

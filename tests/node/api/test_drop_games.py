@@ -46,7 +46,7 @@ def test_dropped_games_leave_training_and_can_be_restored(ledger, action, remain
     perform(ledger, action)
     add_games(ledger)  # Submitting them again does not undo the drop.
     assert training_shards(ledger) == remaining
-    assert ledger.state.shards.of(CONFIG).games == 32 * len(remaining)
+    assert ledger.state.shards.totals_for(CONFIG).games == 32 * len(remaining)
     assert len(list(ledger.state.needed_files())) == 3
     perform(ledger, replace(action, undo=True))
     assert training_shards(ledger) == [1, 2, 3]

@@ -57,7 +57,7 @@ def roles(ledger):
 
 
 def rolled_back(ledger):
-    return [model.sha256 for model in ledger.state.models.of(CONFIG) if model.rolled_back]
+    return [model.sha256 for model in ledger.state.models.for_config(CONFIG) if model.rolled_back]
 
 
 def test_rollback_rejects_descendants_and_resets_selfplay_and_training(ledger):

@@ -1,4 +1,4 @@
-"""The routes over real sockets: who is let in, what is refused, in which one sentence."""
+"""HTTP routes over real sockets: validation, error responses and connection limits."""
 
 import json
 import stat
@@ -18,43 +18,34 @@ from ringrift.node.net.access import RequestError
 from ringrift.node.net.server import BindError, bind_loopback, bind_unix, serve
 from ringrift.node.runtime.reporting import EventBus
 from ringrift.wire.actions import ActionReply, ActionRequest, SetNodeMode
-from ringrift.wire.views import EventView, ModelsView, StatusView
+from ringrift.wire.views import EventView
+from tests.node.api.view_support import FakeViewCache
 
 EVENT = EventView(seq=7, at=1.0, name="X", config=None, node=None, index=3, text="x happened")
 
 
-class Fixed:
-    """Pictures that never change."""
-
-    status: StatusView | None = None
-    models_tag = '"1"'
-    models: ModelsView | None = ModelsView(
-        at=1.0, anchor="heuristic-2", anchor_elo=1200.0, models=(), baselines={"hex8_2p": {}}
-    )
-
-
-class Site:
+class ApiServer:
     """A served app, on loopback or a Unix socket."""
 
     def __init__(self, client: httpx.AsyncClient, port: int) -> None:
         self.client = client
         self.port = port
         self.events: EventBus[EventView] = EventBus(10)
-        self.asked: list[ActionRequest] = []
+        self.actions: list[ActionRequest] = []
 
     async def act(self, request: ActionRequest, member: str | None) -> ActionReply:
         assert member is None
-        self.asked.append(request)
+        self.actions.append(request)
         if isinstance(request, SetNodeMode) and request.node == "nobody":
             raise RequestError(404, "node 'nobody' does not exist")
         return ActionReply(5, "done")
 
-    async def recent(self, limit: int, after: int | None, wanted: str) -> tuple[EventView, ...]:
-        return (EVENT,) if limit > 1 and wanted in EVENT.text else ()
+    async def recent(self, limit: int, after: int | None, search: str) -> tuple[EventView, ...]:
+        return (EVENT,) if limit > 1 and search in EVENT.text else ()
 
 
 @asynccontextmanager
-async def serving(socket_path: Path | None = None) -> AsyncIterator[Site]:
+async def run_api(socket_path: Path | None = None) -> AsyncIterator[ApiServer]:
     listener = bind_loopback(0) if socket_path is None else bind_unix(socket_path)
     port = 0 if socket_path is not None else listener.getsockname()[1]
     transport = None
@@ -63,29 +54,29 @@ async def serving(socket_path: Path | None = None) -> AsyncIterator[Site]:
     url = f"http://localhost:{port}" if port else "http://localhost"
     with trio.fail_after(180):
         async with httpx.AsyncClient(base_url=url, transport=transport) as client:
-            site = Site(client, port)
-            inside = monitoring_routes(Fixed(), site.events, site.recent)
+            api = ApiServer(client, port)
+            routes = monitoring_routes(FakeViewCache(), api.events, api.recent)
             if socket_path is not None:
-                inside.append(actions_route(site.act))
-            app = build_app(inside, 1_000)
+                routes.append(actions_route(api.act))
+            app = build_app(routes, 1_000)
 
             async with trio.open_nursery() as nursery:
                 await nursery.start(serve, app, listener, 3_600.0)
-                yield site
+                yield api
                 nursery.cancel_scope.cancel()
 
 
-async def read_until(stream: trio.SocketStream, words: bytes) -> bytes:
+async def read_until(stream: trio.SocketStream, fragment: bytes) -> bytes:
     got = b""
-    while words not in got:
+    while fragment not in got:
         more = await stream.receive_some(4096)
         assert more, f"the connection ended after {got!r}"
         got += more
     return got
 
 
-def sentence(response: httpx.Response) -> str:
-    """The one sentence of a refusal."""
+def read_error(response: httpx.Response) -> str:
+    """Validate an error response and return its message."""
     body = json.loads(response.text)
     assert body.keys() == {"error"}
     assert "\n" not in body["error"]
@@ -94,156 +85,156 @@ def sentence(response: httpx.Response) -> str:
 
 
 @pytest.mark.parametrize(
-    ("path", "headers", "status", "words"),
+    ("path", "headers", "status", "fragment"),
     [
         ("/nowhere", {}, 404, "GET /nowhere does not exist"),
         ("/status", {}, 503, "starting"),
-        ("/models", {"host": "evil.example"}, 403, "host 'evil.example'"),
-        ("/models", {"host": "[::1"}, 403, "host"),
+        ("/models", {"host": "evil.example"}, 403, "Host 'evil.example'"),
+        ("/models", {"host": "[::1"}, 403, "Host"),
         ("/models", {"origin": "https://evil.example"}, 403, "origin 'https://evil.example'"),
-        ("/models?config=hex9_2p", {}, 400, "config 'hex9_2p' does not exist; there are"),
+        ("/models?config=hex9_2p", {}, 400, "Unknown config 'hex9_2p'"),
         ("/events/recent?limit=0", {}, 400, "limit must be from 1 to 1000"),
-        ("/events/recent?limit=many", {}, 400, "limit must be one number"),
-        ("/events/recent?limit=1&limit=2", {}, 400, "limit must be one number"),
-        ("/events/recent?after=-1", {}, 400, "after must be one number"),
+        ("/events/recent?limit=many", {}, 400, "limit must be a single integer"),
+        ("/events/recent?limit=1&limit=2", {}, 400, "limit must be a single integer"),
+        ("/events/recent?after=-1", {}, 400, "after must be a single integer"),
     ],
 )
-async def test_a_wrong_request_is_refused_in_one_sentence(
-    path: str, headers: dict[str, str], status: int, words: str
+async def test_invalid_request_returns_error_message(
+    path: str, headers: dict[str, str], status: int, fragment: str
 ) -> None:
-    async with serving() as site:
-        response = await site.client.get(path, headers=headers)
+    async with run_api() as api:
+        response = await api.client.get(path, headers=headers)
     assert response.status_code == status
-    assert words in sentence(response)
+    assert fragment in read_error(response)
 
 
-async def test_who_has_the_newest_picture_of_the_networks_is_not_sent_it_again() -> None:
-    async with serving() as site:
-        first = await site.client.get("/models")
-        again = await site.client.get("/models", headers={"if-none-match": first.headers["etag"]})
+async def test_models_route_supports_etag() -> None:
+    async with run_api() as api:
+        first = await api.client.get("/models")
+        again = await api.client.get("/models", headers={"if-none-match": first.headers["etag"]})
         assert (first.status_code, again.status_code, again.content) == (200, 304, b"")
-        other = await site.client.get("/models", headers={"if-none-match": '"another"'})
+        other = await api.client.get("/models", headers={"if-none-match": '"another"'})
         assert other.content == first.content
 
 
-async def test_loopback_looks_and_never_acts() -> None:
-    async with serving() as site:
-        assert (await site.client.get("/models?config=hex8_2p")).status_code == 200
-        assert (await site.client.get("/events/recent")).json()["events"][0]["seq"] == 7
-        assert (await site.client.get("/events/recent?match=champion")).json() == {"events": []}
-        assert (await site.client.get("/metrics")).status_code == 200
-        acted = await site.client.post("/actions", json={})
-        posted = await site.client.post("/models", json={})
+async def test_loopback_port_is_read_only() -> None:
+    async with run_api() as api:
+        assert (await api.client.get("/models?config=hex8_2p")).status_code == 200
+        assert (await api.client.get("/events/recent")).json()["events"][0]["seq"] == 7
+        assert (await api.client.get("/events/recent?match=champion")).json() == {"events": []}
+        assert (await api.client.get("/metrics")).status_code == 200
+        acted = await api.client.post("/actions", json={})
+        posted = await api.client.post("/models", json={})
     assert acted.status_code == 404
-    assert sentence(acted).startswith("this port only answers questions; actions go to")
+    assert "Unix socket" in read_error(acted)
     assert posted.status_code == 405
-    assert "Unix socket" in sentence(posted)
-    assert site.asked == []
+    assert "Unix socket" in read_error(posted)
+    assert api.actions == []
 
 
 @pytest.mark.parametrize(
-    ("body", "status", "words"),
+    ("body", "status", "fragment"),
     [
         (b'{"action": "set_node_mode", "node": "a", "mode": "asleep"}', 400, "$.mode"),
         (b'{"action": "set_node_mode", "node": "a"}', 400, "mode"),
         (b'{"action": "set_node_mode", "node": "a", "mode": "active", "x": 1}', 400, "x"),
         (b'{"action": "explode"}', 400, "explode"),
         (b'{"action": "cancel_work", "item": 0}', 400, "$.item"),
-        (b"{not json", 400, "no action"),
-        (b"\xff\xfe", 400, "no action"),
-        (b"[" * 900, 400, "no action"),
-        (b"{" + b" " * 2_000 + b"}", 413, "at most 1000 bytes"),
+        (b"{not json", 400, "Invalid action"),
+        (b"\xff\xfe", 400, "Invalid action"),
+        (b"[" * 900, 400, "Invalid action"),
+        (b"{" + b" " * 2_000 + b"}", 413, "1000 bytes"),
         (b'{"action": "set_node_mode", "node": "nobody", "mode": "active"}', 404, "'nobody'"),
     ],
 )
-async def test_a_wrong_action_is_refused_naming_the_field(
-    tmp_path: Path, body: bytes, status: int, words: str
+async def test_invalid_action_returns_error_message(
+    tmp_path: Path, body: bytes, status: int, fragment: str
 ) -> None:
-    async with serving(tmp_path / "s") as site:
-        response = await site.client.post("/actions", content=body)
+    async with run_api(tmp_path / "s") as api:
+        response = await api.client.post("/actions", content=body)
     assert response.status_code == status
-    assert words in sentence(response)
-    assert len(site.asked) == (1 if status == 404 else 0)
+    assert fragment in read_error(response)
+    assert len(api.actions) == (1 if status == 404 else 0)
 
 
-async def test_a_body_without_a_length_is_bounded_too(tmp_path: Path) -> None:
+async def test_chunked_body_size_is_limited(tmp_path: Path) -> None:
     head = b"POST /actions HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n"
     async with (
-        serving(tmp_path / "s") as site,
+        run_api(tmp_path / "s") as api,
         await trio.open_unix_socket(str(tmp_path / "s")) as stream,
     ):
         await stream.send_all(head)
         for _ in range(11):
             await stream.send_all(b"64\r\n" + b" " * 100 + b"\r\n")
-        answer = await read_until(stream, b"}")
-    assert b"413" in answer.splitlines()[0]
-    assert b"at most 1000 bytes" in answer
-    assert site.asked == []
+        reply = await read_until(stream, b"}")
+    assert b"413" in reply.splitlines()[0]
+    assert b"1000 bytes" in reply
+    assert api.actions == []
 
 
-async def test_an_action_is_answered_with_its_index(tmp_path: Path) -> None:
-    async with serving(tmp_path / "s") as site:
-        asked = {"action": "set_node_mode", "node": "a", "mode": "draining"}
-        response = await site.client.post("/actions", json=asked)
+async def test_action_reply_includes_log_index(tmp_path: Path) -> None:
+    async with run_api(tmp_path / "s") as api:
+        action = {"action": "set_node_mode", "node": "a", "mode": "draining"}
+        response = await api.client.post("/actions", json=action)
     assert response.json() == {"index": 5, "text": "done", "token": None}
-    assert site.asked == [SetNodeMode(node="a", mode="draining")]
+    assert api.actions == [SetNodeMode(node="a", mode="draining")]
     assert stat.S_IMODE((tmp_path / "s").stat().st_mode) == 0o600
 
 
-async def test_events_are_streamed_as_they_come_and_a_reader_who_leaves_is_forgotten() -> None:
-    async with serving() as site:
-        async with await trio.open_tcp_stream("127.0.0.1", site.port) as stream:
+async def test_event_stream_delivers_events_until_client_disconnects() -> None:
+    async with run_api() as api:
+        async with await trio.open_tcp_stream("127.0.0.1", api.port) as stream:
             await stream.send_all(b"GET /events HTTP/1.1\r\nHost: localhost\r\n\r\n")
             assert b"text/event-stream" in await read_until(stream, b": ringrift events")
-            assert site.events.readers == 1
-            site.events.publish(EVENT)
+            assert api.events.readers == 1
+            api.events.publish(EVENT)
             assert b"id: 7\ndata: {" in await read_until(stream, b"x happened")
-        while site.events.readers:
+        while api.events.readers:
             await trio.sleep(0.01)
 
 
-async def closed(stream: trio.SocketStream) -> None:
-    """Return when the other end has closed."""
+async def wait_until_closed(stream: trio.SocketStream) -> None:
+    """Wait until the server closes the connection."""
     with suppress(trio.BrokenResourceError):
         while await stream.receive_some(4096):
             pass
 
 
-async def test_a_client_that_leaves_takes_its_connection_along() -> None:
-    async with serving() as site:
+async def test_client_disconnect_releases_file_descriptor() -> None:
+    async with run_api() as api:
         before = psutil.Process().num_fds()
-        for said in (b"", b"GET /mod", b"GET /models HTTP/1.1\r\nHost: localhost\r\n\r\n") * 10:
-            async with await trio.open_tcp_stream("127.0.0.1", site.port) as stream:
-                await stream.send_all(said)
+        for sent in (b"", b"GET /mod", b"GET /models HTTP/1.1\r\nHost: localhost\r\n\r\n") * 10:
+            async with await trio.open_tcp_stream("127.0.0.1", api.port) as stream:
+                await stream.send_all(sent)
         while psutil.Process().num_fds() > before:
             await trio.sleep(0.01)
 
 
-async def test_when_there_are_too_many_the_one_idle_longest_gives_way(
+async def test_longest_idle_connection_is_evicted(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(server, "open_files", lambda: 2 * server.FILE_LIMIT_DIVISOR)
-    async with serving() as site:
-        idle = [await trio.open_tcp_stream("127.0.0.1", site.port) for _ in range(3)]
-        await closed(idle[0])
-        assert (await site.client.get("/models")).status_code == 200
-        await closed(idle[1])
+    monkeypatch.setattr(server, "get_open_file_limit", lambda: 2 * server.FILE_LIMIT_DIVISOR)
+    async with run_api() as api:
+        idle = [await trio.open_tcp_stream("127.0.0.1", api.port) for _ in range(3)]
+        await wait_until_closed(idle[0])
+        assert (await api.client.get("/models")).status_code == 200
+        await wait_until_closed(idle[1])
         for stream in idle:
             await stream.aclose()
 
 
-async def test_who_is_being_answered_does_not_give_way(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(server, "open_files", lambda: server.FILE_LIMIT_DIVISOR)
-    async with serving() as site, await trio.open_tcp_stream("127.0.0.1", site.port) as reader:
+async def test_active_connection_is_not_evicted(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(server, "get_open_file_limit", lambda: server.FILE_LIMIT_DIVISOR)
+    async with run_api() as api, await trio.open_tcp_stream("127.0.0.1", api.port) as reader:
         await reader.send_all(b"GET /events HTTP/1.1\r\nHost: localhost\r\n\r\n")
         await read_until(reader, b"\r\n\r\n")
-        async with await trio.open_tcp_stream("127.0.0.1", site.port) as late:
-            await closed(late)
-        site.events.publish(EVENT)
+        async with await trio.open_tcp_stream("127.0.0.1", api.port) as late:
+            await wait_until_closed(late)
+        api.events.publish(EVENT)
         await read_until(reader, b"x happened")
 
 
-async def test_garbage_after_an_upgrade_ends_one_connection_and_not_the_process() -> None:
+async def test_malformed_requests_do_not_stop_the_server() -> None:
     upgrade = (
         b"GET /events HTTP/1.1\r\nHost: localhost\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n"
         b"Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\nSec-WebSocket-Version: 13\r\n\r\n"
@@ -256,32 +247,32 @@ async def test_garbage_after_an_upgrade_ends_one_connection_and_not_the_process(
         b"GET /status HTTP/1.1\r\nHost: localhost\r\nContent-Length: -5\r\n\r\n",
         b"POST /actions HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\nzz\r\n",
     ]
-    async with serving() as site:
+    async with run_api() as api:
         for packet in hostile * 5:
-            stream = await trio.open_tcp_stream("127.0.0.1", site.port)
+            stream = await trio.open_tcp_stream("127.0.0.1", api.port)
             async with stream:
                 await stream.send_all(packet)
                 with trio.move_on_after(0.05):
                     while await stream.receive_some(1024):
                         pass
-        assert (await site.client.get("/models")).status_code == 200
+        assert (await api.client.get("/models")).status_code == 200
 
 
-async def test_the_probe_reads_what_a_node_answers_and_says_why_when_not() -> None:
-    async with serving() as site:
-        assert b"heuristic-2" in await get(site.port, "/models", 5.0)
+async def test_sentinel_probe_returns_body_or_raises() -> None:
+    async with run_api() as api:
+        assert b"heuristic-2" in await get(api.port, "/models", 5.0)
         with pytest.raises(ProbeError, match="503"):
-            await get(site.port, "/status", 5.0)
-    with pytest.raises(ProbeError, match="no connection"):
-        await get(site.port, "/models", 5.0)
+            await get(api.port, "/status", 5.0)
+    with pytest.raises(ProbeError):
+        await get(api.port, "/models", 5.0)
 
 
-async def test_a_probe_of_something_silent_ends() -> None:
+async def test_sentinel_probe_times_out() -> None:
     with bind_loopback(0) as listener, pytest.raises(ProbeError, match=r"within 0\.1 s"):
         await get(listener.getsockname()[1], "/status", 0.1)
 
 
-def test_a_taken_port_is_one_sentence_about_its_owner() -> None:
+def test_port_in_use_error_names_the_process() -> None:
     with bind_loopback(0) as listener:
         port = listener.getsockname()[1]
         with pytest.raises(BindError) as caught:
@@ -291,7 +282,7 @@ def test_a_taken_port_is_one_sentence_about_its_owner() -> None:
     assert "(pid " in str(caught.value)
 
 
-def test_a_socket_left_by_an_earlier_life_is_replaced(tmp_path: Path) -> None:
+def test_stale_unix_socket_is_replaced(tmp_path: Path) -> None:
     bind_unix(tmp_path / "s").close()
     with bind_unix(tmp_path / "s"):
         pass

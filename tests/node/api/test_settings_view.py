@@ -1,4 +1,4 @@
-"""What the cluster goes by is told with its meaning, its bounds, and who changed it from what."""
+"""Descriptions, bounds and change history in the settings view."""
 
 from cluster_support import Ledger, join_command
 
@@ -8,12 +8,12 @@ from ringrift.node.runtime.settings import Settings
 from ringrift.node.state import commands as c
 from ringrift.wire.views import SettingView
 
-OWN = Settings(profile="test")
+PROFILE = Settings(profile="test")
 
 
-def shown(ledger: Ledger, name: str) -> SettingView:
+def get_setting(ledger: Ledger, name: str) -> SettingView:
     return next(
-        each for each in build_settings_view(ledger.state, OWN).settings if each.name == name
+        each for each in build_settings_view(ledger.state, PROFILE).settings if each.name == name
     )
 
 
@@ -22,42 +22,42 @@ def share(ledger: Ledger, by: str = "n", **values: str) -> None:
     ledger.do(c.ShareSettings(values=pairs, by=by))
 
 
-def changes(ledger: Ledger, name: str) -> list[tuple[str, str | None]]:
-    history = shown(ledger, name).history
+def get_history(ledger: Ledger, name: str) -> list[tuple[str, str | None]]:
+    history = get_setting(ledger, name).history
     assert history is not None
     return [(each.by, each.value) for each in history]
 
 
-def test_a_setting_says_what_it_means_and_may_be() -> None:
-    size = shown(Ledger.bootstrap(state_format=3), "pipeline.batch_size")
+def test_setting_has_default_bounds_and_description() -> None:
+    size = get_setting(Ledger.bootstrap(state_format=3), "pipeline.batch_size")
     assert (size.value, size.default, size.before, size.by) == ("64", "64", None, None)
     assert size.bounds == "≥ 1, ≤ 10,000,000"
-    assert size.meaning == "rows of one training step"
+    assert "training step" in size.meaning
     assert size.history == ()
 
 
-def test_its_changes_are_told_newest_first_and_nothing_else_is() -> None:
+def test_history_lists_only_actual_changes_newest_first() -> None:
     ledger = Ledger.bootstrap(state_format=3)
     share(ledger, batch_size="32")
     share(ledger, configs='["hex8_2p","hex8_3p"]', batch_size="32")
     share(ledger, batch_size="128")
     share(ledger, batch_size="128")
     share(ledger, max_reuse="2.0")
-    assert changes(ledger, "pipeline.batch_size") == [("n", "128"), ("n", "32")]
-    assert changes(ledger, "pipeline.configs") == [("n", '["hex8_2p","hex8_3p"]')]
-    newest = (shown(ledger, "pipeline.max_reuse").history or ())[0]
+    assert get_history(ledger, "pipeline.batch_size") == [("n", "128"), ("n", "32")]
+    assert get_history(ledger, "pipeline.configs") == [("n", '["hex8_2p","hex8_3p"]')]
+    newest = (get_setting(ledger, "pipeline.max_reuse").history or ())[0]
     assert newest.index == ledger.state.index
     assert newest.at == ledger.state.audit.rows[newest.index].at_ms / 1000
 
 
-def test_what_the_audit_has_cut_off_is_not_known_unless_the_next_change_tells() -> None:
+def test_value_truncated_from_audit_log_is_unknown() -> None:
     ledger = Ledger.bootstrap(state_format=3)
     ledger.do(join_command("m", supports=3))
-    (adopted,) = shared.share_leader_profile(ledger.state, OWN)
+    (adopted,) = shared.share_leader_profile(ledger.state, PROFILE)
     ledger.do(adopted)
-    name = "promotion.minimum_games"  # far behind what a line of the audit holds
-    assert changes(ledger, name) == [("settings", "40")]
+    name = "promotion.minimum_games"  # Beyond the length limit of an audit entry.
+    assert get_history(ledger, name) == [("settings", "40")]
     for value in ("80", "120"):
         ledger.do(c.ShareSettings(values=((name, value),), by="n"))
-    assert changes(ledger, name) == [("n", "120"), ("n", "80"), ("settings", None)]
-    assert changes(ledger, "pipeline.batch_size") == [("settings", "64")]
+    assert get_history(ledger, name) == [("n", "120"), ("n", "80"), ("settings", None)]
+    assert get_history(ledger, "pipeline.batch_size") == [("settings", "64")]

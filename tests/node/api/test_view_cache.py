@@ -1,4 +1,4 @@
-"""Pictures are swapped whole; networks are rated off the loop, and seldom."""
+"""Background rebuilding of the status and model views."""
 
 import random
 from collections.abc import Callable
@@ -20,23 +20,23 @@ from ringrift.node.state.commands import SetConfigMode
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.events import AnyEvent
 from ringrift.wire.peer import SoftState
-from tests.node.api.test_views import Past
+from tests.node.api.view_support import FakeHistory
 from tests.node.virtual_clock import VirtualClock
 
-WHO = ProcessInfo("0" * 32, "n", "n", "1", "laptop", 42)
+PROCESS = ProcessInfo("0" * 32, "n", "n", "1", "laptop", 42)
 T = TypeVar("T")
 
 
-async def in_line(function: Callable[[], T]) -> T:
+async def run_inline(function: Callable[[], T]) -> T:
     return function()
 
 
-async def test_pictures_follow_the_state_and_the_digest_names_its_entry(
+async def test_views_follow_the_applied_state(
     autojump_clock: MockClock,
 ) -> None:
     clock = VirtualClock()
     replica = await open_single_voter(
-        MemoryDisk(random.Random(1)), clock, in_line, node_id="n", cluster_id="0" * 32
+        MemoryDisk(random.Random(1)), clock, run_inline, node_id="n", cluster_id="0" * 32
     )
 
     def observe() -> Observation:
@@ -44,39 +44,39 @@ async def test_pictures_follow_the_state_and_the_digest_names_its_entry(
             me="n", now_ms=clock.wall_ms(), uptime_s=0.0, leader_id=replica.leader_id, term=1,
             commit_index=replica.commit_index, applied_index=replica.applied_index,
             applied_age_s=None, loops=(), local=SoftState(),
-            progress={}, history=Past(),
+            progress={}, history=FakeHistory(),
         )  # fmt: skip
 
     built: list[float] = []
-    told: list[AnyEvent] = []
+    events: list[AnyEvent] = []
 
-    async def counted(function: Callable[[], T]) -> T:
+    async def run_and_count(function: Callable[[], T]) -> T:
         built.append(clock.now())
         return function()
 
-    pictures = ViewCache(
+    views = ViewCache(
         replica,
-        WHO,
+        PROCESS,
         observe,
         clock,
         0.5,
-        RatingTracker(replica, dict, clock, counted, 0.5),
-        told.append,
+        RatingTracker(replica, dict, clock, run_and_count, 0.5),
+        events.append,
     )
-    assert pictures.status is None
+    assert views.status is None
     async with trio.open_nursery() as nursery:
         await nursery.start(replica.run)
-        nursery.start_soon(pictures.ratings.run, LoopReporter(LoopRecord(), clock, lambda: None))
-        nursery.start_soon(pictures.run, LoopReporter(LoopRecord(), clock, lambda: None))
+        nursery.start_soon(views.ratings.run, LoopReporter(LoopRecord(), clock, lambda: None))
+        nursery.start_soon(views.run, LoopReporter(LoopRecord(), clock, lambda: None))
         await trio.sleep(0.2)
-        first = pictures.status
+        first = views.status
         assert first is not None
         assert first.state_digest == f"2:{replica.state.digest()}"
         await Proposer(replica, VirtualClock(), "n", 1).propose(
             SetConfigMode(config="hex8_2p", mode="active", by="n")
         )
         await trio.sleep(1)
-        second, models = pictures.status, pictures.models
+        second, models = views.status, views.models
         assert second is not None
         assert models is not None
         assert [config.name for config in second.configs] == ["hex8_2p"]
@@ -84,40 +84,39 @@ async def test_pictures_follow_the_state_and_the_digest_names_its_entry(
         assert second.applied_index == 4
         assert second.state_digest == f"4:{replica.state.digest()}" != first.state_digest
         await trio.sleep(6)
-        # The networks are drawn off the loop, first without ratings, and not again while they stay
-        # the same.
+        # The model view is built in a thread, first without ratings, and reused while unchanged.
         assert len(built) == 3
         await trio.sleep(MAX_REFRESH_INTERVAL_S)
         assert len(built) == 4
         nursery.cancel_scope.cancel()
 
 
-async def test_another_leader_is_shown_at_once(autojump_clock: MockClock) -> None:
+async def test_leader_change_triggers_immediate_rebuild(autojump_clock: MockClock) -> None:
     clock, replica = VirtualClock(), SimpleNamespace(state=ClusterState(), leader_id="a")
 
     def observe() -> Observation:
         return Observation(
             me="n", now_ms=clock.wall_ms(), uptime_s=0.0, leader_id=replica.leader_id, term=1,
             commit_index=1, applied_index=1, applied_age_s=None, loops=(), local=SoftState(),
-            progress={}, history=Past(),
+            progress={}, history=FakeHistory(),
         )  # fmt: skip
 
-    pictures = ViewCache(
+    views = ViewCache(
         replica,
-        WHO,
+        PROCESS,
         observe,
         clock,
         60.0,
-        RatingTracker(replica, dict, clock, in_line, 60.0),
+        RatingTracker(replica, dict, clock, run_inline, 60.0),
         lambda _: None,
     )
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(pictures.ratings.run, LoopReporter(LoopRecord(), clock, lambda: None))
-        nursery.start_soon(pictures.run, LoopReporter(LoopRecord(), clock, lambda: None))
+        nursery.start_soon(views.ratings.run, LoopReporter(LoopRecord(), clock, lambda: None))
+        nursery.start_soon(views.run, LoopReporter(LoopRecord(), clock, lambda: None))
         await trio.sleep(7)
         for leader in (None, "b"):
             replica.leader_id = leader
             await trio.sleep(2 * POLL_INTERVAL_S)
-            assert pictures.status is not None
-            assert pictures.status.leader_id == leader
+            assert views.status is not None
+            assert views.status.leader_id == leader
         nursery.cancel_scope.cancel()

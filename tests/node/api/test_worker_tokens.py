@@ -65,11 +65,11 @@ def test_departed_worker_releases_its_work_and_can_return(ledger):
     assert authorize_proposal(ledger.state, "w1", 0, replace(leave, node="n"))
     ledger.do(leave)
     ledger.state.check()
-    assert [row.id for row in ledger.state.members.machines()] == ["n"]
+    assert [row.id for row in ledger.state.members.nodes()] == ["n"]
     assert ledger.claim().items == (item,)
     start(ledger, 1, boot=2)
     assert isinstance(ledger.do(leave), Refused)
-    assert ledger.state.members.rows["w1"].works
+    assert ledger.state.members.rows["w1"].is_schedulable
 
 
 def test_only_absent_ephemeral_members_expire(ledger):

@@ -1,4 +1,4 @@
-"""A cluster's certificates for tests with real sockets: a root, one voter that signs, its nodes."""
+"""A certificate authority for tests that use TLS."""
 
 import datetime as dt
 
@@ -10,7 +10,7 @@ NOW = dt.datetime.now(dt.UTC).replace(microsecond=0)
 
 
 class Certificates:
-    """Issues contexts for nodes and remembers whom it knows."""
+    """Issues TLS contexts for nodes and records their subjects in `known`."""
 
     def __init__(self) -> None:
         self.root = certificates.create_root(NOW)

@@ -1,12 +1,12 @@
-"""A voter of one with its real door on loopback, and guests of every kind before it."""
+"""A single-voter cluster with a real peer port on loopback."""
 
 import datetime as dt
 import hashlib
 import secrets
 import socket
 import ssl
-from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -40,33 +40,37 @@ from ringrift.node.runtime.reporting import EventBus
 from ringrift.node.runtime.settings import Settings
 from ringrift.node.state import commands as c
 from ringrift.node.state.members import Reach, Role
-from ringrift.wire.actions import ActionRequest
 from ringrift.wire.views import EventView, MetricValue
-from tests.node.api.test_routes import Fixed
+from tests.node.api.view_support import FakeViewCache
 from tests.node.net.authority import NOW
 
 MAX_BODY = 10_000
 
 
-class Pulse:
-    """What a loop reports, for tests to look at."""
+class FakeReporter:
+    """Records a background loop's latest report."""
 
     def __init__(self) -> None:
-        self.figures: dict[str, MetricValue] = {}
-        self.reason, self.well = "", True
+        self.metrics: dict[str, MetricValue] = {}
+        self.reason, self.healthy = "", True
 
     def ready(self, reason: str = "") -> None:
         self.reason = reason
 
     def report(
-        self, metrics: dict[str, MetricValue], reason: str = "", *, healthy: bool = True
+        self,
+        metrics: dict[str, MetricValue],
+        reason: str = "",
+        *,
+        healthy: bool = True,
+        advice: object = None,
     ) -> None:
-        self.figures, self.reason, self.well = metrics, reason, healthy
+        self.metrics, self.reason, self.healthy = metrics, reason, healthy
 
 
 @dataclass(frozen=True)
 class ClientIdentity:
-    """Somebody with a certificate."""
+    """A client's key and certificates."""
 
     id: str
     key: certificates.PrivateKey
@@ -81,7 +85,7 @@ class ClientIdentity:
         )
 
     def save(self, data: Path) -> Path:
-        """Put the credentials where `ringrift join` would."""
+        """Write the credentials to a data directory, as `ringrift join` does."""
         tls = data / "tls"
         tls.mkdir(parents=True)
         own.write_private_file(tls / own.ROOT, self.root)
@@ -91,7 +95,7 @@ class ClientIdentity:
 
 
 class PeerServer:
-    """The node, and what a test does to it."""
+    """A running voter, with helpers for admitting members and connecting as them."""
 
     def __init__(self, paths: NodePaths, voter: Voter, credentials: own.Credentials) -> None:
         self.voter, self.credentials, self.paths = voter, credentials, paths
@@ -100,8 +104,8 @@ class PeerServer:
             self.port: int = probe.getsockname()[1]
         self.now: Callable[[], dt.datetime] = lambda: NOW
         self.events: EventBus[EventView] = EventBus(10)
-        self.links_pulse, self.port_pulse = Pulse(), Pulse()
-        self.asked: list[tuple[ActionRequest, str | None]] = []
+        self.links_reporter, self.port_reporter = FakeReporter(), FakeReporter()
+        self.members: dict[str, ClientIdentity] = {}
 
     async def open(self, nursery: trio.Nursery, identity, contexts) -> None:  # type: ignore[no-untyped-def]
         voter, clock = self.voter, SystemClock()
@@ -117,44 +121,44 @@ class PeerServer:
         leases = LeaseTable(LeaseTimeouts(claim_s=30, session_s=600, overrun_s=60, unclaimed_s=300))
         self.peers.connect(voter, LeaderApi(voter, leases, clock))
         store = BlobStore(self.paths.blobs)
-        intake = UploadHandler(store, ThreadRunner(4), clock, 0)
-        inside = with_uploads(self._inside(clock), intake)
-        self.app = AccessControl(inside, lambda: voter.state, clock)
+        uploads = UploadHandler(store, ThreadRunner(4), clock, 0)
+        routes = with_uploads(self._build_app(clock), uploads)
+        self.app = AccessControl(routes, lambda: voter.state, clock)
         await self.propose(
             replace(join_command(voter.node_id), key=self.credentials.subject.fingerprint)
         )
-        nursery.start_soon(self.peers.run_links, self.links_pulse)
-        nursery.start_soon(self.peers.run_port, self.port_pulse, self.app)
-        while not self.port_pulse.figures:
+        nursery.start_soon(self.peers.run_links, self.links_reporter)
+        nursery.start_soon(self.peers.run_port, self.port_reporter, self.app)
+        while not self.port_reporter.metrics:
             await trio.sleep(0.01)
 
-    def _inside(self, clock: SystemClock):  # type: ignore[no-untyped-def]
+    def _build_app(self, clock: SystemClock):  # type: ignore[no-untyped-def]
         state, node = (lambda: self.voter.state), self.voter.node_id
         credentials = lambda: self.credentials  # noqa: E731
         now = lambda: self.now()  # noqa: E731
         signing = CertificateIssuer(node, credentials, now, self.peers.clocks)
-        keeper = JoinHandler(signing, "ab" * 16, state, self.propose)
+        join_handler = JoinHandler(signing, "ab" * 16, state, self.propose)
         blobs, blocking = BlobStore(self.paths.blobs), ThreadRunner(4)
-        desk = BlobServer(blobs, blocking, clock)
-        operators = ActionHandler(
+        blob_server = BlobServer(blobs, blocking, clock)
+        actions = ActionHandler(
             state, self.propose, lambda: (self.voter.term, self.voter.leader_id), node,
-            self._invite, Settings(profile="test"), clock,
+            self._new_token, Settings(profile="test"), clock,
             lambda sha256: blocking(partial(blobs.size, sha256)),
         )  # fmt: skip
-        looking = monitoring_routes(Fixed(), self.events, self._recent)
-        inside = [
-            join_route(keeper, clock.now),
+        monitoring = monitoring_routes(FakeViewCache(), self.events, self._recent)
+        routes = [
+            join_route(join_handler, clock.now),
             renew_route(signing, state),
-            blob_route(desk),
-            *looking,
-            actions_route(operators.act),
+            blob_route(blob_server),
+            *monitoring,
+            actions_route(actions.act),
         ]
-        return build_app(inside, MAX_BODY, local=False)
+        return build_app(routes, MAX_BODY, local=False)
 
     async def _recent(self, limit: int, after: int | None, wanted: str) -> tuple[EventView, ...]:
         return ()
 
-    def _invite(self) -> tuple[str, str]:
+    def _new_token(self) -> tuple[str, str]:
         return secrets.token_hex(32), "rr1.word"
 
     @property
@@ -164,7 +168,7 @@ class PeerServer:
     def issue_identity(
         self, name: str, now: dt.datetime = NOW, *, server_auth: bool = True
     ) -> ClientIdentity:
-        """Somebody whom this cluster gave a certificate, and nothing more."""
+        """Issue a certificate without adding a member record."""
         assert self.credentials.signer is not None
         signer, key = self.credentials.signer, certificates.new_key()
         certificate = certificates.issue_certificate(
@@ -176,20 +180,20 @@ class PeerServer:
         )
 
     async def admit(self, name: str, role: Role, now: dt.datetime = NOW) -> ClientIdentity:
-        """A member."""
-        guest = self.issue_identity(name, now, server_auth=role in ("node", "voter"))
-        token, key = secrets.token_hex(32), certificates.fingerprint(guest.key.public_key())
+        """Admit a member and return its credentials."""
+        member = self.issue_identity(name, now, server_auth=role in ("node", "voter"))
+        token, key = secrets.token_hex(32), certificates.fingerprint(member.key.public_key())
         me = self.voter.node_id
         await self.propose(c.CreateToken(token=token, role=role, lifetime_s=600, by=me))
         await self.propose(c.AdmitMember(token=token, member=name, name=name, key=key, by=me))
         assert self.voter.state.members.rows[name].role == role
         if role in ("node", "voter"):
-            # Somebody who is dialled, in vain: there is nobody at its address.
+            # Register a boot without addresses, so that the voter does not dial this node.
             await self.propose(replace(join_command(name), key=key))
-        return guest
+        return member
 
     async def token(self, role: Role = "node") -> bytes:
-        """The secret of a new token."""
+        """Create a join token and return its secret."""
         secret = secrets.token_bytes(32)
         digest = hashlib.sha256(secret).hexdigest()
         me = self.voter.node_id
@@ -205,18 +209,18 @@ class PeerServer:
         return context
 
     @asynccontextmanager
-    async def client(self, who: ClientIdentity | None) -> AsyncIterator[httpx.AsyncClient]:
-        context = self.anonymous() if who is None else who.context()
+    async def client(self, caller: ClientIdentity | None) -> AsyncIterator[httpx.AsyncClient]:
+        context = self.anonymous() if caller is None else caller.context()
         async with httpx.AsyncClient(
             verify=context, base_url=self.url, trust_env=False, timeout=20
-        ) as one:
-            yield one
+        ) as http:
+            yield http
 
     async def stream(
-        self, who: ClientIdentity | None, alpn: str
+        self, caller: ClientIdentity | None, alpn: str
     ) -> trio.SSLStream[trio.SocketStream]:
-        """A connection after its handshake, to be misused."""
-        context = self.anonymous() if who is None else who.context(alpn)
+        """Open a raw TLS stream and complete the handshake."""
+        context = self.anonymous() if caller is None else caller.context(alpn)
         context.set_alpn_protocols([alpn])
         plain = await trio.open_tcp_stream("127.0.0.1", self.port)
         stream = trio.SSLStream(plain, context)
@@ -224,10 +228,10 @@ class PeerServer:
         return stream
 
     async def wait_until_idle(self) -> None:
-        """Wait until nobody is connected any more."""
-        await trio.sleep(1.1)  # so that the figures are newer than what the test did
+        """Wait until every connection has closed."""
+        await trio.sleep(1.1)  # Wait for the next metrics report.
         while (
-            self.port_pulse.figures["open"]
+            self.port_reporter.metrics["open"]
             or self.peers.connected_peers()
             or self.app.active_requests
         ):
@@ -236,7 +240,7 @@ class PeerServer:
 
 @asynccontextmanager
 async def run_peer_server(tmp_path: Path, limit_s: float = 360) -> AsyncIterator[PeerServer]:
-    """A founded cluster of one, whose door is open."""
+    """Create a single-voter cluster and serve its peer port."""
     paths = NodePaths(tmp_path / "first")
     paths.data.mkdir(parents=True)
     identity = create_cluster(
@@ -251,7 +255,15 @@ async def run_peer_server(tmp_path: Path, limit_s: float = 360) -> AsyncIterator
                 node_id=identity.node_id, cluster_id=identity.incarnation,
             )  # fmt: skip
             await nursery.start(voter.run)
-            here = PeerServer(paths, voter, credentials)
-            await here.open(nursery, identity, credentials.contexts())
-            yield here
+            server = PeerServer(paths, voter, credentials)
+            await server.open(nursery, identity, credentials.contexts())
+            yield server
             nursery.cancel_scope.cancel()
+
+
+@contextmanager
+def reserve_closed_port() -> Iterator[int]:
+    """Bind a loopback port without listening, so that connections to it fail."""
+    with socket.socket() as reserved:
+        reserved.bind(("127.0.0.1", 0))
+        yield reserved.getsockname()[1]

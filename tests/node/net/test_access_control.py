@@ -1,4 +1,4 @@
-"""Who may ask what at the peers' port, by the member record alone."""
+"""Authorization of peer port requests by role and membership."""
 
 import pytest
 from cluster_support import Ledger, join_command
@@ -23,11 +23,11 @@ def state() -> ClusterState:
     ledger = Ledger()
     ledger.submit(0, 0, c.OpenSession(owner="voter", boot=1))
     ledger.do(replace(join_command("voter"), key=key("voter")))
-    roles = {"node": "node", "op": "operator", "look": "viewer", "gone": "operator"}
+    roles = {"node": "node", "op": "operator", "viewer": "viewer", "gone": "operator"}
     for name, role in roles.items():
         token = key("token" + name)
-        made = c.CreateToken(token=token, role=role, lifetime_s=9, by="voter")  # type: ignore[arg-type]
-        ledger.do(made)
+        command = c.CreateToken(token=token, role=role, lifetime_s=9, by="voter")  # type: ignore[arg-type]
+        ledger.do(command)
         ledger.do(c.AdmitMember(token=token, member=name, name=name, key=key(name), by="voter"))
     ledger.do(c.RevokeMember(member="gone", by="op"))
     return ledger.state
@@ -40,31 +40,31 @@ def state() -> ClusterState:
         (None, "GET", "/status", 401),
         (None, "POST", "/renew", 401),
         (None, "POST", "/join/", 401),
-        (subject("look"), "GET", "/events", None),
+        (subject("viewer"), "GET", "/events", None),
         (subject("node"), "HEAD", "/blobs/x", None),
-        (subject("look"), "POST", "/renew", None),
-        (subject("look"), "POST", "/actions", 403),
+        (subject("viewer"), "POST", "/renew", None),
+        (subject("viewer"), "POST", "/actions", 403),
         (subject("node"), "POST", "/actions", 403),
         (subject("voter"), "POST", "/actions", 403),
-        (subject("look"), "PATCH", "/whatever", 403),
-        (subject("look"), "PUT", "/blobs/x", 403),
-        (subject("look"), "GET", "/blobs/x", 403),
+        (subject("viewer"), "PATCH", "/whatever", 403),
+        (subject("viewer"), "PUT", "/blobs/x", 403),
+        (subject("viewer"), "GET", "/blobs/x", 403),
         (subject("node"), "PUT", "/blobs/x", None),
         (subject("node"), "PUT", "/actions", 403),
         (subject("op"), "POST", "/actions", None),
-        (subject("op", of="look"), "GET", "/status", 403),
+        (subject("op", of="viewer"), "GET", "/status", 403),
         (subject("gone"), "GET", "/status", 403),
         (subject("gone"), "POST", "/renew", 403),
         (subject("stranger"), "GET", "/status", 403),
     ],
 )
-def test_who_may_ask_what(
-    state: ClusterState, who: Subject | None, method: str, path: str, status: int | None
+def test_request_authorization(
+    state: ClusterState, caller: Subject | None, method: str, path: str, status: int | None
 ) -> None:
-    refused = authorize_request(state, who, method, path)
+    refused = authorize_request(state, caller, method, path)
     assert (None if refused is None else refused.status) == status
 
 
-def test_a_node_without_any_state_lets_nobody_look() -> None:
+def test_node_without_state_responds_with_503() -> None:
     refused = authorize_request(ClusterState(), subject("op"), "GET", "/status")
     assert refused is not None and refused.status == 503

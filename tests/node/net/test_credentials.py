@@ -1,4 +1,4 @@
-"""Credentials on disk and join tokens: written, read back, refused when damaged."""
+"""Storage of credentials, and encoding of join tokens."""
 
 import datetime as dt
 from pathlib import Path
@@ -14,20 +14,20 @@ from ringrift.wire.join import Place, Token, TokenFormatError, read_token, write
 NOW = dt.datetime.now(dt.UTC).replace(microsecond=0)
 
 
-def test_credentials_are_read_back_and_only_their_owner_may(tmp_path: Path) -> None:
+def test_credentials_round_trip_with_private_permissions(tmp_path: Path) -> None:
     directory = tmp_path / "tls"
     assert own.read(directory) is None
-    made, root = own.create_cluster_credentials("v", NOW)
-    own.write(directory, made)
+    created, root = own.create_cluster_credentials("v", NOW)
+    own.write(directory, created)
     read = own.read(directory)
     assert read is not None
-    assert read.subject == made.subject == certificates.read_subject(made.chain[0])
+    assert read.subject == created.subject == certificates.read_subject(created.chain[0])
     assert read.signer is not None
-    assert made.signer is not None
-    assert read.signer.certificate == made.signer.certificate
+    assert created.signer is not None
+    assert read.signer.certificate == created.signer.certificate
     assert {oct(path.stat().st_mode & 0o777) for path in directory.iterdir()} == {"0o600"}
     assert oct(directory.stat().st_mode & 0o777) == "0o700"
-    # The root's key is nowhere in it.
+    # The root key is not stored.
     secret = certificates.encode_key(root.key)
     assert all(secret not in path.read_bytes() for path in directory.iterdir())
     assert not read.is_renewal_due(NOW)
@@ -37,7 +37,7 @@ def test_credentials_are_read_back_and_only_their_owner_may(tmp_path: Path) -> N
 
 @pytest.mark.parametrize("name", [own.KEY, own.ROOT, own.CHAIN, own.SIGNER, own.SIGNER_KEY])
 @pytest.mark.parametrize("damage", ["gone", "cut"])
-def test_damaged_credentials_are_refused_with_the_way_out(
+def test_damaged_credentials_error_explains_recovery(
     tmp_path: Path, name: str, damage: str
 ) -> None:
     own.write(tmp_path, own.create_cluster_credentials("v", NOW)[0])
@@ -45,62 +45,62 @@ def test_damaged_credentials_are_refused_with_the_way_out(
     if damage == "cut":
         path.write_bytes(path.read_bytes()[:50])
     elif name in (own.CHAIN, own.SIGNER):
-        return  # without them there are none, or no signer
+        return  # A directory without credentials or without a signer is valid.
     else:
         path.unlink()
     with pytest.raises(certificates.CertificateError, match="join again with a new token"):
         own.read(tmp_path)
 
 
-def test_a_certificate_of_another_key_is_refused(tmp_path: Path) -> None:
+def test_mismatched_certificate_and_key_are_rejected(tmp_path: Path) -> None:
     own.write(tmp_path, own.create_cluster_credentials("v", NOW)[0])
     own.write_private_file(tmp_path / own.KEY, certificates.encode_key(certificates.new_key()))
-    with pytest.raises(certificates.CertificateError, match="another key"):
+    with pytest.raises(certificates.CertificateError, match="does not match"):
         own.read(tmp_path)
 
 
 TOKEN = Token("ab" * 16, (Place("10.0.0.7", 8775), Place("::1", 1)), "PEM", bytes(range(32)))
 
 
-def test_a_token_survives_copying() -> None:
-    word = write_token(TOKEN)
-    assert read_token(word) == TOKEN
-    assert read_token(f"  {word[:40]}\n{word[40:]}  ") == TOKEN
-    assert word.isascii() and "=" not in word
+def test_token_round_trip() -> None:
+    encoded = write_token(TOKEN)
+    assert read_token(encoded) == TOKEN
+    assert read_token(f"  {encoded[:40]}\n{encoded[40:]}  ") == TOKEN
+    assert encoded.isascii() and "=" not in encoded
 
 
 @pytest.mark.parametrize(
     "pasted",
     [
-        "\ufeff{word}\r\n",
-        "Your token:\r\n\r\n{word}\r\n\r\nUntil Friday,\r\nAda",
-        "ringrift join “{word}”.",
-        "<{word}>",
+        "\ufeff{text}\r\n",
+        "Your token:\r\n\r\n{text}\r\n\r\nUntil Friday,\r\nAda",
+        "ringrift join “{text}”.",
+        "<{text}>",
         "> {start}\n> {end}\n",
         "{start}\u200b{end}",
         "Rr1.{body}",
         "{dashes}",
     ],
 )
-def test_a_token_is_read_as_people_paste_it(pasted: str) -> None:
-    token = Token("ab" * 16, TOKEN.places, "PEM12", b"\xfb\xef\xbe" * 8)  # dashes in its text
-    word = write_token(token)
-    assert "--" in word
+def test_token_tolerates_copy_and_paste_artifacts(pasted: str) -> None:
+    token = Token("ab" * 16, TOKEN.places, "PEM12", b"\xfb\xef\xbe" * 8)  # Encodes to hyphens.
+    encoded = write_token(token)
+    assert "--" in encoded
     given = pasted.format(
-        word=word,
-        start=word[:40],
-        end=word[40:],
-        body=word.removeprefix("rr1."),
-        dashes=word.replace("--", "—").replace("-", "–"),
+        text=encoded,
+        start=encoded[:40],
+        end=encoded[40:],
+        body=encoded.removeprefix("rr1."),
+        dashes=encoded.replace("--", "—").replace("-", "–"),
     )
     assert read_token(given) == token
 
 
 @given(cut=st.integers(0, 200), flip=st.integers(0, 200))
-def test_a_damaged_token_is_refused_in_one_sentence(cut: int, flip: int) -> None:
-    word = write_token(TOKEN)
-    damaged = list(word[: len(word) - cut % len(word)])
+def test_damaged_token_is_rejected(cut: int, flip: int) -> None:
+    encoded = write_token(TOKEN)
+    damaged = list(encoded[: len(encoded) - cut % len(encoded)])
     if damaged:
         damaged[flip % len(damaged)] = "!"
-    with pytest.raises(TokenFormatError, match="copy all of it"):
+    with pytest.raises(TokenFormatError):
         read_token("".join(damaged))

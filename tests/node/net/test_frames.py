@@ -1,4 +1,4 @@
-"""The peers' frames: what is packed is read, however it is cut; everything else is refused."""
+"""Encoding and incremental decoding of peer frames."""
 
 import itertools
 import random
@@ -53,19 +53,19 @@ MESSAGES = st.one_of(
 
 @settings(max_examples=300)
 @given(messages=st.lists(MESSAGES, max_size=6), cuts=st.lists(st.integers(0, 4000), max_size=12))
-def test_messages_survive_any_cutting_of_the_stream(
+def test_messages_round_trip_with_arbitrary_chunking(
     messages: list[p.PeerMessage], cuts: list[int]
 ) -> None:
     stream = b"".join(encode_frame(CLUSTER, message) for message in messages)
-    places = sorted({0, len(stream), *(cut for cut in cuts if cut < len(stream))})
+    offsets = sorted({0, len(stream), *(cut for cut in cuts if cut < len(stream))})
     reader = FrameReader(CLUSTER)
     read: list[p.PeerMessage] = []
-    for start, end in itertools.pairwise(places):
+    for start, end in itertools.pairwise(offsets):
         read += reader.feed(stream[start:end])
     assert read == messages
 
 
-def test_a_hundred_thousand_mutated_frames_are_read_or_refused_and_nothing_grows() -> None:
+def test_fuzzed_frames_decode_or_raise_frame_error() -> None:
     rng = random.Random(1)
     good = [
         encode_frame(CLUSTER, message)
@@ -94,23 +94,23 @@ def test_a_hundred_thousand_mutated_frames_are_read_or_refused_and_nothing_grows
 
 
 @pytest.mark.parametrize(
-    ("data", "words"),
+    ("data", "fragment"),
     [
-        ((MAX_FRAME_BYTES + 1).to_bytes(4, "big"), "is the most"),
-        (b"\xff\xff\xff\xff", "is the most"),
-        (bytes(4), "A frame of 0 bytes"),
-        (encode_frame(bytes(16), p.Barrier(1)), "A frame of cluster 0000"),
-        (b"\x00\x00\x00\x12" + CLUSTER + b"\x91\x91", "cannot be read"),
-        (b"\x00\x00\x00\x11" + CLUSTER + b"\xc1", "cannot be read"),
-        ((16 + 900_000).to_bytes(4, "big") + CLUSTER + b"\x91" * 900_000, "cannot be read"),
+        ((MAX_FRAME_BYTES + 1).to_bytes(4, "big"), "frame length"),
+        (b"\xff\xff\xff\xff", "frame length"),
+        (bytes(4), "frame length 0"),
+        (encode_frame(bytes(16), p.Barrier(1)), "cluster ID 0000"),
+        (b"\x00\x00\x00\x12" + CLUSTER + b"\x91\x91", "Cannot decode"),
+        (b"\x00\x00\x00\x11" + CLUSTER + b"\xc1", "Cannot decode"),
+        ((16 + 900_000).to_bytes(4, "big") + CLUSTER + b"\x91" * 900_000, "Cannot decode"),
     ],
 )
-def test_what_is_no_frame_is_refused_in_one_sentence(data: bytes, words: str) -> None:
-    with pytest.raises(FrameError, match=words):
+def test_invalid_frame_is_rejected(data: bytes, fragment: str) -> None:
+    with pytest.raises(FrameError, match=fragment):
         FrameReader(CLUSTER).feed(data)
 
 
-def test_the_longest_messages_fit() -> None:
+def test_largest_messages_fit_in_a_frame() -> None:
     entries = (
         *(Entry(i, 1, 0, 1, i, b"") for i in range(1, 256)),
         Entry(256, 1, 0, 1, 1, bytes(640 * 1024)),

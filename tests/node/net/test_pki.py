@@ -1,4 +1,4 @@
-"""Certificates: who is let in, who is not, and for how long. Handshakes in memory, no socket."""
+"""Certificate issuance, validity and in-memory TLS handshakes."""
 
 import contextlib
 import datetime as dt
@@ -12,7 +12,7 @@ NOW = dt.datetime.now(dt.UTC).replace(microsecond=0)
 
 
 class Cluster:
-    """A root, one voter's intermediate, and whoever asks for a certificate."""
+    """A root and an intermediate authority that issue TLS contexts."""
 
     def __init__(self) -> None:
         self.root = certificates.create_root(NOW)
@@ -40,16 +40,16 @@ class Cluster:
 def handshake(
     server: ssl.SSLContext, client: ssl.SSLContext
 ) -> tuple[ssl.SSLObject, ssl.SSLObject]:
-    """Shake hands in memory; raises what either side raises."""
+    """Perform a TLS handshake in memory, propagating errors from either side."""
     to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
-    one = server.wrap_bio(to_server, to_client, server_side=True)
-    other = client.wrap_bio(to_client, to_server)
+    server_side = server.wrap_bio(to_server, to_client, server_side=True)
+    client_side = client.wrap_bio(to_client, to_server)
     for _ in range(6):
-        for side in (other, one):
+        for side in (client_side, server_side):
             with contextlib.suppress(ssl.SSLWantReadError):
                 side.do_handshake()
-    one.do_handshake()
-    return one, other
+    server_side.do_handshake()
+    return server_side, client_side
 
 
 def subject(side: ssl.SSLObject) -> certificates.Subject:
@@ -63,38 +63,40 @@ def cluster() -> Cluster:
     return Cluster()
 
 
-def test_both_sides_learn_who_the_other_is(cluster: Cluster) -> None:
+def test_handshake_authenticates_both_sides(cluster: Cluster) -> None:
     key = certificates.new_key()
     server = cluster.context("v", server=True)
     client = cluster.context("gpu-1", server=False, key=key)
-    one, other = handshake(server, client)
-    assert subject(one) == certificates.Subject("gpu-1", certificates.fingerprint(key.public_key()))
-    assert subject(other).node == "v"
-    assert one.selected_alpn_protocol() == certificates.ALPN_PEER
-    assert one.version() == "TLSv1.3"
+    server_side, client_side = handshake(server, client)
+    assert subject(server_side) == certificates.Subject(
+        "gpu-1", certificates.fingerprint(key.public_key())
+    )
+    assert subject(client_side).node == "v"
+    assert server_side.selected_alpn_protocol() == certificates.ALPN_PEER
+    assert server_side.version() == "TLSv1.3"
 
 
-def test_who_has_no_certificate_is_nobody(cluster: Cluster) -> None:
+def test_client_certificate_is_optional(cluster: Cluster) -> None:
     client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     client.check_hostname = False
     client.load_verify_locations(
         cadata=certificates.encode_certificates(cluster.root.certificate).decode()
     )
-    one, other = handshake(cluster.context("v", server=True), client)
-    assert one.getpeercert(binary_form=True) is None
-    assert subject(other).node == "v"
+    server_side, client_side = handshake(cluster.context("v", server=True), client)
+    assert server_side.getpeercert(binary_form=True) is None
+    assert subject(client_side).node == "v"
 
 
-@pytest.mark.parametrize("who", ["a stranger", "late", "early", "a node that signs"])
-def test_others_are_refused(cluster: Cluster, who: str) -> None:
+@pytest.mark.parametrize("defect", ["foreign", "expired", "not yet valid", "signed by a node"])
+def test_invalid_client_certificate_is_rejected(cluster: Cluster, defect: str) -> None:
     server = cluster.context("v", server=True)
-    match who:
-        case "a stranger":
+    match defect:
+        case "foreign":
             client = Cluster().context("gpu-1", server=False)
             client.verify_mode = ssl.CERT_NONE
-        case "late":
+        case "expired":
             client = cluster.context("gpu-1", server=False, now=NOW - dt.timedelta(days=31))
-        case "early":
+        case "not yet valid":
             client = cluster.context("gpu-1", server=False, now=NOW + dt.timedelta(hours=25))
         case _:
             key = certificates.new_key()
@@ -104,19 +106,19 @@ def test_others_are_refused(cluster: Cluster, who: str) -> None:
         handshake(server, client)
 
 
-def test_a_clock_that_is_a_day_behind_is_let_in(cluster: Cluster) -> None:
+def test_clock_skew_under_one_day_is_tolerated(cluster: Cluster) -> None:
     early = cluster.context("gpu-1", server=False, now=NOW + dt.timedelta(hours=23))
     handshake(cluster.context("v", server=True), early)
 
 
-def test_an_intermediate_signs_nodes_and_no_further_intermediate(cluster: Cluster) -> None:
+def test_intermediate_cannot_issue_intermediates(cluster: Cluster) -> None:
     further = certificates.new_signer(cluster.signer, "x", NOW)
     client = cluster.context("gpu-1", server=False, signer=further)
     with pytest.raises(ssl.SSLError):
         handshake(cluster.context("v", server=True), client)
 
 
-def test_renewal_is_due_at_two_thirds_of_the_life(cluster: Cluster) -> None:
+def test_renewal_is_due_after_two_thirds_of_lifetime(cluster: Cluster) -> None:
     certificate = certificates.issue_certificate(
         cluster.signer, "n", certificates.new_key().public_key(), NOW
     )
@@ -124,29 +126,29 @@ def test_renewal_is_due_at_two_thirds_of_the_life(cluster: Cluster) -> None:
     assert certificates.is_renewal_due(certificate, NOW + dt.timedelta(days=20))
 
 
-def test_nothing_is_good_for_longer_than_who_signed_it(cluster: Cluster) -> None:
+def test_certificate_cannot_outlive_its_signer(cluster: Cluster) -> None:
     end = cluster.signer.certificate.not_valid_after_utc
     key = certificates.new_key().public_key()
     near = certificates.issue_certificate(cluster.signer, "n", key, end - dt.timedelta(days=3))
     assert near.not_valid_after_utc == end
     late = certificates.new_signer(cluster.root, "v", NOW + dt.timedelta(days=3000)).certificate
     assert late.not_valid_after_utc == cluster.root.certificate.not_valid_after_utc
-    with pytest.raises(certificates.CertificateError, match="The right to sign ended on"):
+    with pytest.raises(certificates.CertificateError, match="expired"):
         certificates.issue_certificate(cluster.signer, "n", key, end)
 
 
-def test_a_certificate_from_the_future_is_to_be_renewed_at_once(cluster: Cluster) -> None:
+def test_not_yet_valid_certificate_is_due_for_renewal(cluster: Cluster) -> None:
     key = certificates.new_key().public_key()
     ahead = certificates.issue_certificate(cluster.signer, "n", key, NOW + dt.timedelta(days=300))
     assert certificates.is_renewal_due(ahead, NOW)
 
 
-def test_a_clock_that_was_never_set_founds_no_cluster() -> None:
-    with pytest.raises(certificates.CertificateError, match="clock says 1970-01-01; set it first"):
+def test_root_creation_fails_if_clock_is_unset() -> None:
+    with pytest.raises(certificates.CertificateError, match="1970-01-01"):
         certificates.create_root(dt.datetime(1970, 1, 1, tzinfo=dt.UTC))
 
 
-def test_keys_and_certificates_are_read_back(cluster: Cluster) -> None:
+def test_keys_and_certificates_round_trip(cluster: Cluster) -> None:
     key = certificates.new_key()
     assert certificates.fingerprint(
         certificates.read_key(certificates.encode_key(key)).public_key()
@@ -162,7 +164,7 @@ def test_keys_and_certificates_are_read_back(cluster: Cluster) -> None:
 
 
 @pytest.mark.parametrize("length", [0, 40, 200])
-def test_damaged_pem_is_refused_in_one_sentence(cluster: Cluster, length: int) -> None:
+def test_truncated_pem_is_rejected(cluster: Cluster, length: int) -> None:
     for read, pem in (
         (certificates.read_key, certificates.encode_key(certificates.new_key())),
         (
@@ -176,7 +178,7 @@ def test_damaged_pem_is_refused_in_one_sentence(cluster: Cluster, length: int) -
         assert str(refused.value).endswith(".")
 
 
-def test_a_request_must_be_signed_by_its_own_key() -> None:
+def test_csr_with_invalid_signature_is_rejected() -> None:
     pem = certificates.create_csr(certificates.new_key(), "n")
     der = bytearray(
         certificates.x509.load_pem_x509_csr(pem).public_bytes(
@@ -191,6 +193,6 @@ def test_a_request_must_be_signed_by_its_own_key() -> None:
         certificates.verify_csr(forged)
 
 
-def test_a_certificate_without_a_node_names_none(cluster: Cluster) -> None:
+def test_certificate_without_node_id_has_no_subject(cluster: Cluster) -> None:
     with pytest.raises(certificates.CertificateError):
         certificates.read_subject(cluster.root.certificate)

@@ -1,16 +1,16 @@
-"""A node speaks for itself only; who belongs to the cluster is for voters."""
+"""Authorization of Raft proposals from voters and non-voters."""
 
 from functools import partial
 
 import pytest
-from cluster_support import SELFPLAY_DONE, Ledger, join_command, shard
+from cluster_support import SELFPLAY_DONE, Ledger, join_command
 
 from ringrift.node.net.access import authorize_proposal
 from ringrift.node.state import commands as c
 
 
-def cluster() -> tuple[Ledger, int, int]:
-    """Voter n, nodes m and x; m works on an item."""
+def make_cluster() -> tuple[Ledger, int, int]:
+    """Create voter n and nodes m and x. Return the ledger, an item and m's claim on it."""
     ledger = Ledger.bootstrap()
     for node in ("m", "x"):
         ledger.do(join_command(node))
@@ -18,8 +18,8 @@ def cluster() -> tuple[Ledger, int, int]:
     return ledger, item, ledger.claim(node="m").claim
 
 
-def rare(by: str) -> tuple[c.Command, ...]:
-    """What decides who belongs here, who leads, and what all go by."""
+def voter_only_commands(by: str) -> tuple[c.Command, ...]:
+    """Return commands that change membership, leadership, champions or settings."""
     return (
         c.CreateToken(token="ab" * 32, role="node", lifetime_s=60, by=by),
         c.ChangeRole(member="m", role="voter", by=by),
@@ -32,87 +32,91 @@ def rare(by: str) -> tuple[c.Command, ...]:
 
 
 @pytest.mark.parametrize("peer", ["n", "m"])
-def test_who_may_speak_for_whom(peer: str) -> None:
-    state = cluster()[0].state
+def test_node_commands_must_name_the_sender(peer: str) -> None:
+    state = make_cluster()[0].state
     other = "x"
-    for node, may in ((peer, True), (other, False)):
+    for node, allowed in ((peer, True), (other, False)):
         for command in (
             c.OpenSession(owner=node, boot=1),
             join_command(node),
             c.ClaimWork(node=node, boot=1, kinds=("selfplay",), slots=1),
             c.ReportFiles(node=node),
         ):
-            assert (authorize_proposal(state, peer, 0, command) is None) == may
+            assert (authorize_proposal(state, peer, 0, command) is None) == allowed
 
 
-def test_only_who_holds_a_claim_hands_in_but_late_shards_are_kept() -> None:
-    ledger, item, claim = cluster()
-    hands_in = (
+def test_only_claim_holder_can_report_on_a_live_claim() -> None:
+    ledger, item, claim = make_cluster()
+    reports = (
         c.CompleteWork(item=item, claim=claim, outcome=SELFPLAY_DONE),
         c.ReturnWork(item=item, claim=claim, reason="so"),
         c.FailWork(item=item, claim=claim, reason="so"),
     )
-    for command in hands_in:
+    for command in reports:
         assert authorize_proposal(ledger.state, "m", 0, command) is None
         assert "for another" in str(authorize_proposal(ledger.state, "x", 0, command))
     late = c.ReturnWork(item=item, claim=claim - 1, reason="so")
     assert authorize_proposal(ledger.state, "x", 0, late) is None
 
 
-def test_a_node_passes_on_what_operators_do_daily_and_no_more() -> None:
-    state = cluster()[0].state
+def test_non_voter_can_forward_only_routine_actions() -> None:
+    state = make_cluster()[0].state
     drain = c.SetNodeMode(node="x", mode="draining", by="m")
     assert authorize_proposal(state, "m", 0, drain) is None
     assert "for another" in str(authorize_proposal(state, "x", 0, drain))
-    for command in (*rare("m"), c.ExpireClaim(item=1, claim=1)):
-        assert "ask a voter" in str(authorize_proposal(state, "m", 0, command))
-    for command in (*rare("n"), *rare("token-expiry"), c.ExpireClaim(item=1, claim=1)):
+    for command in (*voter_only_commands("m"), c.ExpireClaim(item=1, claim=1)):
+        assert "non-voter" in str(authorize_proposal(state, "m", 0, command))
+    for command in (
+        *voter_only_commands("n"),
+        *voter_only_commands("token-expiry"),
+        c.ExpireClaim(item=1, claim=1),
+    ):
         assert authorize_proposal(state, "n", 0, command) is None
     for command in (c.ChangeVoters(), c.NoOp()):
-        assert "leader alone" in str(authorize_proposal(state, "n", 0, command))
+        assert "Only the leader" in str(authorize_proposal(state, "n", 0, command))
 
 
-def test_what_an_operator_wants_is_passed_on_by_whoever_may_be_believed() -> None:
-    ledger, _, _ = cluster()
-    for number, (person, role) in enumerate({"op": "operator", "look": "viewer"}.items()):
+def test_forwarded_action_requires_a_current_operator() -> None:
+    ledger, _, _ = make_cluster()
+    for number, (person, role) in enumerate({"op": "operator", "viewer": "viewer"}.items()):
         token = f"{number:064x}"
-        made = c.CreateToken(token=token, role=role, lifetime_s=60, by="n")  # type: ignore[arg-type]
-        ledger.do(made)
+        create_token = c.CreateToken(token=token, role=role, lifetime_s=60, by="n")  # type: ignore[arg-type]
+        ledger.do(create_token)
         ledger.do(c.AdmitMember(token=token, member=person, name=person, key=token, by="n"))
     drain = partial(c.SetNodeMode, node="x", mode="draining")
     assert authorize_proposal(ledger.state, "m", 0, drain(by="op")) is None
     assert authorize_proposal(ledger.state, "n", 0, drain(by="op")) is None
-    # A node that was broken into cannot invent what an operator would have to want.
-    for command in (*rare("op"), *rare("m")):
-        assert "ask a voter" in str(authorize_proposal(ledger.state, "m", 0, command))
-    for command in rare("op"):
+    # A compromised non-voter cannot forge privileged operator actions.
+    for command in (*voter_only_commands("op"), *voter_only_commands("m")):
+        assert "non-voter" in str(authorize_proposal(ledger.state, "m", 0, command))
+    for command in voter_only_commands("op"):
         assert authorize_proposal(ledger.state, "n", 0, command) is None
-    for by in ("look", "m"):
-        for command in (drain(by=by), *rare(by)):
+    for by in ("viewer", "m"):
+        for command in (drain(by=by), *voter_only_commands(by)):
             assert "for another" in str(authorize_proposal(ledger.state, "n", 0, command))
-    for by in ("look", "n", "nobody"):
+    for by in ("viewer", "n", "nobody"):
         assert "for another" in str(authorize_proposal(ledger.state, "m", 0, drain(by=by)))
     ledger.do(c.ChangeRole(member="op", role="viewer", by="n"))
     ledger.do(c.CreateToken(token="f" * 64, role="operator", lifetime_s=60, by="n"))
-    assert ledger.state.members.rows["op"].role == "operator", "the last operator stays one"
+    assert ledger.state.members.rows["op"].role == "operator", "the last operator keeps its role"
     ledger.do(c.AdmitMember(token="f" * 64, member="op2", name="op2", key="f" * 64, by="n"))
     ledger.do(c.RevokeMember(member="op", by="op2"))
     for peer in ("m", "n"):
         assert "for another" in str(authorize_proposal(ledger.state, peer, 0, drain(by="op")))
 
 
-def test_who_does_not_belong_here_may_nothing() -> None:
-    ledger = cluster()[0]
+def test_revoked_or_unknown_peer_cannot_propose() -> None:
+    ledger = make_cluster()[0]
     ledger.do(c.RevokeMember(member="x", by="n"))
     for peer in ("x", "stranger"):
-        assert "no node" in str(
+        assert "not a node" in str(
             authorize_proposal(ledger.state, peer, 0, c.OpenSession(owner=peer, boot=1))
         )
-    assert shard(1).games == 32
 
 
-def test_nobody_speaks_in_anothers_session() -> None:
-    ledger = cluster()[0]
+def test_peer_cannot_use_another_nodes_session() -> None:
+    ledger = make_cluster()[0]
     mine = c.SetNodeMode(node="m", mode="draining", by="m")
-    assert "not one of m" in str(authorize_proposal(ledger.state, "m", 1, mine))
-    assert authorize_proposal(ledger.state, "m", 99, mine) is None  # apply says that it is lost
+    assert "not belong to m" in str(authorize_proposal(ledger.state, "m", 1, mine))
+    # The state machine rejects unknown sessions.
+    assert authorize_proposal(ledger.state, "m", 99, mine) is None

@@ -123,8 +123,8 @@ async def test_silent_proxy_times_out_under_asyncio(silent_proxy: str) -> None:
 
 
 async def test_dialers_use_the_proxy(tmp_path: Path, nursery: trio.Nursery) -> None:
-    town = BlobCluster(tmp_path)
-    voter, worker = town.add_node("voter"), town.add_node("worker")
+    cluster = BlobCluster(tmp_path)
+    voter, worker = cluster.add_node("voter"), cluster.add_node("worker")
     address, requests = (voter.address.host, voter.address.port), []
 
     async def forward(source: trio.SocketStream, sink: trio.SocketStream) -> None:
@@ -147,23 +147,23 @@ async def test_dialers_use_the_proxy(tmp_path: Path, nursery: trio.Nursery) -> N
     fetcher = Fetcher(
         worker.store,
         SourceSelector("worker"),
-        lambda: town.ledger.state,
+        lambda: cluster.ledger.state,
         context,
-        town.is_member,
+        cluster.is_member,
         clock,
         threads,
         random.Random(0),
         proxy,
     )
-    holder = SimpleNamespace(contexts=worker.contexts, knows=town.is_member)
-    with closing(town):
-        async with town.open():
+    holder = SimpleNamespace(contexts=worker.contexts, is_trusted=cluster.is_member)
+    with closing(cluster):
+        async with cluster.open():
             assert (
-                await TlsDialer(lambda: worker.contexts, town.is_member, proxy).identify(address)
+                await TlsDialer(lambda: worker.contexts, cluster.is_member, proxy).identify(address)
                 == "voter"
             )
             assert await pusher.try_push(put_blob(worker.store, random_content(1, 100)))
-            path = await fetcher.fetch(town.register_shard(voter, b"games"))
+            path = await fetcher.fetch(cluster.register_shard(voter, b"games"))
             assert await send_peer_request(
                 holder, "voter", address, "GET", f"/blobs/{path.name}", b"", proxy
             )

@@ -16,7 +16,6 @@ from ringrift.node.net.reachability import ReachabilityDetector, choose_probers
 from ringrift.node.runtime.profile import load_settings
 from ringrift.node.runtime.settings import PeersSettings, SettingsError
 from ringrift.wire.actions import CreateToken
-from tests.node.net.test_mesh import Town
 from tests.node.process_cluster import cluster, ringrift
 from tests.node.process_support import DEADLINE_S, games
 
@@ -114,18 +113,18 @@ def test_tailscale_userspace_mode(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
 async def test_circuit_breaker_closes_on_reconnect(
     nursery: trio.Nursery, autojump_clock: MockClock, peer_dials: bool
 ) -> None:
-    town = Town(nursery)
-    town.down.add("b")
-    mesh = town.add("a", "b")
+    network = Town(nursery)
+    network.down.add("b")
+    mesh = network.add("a", "b")
     await trio.sleep(55)
-    assert mesh._contacts.circuits.failures("link to b") > 1
-    town.down.clear()
-    town.add("b", *(["a"] if peer_dials else []))
+    assert mesh._policy.circuits.failures("link to b") > 1
+    network.down.clear()
+    network.add("b", *(["a"] if peer_dials else []))
     while not mesh.links:
         await trio.sleep(0.1)
     await trio.sleep(1.5)
     assert mesh.links["b"].dialled is not peer_dials
-    assert mesh._contacts.circuits.failures("link to b") == 0
+    assert mesh._policy.circuits.failures("link to b") == 0
 
 
 def test_worker_whose_address_reaches_another_node_uploads_its_files(

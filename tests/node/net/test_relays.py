@@ -1,4 +1,4 @@
-"""Who accepts no connections is reached through three who do, two of them voters if there are."""
+"""Relay selection for nodes that accept no inbound connections."""
 
 from collections import Counter
 
@@ -15,10 +15,10 @@ from ringrift.wire.join import Place
 OPEN = Reach(addresses=(Place("10.0.0.1", 8775),))
 
 
-def fleet(voters: int, nodes: int, hidden: int) -> Ledger:
+def make_cluster(voters: int, nodes: int, outbound_only: int) -> Ledger:
     ledger = Ledger.bootstrap()
     names = [(f"v{i}", OPEN) for i in range(voters)] + [(f"n{i}", OPEN) for i in range(nodes)]
-    names += [(f"h{i}", Reach(inbound=False)) for i in range(hidden)]
+    names += [(f"h{i}", Reach(inbound=False)) for i in range(outbound_only)]
     for name, reach in names:
         ledger.do(c.JoinMember(node=name, name=name, life=make_boot(reach=reach)))
         if name.startswith("v"):
@@ -29,20 +29,20 @@ def fleet(voters: int, nodes: int, hidden: int) -> Ledger:
 @given(
     voters=st.integers(0, 5),
     nodes=st.integers(0, 5),
-    away=st.sets(st.sampled_from([f"{kind}{i}" for kind in "vn" for i in range(5)])),
+    unreachable=st.sets(st.sampled_from([f"{kind}{i}" for kind in "vn" for i in range(5)])),
 )
-def test_what_is_chosen_is_what_the_state_accepts(voters: int, nodes: int, away: set[str]) -> None:
-    ledger = fleet(voters, nodes, 1)
-    chosen = choose_relays(ledger.state, "h0", away)
+def test_chosen_relays_are_valid_and_stable(voters: int, nodes: int, unreachable: set[str]) -> None:
+    ledger = make_cluster(voters, nodes, 1)
+    chosen = choose_relays(ledger.state, "h0", unreachable)
     assert len(chosen) == min(3, voters + nodes + 1)
-    told = c.JoinMember(node="h0", name="h0", life=make_boot(reach=Reach(False, (), chosen)))
-    assert isinstance(ledger.do(told), Done)
+    command = c.JoinMember(node="h0", name="h0", life=make_boot(reach=Reach(False, (), chosen)))
+    assert isinstance(ledger.do(command), Done)
     ledger.state.check()
-    assert choose_relays(ledger.state, "h0", away) == chosen
+    assert choose_relays(ledger.state, "h0", unreachable) == chosen
 
 
-def test_an_anchor_that_is_away_is_left_for_another_and_the_rest_stay() -> None:
-    ledger = fleet(4, 4, 1)
+def test_only_the_unreachable_relay_is_replaced() -> None:
+    ledger = make_cluster(4, 4, 1)
     chosen = choose_relays(ledger.state, "h0", frozenset())
     ledger.do(c.JoinMember(node="h0", name="h0", life=make_boot(reach=Reach(False, (), chosen))))
     gone = next(name for name in chosen if name.startswith("v"))
@@ -52,10 +52,10 @@ def test_an_anchor_that_is_away_is_left_for_another_and_the_rest_stay() -> None:
     assert sum(name[0] in "vn" and name != "n" for name in after) >= 2
 
 
-def test_hidden_nodes_spread_over_those_that_can_be_reached() -> None:
-    ledger = fleet(4, 8, 30)
+def test_relay_load_is_spread_across_nodes() -> None:
+    ledger = make_cluster(4, 8, 30)
     load = Counter(
-        anchor for i in range(30) for anchor in choose_relays(ledger.state, f"h{i}", frozenset())
+        relay for i in range(30) for relay in choose_relays(ledger.state, f"h{i}", frozenset())
     )
     assert len(load) >= 10
     assert max(load.values()) <= 30

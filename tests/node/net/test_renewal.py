@@ -1,4 +1,4 @@
-"""Certificates are renewed in time, and who was turned away is told so, ever more rarely."""
+"""Certificate renewal, expiry warnings and detection of revocation."""
 
 import datetime as dt
 from collections.abc import Callable, Mapping, Sequence
@@ -21,34 +21,39 @@ from ringrift.node.state import commands as c
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.join import RenewReply, RenewRequest
 from tests.node.net.authority import NOW
-from tests.node.net.peer_server import ClientIdentity, Pulse, run_peer_server
+from tests.node.net.peer_server import (
+    ClientIdentity,
+    FakeReporter,
+    reserve_closed_port,
+    run_peer_server,
+)
 from tests.node.virtual_clock import VirtualClock
 
 
-async def inline(call: Callable[[], object]) -> object:
+async def run_inline(call: Callable[[], object]) -> object:
     return call()
 
 
-class Holder:
-    """A node's credentials, and whom it sees."""
+class FakeHolder:
+    """A fake `CredentialHolder` with a fixed set of peers."""
 
-    def __init__(self, credentials: own.Credentials, where: Mapping[str, Sequence[Address]]):
+    def __init__(self, credentials: own.Credentials, targets: Mapping[str, Sequence[Address]]):
         self.credentials, self.contexts = credentials, credentials.contexts()
-        self.where, self.clocks = where, ClockSkew()
-        self.peers: frozenset[str] = frozenset(where)
+        self.targets, self.clocks = targets, ClockSkew()
+        self.peers: frozenset[str] = frozenset(targets)
 
-    def knows(self, subject: certificates.Subject) -> bool:
-        return subject.node in self.where
+    def is_trusted(self, subject: certificates.Subject) -> bool:
+        return subject.node in self.targets
 
-    def linked(self) -> frozenset[str]:
+    def connected_peers(self) -> frozenset[str]:
         return self.peers
 
-    def wanted(self) -> Mapping[str, Sequence[Address]]:
-        return self.where
+    def dial_targets(self) -> Mapping[str, Sequence[Address]]:
+        return self.targets
 
 
-class Household:
-    """A node's renewal in virtual time, and the voters that it may ask."""
+class RenewalHarness:
+    """A certificate renewer with a virtual clock and fake voters."""
 
     def __init__(self, directory: Path, *, signs: bool) -> None:
         self.voter, _ = own.create_cluster_credentials("v", NOW)
@@ -58,37 +63,37 @@ class Household:
             self.voter.signer, "gpu", key.public_key(), NOW
         )
         chain = [certificate, self.voter.signer.certificate]
-        mine = self.voter if signs else own.Credentials(self.voter.root, key, chain)
+        current = self.voter if signs else own.Credentials(self.voter.root, key, chain)
         self.directory = directory / "tls"
-        own.write(self.directory, mine)
-        self.holder = Holder(mine, {"w": [("w", 1)], "v": [("v", 1)]})
-        self.asked: list[tuple[float, str, str]] = []
-        self.answer: Callable[[str, bytes], bytes] = self.signed
-        self.pulse, self.day = Pulse(), 0.0
+        own.write(self.directory, current)
+        self.holder = FakeHolder(current, {"w": [("w", 1)], "v": [("v", 1)]})
+        self.requests: list[tuple[float, str, str]] = []
+        self.respond: Callable[[str, bytes], bytes] = self.sign
+        self.reporter, self.day = FakeReporter(), 0.0
         self.renewal = CertificateRenewer(
             self.holder,
             self.directory,
             ClusterState,
-            self.ask,
+            self.send,
             self.now,
             VirtualClock(),
-            inline,  # type: ignore[arg-type]
+            run_inline,  # type: ignore[arg-type]
         )
 
     def now(self) -> dt.datetime:
         return NOW + dt.timedelta(days=self.day, seconds=trio.current_time())
 
-    async def ask(
+    async def send(
         self, node: str, address: Address, method: str, path: str, body: bytes, /
     ) -> bytes:
-        self.asked.append((trio.current_time(), node, path))
-        return self.answer(node, body)
+        self.requests.append((trio.current_time(), node, path))
+        return self.respond(node, body)
 
-    def signed(self, node: str, body: bytes) -> bytes:
+    def sign(self, node: str, body: bytes) -> bytes:
         if node != "v":
             raise RenewalError(f"{node} cannot sign certificates", 503)
-        wish = msgspec.json.decode(body, type=RenewRequest)
-        return self.reply("gpu", certificates.verify_csr(wish.request.encode()))
+        decoded = msgspec.json.decode(body, type=RenewRequest)
+        return self.reply("gpu", certificates.verify_csr(decoded.request.encode()))
 
     def reply(self, node: str, key: certificates.PublicKey) -> bytes:
         assert self.voter.signer is not None
@@ -97,212 +102,215 @@ class Household:
         chain = certificates.encode_certificates(new, self.voter.signer.certificate).decode()
         return msgspec.json.encode(RenewReply(chain))
 
-    def kept(self) -> own.Credentials:
-        kept = own.read(self.directory)
-        assert kept is not None
-        return kept
+    def load_saved(self) -> own.Credentials:
+        saved = own.read(self.directory)
+        assert saved is not None
+        return saved
 
 
 @pytest.mark.parametrize("signs", [False, True])
-async def test_a_node_with_a_wrong_clock_is_renewed_by_others_and_by_theirs(
+async def test_node_with_skewed_clock_renews_through_peers_using_their_time(
     tmp_path: Path, autojump_clock: MockClock, nursery: trio.Nursery, signs: bool
 ) -> None:
-    house = Household(tmp_path, signs=signs)
-    before = house.holder.credentials
+    harness = RenewalHarness(tmp_path, signs=signs)
+    before = harness.holder.credentials
 
-    def renewed(_node: str, body: bytes) -> bytes:
-        wish = msgspec.json.decode(body, type=RenewRequest).request
-        return house.reply(before.subject.node, certificates.verify_csr(wish.encode()))
+    def renew(_node: str, body: bytes) -> bytes:
+        decoded = msgspec.json.decode(body, type=RenewRequest).request
+        return harness.reply(before.subject.node, certificates.verify_csr(decoded.encode()))
 
-    house.answer = renewed
+    harness.respond = renew
     for peer in ("v", "w"):
-        house.holder.clocks.record(peer, 0, 2 * 3_600_000)
-    nursery.start_soon(house.renewal.run, house.pulse)
-    house.day = 20 + 1 / 24  # for the others it lacks an hour
+        harness.holder.clocks.record(peer, 0, 2 * 3_600_000)
+    nursery.start_soon(harness.renewal.run, harness.reporter)
+    harness.day = 20 + 1 / 24  # By the peers' clocks, renewal is due in one hour.
     await trio.sleep(120)
-    assert (house.asked, house.holder.credentials) == ([], before)
-    house.day = 20.5
+    assert (harness.requests, harness.holder.credentials) == ([], before)
+    harness.day = 20.5
     await trio.sleep(120)
-    assert len(house.asked) == 1
-    assert house.holder.credentials is not before
-    assert "2 hours ahead" in house.pulse.reason
+    assert len(harness.requests) == 1
+    assert harness.holder.credentials is not before
+    assert "2 hours ahead" in harness.reporter.reason
 
 
 @pytest.mark.parametrize("signs", [False, True])
-async def test_at_two_thirds_of_its_life_a_certificate_is_renewed(
+async def test_certificate_is_renewed_after_two_thirds_of_lifetime(
     tmp_path: Path, autojump_clock: MockClock, nursery: trio.Nursery, signs: bool
 ) -> None:
-    house = Household(tmp_path, signs=signs)
-    before, contexts = house.holder.credentials, house.holder.contexts
-    nursery.start_soon(house.renewal.run, house.pulse)
-    house.day = 19
+    harness = RenewalHarness(tmp_path, signs=signs)
+    before, contexts = harness.holder.credentials, harness.holder.contexts
+    nursery.start_soon(harness.renewal.run, harness.reporter)
+    harness.day = 19
     await trio.sleep(60)
-    assert house.holder.credentials is before
-    assert 10.9 < house.pulse.figures["days_left"] < 11.1  # type: ignore[operator]
-    house.day = 21
+    assert harness.holder.credentials is before
+    assert 10.9 < harness.reporter.metrics["days_left"] < 11.1  # type: ignore[operator]
+    harness.day = 21
     await trio.sleep(60)
-    after = house.holder.credentials
+    after = harness.holder.credentials
     assert after.subject == before.subject
     assert after.chain[0].not_valid_after_utc > NOW + dt.timedelta(days=49)
-    assert house.holder.contexts is not contexts
-    assert house.kept().chain == after.chain
-    assert (house.kept().signer is None) == (not signs)
-    assert (house.pulse.figures["renewed"], house.pulse.well) == (1, True)
-    assert bool(house.asked) != signs
+    assert harness.holder.contexts is not contexts
+    assert harness.load_saved().chain == after.chain
+    assert (harness.load_saved().signer is None) == (not signs)
+    assert (harness.reporter.metrics["renewed"], harness.reporter.healthy) == (1, True)
+    assert bool(harness.requests) != signs
 
 
-async def test_a_voter_near_the_end_of_its_right_to_sign_asks_another_and_says_so(
+async def test_expiring_signer_warns_and_tries_peers(
     tmp_path: Path, autojump_clock: MockClock, nursery: trio.Nursery
 ) -> None:
-    house = Household(tmp_path, signs=True)
-    house.day = certificates.INTERMEDIATE_DAYS - 10
+    harness = RenewalHarness(tmp_path, signs=True)
+    harness.day = certificates.INTERMEDIATE_DAYS - 10
 
     def refuse(node: str, body: bytes) -> bytes:
         raise RenewalError(f"{node} cannot sign certificates", 503)
 
-    house.answer = refuse
-    nursery.start_soon(house.renewal.run, house.pulse)
+    harness.respond = refuse
+    nursery.start_soon(harness.renewal.run, harness.reporter)
     await trio.sleep(60)
-    assert {path for _, _, path in house.asked} == {"/renew"}
-    # Nobody else can sign: what it gives itself is good for as long as its own right is.
-    assert 9.9 < house.pulse.figures["days_left"] < 10.1  # type: ignore[operator]
-    assert "ringrift operator authority --root FILE" in house.pulse.reason
-    assert not house.pulse.well
+    assert {path for _, _, path in harness.requests} == {"/renew"}
+    # No peer can sign, so the voter renews locally until its own signer expires.
+    assert 9.9 < harness.reporter.metrics["days_left"] < 10.1  # type: ignore[operator]
+    assert "ringrift operator authority --root FILE" in harness.reporter.reason
+    assert not harness.reporter.healthy
 
 
-async def test_a_cluster_in_which_nobody_can_sign_is_told(
+async def test_cluster_without_signers_is_reported(
     tmp_path: Path, autojump_clock: MockClock, nursery: trio.Nursery
 ) -> None:
-    house, ledger = Household(tmp_path, signs=False), Ledger()
+    harness, ledger = RenewalHarness(tmp_path, signs=False), Ledger()
     ledger.submit(0, 0, c.OpenSession(owner="gpu", boot=1))
-    key = house.holder.credentials.subject.fingerprint
+    key = harness.holder.credentials.subject.fingerprint
 
-    def say(*, signs: bool) -> None:
-        said = replace(make_boot(supports=3), signs=signs)
-        ledger.do(c.JoinMember(node="gpu", name="gpu", key=key, life=said))
+    def register_boot(*, signs: bool) -> None:
+        boot = replace(make_boot(supports=3), signs=signs)
+        ledger.do(c.JoinMember(node="gpu", name="gpu", key=key, life=boot))
 
-    say(signs=False)
-    house.renewal.state = lambda: ledger.state
-    nursery.start_soon(house.renewal.run, house.pulse)
+    register_boot(signs=False)
+    harness.renewal.state = lambda: ledger.state
+    nursery.start_soon(harness.renewal.run, harness.reporter)
     await trio.sleep(60)
-    assert "nobody in the cluster can sign certificates" in house.pulse.reason
-    assert not house.pulse.well
-    say(signs=True)
+    assert "no node can sign certificates" in harness.reporter.reason
+    assert not harness.reporter.healthy
+    register_boot(signs=True)
     await trio.sleep(60)
-    assert house.pulse.well
+    assert harness.reporter.healthy
 
 
-async def test_who_is_not_renewed_says_why_and_asks_ever_more_rarely(
+async def test_failed_renewal_is_reported_and_backs_off(
     tmp_path: Path, autojump_clock: MockClock, nursery: trio.Nursery
 ) -> None:
-    house = Household(tmp_path, signs=False)
+    harness = RenewalHarness(tmp_path, signs=False)
 
     def refuse(node: str, body: bytes) -> bytes:
         raise RenewalError(f"{node} cannot sign certificates", 503)
 
-    house.answer = refuse
-    nursery.start_soon(house.renewal.run, house.pulse)
-    house.day = 21
+    harness.respond = refuse
+    nursery.start_soon(harness.renewal.run, harness.reporter)
+    harness.day = 21
     await trio.sleep(60)
-    assert "nobody renews the certificate: v cannot sign" in house.pulse.reason
-    assert house.pulse.well  # for days to come
+    assert "cannot renew the certificate: v cannot sign" in harness.reporter.reason
+    assert harness.reporter.healthy  # The certificate is still valid for nine days.
     await trio.sleep(3_600)
-    assert len(house.asked) < 2 * (3_600 / 300 + 10)
-    house.day = 25.5
+    assert len(harness.requests) < 2 * (3_600 / 300 + 10)
+    harness.day = 25.5
     await trio.sleep(600)
-    assert "good for 4." in house.pulse.reason
-    assert not house.pulse.well
-    house.answer = house.signed
+    assert "valid for 4." in harness.reporter.reason
+    assert not harness.reporter.healthy
+    harness.respond = harness.sign
     await trio.sleep(600)
-    assert (house.pulse.well, house.pulse.figures["renewed"]) == (True, 1)
+    assert (harness.reporter.healthy, harness.reporter.metrics["renewed"]) == (True, 1)
 
 
 @pytest.mark.parametrize(
-    ("node", "words"), [("other", "somebody else"), ("stranger", "not of this cluster")]
+    ("node", "fragment"), [("other", "different ID"), ("stranger", "not issued by this cluster")]
 )
-async def test_a_certificate_that_does_not_fit_is_not_taken(
-    tmp_path: Path, autojump_clock: MockClock, nursery: trio.Nursery, node: str, words: str
+async def test_invalid_renewed_certificate_is_rejected(
+    tmp_path: Path, autojump_clock: MockClock, nursery: trio.Nursery, node: str, fragment: str
 ) -> None:
-    house = Household(tmp_path, signs=False)
-    before = house.kept().chain
+    harness = RenewalHarness(tmp_path, signs=False)
+    before = harness.load_saved().chain
     if node == "stranger":
-        house.voter, _ = own.create_cluster_credentials("v", NOW)
+        harness.voter, _ = own.create_cluster_credentials("v", NOW)
         node = "gpu"
-    house.answer = lambda _, body: house.reply(
+    harness.respond = lambda _, body: harness.reply(
         node, certificates.verify_csr(msgspec.json.decode(body, type=RenewRequest).request.encode())
     )
-    nursery.start_soon(house.renewal.run, house.pulse)
-    house.day = 21
+    nursery.start_soon(harness.renewal.run, harness.reporter)
+    harness.day = 21
     await trio.sleep(60)
-    assert words in house.pulse.reason
-    assert house.kept().chain == before
-    house.answer = lambda node, body: b"no json"
+    assert fragment in harness.reporter.reason
+    assert harness.load_saved().chain == before
+    harness.respond = lambda node, body: b"no json"
     await trio.sleep(600)
-    assert "nobody renews" in house.pulse.reason
+    assert "cannot renew" in harness.reporter.reason
 
 
-async def test_who_is_talked_to_by_nobody_is_told_why_and_does_not_hammer(
+async def test_revoked_node_reports_rejection_and_backs_off(
     tmp_path: Path, autojump_clock: MockClock, nursery: trio.Nursery
 ) -> None:
-    house = Household(tmp_path, signs=False)
+    harness = RenewalHarness(tmp_path, signs=False)
 
     def refuse(node: str, body: bytes) -> bytes:
         if node == "w":
-            raise RenewalError("w does not answer")
+            raise RenewalError("cannot reach w")
         raise RenewalError("gpu was revoked (log #9)", 403)
 
-    house.answer, house.holder.peers = refuse, frozenset()
-    nursery.start_soon(house.renewal.run, house.pulse)
+    harness.respond, harness.holder.peers = refuse, frozenset()
+    nursery.start_soon(harness.renewal.run, harness.reporter)
     await trio.sleep(60)
-    assert (house.pulse.reason, house.pulse.well) == ("gpu was revoked (log #9)", False)
+    assert (harness.reporter.reason, harness.reporter.healthy) == (
+        "gpu was revoked (log #9)",
+        False,
+    )
     await trio.sleep(3_600)
-    assert len(house.asked) < 2 * (3_600 / 300 + 10)
-    house.holder.peers = frozenset({"v"})
+    assert len(harness.requests) < 2 * (3_600 / 300 + 10)
+    harness.holder.peers = frozenset({"v"})
     await trio.sleep(600)
-    assert house.pulse.well
+    assert harness.reporter.healthy
 
 
-async def test_a_real_door_renews_its_members_and_tells_the_others(tmp_path: Path) -> None:
-    async with run_peer_server(tmp_path) as here:
-        gpu = await here.admit("gpu", "node", NOW - dt.timedelta(days=21))
-        me = here.voter.node_id
-        at: Address = ("127.0.0.1", here.port)
-        mine = own.read(gpu.save(tmp_path / "gpu") / "tls")
-        assert mine is not None and mine.is_renewal_due(NOW)
-        holder = Holder(mine, {me: [at]})
-        doors = partial(send_peer_request, holder)
+async def test_peer_port_renews_only_current_members(tmp_path: Path) -> None:
+    async with run_peer_server(tmp_path) as server:
+        gpu = await server.admit("gpu", "node", NOW - dt.timedelta(days=21))
+        me = server.voter.node_id
+        at: Address = ("127.0.0.1", server.port)
+        current = own.read(gpu.save(tmp_path / "gpu") / "tls")
+        assert current is not None and current.is_renewal_due(NOW)
+        holder = FakeHolder(current, {me: [at]})
+        send_request = partial(send_peer_request, holder)
         renewal = CertificateRenewer(
-            holder, tmp_path / "gpu" / "tls", lambda: here.voter.state, doors, lambda: NOW,
-            VirtualClock(), inline,  # type: ignore[arg-type]
+            holder, tmp_path / "gpu" / "tls", lambda: server.voter.state, send_request, lambda: NOW,
+            VirtualClock(), run_inline,  # type: ignore[arg-type]
         )  # fmt: skip
         assert await renewal._renew() == ""  # type: ignore[reportPrivateUsage]
         assert not holder.credentials.is_renewal_due(NOW)
-        assert holder.credentials.subject == mine.subject
-        # Only with the key that the member is known by.
+        assert holder.credentials.subject == current.subject
+        # The signing request must use the member's registered key.
         request = certificates.create_csr(certificates.new_key(), "gpu").decode()
         with pytest.raises(RenewalError, match="not signed with the key of gpu") as caught:
-            await doors(me, at, "POST", "/renew", msgspec.json.encode(RenewRequest(request)))
+            await send_request(me, at, "POST", "/renew", msgspec.json.encode(RenewRequest(request)))
         assert caught.value.status == 403
-        await here.propose(c.RevokeMember(member="gpu", by=me))
+        await server.propose(c.RevokeMember(member="gpu", by=me))
         holder.peers = frozenset()
-        assert "gpu was revoked" in await renewal._turned_away()  # type: ignore[reportPrivateUsage]
+        assert "gpu was revoked" in await renewal._check_rejection()  # type: ignore[reportPrivateUsage]
         with pytest.raises(RenewalError, match="is not other"):
-            await doors("other", at, "GET", "/health", b"")
-        with pytest.raises(RenewalError, match="does not answer"):
-            await doors(me, ("127.0.0.1", 9), "GET", "/health", b"")
+            await send_request("other", at, "GET", "/health", b"")
+        with reserve_closed_port() as port, pytest.raises(RenewalError, match="cannot reach"):
+            await send_request(me, ("127.0.0.1", port), "GET", "/health", b"")
 
 
-async def test_a_renewed_guest_is_served_at_once(tmp_path: Path) -> None:
-    async with run_peer_server(tmp_path) as here:
-        look = await here.admit("look", "viewer", NOW - dt.timedelta(days=29))
-        async with here.client(look) as one:
-            request = certificates.create_csr(look.key, "look").decode()
+async def test_renewed_certificate_works_immediately(tmp_path: Path) -> None:
+    async with run_peer_server(tmp_path) as server:
+        viewer = await server.admit("viewer", "viewer", NOW - dt.timedelta(days=29))
+        async with server.client(viewer) as http:
+            request = certificates.create_csr(viewer.key, "viewer").decode()
             body = msgspec.json.encode(RenewRequest(request))
             reply = msgspec.json.decode(
-                (await one.post("/renew", content=body)).content, type=RenewReply
+                (await http.post("/renew", content=body)).content, type=RenewReply
             )
         certificate = certificates.read_certificates(reply.chain.encode())[0]
         assert certificate.not_valid_after_utc > NOW + dt.timedelta(days=29)
-        new = ClientIdentity("look", look.key, reply.chain.encode(), look.root)
-        async with here.client(new) as one:
-            assert (await one.get("/models")).status_code == 200
+        new = ClientIdentity("viewer", viewer.key, reply.chain.encode(), viewer.root)
+        async with server.client(new) as http:
+            assert (await http.get("/models")).status_code == 200

@@ -1,4 +1,4 @@
-"""Real sockets on loopback: peers find each other, strangers are shown out, HTTP is answered."""
+"""Peer links and HTTPS over real TLS connections on loopback."""
 
 import datetime as dt
 import socket
@@ -28,18 +28,18 @@ async def _hello(_: Request) -> PlainTextResponse:
     return PlainTextResponse("hello")
 
 
-class Site:
-    """One node: its mesh, its door, and what it heard."""
+class TlsNode:
+    """A node with a mesh and a peer port that records received messages."""
 
-    def __init__(self, name: str, certificates: Certificates, *wanted: "Site") -> None:
+    def __init__(self, name: str, certificates: Certificates, *wanted: "TlsNode") -> None:
         self.name = name
-        self.heard: list[tuple[str, p.PeerMessage]] = []
-        self.news = trio.Event()
+        self.received: list[tuple[str, p.PeerMessage]] = []
+        self.message_arrived = trio.Event()
         self.listener = socket.create_server(("127.0.0.1", 0))
         contexts = certificates.contexts(name)
-        self.dial = TlsDialer(lambda: contexts, self.knows)
+        self.dial = TlsDialer(lambda: contexts, self.is_trusted)
         self.certificates = certificates
-        targets = {site.name: [site.address] for site in wanted}
+        targets = {node.name: [node.address] for node in wanted}
         self.mesh = Mesh(
             p.Hello(name, 1, "0", 1),
             bytes(16),
@@ -49,11 +49,11 @@ class Site:
             on_connected=lambda peer: None,
             on_disconnected=lambda peer: None,
         )
-        self.door = PeerPort(
+        self.peer_port = PeerPort(
             self.listener,
             lambda: contexts,
             SystemClock(),
-            is_trusted=self.knows,
+            is_trusted=self.is_trusted,
             accept=self.mesh.accept,
             app=Starlette(routes=[Route("/hello", _hello)]),
         )
@@ -62,106 +62,106 @@ class Site:
     def address(self) -> tuple[str, int]:
         return self.listener.getsockname()
 
-    def knows(self, subject: Subject) -> bool:
+    def is_trusted(self, subject: Subject) -> bool:
         return subject in self.certificates.known
 
     def _receive(self, link: Link, message: p.PeerMessage) -> None:
-        self.heard.append((link.peer, message))
-        self.news.set()
+        self.received.append((link.peer, message))
+        self.message_arrived.set()
 
 
 @asynccontextmanager
-async def running(*sites: Site) -> AsyncIterator[None]:
+async def run_nodes(*nodes: TlsNode) -> AsyncIterator[None]:
     with trio.fail_after(180):
         async with trio.open_nursery() as nursery:
-            for site in sites:
-                nursery.start_soon(site.door.run)
-                nursery.start_soon(site.mesh.run)
+            for node in nodes:
+                nursery.start_soon(node.peer_port.run)
+                nursery.start_soon(node.mesh.run)
             yield
             nursery.cancel_scope.cancel()
-    for site in sites:
-        site.listener.close()
+    for node in nodes:
+        node.listener.close()
 
 
-async def _linked(site: Site, peer: str) -> None:
-    while peer not in site.mesh.links:
+async def _wait_for_link(node: TlsNode, peer: str) -> None:
+    while peer not in node.mesh.links:
         await trio.sleep(0.01)
 
 
-async def test_peers_speak_in_both_directions_over_one_stream() -> None:
+async def test_tls_link_is_bidirectional() -> None:
     certificates = Certificates()
-    voter = Site("v", certificates)
-    gpu = Site("gpu-1", certificates, voter)
-    async with running(voter, gpu):
-        await _linked(voter, "gpu-1")
-        await _linked(gpu, "v")
+    voter = TlsNode("v", certificates)
+    gpu = TlsNode("gpu-1", certificates, voter)
+    async with run_nodes(voter, gpu):
+        await _wait_for_link(voter, "gpu-1")
+        await _wait_for_link(gpu, "v")
         voter.mesh.send("gpu-1", TimeoutNow(5))
-        await gpu.news.wait()
+        await gpu.message_arrived.wait()
         gpu.mesh.send("v", TimeoutNow(6))
-        await voter.news.wait()
-    assert gpu.heard == [("v", p.Consensus(TimeoutNow(5)))]
-    assert voter.heard == [("gpu-1", p.Consensus(TimeoutNow(6)))]
+        await voter.message_arrived.wait()
+    assert gpu.received == [("v", p.Consensus(TimeoutNow(5)))]
+    assert voter.received == [("gpu-1", p.Consensus(TimeoutNow(6)))]
 
 
-async def test_a_revoked_key_and_a_wrong_name_are_refused() -> None:
+async def test_untrusted_key_or_wrong_node_id_is_rejected() -> None:
     certificates = Certificates()
-    voter = Site("v", certificates)
-    late = certificates.contexts("gpu-1")
+    voter = TlsNode("v", certificates)
+    revoked = certificates.contexts("gpu-1")
     certificates.known = {subject for subject in certificates.known if subject.node == "v"}
-    async with running(voter):
-        stream = await TlsDialer(lambda: late, voter.knows)("v", voter.address)
-        # TLS 1.3: the client hears of it with its first read.
+    async with run_nodes(voter):
+        stream = await TlsDialer(lambda: revoked, voter.is_trusted)("v", voter.address)
+        # In TLS 1.3, the client sees the rejection on its first read.
         with pytest.raises((trio.BrokenResourceError, AssertionError)):
             assert await stream.receive_some(1) != b""
         await trio.aclose_forcefully(stream)
-        assert voter.door.rejected == 1
-        with pytest.raises(LinkError, match="should be x, but is v"):
-            await TlsDialer(lambda: late, voter.knows)("x", voter.address)
-        with pytest.raises(LinkError, match="not its member's"):
-            await TlsDialer(lambda: late, lambda subject: False)("v", voter.address)
+        assert voter.peer_port.rejected == 1
+        with pytest.raises(LinkError, match="Expected x at .* found v"):
+            await TlsDialer(lambda: revoked, voter.is_trusted)("x", voter.address)
+        with pytest.raises(LinkError, match="current member's key"):
+            await TlsDialer(lambda: revoked, lambda subject: False)("v", voter.address)
 
 
-async def test_an_expired_certificate_and_a_foreign_one_do_not_get_past_the_handshake() -> None:
+async def test_expired_or_foreign_certificate_fails_handshake() -> None:
     certificates = Certificates()
-    voter = Site("v", certificates)
+    voter = TlsNode("v", certificates)
     expired = certificates.contexts("gpu-1", NOW - dt.timedelta(days=40))
     foreign = Certificates().contexts("gpu-1")
-    async with running(voter):
+    async with run_nodes(voter):
         with pytest.raises(LinkError, match="certificate verify failed"):
             await TlsDialer(lambda: foreign, lambda subject: True)("v", voter.address)
-        stream = await TlsDialer(lambda: expired, voter.knows)("v", voter.address)
+        stream = await TlsDialer(lambda: expired, voter.is_trusted)("v", voter.address)
         with pytest.raises((trio.BrokenResourceError, AssertionError)):
             assert await stream.receive_some(1) != b""
         await trio.aclose_forcefully(stream)
-        while voter.door.rejected < 2:
+        while voter.peer_port.rejected < 2:
             await trio.sleep(0.01)
 
 
-async def test_a_node_that_is_not_there_is_told_in_one_sentence() -> None:
+async def test_unreachable_address_raises_link_error() -> None:
     certificates = Certificates()
-    voter = Site("v", certificates)
+    voter = TlsNode("v", certificates)
     voter.listener.close()
     contexts = certificates.contexts("a")
     with socket.create_server(("127.0.0.1", 0)) as probe:
         address = probe.getsockname()
-    # The last two cannot even be looked up: no OSError, and yet no more than one peer's trouble.
-    for place in (address, ("gpu-3..lan", 1), ("gpu\u2011" + 64 * "x", 1)):
-        with trio.fail_after(180), pytest.raises(LinkError, match="v cannot be reached at"):
-            await TlsDialer(lambda: contexts, lambda subject: True)("v", place)
+    # Malformed host names do not raise OSError, but must also become LinkError.
+    for target in (address, ("gpu-3..lan", 1), ("gpu\u2011" + 64 * "x", 1)):
+        with trio.fail_after(180), pytest.raises(LinkError, match="Cannot connect to v"):
+            await TlsDialer(lambda: contexts, lambda subject: True)("v", target)
 
 
-async def test_https_is_answered_on_the_same_port() -> None:
+async def test_peer_port_also_serves_https() -> None:
     certificates = Certificates()
-    voter = Site("v", certificates)
+    voter = TlsNode("v", certificates)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.load_verify_locations(
         cadata=encode_certificates(certificates.root.certificate).decode()
     )
     host, port = voter.address
-    async with running(voter), httpx.AsyncClient(verify=context) as client:
-        answer = await client.get(f"https://{host}:{port}/hello")
-        assert (answer.status_code, answer.text) == (200, "hello")
+    async with run_nodes(voter), httpx.AsyncClient(verify=context) as client:
+        response = await client.get(f"https://{host}:{port}/hello")
+        assert (response.status_code, response.text) == (200, "hello")
         # Garbage after a good handshake ends that connection only.
         stream = trio.SSLStream(await trio.open_tcp_stream(host, port), context)
         await stream.send_all(b"\x00\xff garbage \r\n\r\n" * 100)
@@ -169,12 +169,12 @@ async def test_https_is_answered_on_the_same_port() -> None:
         await trio.aclose_forcefully(stream)
 
 
-async def test_whoever_says_nothing_holds_up_nobody() -> None:
+async def test_idle_connections_do_not_block_handshakes() -> None:
     certificates = Certificates()
-    voter = Site("v", certificates)
-    gpu = Site("gpu-1", certificates, voter)
-    async with running(voter, gpu):
+    voter = TlsNode("v", certificates)
+    gpu = TlsNode("gpu-1", certificates, voter)
+    async with run_nodes(voter, gpu):
         idle = [await trio.open_tcp_stream(*voter.address) for _ in range(20)]
-        await _linked(gpu, "v")
+        await _wait_for_link(gpu, "v")
         for stream in idle:
             await stream.aclose()
