@@ -42,7 +42,9 @@ def test_cluster_survives_leader_crash_drain_and_log_corruption() -> None:
         # Any node accepts leadership transfers and drain requests.
         follower = next(name for name in NAMES if name != find_leader(after))
         transfer = TransferLeadership(to=after[follower].node_id)
-        nodes.until(lambda _: nodes.sites[follower].act(transfer).text == f"{follower} leads now")
+        nodes.until(
+            lambda _: nodes.sites[follower].act(transfer).text == f"{follower} is now the leader"
+        )
         moved = nodes.until(is_converged)
         other = next(name for name in NAMES if name != follower)
         nodes.sites[other].act(SetNodeMode(node=follower, mode="draining"))

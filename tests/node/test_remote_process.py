@@ -114,19 +114,19 @@ def _check_remote_actions(
                 while vera.status().configs[0].mode != mode:
                     assert time.monotonic() < deadline
                     time.sleep(0.1)
-            with pytest.raises(RefusedError, match="may look only"):
+            with pytest.raises(RefusedError, match="operator role"):
                 vera.act(pause)
             if site is voter:
                 assert str(olga.act(token).token).startswith("rr1.")
             else:
                 # A compromised non-voter could forge this request.
-                with pytest.raises(RefusedError, match="ask a voter"):
+                with pytest.raises(RefusedError, match="to a voter"):
                     olga.act(token)
     assert "node" in ringrift("tui", "--once", "--url", get_peer_url(observer), "--data", viewer)
     assert "paused" in ringrift(
         "pause", "hex8_2p", "--url", get_peer_url(voter), "--data", operator
     )
-    assert "may look only" in run_rejected(
+    assert "operator role" in run_rejected(
         "resume", "hex8_2p", "--url", get_peer_url(observer), "--data", viewer
     )
 
