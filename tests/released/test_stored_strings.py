@@ -25,9 +25,9 @@ UNSTORED_SCOPES = {
     "legacy_messages.py",  # Pinned by the transcripts, because every code is reached.
     "SINCE",
     "FormatError",
-    "_needed_for",
-    "clipped",
-    "needed",
+    "_required_format",
+    "truncate_reason",
+    "iter_needed_files",
     "champion_before",
     "node_mode",
     "model_status",

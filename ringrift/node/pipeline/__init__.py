@@ -1,6 +1,6 @@
-"""Schedules the work of the whole cluster: pure functions, state and settings in, commands out.
+"""Cluster-wide scheduling: controllers that turn the state and settings into commands.
 
-`selfplay` queues games, `training` fits, `evaluation` matches, promotions and the network that
-plays selfplay; `expiry` ends what has had its time. The leader proposes the commands in order and
-waits for them before it asks again, so that none is decided on a stale picture.
+`selfplay` and `training` queue jobs. `evaluation` queues matches, promotes candidates and chooses
+the self-play model. `expiry` enforces timeouts. The leader proposes a controller's commands in
+order and waits for them to be applied before running it again, so it never acts on stale state.
 """

@@ -1,7 +1,7 @@
-"""Divides selfplay among the configurations: by what each needs, and by what it had lately.
+"""Divide self-play among game configurations according to demand and recent usage.
 
-A share is one of the time that slots play, because a game of a large board takes many times as long
-as one of a small board. The formula is `train.feedback.shares`; here it gets what is measured.
+Shares are fractions of slot time rather than of games, because games on large boards take much
+longer. This module collects the inputs for the formula in `train.feedback.shares`.
 """
 
 import math
@@ -30,18 +30,24 @@ from ringrift.wire.views import ArchitectureView, FeedbackView, ModelsView, Rati
 
 HOUR_MS: Final = 3_600_000
 REFRESH_INTERVAL_MS: Final = 10_000
-"""How long shares hold: what they go by changes slowly, and adding it up takes milliseconds."""
+"""How long shares are cached. Their inputs change slowly and take milliseconds to collect."""
 MAX_SHARDS_PER_UPDATE: Final = 100
-"""So many of a configuration are read at once: more would hold up the event loop."""
+"""Shards read per configuration in one update, limited to avoid blocking the event loop."""
 
 
 @dataclass(frozen=True, slots=True)
 class Shares:
-    """What each active configuration is to have; what it had as `Played` counts it, which goes on
-    being counted; and how many `seconds` a slot takes for a game, where that was measured. `loops`
-    are what feedback does, `failed` the games of items that failed for good in the last hour,
-    `architectures` what each kind of network has had, `due` the new rows that the next fit of each
-    waits for."""
+    """The self-play allocation and its inputs. Mappings are keyed by configuration.
+
+    Attributes:
+        views: The target and actual share of each active configuration.
+        weighted_games: A live reference to `RecentGames.weighted_games`.
+        seconds_per_game: Slot time per game, where it has been measured.
+        loops: The signal and effect of each feedback loop.
+        failed_games: Games in items that failed permanently during the last hour.
+        architectures: Resource usage and rating per architecture.
+        required_samples: New samples required for the next training job.
+    """
 
     views: Mapping[str, ShareView]
     weighted_games: Mapping[str, float]
@@ -56,48 +62,48 @@ NO_SHARES: Final = Shares({}, {}, {})
 
 
 class ShareAllocator:
-    """Keeps running totals of what was played, and the shares for a while."""
+    """A cache of the current shares, backed by running totals of recent games."""
 
     def __init__(self) -> None:
         self._played, self._effects = RecentGames(), EffectTracker()
-        self._made_ms, self._shares = -REFRESH_INTERVAL_MS, NO_SHARES
+        self._computed_ms, self._shares = -REFRESH_INTERVAL_MS, NO_SHARES
 
     def compute(
         self,
         state: ClusterState,
         profile: PipelineSettings,
-        networks: ModelsView | None,
+        rated: ModelsView | None,
         now_ms: int,
     ) -> Shares:
-        """The share of every active configuration at a time of the wall clock.
+        """Return the share of every active configuration at wall-clock time `now_ms`.
 
-        `own` is this node's profile, `networks` has the ratings, as far as known.
+        `profile` holds this node's settings. `rated` supplies the ratings, if available.
         """
         settings = effective_section(state, profile)
         active = [config for config in settings.configs if state.configs.is_active(config)]
         self._played.update(state, active, now_ms, self._shares.seconds_per_game)
-        if abs(now_ms - self._made_ms) >= REFRESH_INTERVAL_MS or set(self._shares.views) != set(
+        if abs(now_ms - self._computed_ms) >= REFRESH_INTERVAL_MS or set(self._shares.views) != set(
             active
         ):
-            models = networks.models if networks else ()
-            seconds = _seconds_a_game(state, active)
+            models = rated.models if rated else ()
+            seconds = _estimate_seconds_per_game(state, active)
             loops = compute_feedback(
                 state, settings, active, FeedbackInputs(group_by_config(models), seconds, now_ms)
             )
             ratings = {model.sha256: model.rating for model in models}
             needs = {
-                config: _need(
+                config: _build_inputs(
                     state, settings, ratings, config, now_ms, share_factors(loops, config)
                 )
                 for config in active
             }
-            self._made_ms = now_ms
+            self._computed_ms = now_ms
             self._shares = Shares(
-                _views(needs, self._played.games, seconds),
+                _build_share_views(needs, self._played.games, seconds),
                 self._played.weighted_games,
                 seconds,
                 self._effects.add_durations(loops, now_ms),
-                _failed(state, active, now_ms - HOUR_MS),
+                _count_failed_games(state, active, now_ms - HOUR_MS),
                 summarize_architectures(state, active, ratings, seconds),
                 {config: required_new_samples(state, config, settings) for config in active},
             )
@@ -105,54 +111,53 @@ class ShareAllocator:
 
 
 class RecentGames:
-    """The `games` of the last hour by configuration, without those that were imported.
+    """Self-play games of the last hour per configuration, excluding imports.
 
-    In `lately` are those being played, too, and each counts for less the longer ago it was begun:
-    who goes by that serves all in turn. With a sharp end of the hour, those who were served
-    together would come back together.
+    `games` is a plain count. `weighted_games` includes running games and decays linearly with the
+    time since each game started. Scheduling uses the decayed count, because with a hard cutoff
+    configurations that ran together would all become due together again.
     """
 
     def __init__(self) -> None:
         self.games = Counter[str]()
         self.weighted_games = defaultdict[str, float](float)
         self._shards = defaultdict[str, deque[tuple[int, int]]](deque)
-        self._read = defaultdict[str, int](int)
+        self._last_index = defaultdict[str, int](int)
 
     def update(
         self,
         state: ClusterState,
         configs: Iterable[str],
         now_ms: int,
-        seconds: Mapping[str, float],
+        seconds_per_game: Mapping[str, float],
     ) -> None:
-        """Count what came since the last look, and forget what is older than an hour; `seconds` is
-        how long a game takes, as far as known."""
+        """Add shards registered since the last update and discard those older than an hour."""
         self.weighted_games.clear()
         for item in state.work.claimed():
             if isinstance(item.payload, SelfplayWork) and item.claim is not None:
-                fresh = 1 - max(0, now_ms - item.claim.at_ms) / HOUR_MS
-                self.weighted_games[item.config] += item.payload.games * max(0.0, fresh)
+                weight = 1 - max(0, now_ms - item.claim.at_ms) / HOUR_MS
+                self.weighted_games[item.config] += item.payload.games * max(0.0, weight)
         since_ms = now_ms - HOUR_MS
         for config in configs:
-            known, read = self._shards[config], self._read[config]
+            recent, last_index = self._shards[config], self._last_index[config]
             new: list[tuple[int, int]] = []
             for shard in islice(state.shards.newest_first(config), MAX_SHARDS_PER_UPDATE):
-                if shard.index <= read or shard.at_ms <= since_ms:
+                if shard.index <= last_index or shard.at_ms <= since_ms:
                     break
-                self._read[config] = max(self._read[config], shard.index)
+                self._last_index[config] = max(self._last_index[config], shard.index)
                 new += [(shard.at_ms, shard.facts.games)] if shard.item else []
-            known.extend(reversed(new))
+            recent.extend(reversed(new))
             self.games[config] += sum(games for _, games in new)
-            while known and known[0][0] <= since_ms:
-                self.games[config] -= known.popleft()[1]
-            a_game_ms = 1000 * seconds.get(config, 0.0)
+            while recent and recent[0][0] <= since_ms:
+                self.games[config] -= recent.popleft()[1]
+            game_ms = 1000 * seconds_per_game.get(config, 0.0)
             self.weighted_games[config] += sum(
-                games * max(0.0, 1 - (now_ms - at_ms + games * a_game_ms) / HOUR_MS)
-                for at_ms, games in known
+                games * max(0.0, 1 - (now_ms - at_ms + games * game_ms) / HOUR_MS)
+                for at_ms, games in recent
             )
 
 
-def _need(
+def _build_inputs(
     state: ClusterState,
     settings: PipelineSettings,
     ratings: Mapping[str, RatingView],
@@ -173,8 +178,10 @@ def _need(
     )
 
 
-def _failed(state: ClusterState, configs: Iterable[str], since_ms: int) -> dict[str, int]:
-    """The games that were not played because their items failed for good, since a time."""
+def _count_failed_games(
+    state: ClusterState, configs: Iterable[str], since_ms: int
+) -> dict[str, int]:
+    """Count the games in items that have failed permanently since `since_ms`."""
     return {
         config: sum(
             item.payload.games
@@ -186,12 +193,12 @@ def _failed(state: ClusterState, configs: Iterable[str], since_ms: int) -> dict[
     }
 
 
-def _seconds_a_game(state: ClusterState, configs: Iterable[str]) -> dict[str, float]:
-    """How long a slot takes for a game, by the selfplay that the state remembers.
+def _estimate_seconds_per_game(state: ClusterState, configs: Iterable[str]) -> dict[str, float]:
+    """Estimate the slot time per game from the completed self-play items in the state.
 
-    Only games count that were searched as much as the newest.
+    Only items since the last change of search budget count.
     """
-    found: dict[str, float] = {}
+    estimates: dict[str, float] = {}
     for config in configs:
         milliseconds = games = 0
         newest = None
@@ -205,98 +212,109 @@ def _seconds_a_game(state: ClusterState, configs: Iterable[str]) -> dict[str, fl
                 milliseconds += max(0, item.ended_at_ms - item.claim.at_ms)
                 games += item.outcome.games
         if games and milliseconds:
-            found[config] = milliseconds / games / 1000
-    return found
+            estimates[config] = milliseconds / games / 1000
+    return estimates
 
 
-def _views(
+def _build_share_views(
     needs: Mapping[str, AllocationInputs], games: Counter[str], seconds: Mapping[str, float]
 ) -> dict[str, ShareView]:
     if not needs:
         return {}
-    known = {Config.parse(name): need for name, need in needs.items()}
-    wanted, got = selfplay_shares(known), _got(needs, games, seconds)
-    told = {config: factors(config, need) for config, need in known.items()}
-    whole = sum(math.prod(each.values()) for each in told.values())
+    inputs = {Config.parse(name): need for name, need in needs.items()}
+    wanted, actual = selfplay_shares(inputs), _compute_actual_shares(needs, games, seconds)
+    multipliers = {config: factors(config, need) for config, need in inputs.items()}
+    total = sum(math.prod(values.values()) for values in multipliers.values())
     return {
         config.name: ShareView(
             wanted=share,
-            got=got.get(config.name),
-            # What the limits make of the other factors is one more of them.
-            factors={**told[config], "limits": share * whole / math.prod(told[config].values())},
+            got=actual.get(config.name),
+            # Report the effect of the share limits as one more factor.
+            factors={
+                **multipliers[config],
+                "limits": share * total / math.prod(multipliers[config].values()),
+            },
         )
         for config, share in wanted.items()
     }
 
 
-def _got(
+def _compute_actual_shares(
     configs: Iterable[str], games: Counter[str], seconds: Mapping[str, float]
 ) -> dict[str, float]:
-    """The part of the last hour's selfplay that each had; nothing while that is not known."""
+    """Return each configuration's share of the last hour, or {} if a game time is unknown."""
     if any(games[config] and config not in seconds for config in configs):
         return {}
     spent = {config: games[config] * seconds.get(config, 0.0) for config in configs}
-    whole = sum(spent.values())
-    return {config: part / whole for config, part in spent.items()} if whole else {}
+    total = sum(spent.values())
+    return {config: part / total for config, part in spent.items()} if total else {}
 
 
 TARGET_ITEM_S = 600.0
-"""Where several configurations take turns, an item of selfplay takes no longer: one with games of a
-minute would keep slots for hours, whatever its share."""
+"""Target duration of a self-play item when several configurations compete for slots.
+
+Without it, a configuration with one-minute games would hold slots for hours regardless of its
+share.
+"""
 MAX_ITEM_SHRINK = 16
-"""An item has this part of the usual games at least. Where each start takes long, the few games of
-short items seem longer yet, and would become fewer and fewer."""
-_SMALL_S, _SMALL_CELLS = 1.0, 61
-"""What a game on the smallest board takes where nothing was measured yet."""
+"""Largest factor by which an item's game count is reduced.
+
+Startup overhead makes games in small items appear slower, which would shrink items indefinitely.
+"""
+_DEFAULT_GAME_S, _SMALLEST_BOARD_CELLS = 1.0, 61
+"""Assumed seconds per game on the smallest board, and its cell count."""
 
 
 class FairShareScheduler:
-    """Whose selfplay is queued next, and how much: whoever had least for its share.
+    """A scheduler that picks the configuration with the least usage relative to its share.
 
-    What it had are the games that `Played` counts lately, and those that are queued, each for as
-    long as it takes. Those that failed count, too, or one that cannot be played would have every
-    turn. A game that was never measured counts for longer than others the larger its board.
+    Usage is the slot time of recent, queued and failed games. Failures count so that a broken
+    configuration cannot take every turn. Unmeasured game times are estimated from board size.
     """
 
     def __init__(self, state: ClusterState, shares: Shares, max_games: int) -> None:
-        """An item has `most` games, or fewer."""
-        self._most = max_games
+        """Start from the current usage. Items contain at most `max_games` games."""
+        self._max_games = max_games
         # A board with twice the cells has about twice the moves, and each takes twice as long.
         cells = {config: Config.parse(config).board_spec.cells for config in shares.views}
-        known = [
+        normalized = [
             shares.seconds_per_game[config] / cells[config] ** 2
             for config in shares.seconds_per_game
         ]
-        usual = sum(known) / len(known) if known else _SMALL_S / _SMALL_CELLS**2
+        average = (
+            sum(normalized) / len(normalized)
+            if normalized
+            else _DEFAULT_GAME_S / _SMALLEST_BOARD_CELLS**2
+        )
         self._seconds = {
-            config: shares.seconds_per_game.get(config, usual * cells[config] ** 2)
+            config: shares.seconds_per_game.get(config, average * cells[config] ** 2)
             for config in cells
         }
-        self._wanted = {config: share.wanted for config, share in shares.views.items()}
-        self._had = {
+        self._targets = {config: share.wanted for config, share in shares.views.items()}
+        self._usage = {
             c: shares.weighted_games.get(c, 0.0) + shares.failed_games.get(c, 0) for c in cells
         }
         for item in state.work.pending():
             if isinstance(item.payload, SelfplayWork) and item.config in cells:
-                self._had[item.config] += item.payload.games
+                self._usage[item.config] += item.payload.games
 
     def next(self) -> tuple[str, int]:
-        """The configuration whose turn it is, and its games; from now on it has had them."""
-        config = min(self._wanted, key=self._served)
-        games = self._games(config)
-        self._had[config] += games
+        """Return the next configuration and its game count, and add the games to its usage."""
+        config = min(self._targets, key=self._relative_usage)
+        games = self._item_size(config)
+        self._usage[config] += games
         return config, games
 
-    def _games(self, config: str) -> int:
-        if len(self._wanted) == 1:
-            return self._most
+    def _item_size(self, config: str) -> int:
+        if len(self._targets) == 1:
+            return self._max_games
         return max(
             1,
-            self._most // MAX_ITEM_SHRINK,
-            min(self._most, int(TARGET_ITEM_S / self._seconds[config])),
+            self._max_games // MAX_ITEM_SHRINK,
+            min(self._max_games, int(TARGET_ITEM_S / self._seconds[config])),
         )
 
-    def _served(self, config: str) -> float:
-        # With half of the next item, or those with long ones would have more than their share.
-        had = self._had[config] + self._games(config) / 2
-        return had * self._seconds[config] / self._wanted[config]
+    def _relative_usage(self, config: str) -> float:
+        # Include half of the next item, or configurations with long items exceed their share.
+        usage = self._usage[config] + self._item_size(config) / 2
+        return usage * self._seconds[config] / self._targets[config]

@@ -1,4 +1,4 @@
-"""Adds up what the networks of each architecture have had, and says how strong they became."""
+"""Summarize resource usage and strength per network architecture."""
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
@@ -9,7 +9,7 @@ from ringrift.wire.views import ArchitectureView, RatingView
 
 
 @dataclass(slots=True)
-class _Sum:
+class _Usage:
     networks: int = 0
     games: int = 0
     seconds: float = 0.0
@@ -22,36 +22,36 @@ def summarize_architectures(
     ratings: Mapping[str, RatingView],
     seconds_per_game: Mapping[str, float],
 ) -> tuple[ArchitectureView, ...]:
-    """Each architecture of some configurations, in the order in which they came.
+    """Return a summary per configuration and architecture, in order of first use.
 
-    A network has had the games that came since the one before it; those that were imported were
-    trained elsewhere, and do not count.
+    Each model is credited with the games played since the previous model. Imported models are
+    excluded because they were trained elsewhere.
     """
     views: list[ArchitectureView] = []
     for config in configs:
-        sums, seen = dict[str | None, _Sum](), 0
+        sums, seen = dict[str | None, _Usage](), 0
         for model in state.models.for_config(config):
             if model.training is None:
                 continue
-            found = sums.setdefault(architecture_name(model), _Sum())
-            found.networks += 1
-            found.games += max(0, model.games_seen - seen)
-            found.seconds += model.training.seconds
-            found.seconds += sum(match.seconds for match in model.matches.values())
+            usage = sums.setdefault(architecture_name(model), _Usage())
+            usage.networks += 1
+            usage.games += max(0, model.games_seen - seen)
+            usage.seconds += model.training.seconds
+            usage.seconds += sum(match.seconds for match in model.matches.values())
             seen = max(seen, model.games_seen)
             rating = ratings.get(model.sha256)
             if rating is not None and rating.elo is not None:
-                found.rating = rating
-        a_game = seconds_per_game.get(config)
+                usage.rating = rating
+        game_s = seconds_per_game.get(config)
         views += [
             ArchitectureView(
                 config=config,
                 name=name,
-                networks=found.networks,
-                games=found.games,
-                slot_s=None if a_game is None else found.seconds + found.games * a_game,
-                newest_rating=found.rating,
+                networks=usage.networks,
+                games=usage.games,
+                slot_s=None if game_s is None else usage.seconds + usage.games * game_s,
+                newest_rating=usage.rating,
             )
-            for name, found in sums.items()
+            for name, usage in sums.items()
         ]
     return tuple(views)

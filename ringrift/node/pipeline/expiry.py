@@ -1,15 +1,14 @@
-"""Ends what has had its time: claims, sessions, join tokens, ended work in the state, and champions
-whose files nobody has.
+"""Expire claims, sessions and join tokens, evict finished work, and replace lost champions.
 
-A node renews all its claims with one message, which costs no log entry. So a leader knows only
-since when *it* has seen a claim in its term: a new one, or one that leads again, grants every claim
-a full lease before it expires any. Expiry is a command, conditional on the claim it is for.
+A node renews all its claims with one message that bypasses the Raft log. Lease timers therefore
+exist only in the leader's memory, and every new term grants each claim a full lease. Expiry is a
+command that applies only if the claim is still current.
 """
 
 from collections.abc import Iterable, Mapping
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass
-from typing import Literal, TypeVar, get_args
+from typing import Literal, TypeVar
 
 from ringrift.node.pipeline.devices import has_gpu_node, is_gpu_only
 from ringrift.node.state.commands import (
@@ -24,6 +23,7 @@ from ringrift.node.state.commands import (
 )
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import Item, Kind, TrainingWork
+from ringrift.wire.job import KINDS
 
 Board = Literal["hex8", "square8", "square19", "hexagonal"]
 
@@ -32,34 +32,32 @@ WORK_TIMEOUTS_S: dict[Kind, dict[Board, int]] = {
     "training": {"hex8": 7_200, "square8": 7_200, "square19": 14_400, "hexagonal": 18_000},
     "evaluation": {"hex8": 3_600, "square8": 7_200, "square19": 10_800, "hexagonal": 14_400},
 }
-"""Larger boards have longer games: those of square19 and hexagonal take hours."""
+"""Item timeouts by kind and board. Jobs on square19 and hexagonal can take hours."""
 
 
 def work_timeout_s(kind: Kind, config: str, factor: float) -> int:
-    """The longest run of an item of a configuration, on machines `factor` times as slow."""
-    longest = next(
-        s for board, s in WORK_TIMEOUTS_S[kind].items() if config.startswith(f"{board}_")
-    )
-    return max(1, min(int(longest * factor), 7 * 86_400))
+    """Return an item's timeout, scaled by `factor` and capped at seven days."""
+    base_s = next(s for board, s in WORK_TIMEOUTS_S[kind].items() if config.startswith(f"{board}_"))
+    return max(1, min(int(base_s * factor), 7 * 86_400))
 
 
 LOST_CHAMPION_TIMEOUT_S = 600.0
-"""How long the last machine with a champion's file may be away."""
+"""How long a champion's file may be unavailable before the champion is replaced."""
 BUSY_GPU_TIMEOUT_S = 3600.0
-"""How long work waits for nodes with a graphics card that could have it, and do not take it."""
+"""How long an item waits for a reachable GPU node before it falls back to the CPU."""
 
 ClaimKey = tuple[int, int]
-"""A claim: (item, index of the entry that granted it)."""
+"""An item ID and the log index at which it was claimed."""
 Key = TypeVar("Key")
 
 
 class TimeoutTracker(dict[Key, float]):
-    """Moments by key, in seconds of the leader's monotonic clock."""
+    """Start times by key, in seconds on the leader's monotonic clock."""
 
     def overdue(self, timeouts_s: Mapping[Key, float], now: float) -> list[Key]:
-        """Which of all the keys there are have been here for as long as is borne.
+        """Return the keys whose timeout has elapsed.
 
-        Those seen first begin now, those that are gone are forgotten.
+        New keys start their timer at `now`. Keys missing from `timeouts_s` are discarded.
         """
         seen = {key: self.get(key, now) for key in timeouts_s}
         self.clear()
@@ -69,8 +67,14 @@ class TimeoutTracker(dict[Key, float]):
 
 @dataclass(frozen=True, slots=True)
 class LeaseTimeouts:
-    """Seconds that a leader bears: a claim unrenewed, a session unused, a claim worked on beyond
-    its item's timeout, and an item for certain nodes only waiting for them."""
+    """Timeouts that the leader enforces.
+
+    Attributes:
+        claim_s: Lifetime of a claim without renewal.
+        session_s: Lifetime of an idle session.
+        overrun_s: Grace period after an item's own timeout.
+        unclaimed_s: Time before a pending item's placement constraints are relaxed.
+    """
 
     claim_s: float
     session_s: float
@@ -79,36 +83,36 @@ class LeaseTimeouts:
 
 
 class LeaseTable:
-    """What is remembered in the term that is named with every call."""
+    """The leader's in-memory timers, which reset whenever the term changes."""
 
     def __init__(self, timeouts: LeaseTimeouts) -> None:
         self.timeouts = timeouts
-        self._begin(0)
+        self._reset(0)
 
     def renew(
         self, term: int, state: ClusterState, node: str, claims: Iterable[ClaimKey], now: float
     ) -> tuple[ClaimKey, ...]:
-        """Renew a node's claims; returns those that are not its own (any more), for it to stop."""
-        self._in(term)
-        own = {(item.id, item.claim.index) for item in state.work.claimed_by(node) if item.claim}
+        """Renew a node's claims and return the stale ones, whose jobs it must stop."""
+        self._observe_term(term)
+        held = {(item.id, item.claim.index) for item in state.work.claimed_by(node) if item.claim}
         claims = tuple(claims)
-        self._heard.update((key, now) for key in claims if key in own)
-        return tuple(key for key in claims if key not in own)
+        self._leases.update((key, now) for key in claims if key in held)
+        return tuple(key for key in claims if key not in held)
 
     def expire_claims(self, term: int, state: ClusterState, now: float) -> list[Command]:
-        """Commands that end the claims unheard of for a term; claims seen first start theirs."""
-        self._in(term)
-        live = dict.fromkeys(_claims(state), self.timeouts.claim_s)
-        return [ExpireClaim(item=i, claim=claim) for i, claim in self._heard.overdue(live, now)]
+        """Return commands that expire claims whose lease was not renewed in time."""
+        self._observe_term(term)
+        live = dict.fromkeys(_claim_timeouts(state), self.timeouts.claim_s)
+        return [ExpireClaim(item=i, claim=claim) for i, claim in self._leases.overdue(live, now)]
 
     def reap_claims(self, term: int, state: ClusterState, now: float) -> list[Command]:
-        """Commands that end the claims worked on for longer than their items allow.
+        """Return commands that revoke claims that have exceeded their item's timeout.
 
-        A worker ends a child that overruns by itself, but one that runs on for ever renews, too.
+        Workers enforce the timeout too, but a stuck worker can keep renewing its lease forever.
         """
-        self._in(term)
-        live = {key: t + self.timeouts.overrun_s for key, t in _claims(state).items()}
-        return [ReapClaim(item=i, claim=claim) for i, claim in self._worked.overdue(live, now)]
+        self._observe_term(term)
+        live = {key: t + self.timeouts.overrun_s for key, t in _claim_timeouts(state).items()}
+        return [ReapClaim(item=i, claim=claim) for i, claim in self._running.overdue(live, now)]
 
     def relax_constraints(
         self,
@@ -117,125 +121,130 @@ class LeaseTable:
         now: float,
         unreachable: AbstractSet[str] = frozenset(),
     ) -> list[Command]:
-        """Commands that let any node have what was meant for one, kept from some, or needs a card
-        that only nodes have which are `away`, too long.
+        """Return commands that relax the placement constraints of items that stay unclaimed.
 
-        A node with a card that does not come for it, for whatever reason, is waited for, too, but
-        not for ever; only a fit that a processor would not end in time is.
+        Targets and exclusions are dropped after `unclaimed_s`. So is a GPU requirement if no GPU
+        node is reachable; otherwise it lasts `BUSY_GPU_TIMEOUT_S`. Training jobs that would time
+        out on a CPU keep their GPU requirement.
         """
-        self._in(term)
-        free = [item for item in state.work.pending() if not item.waits_for]
-        unwanted_s = self.timeouts.unclaimed_s
-        narrow = {item.id: unwanted_s for item in free if item.target or item.excluded}
-        carded = {
-            kind: unwanted_s
-            for kind in get_args(Kind)
-            if not has_gpu_node(state, kind, unreachable)
+        self._observe_term(term)
+        ready = [item for item in state.work.pending() if not item.waits_for]
+        unclaimed_s = self.timeouts.unclaimed_s
+        constrained = {item.id: unclaimed_s for item in ready if item.target or item.excluded}
+        without_gpu_node = {
+            kind: unclaimed_s for kind in KINDS if not has_gpu_node(state, kind, unreachable)
         }
-        cards = {
-            i.id: carded.get(i.kind, BUSY_GPU_TIMEOUT_S) for i in free if _can_do_without(state, i)
+        gpu_timeouts = {
+            i.id: without_gpu_node.get(i.kind, BUSY_GPU_TIMEOUT_S)
+            for i in ready
+            if _can_fall_back_to_cpu(state, i)
         }
         return [
-            *(ReleaseWork(item=item) for item in self._waited.overdue(narrow, now)),
-            *(ReleaseWork(item=item, card=True) for item in self._cardless.overdue(cards, now)),
+            *(ReleaseWork(item=item) for item in self._constrained.overdue(constrained, now)),
+            *(
+                ReleaseWork(item=item, card=True)
+                for item in self._waiting_for_gpu.overdue(gpu_timeouts, now)
+            ),
         ]
 
     def expire_sessions(self, term: int, state: ClusterState, now: float) -> list[Command]:
-        """Commands that end the sessions unused for a term, unless they are used meanwhile."""
-        self._in(term)
+        """Return commands that expire idle sessions, unless they are used in the meantime."""
+        self._observe_term(term)
         used = {
             (number, session.last_index): self.timeouts.session_s
             for number, session in sorted(state.sessions.rows.items())
         }
         return [
             ExpireSession(session=number, last_index=last)
-            for number, last in self._unused.overdue(used, now)
+            for number, last in self._idle_sessions.overdue(used, now)
         ]
 
     def replace_lost_champions(
-        self, term: int, state: ClusterState, away: AbstractSet[str], now: float
+        self, term: int, state: ClusterState, unreachable: AbstractSet[str], now: float
     ) -> list[Command]:
-        """Commands that put the newest earlier champion in the place of one that cannot be had, or
-        nobody: without it no candidate can be measured."""
-        self._in(term)
-        at_hand = state.available_models(away)
+        """Return commands that replace unavailable champions, which would block evaluation.
+
+        The replacement is the newest available former champion, if there is one.
+        """
+        self._observe_term(term)
+        available = state.available_models(unreachable)
         lost = {
             name: LOST_CHAMPION_TIMEOUT_S
             for name, row in state.configs.rows.items()
-            if row.champion is not None and row.champion not in at_hand
+            if row.champion is not None and row.champion not in available
         }
-        return [_successor(state, name, at_hand) for name in self._lost.overdue(lost, now)]
+        return [_choose_successor(state, name, available) for name in self._lost.overdue(lost, now)]
 
-    def _in(self, term: int) -> None:
+    def _observe_term(self, term: int) -> None:
         if term != self._term:
-            self._begin(term)
+            self._reset(term)
 
-    def _begin(self, term: int) -> None:
+    def _reset(self, term: int) -> None:
         self._term = term
-        self._heard, self._worked = TimeoutTracker[ClaimKey](), TimeoutTracker[ClaimKey]()
-        self._waited, self._cardless = TimeoutTracker[int](), TimeoutTracker[int]()
-        self._unused = TimeoutTracker[tuple[int, int]]()
+        self._leases, self._running = TimeoutTracker[ClaimKey](), TimeoutTracker[ClaimKey]()
+        self._constrained, self._waiting_for_gpu = TimeoutTracker[int](), TimeoutTracker[int]()
+        self._idle_sessions = TimeoutTracker[tuple[int, int]]()
         self._lost = TimeoutTracker[str]()
 
 
-def _can_do_without(state: ClusterState, item: Item) -> bool:
-    """Whether an item waits for a graphics card, and could be done without one."""
+def _can_fall_back_to_cpu(state: ClusterState, item: Item) -> bool:
+    """Return whether an item requires a GPU but could run on a CPU."""
     work = item.payload
     return item.needs.gpu and not (
         isinstance(work, TrainingWork) and is_gpu_only(state, item.config, work, item.timeout_s)
     )
 
 
-def _successor(state: ClusterState, config: str, at_hand: AbstractSet[str]) -> SetChampion:
+def _choose_successor(state: ClusterState, config: str, available: AbstractSet[str]) -> SetChampion:
     former = [
         model.sha256
         for model in state.models.with_verdict(config, "promoted")
-        if model.sha256 in at_hand
+        if model.sha256 in available
     ]
     return SetChampion(
         config=config,
         model=former[-1] if former else None,
-        reason="no node that can be reached has had the last champion's file for "
+        reason="the previous champion's file was unavailable for "
         f"{LOST_CHAMPION_TIMEOUT_S / 60:.0f} minutes",
         by="lost-files",
     )
 
 
-def _claims(state: ClusterState) -> dict[ClaimKey, int]:
-    """Every live claim, and how long it may be worked on."""
+def _claim_timeouts(state: ClusterState) -> dict[ClaimKey, int]:
+    """Return the item timeout of every active claim, in seconds."""
     return {
         (item.id, item.claim.index): item.timeout_s for item in state.work.claimed() if item.claim
     }
 
 
 MAX_FINISHED_ITEMS = 5_000
-"""Ended items kept at most, however young."""
+"""Maximum number of finished items in the state, regardless of age."""
 MAX_WORK_BYTES = 8 * 1024 * 1024
-"""Bytes of items kept at most; a fit names up to 100 KB of shards."""
+"""Size budget of the work table. A training item lists up to 100 KB of shard hashes."""
 EVICTION_BATCH_SIZE = 512
-"""Items of one command."""
+"""Maximum number of items per `EvictWork` command."""
 
 
 def evict_finished_work(state: ClusterState, retention_s: float, now_ms: int) -> list[Command]:
-    """Forget ended items older than `retention_s` by the wall clock, and all beyond a number.
+    """Evict finished items older than `retention_s` by the wall clock.
 
-    And the oldest, while items take up too much of the state.
+    The oldest items are evicted early if the table exceeds its count or size budget.
     """
     ended = sorted(
         (item.ended_at_ms, item.id)
         for item in state.work.rows.values()
         if item.ended_at_ms is not None
     )
-    beyond = max(len(ended) - MAX_FINISHED_ITEMS, 0)
-    heavy = state.work.rows.bytes - MAX_WORK_BYTES
-    gone: list[int] = []
-    for place, (at_ms, item) in enumerate(ended):
-        if place < beyond or heavy > 0 or now_ms - at_ms >= retention_s * 1000:
-            gone.append(item)
-            heavy -= state.work.rows.row_size(item)
+    excess_items = max(len(ended) - MAX_FINISHED_ITEMS, 0)
+    excess_bytes = state.work.rows.bytes - MAX_WORK_BYTES
+    evicted: list[int] = []
+    for position, (at_ms, item) in enumerate(ended):
+        if position < excess_items or excess_bytes > 0 or now_ms - at_ms >= retention_s * 1000:
+            evicted.append(item)
+            excess_bytes -= state.work.rows.row_size(item)
     return [
-        EvictWork(items=tuple(gone[start : start + EVICTION_BATCH_SIZE]))
-        for start in range(0, len(gone), EVICTION_BATCH_SIZE)
+        EvictWork(items=tuple(evicted[start : start + EVICTION_BATCH_SIZE]))
+        for start in range(0, len(evicted), EVICTION_BATCH_SIZE)
     ]
 
 
@@ -243,7 +252,7 @@ NAME = "token-expiry"
 
 
 def expire_tokens(state: ClusterState, now_ms: int) -> list[Command]:
-    """Forget the tokens that were made longer ago, by wall clocks, than they are good for."""
+    """Return commands that remove tokens whose lifetime has elapsed by the wall clock."""
     return [
         ExpireToken(token=token, by=NAME)
         for token, row in sorted(state.tokens.rows.items())

@@ -1,7 +1,7 @@
-"""Says what each loop of feedback measures of each configuration, and what it does about it.
+"""Compute the signal and effect of each feedback loop for each game configuration.
 
-A signal comes of matches and games alone; where there is none, the loop changes nothing. Every loop
-has a switch among the settings of the cluster. Turned off, it says what it would do.
+Signals come only from matches and games; a loop without a signal has no effect. Each loop has a
+cluster setting that enables it. A disabled loop still reports the effect it would have.
 """
 
 from collections import defaultdict
@@ -41,47 +41,46 @@ from ringrift.train.stats.rating import (
 from ringrift.wire.views import ADOPTED, FEEDBACK_SETTING, FeedbackView, ModelView
 
 VELOCITY_MODELS: Final = 12
-"""Networks by which it is judged how fast a configuration gains Elo: the newest that are rated."""
+"""Number of recent rated models used to estimate the rate of Elo gain."""
 DAY_MS: Final = 86_400_000
 MAX_VERDICTS: Final = 10
 
 
 @dataclass(frozen=True, slots=True)
 class FeedbackInputs:
-    """What signals are taken from: networks with their ratings, oldest first by configuration, and
-    the seconds that a slot takes for a game, at a time of the wall clock."""
+    """Rated models (oldest first) and slot time per game, by configuration, at `now_ms`."""
 
     models: Mapping[str, list[ModelView]]
     seconds_per_game: Mapping[str, float]
     now_ms: int
 
 
-def group_by_config(networks: tuple[ModelView, ...]) -> dict[str, list[ModelView]]:
-    """The networks of each configuration, in the order given."""
-    found = defaultdict[str, list[ModelView]](list)
-    for model in networks:
-        found[model.config].append(model)
-    return found
+def group_by_config(models: tuple[ModelView, ...]) -> dict[str, list[ModelView]]:
+    """Group models by configuration, preserving their order."""
+    groups = defaultdict[str, list[ModelView]](list)
+    for model in models:
+        groups[model.config].append(model)
+    return groups
 
 
 def compute_feedback(
-    state: ClusterState, settings: PipelineSettings, configs: list[str], known: FeedbackInputs
+    state: ClusterState, settings: PipelineSettings, configs: list[str], inputs: FeedbackInputs
 ) -> tuple[FeedbackView, ...]:
-    """Every loop for each of some configurations."""
+    """Return one row per feedback loop and configuration."""
     rows: list[FeedbackView] = []
     for config in configs:
         rows += [
-            _velocity(state, config, known),
-            _promotion(state, config, known),
-            _regression(state, config, known),
-            _quality(state, settings, config, known),
-            _growth(state, settings, config, known),
+            _measure_velocity(state, config, inputs),
+            _measure_promotions(state, config, inputs),
+            _measure_regression(state, config, inputs),
+            _measure_quality(state, settings, config, inputs),
+            _measure_growth(state, settings, config, inputs),
         ]
-    return tuple(_switched(state, settings, row) for row in rows)
+    return tuple(_apply_switch(state, settings, row) for row in rows)
 
 
 def share_factors(rows: tuple[FeedbackView, ...], config: str) -> dict[str, float]:
-    """The factors by which loops that are on change a configuration's share of selfplay."""
+    """Return the multipliers that enabled loops apply to a configuration's self-play share."""
     return {
         row.name: row.factor
         for row in rows
@@ -90,23 +89,23 @@ def share_factors(rows: tuple[FeedbackView, ...], config: str) -> dict[str, floa
 
 
 STARTUP_GRACE_MS: Final = 60_000
-"""So long after its start a node may still be rating networks: what changes then is not new."""
+"""Time after startup in which changes are ignored, because ratings may still be loading."""
 
 
 class EffectTracker:
-    """Remembers since when each loop does to a configuration what it does."""
+    """A record of when each feedback loop's effect last changed."""
 
     def __init__(self) -> None:
-        self._began_ms: int | None = None
+        self._started_ms: int | None = None
         self._seen = dict[tuple[str, str], tuple[FeedbackView, int | None]]()
 
     def add_durations(
         self, rows: tuple[FeedbackView, ...], now_ms: int
     ) -> tuple[FeedbackView, ...]:
-        """The rows with their times; unknown for what was so before this node began to look."""
-        if self._began_ms is None:
-            self._began_ms = now_ms
-        new = None if now_ms - self._began_ms < STARTUP_GRACE_MS else now_ms
+        """Set `since_s` on each row, or None if its effect predates this node's startup."""
+        if self._started_ms is None:
+            self._started_ms = now_ms
+        new = None if now_ms - self._started_ms < STARTUP_GRACE_MS else now_ms
         before, self._seen = self._seen, dict[tuple[str, str], tuple[FeedbackView, int | None]]()
         for row in rows:
             last, since_ms = before.get((row.name, row.config), (row, None))
@@ -118,13 +117,15 @@ class EffectTracker:
         )
 
 
-SHARE_EFFECT: Final = "its share of selfplay"
-REUSE_EFFECT: Final = "how many rows the next fit draws for each new one"
-PARENT_EFFECT: Final = "the next fit's parent: the newest network (1) or the champion (0)"
-SIZE_EFFECT: Final = "the next network's size: the same (1) or larger (0)"
+SHARE_EFFECT: Final = "self-play share"
+REUSE_EFFECT: Final = "sample reuse"
+PARENT_EFFECT: Final = "training parent: newest model (1) or champion (0)"
+SIZE_EFFECT: Final = "network size: unchanged (1) or larger (0)"
 
 
-def _switched(state: ClusterState, settings: PipelineSettings, row: FeedbackView) -> FeedbackView:
+def _apply_switch(
+    state: ClusterState, settings: PipelineSettings, row: FeedbackView
+) -> FeedbackView:
     on = {
         "velocity": settings.feedback_velocity,
         "promotion": settings.feedback_promotion,
@@ -132,33 +133,35 @@ def _switched(state: ClusterState, settings: PipelineSettings, row: FeedbackView
         "quality": settings.feedback_quality,
         "growth": settings.feedback_growth,
     }
-    given = state.settings.rows.get(FEEDBACK_SETTING.format(row.name))
-    by = None if given is None or given.by == ADOPTED else given.by
+    setting = state.settings.rows.get(FEEDBACK_SETTING.format(row.name))
+    by = None if setting is None or setting.by == ADOPTED else setting.by
     return replace(row, on=on[row.name], by=by)
 
 
-def _quality(
-    state: ClusterState, settings: PipelineSettings, config: str, known: FeedbackInputs
+def _measure_quality(
+    state: ClusterState, settings: PipelineSettings, config: str, inputs: FeedbackInputs
 ) -> FeedbackView:
-    """Fits learn less hard from games that repeat each other, or that say little of good moves."""
-    found = estimate_quality(state, config, settings, required_new_samples(state, config, settings))
+    """Reduce sample reuse when games are repetitive or their policy targets are uninformative."""
+    estimate = estimate_quality(
+        state, config, settings, required_new_samples(state, config, settings)
+    )
     return FeedbackView(
         name="quality",
         config=config,
-        signal=None if found is None else 100 * found.score,
-        error=None if found is None or found.error is None else 100 * found.error,
-        age_s=None if found is None else max(0, known.now_ms - found.at_ms) / 1000,
-        unit="% of what the newest games could be worth to a fit",
+        signal=None if estimate is None else 100 * estimate.score,
+        error=None if estimate is None or estimate.error is None else 100 * estimate.error,
+        age_s=None if estimate is None else max(0, inputs.now_ms - estimate.at_ms) / 1000,
+        unit="% data quality",
         effect=REUSE_EFFECT,
-        factor=1.0 if found is None else found.factor,
+        factor=1.0 if estimate is None else estimate.factor,
         low=MIN_REUSE_FACTOR,
         high=MAX_REUSE_FACTOR,
         on=False,
     )
 
 
-def _measured_s(state: ClusterState, model: Model, now_ms: int) -> float:
-    """How long ago a network's last match ended; when that is forgotten, how old the network is."""
+def _seconds_since_evaluation(state: ClusterState, model: Model, now_ms: int) -> float:
+    """Return the seconds since a model's last match, or its age if that item was evicted."""
     ended = (
         item.ended_at_ms or 0
         for item in state.work.matching(model.config, "evaluation")
@@ -169,36 +172,38 @@ def _measured_s(state: ClusterState, model: Model, now_ms: int) -> float:
     return max(0, now_ms - max(ended, default=model.at_ms)) / 1000
 
 
-def _velocity(state: ClusterState, config: str, known: FeedbackInputs) -> FeedbackView:
-    """Elo for each hour that a slot played: so neither a large share nor a night off looks fast."""
-    seconds = known.seconds_per_game.get(config)
+def _measure_velocity(state: ClusterState, config: str, inputs: FeedbackInputs) -> FeedbackView:
+    """Measure Elo gain per slot-hour, which is independent of share size and idle time."""
+    seconds = inputs.seconds_per_game.get(config)
     known_elo = (
         (model, Snapshot(model.games_seen * seconds / 3600, elo, error))
-        for model in reversed(known.models.get(config, []))
+        for model in reversed(inputs.models.get(config, []))
         for elo, error in [(model.rating.elo, model.rating.standard_error)]
         if seconds is not None and model.origin is None and elo is not None and error
     )
     rated = list(islice(known_elo, VELOCITY_MODELS))
-    found = velocity([snapshot for _, snapshot in rated])
+    estimate = velocity([snapshot for _, snapshot in rated])
     # It may have been retired since it was rated.
     newest = state.models.rows.get(rated[0][0].sha256) if rated else None
     return FeedbackView(
         name="velocity",
         config=config,
-        signal=None if found is None else found.elo_per_hour,
-        error=None if found is None else found.standard_error,
-        age_s=None if found is None or newest is None else _measured_s(state, newest, known.now_ms),
-        unit="Elo for an hour of a slot",
+        signal=None if estimate is None else estimate.elo_per_hour,
+        error=None if estimate is None else estimate.standard_error,
+        age_s=None
+        if estimate is None or newest is None
+        else _seconds_since_evaluation(state, newest, inputs.now_ms),
+        unit="Elo per slot-hour",
         effect=SHARE_EFFECT,
-        factor=PACE_FACTORS[pace(found)],
+        factor=PACE_FACTORS[pace(estimate)],
         low=min(PACE_FACTORS.values()),
         high=max(PACE_FACTORS.values()),
         on=False,
     )
 
 
-def _decided(state: ClusterState, config: str, now_ms: int) -> list[Model]:
-    """The networks of the last day that were promoted or rejected, oldest first."""
+def _recently_decided_models(state: ClusterState, config: str, now_ms: int) -> list[Model]:
+    """Return the last day's promoted and rejected models, oldest first."""
     newest = islice(state.models.newest_first(config), MAX_VERDICTS)
     return [
         model
@@ -209,40 +214,46 @@ def _decided(state: ClusterState, config: str, now_ms: int) -> list[Model]:
     ][::-1]
 
 
-def _promotion(state: ClusterState, config: str, known: FeedbackInputs) -> FeedbackView:
-    """Networks that are rejected one after the other ask for more games, and a little those that
-    are promoted, also in a configuration that is like this one."""
-    own, standing = _decided(state, config, known.now_ms), CurriculumState()
-    for model in own:
-        standing = after_promotion(standing) if model.promoted else after_failure(standing)
+def _measure_promotions(state: ClusterState, config: str, inputs: FeedbackInputs) -> FeedbackView:
+    """Raise the share after consecutive rejections, and slightly after promotions.
+
+    Promotions also raise the share of similar configurations.
+    """
+    decided, curriculum = _recently_decided_models(state, config, inputs.now_ms), CurriculumState()
+    for model in decided:
+        curriculum = after_promotion(curriculum) if model.promoted else after_failure(curriculum)
     for other in sorted(state.configs.rows.keys() - {config}):
-        promotions = sum(model.promoted for model in _decided(state, other, known.now_ms))
+        promotions = sum(
+            model.promoted for model in _recently_decided_models(state, other, inputs.now_ms)
+        )
         if promotions:
-            lead = _lead(state, other, config, known)
+            lead = _champion_elo_lead(state, other, config, inputs)
             share = transfer_share(Config.parse(other), Config.parse(config), lead) or 0.0
             for _ in range(promotions):
-                standing = after_propagation(standing, share)
+                curriculum = after_propagation(curriculum, share)
     return FeedbackView(
         name="promotion",
         config=config,
-        signal=float(standing.failures) if own else None,
+        signal=float(curriculum.failures) if decided else None,
         error=None,
-        age_s=_measured_s(state, own[-1], known.now_ms) if own else None,
-        unit="networks in a row that were rejected",
+        age_s=_seconds_since_evaluation(state, decided[-1], inputs.now_ms) if decided else None,
+        unit="consecutive rejections",
         effect=SHARE_EFFECT,
-        factor=standing.multiplier if own else 1.0,
+        factor=curriculum.multiplier if decided else 1.0,
         low=MIN_WEIGHT,
         high=MAX_WEIGHT,
         on=False,
     )
 
 
-def _lead(state: ClusterState, one: str, other: str, known: FeedbackInputs) -> float | None:
-    """By how much Elo the champion of a configuration is ahead of another's, if both are rated."""
+def _champion_elo_lead(
+    state: ClusterState, one: str, other: str, inputs: FeedbackInputs
+) -> float | None:
+    """Return the Elo lead of one configuration's champion over another's, if both are rated."""
     champions = [state.configs.rows[config].champion for config in (one, other)]
     elos = [
         next(
-            (m.rating.elo for m in reversed(known.models.get(config, [])) if m.sha256 == champion),
+            (m.rating.elo for m in reversed(inputs.models.get(config, [])) if m.sha256 == champion),
             None,
         )
         for config, champion in zip((one, other), champions, strict=True)
@@ -250,26 +261,26 @@ def _lead(state: ClusterState, one: str, other: str, known: FeedbackInputs) -> f
     return None if elos[0] is None or elos[1] is None else elos[0] - elos[1]
 
 
-def _regression(state: ClusterState, config: str, known: FeedbackInputs) -> FeedbackView:
-    """How far the newest network that met the champion lies below an even share of games."""
+def _measure_regression(state: ClusterState, config: str, inputs: FeedbackInputs) -> FeedbackView:
+    """Measure how far the newest challenger's win rate against the champion is below even."""
     champion = state.configs.rows[config].champion
     newest = next(state.models.newest_first(config), None)
-    met, reason = list[Model](), None
+    challengers, reason = list[Model](), None
     if champion is not None and newest is not None:
-        met, reason = check_regression(state, champion, newest.at_ms)
+        challengers, reason = check_regression(state, champion, newest.at_ms)
     drop = error = age_s = None
-    if met and champion is not None:
-        histogram = met[0].matches[champion].histogram
+    if challengers and champion is not None:
+        histogram = challengers[0].matches[champion].histogram
         share, _, high = confidence_interval(histogram)
         drop, error = 100 * (Score(histogram).even - share), 100 * (high - share) / NORMAL_95
-        age_s = _measured_s(state, met[0], known.now_ms)
+        age_s = _seconds_since_evaluation(state, challengers[0], inputs.now_ms)
     return FeedbackView(
         name="regression",
         config=config,
         signal=drop,
         error=error,
         age_s=age_s,
-        unit="% of games below an even share against the champion",
+        unit="points of win rate below even against the champion",
         effect=PARENT_EFFECT,
         factor=1.0 if reason is None else 0.0,
         low=0.0,
@@ -278,19 +289,21 @@ def _regression(state: ClusterState, config: str, known: FeedbackInputs) -> Feed
     )
 
 
-def _growth(
-    state: ClusterState, settings: PipelineSettings, config: str, known: FeedbackInputs
+def _measure_growth(
+    state: ClusterState, settings: PipelineSettings, config: str, inputs: FeedbackInputs
 ) -> FeedbackView:
-    """An architecture that more games do not help gives way, unless an operator chose it."""
-    still = measure_plateau(state, config, frozenset())
-    larger = None if still is None or settings.network else still.larger
+    """Switch to a larger architecture after a plateau, unless an operator has chosen one."""
+    plateau = measure_plateau(state, config, frozenset())
+    larger = None if plateau is None or settings.network else plateau.larger
     return FeedbackView(
         name="growth",
         config=config,
-        signal=None if still is None else still.games_ratio,
+        signal=None if plateau is None else plateau.games_ratio,
         error=None,
-        age_s=None if still is None else _measured_s(state, still.last_challenger, known.now_ms),
-        unit="times the champion's games without a better one",
+        age_s=None
+        if plateau is None
+        else _seconds_since_evaluation(state, plateau.last_challenger, inputs.now_ms),
+        unit="times the champion's games without a promotion",
         effect=SIZE_EFFECT,
         factor=0.0 if larger else 1.0,
         low=0.0,

@@ -1,8 +1,8 @@
-"""Notices that the networks of an architecture get no stronger, and names the next larger one.
+"""Detect when an architecture stops improving and suggest the next larger preset.
 
-Strength grows with the logarithm of the games, so a fixed time without a promotion says nothing.
-An architecture has flattened when four times the games of its champion have brought no better one.
-That games double without a promotion happens by chance.
+Strength grows with the logarithm of the game count, so a fixed time without a promotion is
+meaningless. An architecture has plateaued when four times the champion's games have produced no
+better model. A mere doubling without a promotion can happen by chance.
 """
 
 from collections.abc import Set as AbstractSet
@@ -31,8 +31,13 @@ MIN_CHALLENGERS: Final = 10
 
 @dataclass(frozen=True, slots=True)
 class Plateau:
-    """The `last` network that failed to replace the champion, how many `times` the champion's games
-    it had, and the `larger` architecture that is to be begun for that, if any."""
+    """Training progress since the last promotion.
+
+    Attributes:
+        last_challenger: The newest model that failed to replace the champion.
+        games_ratio: Its game count divided by the champion's.
+        larger: The preset to switch to, or None to keep the current architecture.
+    """
 
     last_challenger: Model
     games_ratio: float
@@ -40,51 +45,61 @@ class Plateau:
 
 
 def architecture_name(model: Model) -> str | None:
-    """A network's architecture in words; earlier versions and imports do not say it."""
-    named = UNSET if model.training is None else model.training.architecture
-    return None if named is UNSET else named
+    """Return a model's architecture, or None for imports and models from older versions."""
+    architecture = UNSET if model.training is None else model.training.architecture
+    return None if architecture is UNSET else architecture
 
 
 def architectures_differ(one: Model, other: Model) -> bool:
-    """Whether two networks are known to be of different architectures."""
+    """Return whether two models are known to have different architectures."""
     return len({architecture_name(one), architecture_name(other)} - {None}) > 1
 
 
-def _preset_of(model: Model) -> Preset | None:
-    """The preset that a network is known to be of."""
+def _find_preset(model: Model) -> Preset | None:
+    """Return the preset that matches a model's architecture, if any."""
     return next((name for name, trunk in TRUNKS.items() if trunk == architecture_name(model)), None)
 
 
-def measure_plateau(state: ClusterState, config: str, away: AbstractSet[str]) -> Plateau | None:
-    """How long the champion has withstood the networks after it.
+def measure_plateau(
+    state: ClusterState, config: str, unreachable: AbstractSet[str]
+) -> Plateau | None:
+    """Measure how long the champion has gone unbeaten.
 
-    None before one has failed against it, and while another architecture is being tried.
+    Return None before the first failed challenge and while another architecture is being tried.
     """
     champion = state.models.rows.get(state.configs.rows[config].champion or "")
     if champion is None or not champion.games_seen:
         return None
-    since = takewhile(lambda it: it.sha256 != champion.sha256, state.models.newest_first(config))
+    since = takewhile(
+        lambda candidate: candidate.sha256 != champion.sha256, state.models.newest_first(config)
+    )
     later = [model for model in since if model.imported is UNSET]
-    met = [
-        it
-        for it in later
-        if champion.sha256 in it.matches and not architectures_differ(it, champion)
+    challengers = [
+        candidate
+        for candidate in later
+        if champion.sha256 in candidate.matches and not architectures_differ(candidate, champion)
     ]
-    withstood = [it for it in met if it.verdict and not it.promoted]
-    if not withstood or architectures_differ(later[0], champion):
+    unsuccessful = [
+        candidate for candidate in challengers if candidate.verdict and not candidate.promoted
+    ]
+    if not unsuccessful or architectures_differ(later[0], champion):
         return None
-    times, preset = withstood[0].games_seen / champion.games_seen, _preset_of(champion)
-    flat = times >= PLATEAU_GAMES_RATIO and len(withstood) >= MIN_CHALLENGERS
-    larger = NEXT_LARGER_PRESET.get(preset) if flat and preset else None
+    ratio, preset = unsuccessful[0].games_seen / champion.games_seen, _find_preset(champion)
+    plateaued = ratio >= PLATEAU_GAMES_RATIO and len(unsuccessful) >= MIN_CHALLENGERS
+    larger = NEXT_LARGER_PRESET.get(preset) if plateaued and preset else None
     if larger and (
-        _has_failed(state, config, larger) or not can_start_preset(state, config, larger, away)
+        _has_failed(state, config, larger)
+        or not can_start_preset(state, config, larger, unreachable)
     ):
         larger = None
-    return Plateau(withstood[0], times, larger)
+    return Plateau(unsuccessful[0], ratio, larger)
 
 
 def _has_failed(state: ClusterState, config: str, preset: Preset) -> bool:
-    """Whether a first fit of it came to nothing; it is tried again once that is forgotten."""
+    """Return whether a preset's first training job failed or was cancelled.
+
+    The preset is tried again once that item has been evicted.
+    """
     return any(
         isinstance(item.payload, TrainingWork) and item.payload.preset == preset
         for item in state.work.matching(config, "training")

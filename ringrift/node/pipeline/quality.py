@@ -1,7 +1,7 @@
-"""Judges the newest games of a configuration, and says how hard the next fit learns from them.
+"""Score recent self-play data and adjust the sample reuse of the next training job.
 
-They are as many as a fit waits for, so what is judged is what the next one has over the last. That
-one is never put off: better games come only of better networks.
+The score covers as many samples as a training job requires, which approximates the data that is new
+to that job. A low score never delays training, because better games require better models.
 """
 
 import math
@@ -22,18 +22,24 @@ from ringrift.train.feedback.quality import DataMetrics, Gate, data_quality, qua
 from ringrift.train.stats.rating import NORMAL_95, Score, confidence_interval
 
 MIN_SCORED_GAMES: Final = 500
-"""Before so many the score goes by their number more than by what they are."""
+"""Minimum game count. Below it, the score reflects quantity more than quality."""
 MAX_SCORED_SHARDS: Final = 100
 MIN_REUSE_FACTOR, MAX_REUSE_FACTOR = 0.5, 1.5
-"""Bounds of what the rows that a fit draws are multiplied by."""
-_ORDINARY: Final = 0.75
-"""A score that changes nothing: above every gate, below what earns more."""
+"""Bounds on the sample reuse multiplier."""
+_NEUTRAL_SCORE: Final = 0.75
+"""A score that passes every quality gate without increasing sample reuse."""
 
 
 @dataclass(frozen=True, slots=True)
 class QualityEstimate:
-    """The mean score of measured shards, 0 to 1, and its standard error, None for a single one;
-    when the newest of them came, and what the rows that a fit draws are to be multiplied by."""
+    """The data quality of a configuration's newest shards.
+
+    Attributes:
+        score: Mean shard score, from 0 to 1.
+        error: Standard error of the mean, or None for a single shard.
+        at_ms: Registration time of the newest shard.
+        factor: Multiplier for sample reuse.
+    """
 
     score: float
     error: float | None
@@ -42,67 +48,70 @@ class QualityEstimate:
 
 
 def estimate_quality(
-    state: ClusterState, config: str, settings: PipelineSettings, due: int
+    state: ClusterState, config: str, settings: PipelineSettings, samples: int
 ) -> QualityEstimate | None:
-    """What the newest games of a configuration are worth, as many as have the `due` rows that a fit
-    waits for; None while nobody knows."""
+    """Score the shards that hold the newest `samples` samples, or return None without data."""
     games = state.shards.totals_for(config).games
-    newest = state.shards.newest(config, due)[-MAX_SCORED_SHARDS:]
-    wanted = scale_search_budget(settings, config).full_simulations
+    newest = state.shards.newest(config, samples)[-MAX_SCORED_SHARDS:]
+    budget = scale_search_budget(settings, config).full_simulations
     scores = [
-        score for shard in newest if (score := _score(state, shard, games, wanted)) is not None
+        score
+        for shard in newest
+        if (score := _score_shard(state, shard, games, budget)) is not None
     ]
     if not scores or games < MIN_SCORED_GAMES:
         return None
     mean = statistics.fmean(scores)
     error = statistics.stdev(scores) / math.sqrt(len(scores)) if len(scores) > 1 else None
-    # What chance alone can explain changes nothing.
+    # Ignore deviations that are not statistically significant.
     margin = NORMAL_95 * (error or 0.0)
-    shown = clamp(_ORDINARY, max(0.0, mean - margin), min(1.0, mean + margin))
+    conservative = clamp(_NEUTRAL_SCORE, max(0.0, mean - margin), min(1.0, mean + margin))
     last = next(state.models.newest_first(config), None)
     waited_h = None if last is None else max(0, newest[-1].at_ms - last.at_ms) / 3_600_000
-    gate = quality_gate(Config.parse(config), shown, games, waited_h)
-    return QualityEstimate(mean, error, newest[-1].at_ms, _factor(shown, gate, settings.max_reuse))
+    gate = quality_gate(Config.parse(config), conservative, games, waited_h)
+    return QualityEstimate(
+        mean, error, newest[-1].at_ms, _reuse_factor(conservative, gate, settings.max_reuse)
+    )
 
 
-def _score(state: ClusterState, shard: Shard, games: int, simulations: int) -> float | None:
-    """What a shard is worth, by what was measured when it was packed."""
+def _score_shard(state: ClusterState, shard: Shard, games: int, simulations: int) -> float | None:
+    """Score a shard from the metrics recorded when it was written."""
     facts = shard.facts
     measured = facts.quality
     if measured is UNSET or measured.simulations is None or not facts.decisions:
         return None
-    measures = DataMetrics(
+    metrics = DataMetrics(
         games=games,
         budgets=((round(measured.simulations), facts.full_rows),),
-        generator_gap=_shown_gap(state, facts.config, facts.source),
+        generator_gap=_significant_elo_gap(state, facts.config, facts.source),
         target_entropy=measured.entropy,
         duplicates=min(1.0, measured.repeated / facts.decisions),
-        # Every game is played to its end, and a fit replays it and takes it only if that is so.
+        # Games are always played to the end, and training verifies this by replaying them.
         truncated=0.0,
         parity_checked=1.0,
-        # When a fit is planned, they are the newest there are.
+        # These are the newest games when the training job is planned.
         age_h=0.0,
     )
-    return data_quality(measures, simulations).score
+    return data_quality(metrics, simulations).score
 
 
-def _shown_gap(state: ClusterState, config: str, source: str) -> float:
-    """By how much Elo who played is shown to be weaker than the champion, as a negative number.
+def _significant_elo_gap(state: ClusterState, config: str, source: str) -> float:
+    """Return the upper confidence bound of a model's Elo relative to the champion, capped at 0.
 
-    0 where they have not met: selfplay takes the newest network for no worse until that is shown.
+    The gap is 0 if they have not played: a self-play model is presumed to be no weaker.
     """
     player, champion = state.models.rows.get(source), state.configs.rows[config].champion
-    met = None if player is None or champion is None else player.matches.get(champion)
-    if met is None:
+    outcome = None if player is None or champion is None else player.matches.get(champion)
+    if outcome is None:
         return 0.0
-    even, (_, _, high) = Score(met.histogram).even, confidence_interval(met.histogram)
+    even, (_, _, high) = Score(outcome.histogram).even, confidence_interval(outcome.histogram)
     if high >= even:
         return 0.0
     return 400 * math.log10(high * (1 - even) / (even * (1 - high)))
 
 
-def _factor(score: float, gate: Gate, max_reuse: float) -> float:
-    """What the rows that a fit draws for each new one are to be multiplied by."""
+def _reuse_factor(score: float, gate: Gate, max_reuse: float) -> float:
+    """Return the sample reuse multiplier for a quality score."""
     level = select_intensity(score, gate)
     base = min(MAX_REUSE, max_reuse)
     return (

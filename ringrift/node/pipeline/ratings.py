@@ -37,19 +37,21 @@ ANCHOR = HEURISTIC
 ANCHOR_ELO = 1200.0
 UNRATED = RatingView(elo=None, standard_error=None, games=0)
 MATCH_CACHE_SIZE = 20_000
-"""A match does not change, and thousands of networks have a few each: what each says is kept."""
+"""Number of cached match summaries. Matches are immutable, and each model has a few."""
 
-_shown = partial(msgspec.convert, from_attributes=True)
-"""Takes the fields of a view from what has them under the same names."""
+_to_view = partial(msgspec.convert, from_attributes=True)
+"""Convert an object to a view with the same field names."""
 
 
 @dataclass(frozen=True, slots=True)
 class RegistrySnapshot:
-    """What a picture of the networks shows, as it was at one moment and will stay.
+    """An immutable copy of the model registry.
 
-    `models` are oldest first by config, `status` says by sha256 which status each has, `promoted`
-    when it became champion, where that is known. `teachers` are the baselines whose games a config
-    began with.
+    Attributes:
+        models: Models by configuration, oldest first.
+        status: Status by model hash.
+        promoted: Known promotion times by model hash, in Unix milliseconds.
+        teachers: The warm-start baseline of each configuration that used one.
     """
 
     models: dict[str, tuple[Model, ...]]
@@ -61,7 +63,7 @@ class RegistrySnapshot:
 def snapshot_registry(
     state: ClusterState, promoted: Mapping[str, tuple[int, ...]]
 ) -> RegistrySnapshot:
-    """Take what `build_models_view` needs from the state, which will have changed when it is used."""
+    """Copy the inputs of `build_models_view`, so that it can run while the state changes."""
     models = {config: tuple(state.models.for_config(config)) for config in state.configs.rows}
     status: dict[str, Status] = {
         model.sha256: state.model_status(model) for known in models.values() for model in known
@@ -71,22 +73,22 @@ def snapshot_registry(
     return RegistrySnapshot(models, status, promoted, teachers)
 
 
-def build_models_view(networks: RegistrySnapshot, now_ms: int, *, rated: bool = True) -> ModelsView:
-    """Return every network, oldest first within its config, and the baselines they met."""
+def build_models_view(registry: RegistrySnapshot, now_ms: int, *, rated: bool = True) -> ModelsView:
+    """Return all models, oldest first within each configuration, and the baseline ratings."""
     views: list[ModelView] = []
     baselines: dict[str, dict[str, RatingView]] = {}
-    for config, models in networks.models.items():
-        ratings = _ratings(_matches(models)) if rated else {}
+    for config, models in registry.models.items():
+        ratings = _compute_ratings(_collect_matches(models)) if rated else {}
         known = {model.sha256 for model in models}
-        if config in networks.teachers:
-            marked = partial(msgspec.structs.replace, warm_start=networks.teachers[config])
+        if config in registry.teachers:
+            marked = partial(msgspec.structs.replace, warm_start=registry.teachers[config])
             warm = {model.sha256 for model in models if model.imported is UNSET}
             ratings = {name: marked(r) if name in warm else r for name, r in ratings.items()}
-        # Networks that left the registry are still among the opponents of others.
+        # Retired models still appear as opponents, but are not baselines.
         baselines[config] = {
             name: r for name, r in ratings.items() if name not in known and len(name) < 64
         }
-        views += [_model(networks, model, ratings, now_ms) for model in models]
+        views += [_build_model_view(registry, model, ratings, now_ms) for model in models]
     return ModelsView(
         at=now_ms / 1000,
         anchor=ANCHOR,
@@ -96,70 +98,74 @@ def build_models_view(networks: RegistrySnapshot, now_ms: int, *, rated: bool = 
     )
 
 
-def _matches(models: tuple[Model, ...]) -> tuple[Match, ...]:
+def _collect_matches(models: tuple[Model, ...]) -> tuple[Match, ...]:
     return tuple(
         match
         for model in models
         for opponent, outcome in model.matches.items()
-        if (match := _evidence(model.sha256, opponent, outcome)) is not None
+        if (match := _to_rated_match(model.sha256, opponent, outcome)) is not None
     )
 
 
 @lru_cache(maxsize=MATCH_CACHE_SIZE)
-def _evidence(player: str, opponent: str, outcome: EvaluationOutcome) -> Match | None:
-    """What a match tells of strength: nothing when a player met itself, or its games were alike."""
-    if opponent == player or check_diversity(_score(outcome)) is not None:
+def _to_rated_match(player: str, opponent: str, outcome: EvaluationOutcome) -> Match | None:
+    """Return a match for rating, or None if it was a self-match or lacked diversity."""
+    if opponent == player or check_diversity(_to_score(outcome)) is not None:
         return None
     return Match.from_histogram(player, opponent, outcome.histogram)
 
 
-def _score(outcome: EvaluationOutcome) -> Score:
+def _to_score(outcome: EvaluationOutcome) -> Score:
     return Score(outcome.histogram, outcome.distinct_openings, outcome.distinct_games)
 
 
 @lru_cache(maxsize=len(CONFIGS))
-def _ratings(matches: tuple[Match, ...]) -> dict[str, RatingView]:
+def _compute_ratings(matches: tuple[Match, ...]) -> dict[str, RatingView]:
     fitted = fit_ratings(matches, ANCHOR, ANCHOR_ELO)
-    return {name: _shown(rating, RatingView) for name, rating in fitted.items()}
+    return {name: _to_view(rating, RatingView) for name, rating in fitted.items()}
 
 
-def _model(
-    networks: RegistrySnapshot, model: Model, ratings: dict[str, RatingView], now_ms: int
+def _build_model_view(
+    registry: RegistrySnapshot, model: Model, ratings: dict[str, RatingView], now_ms: int
 ) -> ModelView:
-    promoted = networks.promoted.get(model.sha256, ())
+    promoted = registry.promoted.get(model.sha256, ())
     return ModelView(
         sha256=model.sha256,
         config=model.config,
         generation=model.generation,
         parent=model.parent,
-        status=networks.status[model.sha256],
+        status=registry.status[model.sha256],
         games_seen=model.games_seen,
         age_s=max(0.0, (now_ms - model.at_ms) / 1000),
         rating=ratings.get(model.sha256, UNRATED),
-        matches=tuple(_match(name, outcome) for name, outcome in sorted(model.matches.items())),
-        verdict=_shown(
+        matches=tuple(
+            _build_match_view(name, outcome) for name, outcome in sorted(model.matches.items())
+        ),
+        verdict=_to_view(
             model.verdict
             and msgspec.structs.replace(model.verdict, reason=str(model.verdict.reason)),
             VerdictView | None,
         ),
-        training=None if model.training is None else _training(model.training),
-        origin=_origin(model),
+        training=None if model.training is None else _build_training_view(model.training),
+        origin=_describe_origin(model),
         promoted_s=tuple(max(0.0, (now_ms - at_ms) / 1000) for at_ms in promoted),
     )
 
 
-def _training(made: TrainingOutcome) -> TrainingView:
-    told = {name: getattr(made, name) for name in TrainingView.__struct_fields__}
-    return _shown({name: value for name, value in told.items() if value is not UNSET}, TrainingView)
+def _build_training_view(training: TrainingOutcome) -> TrainingView:
+    fields = {name: getattr(training, name) for name in TrainingView.__struct_fields__}
+    return _to_view(
+        {name: value for name, value in fields.items() if value is not UNSET}, TrainingView
+    )
 
 
-def _origin(model: Model) -> str | None:
-    came = model.imported
-    return None if came is UNSET else f"imported from {came.source} by {came.by}"
+def _describe_origin(model: Model) -> str | None:
+    imported = model.imported
+    return None if imported is UNSET else f"imported from {imported.source} by {imported.by}"
 
 
 @lru_cache(maxsize=MATCH_CACHE_SIZE)
-def _match(opponent: str, outcome: EvaluationOutcome) -> MatchView:
+def _build_match_view(opponent: str, outcome: EvaluationOutcome) -> MatchView:
     histogram = outcome.histogram
     score, low, high = confidence_interval(histogram)
     openings = sum(histogram)

@@ -1,4 +1,4 @@
-"""Keeps selfplay waiting for every slot of the cluster, and no more."""
+"""Keep enough self-play work queued to fill every slot in the cluster."""
 
 from collections.abc import Set as AbstractSet
 
@@ -15,25 +15,24 @@ from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import MAX_PENDING, SELFPLAY_PRIORITY, SelfplayWork, live_item_limit
 
 QUEUE_RESERVE = 100
-"""Places of the work queue that selfplay leaves to other kinds of work."""
+"""Queue capacity reserved for other kinds of work."""
 STOP_AT, RESUME_AT = 500, 200
-"""Pending items at which nothing more is queued, and to which they must fall before it is again."""
+"""High and low watermarks on the number of pending items."""
 
 NAME = "populator"
 
 
 def count_active_slots(state: ClusterState, dead: AbstractSet[str]) -> int:
-    """How many items the nodes that are to work, and are not dead, can do at a time: as they said
-    of themselves."""
-    lives = [row.life for row in state.members.nodes() if row.is_schedulable and row.id not in dead]
-    return sum(life.abilities.slots for life in lives if life and life.abilities.kinds)
+    """Return the total slots advertised by schedulable nodes that are not dead."""
+    boots = [row.life for row in state.members.nodes() if row.is_schedulable and row.id not in dead]
+    return sum(boot.abilities.slots for boot in boots if boot and boot.abilities.kinds)
 
 
 class Populator:
-    """Remembers one thing between two rounds: whether the queue is being let run down."""
+    """The self-play controller. Its only state is whether backpressure is active."""
 
     def __init__(self) -> None:
-        self._holding = False
+        self._throttled = False
 
     def decide(
         self,
@@ -42,12 +41,12 @@ class Populator:
         slots: int,
         shares: Shares,
     ) -> list[Command]:
-        """Commands that bring pending selfplay to slots x factor, by the `shares` of the active
-        configs.
+        """Return commands that top up pending self-play, divided according to `shares`.
 
-        `slots` are the compute slots of the nodes that now live and do not drain. Nothing is queued
-        while a config is paused, every member drains, the state is full, or too much is pending. A
-        configured config that the state does not know yet is made active first.
+        The target is `slots` times `selfplay_pending_per_slot`, counting only live nodes that are
+        not draining. Paused configurations get no work. Nothing is queued while all members are
+        draining, the state is full or too many items are pending. Configurations that are missing
+        from the state are activated first.
         """
         configs = settings.configs
         commands: list[Command] = [
@@ -57,29 +56,37 @@ class Populator:
         ]
         if not any(member.is_schedulable for member in state.members.rows.values()):
             return commands
-        if state.full or self._holds(state) or (settings.warm_start and _learns_how(state)):
+        if (
+            state.full
+            or self._update_backpressure(state)
+            or (settings.warm_start and _is_warm_start_upgrade_pending(state))
+        ):
             return commands
-        missing = _missing(state, shares, slots * settings.selfplay_pending_per_slot)
+        missing = _count_missing_items(state, shares, slots * settings.selfplay_pending_per_slot)
         if missing <= 0 or not shares.views:
             return commands
         turns = FairShareScheduler(state, shares, settings.selfplay_games_per_item)
-        return commands + [_next(state, *turns.next(), settings) for _ in range(missing)]
+        return commands + [_build_next_item(state, *turns.next(), settings) for _ in range(missing)]
 
-    def _holds(self, state: ClusterState) -> bool:
+    def _update_backpressure(self, state: ClusterState) -> bool:
         pending = state.work.pending_counts.total()
-        self._holding = pending >= STOP_AT or (self._holding and pending > RESUME_AT)
-        return self._holding
+        self._throttled = pending >= STOP_AT or (self._throttled and pending > RESUME_AT)
+        return self._throttled
 
 
-def _learns_how(state: ClusterState) -> bool:
-    """Whether the state is about to know warm starts: all understand its next format. Games that
-    were queued before would be played without a teacher until there is a network."""
+def _is_warm_start_upgrade_pending(state: ClusterState) -> bool:
+    """Return whether the state format is about to be upgraded to support warm starts.
+
+    Items queued before the upgrade would be played without a teacher.
+    """
     wanted = state.charter.current.format + 1
     return wanted <= WARM_STARTS and not state.members.outdated_nodes(wanted, state.voters)
 
 
-def _next(state: ClusterState, config: str, games: int, settings: PipelineSettings) -> AddWork:
-    """The next games of a configuration, or those of a teacher as long as it begins with them."""
+def _build_next_item(
+    state: ClusterState, config: str, games: int, settings: PipelineSettings
+) -> AddWork:
+    """Build the next self-play item, with a teacher if the configuration needs a warm start."""
     work = build_selfplay_item(config, settings)
     payload = replace(work.payload, games=games)
     if needs_warm_start(state, config, settings):
@@ -87,18 +94,18 @@ def _next(state: ClusterState, config: str, games: int, settings: PipelineSettin
     return replace(work, payload=payload)
 
 
-def _missing(state: ClusterState, shares: Shares, wanted: int) -> int:
-    """How many items to queue, as far as there is room."""
-    room = min(
+def _count_missing_items(state: ClusterState, shares: Shares, wanted: int) -> int:
+    """Return how many items to queue, limited by the remaining queue capacity."""
+    capacity = min(
         live_item_limit(state.charter.current.format) - QUEUE_RESERVE - state.work.live_count,
         MAX_PENDING["selfplay"] - state.work.pending_counts["selfplay"],
     )
     waiting = (item for item in state.work.pending() if item.kind == "selfplay")
-    return min(room, wanted - sum(item.config in shares.views for item in waiting))
+    return min(capacity, wanted - sum(item.config in shares.views for item in waiting))
 
 
 def build_selfplay_item(config: str, settings: PipelineSettings) -> AddWork:
-    """One item of selfplay as the settings have it."""
+    """Build a self-play item from the settings."""
     settings = scale_search_budget(settings, config)
     return AddWork(
         config=config,

@@ -1,10 +1,10 @@
-"""Finds the settings that a leader goes by: those that the cluster shares, else its own profile's.
+"""Resolve effective settings: cluster settings take precedence over the node's profile.
 
-What the cluster does must not change when another node leads. So from the second machine on, the
-leader's profile is what all go by; afterwards only operators change it (`ringrift config`). A node
-alone goes by its own profile, as whoever edits that expects.
+A change of leader must not change the cluster's behaviour. When a second node joins, the leader
+therefore stores its profile as the cluster settings, which then change only through `ringrift
+config`. A standalone node follows its profile, so that editing the file works as expected.
 
-The stored value `FROM_PROFILE` means that a setting is unset. It is valid for no setting, so
+The stored value `FROM_PROFILE` means that a setting is unset. It is invalid for every setting, so
 earlier releases also fall back to their profile.
 """
 
@@ -33,19 +33,19 @@ SHARED_SECTIONS: dict[str, type[PipelineSettings | PromotionSettings]] = {
     "promotion": PromotionSettings,
 }
 READ_AT_START = ("claim_ttl_s", "release_patience_s")
-"""What each leader takes from its own profile."""
+"""Settings that each leader reads from its own profile."""
 NAME = "settings"
 
 
-def effective_section(state: ClusterState, own: S) -> S:
-    """A section of this node's profile, with what the cluster shares in its place."""
-    section = next(name for name, kind in SHARED_SECTIONS.items() if isinstance(own, kind))
-    given = tuple(
+def effective_section(state: ClusterState, base: S) -> S:
+    """Return one section of this node's profile with the cluster settings applied."""
+    section = next(name for name, kind in SHARED_SECTIONS.items() if isinstance(base, kind))
+    overrides = tuple(
         (name.removeprefix(f"{section}."), row.value)
         for name, row in state.settings.rows.items()
         if name.startswith(f"{section}.") and row.value != FROM_PROFILE
     )
-    return cast("S", _with(own, given)) if given else own
+    return cast("S", _apply_overrides(base, overrides)) if overrides else base
 
 
 def effective_settings(state: ClusterState, profile: Settings) -> Settings:
@@ -62,19 +62,19 @@ def follows_profile(state: ClusterState) -> bool:
 
 
 @lru_cache(maxsize=16)
-def _with(own: S, given: tuple[tuple[str, str], ...]) -> S:
-    for name, value in given:
-        # A later version may share what this node does not know, until it is upgraded.
+def _apply_overrides(base: S, overrides: tuple[tuple[str, str], ...]) -> S:
+    for name, value in overrides:
+        # Ignore names and values that only a newer version supports.
         with suppress(msgspec.DecodeError, AttributeError):
-            own = with_json_values(own, {name: value})
-    return own
+            base = with_json_values(base, {name: value})
+    return base
 
 
 def scale_search_budget(pipeline: PipelineSettings, config: str) -> PipelineSettings:
-    """The settings with the searches of one configuration."""
+    """Return the settings with search budgets scaled for one configuration."""
     full, cheap = (
-        min(MAX_SIMULATIONS, max(2, round(usual * get_config_factor(config, pipeline.searches))))
-        for usual in (pipeline.full_simulations, pipeline.cheap_simulations)
+        min(MAX_SIMULATIONS, max(2, round(budget * get_config_factor(config, pipeline.searches))))
+        for budget in (pipeline.full_simulations, pipeline.cheap_simulations)
     )
     return msgspec.structs.replace(
         pipeline,
@@ -85,21 +85,23 @@ def scale_search_budget(pipeline: PipelineSettings, config: str) -> PipelineSett
     )
 
 
-def with_json_values(own: S, values: dict[str, str]) -> S:
-    """A section with other values, given as JSON.
+def with_json_values(base: S, values: dict[str, str]) -> S:
+    """Return a copy of a settings section with JSON-encoded overrides applied.
 
-    Raises msgspec.DecodeError for a value that cannot be, AttributeError for an unknown name.
+    Raises:
+        msgspec.DecodeError: A value is invalid.
+        AttributeError: A name is unknown.
     """
-    fields: dict[str, Any] = msgspec.to_builtins(own)
+    fields: dict[str, Any] = msgspec.to_builtins(base)
     for name, value in values.items():
-        if name not in own.__struct_fields__:
+        if name not in base.__struct_fields__:
             raise AttributeError(name)
         fields[name] = msgspec.json.decode(value)
-    return convert(fields, type(own))
+    return convert(fields, type(base))
 
 
 def shared_values(settings: Settings) -> tuple[tuple[str, str], ...]:
-    """All that a profile says on what a cluster does, as `section.field` and JSON."""
+    """Return a profile's cluster settings as (`section.field`, JSON value) pairs."""
     return tuple(
         (f"{section}.{field}", msgspec.json.encode(getattr(part, field)).decode())
         for section in SHARED_SECTIONS
@@ -110,8 +112,7 @@ def shared_values(settings: Settings) -> tuple[tuple[str, str], ...]:
 
 
 def share_leader_profile(state: ClusterState, settings: Settings) -> list[Command]:
-    """Have the cluster go by this leader's profile, where nothing is shared yet, once there is a
-    second machine."""
+    """Fill unset cluster settings from the leader's profile once a second node has joined."""
     if state.charter.current.format < REPLICA_TRACKING or follows_profile(state):
         return []
     missing = tuple(

@@ -35,11 +35,11 @@ from ringrift.wire.job import Preset
 from ringrift.wire.presets import TRUNKS
 
 MAX_WINDOW_SAMPLES = 10_000_000
-"""Rows that a fit draws from at most, however many were played: a job takes no larger number."""
+"""Upper bound on the training window, which is the largest value that a job accepts."""
 MIN_GPU_STEPS = 64
-"""A fit has so many at least: large ones only where there are rows enough."""
+"""GPU jobs use a larger batch size only as far as it leaves this many optimizer steps."""
 MAX_JOBS_PER_ROUND = 3
-"""Fits of one round: each names up to 1,500 shards, and the event loop is not to wait for all."""
+"""Limit that keeps the event loop responsive, since each job lists up to 1,500 shards."""
 
 
 def schedule_training(
@@ -48,18 +48,18 @@ def schedule_training(
     unreachable: AbstractSet[str] = frozenset(),
     blocked: AbstractSet[str] = frozenset(),
 ) -> list[Command]:
-    """One training item for every active config that is due and has none open, a few at a time.
+    """Queue a job for each active configuration that has enough new samples and no open job.
 
-    It reads what can be had although some nodes are `away`; those `resting` may not train now. A
-    fit that failed for good is tried again only after as many new rows as one that succeeded.
+    Files stored only on `unreachable` nodes are skipped. `blocked` nodes cannot currently train.
+    After a permanent failure, the next job waits for as many new samples as after a success.
     """
     if len(state.models.rows) >= MAX_MODELS:
         return []
     due = (
-        fit
+        job
         for config in settings.configs
-        if state.configs.is_active(config) and _due(state, config, settings)
-        for fit in plan_training_job(
+        if state.configs.is_active(config) and _is_training_due(state, config, settings)
+        for job in plan_training_job(
             state, state.configs.rows[config], settings, unreachable, blocked
         )
     )
@@ -67,12 +67,12 @@ def schedule_training(
 
 
 def slots_required(kind: Kind, slots: int) -> int:
-    """How many of a node's compute slots an item of some kind takes: a fit a quarter."""
+    """Return the slots that an item occupies: a quarter of the node for training, otherwise 1."""
     return training_core_count(slots) if kind == "training" else 1
 
 
 def count_new_samples(state: ClusterState, config: str) -> int:
-    """Full-search rows of a config since the last fit, or since the last try of one."""
+    """Count the full-search samples added since the last training job, successful or not."""
     row = state.configs.rows[config]
     tried = [row.rows_fitted]
     for item in state.work.matching(config, "training"):
@@ -83,25 +83,25 @@ def count_new_samples(state: ClusterState, config: str) -> int:
     return state.shards.totals_for(config).full_rows - max(tried)
 
 
-def _due(state: ClusterState, config: str, settings: PipelineSettings) -> bool:
+def _is_training_due(state: ClusterState, config: str, settings: PipelineSettings) -> bool:
     return not state.work.live(config, "training") and not needs_more_samples(
         state, config, settings
     )
 
 
 def needs_more_samples(state: ClusterState, config: str, settings: PipelineSettings) -> bool:
-    """Whether the next fit of a config waits for more games."""
+    """Return whether the next training job is waiting for more games."""
     return count_new_samples(state, config) < required_new_samples(state, config, settings)
 
 
 def needs_warm_start(state: ClusterState, config: str, settings: PipelineSettings) -> bool:
-    """Whether a configuration has no network yet and is to learn from a baseline first."""
+    """Return whether warm start is enabled and the configuration has no model yet."""
     allowed = state.charter.current.format >= WARM_STARTS
     return settings.warm_start != "" and allowed and not state.models.for_config(config)
 
 
 def required_new_samples(state: ClusterState, config: str, settings: PipelineSettings) -> int:
-    """How many new rows the next fit of a config needs."""
+    """Return the number of new samples that the next training job requires."""
     played = state.shards.totals_for(config).full_rows
     if played < WARM_START_SAMPLES and needs_warm_start(state, config, settings):
         return WARM_START_SAMPLES
@@ -113,14 +113,16 @@ def required_new_samples(state: ClusterState, config: str, settings: PipelineSet
     )
 
 
-def _lineage(
-    state: ClusterState, config: str, settings: PipelineSettings, away: AbstractSet[str]
+def _select_lineage(
+    state: ClusterState, config: str, settings: PipelineSettings, unreachable: AbstractSet[str]
 ) -> tuple[list[Model], Preset | UnsetType]:
-    """The networks that the next fit may go on from, and which architecture it begins with if there
-    are none: those of the wanted one, else of the newest, else all. Unset means `tiny`.
+    """Return the possible training parents, and the preset to start from if there are none.
 
-    Earlier versions, and those who import networks, do not say which one they have. Such a network
-    is gone on from, and the next one says it.
+    Models with the target architecture are preferred, then those with the newest model's
+    architecture, then all models. An unset preset means `tiny`.
+
+    Imports and models from older versions have no recorded architecture. Training continues from
+    them, and the resulting model records it.
     """
     models = [model for model in state.models.for_config(config) if not model.rolled_back]
     row = state.configs.rows[config]
@@ -129,35 +131,38 @@ def _lineage(
         recent and architecture_name(recent[-1]) is None
     ):
         return models, UNSET
-    if wanted := _wanted(state, config, settings, away):
-        alike = [model for model in models if architecture_name(model) == TRUNKS[wanted]]
-        if alike or can_start_preset(state, config, wanted, away):
-            return alike, wanted
+    if wanted := _target_preset(state, config, settings, unreachable):
+        matching = [model for model in models if architecture_name(model) == TRUNKS[wanted]]
+        if matching or can_start_preset(state, config, wanted, unreachable):
+            return matching, wanted
     current = [model for model in models if not architectures_differ(model, recent[-1])]
     kept = state.available_models(frozenset())
     models = current if any(model.sha256 in kept for model in current) else models
-    return models, "scout" if can_start_preset(state, config, "scout", away) else UNSET
+    return models, "scout" if can_start_preset(state, config, "scout", unreachable) else UNSET
 
 
-def _wanted(
-    state: ClusterState, config: str, settings: PipelineSettings, away: AbstractSet[str]
+def _target_preset(
+    state: ClusterState, config: str, settings: PipelineSettings, unreachable: AbstractSet[str]
 ) -> Preset | None:
-    """The architecture to train; None where networks are to stay as they are."""
+    """Return the preset to train, or None to keep the current architecture."""
     if settings.network:
         return settings.network
-    still = measure_plateau(state, config, away) if settings.feedback_growth else None
-    return None if still is None else still.larger
+    plateau = measure_plateau(state, config, unreachable) if settings.feedback_growth else None
+    return None if plateau is None else plateau.larger
 
 
-def _has_a_parent(
-    state: ClusterState, models: list[Model], row: ConfigRow, away: AbstractSet[str]
+def _can_start_training(
+    state: ClusterState, models: list[Model], row: ConfigRow, unreachable: AbstractSet[str]
 ) -> bool:
-    """Whether a fit can go on from one of `models`. It begins anew only if no machine of the
-    cluster has any of them, and not because those that have are away."""
-    at_hand, everywhere = state.available_models(away), state.available_models(frozenset())
+    """Return whether a parent is available or training may start from scratch.
+
+    Training restarts only if no member holds any of `models`, never just because the holders are
+    unreachable.
+    """
+    available, stored = state.available_models(unreachable), state.available_models(frozenset())
     models = eligible_models(models, row)
-    return any(model.sha256 in at_hand for model in models) or not any(
-        model.sha256 in everywhere for model in models
+    return any(model.sha256 in available for model in models) or not any(
+        model.sha256 in stored for model in models
     )
 
 
@@ -168,109 +173,110 @@ def plan_training_job(
     unreachable: AbstractSet[str],
     blocked: AbstractSet[str] = frozenset(),
 ) -> list[AddWork]:
-    """The next fit of a configuration; none while its games, or its networks, are on machines that
-    are away."""
-    lineage, preset = _lineage(state, row.name, settings, unreachable)
-    if not _has_a_parent(state, lineage, row, unreachable):
+    """Return a configuration's next training job, or [] if its games or parent are unavailable."""
+    lineage, preset = _select_lineage(state, row.name, settings, unreachable)
+    if not _can_start_training(state, lineage, row, unreachable):
         return []
     totals = state.shards.totals_for(row.name)
-    rows = training_window(state, row.name, settings)
+    samples = training_window(state, row.name, settings)
     window = state.shards.newest(
-        row.name, rows, lambda shard: state.has_reachable_holder(shard.holders, unreachable)
+        row.name, samples, lambda shard: state.has_reachable_holder(shard.holders, unreachable)
     )
     if not window:
         return []
-    failed = _failed(state, row.name)
-    parent, rollback = _parent(
-        state, row, lineage, unreachable, may_return=settings.feedback_regression and failed is None
+    failed = _last_failed_job(state, row.name)
+    parent, rollback = _choose_parent(
+        state, row, lineage, unreachable, may_revert=settings.feedback_regression and failed is None
     )
-    begins = parent is None and preset is not UNSET
-    # What failed for good may have lacked a file that nobody has any more, or gone astray.
-    afresh = parent is not None and (
+    from_scratch = parent is None and preset is not UNSET
+    # Reset the optimizer after a permanent failure: its state may be lost or have diverged.
+    reset_optimizer = parent is not None and (
         (failed is not None and failed.parent == parent.sha256)
         or not state.has_reachable_holder(parent.state_holders, unreachable)
     )
-    fit = TrainingWork(
+    job = TrainingWork(
         shards=tuple(shard.facts.sha256 for shard in window),
         parent=None if parent is None else parent.sha256,
-        parent_state=None if parent is None or afresh else parent.provenance.state,
-        # To a network that begins now all rows are new. What is behind the window is not drawn.
-        new_rows=min(rows, totals.full_rows - (0 if begins else row.rows_fitted)),
+        parent_state=None if parent is None or reset_optimizer else parent.provenance.state,
+        # Every sample is new to a fresh model, but only samples in the window are drawn.
+        new_rows=min(samples, totals.full_rows - (0 if from_scratch else row.rows_fitted)),
         games_seen=totals.games,
         rows_seen=totals.full_rows,
         learning_rate=settings.learning_rate,
         batch_size=settings.batch_size,
-        max_reuse=_reuse(state, row.name, settings),
-        window_rows=rows,
+        max_reuse=_adjusted_reuse(state, row.name, settings),
+        window_rows=samples,
         rollback=rollback,
-        preset=preset if begins else UNSET,
+        preset=preset if from_scratch else UNSET,
     )
-    longest = work_timeout_s("training", row.name, settings.timeout_factor)
-    # Nor is one that failed for good tried on the same few machines again.
+    timeout_s = work_timeout_s("training", row.name, settings.timeout_factor)
+    # After a permanent failure, do not restrict the job to the same few GPU nodes.
     needs = (
         Needs()
         if failed is not None
         else training_requirements(state, parent, unreachable | blocked)
     )
     if state.charter.current.format >= CPU_FALLBACK:
-        needs = Needs(gpu=needs.gpu or is_gpu_only(state, row.name, fit, longest))
+        needs = Needs(gpu=needs.gpu or is_gpu_only(state, row.name, job, timeout_s))
     if needs.gpu:
-        rows = int(fit.max_reuse * fit.new_rows) // MIN_GPU_STEPS
+        samples = int(job.max_reuse * job.new_rows) // MIN_GPU_STEPS
         largest = max(settings.batch_size, settings.card_batch_size)
-        fit = replace(fit, batch_size=min(largest, max(settings.batch_size, rows)))
+        job = replace(job, batch_size=min(largest, max(settings.batch_size, samples)))
     work = AddWork(
         config=row.name,
         priority=TRAINING_PRIORITY,
         max_attempts=settings.max_attempts,
-        timeout_s=longest,
-        payload=fit,
+        timeout_s=timeout_s,
+        payload=job,
         needs=needs,
     )
     return [work]
 
 
-def _reuse(state: ClusterState, config: str, settings: PipelineSettings) -> float:
-    """How many rows a fit may draw for each new one, by how good the newest games are."""
+def _adjusted_reuse(state: ClusterState, config: str, settings: PipelineSettings) -> float:
+    """Return the maximum number of samples drawn per new sample, adjusted for data quality."""
     if not settings.feedback_quality:
         return settings.max_reuse
-    found = estimate_quality(state, config, settings, required_new_samples(state, config, settings))
-    return settings.max_reuse * (1.0 if found is None else found.factor)
+    quality = estimate_quality(
+        state, config, settings, required_new_samples(state, config, settings)
+    )
+    return settings.max_reuse * (1.0 if quality is None else quality.factor)
 
 
 def training_window(state: ClusterState, config: str, settings: PipelineSettings) -> int:
-    """How far back the fits of a configuration look, in full-search rows."""
+    """Return the size of a configuration's training window, in full-search samples."""
     seen = state.shards.totals_for(config).full_rows
     return min(window_rows(seen, settings.window_start_rows), MAX_WINDOW_SAMPLES)
 
 
-def _failed(state: ClusterState, config: str) -> TrainingWork | None:
-    """The last fit of a config, if it failed for good."""
+def _last_failed_job(state: ClusterState, config: str) -> TrainingWork | None:
+    """Return the last finished training job if it failed permanently."""
     ended = [item for item in state.work.matching(config, "training") if not item.live]
     if not ended or ended[-1].state != "failed" or not isinstance(ended[-1].payload, TrainingWork):
         return None
     return ended[-1].payload
 
 
-def _parent(
+def _choose_parent(
     state: ClusterState,
     row: ConfigRow,
     models: list[Model],
-    away: AbstractSet[str],
+    unreachable: AbstractSet[str],
     *,
-    may_return: bool,
+    may_revert: bool,
 ) -> tuple[Model | None, str | None]:
-    """Which of `models` a fit goes on from, and why, if that is not the newest that can be had.
+    """Return the training parent, and the reason if training reverts to the champion.
 
-    The newest, promoted or not: what it learned is not learned twice. Nor does a larger network
-    return to a smaller champion.
+    The default is the newest available model, promoted or not, so that no progress is discarded.
+    Training never reverts to a champion with a different architecture.
     """
-    at_hand = state.available_models(away)
-    here = [model for model in models if model.sha256 in at_hand]
-    newest = next(reversed(eligible_models(here, row)), None)
-    if newest is None or row.champion is None or row.champion == newest.sha256 or not may_return:
+    available = state.available_models(unreachable)
+    candidates = [model for model in models if model.sha256 in available]
+    newest = next(reversed(eligible_models(candidates, row)), None)
+    if newest is None or row.champion is None or row.champion == newest.sha256 or not may_revert:
         return newest, None
     _, reason = check_regression(state, row.champion, newest.at_ms)
-    if reason is None or all(model.sha256 != row.champion for model in here):
+    if reason is None or all(model.sha256 != row.champion for model in candidates):
         return newest, None
     return state.models.rows[row.champion], reason
 
@@ -278,33 +284,36 @@ def _parent(
 def check_regression(
     state: ClusterState, champion: str, now_ms: int
 ) -> tuple[list[Model], str | None]:
-    """The networks that met the champion since it came, or since training last returned to it,
-    newest first; and why it is to return to it now, if it is.
+    """Decide whether training should revert to the champion.
 
-    A network whose parent is not the one before it came of such a return.
+    Earlier reversions are recognized by a model whose parent is not its predecessor.
+
+    Returns:
+        The challengers since the promotion or last reversion, newest first, and the reason to
+        revert, or None.
     """
     first = state.models.rows[champion]
     models = state.models.for_config(first.config)
-    own = [(place, model) for place, model in enumerate(models) if model.imported is UNSET]
-    if own and architectures_differ(
-        own[-1][1], first
-    ):  # another architecture is given time to catch up
+    trained = [(index, model) for index, model in enumerate(models) if model.imported is UNSET]
+    if trained and architectures_differ(
+        trained[-1][1], first
+    ):  # Give a new architecture time to catch up.
         return [], None
-    returned = [
+    reverted = [
         after
-        for (place, before), (next_place, after) in pairwise(own)
+        for (index, before), (next_index, after) in pairwise(trained)
         if after.parent != before.sha256
-        and after.generation - before.generation == next_place - place  # none between them left
+        and after.generation - before.generation == next_index - index  # No retired model between.
     ]
-    begin = max((first.generation + 1, *(model.generation for model in returned)))
-    met = [
+    first_generation = max((first.generation + 1, *(model.generation for model in reverted)))
+    challengers = [
         model
         for model in reversed(models)
-        if model.generation >= begin and champion in model.matches
+        if model.generation >= first_generation and champion in model.matches
     ]
     reason = rollback_reason(
-        [model.matches[champion].histogram for model in met],
-        tuple(model.at_ms / 1000 for model in returned),
+        [model.matches[champion].histogram for model in challengers],
+        tuple(model.at_ms / 1000 for model in reverted),
         now_ms / 1000,
     )
-    return met, reason
+    return challengers, reason

@@ -1,11 +1,10 @@
-"""The replicated state: what the cluster decided, as one deterministic state machine.
+"""The replicated cluster state: a deterministic state machine driven by the Raft log.
 
-`commands` go in as log entries through `ClusterState.apply`, which has one of `apply_members`,
-`apply_work` and `apply_files` run it; `results` and events come out. `tables` has all tables, and
-what must hold in them: those of `charter`, `members`, `models` and `shards`, and the work `queue`
-(rows in `work`). `snapshot` turns the whole into checksummed chunks and back; `formats` says how
-all of it may change. Rows are frozen and replaced, never edited, so that a shallow copy of the
-tables is a consistent picture; none can be part of a cycle, so the garbage collector is not told.
-Nothing here reads a clock, a disk, a set's order or a random number, and no float takes part in a
-decision.
+`ClusterState.apply` decodes one of the `commands`, dispatches it to an `apply_*` module, and
+returns a result and events. `tables` groups the tables and checks their invariants. `snapshot`
+serializes them as checksummed chunks, and `formats` defines how they may evolve.
+
+Rows are immutable, so a shallow copy of the tables is a consistent snapshot. They cannot form
+reference cycles and are not tracked by the garbage collector. Nothing here depends on a clock, the
+disk, set ordering or random numbers, and no decision uses floating-point arithmetic.
 """

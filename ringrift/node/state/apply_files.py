@@ -1,4 +1,4 @@
-"""What commands about files do: which games there are, who has them, and which are too old."""
+"""Apply commands that register, import, drop and retire files or track their replicas."""
 
 from collections.abc import Iterable
 
@@ -22,7 +22,7 @@ from ringrift.wire.events import (
 )
 
 
-def register_shard(tables: Tables, command: c.RegisterShard, place: LogPosition) -> Effect:
+def register_shard(tables: Tables, command: c.RegisterShard, position: LogPosition) -> Effect:
     facts = command.shard
     item = tables.work.rows.get(command.item)
     if item is not None and (item.config != facts.config or item.kind != "selfplay"):
@@ -32,24 +32,24 @@ def register_shard(tables: Tables, command: c.RegisterShard, place: LogPosition)
     if facts.config not in tables.configs.rows:
         return Effect(Refused.of("unknown_config", config=facts.config))
     late = tables.work.validate_claim(command.item, command.claim) is not None
-    kept = tables.shards.register(
+    effect = tables.shards.register(
         Shard(
             facts=facts,
-            index=place.index,
-            at_ms=place.at_ms,
+            index=position.index,
+            at_ms=position.at_ms,
             item=command.item,
             late=late,
-            maker=place.owner,
+            maker=position.owner,
         )
     )
-    work = None if item is None or isinstance(kept.result, Refused) else item.payload
+    work = None if item is None or isinstance(effect.result, Refused) else item.payload
     if isinstance(work, SelfplayWork) and work.active_teacher is not None:
         row = tables.configs.rows[facts.config]
         tables.configs.rows[facts.config] = replace(row, teacher=work.active_teacher)
-    return kept
+    return effect
 
 
-def import_games(tables: Tables, command: c.ImportGames, place: LogPosition) -> Effect:
+def import_games(tables: Tables, command: c.ImportGames, position: LogPosition) -> Effect:
     facts, config = command.shard, command.shard.config
     if facts.sha256 in tables.shards.rows:
         if tables.shards.rows[facts.sha256].dropped:
@@ -57,9 +57,9 @@ def import_games(tables: Tables, command: c.ImportGames, place: LogPosition) -> 
         return Effect(Refused.of("games_already_imported", config=config))
     if command.written_ms < tables.shards.dedup_horizon_ms(config):
         return Effect(Refused.of("games_too_old", config=config))
-    kept = register_shard(tables, c.RegisterShard(item=0, claim=0, shard=facts), place)
-    if isinstance(kept.result, Refused):
-        return kept
+    effect = register_shard(tables, c.RegisterShard(item=0, claim=0, shard=facts), position)
+    if isinstance(effect.result, Refused):
+        return effect
     if tables.charter.current.format >= SAFE_OPERATIONS:
         shard = tables.shards.rows[facts.sha256]
         tables.shards.rows[facts.sha256] = replace(
@@ -72,7 +72,7 @@ def import_games(tables: Tables, command: c.ImportGames, place: LogPosition) -> 
     return Effect(Done.of("games_imported", games=facts.games, config=config), (event,))
 
 
-def import_model(tables: Tables, command: c.ImportNetwork, place: LogPosition) -> Effect:
+def import_model(tables: Tables, command: c.ImportNetwork, position: LogPosition) -> Effect:
     config, models = command.config, tables.models
     row, known = tables.configs.rows.get(config), models.rows.get(command.model)
     if row is None:
@@ -88,22 +88,22 @@ def import_model(tables: Tables, command: c.ImportNetwork, place: LogPosition) -
             config=config,
             generation=row.generation,
             parent=command.parent,
-            index=place.index,
-            at_ms=place.at_ms,
+            index=position.index,
+            at_ms=position.at_ms,
             item=0,
-            maker=place.owner,
+            maker=position.owner,
             games_seen=0,
             rows_seen=0,
             training=None,
-            copies=(place.owner,),
-            state_copies=() if command.state is None else (place.owner,),
+            copies=(position.owner,),
+            state_copies=() if command.state is None else (position.owner,),
             imported=Imported(command.source, command.by, command.bytes, command.state),
         )
     )
     return Effect(Done.of("model_imported", config=config, generation=row.generation), events)
 
 
-def forget_shards(tables: Tables, command: c.ForgetShards, place: LogPosition) -> Effect:
+def forget_shards(tables: Tables, command: c.ForgetShards, position: LogPosition) -> Effect:
     before = len(tables.shards.rows)
     events: list[GamesLost] = []
     for sha256 in command.shards:
@@ -111,56 +111,56 @@ def forget_shards(tables: Tables, command: c.ForgetShards, place: LogPosition) -
         if shard is not None and shard.dropped:
             tables.shards.purge(shard)
         elif shard is not None and not command.only_dropped:
-            events.append(_forget(tables, sha256))
+            events.append(_remove_lost_shard(tables, sha256))
     return Effect(Done.of("shards_removed", count=before - len(tables.shards.rows)), tuple(events))
 
 
-def _forget(tables: Tables, sha256: str) -> GamesLost:
-    """Take a shard that nobody has any more out of the index, and its games out of the sums."""
+def _remove_lost_shard(tables: Tables, sha256: str) -> GamesLost:
+    """Remove a lost shard from the index and subtract its games from the totals."""
     facts, older = tables.shards.forget(sha256)
-    # What fits have seen is counted from the oldest shard on.
+    # The trained totals count from the oldest shard, so subtract only the part they cover.
     row = tables.configs.rows[facts.config]
     games, rows = row.games_fitted, row.rows_fitted
     tables.configs.rows[facts.config] = replace(
         row,
-        games_fitted=games - _within(games - older.games, facts.games),
-        rows_fitted=rows - _within(rows - older.full_rows, facts.full_rows),
+        games_fitted=games - _clamp(games - older.games, facts.games),
+        rows_fitted=rows - _clamp(rows - older.full_rows, facts.full_rows),
     )
     return GamesLost(config=facts.config, shard=sha256, games=facts.games)
 
 
-def _within(seen: int, most: int) -> int:
-    return min(max(seen, 0), most)
+def _clamp(value: int, maximum: int) -> int:
+    return min(max(value, 0), maximum)
 
 
-def drop_games(tables: Tables, command: c.DropGames, place: LogPosition) -> Effect:
+def drop_games(tables: Tables, command: c.DropGames, position: LogPosition) -> Effect:
     config = command.config
-    shards = _select(tables, config, command.shards, dropped=False)
+    shards = _select_shards(tables, config, command.shards, dropped=False)
     if not shards:
         return Effect(Done.of("nothing_to_drop", config=config))
     untrained = _untrained_shards(tables, config)
     trained = [shard.facts for sha256, shard in shards.items() if sha256 not in untrained]
     for shard in shards.values():
-        tables.shards.drop(shard, place.at_ms)
+        tables.shards.drop(shard, position.at_ms)
     row, totals = tables.configs.rows[config], tables.shards.totals_for(config)
     games_fitted = row.games_fitted - sum(facts.games for facts in trained)
     rows_fitted = row.rows_fitted - sum(facts.full_rows for facts in trained)
     tables.configs.rows[config] = replace(
         row,
-        games_fitted=_within(games_fitted, totals.games),
-        rows_fitted=_within(rows_fitted, totals.full_rows),
-        training_reset=place.index,
+        games_fitted=_clamp(games_fitted, totals.games),
+        rows_fitted=_clamp(rows_fitted, totals.full_rows),
+        training_reset=position.index,
     )
     # Even a job that does not read these shards was queued with totals that include them.
-    cancelled = tables.work.cancel_all(tables.work.live(config, "training"), place.at_ms)
+    cancelled = tables.work.cancel_all(tables.work.live(config, "training"), position.at_ms)
     games = sum(shard.facts.games for shard in shards.values())
     event = GamesDropped(config=config, games=games, selection=command.selection)
     return Effect(Done.of("games_dropped", games=games, config=config), (event, *cancelled))
 
 
-def undrop_games(tables: Tables, command: c.UndropGames, place: LogPosition) -> Effect:
+def undrop_games(tables: Tables, command: c.UndropGames, position: LogPosition) -> Effect:
     config = command.config
-    shards = _select(tables, config, command.shards, dropped=True)
+    shards = _select_shards(tables, config, command.shards, dropped=True)
     if not shards:
         return Effect(Done.of("nothing_to_undrop", config=config))
     for shard in shards.values():
@@ -172,7 +172,7 @@ def undrop_games(tables: Tables, command: c.UndropGames, place: LogPosition) -> 
     return Effect(Done.of("games_undropped", games=games, config=config), (event,))
 
 
-def _select(
+def _select_shards(
     tables: Tables, config: str, hashes: Iterable[str], *, dropped: bool
 ) -> dict[str, Shard]:
     return {
@@ -196,64 +196,66 @@ def _untrained_shards(tables: Tables, config: str) -> set[str]:
 
 
 def schedule_retirement(
-    tables: Tables, command: c.ScheduleRetirement, place: LogPosition
+    tables: Tables, command: c.ScheduleRetirement, position: LogPosition
 ) -> Effect:
     config = command.config
     row = tables.configs.rows.get(config)
     if row is None:
         return Effect(Refused.of("unknown_config", config=config))
-    retirement = Retirement(command.through, place.at_ms) if command.through else UNSET
+    retirement = Retirement(command.through, position.at_ms) if command.through else UNSET
     tables.configs.rows[config] = replace(row, retirement=retirement)
     return Effect(Done.of("retirement_scheduled", config=config))
 
 
-def retire_shards(tables: Tables, command: c.RetireShards, place: LogPosition) -> Effect:
+def retire_shards(tables: Tables, command: c.RetireShards, position: LogPosition) -> Effect:
     config = command.config
-    gone = tables.shards.retire(place.index, config, command.shards, place.at_ms)
-    if not gone.shards:
+    removed = tables.shards.retire(position.index, config, command.shards, position.at_ms)
+    if not removed.shards:
         return Effect(Done.of("nothing_to_retire"))
-    event = GamesRetired(config=config, shards=gone.shards, games=gone.games)
-    return Effect(Done.of("shards_retired", count=gone.shards, config=config), (event,))
+    event = GamesRetired(config=config, shards=removed.shards, games=removed.games)
+    return Effect(Done.of("shards_retired", count=removed.shards, config=config), (event,))
 
 
-def retire_models(tables: Tables, command: c.RetireModels, place: LogPosition) -> Effect:
-    playing, _ = models_in_use(tables)
-    old = set(command.models).difference(model.sha256 for model in playing)
-    gone = sum(tables.models.remove(sha256) for sha256 in sorted(old))
-    return Effect(Done.of("models_retired", count=gone))
+def retire_models(tables: Tables, command: c.RetireModels, position: LogPosition) -> Effect:
+    in_use, _ = models_in_use(tables)
+    old = set(command.models).difference(model.sha256 for model in in_use)
+    removed = sum(tables.models.remove(sha256) for sha256 in sorted(old))
+    return Effect(Done.of("models_retired", count=removed))
 
 
-def report_files(tables: Tables, command: c.ReportFiles, place: LogPosition) -> Effect:
+def report_files(tables: Tables, command: c.ReportFiles, position: LogPosition) -> Effect:
     node = command.node
     member = tables.members.rows.get(node)
     if member is None or not member.is_node:
         return Effect(Refused.of("not_a_node", node=node))
     for sha256 in command.has:
-        _note(tables, sha256, node, has=True)
+        _record_replica(tables, sha256, node, has=True)
     for sha256 in command.lacks:
-        _note(tables, sha256, node, has=False)
+        _record_replica(tables, sha256, node, has=False)
     return Effect(Done.of("files_reported", node=node))
 
 
-def _note(tables: Tables, sha256: str, node: str, *, has: bool) -> None:
+def _record_replica(tables: Tables, sha256: str, node: str, *, has: bool) -> None:
     shard, model = tables.shards.rows.get(sha256), tables.models.rows.get(sha256)
     if shard is not None:
         tables.shards.rows[sha256] = replace(
-            shard, copies=_changed(tables, shard.holders, node, has)
+            shard, copies=_update_holders(tables, shard.holders, node, has)
         )
     elif model is not None:
-        holders = _changed(tables, model.holders, node, has)
+        holders = _update_holders(tables, model.holders, node, has)
         tables.models.rows[sha256] = replace(
             model, copies=holders, state_copies=model.state_holders
         )
     elif (trained := tables.models.find_by_optimizer_state(sha256)) is not None:
-        holders = _changed(tables, trained.state_holders, node, has)
+        holders = _update_holders(tables, trained.state_holders, node, has)
         tables.models.rows[trained.sha256] = replace(
             trained, copies=trained.holders, state_copies=holders
         )
 
 
-def _changed(tables: Tables, holders: Iterable[str], node: str, has: bool) -> tuple[str, ...]:
+def _update_holders(
+    tables: Tables, holders: Iterable[str], node: str, has: bool
+) -> tuple[str, ...]:
     others = {holder for holder in holders if holder != node}
     if has and tables.charter.current.format >= SAFE_OPERATIONS:
         # Otherwise departed workers accumulate. A node that returns reports its files again.

@@ -1,7 +1,7 @@
 """Apply commands about members, sessions, tokens and cluster-wide settings.
 
-Every function takes the tables, its command and where in the log it stands, and returns an Effect.
-Whatever is wrong with the wish is a `Refused`; an assertion means that the state itself is broken.
+Each handler takes the tables, a command and its log position, and returns an `Effect`. Invalid
+commands produce `Refused`. A failed assertion means that the state itself is corrupt.
 """
 
 from msgspec import UNSET
@@ -21,60 +21,60 @@ from ringrift.wire.events import (
 )
 
 
-def no_op(tables: Tables, command: c.NoOp, place: LogPosition) -> Effect:
+def no_op(tables: Tables, command: c.NoOp, position: LogPosition) -> Effect:
     return Effect(Done.of("no_op"))
 
 
-def change_voters(tables: Tables, command: c.ChangeVoters, place: LogPosition) -> Effect:
-    if place.voters is None:
+def change_voters(tables: Tables, command: c.ChangeVoters, position: LogPosition) -> Effect:
+    if position.voters is None:
         return Effect(Refused.of("voters_missing"))
-    done = Done.of("voters_changed", voters=", ".join(place.voters))
-    return Effect(done, (VotersChanged(voters=", ".join(place.voters)),))
+    done = Done.of("voters_changed", voters=", ".join(position.voters))
+    return Effect(done, (VotersChanged(voters=", ".join(position.voters)),))
 
 
-def open_session(tables: Tables, command: c.OpenSession, place: LogPosition) -> Effect:
+def open_session(tables: Tables, command: c.OpenSession, position: LogPosition) -> Effect:
     row = tables.members.rows.get(command.owner)
     if row is not None and row.revoked is not None:
         return Effect(Refused.of("caller_revoked", member=command.owner))
-    return tables.sessions.open(place.index, command.owner, command.boot)
+    return tables.sessions.open(position.index, command.owner, command.boot)
 
 
-def expire_session(tables: Tables, command: c.ExpireSession, place: LogPosition) -> Effect:
+def expire_session(tables: Tables, command: c.ExpireSession, position: LogPosition) -> Effect:
     return tables.sessions.expire(command.session, command.last_index)
 
 
-def join_member(tables: Tables, command: c.JoinMember, place: LogPosition) -> Effect:
-    node, life = command.node, command.life
-    wanted = tables.charter.current.format
-    if life.supports < wanted:
-        return Effect(Refused.of("format_unsupported", format=wanted, node=node))
-    effect = tables.members.join(node, command.name, command.key, life, place.at_ms)
+def join_member(tables: Tables, command: c.JoinMember, position: LogPosition) -> Effect:
+    node, boot = command.node, command.life
+    state_format = tables.charter.current.format
+    if boot.supports < state_format:
+        return Effect(Refused.of("format_unsupported", format=state_format, node=node))
+    effect = tables.members.join(node, command.name, command.key, boot, position.at_ms)
     if isinstance(effect.result, Refused):
         return effect
-    returned = _give_back(tables, node, life.boot, f"{node} restarted", place)
+    returned = _requeue_claims(tables, node, boot.boot, f"{node} restarted", position)
     return Effect(effect.result, effect.events + returned)
 
 
-def _give_back(
-    tables: Tables, node: str, before_boot: int | None, reason: str, place: LogPosition
+def _requeue_claims(
+    tables: Tables, node: str, before_boot: int | None, reason: str, position: LogPosition
 ) -> tuple[AnyEvent, ...]:
-    """Return a node's claims unhurt: all, or those of its lives before one."""
+    """Requeue a node's claims without counting an attempt, optionally only for earlier boots."""
     events: list[AnyEvent] = []
     for item in list(tables.work.claimed_by(node)):
         assert item.claim is not None
         if before_boot is None or item.claim.boot < before_boot:
             failure = Failure(reason, counts=False)
-            events += tables.work.release(item, place.at_ms, failure).events
+            events += tables.work.release(item, position.at_ms, failure).events
     return tuple(events)
 
 
-def create_token(tables: Tables, command: c.CreateToken, place: LogPosition) -> Effect:
+def create_token(tables: Tables, command: c.CreateToken, position: LogPosition) -> Effect:
     if (command.reusable or command.ephemeral) and command.role != "node":
         return Effect(Refused.of("token_role_invalid"))
     row = Token(
         role=command.role,
         member=command.member,
-        created_at_ms=place.at_ms,
+        created_at_ms=position.at_ms,
         lifetime_s=command.lifetime_s,
         uses=0 if command.reusable else UNSET,
         ephemeral=command.ephemeral,
@@ -82,11 +82,11 @@ def create_token(tables: Tables, command: c.CreateToken, place: LogPosition) -> 
     return tables.tokens.create(command.token, row)
 
 
-def expire_token(tables: Tables, command: c.ExpireToken, place: LogPosition) -> Effect:
+def expire_token(tables: Tables, command: c.ExpireToken, position: LogPosition) -> Effect:
     return tables.tokens.expire(command.token)
 
 
-def admit_member(tables: Tables, command: c.AdmitMember, place: LogPosition) -> Effect:
+def admit_member(tables: Tables, command: c.AdmitMember, position: LogPosition) -> Effect:
     member, key = command.member, command.key
     token = tables.tokens.rows.get(command.token)
     if token is None:
@@ -100,7 +100,7 @@ def admit_member(tables: Tables, command: c.AdmitMember, place: LogPosition) -> 
     if token.member not in (None, member):
         return Effect(Refused.of("token_member_mismatch", member=member))
     if row is not None and token.member is None:
-        # Else whoever has a token could take the place of a member that has no key yet.
+        # Otherwise any token holder could take over a member that has no key yet.
         return Effect(Refused.of("member_exists", member=member))
     effect = tables.members.admit(
         member, command.name, token.role, key, ephemeral=token.ephemeral is True
@@ -110,47 +110,47 @@ def admit_member(tables: Tables, command: c.AdmitMember, place: LogPosition) -> 
     return effect
 
 
-def revoke_member(tables: Tables, command: c.RevokeMember, place: LogPosition) -> Effect:
+def revoke_member(tables: Tables, command: c.RevokeMember, position: LogPosition) -> Effect:
     member = command.member
     row = tables.members.rows.get(member)
     if row is None:
         return Effect(Refused.of("unknown_member", member=member))
     if row.revoked is not None:
         return Effect(Done.of("member_already_revoked", member=member))
-    if member in place.current_voters:
+    if member in position.current_voters:
         return Effect(Refused.of("voter_not_revocable", member=member))
-    refused = _last_of_its_role(tables, row)
+    refused = _protect_last_of_role(tables, row)
     if refused is not None:
         return Effect(refused)
-    effect = tables.members.revoke(member, place.index)
+    effect = tables.members.revoke(member, position.index)
     tables.sessions.close_all(member)
-    released = _release_all_work(tables, member, f"{member} was revoked", place)
+    released = _release_all_work(tables, member, f"{member} was revoked", position)
     return Effect(effect.result, (*effect.events, *released))
 
 
-def leave_cluster(tables: Tables, command: c.LeaveCluster, place: LogPosition) -> Effect:
+def leave_cluster(tables: Tables, command: c.LeaveCluster, position: LogPosition) -> Effect:
     node = command.node
     row = tables.members.rows.get(node)
-    if row is None or not row.expires or node in place.current_voters:
+    if row is None or not row.expires or node in position.current_voters:
         return Effect(Refused.of("not_ephemeral", node=node))
     if row.boot != command.boot:
         return Effect(Refused.of("node_restarted_since", node=node, boot=command.boot))
-    tables.members.leave(node, place.index)
+    tables.members.leave(node, position.index)
     done = Done.of("node_left", node=node)
     event = MemberLeft(member=node) if command.by == node else MemberExpired(member=node)
-    return Effect(done, (event, *_release_all_work(tables, node, done.text, place)))
+    return Effect(done, (event, *_release_all_work(tables, node, done.text, position)))
 
 
 def _release_all_work(
-    tables: Tables, node: str, reason: str, place: LogPosition
+    tables: Tables, node: str, reason: str, position: LogPosition
 ) -> tuple[AnyEvent, ...]:
     """Requeue a node's claims, and open the work that targets it to all nodes."""
-    returned = _give_back(tables, node, None, reason, place)
+    returned = _requeue_claims(tables, node, None, reason, position)
     targeted = [item.id for item in tables.work.pending() if item.target == node]
     return (*returned, *(event for item in targeted for event in tables.work.relax(item).events))
 
 
-def change_role(tables: Tables, command: c.ChangeRole, place: LogPosition) -> Effect:
+def change_role(tables: Tables, command: c.ChangeRole, position: LogPosition) -> Effect:
     member, role = command.member, command.role
     row = tables.members.rows.get(member)
     if row is None or row.revoked is not None:
@@ -163,61 +163,61 @@ def change_role(tables: Tables, command: c.ChangeRole, place: LogPosition) -> Ef
         return Effect(
             Refused.of("role_change_invalid", member=member, role=row.role, new_role=role)
         )
-    refused = _last_of_its_role(tables, row)
+    refused = _protect_last_of_role(tables, row)
     return Effect(refused) if refused is not None else tables.members.change_role(member, role)
 
 
-def _last_of_its_role(tables: Tables, row: Member) -> Refused | None:
-    """Why a member must keep its role, None when the cluster can do without."""
-    last: tuple[Role, ...] = ("voter", "operator")
-    if row.role in last and tables.members.count_active(row.role) == 1:
+def _protect_last_of_role(tables: Tables, row: Member) -> Refused | None:
+    """Return a refusal if the member is the last voter or the last operator."""
+    essential: tuple[Role, ...] = ("voter", "operator")
+    if row.role in essential and tables.members.count_active(row.role) == 1:
         return Refused.of("last_of_role", member=row.id, role=row.role)
     return None
 
 
-def set_timing(tables: Tables, command: c.SetTiming, place: LogPosition) -> Effect:
+def set_timing(tables: Tables, command: c.SetTiming, position: LogPosition) -> Effect:
     return tables.charter.set_timing(command.timing)
 
 
-def share_settings(tables: Tables, command: c.ShareSettings, place: LogPosition) -> Effect:
-    return tables.settings.update(command.values, command.by, place.index, place.at_ms)
+def share_settings(tables: Tables, command: c.ShareSettings, position: LogPosition) -> Effect:
+    return tables.settings.update(command.values, command.by, position.index, position.at_ms)
 
 
 def transfer_leadership(
-    tables: Tables, command: c.TransferLeadership, place: LogPosition
+    tables: Tables, command: c.TransferLeadership, position: LogPosition
 ) -> Effect:
-    if len(place.current_voters) < 2:
+    if len(position.current_voters) < 2:
         return Effect(Refused.of("no_other_voter"))
-    if command.to is not None and command.to not in place.current_voters:
+    if command.to is not None and command.to not in position.current_voters:
         return Effect(
-            Refused.of("not_a_voter", node=command.to, voters=", ".join(place.current_voters))
+            Refused.of("not_a_voter", node=command.to, voters=", ".join(position.current_voters))
         )
     return tables.charter.transfer(command.term, command.to)
 
 
-def raise_format(tables: Tables, command: c.RaiseFormat, place: LogPosition) -> Effect:
-    """Raises FormatError, with nothing changed, when it is agreed on but this version cannot."""
-    left = set(command.without or ()) - set(place.current_voters)
-    behind = tables.members.outdated_nodes(command.format, place.current_voters)
-    late = [node for node in behind if node not in left]
-    if late:
-        return Effect(Refused.of("nodes_outdated", nodes=", ".join(late[:5])))
+def raise_format(tables: Tables, command: c.RaiseFormat, position: LogPosition) -> Effect:
+    """Upgrade the state format. Raise `FormatError` first if this build does not support it."""
+    skipped = set(command.without or ()) - set(position.current_voters)
+    outdated = tables.members.outdated_nodes(command.format, position.current_voters)
+    blocking = [node for node in outdated if node not in skipped]
+    if blocking:
+        return Effect(Refused.of("nodes_outdated", nodes=", ".join(blocking[:5])))
     if command.format > formats.NEWEST:
         raise formats.FormatError(command.format)
     return tables.charter.raise_format(command.format)
 
 
-def set_node_mode(tables: Tables, command: c.SetNodeMode, place: LogPosition) -> Effect:
+def set_node_mode(tables: Tables, command: c.SetNodeMode, position: LogPosition) -> Effect:
     return tables.members.set_mode(command.node, command.mode, command.deadline_s)
 
 
-def restart_node(tables: Tables, command: c.RestartNode, place: LogPosition) -> Effect:
+def restart_node(tables: Tables, command: c.RestartNode, position: LogPosition) -> Effect:
     return tables.members.request_restart(command.node)
 
 
-def reset_circuits(tables: Tables, command: c.ResetCircuits, place: LogPosition) -> Effect:
+def reset_circuits(tables: Tables, command: c.ResetCircuits, position: LogPosition) -> Effect:
     return tables.members.reset_circuits(command.node, command.circuit)
 
 
-def set_config_mode(tables: Tables, command: c.SetConfigMode, place: LogPosition) -> Effect:
+def set_config_mode(tables: Tables, command: c.SetConfigMode, position: LogPosition) -> Effect:
     return tables.configs.set_mode(command.config, command.mode)

@@ -23,7 +23,7 @@ from ringrift.wire.events import (
 MAX_FORMER_CHAMPIONS = 32
 
 
-def set_generator(tables: Tables, command: c.SetGenerator, place: LogPosition) -> Effect:
+def set_generator(tables: Tables, command: c.SetGenerator, position: LogPosition) -> Effect:
     refused = validate_usable_model(tables, command.config, command.model)
     if refused is not None:
         return Effect(refused)
@@ -39,8 +39,8 @@ def set_generator(tables: Tables, command: c.SetGenerator, place: LogPosition) -
     )
 
 
-def promote(tables: Tables, command: c.Promote, place: LogPosition) -> Effect:
-    refused = _undecidable(tables, command.config, command.model)
+def promote(tables: Tables, command: c.Promote, position: LogPosition) -> Effect:
+    refused = _validate_candidate(tables, command.config, command.model)
     row = tables.configs.rows.get(command.config)
     if refused is not None or row is None:
         return Effect(refused or Refused.of("unknown_config", config=command.config))
@@ -51,7 +51,7 @@ def promote(tables: Tables, command: c.Promote, place: LogPosition) -> Effect:
     _replace_champion(tables, command.config, command.model)
     # Newer models do not descend from an imported champion, so they would hide it from training.
     restarts = model.imported is not UNSET and tables.charter.current.format >= SAFE_OPERATIONS
-    restarted = _restart_lineage(tables, model, place) if restarts else ()
+    restarted = _restart_lineage(tables, model, position) if restarts else ()
     event = ModelPromoted(config=command.config, model=command.model, reason=str(verdict.reason))
     return Effect(
         Done.of("model_promoted", model=command.model[:12], config=command.config),
@@ -59,8 +59,8 @@ def promote(tables: Tables, command: c.Promote, place: LogPosition) -> Effect:
     )
 
 
-def reject(tables: Tables, command: c.Reject, place: LogPosition) -> Effect:
-    refused = _undecidable(tables, command.config, command.model)
+def reject(tables: Tables, command: c.Reject, position: LogPosition) -> Effect:
+    refused = _validate_candidate(tables, command.config, command.model)
     if refused is not None:
         return Effect(refused)
     if command.verdict.decision == "promoted":
@@ -75,7 +75,7 @@ def reject(tables: Tables, command: c.Reject, place: LogPosition) -> Effect:
     )
 
 
-def set_champion(tables: Tables, command: c.SetChampion, place: LogPosition) -> Effect:
+def set_champion(tables: Tables, command: c.SetChampion, position: LogPosition) -> Effect:
     config, model, reason = command.config, command.model, command.reason
     row = tables.configs.rows.get(config)
     if row is None:
@@ -85,7 +85,7 @@ def set_champion(tables: Tables, command: c.SetChampion, place: LogPosition) -> 
         return Effect(refused)
     if row.champion == model:
         if model is not None and command.restart_lineage:
-            restarted = _restart_lineage(tables, tables.models.rows[model], place)
+            restarted = _restart_lineage(tables, tables.models.rows[model], position)
             return Effect(Done.of("lineage_restarted", config=config, model=model[:12]), restarted)
         return Effect(Done.of("champion_unchanged", config=config))
     _replace_champion(tables, config, model)
@@ -99,11 +99,11 @@ def set_champion(tables: Tables, command: c.SetChampion, place: LogPosition) -> 
         verdict = Verdict(decision="promoted", against=row.champion, checks=(), reason=reason)
         tables.models.set_verdict(model, verdict)
     event = ModelPromoted(config=config, model=model, reason=reason)
-    restarted = _restart_lineage(tables, champion, place) if command.restart_lineage else ()
+    restarted = _restart_lineage(tables, champion, position) if command.restart_lineage else ()
     return Effect(Done.of("model_promoted", model=model[:12], config=config), (event, *restarted))
 
 
-def roll_back(tables: Tables, command: c.RollBack, place: LogPosition) -> Effect:
+def roll_back(tables: Tables, command: c.RollBack, position: LogPosition) -> Effect:
     config, champion = command.config, command.champion
     row = tables.configs.rows.get(config)
     if row is None or row.champion != champion:
@@ -129,12 +129,14 @@ def roll_back(tables: Tables, command: c.RollBack, place: LogPosition) -> Effect
         generator=None if row.generator in rejected else row.generator,
         former_champions=tuple(former),
         rolled_back=(*(row.rolled_back or ()), champion)[-FORMER_CHAMPIONS:],
-        training_reset=place.index,
+        training_reset=position.index,
     )
     live = (*tables.work.pending(), *tables.work.claimed())
     events: list[AnyEvent] = [
         ChampionRolledBack(config=config, model=champion, rejected=len(rejected)),
-        *tables.work.cancel_all((item for item in live if _uses(item, rejected)), place.at_ms),
+        *tables.work.cancel_all(
+            (item for item in live if _uses_any_model(item, rejected)), position.at_ms
+        ),
     ]
     details = {"model": champion[:12], "rejected": len(rejected), "config": config}
     if previous is None:
@@ -143,7 +145,7 @@ def roll_back(tables: Tables, command: c.RollBack, place: LogPosition) -> Effect
     else:
         done = Done.of("rolled_back", restored=previous.sha256[:12], **details)
         events.append(ModelPromoted(config=config, model=previous.sha256, reason=reason))
-        events += _restart_lineage(tables, previous, place)
+        events += _restart_lineage(tables, previous, position)
     return Effect(done, tuple(events))
 
 
@@ -162,7 +164,7 @@ def _rejected_by_rollback(tables: Tables, champion: Model, previous: Model | Non
     return rejected
 
 
-def _uses(item: Item, models: set[str]) -> bool:
+def _uses_any_model(item: Item, models: set[str]) -> bool:
     """Whether a live item would produce results from one of the models."""
     match item.payload:
         case SelfplayWork(weights=weights):
@@ -183,21 +185,25 @@ def _replace_champion(tables: Tables, config: str, model: str | None) -> None:
     tables.configs.rows[config] = replace(row, champion=model, former_champions=former)
 
 
-def _restart_lineage(tables: Tables, champion: Model, place: LogPosition) -> tuple[AnyEvent, ...]:
+def _restart_lineage(
+    tables: Tables, champion: Model, position: LogPosition
+) -> tuple[AnyEvent, ...]:
     """Make the champion the self-play model and the parent of the next training job."""
     config, sha256 = champion.config, champion.sha256
     row = tables.configs.rows[config]
     tables.configs.rows[config] = replace(
-        row, generator=sha256, superseded_through=row.generation, training_reset=place.index
+        row, generator=sha256, superseded_through=row.generation, training_reset=position.index
     )
-    outdated = (item for item in tables.work.live(config, "training") if not _uses(item, {sha256}))
-    cancelled = tables.work.cancel_all(outdated, place.at_ms)
+    outdated = (
+        item for item in tables.work.live(config, "training") if not _uses_any_model(item, {sha256})
+    )
+    cancelled = tables.work.cancel_all(outdated, position.at_ms)
     if row.generator == sha256:
         return cancelled
     return (GeneratorChanged(config=config, model=sha256, reason="it is the champion"), *cancelled)
 
 
-def _undecidable(tables: Tables, config: str, sha256: str) -> Refused | None:
+def _validate_candidate(tables: Tables, config: str, sha256: str) -> Refused | None:
     refused = validate_model(tables, config, sha256)
     if refused is not None:
         return refused

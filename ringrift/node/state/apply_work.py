@@ -1,4 +1,4 @@
-"""What commands about work do: who may claim what, how a claim ends, what a completion brings."""
+"""Apply commands that queue, claim, complete and release work."""
 
 from dataclasses import dataclass, field
 from typing import Literal
@@ -30,94 +30,94 @@ from ringrift.node.state.work import (
 from ringrift.wire.events import TrainingRolledBack, WorkClaimed
 
 EXCLUSIVE_KINDS: tuple[Kind, ...] = ("training", "evaluation")
-"""Kinds of which a node does one of a configuration at a time, so that others take their share."""
+"""Kinds limited to one item per node and configuration, to spread them across nodes."""
 
 Rejection = Literal[
     "kind", "unable", "gpu", "memory", "same", "excluded", "target", "paused", "waiting", "slots"
 ]
-"""Why a pending item is passed over:
+"""The reason that a claim skips a pending item.
 
-    kind      the claim does not ask for that kind
-    unable    the node never said that it does that kind
-    gpu       it needs a GPU, which the node has not
-    memory    it needs more memory than the node has
-    same      the node does one of that kind and configuration already
-    excluded  the node failed it, and another member could do it
-    target    it is meant for another node
-    paused    its configuration is paused
-    waiting   something it depends on is not completed
-    slots     nothing is wrong with it, but the claim is full
+    kind      The claim did not request this kind of work.
+    unable    The node does not support this kind of work.
+    gpu       The item requires a GPU and the node has none.
+    memory    The node has too little memory.
+    same      The node already runs an item of this kind and configuration.
+    excluded  The item failed on this node, and another node can run it.
+    target    The item targets another node.
+    paused    The configuration is paused.
+    waiting   A dependency has not completed.
+    slots     The item is eligible, but all requested slots are filled.
 """
 
 
 @dataclass(slots=True)
 class Claimant:
-    """A node that asks for work, and what it has of the kinds done one at a time."""
+    """A node that requests work. `busy` holds its exclusive (configuration, kind) pairs."""
 
     member: Member
     kinds: tuple[Kind, ...]
     busy: set[tuple[str, Kind]] = field(default_factory=set)
 
     def record_claim(self, item: Item) -> None:
-        """The node has this item."""
+        """Record that the node holds an item."""
         if item.kind in EXCLUSIVE_KINDS:
             self.busy.add((item.config, item.kind))
 
 
 def build_claimant(tables: Tables, member: Member, kinds: tuple[Kind, ...]) -> Claimant:
-    """A member as one that asks for these kinds."""
-    asking = Claimant(member, kinds)
+    """Build a claimant that accounts for the member's existing claims."""
+    claimant = Claimant(member, kinds)
     for item in tables.work.claimed_by(member.id):
-        asking.record_claim(item)
-    return asking
+        claimant.record_claim(item)
+    return claimant
 
 
-def claim_work(tables: Tables, command: c.ClaimWork, place: LogPosition) -> Effect:
+def claim_work(tables: Tables, command: c.ClaimWork, position: LogPosition) -> Effect:
     node = command.node
     member = tables.members.rows.get(node)
     if member is None or not member.is_node or member.boot != command.boot:
         return Effect(Refused.of("boot_not_current", node=node, boot=command.boot))
     if not member.is_schedulable:
         return Effect(Refused.of("node_not_active", node=node, mode=member.mode))
-    asking = build_claimant(tables, member, command.kinds)
-    claim = Claim(place.index, node, command.boot, place.at_ms)
+    claimant = build_claimant(tables, member, command.kinds)
+    claim = Claim(position.index, node, command.boot, position.at_ms)
     granted: list[int] = []
     events: list[WorkClaimed] = []
     rejections: dict[str, int] = {}
     for item in list(tables.work.pending()):
-        reason = find_rejection(tables, asking, item)
+        reason = find_rejection(tables, claimant, item)
         if reason is None and len(granted) >= command.slots:
             reason = "slots"
         if reason is not None:
             rejections[reason] = rejections.get(reason, 0) + 1
             continue
-        asking.record_claim(_granted(tables, item, claim))
+        claimant.record_claim(_grant(tables, item, claim))
         granted.append(item.id)
         event = WorkClaimed(
-            item=item.id, kind=item.kind, config=item.config, node=node, claim=place.index
+            item=item.id, kind=item.kind, config=item.config, node=node, claim=position.index
         )
         events.append(event)
-    return Effect(Claimed(place.index, tuple(granted), rejections), tuple(events))
+    return Effect(Claimed(position.index, tuple(granted), rejections), tuple(events))
 
 
-def _granted(tables: Tables, item: Item, claim: Claim) -> Item:
+def _grant(tables: Tables, item: Item, claim: Claim) -> Item:
     if isinstance(item.payload, SelfplayWork):
         generator = tables.configs.rows[item.config].generator
         item = replace(item, payload=replace(item.payload, weights=generator))
     return tables.work.grant(item, claim)
 
 
-def find_rejection(tables: Tables, asking: Claimant, item: Item) -> Rejection | None:
-    """Why a node may not have a pending item, None when it may."""
-    if item.kind not in asking.kinds:
+def find_rejection(tables: Tables, claimant: Claimant, item: Item) -> Rejection | None:
+    """Return why a node cannot claim a pending item, or None if it can."""
+    if item.kind not in claimant.kinds:
         return "kind"
-    lacking = _lacking(asking.member, item)
-    if lacking is not None:
-        return lacking
-    node = asking.member.id
-    if item.kind in EXCLUSIVE_KINDS and (item.config, item.kind) in asking.busy:
+    missing = _missing_capability(claimant.member, item)
+    if missing is not None:
+        return missing
+    node = claimant.member.id
+    if item.kind in EXCLUSIVE_KINDS and (item.config, item.kind) in claimant.busy:
         return "same"
-    if node in item.excluded and _another_can(tables, item):
+    if node in item.excluded and _has_alternative_node(tables, item):
         return "excluded"
     if item.target not in (None, node):
         return "target"
@@ -126,19 +126,21 @@ def find_rejection(tables: Tables, asking: Claimant, item: Item) -> Rejection | 
     return "waiting" if item.waits_for else None
 
 
-def _lacking(member: Member, item: Item) -> Literal["unable", "gpu", "memory"] | None:
+def _missing_capability(member: Member, item: Item) -> Literal["unable", "gpu", "memory"] | None:
     assert member.life is not None, member
-    able = member.life.abilities
-    if item.kind not in able.kinds:
+    abilities = member.life.abilities
+    if item.kind not in abilities.kinds:
         return "unable"
-    if item.needs.gpu and able.gpu is None:
+    if item.needs.gpu and abilities.gpu is None:
         return "gpu"
-    return "memory" if item.needs.memory_bytes > able.memory_bytes else None
+    return "memory" if item.needs.memory_bytes > abilities.memory_bytes else None
 
 
-def _another_can(tables: Tables, item: Item) -> bool:
+def _has_alternative_node(tables: Tables, item: Item) -> bool:
     return any(
-        row.is_schedulable and row.id not in item.excluded and _lacking(row, item) is None
+        row.is_schedulable
+        and row.id not in item.excluded
+        and _missing_capability(row, item) is None
         for row in tables.members.rows.values()
     )
 
@@ -146,16 +148,18 @@ def _another_can(tables: Tables, item: Item) -> bool:
 SHA256_LENGTH = 64
 
 
-def add_work(tables: Tables, command: c.AddWork, place: LogPosition) -> Effect:
+def add_work(tables: Tables, command: c.AddWork, position: LogPosition) -> Effect:
     if command.config not in tables.configs.rows:
         return Effect(Refused.of("unknown_config", config=command.config))
-    refused = _unfounded(tables, command.config, command.payload) or _unreachable(tables, command)
+    refused = _validate_payload(tables, command.config, command.payload) or _validate_constraints(
+        tables, command
+    )
     if refused is not None:
         return Effect(refused)
     rows = tables.work.rows
     added = tables.work.add(
         Item(
-            id=place.index,
+            id=position.index,
             config=command.config,
             priority=command.priority,
             max_attempts=command.max_attempts,
@@ -165,7 +169,7 @@ def add_work(tables: Tables, command: c.AddWork, place: LogPosition) -> Effect:
             attempts=0,
             claim=None,
             error=None,
-            queued_at_ms=place.at_ms,
+            queued_at_ms=position.at_ms,
             ended_at_ms=None,
             needs=command.needs,
             waits_for=tuple(item for item in sorted({*command.depends_on}) if rows[item].live),
@@ -181,8 +185,8 @@ def add_work(tables: Tables, command: c.AddWork, place: LogPosition) -> Effect:
             return added
 
 
-def _unreachable(tables: Tables, command: c.AddWork) -> Refused | None:
-    """Why an item could never be claimed, or None when it could."""
+def _validate_constraints(tables: Tables, command: c.AddWork) -> Refused | None:
+    """Return a refusal if the item's dependencies or target can never be satisfied."""
     for other in command.depends_on:
         row = tables.work.rows.get(other)
         if row is None:
@@ -196,7 +200,7 @@ def _unreachable(tables: Tables, command: c.AddWork) -> Refused | None:
     return None
 
 
-def retry_work(tables: Tables, command: c.RetryWork, place: LogPosition) -> Effect:
+def retry_work(tables: Tables, command: c.RetryWork, position: LogPosition) -> Effect:
     row = tables.work.rows.get(command.item)
     if row is None:
         return Effect(Refused.of("unknown_item", item=command.item))
@@ -205,17 +209,17 @@ def retry_work(tables: Tables, command: c.RetryWork, place: LogPosition) -> Effe
     for other in tables.work.live(row.config, row.kind):
         if other.retry_of == row.id:
             return Effect(Refused.of("item_already_retried", item=row.id, retry=other.id))
-    refused = _unfounded(tables, row.config, row.payload)
+    refused = _validate_payload(tables, row.config, row.payload)
     if refused is not None:
         return Effect(refused)
     return tables.work.add(
         replace(
             row,
-            id=place.index,
+            id=position.index,
             state="pending",
             attempts=0,
             error=None,
-            queued_at_ms=place.at_ms,
+            queued_at_ms=position.at_ms,
             ended_at_ms=None,
             waits_for=(),
             target=None,
@@ -226,8 +230,8 @@ def retry_work(tables: Tables, command: c.RetryWork, place: LogPosition) -> Effe
     )
 
 
-def _unfounded(tables: Tables, config: str, payload: Payload) -> Refused | None:
-    """Why work makes no sense in this state, or None when it does."""
+def _validate_payload(tables: Tables, config: str, payload: Payload) -> Refused | None:
+    """Return a refusal if the payload has invalid references or duplicates other work."""
     match payload:
         case SelfplayWork(weights=weights):
             return None if weights is None else validate_model(tables, config, weights)
@@ -243,11 +247,11 @@ def _unfounded(tables: Tables, config: str, payload: Payload) -> Refused | None:
             refused = validate_model(tables, config, candidate)
             if refused is None and len(opponent) == SHA256_LENGTH:
                 refused = validate_model(tables, config, opponent)
-            return refused or _played_already(tables, config, work)
+            return refused or _validate_openings(tables, config, work)
 
 
-def _played_already(tables: Tables, config: str, work: EvaluationWork) -> Refused | None:
-    """Why a match, or this piece of it, is not to be played: no opening counts twice."""
+def _validate_openings(tables: Tables, config: str, work: EvaluationWork) -> Refused | None:
+    """Return a refusal if a match or chunk would repeat or skip an opening."""
     candidate, opponent = work.candidate, work.opponent
     played = tables.models.rows[candidate].matches.get(opponent)
     taken = {
@@ -257,10 +261,10 @@ def _played_already(tables: Tables, config: str, work: EvaluationWork) -> Refuse
         and (item.payload.candidate, item.payload.opponent) == (candidate, opponent)
     }
     if work.first_opening is not UNSET:
-        free = sum(taken.values()) + (0 if played is None else sum(played.histogram))
-        if work.first_opening == free:
+        next_opening = sum(taken.values()) + (0 if played is None else sum(played.histogram))
+        if work.first_opening == next_opening:
             return None
-        return Refused.of("match_offset_invalid", opening=free)
+        return Refused.of("match_offset_invalid", opening=next_opening)
     if played is not None:
         return Refused.of("match_already_played", candidate=candidate[:12], opponent=opponent[:12])
     for item in taken:
@@ -268,7 +272,7 @@ def _played_already(tables: Tables, config: str, work: EvaluationWork) -> Refuse
     return None
 
 
-def complete_work(tables: Tables, command: c.CompleteWork, place: LogPosition) -> Effect:
+def complete_work(tables: Tables, command: c.CompleteWork, position: LogPosition) -> Effect:
     item = tables.work.rows.get(command.item)
     if (
         item is not None
@@ -280,30 +284,30 @@ def complete_work(tables: Tables, command: c.CompleteWork, place: LogPosition) -
     refused = tables.work.validate_claim(command.item, command.claim)
     if refused is not None or item is None:
         return Effect(refused or Refused.of("unknown_item", item=command.item))
-    return _complete(tables, item, command.outcome, place)
+    return _complete(tables, item, command.outcome, position)
 
 
-def _complete(tables: Tables, item: Item, outcome: Outcome, place: LogPosition) -> Effect:
+def _complete(tables: Tables, item: Item, outcome: Outcome, position: LogPosition) -> Effect:
     match item.payload, outcome:
         case SelfplayWork(), SelfplayOutcome():
-            return tables.work.complete(item, place.at_ms, outcome)
+            return tables.work.complete(item, position.at_ms, outcome)
         case TrainingWork() as work, TrainingOutcome():
-            return _publish(tables, item, work, outcome, place)
+            return _publish_model(tables, item, work, outcome, position)
         case EvaluationWork() as work, EvaluationOutcome():
             seats = int(item.config.rpartition("_")[2][:1])
             if len(outcome.histogram) != seats + 1 or not sum(outcome.histogram):
                 return Effect(Refused.of("histogram_invalid", bins=seats + 1))
-            done = tables.work.complete(item, place.at_ms, None)
+            done = tables.work.complete(item, position.at_ms, None)
             recorded = tables.models.record_match(
-                work.candidate, work.opponent, outcome, piece=work.first_opening is not UNSET
+                work.candidate, work.opponent, outcome, partial=work.first_opening is not UNSET
             )
             return Effect(done.result, done.events + recorded)
         case _:
             return Effect(Refused.of("outcome_kind_mismatch", item=item.id, kind=item.kind))
 
 
-def _publish(
-    tables: Tables, item: Item, work: TrainingWork, outcome: TrainingOutcome, place: LogPosition
+def _publish_model(
+    tables: Tables, item: Item, work: TrainingWork, outcome: TrainingOutcome, position: LogPosition
 ) -> Effect:
     assert item.claim is not None, item
     if len(tables.models.rows) >= MAX_MODELS:
@@ -311,11 +315,11 @@ def _publish(
     totals = tables.shards.totals_for(item.config)
     row = replace(
         tables.configs.rows[item.config],
-        # Some of what it saw may have been lost meanwhile.
+        # Shards may have been lost since the job was queued.
         games_fitted=min(work.games_seen, totals.games),
         rows_fitted=min(work.rows_seen, totals.full_rows),
     )
-    events = tables.work.complete(item, place.at_ms, None).events
+    events = tables.work.complete(item, position.at_ms, None).events
     if outcome.model in tables.models.rows:
         tables.configs.rows[item.config] = row
         return Effect(Done.of("model_unchanged", model=outcome.model[:12]), events)
@@ -327,8 +331,8 @@ def _publish(
             config=item.config,
             generation=row.generation,
             parent=work.parent,
-            index=place.index,
-            at_ms=place.at_ms,
+            index=position.index,
+            at_ms=position.at_ms,
             item=item.id,
             maker=item.claim.node,
             games_seen=work.games_seen,
@@ -343,43 +347,43 @@ def _publish(
 
 
 def _end_claim(
-    tables: Tables, item: int, claim: int, failure: Failure, place: LogPosition
+    tables: Tables, item: int, claim: int, failure: Failure, position: LogPosition
 ) -> Effect:
     refused = tables.work.validate_claim(item, claim)
     if refused is not None:
         return Effect(refused)
-    return tables.work.release(tables.work.rows[item], place.at_ms, failure)
+    return tables.work.release(tables.work.rows[item], position.at_ms, failure)
 
 
-def return_work(tables: Tables, command: c.ReturnWork, place: LogPosition) -> Effect:
+def return_work(tables: Tables, command: c.ReturnWork, position: LogPosition) -> Effect:
     failure = Failure(command.reason, counts=False, checkpoint=command.left)
-    return _end_claim(tables, command.item, command.claim, failure, place)
+    return _end_claim(tables, command.item, command.claim, failure, position)
 
 
-def fail_work(tables: Tables, command: c.FailWork, place: LogPosition) -> Effect:
+def fail_work(tables: Tables, command: c.FailWork, position: LogPosition) -> Effect:
     failure = Failure(command.reason, counts=True)
-    return _end_claim(tables, command.item, command.claim, failure, place)
+    return _end_claim(tables, command.item, command.claim, failure, position)
 
 
-def expire_claim(tables: Tables, command: c.ExpireClaim, place: LogPosition) -> Effect:
+def expire_claim(tables: Tables, command: c.ExpireClaim, position: LogPosition) -> Effect:
     failure = Failure(Message.of("lease_expired"), counts=True)
-    return _end_claim(tables, command.item, command.claim, failure, place)
+    return _end_claim(tables, command.item, command.claim, failure, position)
 
 
-def cancel_work(tables: Tables, command: c.CancelWork, place: LogPosition) -> Effect:
-    return tables.work.cancel(command.item, place.at_ms)
+def cancel_work(tables: Tables, command: c.CancelWork, position: LogPosition) -> Effect:
+    return tables.work.cancel(command.item, position.at_ms)
 
 
-def reap_claim(tables: Tables, command: c.ReapClaim, place: LogPosition) -> Effect:
+def reap_claim(tables: Tables, command: c.ReapClaim, position: LogPosition) -> Effect:
     row = tables.work.rows.get(command.item)
     timeout_s = 0 if row is None else row.timeout_s
     failure = Failure(Message.of("item_timed_out", timeout_s=timeout_s), counts=True)
-    return _end_claim(tables, command.item, command.claim, failure, place)
+    return _end_claim(tables, command.item, command.claim, failure, position)
 
 
-def release_work(tables: Tables, command: c.ReleaseWork, place: LogPosition) -> Effect:
+def release_work(tables: Tables, command: c.ReleaseWork, position: LogPosition) -> Effect:
     return tables.work.relax(command.item, allow_cpu=command.card is True)
 
 
-def evict_work(tables: Tables, command: c.EvictWork, place: LogPosition) -> Effect:
+def evict_work(tables: Tables, command: c.EvictWork, position: LogPosition) -> Effect:
     return tables.work.evict(command.items)

@@ -1,12 +1,12 @@
-"""What all agree on, shared settings, the sessions by which a command runs once, and the audit.
+"""Cluster parameters, cluster settings, client sessions and the audit log.
 
-A session is opened by a command and named by its log index, so it is never reused. It keeps the
-results of its newest 64 sequence numbers; a number that was run gets its first result again, a
-number that fell out of the window is refused without running. A restarted owner's old sessions end
-with its new one: nothing of an earlier boot can take effect any more.
+Sessions make commands apply at most once. A session's ID is the log index that opened it, so IDs
+are never reused. It caches the results of its latest 64 sequence numbers: a retry gets the cached
+result, and anything older is rejected. Opening a session closes those from the owner's earlier
+boots, which fences their commands.
 
-The newest 10,000 lines of the audit are kept. An archive takes what it lacks by `after` before they
-leave.
+The audit log keeps the latest 10,000 records. The archive copies them with `Audit.after` before
+they are evicted.
 """
 
 from collections import deque
@@ -27,14 +27,14 @@ _KEY = "cluster"
 
 
 class Transfer(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """Who leads in `term` is to hand over: to that voter, or to any other that can."""
+    """A request for the leader of `term` to transfer leadership to `to`, or to any voter."""
 
     term: int
     to: str | None
 
 
 class ClusterParameters(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """What all nodes go by."""
+    """The timing profile, state format and latest leadership transfer request."""
 
     timing: Timing = "local"
     format: int = 1
@@ -42,7 +42,7 @@ class ClusterParameters(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
 
 class Charter:
-    """One row, once anything was decided."""
+    """The single-row table of cluster parameters, which is empty until one is set."""
 
     def __init__(self) -> None:
         self.rows: Table[str, ClusterParameters] = Table("charter")
@@ -64,22 +64,22 @@ class Charter:
         return Effect(Done.of("timing_changed", timing=timing), (TimingChanged(timing=timing),))
 
     def transfer(self, term: int, to: str | None) -> Effect:
-        """Have the leader of a term hand over; nothing happens when another term has begun."""
+        """Request a leadership transfer. The request is ignored once `term` has ended."""
         self.rows[_KEY] = msgspec.structs.replace(self.current, transfer=Transfer(term, to))
         event = TransferRequested(term=term, to=to or "another voter")
         if to is None:
             return Effect(Done.of("election_requested", term=term), (event,))
         return Effect(Done.of("transfer_requested", term=term, node=to), (event,))
 
-    def raise_format(self, wanted: int) -> Effect:
-        """Raise the format; the caller has made sure that all who must support it do."""
-        if wanted <= self.current.format:
+    def raise_format(self, target: int) -> Effect:
+        """Upgrade the state format. The caller has checked that the members support it."""
+        if target <= self.current.format:
             return Effect(Refused.of("format_unchanged", format=self.current.format))
-        self.rows[_KEY] = msgspec.structs.replace(self.current, format=wanted)
-        return Effect(Done.of("format_raised", format=wanted), (FormatRaised(format=wanted),))
+        self.rows[_KEY] = msgspec.structs.replace(self.current, format=target)
+        return Effect(Done.of("format_raised", format=target), (FormatRaised(format=target),))
 
     def check(self) -> None:
-        """Assert that the one row is understood."""
+        """Assert that there is at most one row and that its format is supported."""
         assert set(self.rows) <= {_KEY}, self.rows
         assert 1 <= self.current.format <= formats.NEWEST, self.current
 
@@ -94,8 +94,10 @@ class SettingChange(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class SharedSetting(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A setting that every leader goes by: its value as JSON, that before it, and who gave it by
-    which entry. `before` is None where each node's own profile held."""
+    """A cluster setting's JSON value, assigned by `by` at log index `index`.
+
+    `before` is the previous value, or None if each node used its own profile.
+    """
 
     value: str
     before: str | None
@@ -108,7 +110,6 @@ class SharedSetting(msgspec.Struct, frozen=True, array_like=True, gc=False):
 MAX_SETTING_HISTORY = 50
 MAX_CHANGES_LENGTH = 200
 MAX_SETTINGS = 200
-"""Most settings that may be shared."""
 
 
 class SharedSettings:
@@ -119,7 +120,7 @@ class SharedSettings:
         self.rows: Table[str, SharedSetting] = Table("settings")
 
     def update(self, values: Iterable[tuple[str, str]], by: str, index: int, at_ms: int) -> Effect:
-        """Have all leaders go by these values from now on."""
+        """Store new JSON values and record the changes."""
         changed = [(name, value) for name, value in values if self.value(name) != value]
         if len({*self.rows, *(name for name, _ in changed)}) > MAX_SETTINGS:
             return Effect(Refused.of("too_many_settings", limit=MAX_SETTINGS))
@@ -141,19 +142,18 @@ class SharedSettings:
         return Effect(Done.of("settings_changed", changes=changes), (event,))
 
     def value(self, name: str) -> str | None:
-        """The value of a setting as JSON, None where it is not shared."""
+        """Return a setting's JSON value, or None if it was never set."""
         row = self.rows.get(name)
         return None if row is None else row.value
 
 
 WINDOW = 64
-"""Sequence numbers of a session that may be outstanding at once."""
+"""Maximum number of outstanding requests per session."""
 MAX_SESSIONS = 2_000
-"""Most sessions open at once."""
 
 
 class CachedResult(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """The first run of sequence number `seq`: its log index and result."""
+    """The log index and result of the first execution of sequence number `seq`."""
 
     seq: int
     index: int
@@ -161,10 +161,12 @@ class CachedResult(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Session(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """One session.
+    """A client session.
 
-    `last_index` is its newest entry, `kept` is sorted by number, `floor` is the highest number that
-    was forgotten.
+    Attributes:
+        last_index: Log index of the session's latest command.
+        floor: Highest sequence number evicted from the cache.
+        kept: Cached results, sorted by sequence number.
     """
 
     id: int
@@ -172,11 +174,11 @@ class Session(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     boot: int
     last_index: int
     floor: int = 0
-    kept: tuple[CachedResult, ...] = ()
+    cached: tuple[CachedResult, ...] = ()
 
 
 class Sessions:
-    """Sessions by number."""
+    """Open sessions by ID."""
 
     def __init__(self) -> None:
         self.rows: Table[int, Session] = Table("sessions")
@@ -201,50 +203,54 @@ class Sessions:
         return Effect(Done.of("session_expired", session=session))
 
     def close_all(self, owner: str) -> None:
-        """End every session of an owner."""
+        """Close all sessions that belong to `owner`."""
         for session in [row.id for row in self.rows.values() if row.owner == owner]:
             del self.rows[session]
 
     def lookup(self, session: int, seq: int) -> CachedResult | SessionLost | None:
-        """The first run of (session, seq), why it may not run, or None when it is to run now."""
+        """Return the cached result, `SessionLost` if it cannot run, or None for a new request."""
         row = self.rows.get(session)
         if row is None:
             return SessionLost(Message.of("session_unknown", session=session))
-        kept = next((kept for kept in row.kept if kept.seq == seq), None)
-        if kept is None and seq <= row.floor:
+        cached = next((cached for cached in row.kept if cached.seq == seq), None)
+        if cached is None and seq <= row.floor:
             return SessionLost(
                 Message.of("sequence_too_old", seq=seq, session=session, window=WINDOW)
             )
-        return kept
+        return cached
 
     def cache_result(self, session: int, seq: int, index: int, result: Result) -> None:
-        """Remember the result of a first run; nothing when the command ended its own session."""
+        """Cache a command's result, unless the command closed its own session."""
         row = self.rows.get(session)
         if row is None:
             return
-        kept = tuple(sorted((*row.kept, CachedResult(seq, index, result)), key=lambda it: it.seq))
+        cached = tuple(
+            sorted((*row.kept, CachedResult(seq, index, result)), key=lambda entry: entry.seq)
+        )
         floor = row.floor
-        if len(kept) > WINDOW:
-            floor, kept = kept[0].seq, kept[1:]
-        assert len(kept) <= WINDOW and floor < kept[0].seq
-        self.rows[session] = msgspec.structs.replace(row, kept=kept, floor=floor, last_index=index)
+        if len(cached) > WINDOW:
+            floor, cached = cached[0].seq, cached[1:]
+        assert len(cached) <= WINDOW and floor < cached[0].seq
+        self.rows[session] = msgspec.structs.replace(
+            row, kept=cached, floor=floor, last_index=index
+        )
 
 
 def check_session(row: Session, index: int) -> None:
-    """Assert what must hold of a session in a state as of entry `index`."""
-    numbers = [kept.seq for kept in row.kept]
+    """Assert a session's invariants at log index `index`."""
+    numbers = [cached.seq for cached in row.kept]
     assert row.last_index <= index and len(numbers) <= WINDOW, row
     assert numbers == sorted(set(numbers)) and row.floor < min(numbers, default=row.floor + 1), row
 
 
 MAX_LINES = 10_000
-"""Most lines kept; the oldest leave."""
+"""Maximum number of audit records. The oldest are evicted first."""
 MAX_TEXT = 300
-"""Longest action, and longest result, of a line."""
+"""Maximum length of an audit record's action and of its result text."""
 
 
 class AuditLine(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """One operation. `at_ms` is its proposer's wall clock; what was refused was not done."""
+    """An audit record. `at_ms` is the proposer's wall-clock time."""
 
     at_ms: int
     actor: str
@@ -254,14 +260,14 @@ class AuditLine(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Audit:
-    """Lines by the log index of their operation."""
+    """Audit records by log index."""
 
     def __init__(self) -> None:
         self.rows: Table[int, AuditLine] = Table("audit")
         self._order: deque[int] = deque()
 
     def record(self, index: int, line: AuditLine) -> None:
-        """Enter the newest line."""
+        """Append a record, evicting the oldest if the table is full."""
         if len(self.rows) >= MAX_LINES:
             del self.rows[self._order.popleft()]
         action = line.action[:MAX_TEXT]
@@ -270,17 +276,17 @@ class Audit:
         self.index_row(index)
 
     def index_row(self, index: int) -> None:
-        """Take note of a row that came in, each with a higher index than the one before."""
+        """Index a newly inserted row. Rows must arrive in log order."""
         assert not self._order or index > self._order[-1], index
         self._order.append(index)
 
     def newest(self, count: int) -> list[tuple[int, AuditLine]]:
-        """The last so many lines, oldest first."""
+        """Return the latest `count` records, oldest first."""
         last = list(islice(reversed(self._order), count))
         return [(index, self.rows[index]) for index in reversed(last)]
 
     def after(self, index: int) -> list[tuple[int, AuditLine]]:
-        """The lines after an index, oldest first."""
+        """Return the records after a log index, oldest first."""
         newer: list[tuple[int, AuditLine]] = []
         for number in reversed(self._order):
             if number <= index:
@@ -289,5 +295,5 @@ class Audit:
         return newer[::-1]
 
     def check(self) -> None:
-        """Assert that the order is that of the rows."""
+        """Assert that the index matches the rows."""
         assert list(self._order) == sorted(self.rows) and len(self.rows) <= MAX_LINES

@@ -1,8 +1,8 @@
-"""Everything that can be decided: the tagged union of commands, and its bounded encoding.
+"""The commands in the Raft log, and their size-limited encoding.
 
-A command says what should be, with whatever it is conditional on; whether it still applies is for
-`ClusterState.apply` to say. An unknown command or field means that a newer version wrote the log:
-decoding raises and the node stops applying.
+A command describes a change and its preconditions, which `ClusterState.apply` checks. An unknown
+command or field means that a newer version wrote the log: decoding fails and the node stops
+applying entries.
 """
 
 from functools import cache
@@ -35,10 +35,10 @@ Seconds = Annotated[int, msgspec.Meta(ge=1, le=30 * 86_400)]
 
 
 class SetNodeMode(Operation, frozen=True, tag="set_node_mode"):
-    """Desired mode of a node: draining claims nothing more and hands in.
+    """Set a node's desired mode. A draining node submits its results and claims no more work.
 
-    With a deadline what runs may go on for so many seconds, counted by the node from when it sees
-    this; without one it is handed in at once.
+    Running jobs may continue for `deadline_s`, counted from when the node sees the command. Without
+    a deadline they stop immediately.
     """
 
     node: NodeId
@@ -47,15 +47,15 @@ class SetNodeMode(Operation, frozen=True, tag="set_node_mode"):
 
 
 class RestartNode(Operation, frozen=True, tag="restart_node"):
-    """Raise the node's restart generation; the node ends when it sees one above its own."""
+    """Increment a node's restart generation. The node exits when it sees the new value."""
 
     node: NodeId
 
 
 class ResetCircuits(Operation, frozen=True, tag="reset_circuits"):
-    """Raise the node's circuit generation; it closes its circuits when it sees that.
+    """Increment a node's circuit generation, which resets its circuit breakers.
 
-    With `circuit` that one alone, unless it missed another reset.
+    `circuit` limits the reset to one breaker, unless the node missed an earlier reset.
     """
 
     node: NodeId
@@ -63,26 +63,26 @@ class ResetCircuits(Operation, frozen=True, tag="reset_circuits"):
 
 
 class SetConfigMode(Operation, frozen=True, tag="set_config_mode"):
-    """Desired mode of a configuration, which is added to the state when it is new."""
+    """Activate or pause a game configuration, adding it to the state if it is new."""
 
     config: ConfigName
     mode: Literal["active", "paused"]
 
 
 class CancelWork(Operation, frozen=True, tag="cancel_work"):
-    """Cancel an item, pending or claimed, and with it what waits for it.
+    """Cancel a pending or claimed item and fail its dependents.
 
-    The claiming node sees it and stops its child.
+    The node that holds the claim stops the job process.
     """
 
     item: Index
 
 
 class RetryWork(Operation, frozen=True, tag="retry_work"):
-    """Queue a failed or cancelled item anew, with all its attempts. Answers `Queued`.
+    """Queue a copy of a failed or cancelled item with its attempts reset. Returns `Queued`.
 
-    What the item waited for, or whom it was meant for, is not asked again. Refused while an earlier
-    retry of it is open, and for whatever `AddWork` would refuse.
+    The copy has no dependencies or target. Refused if an earlier retry is still open, or if
+    `AddWork` would be refused.
     """
 
     item: Index
@@ -115,19 +115,19 @@ class LeaveCluster(Operation, frozen=True, tag="leave_cluster"):
 
 
 class RevokeMember(Operation, frozen=True, tag="revoke_member"):
-    """Turn a member away for good: its sessions end, its claims go back unhurt.
+    """Permanently revoke a member, close its sessions and requeue its work without penalty.
 
-    Refused for one that decides, for the last voter, and for the last operator.
+    Refused for a current voter, the last voter-eligible node and the last operator.
     """
 
     member: NodeId
 
 
 class ChangeRole(Operation, frozen=True, tag="change_role"):
-    """Make a node voter-eligible or not, or an operator a viewer, or the reverse.
+    """Switch a member between `node` and `voter`, or between `operator` and `viewer`.
 
-    A voter that becomes a node leaves the voters soon after, by the leader's autopilot. Refused
-    from machine to person, for the last voter, and for the last operator.
+    The autopilot then removes a demoted node from the voters. Refused for other role changes, the
+    last voter and the last operator.
     """
 
     member: NodeId
@@ -135,7 +135,7 @@ class ChangeRole(Operation, frozen=True, tag="change_role"):
 
 
 class SetTiming(Operation, frozen=True, tag="set_timing"):
-    """Choose the profile of time from which every node derives its timeouts."""
+    """Set the timing profile from which every node derives its timeouts."""
 
     timing: Timing
 
@@ -146,8 +146,7 @@ SettingValue = Annotated[str, msgspec.Meta(min_length=1, max_length=1_000)]
 
 
 class ShareSettings(Operation, frozen=True, tag="share_settings"):
-    """Have every leader go by these settings, as `section.field` and JSON, whatever its profile
-    says."""
+    """Set cluster settings, as (`section.field`, JSON value) pairs that override profiles."""
 
     values: Annotated[
         tuple[tuple[SettingName, SettingValue], ...], msgspec.Meta(min_length=1, max_length=200)
@@ -155,10 +154,10 @@ class ShareSettings(Operation, frozen=True, tag="share_settings"):
 
 
 class TransferLeadership(Operation, frozen=True, tag="transfer_leadership"):
-    """Have the leader of `term` hand over, to the voter `to` or to any other that can.
+    """Request that the leader of `term` transfer leadership to `to`, or to any other voter.
 
-    Refused for one that is no voter, and where there is no other. Without effect when another term
-    has begun: whatever led to the wish is over then.
+    Refused if `to` is not a voter or there is no other voter. Has no effect in a later term, when
+    the request is obsolete.
     """
 
     term: Index
@@ -166,11 +165,11 @@ class TransferLeadership(Operation, frozen=True, tag="transfer_leadership"):
 
 
 class RaiseFormat(Operation, frozen=True, tag="raise_format"):
-    """Let the state use what format `format` brought (see `formats`).
+    """Upgrade the state format (see `formats`).
 
-    Refused unless every voter, and every node but those `without` which the others go on, says that
-    it understands it. These are dead when this is proposed, and must be upgraded before they join
-    again; version 64d2d05 stops at that field, as it should.
+    Every voter must support it, as must every other node not listed in `without`. The listed nodes
+    are dead and must be upgraded before they rejoin. Release 64d2d05 cannot decode `without` and
+    stops, which is intended.
     """
 
     format: Format
@@ -178,16 +177,16 @@ class RaiseFormat(Operation, frozen=True, tag="raise_format"):
 
 
 class ExpireToken(Operation, frozen=True, tag="expire_token"):
-    """Forget a token: its time has come, or an operator thinks better of it."""
+    """Remove a join token that has expired or that an operator has revoked."""
 
     token: Sha256
 
 
 class AdmitMember(Operation, frozen=True, tag="admit_member"):
-    """Let `member` in by a token, and bind its id to the key (sha256 of its SPKI) it showed.
+    """Admit a member with a join token and bind its ID to `key`, the SHA-256 of its SPKI.
 
-    `by` is the node at whose door it knocked. Uses the token up; the same again is answered as at
-    first, another id or key is refused.
+    `by` is the node that received the request. A single-use token is consumed: repeating the
+    request succeeds, but a different ID or key is refused.
     """
 
     token: Sha256
@@ -197,10 +196,10 @@ class AdmitMember(Operation, frozen=True, tag="admit_member"):
 
 
 class SetChampion(Operation, frozen=True, tag="set_champion"):
-    """Make a network champion of its configuration without a test, or have none (`model` None).
+    """Set the champion without evaluation, or clear it if `model` is None.
 
-    For an operator who knows better, and for a champion whose file nobody has any more. With
-    `restart_lineage`, self-play and training also continue from the new champion.
+    Used for manual promotion and to replace a champion whose file is lost. With `restart_lineage`,
+    self-play and training also continue from the new champion.
     """
 
     config: ConfigName
@@ -247,10 +246,10 @@ class UndropGames(Operation, frozen=True, tag="undrop_games"):
 
 
 class ImportGames(Operation, frozen=True, tag="import_games"):
-    """Put a shard into the index that was played elsewhere; `source` says where.
+    """Register a shard imported from `source`.
 
-    Refused like any other when a game of it is there already, or may have been: when its file is
-    from before `RegisterShard` would know that.
+    Refused if any of its games is already registered, or if `written_ms` is too old to rule out
+    duplicates.
     """
 
     shard: ShardFacts
@@ -259,10 +258,13 @@ class ImportGames(Operation, frozen=True, tag="import_games"):
 
 
 class ImportNetwork(Operation, frozen=True, tag="import_network"):
-    """Make a network that was trained elsewhere a candidate; `source` says where.
+    """Register a model imported from `source` as a candidate. Refused for a known model.
 
-    Its file has so many `bytes`; `parent` is the network that it was trained from, and `state` the
-    file of its optimiser. Refused for one that is known, and before format 9 with an `outlook`.
+    Attributes:
+        bytes: Size of the weights file.
+        parent: Hash of the model it was trained from.
+        state: Hash of its optimizer state.
+        outlook: Whether it uses lookahead features (format 9).
     """
 
     config: ConfigName
@@ -275,23 +277,23 @@ class ImportNetwork(Operation, frozen=True, tag="import_network"):
 
 
 class NoOp(CommandBase, frozen=True, tag="blank"):
-    """Nothing: a new leader's first entry, by which it learns what is committed."""
+    """A new leader's first entry, which establishes the commit index."""
 
 
 class ChangeVoters(CommandBase, frozen=True, tag="change_voters"):
-    """Let those whom the entry itself names (`Entry.voters`) decide from now on.
+    """Record the voter set in `Entry.voters`. Does not require a session.
 
-    Consensus obeys an entry's voters before it is applied; the state only records them. Outside any
-    session it needs none. `by` is the operator who asked for it, None when no person did.
+    Raft adopts the voters before the entry is applied. `by` is the requesting operator, or None for
+    an automatic change.
     """
 
     by: Actor | None = None
 
 
 class OpenSession(CommandBase, frozen=True, tag="open_session"):
-    """Open a session for commands of `owner` in its life number `boot`.
+    """Open a session for `owner` and close those from its earlier boots.
 
-    Ends the sessions of the owner's earlier boots. Answers `SessionOpened`. Needs no session.
+    Returns `SessionOpened`. Does not require a session.
     """
 
     owner: NodeId
@@ -299,19 +301,20 @@ class OpenSession(CommandBase, frozen=True, tag="open_session"):
 
 
 class ExpireSession(CommandBase, frozen=True, tag="expire_session"):
-    """End a session unless it ran anything after `last_index`, what the leader saw when judging."""
+    """Close a session unless it was used after `last_index`, the last use the leader saw."""
 
     session: Index
     last_index: Index
 
 
 class JoinMember(CommandBase, frozen=True, tag="join_member"):
-    """A node says that it is up, or anew what it says of itself in this life.
+    """Announce a node's boot, or update the record of its current boot (`life`).
 
-    `key` is the sha256 of the key (SPKI) it is known by, None where nobody has one; that of the
-    first member of all is taken as it is. A new life returns the claims of its earlier ones unhurt.
-    Refused: a life that is over, a second process in the same life, whoever was never admitted or
-    has another key, a version that does not understand the state's format, anchors that cannot be.
+    `key` is the SHA-256 of the node's SPKI, or None in a cluster without keys. The first member's
+    key is trusted as given. A new boot requeues earlier claims without counting an attempt.
+
+    Refused for an outdated boot, a second process with the same boot number, an unadmitted node, a
+    different key, an unsupported state format or invalid relays.
     """
 
     node: NodeId
@@ -321,13 +324,13 @@ class JoinMember(CommandBase, frozen=True, tag="join_member"):
 
 
 class AddWork(CommandBase, frozen=True, tag="add_work"):
-    """Queue one item. Answers `Queued`.
+    """Queue a work item. Returns `Queued`.
 
-    It can be claimed once every item of `depends_on` is completed, by nodes that have what it
-    `needs`; by `target` alone if one is named. `by` is the operator who asked for it, None when the
-    leader's controllers did. Refused: a second open training item of a config; a second open or
-    finished match of the same (candidate, opponent); an unknown network, shard or dependency; a
-    full queue, or too many pending of its kind.
+    Once `depends_on` has completed, any node that meets `needs` can claim the item, or only
+    `target` if set. `by` is the requesting operator, or None for a controller.
+
+    Refused for a second open training job in a configuration; a duplicate match; an unknown model,
+    shard or dependency; a full queue; or too many pending items of this kind.
     """
 
     config: ConfigName
@@ -342,7 +345,7 @@ class AddWork(CommandBase, frozen=True, tag="add_work"):
 
 
 class ClaimWork(CommandBase, frozen=True, tag="claim_work"):
-    """Claim up to `slots` items of `kinds`, highest priority first. Answers `Claimed`."""
+    """Claim up to `slots` items of `kinds`, highest priority first. Returns `Claimed`."""
 
     node: NodeId
     boot: Index
@@ -351,9 +354,9 @@ class ClaimWork(CommandBase, frozen=True, tag="claim_work"):
 
 
 class CompleteWork(CommandBase, frozen=True, tag="complete_work"):
-    """Hand in a claimed item's outcome; it publishes the model or records the match.
+    """Submit a claimed item's result, publishing the model or recording the match.
 
-    Repeating it with the same claim answers the same and changes nothing.
+    Repeating the command with the same claim succeeds and changes nothing.
     """
 
     item: Index
@@ -362,9 +365,9 @@ class CompleteWork(CommandBase, frozen=True, tag="complete_work"):
 
 
 class ReturnWork(CommandBase, frozen=True, tag="return_work"):
-    """Give a claimed item back unhurt (a drain, a stop): the attempt does not count.
+    """Requeue a claimed item without counting the attempt, as on a drain or shutdown.
 
-    `left` is a file from which whoever claims it next can go on.
+    `left` is the hash of a checkpoint from which the next attempt can resume.
     """
 
     item: Index
@@ -374,9 +377,9 @@ class ReturnWork(CommandBase, frozen=True, tag="return_work"):
 
 
 class FailWork(CommandBase, frozen=True, tag="fail_work"):
-    """Give a claimed item back failed: pending again, or failed for good after `max_attempts`.
+    """Requeue an item after a failed attempt, or fail it permanently after `max_attempts`.
 
-    The node that failed it does not get it again while another member can do it.
+    The node is excluded from retries as long as another member can run the item.
     """
 
     item: Index
@@ -385,23 +388,23 @@ class FailWork(CommandBase, frozen=True, tag="fail_work"):
 
 
 class ExpireClaim(CommandBase, frozen=True, tag="expire_claim"):
-    """End a claim whose lease ran out in the leader's memory; otherwise like `FailWork`."""
+    """Fail an attempt, like `FailWork`, because its lease expired."""
 
     item: Index
     claim: Index
 
 
 class ReapClaim(CommandBase, frozen=True, tag="reap_claim"):
-    """End a claim that was worked on for longer than its item's timeout; else like `FailWork`."""
+    """Fail an attempt, like `FailWork`, because it exceeded the item's timeout."""
 
     item: Index
     claim: Index
 
 
 class ReleaseWork(CommandBase, frozen=True, tag="release_work"):
-    """Drop a pending item's target and exclusions: whom they favour does not come for it.
+    """Drop a pending item's target and exclusions because no preferred node has claimed it.
 
-    With `card` it needs no graphics card any more, either.
+    `card` also drops its GPU requirement.
     """
 
     item: Index
@@ -409,17 +412,16 @@ class ReleaseWork(CommandBase, frozen=True, tag="release_work"):
 
 
 class EvictWork(CommandBase, frozen=True, tag="evict_work"):
-    """Forget ended items; those unknown or still live are left alone."""
+    """Remove finished items from the state. Unknown and unfinished items are ignored."""
 
     items: Annotated[tuple[Index, ...], msgspec.Meta(min_length=1, max_length=512)]
 
 
 class RegisterShard(CommandBase, frozen=True, tag="register_shard"):
-    """Put a finished shard into the index. Answers `ShardKept`.
+    """Add a finished shard to the index. Returns `ShardKept`, and is idempotent.
 
-    Games are never thrown away: a claim that is no longer current makes the shard late, no more.
-    Item and claim 0 are those of games that a node played by itself while nobody led. Refused: a
-    range of (run id, n) that overlaps another shard's. The same shard again is kept.
+    A stale claim only marks the shard as late, so no games are discarded. Offline self-play uses 0
+    for `item` and `claim`. Refused if the games overlap another shard of the same run.
     """
 
     item: Count
@@ -448,9 +450,9 @@ class ScheduleRetirement(CommandBase, frozen=True, tag="schedule_retirement"):
 
 
 class RetireShards(CommandBase, frozen=True, tag="retire_shards"):
-    """Take shards that are too old for any fit out of the index; their games count on.
+    """Remove shards outside the training window from the index, keeping them in the totals.
 
-    Their files may go. Those of other configurations, or not there, are left alone.
+    Their files can then be deleted. Unknown shards and other configurations are ignored.
     """
 
     config: ConfigName
@@ -458,16 +460,13 @@ class RetireShards(CommandBase, frozen=True, tag="retire_shards"):
 
 
 class RetireModels(CommandBase, frozen=True, tag="retire_models"):
-    """Take old networks out of the registry. Those still in use, or undecided, are left alone."""
+    """Remove old models from the registry, except those in use or awaiting a verdict."""
 
     models: Annotated[tuple[Sha256, ...], msgspec.Meta(min_length=1, max_length=512)]
 
 
 class ReportFiles(CommandBase, frozen=True, tag="report_files"):
-    """A node says which files it has, and which it has no longer.
-
-    Files that the state does not know are passed over.
-    """
+    """Report the files that a node has gained or lost. Unknown files are ignored."""
 
     node: NodeId
     has: Annotated[tuple[Sha256, ...], msgspec.Meta(max_length=512)] = ()
@@ -475,7 +474,7 @@ class ReportFiles(CommandBase, frozen=True, tag="report_files"):
 
 
 class SetGenerator(CommandBase, frozen=True, tag="set_generator"):
-    """Let selfplay of `config` use `model` from the next claim on."""
+    """Set the self-play model for future claims."""
 
     config: ConfigName
     model: Sha256
@@ -483,7 +482,7 @@ class SetGenerator(CommandBase, frozen=True, tag="set_generator"):
 
 
 class Promote(CommandBase, frozen=True, tag="promote"):
-    """Make `model` champion of its config; refused unless `verdict.against` is the champion now."""
+    """Promote `model` to champion. Refused unless `verdict.against` is the current champion."""
 
     config: ConfigName
     model: Sha256
@@ -491,7 +490,7 @@ class Promote(CommandBase, frozen=True, tag="promote"):
 
 
 class Reject(CommandBase, frozen=True, tag="reject"):
-    """Record that `model` did not pass ("rejected") or will not be judged ("undecided")."""
+    """Record that `model` failed evaluation ("rejected") or was skipped ("undecided")."""
 
     config: ConfigName
     model: Sha256
@@ -547,37 +546,40 @@ Command = (
 )
 
 _decoder: msgspec.msgpack.Decoder[Command] = msgpack_decoder(Command)
-_fields_of = cache(msgspec.structs.fields)  # every voter describes each command of operators
+_struct_fields = cache(msgspec.structs.fields)  # Every voter describes every operator command.
 
 
 def encode_command(command: Command) -> bytes:
-    """The bytes that go into the log; raises CommandError when anything in it is out of bounds.
+    """Encode a command for the Raft log.
 
-    Encoding alone checks nothing, so the bytes are read back: what cannot be read must never be
-    logged, since every node would stop at it.
+    msgspec validates only when decoding, so the result is decoded again. An invalid entry in the
+    log would stop every node.
+
+    Raises:
+        CommandError: The command is too large or a field is out of range.
     """
     try:
         data = formats.encode(command)
     except OverflowError as error:
-        raise CommandError(f"{type(command).__name__} cannot be written: {error}.") from error
+        raise CommandError(f"Cannot encode {type(command).__name__}: {error}.") from error
     if len(data) > MAX_COMMAND_BYTES:
         raise CommandError(
-            f"{type(command).__name__} has {len(data)} bytes; {MAX_COMMAND_BYTES} is the most."
+            f"{type(command).__name__} is {len(data)} bytes; the limit is {MAX_COMMAND_BYTES}."
         )
     decode_command(data)
     return data
 
 
 def decode_command(data: bytes) -> Command:
-    """The command in those bytes; raises CommandError when it is unknown or out of bounds."""
+    """Decode a command. Raise `CommandError` if it is unknown or invalid."""
     try:
         return _decoder.decode(data)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-        raise CommandError(f"A command cannot be read: {error}.") from error
+        raise CommandError(f"Cannot decode command: {error}.") from error
 
 
 def audit_actor(command: Command) -> Actor | None:
-    """Who asked for what leaves a line in the audit; None for all that runs by itself."""
+    """Return the actor to record in the audit log, or None if the command is not audited."""
     match command:
         case Operation(by=by) | AddWork(by=by) | ChangeVoters(by=by):
             return by
@@ -586,16 +588,16 @@ def audit_actor(command: Command) -> Actor | None:
 
 
 def describe_command(command: Command) -> str:
-    """A command as one line: its name and what it says that is not usual, hashes cut short."""
+    """Format a command's tag and non-default fields for the audit log, abbreviating hashes."""
     fields = [
-        f"{field.name}={_short(value)}"
-        for field in _fields_of(type(command))
+        f"{field.name}={_abbreviate(value)}"
+        for field in _struct_fields(type(command))
         if field.name != "by" and (value := getattr(command, field.name)) != field.default
     ]
     return " ".join([str(command.__struct_config__.tag), *fields])
 
 
-def _short(value: object) -> str:
+def _abbreviate(value: object) -> str:
     if isinstance(value, ShardFacts):
         value = value.sha256
     if isinstance(value, msgspec.Struct):
@@ -605,6 +607,6 @@ def _short(value: object) -> str:
 
 
 def truncate_reason(text: str) -> Reason:
-    """`text` cut to what a `reason` may hold, on one line."""
+    """Collapse text to one line and truncate it to fit a `reason` field."""
     line = " ".join(text.split())
     return line if len(line) <= 500 else line[:499] + "…"

@@ -1,7 +1,7 @@
-"""Says which files work may still read, and which nodes have them.
+"""List the files that the cluster still needs and the nodes that hold them.
 
-Shards in the index; networks that play, are measured, or are gone back to; and the optimisers that
-a fit may go on with. All other files may go.
+These are the indexed shards, the models used for self-play, evaluation or rollback, and the
+optimizer states that training may resume from. All other files can be deleted.
 """
 
 from collections.abc import Iterator
@@ -14,12 +14,11 @@ from ringrift.node.state.work import EvaluationWork, TrainingWork
 
 FileKind = Literal["shard", "network", "optimiser"]
 FORMER_CHAMPIONS, SPARE_PARENTS = 2, 2
-"""Of a configuration, kept to go back to; and its newest networks, of which a fit goes on from one
-that can be had."""
+"""Models kept per configuration: former champions for rollback, and recent training parents."""
 
 
 class NeededFile(NamedTuple):
-    """A file by its hash, and the nodes that said they have it."""
+    """A required file and the nodes that have reported holding it."""
 
     sha256: str
     kind: FileKind
@@ -27,11 +26,11 @@ class NeededFile(NamedTuple):
 
 
 def iter_needed_files(tables: Tables) -> Iterator[NeededFile]:
-    """Every file that work may still read, those that are hardest to replace first."""
-    playing, going_on = models_in_use(tables)
-    for model in playing:
+    """Yield every required file, starting with those that are hardest to replace."""
+    weights, resumable = models_in_use(tables)
+    for model in weights:
         yield NeededFile(model.sha256, "network", model.holders)
-    for model in going_on:
+    for model in resumable:
         if model.provenance.state is not None:
             yield NeededFile(model.provenance.state, "optimiser", model.state_holders)
     for shard in list(tables.shards.rows.values()):
@@ -39,9 +38,9 @@ def iter_needed_files(tables: Tables) -> Iterator[NeededFile]:
 
 
 def models_in_use(tables: Tables) -> tuple[list[Model], list[Model]]:
-    """The models whose networks are needed, and those whose optimisers are."""
-    playing: dict[str, None] = {}
-    going_on: dict[str, None] = {}
+    """Return the models whose weights are needed, and those whose optimizer state is needed."""
+    weights: dict[str, None] = {}
+    resumable: dict[str, None] = {}
     for name, row in tables.configs.rows.items():
         champions = tables.models.with_verdict(name, "promoted")
         undecided = tables.models.with_verdict(name, None)
@@ -50,24 +49,24 @@ def models_in_use(tables: Tables) -> tuple[list[Model], list[Model]]:
             list(islice(newest, SPARE_PARENTS)) or tables.models.for_config(name)[-SPARE_PARENTS:]
         )
         kept = [*undecided, *spare, *champions[-1:]]
-        going_on |= dict.fromkeys(model.sha256 for model in kept)
-        going_on |= {} if row.champion is None else {row.champion: None}
-        playing |= {} if row.generator is None else {row.generator: None}
-        playing |= dict.fromkeys(model.sha256 for model in champions[-1 - FORMER_CHAMPIONS :])
+        resumable |= dict.fromkeys(model.sha256 for model in kept)
+        resumable |= {} if row.champion is None else {row.champion: None}
+        weights |= {} if row.generator is None else {row.generator: None}
+        weights |= dict.fromkeys(model.sha256 for model in champions[-1 - FORMER_CHAMPIONS :])
         # Keep what is needed to undo the latest promotions and rollbacks.
         for undoable in (row.former_champions or (), row.rolled_back or ()):
-            playing |= dict.fromkeys(undoable[-FORMER_CHAMPIONS:])
-            going_on |= dict.fromkeys(undoable[-1:])
+            weights |= dict.fromkeys(undoable[-FORMER_CHAMPIONS:])
+            resumable |= dict.fromkeys(undoable[-1:])
     for item in [*tables.work.pending(), *tables.work.claimed()]:
         match item.payload:
             case TrainingWork(parent=str() as parent):
-                going_on[parent] = None
+                resumable[parent] = None
             case EvaluationWork(candidate=candidate, opponent=opponent):
-                playing |= dict.fromkeys([candidate, opponent])
+                weights |= dict.fromkeys([candidate, opponent])
             case _:
                 pass
     rows = tables.models.rows
     return (
-        [rows[sha256] for sha256 in playing | going_on if sha256 in rows],
-        [rows[sha256] for sha256 in going_on if sha256 in rows],
+        [rows[sha256] for sha256 in weights | resumable if sha256 in rows],
+        [rows[sha256] for sha256 in resumable if sha256 in rows],
     )

@@ -1,19 +1,17 @@
-"""What every command shares, and how rows and commands grow while nodes of two versions run.
+"""Command base classes and state format versioning for mixed-version clusters.
 
-All nodes apply the same entries and compare digests of what comes of them: of every row, byte for
-byte, and of the sentences that commands were answered with. A node that meets a command it cannot
-read stops. So a change to any of these waits until every node understands it:
+All nodes apply the same entries and compare digests of every row, including cached command
+results. A node stops at a command that it cannot decode. Changes to rows, commands or results must
+therefore wait until every node supports them:
 
-1. Name it in `SINCE` under the next format, and let `NEWEST` be that.
-2. A new field, of a row or of a command, comes last: `field: T | UnsetType = UNSET`. What is unset
-   is not encoded, so rows without it stay as they were. Where a row is an array, whoever sets a
-   field sets the unset ones before it, too.
-3. Use the field, propose the command, or apply by the new rule only where `charter.agreed.format`
-   says so. The leader raises that by itself (`raft/autopilot.py`) once all are ready.
-4. Rows that the new format wants otherwise are rewritten when it is raised, by the one entry that
-   all apply: `apply_members.raise_format`.
+1. List the change in `SINCE` under the next format, and raise `NEWEST`.
+2. Append new fields as `field: T | UnsetType = UNSET`. Unset fields are not encoded, so existing
+   rows keep their bytes. In an array-encoded row, all preceding fields must be set too.
+3. Gate the field, command or behaviour on `charter.current.format`. The leader upgrades the format
+   automatically (`raft/autopilot.py`) once all nodes support it.
+4. Migrate existing rows in `apply_members.raise_format`, which all nodes run at the same index.
 
-`tests/released` replays what released versions wrote, and notices a change that skipped this.
+`tests/released` replays logs from released versions to catch ungated changes.
 """
 
 from typing import Annotated, Any, cast
@@ -29,12 +27,14 @@ Version = Annotated[str, msgspec.Meta(min_length=1, max_length=64)]
 Format = Annotated[int, msgspec.Meta(ge=1, le=1_000_000)]
 
 Actor = Annotated[str, msgspec.Meta(min_length=1, max_length=64)]
-"""Who wants something: the id of an operator, of the node whose own socket was used, or the name of
-the leader's controller. Whoever proposes has made sure of it; apply turns away the revoked."""
+"""The origin of a command: an operator ID, a controller name, or a node ID for its local socket.
+
+The proposer authenticates the actor. The state machine rejects revoked actors.
+"""
 
 
 class CommandError(ValueError):
-    """A command that cannot be logged or read; one sentence that says why."""
+    """A command cannot be encoded, decoded or used in the current state format."""
 
 
 class CommandBase(
@@ -44,53 +44,52 @@ class CommandBase(
 
 
 class Operation(CommandBase, frozen=True):
-    """Base of what an operator may ask for: each leaves a line in the audit."""
+    """Base class of operator commands, which are recorded in the audit log."""
 
     by: Actor
 
 
 PARTIAL_MATCHES = 2
-"""The format from which on a match may be played, and recorded, piece by piece."""
+"""Matches can be played and recorded in chunks."""
 
 LOST_FILES = 2
-"""The format from which on a shard leaves the index when nobody has its file any more."""
+"""Shards with no remaining replica are removed from the index."""
 
 REPLICA_TRACKING = 3
-"""The format from which on the state says who has which files and who can sign, old shards leave
-the index, and 5,000 items may be live."""
+"""Tracks replicas and certificate signers, retires old shards, and allows 5,000 live items."""
 
 IMPORTS = 4
-"""The format from which on games and networks may be imported."""
+"""Games and models can be imported."""
 
 GOSSIPED_BLOCKERS = 4
-"""The format from which on nodes tell the others which work they may not claim, and why."""
+"""Nodes gossip which kinds of work they cannot claim, and why."""
 
 SINGLE_CIRCUIT_RESET = 4
-"""The format from which on a single circuit of a node may be reset."""
+"""Circuit breakers can be reset individually."""
 
 CPU_FALLBACK = 5
-"""The format from which on work may be released from needing a graphics card."""
+"""A pending item's GPU requirement can be dropped."""
 
 SHARD_QUALITY = 6
-"""The format from which on the state says what the games of a shard are worth to learn from."""
+"""Shards record data quality metrics."""
 
 ARCHITECTURE_NAMES = 6
-"""The format from which on the state says which architecture a network has."""
+"""Models record their architecture."""
 
 WARM_STARTS = 6
-"""The format from which on a configuration may begin with games of a baseline."""
+"""A configuration can start from games played by a baseline."""
 
 PRESET_SELECTION = 7
-"""The format from which on a fit may say with which architecture it begins."""
+"""A training job without a parent can specify a preset."""
 
 EXIT_REASONS = 8
-"""The format from which on a node says how the life before ended."""
+"""Nodes report how their previous boot ended."""
 
 GOSSIPED_CIRCUITS = 8
-"""The format from which on nodes tell the others how many of their circuits are open."""
+"""Nodes gossip their number of open circuit breakers."""
 
 LOOKAHEAD_MODELS = 9
-"""The format from which on a fit may begin `scout`: all nodes can load networks with an outlook."""
+"""All nodes can load models with lookahead features, such as `scout`."""
 
 SAFE_OPERATIONS = 10
 """Adds rollback, dropped games, delayed retirement, reusable tokens and departed members."""
@@ -99,7 +98,7 @@ RESULT_CODES = 11
 """Stores result codes and arguments instead of English text, and each setting's history."""
 
 NEWEST = 11
-"""The newest format that this version understands."""
+"""The newest format that this version supports."""
 
 SINCE: dict[str, int] = {
     "EvaluationWork.first_opening": PARTIAL_MATCHES,
@@ -142,78 +141,85 @@ SINCE: dict[str, int] = {
     "UndropGames": SAFE_OPERATIONS,
     "Verdict.rolled_back": SAFE_OPERATIONS,
 }
-"""What came after format 1: "Command", "Struct.field" or "table", and the format it came with."""
+"""The format that introduced each "Command", "Struct.field" or "table" added after format 1."""
 
 
 class FormatError(CommandError):
-    """The cluster uses a format that this version does not understand; one sentence."""
+    """The cluster uses a state format that this version does not support."""
 
     def __init__(self, used: int) -> None:
         super().__init__(
-            f"The cluster's state has format {used}, and this version of ringrift understands "
-            f"{NEWEST}; upgrade it on this machine."
+            f"The cluster uses state format {used}, but this version of ringrift supports up to "
+            f"{NEWEST}. Upgrade ringrift on this machine."
         )
 
 
-def require(command: CommandBase, agreed: int) -> None:
-    """Raises CommandError when anything in a command is newer than the format agreed on."""
-    if agreed < NEWEST and (needed := _needed_for(command)) > agreed:
+def require(command: CommandBase, active: int) -> None:
+    """Raise `CommandError` if any part of a command needs a format newer than `active`."""
+    if active < NEWEST and (needed := _required_format(command)) > active:
         raise CommandError(
-            f"{type(command).__name__} needs format {needed} of the state, but the cluster uses "
-            f"format {agreed}. Upgrade every node first; `ringrift members` lists their builds."
+            f"{type(command).__name__} needs format {needed}, but the cluster uses state "
+            f"format {active}. Upgrade every node first; `ringrift members` lists their builds."
         )
 
 
-def _needed_for(value: object) -> int:
+def _required_format(value: object) -> int:
     if isinstance(value, tuple):
-        return max(map(_needed_for, cast(_Any, value)), default=1)
+        return max(map(_required_format, cast(_AnyTuple, value)), default=1)
     if not isinstance(value, msgspec.Struct):
         return 1
     name, needed = type(value).__name__, 1
     for field in value.__struct_fields__:
         inner = getattr(value, field)
         if inner is not UNSET:
-            needed = max(needed, SINCE.get(f"{name}.{field}", 1), _needed_for(inner))
+            needed = max(needed, SINCE.get(f"{name}.{field}", 1), _required_format(inner))
     return max(needed, SINCE.get(name, 1))
 
 
 _NESTED = (msgspec.Struct, tuple)
-_Any = tuple[Any, ...]
+_AnyTuple = tuple[Any, ...]
 
 
-class _GapError(Exception):
-    """Something unset stands in an array, where msgspec cannot leave it out."""
+class _UnsetFieldError(Exception):
+    """An array-encoded struct has an unset field, which msgspec cannot omit."""
 
 
-def _refuse(value: object) -> None:
-    raise _GapError if value is UNSET else NotImplementedError(f"{type(value)} cannot be encoded")
+def _reject_value(value: object) -> None:
+    raise (
+        _UnsetFieldError
+        if value is UNSET
+        else NotImplementedError(f"{type(value)} cannot be encoded")
+    )
 
 
-_encoder = msgspec.msgpack.Encoder(order="deterministic", enc_hook=_refuse)
+_encoder = msgspec.msgpack.Encoder(order="deterministic", enc_hook=_reject_value)
 
 
 def encode(value: object) -> bytes:
-    """The canonical encoding of a row or command, without what is unset."""
+    """Return the canonical encoding of a row or command, omitting unset fields."""
     try:
         return _encoder.encode(value)
-    except _GapError:
-        return _encoder.encode(_shortened(value))
+    except _UnsetFieldError:
+        return _encoder.encode(_trim_unset(value))
 
 
-def _shortened(value: Any) -> Any:
-    """The same with every array cut where only unset fields follow."""
+def _trim_unset(value: Any) -> Any:
+    """Recursively remove trailing unset fields from array-encoded structs."""
     if isinstance(value, tuple):
         return tuple(
-            [_shortened(it) if isinstance(it, _NESTED) else it for it in cast(_Any, value)]
+            [
+                _trim_unset(item) if isinstance(item, _NESTED) else item
+                for item in cast(_AnyTuple, value)
+            ]
         )
     if not value.__struct_config__.array_like:
         nested = {
-            name: _shortened(it)
+            name: _trim_unset(item)
             for name in value.__struct_fields__
-            if isinstance(it := getattr(value, name), _NESTED)
+            if isinstance(item := getattr(value, name), _NESTED)
         }
         return msgspec.structs.replace(value, **nested)
-    row = [_shortened(it) if isinstance(it, _NESTED) else it for it in astuple(value)]
+    row = [_trim_unset(item) if isinstance(item, _NESTED) else item for item in astuple(value)]
     while row and row[-1] is UNSET:
         row.pop()
     tag = value.__struct_config__.tag

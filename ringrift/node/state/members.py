@@ -1,8 +1,8 @@
-"""Members and join tokens: who belongs to the cluster, what each may do, who is let in.
+"""Cluster members, their roles and their capabilities.
 
-Machines (nodes, and nodes that may become voters) join with every boot; people (operators and
-viewers) are only admitted. A member is known by its key once it was let in by a token; a cluster
-none of whose members has a key is open, and takes whoever joins: that of a laptop.
+Nodes announce every boot; operators and viewers are only admitted. Admission with a token binds a
+member to its key. If no member has a key, as on a standalone node, the cluster is open and accepts
+any node.
 
 A revoked or departed member keeps its row until the table is full. Then the oldest such row is
 evicted, and its key is rejected like any unknown key.
@@ -31,9 +31,8 @@ from ringrift.wire.job import RunId, Sha256
 from ringrift.wire.join import Place, Role
 
 MAX_MEMBERS = 1_000
-"""Most members of one cluster."""
 MAX_RELAYS = 3
-"""Most nodes that one without inbound connections is reached through."""
+"""Maximum number of relays for a node that accepts no inbound connections."""
 
 Mode = Literal["active", "draining"]
 
@@ -43,9 +42,9 @@ _Id = Annotated[str, msgspec.Meta(min_length=1, max_length=64)]
 
 
 class Reach(msgspec.Struct, frozen=True, forbid_unknown_fields=True, gc=False):
-    """How a node is reached: at its addresses, or through the anchors that it keeps streams to.
+    """How to reach a node: directly at `addresses`, or through its relays (`anchors`).
 
-    A node that accepts connections has no anchors.
+    A node that accepts inbound connections has no relays.
     """
 
     inbound: bool = True
@@ -57,8 +56,7 @@ NO_REACH = Reach(inbound=False)
 
 
 class Abilities(msgspec.Struct, frozen=True, forbid_unknown_fields=True, gc=False):
-    """What work a node can do, how many items at a time (`slots`), and with what. `gpu` is its
-    name, None without one."""
+    """A node's supported work kinds, concurrent slots and hardware. `gpu` is the GPU's name."""
 
     kinds: Annotated[tuple[Kind, ...], msgspec.Meta(max_length=8)]
     slots: Annotated[int, msgspec.Meta(ge=1, le=1_024)]
@@ -68,15 +66,20 @@ class Abilities(msgspec.Struct, frozen=True, forbid_unknown_fields=True, gc=Fals
 
 
 class Boot(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, gc=False):
-    """What a node says of itself when it starts.
+    """The record that a node announces at startup.
 
-    `boot` counts its lives; `nonce` is drawn in each, so that two processes with one identity and
-    the same count are told apart. `supports` is the newest format of the state it understands.
-    `signs` is whether it can sign certificates, `ephemeral` whether its disk may go with it at any
-    time: both from format 3 on. `after` says how the life before ended, if its sentinel saw that:
-    from format 8 on. From format 10, `instance` is the provider's instance ID, and `data` and
-    `port_offset` are its command-line options, for suggesting commands while it is down.
-    `root` is the SHA-256 of the root certificate, which a restore checks the root key against.
+    Attributes:
+        boot: Counter that increases with every start.
+        nonce: Random value that distinguishes processes with the same ID and boot number.
+        supports: Newest state format that the node supports.
+        signs: Whether it can sign certificates (format 3).
+        ephemeral: Whether its disk can disappear at any time (format 3).
+        after: How the previous boot ended, if the sentinel observed it (format 8).
+        instance: The provider's instance ID (format 10).
+        data, port_offset: Its command-line options, for suggesting commands while it is down
+            (format 10).
+        root: SHA-256 of the root certificate, which a restore checks the root key against (format
+            10).
     """
 
     boot: Annotated[int, msgspec.Meta(ge=1, le=2**53)]
@@ -95,17 +98,18 @@ class Boot(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
 
 class Member(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
-    """One member.
+    """A node, operator or viewer.
 
-    `key` is the sha256 of the public key (SPKI) that it is known by. `revoked` is the entry that
-    turned it away, None while it belongs to the cluster. `life` is the newest life of a machine,
-    begun at `joined_at_ms`; None before its first. `mode`, `deadline_s` and the
-    generations are desired state: it drains while its `mode` is "draining", ends when it sees a
-    restart generation above the one it started with, and closes its circuits, or only `circuit`,
-    when it sees another circuit generation.
-
-    `ephemeral` is set if its join token was ephemeral. `left` is the log index at which it left the
-    cluster, and is cleared when it returns.
+    Attributes:
+        key: SHA-256 of the member's public key (SPKI).
+        revoked: Log index at which it was revoked.
+        life: The node's latest boot, which began at `joined_at_ms`, or None if it never started.
+        mode, deadline_s: The desired mode and the drain deadline.
+        restart_generation: The node exits when this exceeds the value it started with.
+        circuits_generation: When this changes, the node resets `circuit`, or all its circuit
+            breakers if that is unset.
+        ephemeral: Whether its join token was ephemeral.
+        left: Log index at which it left the cluster. Cleared when it returns.
     """
 
     id: str
@@ -125,12 +129,12 @@ class Member(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=F
 
     @property
     def boot(self) -> int:
-        """The number of its newest life, 0 before the first."""
+        """The latest boot number, or 0 if the node never started."""
         return 0 if self.life is None else self.life.boot
 
     @property
     def reach(self) -> Reach:
-        """How it is reached in its newest life; before the first nobody reaches it."""
+        """The addresses and relays of the latest boot, or `NO_REACH` if it never started."""
         return NO_REACH if self.life is None else self.life.reach
 
     @property
@@ -151,7 +155,7 @@ class Member(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=F
 
     @property
     def is_schedulable(self) -> bool:
-        """Whether it may be given work."""
+        """Whether it is a started, active node that can claim work."""
         return self.is_node and self.life is not None and self.mode == "active"
 
 
@@ -163,43 +167,43 @@ class Members:
 
     @property
     def is_open(self) -> bool:
-        """Whether whoever joins is taken, since nobody is known by a key."""
+        """Whether any node can join, because no member has a key."""
         return all(row.key is None for row in self.rows.values())
 
     def nodes(self) -> Iterator[Member]:
-        """Nodes that belong to the cluster, in no order that counts."""
+        """Iterate over the cluster's current nodes in unspecified order."""
         return (row for row in self.rows.values() if row.is_node)
 
-    def outdated_nodes(self, wanted: int, voters: Iterable[str]) -> list[str]:
-        """Who does not understand a format of the state: by what nodes said in their newest lives.
+    def outdated_nodes(self, target: int, voters: Iterable[str]) -> list[str]:
+        """Return the nodes whose latest boot does not support state format `target`.
 
-        One that never started holds no state, unless it is a voter.
+        Non-voters that never started are ignored, because they hold no state.
         """
         supports = {row.id: row.life.supports for row in self.nodes() if row.life}
-        return [node for node in sorted({*supports, *voters}) if supports.get(node, 0) < wanted]
+        return [node for node in sorted({*supports, *voters}) if supports.get(node, 0) < target]
 
     def signers(self) -> list[str] | None:
-        """The nodes that can sign certificates; None while not all have said whether they can."""
+        """Return the nodes that can sign certificates, or None until all have reported it."""
         signs = {row.id: row.life.signs for row in self.nodes() if row.life is not None}
         return None if UNSET in signs.values() else [node for node in signs if signs[node]]
 
     def count_active(self, role: Role) -> int:
-        """How many have a role and are not revoked."""
+        """Count the members with a role that have not been revoked."""
         return sum(row.role == role and row.revoked is None for row in self.rows.values())
 
     def join(self, node: str, name: str, key: Sha256 | None, life: Boot, at_ms: int) -> Effect:
-        """Begin a machine's life, or take what it says anew of the one it is in."""
+        """Record a node's new boot, or update its current boot."""
         row = self.rows.get(node)
         refused = (
-            self._may_not_join(node, row, key, life)
-            or self._may_not_anchor(node, life.reach)
-            or self._too_few_voters(node, life.reach)
+            self._validate_join(node, row, key, life)
+            or self._validate_relays(node, life.reach)
+            or self._validate_voter_relays(node, life.reach)
         )
         if refused is not None:
             return Effect(refused)
         if row is None:
             role: Role = "node" if self.rows else "voter"
-            self._make_room()
+            self._evict_if_full()
             row = Member(id=node, name=name, role=role, key=key)
         if row.life is not None and row.life.boot == life.boot and row.left is None:
             self.rows[node] = replace(row, name=name, life=life)
@@ -209,18 +213,18 @@ class Members:
             event = NodeStarted(node=node, boot=life.boot, after=life.after or "")
             effect = Effect(Done.of("node_started", node=node), (event,))
         if not life.reach.inbound:
-            self._no_anchor(node)
+            self._remove_relay(node)
         return effect
 
-    def _may_not_join(
+    def _validate_join(
         self, node: str, row: Member | None, key: Sha256 | None, life: Boot
     ) -> Refused | None:
         if row is None:
             if self.rows and not (self.is_open and key is None):
                 return Refused.of("node_not_admitted", node=node)
-            return self._no_room()
+            return self._validate_capacity()
         if not row.may_connect:
-            return _not_a_node(row)
+            return _non_node_refusal(row)
         if row.key != key:
             return Refused.of("key_mismatch", node=node)
         if life.boot < row.boot:
@@ -229,36 +233,36 @@ class Members:
             return Refused.of("node_already_running", node=node)
         return None
 
-    def _may_not_anchor(self, node: str, reach: Reach) -> Refused | None:
-        """Why these cannot be the anchors of a node, None when they can."""
+    def _validate_relays(self, node: str, reach: Reach) -> Refused | None:
+        """Return a refusal if the node's relays are invalid."""
         if reach.inbound and reach.anchors:
             return Refused.of("relays_unneeded", node=node)
         if len(set(reach.anchors)) < len(reach.anchors) or node in reach.anchors:
             return Refused.of("relays_invalid", node=node)
-        for anchor in reach.anchors:
-            row = self.rows.get(anchor)
+        for relay in reach.anchors:
+            row = self.rows.get(relay)
             if row is None or not (row.is_node and row.reach.inbound):
-                return Refused.of("relay_unreachable", relay=anchor)
+                return Refused.of("relay_unreachable", relay=relay)
         return None
 
-    def _too_few_voters(self, node: str, reach: Reach) -> Refused | None:
-        """A node behind anchors must hear of the quorum through more than one of it, if it can."""
+    def _validate_voter_relays(self, node: str, reach: Reach) -> Refused | None:
+        """Require two voters among the relays where possible, so that one can fail."""
         voters = {r.id for r in self.nodes() if r.role == "voter" and r.reach.inbound} - {node}
-        wanted = min(2, len(voters), len(reach.anchors))
-        if len(voters.intersection(reach.anchors)) >= wanted:
+        required = min(2, len(voters), len(reach.anchors))
+        if len(voters.intersection(reach.anchors)) >= required:
             return None
-        return Refused.of("too_few_voter_relays", count=wanted, node=node)
+        return Refused.of("too_few_voter_relays", count=required, node=node)
 
     def admit(
         self, member: str, name: str, role: Role, key: Sha256, *, ephemeral: bool = False
     ) -> Effect:
-        """Take a member in under its key, or give one that has none its key."""
+        """Admit a new member with its key, or assign the key to a member that has none."""
         row = self.rows.get(member)
         if row is None:
-            refused = self._no_room()
+            refused = self._validate_capacity()
             if refused is not None:
                 return Effect(refused)
-            self._make_room()
+            self._evict_if_full()
             row = Member(id=member, name=name, role=role)
         if row.revoked is not None:
             return Effect(Refused.of("id_revoked", member=member))
@@ -275,32 +279,32 @@ class Members:
         return Effect(Done.of("member_admitted", member=member, role=role), (event,))
 
     def add(self, row: Member) -> Refused | None:
-        """Take in a member without a key; who was revoked first makes room."""
-        refused = self._no_room()
+        """Add a member without a key, evicting the oldest former member if the table is full."""
+        refused = self._validate_capacity()
         if refused is None:
-            self._make_room()
+            self._evict_if_full()
             self.rows[row.id] = row
         return refused
 
     def revoke(self, member: str, index: int) -> Effect:
-        """Turn a member away; the caller has made sure that it may be."""
+        """Revoke a member. The caller has checked that this is allowed."""
         self.rows[member] = replace(self.rows[member], revoked=index)
-        self._no_anchor(member)
+        self._remove_relay(member)
         return Effect(Done.of("member_revoked", member=member), (MemberRevoked(member=member),))
 
     def leave(self, node: str, index: int) -> None:
         """Mark a node as departed. The caller has checked that it may leave."""
         self.rows[node] = replace(self.rows[node], left=index)
-        self._no_anchor(node)
+        self._remove_relay(node)
 
     def change_role(self, member: str, role: Role) -> Effect:
-        """Give a member another role; the caller has made sure that it may have it."""
+        """Change a member's role. The caller has checked that this is allowed."""
         self.rows[member] = replace(self.rows[member], role=role)
         event = MemberRoleChanged(member=member, role=role)
         return Effect(Done.of("role_changed", member=member, role=role), (event,))
 
     def set_mode(self, node: str, mode: Mode, deadline_s: int | None) -> Effect:
-        row = self._machine(node)
+        row = self._find_node(node)
         if isinstance(row, Refused):
             return Effect(row)
         deadline_s = deadline_s if mode == "draining" else None
@@ -313,7 +317,7 @@ class Members:
         )
 
     def request_restart(self, node: str) -> Effect:
-        row = self._machine(node)
+        row = self._find_node(node)
         if isinstance(row, Refused):
             return Effect(row)
         generation = row.restart_generation + 1
@@ -324,7 +328,7 @@ class Members:
         )
 
     def reset_circuits(self, node: str, circuit: str | UnsetType) -> Effect:
-        row = self._machine(node)
+        row = self._find_node(node)
         if isinstance(row, Refused):
             return Effect(row)
         generation = row.circuits_generation + 1
@@ -336,33 +340,33 @@ class Members:
         return Effect(done, (NodeCircuitsReset(node=node, generation=generation),))
 
     def check(self, row: Member) -> None:
-        """Assert what must hold of a member and those it names."""
+        """Assert the invariants of a member and its relays."""
         assert len(self.rows) <= MAX_MEMBERS
         assert (row.life is None) == (row.joined_at_ms is None), row
         assert row.mode == "draining" or row.deadline_s is None, row
         if row.is_node and row.life is not None:
-            assert self._may_not_anchor(row.id, row.life.reach) is None, row
+            assert self._validate_relays(row.id, row.life.reach) is None, row
 
-    def _machine(self, node: str) -> Member | Refused:
+    def _find_node(self, node: str) -> Member | Refused:
         row = self.rows.get(node)
         if row is None:
             return Refused.of("unknown_node", node=node)
         if row.left is not None:
             return departed_refusal(node)
         if not row.is_node:
-            return _not_a_node(row)
+            return _non_node_refusal(row)
         return row
 
-    def _no_room(self) -> Refused | None:
+    def _validate_capacity(self) -> Refused | None:
         if len(self.rows) < MAX_MEMBERS or self._first_departed() is not None:
             return None
         return Refused.of("too_many_members", limit=MAX_MEMBERS)
 
-    def _make_room(self) -> None:
+    def _evict_if_full(self) -> None:
         if len(self.rows) >= MAX_MEMBERS:
-            gone = self._first_departed()
-            assert gone is not None
-            del self.rows[gone]
+            oldest = self._first_departed()
+            assert oldest is not None
+            del self.rows[oldest]
 
     def _first_departed(self) -> str | None:
         departed = [
@@ -370,11 +374,11 @@ class Members:
         ]
         return min(departed)[1] if departed else None
 
-    def _no_anchor(self, node: str) -> None:
-        """Take a node out of everybody's anchors."""
+    def _remove_relay(self, node: str) -> None:
+        """Remove a node from every member's relay list."""
         for row in list(self.rows.values()):
             if row.life is not None and node in row.life.reach.anchors:
-                kept = tuple(anchor for anchor in row.life.reach.anchors if anchor != node)
+                kept = tuple(relay for relay in row.life.reach.anchors if relay != node)
                 reach = replace(row.life.reach, anchors=kept)
                 self.rows[row.id] = replace(row, life=replace(row.life, reach=reach))
 
@@ -384,7 +388,7 @@ def departed_refusal(node: str) -> Refused:
     return Refused.of("node_departed", node=node)
 
 
-def _not_a_node(row: Member) -> Refused:
+def _non_node_refusal(row: Member) -> Refused:
     if row.revoked is not None:
         return Refused.of("node_revoked", node=row.id)
     return Refused.of("member_not_a_node", member=row.id, role=row.role)

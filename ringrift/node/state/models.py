@@ -1,8 +1,8 @@
-"""The model registry: networks, their matches and verdicts, and which of them a configuration uses.
+"""The model registry: models, matches, verdicts, and each configuration's current models.
 
-Two facts are kept apart: the generator (newest candidate not shown worse; selfplay plays it) and
-the champion (passed the promotion test). Matches are kept as histograms over openings; ratings are
-computed from them, never stored.
+The self-play model (`generator`) is the newest candidate that is not significantly worse than the
+champion. The champion has passed the promotion test. Matches are stored as histograms over
+openings; ratings are computed from them and never stored.
 """
 
 from bisect import insort
@@ -27,9 +27,8 @@ from ringrift.wire.events import (
 from ringrift.wire.job import ConfigName, Sha256, Teacher
 
 MAX_MODELS = 10_000
-"""Most models in the registry."""
 MAX_MATCHES = 64
-"""Most opponents one model may have met."""
+"""Maximum number of opponents recorded per model."""
 
 Line = Annotated[str, msgspec.Meta(max_length=200)]
 Decision = Literal["promoted", "rejected", "undecided"]
@@ -37,7 +36,7 @@ Status = Literal["candidate", "generator", "champion", "rejected", "retired"]
 
 
 class Check(msgspec.Struct, frozen=True, gc=False, array_like=True):
-    """One line of a promotion checklist; `passed` None when it could not be judged."""
+    """One promotion check. `passed` is None if the result is inconclusive."""
 
     name: Line
     required: Line
@@ -46,7 +45,7 @@ class Check(msgspec.Struct, frozen=True, gc=False, array_like=True):
 
 
 class Verdict(msgspec.Struct, frozen=True, gc=False, array_like=True):
-    """A decision on a candidate: `against` is the champion it was measured with, None if none."""
+    """The decision on a candidate. `against` is the champion at the time, if any."""
 
     decision: Decision
     against: Sha256 | None
@@ -56,8 +55,13 @@ class Verdict(msgspec.Struct, frozen=True, gc=False, array_like=True):
 
 
 class Imported(msgspec.Struct, frozen=True, gc=False, array_like=True):
-    """Whence a network came that was trained elsewhere: `source` in the words of `by`, who brought
-    it. Its file has so many `bytes`; `state` is the file of its optimiser."""
+    """The origin of an imported model.
+
+    Attributes:
+        source: A description supplied by the importing operator, `by`.
+        bytes: Size of the weights file.
+        state: Hash of the optimizer state.
+    """
 
     source: Line
     by: str
@@ -66,16 +70,19 @@ class Imported(msgspec.Struct, frozen=True, gc=False, array_like=True):
 
 
 class Model(msgspec.Struct, frozen=True, kw_only=True, gc=False, array_like=True):
-    """One network.
+    """A registered model.
 
-    `index` is the entry that published it, `item` the training item, `maker` the node that did it,
-    `training` the figures of its fit. `games_seen` is the config's number of games when that item
-    was opened. `matches` maps the opponent (baseline name or sha256) to the match. `copies` are the
-    nodes that have its file, `state_copies` those with its optimiser's: both from format 3 on, once
-    any of them said so.
-
-    One that was `imported` has no item and no known `training`, has seen no game of this cluster,
-    and its `maker` is the node that it came to. There are such from format 4 on.
+    Attributes:
+        index: Log index at which it was published.
+        item: ID of the training item, or 0 for an import.
+        maker: The node that trained or imported it.
+        games_seen, rows_seen: The configuration's game and sample totals when the item was queued,
+            or 0 for an import.
+        training: Training metrics, or None for an import.
+        matches: Results by opponent, which is a baseline name or a model hash.
+        copies, state_copies: Nodes that hold the weights and the optimizer state. Unset until the
+            first report (format 3).
+        imported: The origin of an import (format 4).
     """
 
     sha256: Sha256
@@ -97,7 +104,7 @@ class Model(msgspec.Struct, frozen=True, kw_only=True, gc=False, array_like=True
 
     @property
     def provenance(self) -> TrainingOutcome | Imported:
-        """What names the file of its optimiser, and the length of its own."""
+        """The training or import record, with the file size and optimizer state hash."""
         if self.imported is not UNSET:
             return self.imported
         assert self.training is not None, self
@@ -105,7 +112,7 @@ class Model(msgspec.Struct, frozen=True, kw_only=True, gc=False, array_like=True
 
     @property
     def promoted(self) -> bool:
-        """Whether it is a champion, or was."""
+        """Whether it is a current or former champion."""
         return self.verdict is not None and self.verdict.decision == "promoted"
 
     @property
@@ -115,12 +122,12 @@ class Model(msgspec.Struct, frozen=True, kw_only=True, gc=False, array_like=True
 
     @property
     def holders(self) -> tuple[str, ...]:
-        """The nodes that have its file, as far as they said."""
+        """The nodes that have reported holding the weights."""
         return (self.maker,) if self.copies is UNSET else self.copies
 
     @property
     def state_holders(self) -> tuple[str, ...]:
-        """The nodes that have the file of its optimiser, as far as they said."""
+        """The nodes that have reported holding the optimizer state."""
         return (self.maker,) if self.state_copies is UNSET else self.state_copies
 
 
@@ -148,18 +155,18 @@ class Models:
         self.rows: Table[str, Model] = Table("models")
         self._by_config: dict[str, list[tuple[int, str]]] = {}
         self._by_verdict: dict[tuple[str, Decision | None], list[tuple[int, str]]] = {}
-        self._of_state: dict[str, str] = {}
+        self._by_optimizer_state: dict[str, str] = {}
 
     def for_config(self, config: str) -> list[Model]:
-        """The models of a configuration, oldest generation first."""
+        """Return a configuration's models, oldest first."""
         return [self.rows[sha256] for _, sha256 in self._by_config.get(config, ())]
 
     def newest_first(self, config: str) -> Iterator[Model]:
-        """The models of a configuration, for who needs few of them."""
+        """Iterate lazily over a configuration's models, newest first."""
         return (self.rows[sha256] for _, sha256 in reversed(self._by_config.get(config, [])))
 
     def with_verdict(self, config: str, decision: Decision | None) -> list[Model]:
-        """Those of a configuration that were decided on like this, or not yet; oldest first."""
+        """Return the models with a decision, oldest first. None selects those without one."""
         return [self.rows[sha256] for _, sha256 in self._by_verdict.get((config, decision), ())]
 
     def champion_before(self, row: "ConfigRow") -> Model | None:
@@ -179,18 +186,18 @@ class Models:
         return earlier[-1] if earlier else None
 
     def find_by_optimizer_state(self, sha256: str) -> Model | None:
-        """The model whose fit left this file of its optimiser."""
-        return self.rows.get(self._of_state.get(sha256, ""))
+        """Return the model whose optimizer state has this hash."""
+        return self.rows.get(self._by_optimizer_state.get(sha256, ""))
 
     def index_row(self, model: Model) -> None:
-        """Take note of a row that came in."""
-        for order in self._orders(model):
+        """Add a newly inserted row to the secondary indexes."""
+        for order in self._indexes_for(model):
             insort(order, (model.generation, model.sha256))
         if model.provenance.state is not None:
-            self._of_state[model.provenance.state] = model.sha256
+            self._by_optimizer_state[model.provenance.state] = model.sha256
 
     def publish(self, model: Model) -> tuple[AnyEvent, ...]:
-        """Enter a new network; the caller has made sure that it is new and that there is room."""
+        """Register a model. The caller has checked for duplicates and capacity."""
         assert model.sha256 not in self.rows and len(self.rows) < MAX_MODELS
         self.rows[model.sha256] = model
         self.index_row(model)
@@ -207,28 +214,28 @@ class Models:
         return (event,)
 
     def remove(self, sha256: str) -> bool:
-        """Take a model out that was decided on; returns whether it was there."""
+        """Remove a model that has a verdict, and return whether it was removed."""
         model = self.rows.get(sha256)
         if model is None or model.verdict is None:
             return False
-        for order in self._orders(model):
+        for order in self._indexes_for(model):
             order.remove((model.generation, sha256))
         if model.provenance.state is not None:
-            self._of_state.pop(model.provenance.state, None)
+            self._by_optimizer_state.pop(model.provenance.state, None)
         del self.rows[sha256]
         return True
 
     def record_match(
-        self, sha256: str, opponent: str, outcome: EvaluationOutcome, *, piece: bool = False
+        self, sha256: str, opponent: str, outcome: EvaluationOutcome, *, partial: bool = False
     ) -> tuple[AnyEvent, ...]:
-        """Enter a match; the first one against an opponent counts, but every piece of one."""
+        """Record a match. Partial results accumulate; a repeated full match is ignored."""
         model = self.rows[sha256]
         before = model.matches.get(opponent)
         if before is None:
             if len(model.matches) >= MAX_MATCHES:
                 return ()
-            outcome = replace(outcome, early=True) if piece else outcome
-        elif piece:
+            outcome = replace(outcome, early=True) if partial else outcome
+        elif partial:
             outcome = before.plus(outcome)
         else:
             return ()
@@ -244,13 +251,13 @@ class Models:
     def set_verdict(self, sha256: str, verdict: Verdict) -> Model:
         """Record a model's verdict, replacing any earlier verdict."""
         model = self.rows[sha256]
-        self._orders(model)[1].remove((model.generation, sha256))
+        self._indexes_for(model)[1].remove((model.generation, sha256))
         self.rows[sha256] = decided = replace(model, verdict=verdict)
-        insort(self._orders(decided)[1], (model.generation, sha256))
+        insort(self._indexes_for(decided)[1], (model.generation, sha256))
         return decided
 
-    def _orders(self, model: Model) -> tuple[list[tuple[int, str]], list[tuple[int, str]]]:
-        """Where a model is listed: with all of its configuration, and with those judged alike."""
+    def _indexes_for(self, model: Model) -> tuple[list[tuple[int, str]], list[tuple[int, str]]]:
+        """Return the model's two indexes: by configuration and by verdict."""
         decision = None if model.verdict is None else model.verdict.decision
         return (
             self._by_config.setdefault(model.config, []),
@@ -269,11 +276,14 @@ class Retirement(msgspec.Struct, frozen=True, gc=False, array_like=True):
 
 
 class ConfigRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """One configuration.
+    """The state of one game configuration.
 
-    `generation` counts published models. `generator` plays selfplay (None: untrained), `champion`
-    passed the promotion test. `games_fitted` and `rows_fitted` are the totals that the newest fit
-    had before it: what came since is new. `teacher` is the baseline whose games it began with.
+    Attributes:
+        generation: Number of models published.
+        generator: The self-play model, or None for an untrained network.
+        champion: The model that was promoted last.
+        games_fitted, rows_fitted: Game and sample totals covered by the latest training job.
+        teacher: The baseline that played the warm-start games.
 
     Added in format 10:
         former_champions: Replaced champions that a rollback can restore, most recent last.

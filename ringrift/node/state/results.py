@@ -1,7 +1,7 @@
-"""What applying an entry yields: a result for the proposer, events for everybody.
+"""The results and events produced by applying a log entry.
 
-A refusal is a result, never an exception: it is part of the replicated history like any success.
-Results are kept in the proposer's session, so they are small and of bounded size.
+A refusal is a result rather than an exception, because it is part of the replicated history.
+Results are cached in the proposer's session, so their size must be bounded.
 """
 
 from typing import NamedTuple, Self
@@ -57,7 +57,7 @@ class SessionLost(msgspec.Struct, frozen=True, tag="session_lost", tag_field="is
 
 
 class SessionOpened(msgspec.Struct, frozen=True, tag="session_opened", tag_field="is", gc=False):
-    """A new session; its number is the index of the entry that opened it."""
+    """A new session, whose ID is the log index that opened it."""
 
     session: int
 
@@ -69,11 +69,10 @@ class Queued(msgspec.Struct, frozen=True, tag="queued", tag_field="is", gc=False
 
 
 class Claimed(msgspec.Struct, frozen=True, tag="claimed", tag_field="is", gc=False):
-    """The items now claimed by the asking node, possibly none.
+    """The items granted to the requesting node, possibly none.
 
-    `claim` is the fencing token of all of them: the index of the entry that granted them. Payloads
-    are read from the state (`state.work.items[item].payload`). `rejections` counts, by reason, the
-    pending items that were passed over.
+    `claim` is their fencing token: the log index that granted them. `rejections` counts the skipped
+    items by reason. Payloads are in `state.work.rows[item].payload`.
     """
 
     claim: int
@@ -82,7 +81,7 @@ class Claimed(msgspec.Struct, frozen=True, tag="claimed", tag_field="is", gc=Fal
 
 
 class ShardKept(msgspec.Struct, frozen=True, tag="shard_kept", tag_field="is", gc=False):
-    """The shard is in the index; `late` when its claim was no longer the current one."""
+    """The shard is registered. `late` means that its claim was stale."""
 
     sha256: str
     late: bool
@@ -100,7 +99,7 @@ def result_message(result: Result) -> Text:
 
 
 class Effect(NamedTuple):
-    """What one command did to the tables: its result and what happened."""
+    """The result and events of one command."""
 
     result: Result
     events: tuple[AnyEvent, ...] = ()

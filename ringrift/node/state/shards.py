@@ -1,12 +1,10 @@
-"""The shard index: which games exist, by (run id, n), and how many each configuration has.
+"""The shard index and the game totals of each configuration.
 
-A run id is minted for every start of a selfplay child, its games are numbered from 0, and no two
-shards may hold the same (run id, n): however shards are cut, sent twice or handed in late, no game
-counts twice.
+Every self-play process gets a new run ID and numbers its games from 0. No two shards may contain
+the same (run ID, game number), so games count once even if they are repacked, resent or late.
 
-Shards too old for any fit are retired: they leave the index, and their games count on. Which games
-those were is remembered for a while (`MAX_REMEMBERED_BYTES`), because a node that was away may hand
-them in again.
+Retired shards leave the index but stay in the totals. Their game ranges are remembered, up to
+`MAX_REMEMBERED_BYTES`, because a node that was unreachable may submit them again.
 
 A shard that an operator dropped keeps its row and its file until the grace period ends, but is
 excluded from the totals and from every listing by age.
@@ -29,9 +27,8 @@ from ringrift.wire.events import ShardRegistered
 from ringrift.wire.job import ConfigName, Positive, RunId, Sha256, ShardQuality
 
 MAX_SHARDS = 60_000
-"""Most shards in the index."""
 MAX_REMEMBERED_BYTES = 1 << 20
-"""Of runs whose games were retired: a day of them at 100 games a second, months on a laptop."""
+"""Size budget for retired game ranges: a day at 100 games per second, or months on a laptop."""
 
 
 class ShardFacts(
@@ -42,11 +39,13 @@ class ShardFacts(
     array_like=True,
     gc=False,
 ):
-    """A shard as its maker describes it: games `first_game` … `first_game + games - 1` of a run.
+    """Metadata of a shard that holds `games` consecutive games of a run, from `first_game`.
 
-    `source` is the sha256 of the weights that played, or "untrained". `full_rows` are the decisions
-    with a policy target, `steps` counts all moves. `quality` is there from format 6 on, where the
-    file has it.
+    Attributes:
+        full_rows: Number of decisions with a policy target.
+        steps: Total number of moves.
+        source: Hash of the self-play model, or "untrained".
+        quality: Data quality metrics, if the file has them (format 6).
     """
 
     sha256: Sha256
@@ -63,11 +62,13 @@ class ShardFacts(
 
 
 class Shard(msgspec.Struct, frozen=True, kw_only=True, array_like=True, gc=False):
-    """A shard in the index: its facts, the entry that put it there, what it was made for.
+    """A shard registered at log index `index` for work item `item`.
 
-    `maker` is the node that registered it, and so had its file then; `copies` are all that have it,
-    from format 3 on, once any of them said so. From format 10, `imported_from` is the source of an
-    import, and `dropped_at_ms` is when an operator dropped the shard.
+    Attributes:
+        maker: The node that registered it and held the first replica.
+        copies: Nodes that hold the file. Unset until the first report (format 3).
+        imported_from: The source of an import (format 10).
+        dropped_at_ms: When an operator dropped it (format 10).
     """
 
     facts: ShardFacts
@@ -86,7 +87,7 @@ class Shard(msgspec.Struct, frozen=True, kw_only=True, array_like=True, gc=False
 
     @property
     def holders(self) -> tuple[str, ...]:
-        """The nodes that have its file, as far as they said."""
+        """The nodes that have reported holding the file."""
         return (self.maker,) if self.copies is UNSET else self.copies
 
 
@@ -101,7 +102,7 @@ class Totals(msgspec.Struct, frozen=True, gc=False, array_like=True):
     bytes: int = 0
 
     def plus(self, shard: ShardFacts, times: int = 1) -> "Totals":
-        """The sums with a shard more, or with `times` -1 without it."""
+        """Return the totals with a shard added, or subtracted if `times` is -1."""
         return Totals(
             shards=self.shards + times,
             games=self.games + times * shard.games,
@@ -112,15 +113,17 @@ class Totals(msgspec.Struct, frozen=True, gc=False, array_like=True):
         )
 
     def merge(self, other: "Totals") -> "Totals":
-        """The sums of both."""
+        """Return the field-wise sum of two totals."""
         return Totals(*map(add, astuple(self), astuple(other)))
 
 
 class Retired(msgspec.Struct, frozen=True, gc=False, array_like=True):
-    """Shards that one entry retired, and the games of older ones whose runs are forgotten.
+    """A batch of retired shards, including the totals of older batches merged into it.
 
-    `runs` has 12 bytes for each run: the first 8 of its id, and the number of the first game that
-    was not retired. `forgotten_ms` is when the newest of the forgotten were retired, 0 without.
+    Attributes:
+        runs: 12 bytes per run: the first 8 bytes of its ID, then the number of its first unretired
+            game.
+        forgotten_ms: Retirement time of the newest merged batch, or 0 if there is none.
     """
 
     config: ConfigName
@@ -130,7 +133,7 @@ class Retired(msgspec.Struct, frozen=True, gc=False, array_like=True):
     forgotten_ms: int = 0
 
 
-def _run_ends(runs: bytes) -> Iterator[tuple[bytes, int]]:
+def _unpack_runs(runs: bytes) -> Iterator[tuple[bytes, int]]:
     for at in range(0, len(runs), 12):
         yield runs[at : at + 8], int.from_bytes(runs[at + 8 : at + 12], "big")
 
@@ -146,20 +149,20 @@ class Shards:
         self._dropped: dict[str, list[tuple[int, str]]] = {}
         self._runs: dict[str, tuple[tuple[int, int, str], ...]] = {}
         self._counted: dict[str, Totals] = {}
-        # By run: the entry that retired its newest shard, and the first game after that, in one
-        # number, because there are 87,000 of them.
-        self._ended: dict[bytes, int] = {}
+        # Per run: the log index of its latest retirement and its first unretired game, packed
+        # into one integer because there can be 87,000 runs.
+        self._retired_runs: dict[bytes, int] = {}
 
     def totals_for(self, config: str) -> Totals:
-        """Totals of a configuration, zeros when it has no shard."""
+        """Return a configuration's totals, which are zero if it has no shards."""
         return self.totals.get(config, Totals())
 
     def by_age(self, config: str) -> list[str]:
-        """The shards of a config that are in the index, oldest first."""
+        """Return the hashes of a configuration's indexed shards, oldest first."""
         return [sha256 for _, sha256 in self._by_age.get(config, ())]
 
     def newest_first(self, config: str) -> Iterator[Shard]:
-        """The shards of a config that are in the index, for who needs few of them."""
+        """Iterate lazily over a configuration's indexed shards, newest first."""
         return (self.rows[sha256] for _, sha256 in reversed(self._by_age.get(config, [])))
 
     def dropped(self, config: str) -> list[Shard]:
@@ -169,9 +172,9 @@ class Shards:
     def newest(
         self, config: str, full_rows: int, usable: Callable[[Shard], bool] = lambda _: True
     ) -> list[Shard]:
-        """The newest `usable` shards of a config that hold at least `full_rows`, oldest first.
+        """Return the newest usable shards that together hold `full_rows` samples, oldest first.
 
-        All of them when they hold fewer; at most MAX_TRAINING_SHARDS.
+        The result holds fewer samples if the shards run out or reach `MAX_TRAINING_SHARDS`.
         """
         chosen: list[Shard] = []
         rows = 0
@@ -185,23 +188,22 @@ class Shards:
         return chosen[::-1]
 
     def dedup_horizon_ms(self, config: str) -> int:
-        """Shards of a config that were written before may have been counted and forgotten; 0: none
-        was."""
+        """Return the time before which duplicates can no longer be detected, or 0."""
         rows = [row for row in self.retired.values() if row.config == config]
         return max((row.forgotten_ms for row in rows), default=0)
 
     def register(self, shard: Shard) -> Effect:
-        """Put a shard into the index unless any game of it is there already."""
+        """Add a shard to the index unless any of its games has already been counted."""
         facts = shard.facts
         known = self.rows.get(facts.sha256)
         if known is not None:
-            # Whoever hands it in again may not say how good its games are, or say it only now.
+            # Quality metrics may be missing from either submission, so ignore them.
             if known.facts != replace(facts, quality=known.facts.quality):
                 return Effect(Refused.of("shard_conflict", shard=facts.sha256[:12]))
             return Effect(ShardKept(facts.sha256, known.late))
         if len(self.rows) >= MAX_SHARDS:
             return Effect(Refused.of("too_many_shards", limit=MAX_SHARDS))
-        other = self._overlap(facts)
+        other = self._find_overlap(facts)
         if other is not None:
             return Effect(
                 Refused.of(
@@ -226,18 +228,18 @@ class Shards:
         return Effect(ShardKept(facts.sha256, shard.late), (event,))
 
     def forget(self, sha256: str) -> tuple[ShardFacts, Totals]:
-        """Take out a shard that is there; returns its facts, and the sums over the older ones."""
+        """Remove an indexed shard. Return its metadata and the totals of all older shards."""
         facts, config = self.rows[sha256].facts, self.rows[sha256].facts.config
-        older = self._of_retired(config)
-        for other in self.by_age(config)[: self._place(self.rows[sha256])]:
+        older = self._retired_totals(config)
+        for other in self.by_age(config)[: self._find_position(self.rows[sha256])]:
             older = older.plus(self.rows[other].facts)
-        self._leave(self.rows[sha256])
+        self._remove(self.rows[sha256])
         self._subtract(facts)
         return facts, older
 
     def drop(self, shard: Shard, at_ms: int) -> None:
         """Exclude a shard from training and from the totals."""
-        self._leave(shard)
+        self._remove(shard)
         self._subtract(shard.facts)
         # Rows are encoded as arrays, so the preceding optional fields must be set too.
         dropped = self.rows[shard.facts.sha256] = replace(
@@ -250,7 +252,7 @@ class Shards:
 
     def undrop(self, shard: Shard) -> None:
         """Return a dropped shard to its original position."""
-        self._leave(shard)
+        self._remove(shard)
         restored = self.rows[shard.facts.sha256] = replace(shard, dropped_at_ms=UNSET)
         self.index_row(restored)
         self.totals[shard.facts.config] = self._counted[shard.facts.config]
@@ -258,7 +260,7 @@ class Shards:
     def purge(self, shard: Shard) -> None:
         """Permanently remove a dropped shard."""
         assert shard.dropped, shard
-        self._leave(shard)
+        self._remove(shard)
 
     def _subtract(self, facts: ShardFacts) -> None:
         config = facts.config
@@ -269,55 +271,58 @@ class Shards:
             del self._counted[config], self.totals[config]
 
     def retire(self, index: int, config: str, shards: Iterable[str], at_ms: int) -> Totals:
-        """Take old shards of a config out of the index while their games count on; returns the sums
-        over them."""
-        gone = Totals()
+        """Remove shards from the index without changing the totals, and return their sums."""
+        removed = Totals()
         ends: dict[bytes, int] = {}
         for sha256 in shards:
             row = self.rows.get(sha256)
             if row is not None and row.facts.config == config and not row.dropped:
-                self._leave(row)
-                gone = gone.plus(row.facts)
-                run, end = _key(row.facts.run_id), row.facts.first_game + row.facts.games
-                ends[run] = min(max(end, ends.get(run, self._end_of(run))), _MOST_GAMES)
-        if gone.shards:
+                self._remove(row)
+                removed = removed.plus(row.facts)
+                run, end = _run_key(row.facts.run_id), row.facts.first_game + row.facts.games
+                ends[run] = min(
+                    max(end, ends.get(run, self._first_unretired_game(run))), _MAX_GAME_NUMBER
+                )
+        if removed.shards:
             runs = b"".join(run + end.to_bytes(4, "big") for run, end in ends.items())
-            self.retired[index] = Retired(config, at_ms, gone, runs)
-            self._remember(index, runs)
-            while self.retired.bytes > MAX_REMEMBERED_BYTES and self._forget_runs():
+            self.retired[index] = Retired(config, at_ms, removed, runs)
+            self._index_runs(index, runs)
+            while self.retired.bytes > MAX_REMEMBERED_BYTES and self._merge_oldest_batch():
                 pass
-        return gone
+        return removed
 
     def was_retired(self, run_id: str, game: int) -> bool:
-        """Whether a game of a run is among those retired, as far as remembered."""
-        return game < self._end_of(_key(run_id))
+        """Return whether a game is in a remembered retired range."""
+        return game < self._first_unretired_game(_run_key(run_id))
 
     def index_retired_row(self, index: int, row: Retired) -> None:
-        """Take note of a row of retired shards that came in, in the order of the entries."""
+        """Index a restored batch of retired shards. Batches must arrive in log order."""
         self._counted[row.config] = self._counted.get(row.config, Totals()).merge(row.totals)
-        self._remember(index, row.runs)
+        self._index_runs(index, row.runs)
 
-    def _remember(self, index: int, runs: bytes) -> None:
-        for run, end in _run_ends(runs):
-            self._ended[run] = index << 32 | end
+    def _index_runs(self, index: int, runs: bytes) -> None:
+        for run, end in _unpack_runs(runs):
+            self._retired_runs[run] = index << 32 | end
 
-    def _end_of(self, run: bytes) -> int:
-        """The number of the first game of a run that was not retired, as far as remembered."""
-        return self._ended.get(run, 0) & _MOST_GAMES
+    def _first_unretired_game(self, run: bytes) -> int:
+        """Return the number of a run's first unretired game, or 0 for an unknown run."""
+        return self._retired_runs.get(run, 0) & _MAX_GAME_NUMBER
 
-    def _forget_runs(self) -> bool:
-        """Add the oldest retired games to the next ones of their config, and forget their runs."""
+    def _merge_oldest_batch(self) -> bool:
+        """Merge the oldest retired batch into its successor and discard its game ranges."""
         order = sorted(self.retired)
-        for place, index in enumerate(order):
+        for position, index in enumerate(order):
             oldest = self.retired[index]
-            heirs = (i for i in order[place + 1 :] if self.retired[i].config == oldest.config)
-            heir = next(heirs, None)
-            if heir is not None:
-                for run, _ in _run_ends(oldest.runs):
-                    if self._ended.get(run, 0) >> 32 == index:
-                        del self._ended[run]
-                row = self.retired[heir]
-                self.retired[heir] = replace(
+            successors = (
+                i for i in order[position + 1 :] if self.retired[i].config == oldest.config
+            )
+            successor = next(successors, None)
+            if successor is not None:
+                for run, _ in _unpack_runs(oldest.runs):
+                    if self._retired_runs.get(run, 0) >> 32 == index:
+                        del self._retired_runs[run]
+                row = self.retired[successor]
+                self.retired[successor] = replace(
                     row,
                     totals=oldest.totals.merge(row.totals),
                     forgotten_ms=max(oldest.at_ms, oldest.forgotten_ms, row.forgotten_ms),
@@ -326,7 +331,7 @@ class Shards:
                 return True
         return False
 
-    def _of_retired(self, config: str) -> Totals:
+    def _retired_totals(self, config: str) -> Totals:
         total = Totals()
         for row in self.retired.values():
             if row.config == config:
@@ -334,56 +339,56 @@ class Shards:
         return total
 
     def index_row(self, shard: Shard) -> None:
-        """Take note of a row that came in: its games, and what it adds to the sums."""
+        """Add a newly inserted row to the secondary indexes and running totals."""
         facts = shard.facts
-        own = (facts.first_game, facts.first_game + facts.games, facts.sha256)
-        self._runs[facts.run_id] = tuple(sorted((*self._runs.get(facts.run_id, ()), own)))
+        game_range = (facts.first_game, facts.first_game + facts.games, facts.sha256)
+        self._runs[facts.run_id] = tuple(sorted((*self._runs.get(facts.run_id, ()), game_range)))
         if not shard.dropped:
             self._counted[facts.config] = self._counted.get(facts.config, Totals()).plus(facts)
-        insort(self._order(shard), (shard.index, facts.sha256))
+        insort(self._index_for(shard), (shard.index, facts.sha256))
 
-    def _order(self, shard: Shard) -> list[tuple[int, str]]:
+    def _index_for(self, shard: Shard) -> list[tuple[int, str]]:
         orders = self._dropped if shard.dropped else self._by_age
         return orders.setdefault(shard.facts.config, [])
 
-    def _place(self, shard: Shard) -> int:
-        order = self._order(shard)
-        place = bisect_left(order, (shard.index, shard.facts.sha256))
-        assert order[place] == (shard.index, shard.facts.sha256)
-        return place
+    def _find_position(self, shard: Shard) -> int:
+        order = self._index_for(shard)
+        position = bisect_left(order, (shard.index, shard.facts.sha256))
+        assert order[position] == (shard.index, shard.facts.sha256)
+        return position
 
-    def _leave(self, shard: Shard) -> None:
-        """Take a row out of the index and its order; the sums are the caller's."""
+    def _remove(self, shard: Shard) -> None:
+        """Remove a row and its index entries. The caller updates the totals."""
         facts = shard.facts
-        del self._order(shard)[self._place(shard)], self.rows[facts.sha256]
+        del self._index_for(shard)[self._find_position(shard)], self.rows[facts.sha256]
         runs = tuple(games for games in self._runs.pop(facts.run_id) if games[2] != facts.sha256)
         if runs:
             self._runs[facts.run_id] = runs
 
     def check_row(self, row: Shard) -> None:
-        """Assert that no game of a shard is in another one, too."""
+        """Assert that a shard's games do not overlap another shard."""
         ranges = self._runs[row.facts.run_id]
-        place = bisect_left(ranges, (row.facts.first_game,))
-        near = ranges[max(0, place - 1) : place + 2]
+        position = bisect_left(ranges, (row.facts.first_game,))
+        near = ranges[max(0, position - 1) : position + 2]
         assert all(a[1] <= b[0] for a, b in pairwise(near)), near
 
     def check_totals(self) -> None:
-        """Assert that the totals are the sums over the shards, retired ones among them."""
+        """Assert that the totals equal the sums over indexed and retired shards."""
         assert dict(self.totals) == self._counted
         assert len(self.rows) <= MAX_SHARDS
 
-    def _overlap(self, facts: ShardFacts) -> str | None:
+    def _find_overlap(self, facts: ShardFacts) -> str | None:
         ranges = self._runs.get(facts.run_id, ())
-        place = bisect_right(ranges, (facts.first_game,))
-        for first, end, sha256 in ranges[max(0, place - 1) : place + 1]:
+        position = bisect_right(ranges, (facts.first_game,))
+        for first, end, sha256 in ranges[max(0, position - 1) : position + 1]:
             if facts.first_game < end and first < facts.first_game + facts.games:
                 return sha256
         return None
 
 
-_MOST_GAMES = 2**32 - 1
+_MAX_GAME_NUMBER = 2**32 - 1
 
 
-def _key(run_id: str) -> bytes:
-    """By what a run is remembered: as good as unique among as many as there are."""
+def _run_key(run_id: str) -> bytes:
+    """Return the first 8 bytes of a run ID, which make collisions negligible at this scale."""
     return bytes.fromhex(run_id[:16])

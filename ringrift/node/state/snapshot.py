@@ -1,11 +1,11 @@
-"""The whole state as a sequence of checksummed chunks, and its digest.
+"""Serialize the state as checksummed chunks, and compute its digest.
 
-    chunk = crc32 of the rest (4 bytes, big-endian) + msgpack of Head | Rows | Tail
+    chunk = CRC-32 of the body (4 bytes, big-endian) + MessagePack body (Head | Rows | Tail)
 
-Head comes first, then every table's rows in key order, then Tail with the digest of it all, so
-that a missing, repeated, foreign or damaged chunk is found. A chunk is at most 256 KiB and is
-encoded when it is asked for: the caller passes a checkpoint in between, and no step stalls the
-event loop. That works because rows are frozen: a shallow copy of the tables is the picture.
+`Head` is followed by each table's rows in key order, then by `Tail`, whose digest detects missing,
+repeated, foreign or corrupt chunks. Chunks are at most 256 KiB and are encoded lazily, so the
+caller can yield to the event loop between them. This is safe because rows are immutable and the
+tables are copied first.
 """
 
 import hashlib
@@ -31,7 +31,7 @@ from ringrift.wire.raft import Voters
 
 MAX_CHUNK_BYTES = 256 * 1024
 _ROWS_BYTES = 64 * 1024
-"""A chunk is closed when its rows reach this; with the longest row it still fits."""
+"""Target size of a chunk's rows. The largest single row still fits in `MAX_CHUNK_BYTES`."""
 
 _ROW_TYPES: dict[str, Any] = {
     "charter": tuple[str, ClusterParameters],
@@ -47,16 +47,16 @@ _ROW_TYPES: dict[str, Any] = {
     "retired": tuple[int, Retired],
     "settings": tuple[str, SharedSetting],
 }
-"""Every table, in the order of a snapshot: what is named comes before what names it."""
+"""Row types in snapshot order. A table precedes the tables that refer to it."""
 
 
 class SnapshotError(ValueError):
-    """A snapshot that cannot be used; one sentence that says why."""
+    """A snapshot is corrupt, incomplete or from another cluster."""
 
 
 @dataclass(frozen=True, slots=True)
 class RaftPosition:
-    """The last entry in a state, and the voters as of then: what the tables do not say."""
+    """The last applied entry and the voters at that entry, which are not stored in tables."""
 
     index: int
     term: int
@@ -64,10 +64,7 @@ class RaftPosition:
 
 
 class Head(msgspec.Struct, frozen=True, tag="head", tag_field="chunk"):
-    """What the snapshot is of: cluster incarnation, last entry, and the voters as of that.
-
-    `format` is the one that the cluster had agreed on then.
-    """
+    """The first chunk: state format, cluster ID (`incarnation`), last entry and voters."""
 
     format: int
     incarnation: str
@@ -77,14 +74,14 @@ class Head(msgspec.Struct, frozen=True, tag="head", tag_field="chunk"):
 
 
 class Rows(msgspec.Struct, frozen=True, tag="rows", tag_field="chunk"):
-    """Some rows of one table, as (key, row) pairs."""
+    """A chunk of (key, row) pairs from one table."""
 
     table: str
     rows: list[msgspec.Raw]
 
 
 class Tail(msgspec.Struct, frozen=True, tag="tail", tag_field="chunk"):
-    """The end: how many chunks came before, and the state's digest."""
+    """The last chunk: the number of preceding chunks and the state digest."""
 
     chunks: int
     digest: str
@@ -100,13 +97,13 @@ TableCopies = dict[str, Mapping[Any, Any]]
 
 
 def copy_tables(tables: Tables) -> TableCopies:
-    """Every table by name, as it is now: shallow copies of dictionaries of frozen rows."""
+    """Return a shallow copy of every table, by name."""
     return {name: dict(table) for name, table in tables_by_name(tables).items()}
 
 
 def tables_by_name(tables: Tables) -> dict[str, Table[Any, Any]]:
-    """The rows of every table by its name, in the order of a snapshot."""
-    every = (
+    """Return every table by name, in snapshot order."""
+    ordered = (
         tables.charter.rows,
         tables.members.rows,
         tables.tokens.rows,
@@ -120,130 +117,132 @@ def tables_by_name(tables: Tables) -> dict[str, Table[Any, Any]]:
         tables.shards.retired,
         tables.settings.rows,
     )
-    return {table.name: table for table in every}
+    return {table.name: table for table in ordered}
 
 
-def compute_digest(tables: Tables, moment: RaftPosition) -> str:
-    """sha256 (hex) of the whole state; equal on every replica at the same index."""
+def compute_digest(tables: Tables, position: RaftPosition) -> str:
+    """Return the state's SHA-256 hex digest, which is equal on all replicas at the same index."""
     totals = {name: table.total() for name, table in tables_by_name(tables).items()}
-    return _digest(tables.charter.current.format, totals, moment)
+    return _hash_totals(tables.charter.current.format, totals, position)
 
 
-def _digest(agreed: int, totals: Mapping[str, int], moment: RaftPosition) -> str:
+def _hash_totals(state_format: int, totals: Mapping[str, int], position: RaftPosition) -> str:
     sums = [
         total.to_bytes(32, "big")
         for name, total in totals.items()
-        if formats.SINCE.get(name, 1) <= agreed
+        if formats.SINCE.get(name, 1) <= state_format
     ]
-    whole = (agreed, moment.index, moment.term, moment.voters, sums)
-    return hashlib.sha256(_encoder.encode(whole)).hexdigest()
+    fields = (state_format, position.index, position.term, position.voters, sums)
+    return hashlib.sha256(_encoder.encode(fields)).hexdigest()
 
 
 def dump(
-    copied: TableCopies, agreed: int, incarnation: str, moment: RaftPosition, digest: str
+    copied: TableCopies, state_format: int, cluster_id: str, position: RaftPosition, digest: str
 ) -> Iterator[bytes]:
-    """The chunks of tables copied at `moment`, with the state's format and digest of then."""
-    yield _sealed(Head(agreed, incarnation, moment.index, moment.term, moment.voters))
+    """Yield the snapshot chunks for tables that were copied at `position`."""
+    yield _encode_chunk(
+        Head(state_format, cluster_id, position.index, position.term, position.voters)
+    )
     chunks = 1
-    for table, kept in copied.items():
+    for table, contents in copied.items():
         size = 0
         rows: list[msgspec.Raw] = []
-        for key in sorted(kept):
-            row = encode_row(key, kept[key])
+        for key in sorted(contents):
+            row = encode_row(key, contents[key])
             if rows and size + len(row) > _ROWS_BYTES:
-                yield _sealed(Rows(table, rows))
+                yield _encode_chunk(Rows(table, rows))
                 chunks, size, rows = chunks + 1, 0, []
             rows.append(msgspec.Raw(row))
             size += len(row)
         if rows:
-            yield _sealed(Rows(table, rows))
+            yield _encode_chunk(Rows(table, rows))
             chunks += 1
-    yield _sealed(Tail(chunks, digest))
+    yield _encode_chunk(Tail(chunks, digest))
 
 
-def _sealed(chunk: Head | Rows | Tail) -> bytes:
+def _encode_chunk(chunk: Head | Rows | Tail) -> bytes:
     body = _encoder.encode(chunk)
     assert len(body) + 4 <= MAX_CHUNK_BYTES, f"a chunk of {len(body)} bytes"
     return zlib.crc32(body).to_bytes(4, "big") + body
 
 
 class Loader:
-    """Takes a snapshot's chunks in order; `finish` returns the tables when all was there and right.
+    """An incremental snapshot reader. Call `feed` with each chunk in order, then `finish`.
 
-    Every chunk's rows are entered, listed and checked as they come, so that no step takes long
-    however large the state is. The digest is of the rows as they were written. Every method raises
-    SnapshotError on the first thing that is wrong, and FormatError for a later version's snapshot.
+    Rows are inserted, indexed and checked as they arrive, so each call is short regardless of the
+    state's size. The digest is verified against the bytes as written. Methods raise `SnapshotError`
+    for invalid data and `FormatError` for an unsupported state format.
     """
 
     def __init__(self, cluster_id: str | None) -> None:
-        """For the snapshot of one incarnation; None takes any, and the head says which."""
-        self._incarnation = cluster_id
+        """Accept snapshots from `cluster_id`, or from any cluster if it is None."""
+        self._cluster_id = cluster_id
         self._head: Head | None = None
         self._tail: Tail | None = None
         self._chunks = 0
         self._tables = Tables.empty()
         self._rows = tables_by_name(self._tables)
         self._totals = dict.fromkeys(self._rows, 0)
-        self._place = 0
+        self._table_position = 0
 
     def feed(self, data: bytes) -> None:
-        """Take the next chunk."""
-        chunk = self._opened(data)
+        """Verify and load the next chunk."""
+        chunk = self._decode_chunk(data)
         if isinstance(chunk, Head) != (self._head is None) or self._tail is not None:
             raise SnapshotError("The snapshot's chunks are out of order.")
         match chunk:
             case Head():
-                self._begin(chunk)
+                self._load_head(chunk)
             case Rows():
-                self._take(chunk)
+                self._load_rows(chunk)
             case Tail():
-                self._end(chunk)
+                self._load_tail(chunk)
         self._chunks += 1
 
     def finish(self) -> tuple[Head, Tables]:
-        """The head and the tables, of which the digest was found right."""
+        """Return the header and the verified tables."""
         if self._head is None or self._tail is None:
-            raise SnapshotError("The snapshot is cut short.")
+            raise SnapshotError("The snapshot is truncated.")
         return self._head, self._tables
 
-    def _opened(self, data: bytes) -> Head | Rows | Tail:
+    def _decode_chunk(self, data: bytes) -> Head | Rows | Tail:
         if not 4 < len(data) <= MAX_CHUNK_BYTES:
-            raise SnapshotError(f"A snapshot chunk has {len(data)} bytes.")
+            raise SnapshotError(f"Invalid snapshot chunk size: {len(data)} bytes.")
         body = data[4:]
         if zlib.crc32(body) != int.from_bytes(data[:4], "big"):
             raise SnapshotError(f"Chunk {self._chunks} of the snapshot is damaged.")
         try:
             return _chunk_decoder.decode(body)
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-            raise SnapshotError(f"A snapshot chunk cannot be read: {error}.") from error
+            raise SnapshotError(f"Cannot decode snapshot chunk: {error}.") from error
 
-    def _begin(self, head: Head) -> None:
+    def _load_head(self, head: Head) -> None:
         if head.format > formats.NEWEST:
             raise formats.FormatError(head.format)
-        if self._incarnation not in (None, head.incarnation):
-            raise SnapshotError(f"The snapshot is of another cluster, {head.incarnation}.")
+        if self._cluster_id not in (None, head.incarnation):
+            raise SnapshotError(f"The snapshot belongs to another cluster, {head.incarnation}.")
         self._head = head
 
-    def _end(self, tail: Tail) -> None:
+    def _load_tail(self, tail: Tail) -> None:
         assert self._head is not None
-        moment = RaftPosition(self._head.index, self._head.term, self._head.voters)
-        digest = _digest(self._head.format, self._totals, moment)
+        position = RaftPosition(self._head.index, self._head.term, self._head.voters)
+        digest = _hash_totals(self._head.format, self._totals, position)
         if tail.chunks != self._chunks or tail.digest != digest:
-            raise SnapshotError("The snapshot's chunks do not add up to its digest.")
+            raise SnapshotError("The snapshot's contents do not match its digest.")
         try:
             assert self._tables.charter.current.format == self._head.format
             checks.check_tables(self._tables, self._head.index)
         except AssertionError as error:
-            raise SnapshotError("The snapshot contradicts itself.") from error
+            raise SnapshotError("The snapshot failed a consistency check.") from error
         self._tail = tail
 
-    def _take(self, chunk: Rows) -> None:
+    def _load_rows(self, chunk: Rows) -> None:
         name = chunk.table
         if name not in _NAMES:
             raise SnapshotError(f"The snapshot has an unknown table {name!r}.")
-        if _NAMES.index(name) < self._place:
-            raise SnapshotError(f"The snapshot's rows of {name} are out of order.")
-        self._place = _NAMES.index(name)
+        if _NAMES.index(name) < self._table_position:
+            raise SnapshotError(f"Snapshot table {name} is out of order.")
+        self._table_position = _NAMES.index(name)
         table, decode = self._rows[name], _row_decoders[name].decode
         try:
             for raw in chunk.rows:
@@ -253,15 +252,15 @@ class Loader:
                 table[key] = row
                 written = fingerprint_row(name, memoryview(raw))
                 self._totals[name] = (self._totals[name] + written.hashed) % (1 << 256)
-                self._entered(key, row)
+                self._index_row(key, row)
         except KeyError as error:
-            raise SnapshotError(f"Row {error} of {name} comes twice.") from error
+            raise SnapshotError(f"Duplicate row {error} in snapshot table {name}.") from error
         except AssertionError as error:
-            raise SnapshotError(f"A row of {name} contradicts others.") from error
+            raise SnapshotError(f"Inconsistent row in snapshot table {name}.") from error
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-            raise SnapshotError(f"A row of {name} cannot be read: {error}.") from error
+            raise SnapshotError(f"Cannot decode snapshot table {name}: {error}.") from error
 
-    def _entered(self, key: int | str, row: object) -> None:
+    def _index_row(self, key: int | str, row: object) -> None:
         match row:
             case Item():
                 self._tables.work.index_row(row)

@@ -1,30 +1,23 @@
-"""The cluster state: tables that only `apply` changes, one entry after the other.
+"""The cluster state: tables that change only through `apply`, one log entry at a time.
 
-Reading (all rows are frozen structs; take what you need between two awaits):
+Rows are immutable, but tables can change at any `await`. Commonly read attributes:
 
-    state.index, state.term             the last applied entry
-    state.voters                        ids of those whose majority decides; () before any are named
-    state.charter.agreed                Agreed: timing, format
-    state.members.rows[id]              Member: role, key, revoked, life, mode, generations
-    state.node_mode(node)               "active", "draining", or "drained" (no claim left)
-    state.tokens.rows[sha256]           Token: role, lifetime, who used it
-    state.configs.rows[config]          ConfigRow: mode, generation, generator, champion
-    state.work.rows[item]               Item: payload, state, claim, attempts, outcome
-    state.work.pending() / .claimed()   live items, in claim order / by id; .of(node): its claims
-    state.claimable(node, kinds)        of which kinds a claim would bring something now
-    state.why_not(node, item)           why a node cannot claim an item
-    state.models.rows[sha256]           Model: training figures, matches, verdict
-    state.models.of(config)             oldest generation first
-    state.model_status(model)           "champion", "generator", "candidate", "rejected", "retired"
-    state.shards.rows[sha256]           Shard
-    state.shards.of(config)             Totals: shards, games, decisions, full_rows, steps, bytes
-    state.needed_files()                files that work may still read, and who has them
-    state.sessions.rows[session]        Session
-    state.settings.rows[name]           SharedSetting: a value that every leader goes by
-    state.audit.after(index)            AuditLines: what operators did since an entry
-    state.size_bytes, state.full        how long all rows are; whether nothing more is taken in
-    state.digest()                      sha256 over everything, equal on every replica at one index
-    state.marks                         digests at the last multiples of MARK_EVERY, by index
+    state.index, state.term           The last applied entry
+    state.voters                      Voter IDs; empty before the first membership entry
+    state.charter.current             Timing profile and state format
+    state.members.rows[id]            Member: role, key, latest boot, desired mode
+    state.tokens.rows[sha256]         Token: role, lifetime, usage
+    state.configs.rows[config]        ConfigRow: mode, self-play model, champion
+    state.work.rows[item]             Item: payload, state, claim, attempts, outcome
+    state.work.pending(), .claimed()  Unfinished items
+    state.models.rows[sha256]         Model: training metrics, matches, verdict
+    state.models.for_config(config)   Models, oldest first
+    state.shards.rows[sha256]         Shard
+    state.shards.totals_for(config)   Totals: shards, games, decisions, samples, moves, bytes
+    state.sessions.rows[session]      Session
+    state.settings.rows[name]         SharedSetting
+    state.audit.after(index)          Audit records after a log index
+    state.marks                       Digests at recent multiples of MARK_EVERY, by log index
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -113,16 +106,16 @@ TRANSITIONS: dict[type[c.Command], Callable[[Tables, Any, LogPosition], Effect]]
 
 
 MAX_STATE_BYTES = 32 * 1024 * 1024
-"""Longest the rows may be, all together; what may grow stops `RESERVE_BYTES` before that."""
+"""Limit on the total encoded row size. New data is refused `RESERVE_BYTES` below it."""
 RESERVE_BYTES = 4 * 1024 * 1024
-"""For what is never refused for want of room: results, audit, ends of work, verdicts."""
+"""Headroom for writes that are never refused: results, audit records, completions, verdicts."""
 
 MARK_EVERY = 1_000
-"""Nodes compare their digests at every so many entries, to notice a copy that differs."""
+"""Interval, in log entries, at which nodes compare digests to detect divergence."""
 MAX_MARKS = 64
-"""Of a load that decides 6,000 entries a second, these are the last ten seconds."""
+"""Number of digests kept, which covers ten seconds at 6,000 entries per second."""
 
-_GROWING = (
+_GROWTH_COMMANDS = (
     c.AddWork, c.RetryWork, c.RegisterShard, c.CreateToken, c.AdmitMember, c.ImportGames,
     c.ImportNetwork,
 )  # fmt: skip
@@ -130,7 +123,7 @@ _WITHOUT_SESSION = (c.NoOp, c.OpenSession)
 
 
 class ClusterState:
-    """What the cluster decided up to entry `index`."""
+    """The replicated state after applying the log up to `index`."""
 
     def __init__(self, tables: Tables | None = None) -> None:
         self.index: int = 0
@@ -142,37 +135,39 @@ class ClusterState:
         self.sessions, self.models, self.shards = t.sessions, t.models, t.shards
         self.configs, self.work, self.audit = t.configs, t.work, t.audit
         self.settings = t.settings
-        # What several controllers ask in one round, as it was at an entry.
-        self._at_hand: tuple[int, dict[frozenset[str], AbstractSet[str]]] = (-1, {})
+        # Cached per log index, because several controllers need it in each round.
+        self._available_models: tuple[int, dict[frozenset[str], AbstractSet[str]]] = (-1, {})
 
     def apply(self, entry: Entry) -> Applied:
-        """Apply the entry after `index`; deterministic, and never an exception for bad wishes.
+        """Apply the next log entry deterministically. Invalid requests produce `Refused`.
 
-        Raises CommandError, with nothing changed, when the entry holds a command this version does
-        not know, or FormatError when it begins a format of which that is so: the node must stop
-        applying then.
+        After either exception the state is unchanged, and the node must stop applying entries.
+
+        Raises:
+            CommandError: This version cannot decode the command.
+            FormatError: The entry upgrades to a format that this version does not support.
         """
         assert entry.index == self.index + 1, (entry.index, self.index)
         assert entry.term >= self.term, (entry.term, self.term)
         command = c.decode_command(entry.command)
         assert entry.voters is None or isinstance(command, c.ChangeVoters), entry.index
-        earlier = self._earlier(entry, command)
-        if earlier is None:
+        cached = self._lookup_result(entry, command)
+        if cached is None:
             first_index, effect = entry.index, self._run(entry, command)
         else:
-            first_index, effect = earlier.index, Effect(self._stored(earlier.result))
+            first_index, effect = cached.index, Effect(self._to_stored_result(cached.result))
         self.index, self.term = entry.index, entry.term
         if entry.voters is not None:
-            # Even when the command does not run: consensus obeyed the entry once it was logged.
+            # Raft adopted these voters when it appended the entry, even if the command is skipped.
             self.voters = entry.voters
         if self.index % MARK_EVERY == 0:
             self.marks[self.index] = self.digest()
             self.marks.pop(self.index - MAX_MARKS * MARK_EVERY, None)
         return Applied(entry, first_index, effect.result, effect.events)
 
-    def _earlier(self, entry: Entry, command: c.Command) -> CachedResult | None:
-        """The answer to an entry that must not run: it ran before, or its session is gone."""
-        if _needs_no_session(entry, command):
+    def _lookup_result(self, entry: Entry, command: c.Command) -> CachedResult | None:
+        """Return the result for a duplicate entry or a lost session, or None if it must run."""
+        if _is_sessionless(entry, command):
             return None
         kept = self.sessions.lookup(entry.session, entry.seq)
         return CachedResult(entry.seq, entry.index, kept) if isinstance(kept, SessionLost) else kept
@@ -180,14 +175,14 @@ class ClusterState:
     def _run(self, entry: Entry, command: c.Command) -> Effect:
         session = self.sessions.rows.get(entry.session)
         owner = "" if session is None else session.owner
-        place = LogPosition(entry.index, entry.at_ms, entry.voters, self.voters, owner)
-        refused = self._turned_away(command)
+        position = LogPosition(entry.index, entry.at_ms, entry.voters, self.voters, owner)
+        refused = self._check_admission(command)
         effect = (
-            TRANSITIONS[type(command)](self._tables, command, place)
+            TRANSITIONS[type(command)](self._tables, command, position)
             if refused is None
             else Effect(refused)
         )
-        effect = Effect(self._stored(effect.result), effect.events)
+        effect = Effect(self._to_stored_result(effect.result), effect.events)
         actor = c.audit_actor(command)
         if actor is not None:
             outcome = self.charter.store(result_message(effect.result))
@@ -199,66 +194,68 @@ class ClusterState:
                 isinstance(effect.result, Refused),
             )
             self.audit.record(entry.index, line)
-        if not _needs_no_session(entry, command):
+        if not _is_sessionless(entry, command):
             self.sessions.cache_result(entry.session, entry.seq, entry.index, effect.result)
         return effect
 
-    def _stored(self, result: Result) -> Result:
+    def _to_stored_result(self, result: Result) -> Result:
         """Return a result in the representation that the active state format stores."""
         if isinstance(result, Done | Refused | SessionLost):
             return replace(result, message=self.charter.store(result.message))
         return result
 
-    def _turned_away(self, command: c.Command) -> Refused | None:
-        """Why a command does not run whatever it is about: who asks, or no room is left."""
+    def _check_admission(self, command: c.Command) -> Refused | None:
+        """Return a refusal if the actor is not authorized or the state is full."""
         row = self.members.rows.get(c.audit_actor(command) or "")
         if row is not None and row.revoked is not None:
             return Refused.of("caller_revoked", member=row.id)
         if row is not None and row.role == "viewer":
             return Refused.of("caller_read_only", member=row.id)
-        if self.full and isinstance(command, _GROWING):
+        if self.full and isinstance(command, _GROWTH_COMMANDS):
             return Refused.of("state_full", size=self.size_bytes, limit=MAX_STATE_BYTES)
         return None
 
     def tables(self) -> dict[str, Table[Any, Any]]:
-        """The rows of every table by its name."""
+        """Return every table by name."""
         return tables_by_name(self._tables)
 
     @property
     def size_bytes(self) -> int:
-        """The length of all rows, as a snapshot has them."""
+        """The total encoded size of all rows."""
         return sum(table.bytes for table in self.tables().values())
 
     @property
     def full(self) -> bool:
-        """Whether nothing more is taken in until something leaves."""
+        """Whether commands that add data are being refused."""
         return self.size_bytes > MAX_STATE_BYTES - RESERVE_BYTES
 
     def digest(self) -> str:
-        """sha256 (hex) over the canonical encoding of every table, from sums that they keep."""
-        return compute_digest(self._tables, self._moment())
+        """Return the state's SHA-256 hex digest, computed from the tables' running sums."""
+        return compute_digest(self._tables, self._raft_position())
 
     def snapshot(self, cluster_id: str) -> Iterator[bytes]:
-        """The state as of this call in chunks (see `snapshot.py`), encoded as they are taken."""
-        # Rows are frozen, so shallow copies stay as they are now.
+        """Capture the current state and return its lazily encoded chunks."""
+        # Rows are immutable, so later entries cannot affect the shallow copies.
         copied = copy_tables(self._tables)
-        return dump(copied, self.charter.current.format, cluster_id, self._moment(), self.digest())
+        return dump(
+            copied, self.charter.current.format, cluster_id, self._raft_position(), self.digest()
+        )
 
     @staticmethod
     def from_snapshot(loader: Loader) -> "ClusterState":
-        """The state of a snapshot whose chunks the loader was fed; raises SnapshotError."""
+        """Build the state from a loader. Raise `SnapshotError` if the snapshot is incomplete."""
         head, tables = loader.finish()
         state = ClusterState(tables)
         state.index, state.term, state.voters = head.index, head.term, head.voters
         return state
 
-    def _moment(self) -> RaftPosition:
+    def _raft_position(self) -> RaftPosition:
         return RaftPosition(self.index, self.term, self.voters)
 
     def check(self) -> None:
-        """Assert what must hold between and inside the tables; costs a pass over the rows.
+        """Assert all table invariants, which takes a full pass over the rows.
 
-        A restored state was checked while it was read; replicas compare their digests.
+        Restored states are already checked during loading, and replicas compare digests.
         """
         for table in self.tables().values():
             for row in table.values():
@@ -266,69 +263,75 @@ class ClusterState:
         checks.check_tables(self._tables, self.index)
 
     def claimable(self, node: str, kinds: Iterable[Kind]) -> tuple[Kind, ...]:
-        """The kinds of these of which a claim by a node would bring something now."""
+        """Return the subset of `kinds` for which the node could claim an item now."""
         kinds, member = tuple(kinds), self.members.rows.get(node)
         if member is None or not member.is_schedulable:
             return ()
-        asking, found = build_claimant(self._tables, member, kinds), set[Kind]()
+        claimant, found = build_claimant(self._tables, member, kinds), set[Kind]()
         for item in self.work.pending():
-            if item.kind not in found and find_rejection(self._tables, asking, item) is None:
+            if item.kind not in found and find_rejection(self._tables, claimant, item) is None:
                 found.add(item.kind)
                 if len(found) == len(kinds):
                     break
         return tuple(kind for kind in kinds if kind in found)
 
     def claim_rejection(self, node: str, item: Item) -> Rejection | None:
-        """Why a node could not claim a pending item now; None when it could, given a slot."""
+        """Return why a node with a free slot cannot claim a pending item, or None if it can."""
         member = self.members.rows[node]
         return find_rejection(
             self._tables, build_claimant(self._tables, member, (item.kind,)), item
         )
 
     def node_mode(self, node: str) -> Literal["active", "draining", "drained"]:
-        """What is wanted of a node, and whether a drain is done: no live claim is its own."""
+        """Return a node's mode. A draining node is "drained" once it holds no claims."""
         member = self.members.rows[node]
         if member.mode == "active":
             return "active"
         busy = any(True for _ in self.work.claimed_by(node))
         return "draining" if busy else "drained"
 
-    def all_nodes_support(self, agreed: int) -> bool:
-        """Whether a format was agreed on, and all nodes read what is told from it on: one that was
-        away when it was raised must still be able to hear that it was."""
-        raised = self.charter.current.format >= agreed
-        return raised and not self.members.outdated_nodes(agreed, self.voters)
+    def all_nodes_support(self, state_format: int) -> bool:
+        """Return whether a state format is active and every node supports it.
+
+        A node that missed the upgrade must still be able to decode messages to learn about it.
+        """
+        raised = self.charter.current.format >= state_format
+        return raised and not self.members.outdated_nodes(state_format, self.voters)
 
     def needed_files(self) -> Iterator[NeededFile]:
-        """The files that work may still read, and who has each."""
+        """Iterate over the files that the cluster still needs, with their holders."""
         return files.iter_needed_files(self._tables)
 
-    def available_models(self, away: AbstractSet[str]) -> AbstractSet[str]:
-        """The networks that are kept, and can be had although some nodes are `away`."""
+    def available_models(self, unreachable: AbstractSet[str]) -> AbstractSet[str]:
+        """Return the hashes of retained models that have a reachable replica."""
         if self.charter.current.format < REPLICA_TRACKING:
             return self.models.rows.keys()
-        if self._at_hand[0] != self.index:
-            self._at_hand = (self.index, {})
-        known, key = self._at_hand[1], frozenset(away)
-        if key not in known:
+        if self._available_models[0] != self.index:
+            self._available_models = (self.index, {})
+        cache, key = self._available_models[1], frozenset(unreachable)
+        if key not in cache:
             kept, _ = files.models_in_use(self._tables)
-            known[key] = {it.sha256 for it in kept if self.has_reachable_holder(it.holders, away)}
-        return known[key]
+            cache[key] = {
+                retained.sha256
+                for retained in kept
+                if self.has_reachable_holder(retained.holders, unreachable)
+            }
+        return cache[key]
 
-    def has_reachable_holder(self, holders: Iterable[str], away: AbstractSet[str]) -> bool:
-        """Whether one of those who have a file belongs to the cluster and is not `away`.
+    def has_reachable_holder(self, holders: Iterable[str], unreachable: AbstractSet[str]) -> bool:
+        """Return whether any holder is a reachable node of the cluster.
 
-        Before format 3 not all who have one have said so, and nothing is held to be lost.
+        Always true before format 3, when replicas were not tracked.
         """
         if self.charter.current.format < REPLICA_TRACKING:
             return True
         rows = self.members.rows
-        return any(h not in away and h in rows and rows[h].is_node for h in holders)
+        return any(h not in unreachable and h in rows and rows[h].is_node for h in holders)
 
     def model_status(self, model: Model) -> Status:
-        """How a model stands now; champion before generator when it is both.
+        """Return a model's status. "champion" takes precedence over "generator".
 
-        "retired" is a champion that was replaced, or a candidate that was never judged.
+        "retired" covers former champions and candidates that were left undecided.
         """
         row = self.configs.rows[model.config]
         if row.champion == model.sha256:
@@ -340,7 +343,7 @@ class ClusterState:
         return "rejected" if model.verdict.decision == "rejected" else "retired"
 
 
-def _needs_no_session(entry: Entry, command: c.Command) -> bool:
+def _is_sessionless(entry: Entry, command: c.Command) -> bool:
     if isinstance(command, c.ChangeVoters):
         return entry.session == NO_SESSION
     return isinstance(command, _WITHOUT_SESSION)

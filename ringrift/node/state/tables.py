@@ -1,8 +1,8 @@
-"""All tables together, and what must hold inside and between them.
+"""The set of all tables, and their invariants.
 
-These are assertions: nobody's command can break them. A row is checked against rows that stand
-before it in a snapshot, so that a state can be checked while it is read, row by row; `at_end`
-checks the small tables, and the sums, in one go.
+No command can violate these assertions. Each row is checked only against rows that precede it in a
+snapshot, so checks can run during loading. `check_tables` then verifies the small tables, indexes
+and totals.
 """
 
 from dataclasses import dataclass
@@ -29,7 +29,7 @@ from ringrift.wire.raft import Voters
 
 
 class Tables(NamedTuple):
-    """Every table of the state, what is named before what names it."""
+    """All tables of the state. A table precedes the tables that refer to it."""
 
     charter: Charter
     members: Members
@@ -44,19 +44,22 @@ class Tables(NamedTuple):
 
     @staticmethod
     def empty() -> "Tables":
-        agreed = Charter()
+        parameters = Charter()
         return Tables(
-            agreed, Members(), Tokens(), Sessions(), Models(), Shards(), Configs(),
-            WorkQueue(agreed.store), Audit(), SharedSettings(agreed),
+            parameters, Members(), Tokens(), Sessions(), Models(), Shards(), Configs(),
+            WorkQueue(parameters.store), Audit(), SharedSettings(parameters),
         )  # fmt: skip
 
 
 @dataclass(frozen=True, slots=True)
 class LogPosition:
-    """Where a command stands in the log; `at_ms` is only ever stored, never judged.
+    """The context of the log entry being applied.
 
-    `voters` are those whom its entry names, `deciding` those who decide before it. `owner` is whose
-    session it came in, "" without one.
+    Attributes:
+        at_ms: The proposer's wall-clock time, which is stored but never used in decisions.
+        voters: The new voters, if the entry changes them.
+        current_voters: The voters before this entry.
+        owner: The session's owner, or "" without a session.
     """
 
     index: int
@@ -67,7 +70,7 @@ class LogPosition:
 
 
 def validate_model(tables: Tables, config: str, sha256: str) -> Refused | None:
-    """Why a configuration has no such model, None when it has."""
+    """Return a refusal unless the model is registered for this configuration."""
     model = tables.models.rows.get(sha256)
     if model is None or model.config != config:
         return Refused.of("unknown_model", config=config, model=sha256[:12])
@@ -82,24 +85,24 @@ def validate_usable_model(tables: Tables, config: str, sha256: str) -> Refused |
     return refused
 
 
-def check_row(tables: Tables, entered: object) -> None:
-    """Check a row of a large table that is in it."""
-    match entered:
+def check_row(tables: Tables, row: object) -> None:
+    """Assert the invariants of one inserted row of a large table."""
+    match row:
         case Shard():
-            tables.shards.check_row(entered)
+            tables.shards.check_row(row)
         case Model():
             assert len(tables.models.rows) <= MAX_MODELS
-            assert len(entered.matches) <= MAX_MATCHES, entered
+            assert len(row.matches) <= MAX_MATCHES, row
         case Item():
-            _item(tables, entered)
+            _check_item(tables, row)
         case AuditLine():
-            assert len(entered.action) <= MAX_TEXT, entered
-            assert isinstance(entered.result, Message) or len(entered.result) <= MAX_TEXT, entered
+            assert len(row.action) <= MAX_TEXT, row
+            assert isinstance(row.result, Message) or len(row.result) <= MAX_TEXT, row
         case _:
             pass
 
 
-def _item(tables: Tables, row: Item) -> None:
+def _check_item(tables: Tables, row: Item) -> None:
     tables.work.check_row(row)
     assert row.config in tables.configs.rows, row
     if row.state == "claimed":
@@ -112,7 +115,7 @@ def _item(tables: Tables, row: Item) -> None:
 
 
 def check_tables(tables: Tables, index: int) -> None:
-    """Check the small tables, the indexes, and the sums, in a state as of entry `index`."""
+    """Assert the invariants of the small tables, indexes and totals at log index `index`."""
     tables.charter.check()
     for member in tables.members.rows.values():
         tables.members.check(member)
@@ -122,12 +125,12 @@ def check_tables(tables: Tables, index: int) -> None:
         charter.check_session(session, index)
     tables.shards.check_totals()
     for config in tables.configs.rows.values():
-        _config(tables, config)
+        _check_config(tables, config)
     tables.work.check()
     tables.audit.check()
 
 
-def _config(tables: Tables, row: ConfigRow) -> None:
+def _check_config(tables: Tables, row: ConfigRow) -> None:
     for sha256 in (row.generator, row.champion):
         model = None if sha256 is None else tables.models.rows.get(sha256)
         assert sha256 is None or (model is not None and model.config == row.name), row

@@ -13,11 +13,10 @@ from ringrift.wire.job import Sha256
 from ringrift.wire.join import Role
 
 MAX_TOKENS = 1_000
-"""Most tokens kept at once."""
 
 
 class TokenUse(msgspec.Struct, frozen=True, gc=False):
-    """Who came in by a token, with which key."""
+    """The member and key that consumed a single-use token."""
 
     member: str
     key: Sha256

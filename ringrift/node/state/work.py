@@ -1,8 +1,8 @@
-"""The work queue: items, their payloads, and claims fenced by the log index that granted them.
+"""Work items, payloads, outcomes and claims.
 
-An item is pending, claimed by exactly one node, or ended (completed, failed, cancelled). A claim is
-named by (item, index of the entry that granted it): whatever arrives with another index is refused,
-except a repeat of the completion that ended the item, which gets the same answer again.
+An item is pending, claimed by exactly one node, or finished (completed, failed or cancelled). The
+log index that granted a claim is its fencing token, and commands with a stale token are refused.
+Repeating a successful completion is harmless.
 """
 
 from operator import add
@@ -17,6 +17,7 @@ from ringrift.train.stats.rating import build_histogram
 from ringrift.wire.job import (
     ConfigName,
     EvaluationDone,
+    Kind,
     Positive,
     Preset,
     SelfplayDone,
@@ -25,31 +26,31 @@ from ringrift.wire.job import (
     Teacher,
     TrainingDone,
 )
-from ringrift.wire.work_kinds import Kind
 
 WorkState = Literal["pending", "claimed", "completed", "failed", "cancelled"]
 Opponent = Annotated[str, msgspec.Meta(min_length=1, max_length=64)]
 Count = Annotated[int, msgspec.Meta(ge=0, le=2**53)]
 
 MAX_LIVE_ITEMS, MAX_LIVE_ITEMS_V3 = 1_000, 5_000
-"""Most items pending or claimed at once, before format 3 of the state and from then on: a node has
-an item for each slot, so this bounds the slots that work."""
+"""Limits on pending plus claimed items, before and from state format 3.
+
+Each busy slot holds an item, so this also limits the number of usable slots.
+"""
 MAX_PENDING: dict[Kind, int] = {"selfplay": 100, "training": 50, "evaluation": 50}
-"""Most items of a kind pending when another is added; those handed back come on top."""
+"""Limits on pending items per kind. Requeued items may exceed them."""
 MAX_ITEMS = 10_000
-"""Most items in the state, ended ones included; `EvictWork` makes room."""
+"""Limit on all items in the state, including finished items until they are evicted."""
 MAX_TRAINING_SHARDS = 1_500
-"""Most shards one training item may name: about 100 KiB of hashes, below the command bound."""
+"""Limit on shards per training item: about 100 KiB of hashes, which fits in one command."""
 
 MAX_DEPENDENCIES = 16
-"""Most items that one may wait for."""
 MAX_EXCLUDED = 8
-"""Most nodes that an item remembers to have failed it; the newest are kept."""
+"""Maximum length of an item's exclusion list, which keeps the most recent failures."""
 
 
-def live_item_limit(agreed: int) -> int:
-    """How many items may be pending or claimed in a state of that format."""
-    return MAX_LIVE_ITEMS if agreed < REPLICA_TRACKING else MAX_LIVE_ITEMS_V3
+def live_item_limit(state_format: int) -> int:
+    """Return the limit on pending plus claimed items in a state format."""
+    return MAX_LIVE_ITEMS if state_format < REPLICA_TRACKING else MAX_LIVE_ITEMS_V3
 
 
 TRAINING_PRIORITY = 100
@@ -66,10 +67,11 @@ class SelfplayWork(
     gc=False,
     array_like=True,
 ):
-    """Play `games` games. `weights` is the generator, filled in by the claim (None: untrained).
+    """A request to play `games` self-play games.
 
-    Until there is one a `teacher` plays, where a warm start is wanted: from format 6 on. The other
-    fields are those of `wire.job.SelfplayJob`, too; the worker adds paths and run id.
+    `weights` is set to the self-play model when the item is claimed. If it is None, `teacher` plays
+    warm-start games (format 6), or else an untrained network plays. The other fields match
+    `wire.job.SelfplayJob`; the worker adds the paths and run ID.
     """
 
     games: Positive
@@ -85,7 +87,7 @@ class SelfplayWork(
 
     @property
     def active_teacher(self) -> Teacher | None:
-        """Who plays because there is no network yet; None where a network plays, trained or not."""
+        """The baseline that plays warm-start games, or None if a network plays."""
         return None if self.teacher is UNSET or self.weights is not None else self.teacher
 
 
@@ -98,13 +100,15 @@ class TrainingWork(
     gc=False,
     array_like=True,
 ):
-    """Fit a candidate on `shards` (oldest first) from `parent` (None: from a fresh network) and the
-    optimiser that `parent_state` is a file of (None: from a fresh one).
+    """A request to train a candidate. Fields not listed here match `wire.job.TrainingJob`.
 
-    `games_seen` and `rows_seen` are the config's totals when the item was opened: what the
-    candidate will count as having seen. `rollback` says why `parent` is the champion and not the
-    newest network, None when it is that. Without a parent, `preset` is the architecture of the new
-    network: from format 7 on. Other fields are those of `wire.job.TrainingJob`.
+    Attributes:
+        shards: The training window, oldest first.
+        parent: The model to continue from, or None to start from scratch.
+        games_seen, rows_seen: The configuration's game and sample totals when the item was queued.
+        parent_state: The optimizer state to resume from, or None to reset the optimizer.
+        rollback: Why `parent` is the champion instead of the newest model, if it is.
+        preset: The architecture to create if there is no parent (format 7).
     """
 
     shards: Annotated[tuple[Sha256, ...], msgspec.Meta(min_length=1, max_length=1_500)]
@@ -130,10 +134,11 @@ class EvaluationWork(
     gc=False,
     array_like=True,
 ):
-    """Play `candidate` against a baseline (its name and version) or another network's sha256.
+    """A request to play `candidate` against a versioned baseline name or a model hash.
 
-    With `error` a sequential test at that error may end the match, and `openings` are the most.
-    With `first_opening` this is a piece of a match: what it brings is added to the pieces before.
+    Attributes:
+        error: Error rate of a sequential test that can end the match before `openings` is reached.
+        first_opening: Offset of this chunk in a longer match, whose results accumulate.
     """
 
     candidate: Sha256
@@ -150,7 +155,7 @@ Payload = SelfplayWork | TrainingWork | EvaluationWork
 class SelfplayOutcome(
     msgspec.Struct, frozen=True, tag="selfplay", tag_field="kind", gc=False, array_like=True
 ):
-    """What a selfplay item did; its shards were registered one by one before."""
+    """The totals of a self-play item. Its shards are registered separately."""
 
     games: Count
     decisions: Count
@@ -164,10 +169,10 @@ class SelfplayOutcome(
 class TrainingOutcome(
     msgspec.Struct, frozen=True, tag="training", tag_field="kind", gc=False, array_like=True
 ):
-    """A candidate network: content hash, size in bytes, and the child's figures on its fit.
+    """A trained model's hash, file size and training metrics.
 
-    `state` is the file from which the next fit goes on with the optimiser. `architecture` is there
-    from format 6 on, as `train.base.header` words it.
+    `state` is the hash of the optimizer state. `architecture` is the description produced by
+    `train.base.header` (format 6).
     """
 
     model: Sha256
@@ -209,9 +214,10 @@ class TrainingOutcome(
 class EvaluationOutcome(
     msgspec.Struct, frozen=True, tag="evaluation", tag_field="kind", gc=False, array_like=True
 ):
-    """A match. `histogram[k]` counts the openings of which the candidate won k rotations.
+    """A match result. `histogram[k]` counts openings in which the candidate won k rotations.
 
-    `early`: a sequential test could end it, so its score is further from even than the truth.
+    `early` means that a sequential test could stop the match, which biases the score away from
+    even.
     """
 
     histogram: Annotated[tuple[Count, ...], msgspec.Meta(min_length=3, max_length=5)]
@@ -222,7 +228,7 @@ class EvaluationOutcome(
 
     @staticmethod
     def from_result(done: EvaluationDone) -> "EvaluationOutcome":
-        """Raises ValueError when a block has more wins than rotations."""
+        """Convert a job result. Raise `ValueError` if a block has more wins than rotations."""
         return EvaluationOutcome(
             build_histogram(done.blocks, done.rotations),
             done.distinct_openings,
@@ -231,16 +237,16 @@ class EvaluationOutcome(
             done.early,
         )
 
-    def plus(self, piece: "EvaluationOutcome") -> "EvaluationOutcome":
-        """The match with one more piece, after which a test could have ended it.
+    def plus(self, chunk: "EvaluationOutcome") -> "EvaluationOutcome":
+        """Return the result with another chunk of a sequential test added.
 
-        Pieces share no opening; a game that two of them end alike counts as distinct in both.
+        Chunks never share openings. Duplicate games are detected only within a chunk.
         """
         return EvaluationOutcome(
-            tuple(map(add, self.histogram, piece.histogram)),
-            self.distinct_openings + piece.distinct_openings,
-            self.distinct_games + piece.distinct_games,
-            self.seconds + piece.seconds,
+            tuple(map(add, self.histogram, chunk.histogram)),
+            self.distinct_openings + chunk.distinct_openings,
+            self.distinct_games + chunk.distinct_games,
+            self.seconds + chunk.seconds,
             early=True,
         )
 
@@ -249,14 +255,14 @@ Outcome = SelfplayOutcome | TrainingOutcome | EvaluationOutcome
 
 
 class Needs(msgspec.Struct, frozen=True, forbid_unknown_fields=True, gc=False, array_like=True):
-    """What a node must have to do an item."""
+    """The hardware that an item requires."""
 
     gpu: bool = False
     memory_bytes: Count = 0
 
 
 class Claim(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """Who works on an item: `index` is the log index that granted it, the fencing token."""
+    """A node's claim on an item. `index`, the log index that granted it, is the fencing token."""
 
     index: int
     node: str
@@ -265,16 +271,17 @@ class Claim(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Item(msgspec.Struct, frozen=True, kw_only=True, gc=False, array_like=True):
-    """One work item.
+    """A work item. Timestamps come from the proposers' wall clocks.
 
-    `attempts` counts claims that were not handed back unhurt. `claim` is the live claim, or on a
-    completed item the one that completed it. `error` is the newest reason an attempt did not
-    succeed. `*_at_ms` are proposers' wall clocks, for people.
-
-    It can be claimed once `waits_for`, the live items that it depends on, is empty: only by
-    `target` if one is named, and by the nodes that it `excluded`, because they failed it, only when
-    no other member could do it. `retry_of` is the ended item that it does again. `left` is the file
-    from which the next attempt can go on.
+    Attributes:
+        attempts: Number of claims, excluding those released without a failure.
+        claim: The current claim, or the claim that completed the item.
+        error: The most recent failure.
+        waits_for: Unfinished dependencies. The item is claimable once this is empty.
+        target: The only node that may claim it, if set.
+        excluded: Nodes on which it failed. They can claim it only if no other node can.
+        retry_of: The finished item that this item retries.
+        left: Hash of a checkpoint from which the next attempt can resume.
     """
 
     id: int
@@ -303,7 +310,7 @@ class Item(msgspec.Struct, frozen=True, kw_only=True, gc=False, array_like=True)
 
     @property
     def live(self) -> bool:
-        """Pending or claimed: not yet ended."""
+        """Whether the item is pending or claimed."""
         return self.state in ("pending", "claimed")
 
 
@@ -315,5 +322,5 @@ _KINDS: dict[type[Payload], Kind] = {
 
 
 def payload_kind(payload: Payload) -> Kind:
-    """The kind of work a payload asks for."""
+    """Return the work kind of a payload."""
     return _KINDS[type(payload)]
