@@ -1,4 +1,4 @@
-"""A cluster state driven by hand or by a seeded random player, for tests of what stands on it."""
+"""Build cluster states for tests from scripted or seeded random commands."""
 
 import random
 
@@ -33,7 +33,7 @@ SELFPLAY_DONE = SelfplayOutcome(games=64, decisions=900, seconds=12.5)
 
 
 def sha(number: int) -> str:
-    """A content hash that tests can tell from others."""
+    """Return a recognizable fake content hash."""
     return f"{number:064x}"
 
 
@@ -95,7 +95,7 @@ ALL_KINDS: tuple[Kind, ...] = ("selfplay", "training", "evaluation")
 def make_abilities(
     gpu: str | None = None, memory_bytes: int = 8 << 30, kinds: tuple[Kind, ...] = ALL_KINDS
 ) -> Abilities:
-    """A node that does every kind of work, if not said here."""
+    """Build node capabilities that support every kind of work by default."""
     return Abilities(kinds=kinds, slots=4, cores=4, memory_bytes=memory_bytes, gpu=gpu)
 
 
@@ -107,7 +107,7 @@ def make_boot(
     abilities: Abilities | None = None,
     reach: Reach | None = None,
 ) -> Boot:
-    """What a node says of itself: that it does all, and accepts connections, if not said here."""
+    """Build a boot record. By default the node accepts all work and inbound connections."""
     return Boot(
         boot=boot,
         nonce=f"{nonce:032x}",
@@ -121,14 +121,14 @@ def make_boot(
 def join_command(
     node: str, boot: int = 1, *, name: str | None = None, supports: int = 1
 ) -> c.JoinMember:
-    """A node says that it is up."""
+    """Build the command with which a node announces its boot."""
     return c.JoinMember(node=node, name=name or node, life=make_boot(boot, supports=supports))
 
 
 class Ledger:
-    """A state and the entries that made it; `do` applies one more command in an open session.
+    """A cluster state and its log. `do` applies a command in an open session.
 
-    An entry comes a millisecond after the one before, `later_ms` after all of them began.
+    Entry timestamps are one millisecond apart, shifted by `clock_offset_ms`.
     """
 
     def __init__(self) -> None:
@@ -139,8 +139,10 @@ class Ledger:
 
     @staticmethod
     def bootstrap(state_format: int = 1) -> "Ledger":
-        """Session 1 open, node "n" a member in life 1, hex8_2p active: entries 1 to 3; then, by a
-        fourth one, a later format of the state."""
+        """Open session 1, join node "n" and activate hex8_2p, as entries 1 to 3.
+
+        Entry 4 upgrades the state format if `state_format` is above 1.
+        """
         ledger = Ledger()
         ledger.submit(0, 0, c.OpenSession(owner="n", boot=1))
         ledger.do(replace(join_command("n"), life=make_boot(supports=state_format)))
@@ -208,9 +210,9 @@ class Ledger:
         parent: str | None = None,
         config: str = CONFIG,
         state: str | None = None,
-        **told: str,
+        **overrides: str,
     ) -> str:
-        """Train and publish a model (from a shard, registered if need be); returns its hash."""
+        """Complete a training job, registering a shard if needed, and return the model hash."""
         first = 1 if config == CONFIG else 1_000 + len(self.state.shards.rows)
         if sha(first) not in self.state.shards.rows:
             facts = replace(shard(first), config=config)
@@ -218,7 +220,7 @@ class Ledger:
         item = self.add(training((sha(first),), parent, games), priority=1000, config=config)
         claimed = self.claim()
         assert claimed.items == (item,)
-        outcome = replace(training_outcome(sha(model)), state=state, **told)
+        outcome = replace(training_outcome(sha(model)), state=state, **overrides)
         self.do(c.CompleteWork(item=item, claim=claimed.claim, outcome=outcome))
         return sha(model)
 
@@ -231,12 +233,12 @@ class Ledger:
 
 
 def apply_random_commands(ledger: Ledger, rng: random.Random, steps: int) -> None:
-    """Apply `steps` plausible commands, right and wrong ones, drawn from the state as it stands."""
+    """Apply `steps` random commands, valid and invalid, based on the current state."""
     for _ in range(steps):
-        ledger.do(_wish(ledger, rng))
+        ledger.do(_random_command(ledger, rng))
 
 
-def _wish(ledger: Ledger, rng: random.Random) -> c.Command:
+def _random_command(ledger: Ledger, rng: random.Random) -> c.Command:
     state = ledger.state
     items = sorted(state.work.rows)
     claimed = [item.id for item in state.work.claimed()]
@@ -323,7 +325,7 @@ def _wish(ledger: Ledger, rng: random.Random) -> c.Command:
             c.SetChampion(config=CONFIG, model=rng.choice(models), reason="drawn", by="n"),
             c.ShareSettings(values=(("pipeline.batch_size", str(number)),), by="n"),
         ]
-        if len(state.shards.rows) > 12:  # what is retired cannot be handed in again
+        if len(state.shards.rows) > 12:  # Retired shards cannot be registered again.
             options.append(c.RetireShards(config=CONFIG, shards=files[1:]))
         if len(models) > 6:
             options.append(c.RetireModels(models=(rng.choice(models),)))
@@ -343,14 +345,14 @@ def _wish(ledger: Ledger, rng: random.Random) -> c.Command:
             c.JoinMember(node=node, name=node, life=ephemeral),
             c.LeaveCluster(node=node, boot=boot, by=node),
         ]
-    busy = (c.AddWork, c.ClaimWork, c.CompleteWork, c.RegisterShard)
+    frequent = (c.AddWork, c.ClaimWork, c.CompleteWork, c.RegisterShard)
     rare = (c.RevokeMember, c.AdmitMember)
-    weights = [8 if isinstance(w, busy) else 1 if isinstance(w, rare) else 2 for w in options]
+    weights = [8 if isinstance(w, frequent) else 1 if isinstance(w, rare) else 2 for w in options]
     return rng.choices(options, weights)[0]
 
 
 def ledger_with_replica_tracking(*nodes: str) -> Ledger:
-    """A state that knows who has which files, with these nodes besides "n"."""
+    """Create a format 3 ledger with node "n" and the given nodes."""
     ledger = Ledger.bootstrap(state_format=3)
     for node in nodes:
         ledger.do(join_command(node, supports=3))
@@ -358,7 +360,7 @@ def ledger_with_replica_tracking(*nodes: str) -> Ledger:
 
 
 def win_promotion(ledger: Ledger, model: str) -> None:
-    """Cancel what is queued, then have a model win its matches and be promoted."""
+    """Cancel all open work, record wins against every opponent, and promote the model."""
     for item in list(ledger.state.work.rows.values()):
         if item.live:
             ledger.do(c.CancelWork(item=item.id, by="n"))

@@ -1,6 +1,6 @@
-"""Other bounds, functions and classes than the product's own, wherever they are used.
+"""Patch constants, functions and classes in every ringrift module that uses them.
 
-Tests name what they replace, and not the module that happens to look it up.
+Tests name the object to replace instead of each module that imports it.
 """
 
 import sys
@@ -14,27 +14,27 @@ def _modules() -> list[ModuleType]:
 
 
 class ConstantPatcher:
-    """bounds(MAX_MEMBERS=4) lasts until the end of the test."""
+    """Overrides constants by name for one test, as in `bounds(MAX_MEMBERS=4)`."""
 
     def __init__(self, patch: pytest.MonkeyPatch) -> None:
         self._patch = patch
 
-    def __call__(self, **wanted: float) -> None:
-        for name, value in wanted.items():
+    def __call__(self, **overrides: float) -> None:
+        for name, value in overrides.items():
             known = [module for module in _modules() if hasattr(module, name)]
-            assert known, f"nothing goes by {name}"
+            assert known, f"no loaded ringrift module defines {name}"
             for module in known:
                 self._patch.setattr(module, name, value)
 
 
 class ObjectPatcher:
-    """instead(load_evaluator, other) lasts until the end of the test."""
+    """Replaces an object by identity for one test, as in `instead(load_evaluator, fake)`."""
 
     def __init__(self, patch: pytest.MonkeyPatch) -> None:
         self._patch = patch
 
-    def __call__(self, real: object, other: object) -> None:
+    def __call__(self, real: object, replacement: object) -> None:
         used = [(m, name) for m in _modules() for name, value in vars(m).items() if value is real]
-        assert used, f"nothing uses {real}"
+        assert used, f"no loaded ringrift module uses {real}"
         for module, name in used:
-            self._patch.setattr(module, name, other)
+            self._patch.setattr(module, name, replacement)

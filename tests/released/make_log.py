@@ -1,4 +1,4 @@
-"""Writes `log`, a voter's directory, with the version that runs this; see README.md."""
+"""Record Raft log fixtures with the current version; see README.md."""
 
 import random
 import sys
@@ -39,8 +39,8 @@ from ringrift.wire.raft import Entry
 SNAPSHOT, ENTRIES = 1_000, 1_400
 
 
-def history() -> list[Entry]:
-    """Every command there is, with and without effect, and a network that becomes champion."""
+def build_format_1() -> list[Entry]:
+    """Format 1: every command, both applied and refused, and one promotion."""
     ledger = Ledger.bootstrap()
     voters = Entry(4, 1, 900, 0, 0, c.encode_command(c.ChangeVoters()), ("m", "n", "o"))
     ledger.entries.append(voters)
@@ -60,20 +60,20 @@ def history() -> list[Entry]:
     return [replace(entry, term=1 if entry.index <= SNAPSHOT else 2) for entry in ledger.entries]
 
 
-def upgraded(agreed: int) -> Ledger:
-    """A voter alone, with a state of that format."""
+def make_ledger(state_format: int) -> Ledger:
+    """Create a single-voter ledger in the given state format."""
     ledger = Ledger.bootstrap()
-    ledger.do(join_command("n", supports=agreed))
+    ledger.do(join_command("n", supports=state_format))
     voters = Entry(ledger.state.index + 1, 1, 900, 0, 0, c.encode_command(c.ChangeVoters()), ("n",))
     ledger.entries.append(voters)
     ledger.state.apply(voters)
-    assert isinstance(ledger.do(c.RaiseFormat(format=agreed, by="n")), Done)
+    assert isinstance(ledger.do(c.RaiseFormat(format=state_format, by="n")), Done)
     return ledger
 
 
-def pieces() -> list[Entry]:
-    """What format 2 brought: a match in pieces, and games that nobody has any more."""
-    ledger = upgraded(2)
+def build_format_2() -> list[Entry]:
+    """Format 2: partial matches and lost shards."""
+    ledger = make_ledger(2)
     champion, model = ledger.publish(5), ledger.publish(6)
     verdict = Verdict(decision="promoted", against=None, checks=(), reason="better than random")
     ledger.do(c.Promote(config=CONFIG, model=champion, verdict=verdict))
@@ -86,11 +86,11 @@ def pieces() -> list[Entry]:
     return ledger.entries
 
 
-def files() -> list[Entry]:
-    """What format 3 brought: who has which files and signs, old games, a champion by hand."""
-    ledger = upgraded(3)
-    said = replace(make_boot(supports=3), signs=True, ephemeral=True)
-    ledger.do(c.JoinMember(node="m", name="m", life=said))
+def build_format_3() -> list[Entry]:
+    """Format 3: replicas, signers, retirement and manual promotion."""
+    ledger = make_ledger(3)
+    record = replace(make_boot(supports=3), signs=True, ephemeral=True)
+    ledger.do(c.JoinMember(node="m", name="m", life=record))
     former, model = ledger.publish(5, state=sha(105)), ledger.publish(6, state=sha(106))
     for number in range(2, 6):
         ledger.register(number)
@@ -112,9 +112,9 @@ def files() -> list[Entry]:
     return ledger.entries
 
 
-def imports() -> list[Entry]:
-    """What format 4 brought: games and networks from elsewhere, and circuits reset one by one."""
-    ledger = upgraded(4)
+def build_format_4() -> list[Entry]:
+    """Format 4: imports and individual circuit breaker resets."""
+    ledger = make_ledger(4)
     ledger.do(c.ImportGames(shard=shard(2), written_ms=7, source="last winter", by="n"))
     ledger.do(c.ImportGames(shard=shard(2), written_ms=7, source="once more", by="n"))
     for model, parent, state in ((5, None, sha(105)), (6, sha(5), None)):
@@ -132,24 +132,24 @@ def imports() -> list[Entry]:
     return ledger.entries
 
 
-def devices() -> list[Entry]:
-    """What format 5 brought: work that needs a card, until it is released from that."""
-    ledger = upgraded(5)
+def build_format_5() -> list[Entry]:
+    """Format 5: dropping a GPU requirement."""
+    ledger = make_ledger(5)
     _, item = [ledger.add(needs=Needs(gpu=True, memory_bytes=7)) for _ in range(2)]
     assert isinstance(ledger.do(c.ReleaseWork(item=item, card=True)), Done)
     ledger.claim(slots=2)
     return ledger.entries
 
 
-def measures() -> list[Entry]:
-    """What format 6 brought: warm starts, what games are worth, how large networks are."""
-    ledger = upgraded(6)
+def build_format_6() -> list[Entry]:
+    """Format 6: warm starts, shard quality and architecture names."""
+    ledger = make_ledger(6)
     item, claimed = ledger.add(replace(SELFPLAY, teacher="heuristic-3")), ledger.claim()
     for number, quality in ((2, ShardQuality(32.0, 0.75, 11)), (3, ShardQuality(None, None, 0))):
         facts = replace(shard(number), quality=quality)
         register = c.RegisterShard(item=item, claim=claimed.claim, shard=facts)
         assert isinstance(ledger.do(register), ShardKept)
-    # Handed in again by who does not say it, and one of which it is not known.
+    # A resubmission and a new shard, both without quality metrics.
     assert isinstance(ledger.register(2, item, claimed.claim), ShardKept)
     assert isinstance(ledger.register(4, item, claimed.claim), ShardKept)
     for model, architecture in ((5, "4 × 48"), (6, UNSET)):
@@ -160,9 +160,9 @@ def measures() -> list[Entry]:
     return ledger.entries
 
 
-def architectures() -> list[Entry]:
-    """What format 7 brought: fits that say with which architecture they begin."""
-    ledger = upgraded(7)
+def build_format_7() -> list[Entry]:
+    """Format 7: training jobs that specify a preset."""
+    ledger = make_ledger(7)
     ledger.register(2)
     ledger.register(3)
     for model, preset in ((5, "v2"), (6, UNSET)):
@@ -174,24 +174,24 @@ def architectures() -> list[Entry]:
     return ledger.entries
 
 
-def ends() -> list[Entry]:
-    """What format 8 brought: how the life before ended."""
-    ledger = upgraded(8)
+def build_format_8() -> list[Entry]:
+    """Format 8: the exit reason of the previous boot."""
+    ledger = make_ledger(8)
     for boot, after in ((1, UNSET), (2, "killed by SIGKILL")):
-        said = replace(make_boot(boot, supports=8), after=after)
-        ledger.do(c.JoinMember(node="m", name="m", life=said))
+        record = replace(make_boot(boot, supports=8), after=after)
+        ledger.do(c.JoinMember(node="m", name="m", life=record))
     return ledger.entries
 
 
-def outlooks() -> list[Entry]:
-    """What format 9 brought: fits that begin a network with an outlook."""
-    ledger = upgraded(9)
+def build_format_9() -> list[Entry]:
+    """Format 9: presets with lookahead features."""
+    ledger = make_ledger(9)
     ledger.register(2)
     ledger.add(replace(training((sha(2),)), preset="scout"))
     return ledger.entries
 
 
-def safe_operations() -> list[Entry]:
+def build_format_10() -> list[Entry]:
     """Format 10: dropped games, departed members, reusable tokens and rollback."""
     log = Transcript(10)
     log.set_voters("n")
@@ -200,7 +200,7 @@ def safe_operations() -> list[Entry]:
     return log.entries
 
 
-def result_codes() -> list[Entry]:
+def build_format_11() -> list[Entry]:
     """Format 11: result codes and setting history, after rows that format 10 stored as text."""
     log = Transcript(10)
     log.set_voters("n")
@@ -227,7 +227,7 @@ def write_entries(directory: Path, entries: list[Entry]) -> None:
 
 
 def main(directory: Path) -> None:
-    entries = history()
+    entries = build_format_1()
     disk = RealDisk(directory)
     bootstrap_empty_storage(disk, CLUSTER_ID, "n")
     storage, _ = Storage.recover(disk, CLUSTER_ID, "n", segment_bytes=64_000)
@@ -253,8 +253,15 @@ def main(directory: Path) -> None:
 if __name__ == "__main__":
     made = Path(sys.argv[1])
     later = {
-        "format-2": pieces, "format-3": files, "format-4": imports, "format-5": devices,
-        "format-6": measures, "format-7": architectures, "format-8": ends, "format-9": outlooks,
-        "format-10": safe_operations, "format-11": result_codes,
-    }  # fmt: skip
+        "format-2": build_format_2,
+        "format-3": build_format_3,
+        "format-4": build_format_4,
+        "format-5": build_format_5,
+        "format-6": build_format_6,
+        "format-7": build_format_7,
+        "format-8": build_format_8,
+        "format-9": build_format_9,
+        "format-10": build_format_10,
+        "format-11": build_format_11,
+    }
     write_entries(made, later[made.name]()) if made.name in later else main(made)

@@ -12,7 +12,7 @@ from ringrift.cli.main import build_parser
 from ringrift.node.runtime.settings import SECTIONS
 from ringrift.wire.views import ModelsView, SentinelView, StatusView
 from tests.node.process_support import DEADLINE_S, NodeProcess
-from tests.released.test_names import missing
+from tests.released.name_support import is_missing
 
 HERE = Path(__file__).parent
 PORTS = {"node": 8770, "sentinel": 8790}
@@ -47,7 +47,7 @@ def has_field(kind: inspect.Type, path: list[str]) -> bool:
 
 
 def test_python_names_accept_their_released_arguments():
-    assert [name for name in released("python ringrift.") if missing(name)] == []
+    assert [name for name in released("python ringrift.") if is_missing(name)] == []
 
 
 def test_commands_accept_their_released_flags():

@@ -1,4 +1,4 @@
-"""What released versions wrote opens whole, and means what it meant; see README.md."""
+"""Data written by released versions still loads with the same meaning; see README.md."""
 
 import json
 import shutil
@@ -44,6 +44,7 @@ from ringrift.node.state.table import encode_row
 from ringrift.node.state.work import Needs
 from ringrift.train.data.shards import read_shard
 from ringrift.train.network.weights import load_weights
+from ringrift.wire.events import NodeStarted
 from ringrift.wire.job import ShardQuality
 from tests.node.process_support import NodeProcess
 
@@ -52,44 +53,44 @@ BOARD = Config.parse(CONFIG)
 T = TypeVar("T")
 
 
-def opened(name: str, tmp_path: Path) -> RecoveredState:
+def recover_fixture(name: str, tmp_path: Path) -> RecoveredState:
     shutil.copytree(HERE / name, tmp_path / name)
     return Storage.recover(RealDisk(tmp_path / name), CLUSTER_ID, "n")[1]
 
 
-def test_every_command_does_what_it_did(tmp_path: Path) -> None:
+def test_format_1_log_replays_to_the_same_state(tmp_path: Path) -> None:
     shutil.copytree(HERE / "log", tmp_path / "log")
     log = Log.recover(RealDisk(tmp_path / "log"), bytes.fromhex(CLUSTER_ID), sealed=0)
     state = ClusterState()
     for entry in log.entries(0):
         assert encode_command(decode_command(entry.command)) == entry.command
         state.apply(entry)
-    # A digest is of all rows, and of the sentences that commands were answered with. Nodes of two
-    # versions part where it changes: what is to be otherwise needs a new format of the state.
+    # The digest covers all rows, including command results. If it changes, mixed-version clusters
+    # diverge, so the change needs a new state format.
     assert state.marks == {1000: "7773fcf43908e5aa6ab110572f33de996bc119382507253efa87dff31b4a04ff"}
     assert state.digest() == "424dcb0ab9f91e276360433d8458b4603fb798e515fc6faa79c22e37222f4a7b"
 
 
-def test_format_2_means_what_it_meant(tmp_path: Path) -> None:
-    found = opened("format-2", tmp_path)
-    for entry in found.entries:
+def test_format_2_log_replays_to_the_same_state(tmp_path: Path) -> None:
+    recovered = recover_fixture("format-2", tmp_path)
+    for entry in recovered.entries:
         assert encode_command(decode_command(entry.command)) == entry.command
-        found.state.apply(entry)
-    state = found.state
+        recovered.state.apply(entry)
+    state = recovered.state
     assert state.charter.current.format == 2
     assert state.models.rows[sha(6)].matches[sha(5)].histogram == (8, 18, 14)
     assert [*state.shards.rows] == [sha(2)]
     assert state.digest() == "6ea177c716210f66b9a60e8e188f17c8d2cdc7fe39297ffcbb2505734385202b"
 
 
-def test_format_3_means_what_it_meant(tmp_path: Path) -> None:
-    found = opened("format-3", tmp_path)
-    for entry in found.entries:
+def test_format_3_log_replays_to_the_same_state(tmp_path: Path) -> None:
+    recovered = recover_fixture("format-3", tmp_path)
+    for entry in recovered.entries:
         assert encode_command(decode_command(entry.command)) == entry.command
-        found.state.apply(entry)
-    state = found.state
+        recovered.state.apply(entry)
+    state = recovered.state
     assert state.shards.by_age(CONFIG) == [sha(3), sha(4), sha(5)]
-    assert state.shards.totals_for(CONFIG).games == 5 * 32  # two of the shards are old
+    assert state.shards.totals_for(CONFIG).games == 5 * 32  # Includes two retired shards.
     held = {file.sha256: file.holders for file in state.needed_files()}
     both = dict.fromkeys((sha(6), sha(106)), ("m", "n"))
     mine = dict.fromkeys((sha(5), sha(8), sha(9), sha(108), sha(109)), ("n",))
@@ -106,12 +107,12 @@ def test_format_3_means_what_it_meant(tmp_path: Path) -> None:
     assert state.digest() == "27dd99b8c8af37a7dd3b8c97489a86db7d021ee7c60d56a0c3f44573b22d3e8a"
 
 
-def test_format_4_means_what_it_meant(tmp_path: Path) -> None:
-    found = opened("format-4", tmp_path)
-    for entry in found.entries:
+def test_format_4_log_replays_to_the_same_state(tmp_path: Path) -> None:
+    recovered = recover_fixture("format-4", tmp_path)
+    for entry in recovered.entries:
         assert encode_command(decode_command(entry.command)) == entry.command
-        found.state.apply(entry)
-    state, source = found.state, "gpu-3"
+        recovered.state.apply(entry)
+    state, source = recovered.state, "gpu-3"
     assert state.shards.totals_for(CONFIG).games == 2 * 32
     models = state.models.for_config(CONFIG)
     assert [(model.sha256, model.training is None) for model in models] == [
@@ -125,76 +126,76 @@ def test_format_4_means_what_it_meant(tmp_path: Path) -> None:
     assert state.digest() == "8591ef9861ac4c7035ce1c0e784b611e78900f1002bb75b578100d89d2aab3d2"
 
 
-def test_format_5_means_what_it_meant(tmp_path: Path) -> None:
-    found = opened("format-5", tmp_path)
-    for entry in found.entries:
+def test_format_5_log_replays_to_the_same_state(tmp_path: Path) -> None:
+    recovered = recover_fixture("format-5", tmp_path)
+    for entry in recovered.entries:
         assert encode_command(decode_command(entry.command)) == entry.command
-        found.state.apply(entry)
-    work = found.state.work
+        recovered.state.apply(entry)
+    work = recovered.state.work
     assert [item.needs for item in work.pending()] == [Needs(gpu=True, memory_bytes=7)]
     assert [item.needs for item in work.claimed()] == [Needs(gpu=False, memory_bytes=7)]
     digest = "686d06eefa7d32761931ba689b85e4a4b6e35ff846f7284e31ff3ea3d0c6c77c"
-    assert found.state.digest() == digest
+    assert recovered.state.digest() == digest
 
 
-def test_format_6_means_what_it_meant(tmp_path: Path) -> None:
-    found = opened("format-6", tmp_path)
-    for entry in found.entries:
+def test_format_6_log_replays_to_the_same_state(tmp_path: Path) -> None:
+    recovered = recover_fixture("format-6", tmp_path)
+    for entry in recovered.entries:
         assert encode_command(decode_command(entry.command)) == entry.command
-        found.state.apply(entry)
-    shards = found.state.shards.rows
+        recovered.state.apply(entry)
+    shards = recovered.state.shards.rows
     assert {sha256: row.facts.quality for sha256, row in shards.items()} == {
         sha(2): ShardQuality(32.0, 0.75, 11), sha(3): ShardQuality(None, None, 0), sha(4): UNSET,
     }  # fmt: skip
-    trained = [model.training for model in found.state.models.for_config(CONFIG)]
-    assert [fit.architecture for fit in trained if fit is not None] == ["4 × 48", UNSET]
-    assert found.state.configs.rows[CONFIG].teacher == "heuristic-3"
+    trained = [model.training for model in recovered.state.models.for_config(CONFIG)]
+    assert [outcome.architecture for outcome in trained if outcome is not None] == ["4 × 48", UNSET]
+    assert recovered.state.configs.rows[CONFIG].teacher == "heuristic-3"
     digest = "077e5341d82b1b554ee64d9ecd71537d049b3ad3d79b41b734677d5f9312e303"
-    assert found.state.digest() == digest
+    assert recovered.state.digest() == digest
 
 
-def test_format_7_means_what_it_meant(tmp_path: Path) -> None:
-    found = opened("format-7", tmp_path)
-    for entry in found.entries:
+def test_format_7_log_replays_to_the_same_state(tmp_path: Path) -> None:
+    recovered = recover_fixture("format-7", tmp_path)
+    for entry in recovered.entries:
         assert encode_command(decode_command(entry.command)) == entry.command
-        found.state.apply(entry)
-    rows = found.state.work.rows
+        recovered.state.apply(entry)
+    rows = recovered.state.work.rows
     presets = [getattr(rows[number].payload, "preset", None) for number in sorted(rows)]
     assert presets == ["v2", UNSET, "v3"]
     digest = "2fce0fcee590c2dfb98dea4e11ee7a31f4ed73841af8916596ab5ef0dab9561f"
-    assert found.state.digest() == digest
+    assert recovered.state.digest() == digest
 
 
-def test_format_8_means_what_it_meant(tmp_path: Path) -> None:
-    found = opened("format-8", tmp_path)
-    told = list[str]()
-    for entry in found.entries:
+def test_format_8_log_replays_to_the_same_state(tmp_path: Path) -> None:
+    recovered = recover_fixture("format-8", tmp_path)
+    events = []
+    for entry in recovered.entries:
         assert encode_command(decode_command(entry.command)) == entry.command
-        told += [event.summary() for event in found.state.apply(entry).events]
-    assert [it for it in told if "node m" in it] == [
-        "node m started (boot 1)",
-        "node m started (boot 2); the life before: killed by SIGKILL",
+        events += recovered.state.apply(entry).events
+    assert events[-2:] == [
+        NodeStarted(node="m", boot=1),
+        NodeStarted(node="m", boot=2, after="killed by SIGKILL"),
     ]
     digest = "cae072f4dfc38cc5eda412f2673c6c326e551e6fdec97f9eb73b04e0b26211d2"
-    assert found.state.digest() == digest
+    assert recovered.state.digest() == digest
 
 
-def test_format_9_means_what_it_meant(tmp_path: Path) -> None:
-    found = opened("format-9", tmp_path)
-    for entry in found.entries:
+def test_format_9_log_replays_to_the_same_state(tmp_path: Path) -> None:
+    recovered = recover_fixture("format-9", tmp_path)
+    for entry in recovered.entries:
         assert encode_command(decode_command(entry.command)) == entry.command
-        found.state.apply(entry)
-    assert [getattr(item.payload, "preset", None) for item in found.state.work.pending()] == [
+        recovered.state.apply(entry)
+    assert [getattr(item.payload, "preset", None) for item in recovered.state.work.pending()] == [
         "scout"
     ]
     digest = "79326f3dfa769890110edd0cbc455b3d7a0987850885bf08fc5b8d91a7bd99fc"
-    assert found.state.digest() == digest
+    assert recovered.state.digest() == digest
 
 
 def test_format_10_log_replays_to_the_same_state(tmp_path: Path) -> None:
-    found = opened("format-10", tmp_path)
-    state = found.state
-    for entry in found.entries:
+    recovered = recover_fixture("format-10", tmp_path)
+    state = recovered.state
+    for entry in recovered.entries:
         assert encode_command(decode_command(entry.command)) == entry.command
         state.apply(entry)
     state.check()
@@ -209,9 +210,9 @@ def test_format_10_log_replays_to_the_same_state(tmp_path: Path) -> None:
 
 
 def test_format_11_log_keeps_earlier_text_and_setting_history(tmp_path: Path) -> None:
-    found = opened("format-11", tmp_path)
-    state = found.state
-    for entry in found.entries:
+    recovered = recover_fixture("format-11", tmp_path)
+    state = recovered.state
+    for entry in recovered.entries:
         state.apply(entry)
     state.check()
     assert {type(line.result) for line in state.audit.rows.values()} == {str, Message}
@@ -220,18 +221,18 @@ def test_format_11_log_keeps_earlier_text_and_setting_history(tmp_path: Path) ->
     assert state.digest() == "482897de059748520c5dcd29e28c4913179c6e2e0441be3571d4051eae2555ad"
 
 
-def test_a_voters_directory_opens_with_snapshot_and_tail(tmp_path: Path) -> None:
-    found = opened("log", tmp_path)
-    assert found.hard_state == HardState(2, "n") and found.origin == SnapshotMetadata(
+def test_voter_directory_recovers_its_snapshot_and_log_tail(tmp_path: Path) -> None:
+    recovered = recover_fixture("log", tmp_path)
+    assert recovered.hard_state == HardState(2, "n") and recovered.origin == SnapshotMetadata(
         1000, 1, ("m", "n", "o")
     )
-    for entry in found.entries:
-        found.state.apply(entry)
-    assert found.state.index == 1400
-    assert found.state.digest().startswith("424dcb0ab9f9")
+    for entry in recovered.entries:
+        recovered.state.apply(entry)
+    assert recovered.state.index == 1400
+    assert recovered.state.digest().startswith("424dcb0ab9f9")
 
 
-def test_a_saved_snapshot_holds_what_it_held() -> None:
+def test_saved_snapshot_loads_with_the_same_contents() -> None:
     saved = load(HERE / "cluster.snap")
     state = saved.state
     state.check()
@@ -246,7 +247,7 @@ def test_a_saved_snapshot_holds_what_it_held() -> None:
     assert state.charter.current.timing == "lan"
 
 
-def test_rows_that_gain_a_field_are_encoded_as_before() -> None:
+def test_unset_new_field_does_not_change_row_encoding() -> None:
     for name, table in load(HERE / "cluster.snap").state.tables().items():
         for key, row in table.items():
             added = [("added", int | UnsetType, UNSET)]
@@ -259,7 +260,7 @@ def test_rows_that_gain_a_field_are_encoded_as_before() -> None:
             assert encode_row(key, grown(**whole, added=7)) != encode_row(key, row), name
 
 
-def test_a_laptops_directory_holds_its_games_networks_matches_and_settings(tmp_path: Path) -> None:
+def test_standalone_directory_keeps_its_games_models_and_history(tmp_path: Path) -> None:
     paths = NodePaths(shutil.copytree(HERE / "laptop", tmp_path / "laptop"))
     state, blobs = inspect_log(paths).state, BlobStore(paths.blobs)
     config = state.configs.rows[CONFIG]
@@ -276,7 +277,7 @@ def test_a_laptops_directory_holds_its_games_networks_matches_and_settings(tmp_p
         assert sum(count for _, _, count in history.games_since(0)) == 65
 
 
-def test_a_run_of_learning_goes_on_with_all_it_had(tmp_path: Path) -> None:
+def test_legacy_learn_run_migrates_without_data_loss(tmp_path: Path) -> None:
     run = shutil.copytree(HERE / "learn", tmp_path / "learn")
     journal = Journal(run / "journal", lambda pause_s: None)
     progress = create_or_resume_run(journal, build_run_settings(CONFIG, seed=0, learning_rate=None))
@@ -301,12 +302,14 @@ def test_a_run_of_learning_goes_on_with_all_it_had(tmp_path: Path) -> None:
     assert missing_events(state, progress, 0.0) == []
 
 
-def test_a_node_lives_on_in_a_released_directory_and_refuses_one_of_a_later_version() -> None:
+def test_node_starts_from_released_data_and_rejects_a_newer_format() -> None:
     with tempfile.TemporaryDirectory(prefix="rr-") as directory:
         site = NodeProcess(Path(directory))
         shutil.copytree(HERE / "laptop", site.data)
         with site.running("ringrift.node"):
-            status = site.until(lambda told: told.leader_id is not None and bool(told.configs))
+            status = site.until(
+                lambda reported: reported.leader_id is not None and bool(reported.configs)
+            )
         assert (status.configs[0].games, status.configs[0].mode) == (65, "paused")
 
         known = formats.NEWEST
@@ -314,45 +317,45 @@ def test_a_node_lives_on_in_a_released_directory_and_refuses_one_of_a_later_vers
             patch.setattr(formats, "NEWEST", known + 1)
             trio.run(raise_format, site.data)
         assert site.startup_error("ringrift.node") == (
-            f"ringrift: The cluster's state has format {known + 1}, and this version of ringrift "
-            f"understands {known}; upgrade it on this machine."
+            f"ringrift: The cluster uses state format {known + 1}, but this version of ringrift "
+            f"supports up to {known}. Upgrade ringrift on this machine."
         )
         site.client.close()
 
 
 async def raise_format(data: Path) -> None:
-    """Do what a later version does in its first life in a directory."""
+    """Upgrade the state format, as a newer version does on its first boot."""
 
-    async def in_line(function: Callable[[], T]) -> T:
+    async def run_inline(function: Callable[[], T]) -> T:
         return function()
 
-    me = json.loads((data / "identity.json").read_text())
-    node, incarnation = me["node_id"], me["incarnation"]
+    identity = json.loads((data / "identity.json").read_text())
+    node, cluster_id = identity["node_id"], identity["incarnation"]
     disk = RealDisk(data / "log")
     voter = await open_single_voter(
-        disk, SystemClock(), in_line, node_id=node, cluster_id=incarnation
+        disk, SystemClock(), run_inline, node_id=node, cluster_id=cluster_id
     )
     async with trio.open_nursery() as nursery:
         await nursery.start(voter.run)
-        session = Proposer(voter, SystemClock(), node, me["boot"] + 1)
-        said = make_boot(me["boot"] + 1, supports=formats.NEWEST)
-        await session.propose(JoinMember(node=node, name=node, life=said))
+        session = Proposer(voter, SystemClock(), node, identity["boot"] + 1)
+        boot = make_boot(identity["boot"] + 1, supports=formats.NEWEST)
+        await session.propose(JoinMember(node=node, name=node, life=boot))
         while raised := plan_format_upgrade(voter.state, frozenset()):
             assert isinstance((await session.propose(raised[0])).result, Done)
         nursery.cancel_scope.cancel()
 
 
 def test_a_directory_from_before_the_first_release_opens(tmp_path: Path) -> None:
-    found = opened("before", tmp_path)
-    for entry in found.entries:
-        found.state.apply(entry)
-    assert (found.state.index, found.state.digest()) == (
+    recovered = recover_fixture("before", tmp_path)
+    for entry in recovered.entries:
+        recovered.state.apply(entry)
+    assert (recovered.state.index, recovered.state.digest()) == (
         58,
         "7cbbe9dd1985dda0a996859ae6add4b77e19004e113ea7d7f5a6610b953187a3",
     )
-    assert found.state.configs.rows[CONFIG].champion == sha(5)
-    # Its rows had fewer fields: what is written of them now must be readable as well.
+    assert recovered.state.configs.rows[CONFIG].champion == sha(5)
+    # These rows had fewer fields, so check that they survive a new snapshot.
     again = Loader(CLUSTER_ID)
-    for chunk in found.state.snapshot(CLUSTER_ID):
+    for chunk in recovered.state.snapshot(CLUSTER_ID):
         again.feed(chunk)
-    assert ClusterState.from_snapshot(again).digest() == found.state.digest()
+    assert ClusterState.from_snapshot(again).digest() == recovered.state.digest()

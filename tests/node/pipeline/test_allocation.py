@@ -1,4 +1,4 @@
-"""Selfplay is divided by what each configuration needs, and everybody can see why."""
+"""Self-play shares, their factors, and how closely the scheduler follows them."""
 
 import dataclasses
 import math
@@ -23,8 +23,8 @@ PIPELINE = PipelineSettings(configs=(SMALL, LARGE, THIRD), selfplay_games_per_it
 SECONDS = {SMALL: 60, LARGE: 600, THIRD: 120}
 
 
-def founded(**games: int) -> Ledger:
-    """All three active, with so many games each."""
+def make_ledger(**games: int) -> Ledger:
+    """Create a ledger with three active configurations and the given game counts."""
     ledger = Ledger.bootstrap()
     for number, config in enumerate(PIPELINE.configs, 1):
         ledger.do(c.SetConfigMode(config=config, mode="active", by="n"))
@@ -39,17 +39,17 @@ def shares(ledger: Ledger, now_ms: int = HOUR_MS) -> dict[str, ShareView]:
 
 
 class Slots:
-    """Two slots that play what is queued, in virtual time."""
+    """Two slots that run queued self-play in virtual time."""
 
     def __init__(self, ledger: Ledger) -> None:
         self.ledger, self.populator, self.now_s = ledger, Populator(), 0
         self.running = dict[int, tuple[int, int]]()
         self.spent = Counter[str]()
-        self.made, self.allocation = 100, ShareAllocator()
+        self.last_shard, self.allocation = 100, ShareAllocator()
         self.fails = ""
 
     def shares(self, wanted: dict[str, float]) -> Shares:
-        """What was played as it is, with other shares wanted."""
+        """Return the actual usage with the target shares overridden."""
         known = self.allocation.compute(self.ledger.state, PIPELINE, None, 1000 * self.now_s)
         views = {name: replace(view, wanted=wanted[name]) for name, view in known.views.items()}
         return dataclasses.replace(known, views=views)
@@ -77,26 +77,26 @@ class Slots:
         if row.config == self.fails:
             self.ledger.do(c.FailWork(item=item, claim=claim, reason="it cannot be played"))
             return
-        self.made += 1
-        facts = replace(shard(self.made, games=row.payload.games), config=row.config)
+        self.last_shard += 1
+        facts = replace(shard(self.last_shard, games=row.payload.games), config=row.config)
         self.ledger.do(c.RegisterShard(item=item, claim=claim, shard=facts))
         self.ledger.do(c.CompleteWork(item=item, claim=claim, outcome=SELFPLAY_DONE))
         self.spent[row.config] += SECONDS[row.config]
 
 
-def test_slots_play_each_configuration_for_its_share_of_the_time() -> None:
-    slots, wanted = Slots(founded()), {SMALL: 0.2, LARGE: 0.5, THIRD: 0.3}
+def test_slot_time_follows_the_target_shares() -> None:
+    slots, wanted = Slots(make_ledger()), {SMALL: 0.2, LARGE: 0.5, THIRD: 0.3}
     slots.play(16 * 3600, **wanted)
-    told = slots.shares(wanted).views
+    reported = slots.shares(wanted).views
     for config, share in wanted.items():
         assert abs(slots.spent[config] / slots.spent.total() - share) < 0.02
-        got = told[config].got
+        got = reported[config].got
         assert got is not None
-        assert abs(got - share) < 0.12  # an hour has few items of a large board
+        assert abs(got - share) < 0.12  # Few large-board items fit in an hour.
 
 
-def test_the_smallest_share_is_played_too_and_a_long_wait_is_not_made_up_for_at_once() -> None:
-    slots = Slots(founded())
+def test_minimum_share_is_served_without_a_later_burst() -> None:
+    slots = Slots(make_ledger())
     slots.play(16 * 3600, hex8_2p=MIN_SHARE, hexagonal_4p=0.49, square8_3p=0.49)
     assert abs(slots.spent[SMALL] / slots.spent.total() - MIN_SHARE) < 0.01
     before = slots.spent.copy()
@@ -105,16 +105,16 @@ def test_the_smallest_share_is_played_too_and_a_long_wait_is_not_made_up_for_at_
     assert 0.3 < since[SMALL] / since.total() < 0.8
 
 
-def test_one_that_always_fails_takes_no_more_than_its_share_of_the_slots() -> None:
-    slots, healthy = Slots(founded()), {SMALL: 0.4, LARGE: 0.2, THIRD: 0.4}
+def test_failing_configuration_does_not_starve_others() -> None:
+    slots, healthy = Slots(make_ledger()), {SMALL: 0.4, LARGE: 0.2, THIRD: 0.4}
     slots.fails = LARGE
     slots.play(12 * 3600, **healthy)
     assert slots.spent[LARGE] == 0
-    assert slots.spent.total() > 12 * 3600  # of two slots
+    assert slots.spent.total() > 12 * 3600  # Half the capacity of two slots.
 
 
-def test_factors_say_what_a_share_comes_of() -> None:
-    found = shares(founded(hex8_2p=50_000, hexagonal_4p=10, square8_3p=4_000))
+def test_share_is_proportional_to_the_product_of_its_factors() -> None:
+    found = shares(make_ledger(hex8_2p=50_000, hexagonal_4p=10, square8_3p=4_000))
     products = {config: math.prod(share.factors.values()) for config, share in found.items()}
     for config, share in found.items():
         assert math.isclose(share.wanted, products[config] / sum(products.values()))
@@ -124,40 +124,40 @@ def test_factors_say_what_a_share_comes_of() -> None:
     assert found[LARGE].factors["few games"] == 20
 
 
-def test_an_operator_doubles_or_halves_what_a_configuration_counts() -> None:
-    ledger = founded(hex8_2p=9_000, hexagonal_4p=9_000, square8_3p=9_000)
-    usual = shares(ledger)
-    assert {share.factors["priority"] for share in usual.values()} == {1.0}
-    words = f'["{LARGE}=2","{SMALL}=0.5"]'
-    ledger.do(c.ShareSettings(values=(("pipeline.priorities", words),), by="eve"))
-    steered = shares(ledger)
-    above = {config: share.wanted - MIN_SHARE for config, share in steered.items()}
+def test_priority_setting_scales_shares() -> None:
+    ledger = make_ledger(hex8_2p=9_000, hexagonal_4p=9_000, square8_3p=9_000)
+    default = shares(ledger)
+    assert {share.factors["priority"] for share in default.values()} == {1.0}
+    priorities = f'["{LARGE}=2","{SMALL}=0.5"]'
+    ledger.do(c.ShareSettings(values=(("pipeline.priorities", priorities),), by="eve"))
+    prioritized = shares(ledger)
+    above = {config: share.wanted - MIN_SHARE for config, share in prioritized.items()}
     assert math.isclose(above[LARGE], 2 * above[THIRD])
     assert math.isclose(above[SMALL], above[THIRD] / 2)
-    assert steered[LARGE].factors["priority"] == 2
-    assert steered[LARGE].wanted > usual[LARGE].wanted
-    assert steered[SMALL].wanted < usual[SMALL].wanted
+    assert prioritized[LARGE].factors["priority"] == 2
+    assert prioritized[LARGE].wanted > default[LARGE].wanted
+    assert prioritized[SMALL].wanted < default[SMALL].wanted
     ledger.do(c.ShareSettings(values=(("pipeline.priorities", "[]"),), by="eve"))
-    assert shares(ledger) == usual
+    assert shares(ledger) == default
 
 
-def test_a_priority_is_not_lost_where_a_configuration_has_the_highest_score() -> None:
+def test_priority_applies_after_the_score_cap() -> None:
     starved = AllocationInputs(
         games=0, elo=900.0, elo_error=0.0, hours_since_data=9.0, training_waits=True
     )
     assert score(Config.parse(SMALL), dataclasses.replace(starved, priority=0.5)) == MAX_SCORE / 2
 
 
-def test_what_a_later_version_allows_as_a_priority_is_passed_over() -> None:
-    ledger = founded()
-    words = f'["hex12_2p=2","{LARGE}=9","{SMALL}=2"]'
-    ledger.do(c.ShareSettings(values=(("pipeline.priorities", words),), by="eve"))
+def test_unsupported_priorities_are_ignored() -> None:
+    ledger = make_ledger()
+    priorities = f'["hex12_2p=2","{LARGE}=9","{SMALL}=2"]'
+    ledger.do(c.ShareSettings(values=(("pipeline.priorities", priorities),), by="eve"))
     assert {name: share.factors["priority"] for name, share in shares(ledger).items()} == {
         SMALL: 2, LARGE: 1, THIRD: 1,
     }  # fmt: skip
 
 
-def test_a_game_is_taken_to_last_as_long_as_those_with_the_newest_search():
+def test_game_time_estimate_uses_the_latest_search_budget():
     ledger = Ledger.bootstrap(state_format=3)
     for searches, game_s in (((), 1), ((), 1), ((f"{SMALL}=4",), 4)):
         item = ledger.add(build_selfplay_item(SMALL, PipelineSettings(searches=searches)).payload)
@@ -168,30 +168,30 @@ def test_a_game_is_taken_to_last_as_long_as_those_with_the_newest_search():
     assert found.seconds_per_game[SMALL] == pytest.approx(4, 0.01)
 
 
-def test_operators_have_some_configurations_search_more_and_others_less() -> None:
+def test_search_budget_is_scaled_per_configuration() -> None:
     settings = PipelineSettings(searches=(f"{LARGE}=2", f"{SMALL}=0.25"))
     queued = [build_selfplay_item(config, settings).payload for config in (LARGE, SMALL, THIRD)]
-    assert [(it.full_simulations, it.full_considered) for it in queued] == [
+    assert [(work.full_simulations, work.full_considered) for work in queued] == [
         (64, 16),
         (8, 8),
         (32, 16),
     ]
-    assert [(it.cheap_simulations, it.cheap_considered) for it in queued] == [
+    assert [(work.cheap_simulations, work.cheap_considered) for work in queued] == [
         (16, 8),
         (2, 2),
         (8, 8),
     ]
 
 
-def test_a_weak_champion_gets_more_and_an_unknown_one_neither_more_nor_less() -> None:
-    ledger = founded(hex8_2p=9_000, hexagonal_4p=9_000, square8_3p=9_000)
+def test_weak_champion_raises_the_share_and_unrated_champion_is_neutral() -> None:
+    ledger = make_ledger(hex8_2p=9_000, hexagonal_4p=9_000, square8_3p=9_000)
     state, champion = ledger.state, ledger.publish(50, config=SMALL)
     state.configs.rows[SMALL] = replace(state.configs.rows[SMALL], champion=champion)
-    networks = build_models_view(snapshot_registry(state, {}), 0)
+    registry = build_models_view(snapshot_registry(state, {}), 0)
 
     def wanted(elo: float | None, error: float | None) -> float:
         rating = RatingView(elo=elo, standard_error=error, games=80)
-        rated = replace(networks, models=(replace(networks.models[0], rating=rating),))
+        rated = replace(registry, models=(replace(registry.models[0], rating=rating),))
         share = ShareAllocator().compute(state, PIPELINE, rated, HOUR_MS).views[SMALL]
         assert elo is not None or share.factors["strength"] == 1
         return share.wanted
@@ -199,8 +199,8 @@ def test_a_weak_champion_gets_more_and_an_unknown_one_neither_more_nor_less() ->
     assert wanted(900.0, 100.0) > wanted(None, None) > wanted(1850.0, 20.0)
 
 
-def test_imported_games_are_no_selfplay_that_a_configuration_had() -> None:
-    ledger, allocation = founded(), ShareAllocator()
+def test_imported_games_do_not_count_as_usage() -> None:
+    ledger, allocation = make_ledger(), ShareAllocator()
     ledger.register(5, item=1)
     assert allocation.compute(ledger.state, PIPELINE, None, 1_000).weighted_games[
         SMALL
@@ -213,8 +213,8 @@ def test_imported_games_are_no_selfplay_that_a_configuration_had() -> None:
     assert allocation.compute(ledger.state, PIPELINE, None, 2 * HOUR_MS).weighted_games[SMALL] == 0
 
 
-def test_shares_hold_for_a_while_and_follow_a_pause_at_once() -> None:
-    ledger, allocation = founded(), ShareAllocator()
+def test_shares_are_cached_until_the_active_configurations_change() -> None:
+    ledger, allocation = make_ledger(), ShareAllocator()
     first = allocation.compute(ledger.state, PIPELINE, None, 0)
     assert allocation.compute(ledger.state, PIPELINE, None, 9_000) is first
     ledger.do(c.SetConfigMode(config=LARGE, mode="paused", by="n"))

@@ -1,21 +1,23 @@
-"""Shares by need bring the last configuration to its target sooner than equal ones."""
+"""Allocation strategies compared on a simulated learner."""
 
 import pytest
 
 from tests.node.pipeline.toy_learner import CURVES, STRATEGIES, build_learner
 
 
-@pytest.mark.parametrize("way", [way for way in STRATEGIES if way != "equal shares of time"])
-def test_no_loop_makes_shares_swing(way: str) -> None:
-    toy = build_learner(way, 1)
+@pytest.mark.parametrize(
+    "strategy", [strategy for strategy in STRATEGIES if strategy != "equal shares"]
+)
+def test_feedback_loops_do_not_make_shares_oscillate(strategy: str) -> None:
+    toy = build_learner(strategy, 1)
     toy.run(max_hours=12.0)
     assert toy.share_volatility() < 10
     assert min(toy.champion_elo(config) for config in CURVES) > 0
 
 
-def test_the_last_configuration_arrives_sooner_with_shares_by_need() -> None:
-    even, needed = (
-        build_learner(way, 1).run(max_hours=40.0)
-        for way in ("equal shares of time", "shares by need")
+def test_demand_based_shares_reach_the_target_sooner_than_equal_shares() -> None:
+    equal_h, demand_h = (
+        build_learner(strategy, 1).run(max_hours=40.0)
+        for strategy in ("equal shares", "demand-based shares")
     )
-    assert needed < even
+    assert demand_h < equal_h

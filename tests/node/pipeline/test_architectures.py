@@ -1,4 +1,4 @@
-"""What the networks of each architecture had is added up from the state."""
+"""Resource usage and ratings summarized per architecture."""
 
 from cluster_support import CONFIG, Ledger, match, sha, training, training_outcome
 from msgspec import UNSET, UnsetType
@@ -19,7 +19,7 @@ def publish(ledger: Ledger, model: int, games: int, name: str | UnsetType) -> No
     ledger.do(c.CompleteWork(item=item, claim=claimed.claim, outcome=outcome))
 
 
-def test_games_time_and_strength_are_told_for_each_architecture() -> None:
+def test_summary_reports_games_time_and_rating_per_architecture() -> None:
     ledger = Ledger.bootstrap(state_format=ARCHITECTURE_NAMES)
     ledger.register(1)
     for model, games, name in ((5, 100, UNSET), (6, 300, SMALL), (7, 700, LARGE), (8, 750, SMALL)):
@@ -29,7 +29,7 @@ def test_games_time_and_strength_are_told_for_each_architecture() -> None:
     older, newer = RatingView(1_000.0, 30.0, 40), RatingView(1_100.0, 30.0, 40)
     ratings = {sha(6): newer, sha(8): RatingView(None, None, 0), sha(5): older}
     found = summarize_architectures(ledger.state, [CONFIG], ratings, {CONFIG: 2.0})
-    # A fit took 3 s, a match 9 s, and a game 2 s.
+    # Training takes 3 s, a match 9 s, and a game 2 s.
     assert found == (
         ArchitectureView(CONFIG, None, 1, 100, 203.0, older),
         ArchitectureView(CONFIG, SMALL, 2, 250, 506.0, newer),
@@ -37,7 +37,7 @@ def test_games_time_and_strength_are_told_for_each_architecture() -> None:
     )
 
 
-def test_time_is_unknown_while_nobody_measured_a_game() -> None:
+def test_slot_time_is_unknown_without_a_game_time() -> None:
     ledger = Ledger.bootstrap(state_format=ARCHITECTURE_NAMES)
     assert summarize_architectures(ledger.state, [CONFIG], {}, {}) == ()
     ledger.register(1)

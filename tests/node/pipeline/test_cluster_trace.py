@@ -1,8 +1,7 @@
-"""The leader's care of a cluster in which nodes fail, hang, fall silent and stay away, pinned.
+"""A golden trace of how the leader handles failing, stuck and unreachable nodes.
 
-`golden/cluster.txt` is meant to be read: each line is what the leader proposed, or what a node did,
-and what came of it. After a wanted change, `UPDATE_GOLDEN=1 pytest
-tests/node/pipeline/test_cluster_trace.py` writes it anew.
+Each line of `golden/cluster.txt` shows a command and its result. After an intended change,
+regenerate it by running this file with `UPDATE_GOLDEN=1`.
 """
 
 import os
@@ -13,113 +12,114 @@ from cluster_support import CONFIG, SELFPLAY, SELFPLAY_DONE, Ledger, join_comman
 from ringrift.node.pipeline import expiry
 from ringrift.node.pipeline.expiry import LeaseTable, LeaseTimeouts
 from ringrift.node.state import commands as c
+from ringrift.node.state.formats import RESULT_CODES
 from ringrift.node.state.results import Claimed, Queued, result_message
 
 GOLDEN = Path(__file__).with_name("golden") / "cluster.txt"
 STEP_S = 10.0
 
 
-class Town:
-    """A leader that is asked every ten seconds, and nodes that do as they are told here."""
+class ScriptedCluster:
+    """A leader whose controllers run every ten seconds, with scripted nodes."""
 
     def __init__(self) -> None:
-        self.ledger = Ledger.bootstrap()
-        patience = LeaseTimeouts(claim_s=30.0, session_s=1e9, overrun_s=20.0, unclaimed_s=60.0)
-        self.leads = LeaseTable(patience)
+        self.ledger = Ledger.bootstrap(RESULT_CODES)
+        timeouts = LeaseTimeouts(claim_s=30.0, session_s=1e9, overrun_s=20.0, unclaimed_s=60.0)
+        self.leases = LeaseTable(timeouts)
         self.renewing: set[tuple[str, int, int]] = set()
         self.now = 0.0
         self.lines: list[str] = []
 
     def wait(self, seconds: float) -> None:
-        """Let time pass; nodes renew what they hold, the leader decides."""
+        """Advance time, renewing leases and running the leader's controllers."""
         until = self.now + seconds
         while self.now < until:
             self.now += STEP_S
             state = self.ledger.state
             for node, item, claim in self.renewing:
-                self.leads.renew(1, state, node, [(item, claim)], self.now)
+                self.leases.renew(1, state, node, [(item, claim)], self.now)
             for decide in (
-                self.leads.expire_claims,
-                self.leads.reap_claims,
-                self.leads.relax_constraints,
+                self.leases.expire_claims,
+                self.leases.reap_claims,
+                self.leases.relax_constraints,
             ):
                 for command in decide(1, state, self.now):
-                    self.does("leader", command)
+                    self.propose("leader", command)
             for command in expiry.expire_tokens(state, int(self.now * 1000)):
-                self.does("leader", command)
+                self.propose("leader", command)
 
-    def does(self, who: str, command: c.Command) -> None:
+    def propose(self, actor: str, command: c.Command) -> None:
         applied = self.ledger.apply(command)
         if isinstance(applied.result, Claimed):
-            passed = ", ".join(f"{why} {n}" for why, n in applied.result.rejections.items())
-            said = f"items {applied.result.items}, passed over: {passed or 'none'}"
+            skipped = ", ".join(f"{reason} {n}" for reason, n in applied.result.rejections.items())
+            result = f"items {applied.result.items}, skipped: {skipped or 'none'}"
         else:
-            said = self.ledger.state.charter.store(result_message(applied.result))
-        self.lines.append(f"{self.now:4.0f} s  {who}: {c.describe_command(command)} => {said}")
+            result = str(result_message(applied.result))
+        self.lines.append(f"{self.now:4.0f} s  {actor}: {c.describe_command(command)} => {result}")
 
-    def claims(self, node: str) -> tuple[int, int] | None:
-        """Have a node claim one item, which it renews until it lets go."""
+    def claim(self, node: str) -> tuple[int, int] | None:
+        """Claim one item for a node and keep renewing its lease."""
         command = c.ClaimWork(node=node, boot=1, kinds=("selfplay",), slots=1)
-        self.does(node, command)
+        self.propose(node, command)
         held = [i for i in self.ledger.state.work.claimed_by(node) if i.claim is not None]
         if not held or held[-1].claim is None:
             return None
         self.renewing.add((node, held[-1].id, held[-1].claim.index))
         return held[-1].id, held[-1].claim.index
 
-    def adds(self, **more: object) -> int:
+    def add(self, **options: object) -> int:
         command = c.AddWork(
-            config=CONFIG, payload=SELFPLAY, priority=50, max_attempts=3, timeout_s=100, **more
+            config=CONFIG, payload=SELFPLAY, priority=50, max_attempts=3, timeout_s=100, **options
         )  # pyright: ignore[reportArgumentType]
         added = self.ledger.do(command)
         assert isinstance(added, Queued)
-        self.lines.append(f"{self.now:4.0f} s  #{added.item} is queued {more or ''}")
+        self.lines.append(f"{self.now:4.0f} s  #{added.item} is queued {options or ''}")
         return added.item
 
 
-def test_the_leader_cares_for_a_cluster_as_pinned() -> None:
-    town = Town()
+def test_failure_handling_matches_the_golden_trace() -> None:
+    cluster = ScriptedCluster()
     for node in ("m", "o"):
-        town.ledger.do(join_command(node))
-    town.lines.append("-- a node fails an item and another is to have it, but none comes")
-    town.adds()
-    held = town.claims("m")
+        cluster.ledger.do(join_command(node, supports=RESULT_CODES))
+    cluster.lines.append("-- an item fails on one node and no other node claims it")
+    cluster.add()
+    held = cluster.claim("m")
     assert held is not None
-    town.does("m", c.FailWork(item=held[0], claim=held[1], reason="no memory"))
-    town.renewing.clear()
-    assert town.claims("m") is None
-    town.wait(70)
-    held = town.claims("m")
+    cluster.propose("m", c.FailWork(item=held[0], claim=held[1], reason="no memory"))
+    cluster.renewing.clear()
+    assert cluster.claim("m") is None
+    cluster.wait(70)
+    held = cluster.claim("m")
     assert held is not None
-    town.does("m", c.CompleteWork(item=held[0], claim=held[1], outcome=SELFPLAY_DONE))
-    town.renewing.clear()
-    town.lines.append("-- a node falls silent")
-    town.adds()
-    town.claims("m")
-    town.renewing.clear()
-    town.wait(40)
-    town.lines.append("-- another works on and on")
-    held = town.claims("o")
+    cluster.propose("m", c.CompleteWork(item=held[0], claim=held[1], outcome=SELFPLAY_DONE))
+    cluster.renewing.clear()
+    cluster.lines.append("-- a node stops renewing its lease")
+    cluster.add()
+    cluster.claim("m")
+    cluster.renewing.clear()
+    cluster.wait(40)
+    cluster.lines.append("-- a node exceeds the item timeout")
+    held = cluster.claim("o")
     assert held is not None
-    town.wait(140)
+    cluster.wait(140)
     late = c.CompleteWork(item=held[0], claim=held[1], outcome=SELFPLAY_DONE)
-    town.does("o", late)
-    town.renewing.clear()
-    town.does("alice", c.CancelWork(item=held[0], by="alice"))
-    town.lines.append("-- work for a node that stays away, and what waits for it")
-    first = town.adds(target="o")
-    town.adds(depends_on=(first,))
-    town.claims("n")
-    town.wait(70)
-    held = town.claims("n")
+    cluster.propose("o", late)
+    cluster.renewing.clear()
+    cluster.propose("alice", c.CancelWork(item=held[0], by="alice"))
+    cluster.lines.append("-- an item with a dependent targets an unreachable node")
+    first = cluster.add(target="o")
+    cluster.add(depends_on=(first,))
+    cluster.claim("n")
+    cluster.wait(70)
+    held = cluster.claim("n")
     assert held is not None
-    town.does("n", c.CompleteWork(item=held[0], claim=held[1], outcome=SELFPLAY_DONE))
-    town.renewing.clear()
-    town.claims("n")
-    town.lines.append("-- a token that nobody uses")
-    town.does("alice", c.CreateToken(token=sha(7), role="node", lifetime_s=330, by="alice"))
-    town.wait(20)
-    trace = "\n".join(town.lines) + "\n"
+    cluster.propose("n", c.CompleteWork(item=held[0], claim=held[1], outcome=SELFPLAY_DONE))
+    cluster.renewing.clear()
+    cluster.claim("n")
+    cluster.lines.append("-- an unused token expires")
+    cluster.propose("alice", c.CreateToken(token=sha(7), role="node", lifetime_s=330, by="alice"))
+    cluster.wait(20)
+    trace = "\n".join(cluster.lines) + "\n"
     if os.environ.get("UPDATE_GOLDEN"):
         GOLDEN.write_text(trace, encoding="utf-8")
     assert trace == GOLDEN.read_text(encoding="utf-8")

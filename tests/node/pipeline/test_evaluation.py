@@ -1,4 +1,4 @@
-"""Who is measured, promoted, or plays: a state goes in, exactly these commands come out."""
+"""Evaluation scheduling, promotion and selection of the self-play model."""
 
 import msgspec
 import pytest
@@ -24,7 +24,7 @@ from ringrift.node.state.work import EvaluationWork
 from ringrift.train.stats.promotion import HEURISTIC, RANDOM, promotion_test
 
 PIPELINE = PipelineSettings(fit_first_rows=320, evaluation_share=1.0)
-JUDGE = PromotionSettings()
+PROMOTION = PromotionSettings()
 STRONG = (0, 0, 20)
 EVEN = (5, 10, 5)
 WEAK = (18, 2, 0)
@@ -43,13 +43,13 @@ def apply_all(ledger: Ledger, commands: list[c.Command]) -> None:
         ledger.do(command)
 
 
-def test_a_candidate_meets_the_champion_and_then_unless_it_lost_the_baselines() -> None:
+def test_candidate_plays_the_champion_before_the_baselines() -> None:
     ledger = Ledger.bootstrap()
     assert evaluation.schedule_evaluations(ledger.state, PIPELINE) == []
     first = ledger.publish(5)
-    wanted = evaluation.schedule_evaluations(ledger.state, PIPELINE)
-    assert opponents(wanted) == [(first, RANDOM), (first, HEURISTIC)]
-    apply_all(ledger, wanted)
+    planned = evaluation.schedule_evaluations(ledger.state, PIPELINE)
+    assert opponents(planned) == [(first, RANDOM), (first, HEURISTIC)]
+    apply_all(ledger, planned)
     assert evaluation.schedule_evaluations(ledger.state, PIPELINE) == []
     win_promotion(ledger, first)
     second = ledger.publish(6)
@@ -63,7 +63,7 @@ def test_a_candidate_meets_the_champion_and_then_unless_it_lost_the_baselines() 
     assert evaluation.schedule_evaluations(ledger.state, PIPELINE) == []
 
 
-def test_while_a_node_knows_no_pieces_the_champion_is_met_in_one_match_until_a_test_ends() -> None:
+def test_format_1_runs_the_champion_test_as_one_match() -> None:
     ledger = Ledger.bootstrap()
     champion = ledger.publish(5)
     (fixed, _) = evaluation.schedule_evaluations(ledger.state, PIPELINE)
@@ -71,30 +71,30 @@ def test_while_a_node_knows_no_pieces_the_champion_is_met_in_one_match_until_a_t
     errors: list[float] = []
     for number in (6, 7):
         ledger.publish(number)
-        (wanted,) = evaluation.schedule_evaluations(ledger.state, PIPELINE)
-        assert isinstance(wanted, c.AddWork) and isinstance(wanted.payload, EvaluationWork)
-        assert (wanted.payload.openings, wanted.payload.first_opening) == (500, UNSET)
-        # A test may need more openings than a match of fixed length, and has more time for them.
-        assert isinstance(fixed, c.AddWork) and wanted.timeout_s == 4 * fixed.timeout_s
-        assert wanted.payload.error is not None
-        errors.append(wanted.payload.error)
+        (planned,) = evaluation.schedule_evaluations(ledger.state, PIPELINE)
+        assert isinstance(planned, c.AddWork) and isinstance(planned.payload, EvaluationWork)
+        assert (planned.payload.openings, planned.payload.first_opening) == (500, UNSET)
+        # A sequential test can need more openings than a fixed match, so it gets more time.
+        assert isinstance(fixed, c.AddWork) and planned.timeout_s == 4 * fixed.timeout_s
+        assert planned.payload.error is not None
+        errors.append(planned.payload.error)
         ledger.record(sha(number), champion, *WEAK)
-        apply_all(ledger, promotion.decide_promotions(ledger.state, JUDGE))
+        apply_all(ledger, promotion.decide_promotions(ledger.state, PROMOTION))
         assert verdicts(ledger)[-1] == "rejected"
     assert errors[1] < errors[0]
 
 
-def pieces(ledger: Ledger, settings: PipelineSettings = PIPELINE) -> list[tuple[int, int]]:
-    """The pieces that are queued now, as (first opening, openings)."""
-    wanted = evaluation.schedule_evaluations(ledger.state, settings)
-    apply_all(ledger, wanted)
-    payloads = [w.payload for w in wanted if isinstance(w, c.AddWork)]
+def queue_chunks(ledger: Ledger, settings: PipelineSettings = PIPELINE) -> list[tuple[int, int]]:
+    """Queue the next chunks and return them as (first opening, opening count)."""
+    planned = evaluation.schedule_evaluations(ledger.state, settings)
+    apply_all(ledger, planned)
+    payloads = [w.payload for w in planned if isinstance(w, c.AddWork)]
     works = [payload for payload in payloads if isinstance(payload, EvaluationWork)]
     return [(w.first_opening, w.openings) for w in works if w.first_opening is not UNSET]
 
 
 def play(ledger: Ledger, *histogram: int, node: str = "n") -> None:
-    """Have a node claim one piece and complete it."""
+    """Claim and complete one chunk on a node."""
     claimed = ledger.claim(node=node)
     outcome = match(*histogram)
     done = c.CompleteWork(item=claimed.items[0], claim=claimed.claim, outcome=outcome)
@@ -106,51 +106,54 @@ def verdicts(ledger: Ledger) -> list[str]:
     return [verdict.decision for verdict in decided if verdict is not None]
 
 
-def challenged() -> Ledger:
-    """A champion, and a candidate that is to meet it in pieces."""
+def ledger_with_challenger() -> Ledger:
+    """Create a ledger with a champion and a candidate, in a format that supports chunks."""
     ledger = Ledger.bootstrap(state_format=2)
     win_promotion(ledger, ledger.publish(5))
     ledger.publish(6)
     return ledger
 
 
-def test_the_champion_is_met_piece_by_piece_until_the_test_ends() -> None:
-    ledger = challenged()
+def test_champion_test_runs_in_chunks_until_it_ends() -> None:
+    ledger = ledger_with_challenger()
     for first in (0, 20, 40):
-        assert pieces(ledger) == [(first, 20)]
-        assert (pieces(ledger), promotion.decide_promotions(ledger.state, JUDGE)) == ([], [])
+        assert queue_chunks(ledger) == [(first, 20)]
+        assert (queue_chunks(ledger), promotion.decide_promotions(ledger.state, PROMOTION)) == (
+            [],
+            [],
+        )
         play(ledger, 4, 10, 6)
     assert ledger.state.models.rows[sha(6)].matches[sha(5)].histogram == (12, 30, 18)
-    assert pieces(ledger) == [(60, 20)]
+    assert queue_chunks(ledger) == [(60, 20)]
     play(ledger, *WEAK)
-    apply_all(ledger, promotion.decide_promotions(ledger.state, JUDGE))
+    apply_all(ledger, promotion.decide_promotions(ledger.state, PROMOTION))
     assert verdicts(ledger) == ["promoted", "rejected"]
-    assert pieces(ledger) == []
+    assert queue_chunks(ledger) == []
 
 
-@pytest.mark.parametrize(("config", "most"), [("hex8_2p", 500), ("hex8_3p", 332), ("hex8_4p", 248)])
+@pytest.mark.parametrize(
+    ("config", "limit"), [("hex8_2p", 500), ("hex8_3p", 332), ("hex8_4p", 248)]
+)
 @pytest.mark.parametrize("openings", [20, 25, 130, 1000])
-def test_pieces_end_at_looks_and_the_last_one_at_the_last_look(
-    config: str, most: int, openings: int
-) -> None:
+def test_chunks_end_at_analysis_points(config: str, limit: int, openings: int) -> None:
     test, seats, end = promotion_test(1), int(config[-2]), 0
-    while end < most:
+    while end < limit:
         begin, end = end, test.chunk_end(end, openings, seats)
-        assert end - begin >= min(openings, most) and (end == most or end % 4 == 0)
-    assert end == max(most, openings)
+        assert end - begin >= min(openings, limit) and (end == limit or end % 4 == 0)
+    assert end == max(limit, openings)
 
 
-def test_nodes_share_a_match_and_it_is_looked_at_when_all_have_played() -> None:
-    ledger = challenged()
+def test_concurrent_chunks_are_analyzed_after_all_finish() -> None:
+    ledger = ledger_with_challenger()
     for node in ("m", "o"):
         ledger.do(msgspec.structs.replace(join_command(node), life=make_boot(supports=2)))
     for _ in range(2):
-        assert len(pieces(ledger)) == 1
+        assert len(queue_chunks(ledger)) == 1
         play(ledger, 4, 10, 6)
-    # No more than were played before.
-    assert pieces(ledger) == [(40, 20), (60, 20)]
+    # Concurrency is capped at the number of chunks already played.
+    assert queue_chunks(ledger) == [(40, 20), (60, 20)]
     play(ledger, *STRONG, node="m")
-    assert (pieces(ledger), promotion.decide_promotions(ledger.state, JUDGE)) == ([], [])
+    assert (queue_chunks(ledger), promotion.decide_promotions(ledger.state, PROMOTION)) == ([], [])
     play(ledger, 4, 10, 6, node="o")
     assert opponents(evaluation.schedule_evaluations(ledger.state, PIPELINE)) == [
         (sha(6), RANDOM),
@@ -158,81 +161,81 @@ def test_nodes_share_a_match_and_it_is_looked_at_when_all_have_played() -> None:
     ]
 
 
-def test_a_candidate_whose_games_speak_for_it_is_not_overtaken() -> None:
-    ledger = challenged()
-    pieces(ledger)
+def test_promising_candidate_is_not_superseded() -> None:
+    ledger = ledger_with_challenger()
+    queue_chunks(ledger)
     play(ledger, 2, 10, 8)
     ledger.publish(7)
-    assert pieces(ledger) == [(20, 20)]
+    assert queue_chunks(ledger) == [(20, 20)]
     play(ledger, *WEAK)
-    apply_all(ledger, promotion.decide_promotions(ledger.state, JUDGE))
+    apply_all(ledger, promotion.decide_promotions(ledger.state, PROMOTION))
     assert verdicts(ledger) == ["promoted", "rejected"]
 
 
-def test_between_two_pieces_a_newer_candidate_overtakes_one_that_does_not_do_well() -> None:
-    ledger = challenged()
-    pieces(ledger)
+def test_unpromising_candidate_is_superseded_between_chunks() -> None:
+    ledger = ledger_with_challenger()
+    queue_chunks(ledger)
     play(ledger, *EVEN)
     ledger.publish(7)
-    assert (pieces(ledger), verdicts(ledger)) == ([(0, 20)], ["promoted", "undecided"])
+    assert (queue_chunks(ledger), verdicts(ledger)) == ([(0, 20)], ["promoted", "undecided"])
     verdict = ledger.state.models.rows[sha(6)].verdict
-    assert verdict is not None and "its games did not speak for it" in verdict.reason
+    assert verdict is not None and "superseded by generation 3 after 40 games" in verdict.reason
 
 
-def test_after_two_that_were_overtaken_a_candidate_is_tested_to_its_end() -> None:
-    ledger = challenged()
+def test_at_most_two_consecutive_candidates_are_superseded() -> None:
+    ledger = ledger_with_challenger()
     for number in (7, 8, 9):
-        pieces(ledger)
+        queue_chunks(ledger)
         play(ledger, *EVEN)
         ledger.publish(number)
     assert verdicts(ledger) == ["promoted", "undecided", "undecided"]
     while ledger.state.models.rows[sha(8)].verdict is None:
-        assert pieces(ledger) != []
+        assert queue_chunks(ledger) != []
         play(ledger, *EVEN)
-        apply_all(ledger, promotion.decide_promotions(ledger.state, JUDGE))
+        apply_all(ledger, promotion.decide_promotions(ledger.state, PROMOTION))
     assert verdicts(ledger)[3:] == ["rejected"]
-    # From there on candidates may be overtaken again.
-    pieces(ledger)
+    # A finished test resets the limit.
+    queue_chunks(ledger)
     play(ledger, *EVEN)
     ledger.publish(10)
-    assert pieces(ledger) == [(0, 20)]
+    assert queue_chunks(ledger) == [(0, 20)]
     assert verdicts(ledger)[4:] == ["undecided"]
 
 
-def test_a_candidate_waits_while_matches_have_had_their_share_of_the_time() -> None:
+def test_candidate_waits_while_evaluation_is_over_budget() -> None:
     ledger = Ledger.bootstrap()
     ledger.publish(5)
     win_promotion(ledger, sha(5))
     ledger.publish(6)
     assert evaluation.schedule_evaluations(ledger.state, PIPELINE) != []
-    thrifty = msgspec.structs.replace(PIPELINE, evaluation_share=0.0)
-    assert evaluation.schedule_evaluations(ledger.state, thrifty) == []
+    no_budget = msgspec.structs.replace(PIPELINE, evaluation_share=0.0)
+    assert evaluation.schedule_evaluations(ledger.state, no_budget) == []
 
 
-def test_a_match_that_would_be_late_begins_although_matches_had_their_share() -> None:
+def test_approaching_deadline_overrides_the_budget() -> None:
     ledger = Ledger.bootstrap()
     win_promotion(ledger, ledger.publish(5))
     ledger.publish(6)
-    thrifty = msgspec.structs.replace(PIPELINE, evaluation_share=0.0)
-    for waited_s, queued in ((1_700, 0), (1_800, 1)):  # of the hour after which it is late
+    no_budget = msgspec.structs.replace(PIPELINE, evaluation_share=0.0)
+    for waited_s, queued in ((1_700, 0), (1_800, 1)):  # The deadline is one hour.
         ledger.clock_offset_ms = 1000 * waited_s
         ledger.register(waited_s)
-        assert len(evaluation.schedule_evaluations(ledger.state, thrifty)) == queued
-    # One that was never played is no match: the next begins as soon.
-    apply_all(ledger, evaluation.schedule_evaluations(ledger.state, thrifty))
+        assert len(evaluation.schedule_evaluations(ledger.state, no_budget)) == queued
+    # A match that never ran does not reset the deadline.
+    apply_all(ledger, evaluation.schedule_evaluations(ledger.state, no_budget))
     ledger.publish(7)
-    apply_all(ledger, evaluation.schedule_evaluations(ledger.state, thrifty))
+    apply_all(ledger, evaluation.schedule_evaluations(ledger.state, no_budget))
     assert len(ledger.state.work.live(CONFIG, "evaluation")) == 1
 
 
 @pytest.mark.parametrize(("slots", "share"), [(4, 2 / 4), (32, 4 / 36)])
-def test_work_counts_for_as_many_cores_as_it_had(slots: int, share: float) -> None:
+def test_budget_counts_core_time(slots: int, share: float) -> None:
     ledger = Ledger()
     ledger.submit(0, 0, c.OpenSession(owner="n", boot=1))
     machine = msgspec.structs.replace(make_abilities(), slots=slots, cores=2 * slots)
     ledger.do(msgspec.structs.replace(join_command("n"), life=make_boot(abilities=machine)))
     ledger.do(c.SetConfigMode(config=CONFIG, mode="active", by="n"))
-    # Two fits, on one slot or a quarter of 32, and two matches, all equally long.
+    # Two training jobs (on 1 of 4 or 8 of 32 slots) and two matches, all equally long.
     win_promotion(ledger, ledger.publish(5))
     ledger.publish(6)
     for allowed, queued in ((share - 0.01, 0), (share + 0.01, 1)):
@@ -240,41 +243,41 @@ def test_work_counts_for_as_many_cores_as_it_had(slots: int, share: float) -> No
         assert len(evaluation.schedule_evaluations(ledger.state, settings)) == queued
 
 
-def test_a_candidate_overtaken_before_it_was_begun_is_left_undecided() -> None:
+def test_candidate_superseded_before_evaluation_is_undecided() -> None:
     ledger = Ledger.bootstrap()
     first = ledger.publish(5)
     apply_all(ledger, evaluation.schedule_evaluations(ledger.state, PIPELINE))
     second = ledger.publish(6)
-    wanted = evaluation.schedule_evaluations(ledger.state, PIPELINE)
-    assert [type(command) for command in wanted] == [
+    planned = evaluation.schedule_evaluations(ledger.state, PIPELINE)
+    assert [type(command) for command in planned] == [
         c.CancelWork, c.CancelWork, c.Reject, c.AddWork, c.AddWork,
     ]  # fmt: skip
-    apply_all(ledger, wanted)
+    apply_all(ledger, planned)
     verdict = ledger.state.models.rows[first].verdict
     assert verdict is not None and verdict.decision == "undecided"
-    assert verdict.reason == "generation 2 came before it was measured"
+    assert verdict.reason == "superseded by generation 2 before evaluation"
     assert ledger.state.model_status(ledger.state.models.rows[first]) == "retired"
-    assert {pair[0] for pair in opponents(wanted)} == {second}
+    assert {pair[0] for pair in opponents(planned)} == {second}
     assert evaluation.schedule_evaluations(ledger.state, PIPELINE) == []
 
 
-def test_a_candidate_whose_measurement_has_begun_is_measured_to_its_end() -> None:
+def test_started_baseline_evaluation_is_not_superseded() -> None:
     ledger = Ledger.bootstrap()
     first = ledger.publish(5)
     apply_all(ledger, evaluation.schedule_evaluations(ledger.state, PIPELINE))
     ledger.claim()
     ledger.publish(6)
     ledger.publish(7)
-    wanted = evaluation.schedule_evaluations(ledger.state, PIPELINE)
-    assert [command.model for command in wanted if isinstance(command, c.Reject)] == [sha(6)]
-    assert opponents(wanted) == []
-    apply_all(ledger, wanted)
+    planned = evaluation.schedule_evaluations(ledger.state, PIPELINE)
+    assert [command.model for command in planned if isinstance(command, c.Reject)] == [sha(6)]
+    assert opponents(planned) == []
+    apply_all(ledger, planned)
     assert evaluation.schedule_evaluations(ledger.state, PIPELINE) == []
     assert ledger.state.models.rows[first].verdict is None
 
 
 @pytest.mark.parametrize("how", ["fail", "cancel"])
-def test_a_match_that_cannot_be_had_leaves_the_candidate_undecided(how: str) -> None:
+def test_failed_or_cancelled_match_leaves_the_candidate_undecided(how: str) -> None:
     ledger = Ledger.bootstrap()
     model = ledger.publish(5)
     once = msgspec.structs.replace(PIPELINE, max_attempts=1)
@@ -284,38 +287,38 @@ def test_a_match_that_cannot_be_had_leaves_the_candidate_undecided(how: str) -> 
         ledger.do(c.FailWork(item=claimed.items[0], claim=claimed.claim, reason="no weights"))
     else:
         ledger.do(c.CancelWork(item=claimed.items[0], by="n"))
-    wanted = evaluation.schedule_evaluations(ledger.state, once)
-    assert [type(command) for command in wanted] == [c.CancelWork, c.Reject]
-    apply_all(ledger, wanted)
+    planned = evaluation.schedule_evaluations(ledger.state, once)
+    assert [type(command) for command in planned] == [c.CancelWork, c.Reject]
+    apply_all(ledger, planned)
     verdict = ledger.state.models.rows[model].verdict
     assert verdict is not None and "random-1" in verdict.reason
     assert ("no weights" in verdict.reason) == (how == "fail")
     assert evaluation.schedule_evaluations(ledger.state, once) == []
 
 
-# Promotion and generator
+# Promotion and the self-play model
 
 
-def test_a_decision_waits_for_the_last_match_and_carries_its_reasons() -> None:
+def test_verdict_waits_for_all_matches_and_records_its_reasons() -> None:
     ledger = Ledger.bootstrap()
     model = ledger.publish(5)
     ledger.record(model, RANDOM, *STRONG)
-    assert promotion.decide_promotions(ledger.state, JUDGE) == []
+    assert promotion.decide_promotions(ledger.state, PROMOTION) == []
     ledger.record(model, HEURISTIC, *WEAK)
-    (command,) = promotion.decide_promotions(ledger.state, JUDGE)
+    (command,) = promotion.decide_promotions(ledger.state, PROMOTION)
     assert isinstance(command, c.Promote)
     assert command.verdict.against is None
     assert [check.name for check in command.verdict.checks][:1] == ["better than random"]
     assert "better than random: 100.0%" in command.verdict.reason
     ledger.do(command)
-    assert promotion.decide_promotions(ledger.state, JUDGE) == []
+    assert promotion.decide_promotions(ledger.state, PROMOTION) == []
 
 
 @pytest.mark.parametrize(
     ("against_champion", "decision"),
     [(STRONG, "promoted"), ((125, 250, 125), "rejected"), (WEAK, "rejected")],
 )
-def test_a_challenger_must_be_shown_better_than_the_champion(
+def test_challenger_must_be_significantly_better_than_the_champion(
     against_champion: tuple[int, ...], decision: str
 ) -> None:
     ledger = Ledger.bootstrap()
@@ -324,83 +327,83 @@ def test_a_challenger_must_be_shown_better_than_the_champion(
     challenger = ledger.publish(6)
     ledger.record(challenger, RANDOM, *STRONG)
     ledger.record(challenger, HEURISTIC, *STRONG)
-    assert promotion.decide_promotions(ledger.state, JUDGE) == []
+    assert promotion.decide_promotions(ledger.state, PROMOTION) == []
     ledger.record(challenger, champion, *against_champion)
-    (command,) = promotion.decide_promotions(ledger.state, JUDGE)
+    (command,) = promotion.decide_promotions(ledger.state, PROMOTION)
     assert isinstance(command, c.Promote | c.Reject)
     assert (command.verdict.decision, command.verdict.against) == (decision, champion)
     ledger.do(command)
-    crown = challenger if decision == "promoted" else champion
-    assert ledger.state.configs.rows[CONFIG].champion == crown
+    expected = challenger if decision == "promoted" else champion
+    assert ledger.state.configs.rows[CONFIG].champion == expected
 
 
-def test_a_chain_of_promotions_may_not_drift_away_from_the_heuristic() -> None:
+def test_regression_against_the_heuristic_blocks_promotion() -> None:
     ledger = Ledger.bootstrap()
     champion = ledger.publish(5)
     win_promotion(ledger, champion)
     challenger = ledger.publish(6)
     for opponent, result in ((RANDOM, STRONG), (HEURISTIC, WEAK), (champion, STRONG)):
         ledger.record(challenger, opponent, *result)
-    (command,) = promotion.decide_promotions(ledger.state, JUDGE)
+    (command,) = promotion.decide_promotions(ledger.state, PROMOTION)
     assert isinstance(command, c.Reject)
     assert "not worse than heuristic" in command.verdict.reason
 
 
-def test_matches_too_short_to_tell_leave_a_candidate_undecided() -> None:
+def test_too_few_games_leave_the_candidate_undecided() -> None:
     ledger = Ledger.bootstrap()
     model = ledger.publish(5)
     ledger.record(model, RANDOM, 0, 0, 5)
     ledger.record(model, HEURISTIC, 0, 0, 5)
-    (command,) = promotion.decide_promotions(ledger.state, JUDGE)
+    (command,) = promotion.decide_promotions(ledger.state, PROMOTION)
     assert isinstance(command, c.Reject) and command.verdict.decision == "undecided"
-    assert "games against random: 10, >= 40 asked" in command.verdict.reason
+    assert "games against random: 10 (required: >= 40)" in command.verdict.reason
 
 
-def generator(ledger: Ledger) -> str | None:
+def select_selfplay_model(ledger: Ledger) -> str | None:
     for command in promotion.choose_selfplay_models(ledger.state):
         ledger.do(command)
     assert promotion.choose_selfplay_models(ledger.state) == []
     return ledger.state.configs.rows[CONFIG].generator
 
 
-def test_a_network_that_nobody_reachable_has_plays_nothing() -> None:
-    ledger, away = ledger_with_replica_tracking("m"), frozenset({"n"})
+def test_unavailable_model_is_not_used_for_selfplay() -> None:
+    ledger, unreachable = ledger_with_replica_tracking("m"), frozenset({"n"})
     older, newest = ledger.publish(5), ledger.publish(6)
     ledger.do(c.ReportFiles(node="m", has=(older,)))
-    assert generator(ledger) == newest
-    (back,) = promotion.choose_selfplay_models(ledger.state, away)
+    assert select_selfplay_model(ledger) == newest
+    (back,) = promotion.choose_selfplay_models(ledger.state, unreachable)
     assert isinstance(back, c.SetGenerator) and back.model == older
-    assert promotion.choose_selfplay_models(ledger.state, away | {"m"}) == []
+    assert promotion.choose_selfplay_models(ledger.state, unreachable | {"m"}) == []
 
 
-def test_the_generator_is_the_newest_candidate_not_shown_worse() -> None:
+def test_selfplay_uses_the_newest_model_that_is_not_significantly_worse() -> None:
     ledger = Ledger.bootstrap()
-    assert generator(ledger) is None
+    assert select_selfplay_model(ledger) is None
     first = ledger.publish(5)
-    assert generator(ledger) == first
+    assert select_selfplay_model(ledger) == first
     win_promotion(ledger, first)
     second = ledger.publish(6)
-    assert generator(ledger) == second
+    assert select_selfplay_model(ledger) == second
     ledger.record(second, first, *EVEN)
-    assert generator(ledger) == second
+    assert select_selfplay_model(ledger) == second
     third = ledger.publish(7)
-    assert generator(ledger) == third
+    assert select_selfplay_model(ledger) == third
     ledger.record(third, first, *WEAK)
-    assert generator(ledger) == second
+    assert select_selfplay_model(ledger) == second
 
 
-def test_selfplay_falls_back_to_the_champion_when_all_since_are_shown_worse() -> None:
+def test_selfplay_falls_back_to_the_champion() -> None:
     ledger = Ledger.bootstrap()
     champion = ledger.publish(5)
     win_promotion(ledger, champion)
     for number in (6, 7):
         ledger.record(ledger.publish(number), champion, *WEAK)
-    assert generator(ledger) == champion
+    assert select_selfplay_model(ledger) == champion
 
 
-def test_before_a_champion_a_candidate_worse_than_random_does_not_play() -> None:
+def test_candidate_worse_than_random_is_not_used_for_selfplay() -> None:
     ledger = Ledger.bootstrap()
     ledger.record(ledger.publish(5), RANDOM, *WEAK)
-    assert generator(ledger) is None
+    assert select_selfplay_model(ledger) is None
     second = ledger.publish(6)
-    assert generator(ledger) == second
+    assert select_selfplay_model(ledger) == second

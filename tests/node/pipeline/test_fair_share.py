@@ -1,4 +1,4 @@
-"""Configurations take turns by the time that their games take, in portions of minutes."""
+"""Fair-share scheduling by slot time, in items of bounded duration."""
 
 from collections import Counter
 
@@ -30,29 +30,29 @@ def shares(wanted: float, seconds: dict[str, float]) -> tuple[ClusterState, Shar
 
 
 @pytest.mark.parametrize("wanted", [0.1, 0.5, 0.8])
-def test_time_is_shared_however_long_a_game_takes(wanted: float) -> None:
+def test_time_shares_are_independent_of_game_duration(wanted: float) -> None:
     seconds = {"hex8_2p": 0.7, "hexagonal_4p": 60.0}
-    turns, spent = FairShareScheduler(*shares(wanted, seconds), 128), Counter[str]()
+    scheduler, spent = FairShareScheduler(*shares(wanted, seconds), 128), Counter[str]()
     for _ in range(2_000):
-        config, games = turns.next()
+        config, games = scheduler.next()
         assert games * seconds[config] <= TARGET_ITEM_S
         spent[config] += games * seconds[config]
     assert spent["hexagonal_4p"] / spent.total() == pytest.approx(wanted, abs=0.01)
 
 
-def test_the_first_items_of_a_large_board_are_small_too() -> None:
-    turns = FairShareScheduler(*shares(0.5, {}), 128)
-    games = dict(turns.next() for _ in range(200))
+def test_unmeasured_large_board_starts_with_small_items() -> None:
+    scheduler = FairShareScheduler(*shares(0.5, {}), 128)
+    games = dict(scheduler.next() for _ in range(200))
     assert games["hex8_2p"] == 128
     assert 1 <= games["hexagonal_4p"] <= 20
 
 
-def test_items_do_not_shrink_to_nothing_where_each_start_takes_long() -> None:
-    turns = FairShareScheduler(*shares(0.5, {"hex8_2p": 1_200.0, "hexagonal_4p": 1_200.0}), 128)
-    assert turns.next()[1] == 8
+def test_item_size_has_a_lower_bound() -> None:
+    scheduler = FairShareScheduler(*shares(0.5, {"hex8_2p": 1_200.0, "hexagonal_4p": 1_200.0}), 128)
+    assert scheduler.next()[1] == 8
 
 
-def test_who_is_alone_has_whole_items() -> None:
+def test_single_configuration_gets_full_size_items() -> None:
     ledger = Ledger.bootstrap()
     alone = ShareAllocator().compute(ledger.state, PipelineSettings(), None, 1_000)
     slow = Shares(alone.views, {}, {"hex8_2p": 100.0})

@@ -1,4 +1,4 @@
-"""Nodes of two versions side by side: equal digests, and a new format only when all can follow."""
+"""Mixed-version clusters keep equal digests and upgrade the format only when it is safe."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -27,23 +27,23 @@ OLD_RULE = TRANSITIONS[c.SetConfigMode]
 
 
 class NewConfigRow(ConfigRow, frozen=True, kw_only=True):
-    """What a config's row is in version 2."""
+    """A configuration row with a field added in version 2."""
 
     changed_at: int | UnsetType = UNSET
 
 
-def new_rule(tables: Tables, command: c.SetConfigMode, place: LogPosition) -> Effect:
-    """What a config's mode does in version 2: from format 2 on, its row says when it changed."""
-    effect = OLD_RULE(tables, command, place)
+def new_rule(tables: Tables, command: c.SetConfigMode, position: LogPosition) -> Effect:
+    """Apply `SetConfigMode` as version 2 does, recording the log index from format 2."""
+    effect = OLD_RULE(tables, command, position)
     row = tables.configs.rows[command.config]
-    at = place.index if tables.charter.current.format >= 2 else UNSET
+    at = position.index if tables.charter.current.format >= 2 else UNSET
     tables.configs.rows[row.name] = NewConfigRow(**(asdict(row) | {"changed_at": at}))
     return effect
 
 
 @contextmanager
 def version(number: int) -> Iterator[None]:
-    """Be that version of ringrift."""
+    """Emulate a version of ringrift."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(formats, "NEWEST", number)
         patch.setattr(cluster_state, "MARK_EVERY", MARK_EVERY)
@@ -52,7 +52,7 @@ def version(number: int) -> Iterator[None]:
 
 
 class Cluster:
-    """Five nodes that apply one log, each by its own version; "n" leads."""
+    """Five nodes that apply the same log with different versions. "n" is the leader."""
 
     def __init__(self) -> None:
         self.versions = dict.fromkeys(NODES, 1)
@@ -69,26 +69,26 @@ class Cluster:
             return self.ledger.do(command)
 
     def upgrade(self, node: str) -> object:
-        """Start a node anew with version 2, from the log."""
+        """Restart a node as version 2, rebuilding its state from the log."""
         self.versions[node], self.states[node] = 2, ClusterState()
         if node == "n":
-            self.ledger.state = self.follow(node)
+            self.ledger.state = self.catch_up(node)
         return self.do(replace(join_command(node), life=make_boot(2, supports=2)))
 
-    def follow(self, node: str) -> ClusterState:
-        """A node's state, once it has applied all there is."""
+    def catch_up(self, node: str) -> ClusterState:
+        """Apply all outstanding entries on a node and return its state."""
         state = self.states[node]
         with version(self.versions[node]):
             for entry in self.ledger.entries[state.index :]:
                 state.apply(entry)
         return state
 
-    def raised(self) -> list[c.RaiseFormat]:
+    def plan_upgrade(self) -> list[c.RaiseFormat]:
         with version(self.versions["n"]):
             return plan_format_upgrade(self.ledger.state, DEAD)
 
-    def compared(self) -> DivergenceReport:
-        """What the leader finds after work up to the next entry at which all compare."""
+    def compare_digests(self) -> DivergenceReport:
+        """Run work up to the next digest comparison and return the leader's report."""
         ledger, state = self.ledger, self.ledger.state
         due = (state.index // MARK_EVERY + 1) * MARK_EVERY
         with version(self.versions["n"]):
@@ -98,39 +98,41 @@ class Cluster:
                 item = ledger.add()
                 claim = ledger.claim(boot=state.members.rows["n"].boot).claim
                 ledger.do(c.CompleteWork(item=item, claim=claim, outcome=SELFPLAY_DONE))
-        agreement = DivergenceDetector("n")
+        detector = DivergenceDetector("n")
         for node in set(NODES) - DEAD - {"n"}:
-            agreement.record(node, 1, max(self.follow(node).marks.items()))
-        return agreement.compare(state.marks, NODES, VOTERS)
+            detector.record(node, 1, max(self.catch_up(node).marks.items()))
+        return detector.compare(state.marks, NODES, VOTERS)
 
 
-def test_the_format_rises_after_the_last_upgrade_and_nobody_is_odd_before_or_after() -> None:
+def test_format_is_raised_after_the_last_upgrade_without_divergence() -> None:
     cluster = Cluster()
     for number, node in enumerate(("v", "follower", "n")):
         cluster.upgrade(node)
-        assert cluster.compared() == DivergenceReport(index=MARK_EVERY * (number + 1), equal=3)
-        assert cluster.raised() == []
+        assert cluster.compare_digests() == DivergenceReport(
+            index=MARK_EVERY * (number + 1), equal=3
+        )
+        assert cluster.plan_upgrade() == []
     cluster.upgrade("w")
     raised = c.RaiseFormat(format=2, without=("dead",), by="format")
-    assert cluster.raised() == [raised]
+    assert cluster.plan_upgrade() == [raised]
     assert isinstance(cluster.do(raised), Done)
-    assert cluster.compared() == DivergenceReport(index=4 * MARK_EVERY, equal=3)
+    assert cluster.compare_digests() == DivergenceReport(index=4 * MARK_EVERY, equal=3)
     row = cluster.ledger.state.configs.rows[CONFIG]
     assert isinstance(row, NewConfigRow) and row.changed_at is not UNSET
-    assert cluster.raised() == []
+    assert cluster.plan_upgrade() == []
 
-    with pytest.raises(formats.FormatError, match="understands 1; upgrade it on this machine"):
-        cluster.follow("dead")
+    with pytest.raises(formats.FormatError, match="supports up to 1"):
+        cluster.catch_up("dead")
     assert isinstance(cluster.do(replace(join_command("dead"), life=make_boot(2))), Refused)
     assert isinstance(cluster.upgrade("dead"), Done)
-    assert cluster.follow("dead").digest() == cluster.ledger.state.digest()
+    assert cluster.catch_up("dead").digest() == cluster.ledger.state.digest()
 
 
-def test_a_voter_is_never_left_behind() -> None:
+def test_outdated_voter_blocks_the_format_upgrade() -> None:
     cluster = Cluster()
     for node in ("n", "v", "follower"):
         cluster.upgrade(node)
     with version(2):
         assert plan_format_upgrade(cluster.ledger.state, DEAD | {"w"}) == []
-    asked = c.RaiseFormat(format=2, without=("dead", "w"), by="format")
-    assert cluster.do(asked) == Refused("w must be updated or revoked first.")
+    request = c.RaiseFormat(format=2, without=("dead", "w"), by="format")
+    assert cluster.do(request) == Refused("w must be updated or revoked first.")

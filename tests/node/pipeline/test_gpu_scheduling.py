@@ -1,7 +1,7 @@
-"""A fleet in virtual time: large networks are trained where cards are, and on, when those are gone.
+"""Large models train on GPU nodes and fall back to CPUs when those nodes disappear.
 
-Three voters, ten nodes without a card and four with one run the real pipeline and queue; how long
-work takes and how matches end is made up.
+Three voters, ten CPU nodes and four GPU nodes run the real controllers and queue in virtual time.
+Job durations and match results are simulated.
 """
 
 from collections import Counter
@@ -36,39 +36,41 @@ from tests.node.health.test_problems import observed
 
 KINDS: tuple[Kind, ...] = ("selfplay", "training", "evaluation")
 CONFIGS = ("hex8_2p", "square8_2p", "square19_2p")
-VOTERS, PLAIN = ("n", "v", "w"), tuple(f"cpu-{number}" for number in range(10))
-CARDED = tuple(f"gpu-{number}" for number in range(4))
+VOTERS, CPU_NODES = ("n", "v", "w"), tuple(f"cpu-{number}" for number in range(10))
+GPU_NODES = tuple(f"gpu-{number}" for number in range(4))
 PIPELINE = PipelineSettings(configs=CONFIGS, fit_first_rows=960, fit_most_rows=2_000)
-PATIENCE = LeaseTimeouts(claim_s=30.0, session_s=1e9, overrun_s=60.0, unclaimed_s=300.0)
-LOOK_S, DEAD_AFTER_S, HOUR_S = 10.0, 20.0, 3_600.0
+TIMEOUTS = LeaseTimeouts(claim_s=30.0, session_s=1e9, overrun_s=60.0, unclaimed_s=300.0)
+POLL_INTERVAL_S, DEAD_AFTER_S, HOUR_S = 10.0, 20.0, 3_600.0
 LARGE, SMALL = 27_000_000, 700_000
 
 
 class Fleet:
-    """A leader that always lives, and nodes that work while they do."""
+    """A stable leader and workers that can fail."""
 
-    def __init__(self, size: int, *carded: str) -> None:
-        """Networks have `size` bytes; these nodes have a card."""
-        self.size, self.agenda, self.ledger = (
+    def __init__(self, size: int, *gpu_nodes: str) -> None:
+        """Create a fleet whose models are `size` bytes."""
+        self.size, self.events, self.ledger = (
             size,
             EventQueue(),
             Ledger.bootstrap(state_format=NEWEST),
         )
-        self.slots = {node: 4 if node in carded else 2 for node in (*VOTERS, *PLAIN, *CARDED)}
+        self.slots = {
+            node: 4 if node in gpu_nodes else 2 for node in (*VOTERS, *CPU_NODES, *GPU_NODES)
+        }
         self.gone: dict[str, float] = {}
-        self.full = self.busy = frozenset[str]()  # nodes that say so, and that do not
+        self.full = self.busy = frozenset[str]()  # Only `full` nodes report being blocked.
         self.files = 1_000
-        self.fits, self.matches = list[tuple[float, str]](), Counter[str]()
-        self.told = list[tuple[float, str]]()
-        self.populator, self.leases = Populator(), LeaseTable(PATIENCE)
+        self.training_starts, self.matches = list[tuple[float, str]](), Counter[str]()
+        self.problems = list[tuple[float, str]]()
+        self.populator, self.leases = Populator(), LeaseTable(TIMEOUTS)
         self.allocation = ShareAllocator()
         for node, slots in self.slots.items():
-            can = replace(
-                make_abilities(gpu="H100" if node in carded else None), slots=slots, cores=slots
+            abilities = replace(
+                make_abilities(gpu="H100" if node in gpu_nodes else None), slots=slots, cores=slots
             )
-            said = replace(make_boot(supports=NEWEST), abilities=can)
-            self.ledger.do(c.JoinMember(node=node, name=node, life=said))
-            self.agenda.call_later(LOOK_S, self.look, node)
+            boot = replace(make_boot(supports=NEWEST), abilities=abilities)
+            self.ledger.do(c.JoinMember(node=node, name=node, life=boot))
+            self.events.call_later(POLL_INTERVAL_S, self.poll, node)
         self.ledger.state.voters = VOTERS
         for config in CONFIGS:
             self.ledger.do(c.SetConfigMode(config=config, mode="active", by="n"))
@@ -78,74 +80,79 @@ class Fleet:
                     source="elsewhere", by="n",
                 )
             )  # fmt: skip
-        self.agenda.call_later(LOOK_S, self.lead)
+        self.events.call_later(POLL_INTERVAL_S, self.run_controllers)
 
     def file(self) -> str:
-        """Another file, of which the voters get copies."""
+        """Return a new file hash."""
         self.files += 1
         return sha(self.files)
 
     def do(self, command: c.Command) -> object:
-        self.ledger.clock_offset_ms = int(1000 * self.agenda.now)
+        self.ledger.clock_offset_ms = int(1000 * self.events.now)
         return self.ledger.do(command)
 
-    def away(self) -> frozenset[str]:
-        now = self.agenda.now
+    def unreachable(self) -> frozenset[str]:
+        now = self.events.now
         return frozenset(node for node, at in self.gone.items() if now - at >= DEAD_AFTER_S)
 
-    def lead(self) -> None:
-        """What the leader's loops do."""
-        state, away, now = self.ledger.state, self.away(), self.agenda.now
+    def run_controllers(self) -> None:
+        """Run one round of the leader's controllers."""
+        state, unreachable, now = self.ledger.state, self.unreachable(), self.events.now
         for decide in (
             lambda: self.populator.decide(
                 state,
                 PIPELINE,
-                count_active_slots(state, away),
+                count_active_slots(state, unreachable),
                 self.allocation.compute(state, PIPELINE, None, int(1000 * now)),
             ),
-            lambda: training.schedule_training(state, PIPELINE, away, self.full),
+            lambda: training.schedule_training(state, PIPELINE, unreachable, self.full),
             lambda: evaluation.schedule_evaluations(state, PIPELINE),
             lambda: evaluation.decide_promotions(state, PromotionSettings()),
-            lambda: evaluation.choose_selfplay_models(state, away),
+            lambda: evaluation.choose_selfplay_models(state, unreachable),
             lambda: self.leases.expire_claims(1, state, now),
-            lambda: self.leases.relax_constraints(1, state, now, away | self.full),
+            lambda: self.leases.relax_constraints(1, state, now, unreachable | self.full),
         ):
             commands: Sequence[c.Command] = decide()
             for command in commands:
                 self.do(command)
-        self.tell(away)
-        self.agenda.call_later(LOOK_S, self.lead)
+        self.check_problems(unreachable)
+        self.events.call_later(POLL_INTERVAL_S, self.run_controllers)
 
-    def tell(self, away: frozenset[str]) -> None:
-        """What waits for a card that nobody has is told as a problem, with that reason."""
+    def check_problems(self, unreachable: frozenset[str]) -> None:
+        """Assert that work blocked by the lack of a GPU is reported as a problem."""
         state = self.ledger.state
         if not any(item.needs.gpu for item in state.work.pending()):
             return
-        if has_gpu_node(state, "training", away):
+        if has_gpu_node(state, "training", unreachable):
             return
-        here = observed(tuple(away), alive=tuple(self.slots.keys() - away), leader="n")
-        found = [it.because for it in find_problems(state, here, {}) if it.kind == "nobody_can"]
-        assert any("have no GPU" in because for because in found), found
-        self.told.append((self.agenda.now, found[0]))
+        observation = observed(
+            tuple(unreachable), alive=tuple(self.slots.keys() - unreachable), leader="n"
+        )
+        found = [
+            it.because for it in find_problems(state, observation, {}) if it.kind == "nobody_can"
+        ]
+        assert any("GPU" in because for because in found), found
+        self.problems.append((self.events.now, found[0]))
 
-    def look(self, node: str) -> None:
-        """What a worker does over and over: it renews its claims, then claims what it has slots
-        for; selfplay makes room for other work."""
-        self.agenda.call_later(LOOK_S, self.look, node)
+    def poll(self, node: str) -> None:
+        """Renew a worker's leases and claim work, preempting self-play for other kinds."""
+        self.events.call_later(POLL_INTERVAL_S, self.poll, node)
         if node in self.gone or node in self.full or node in self.busy:
             return
         state = self.ledger.state
-        mine = [item for item in state.work.claimed_by(node) if item.claim is not None]
-        claims = [(item.id, item.claim.index) for item in mine if item.claim is not None]
-        self.leases.renew(1, state, node, claims, self.agenda.now)
+        held = [item for item in state.work.claimed_by(node) if item.claim is not None]
+        claims = [(item.id, item.claim.index) for item in held if item.claim is not None]
+        self.leases.renew(1, state, node, claims, self.events.now)
         waiting = state.claimable(node, KINDS)
         kinds, _ = choose_kinds(dict.fromkeys(waiting, "closed"), set())
         if not kinds:
             return
-        free = self.slots[node] - sum(self.taken(node, item) for item in mine)
-        playing = [item for item in mine if item.kind == "selfplay" and item.claim is not None]
+        free = self.slots[node] - sum(self.slots_used(node, item) for item in held)
+        playing = [item for item in held if item.kind == "selfplay" and item.claim is not None]
         if free <= 0 and kinds != ("selfplay",) and playing and playing[0].claim is not None:
-            back = c.ReturnWork(item=playing[0].id, claim=playing[0].claim.index, reason="a fit")
+            back = c.ReturnWork(
+                item=playing[0].id, claim=playing[0].claim.index, reason="preempted"
+            )
             self.do(back)
             free += 1
         if free > 0:
@@ -155,90 +162,90 @@ class Fleet:
             for number in result.items:
                 self.begin(node, state.work.rows[number], result.claim)
 
-    def taken(self, node: str, item: Item) -> int:
+    def slots_used(self, node: str, item: Item) -> int:
         return training.slots_required(item.kind, self.slots[node])
 
     def begin(self, node: str, item: Item, claim: int) -> None:
-        now, seconds = self.agenda.now, {"selfplay": 600.0, "evaluation": 120.0}.get(item.kind)
+        now, seconds = self.events.now, {"selfplay": 600.0, "evaluation": 120.0}.get(item.kind)
         if item.kind == "training":
-            self.fits.append((now, node))
-            seconds = 120.0 if node in CARDED else 900.0
+            self.training_starts.append((now, node))
+            seconds = 120.0 if node in GPU_NODES else 900.0
         if item.kind == "evaluation":
             self.matches[node] += 1
         assert seconds is not None
-        self.agenda.call_later(seconds, self.end, node, item, claim)
+        self.events.call_later(seconds, self.end, node, item, claim)
 
     def end(self, node: str, item: Item, claim: int) -> None:
-        """Hand in what was made, unless the node is gone or its claim over."""
+        """Submit a result unless the node has failed or its claim is stale."""
         if node in self.gone or self.ledger.state.work.validate_claim(item.id, claim) is not None:
             return
         outcome: Outcome = SELFPLAY_DONE
-        made = self.file()
+        sha256 = self.file()
         match item.payload:
             case SelfplayWork():
-                facts = replace(shard(int(made, 16)), config=item.config)
+                facts = replace(shard(int(sha256, 16)), config=item.config)
                 self.do(c.RegisterShard(item=item.id, claim=claim, shard=facts))
             case TrainingWork():
-                outcome = replace(training_outcome(made), bytes=self.size)
+                outcome = replace(training_outcome(sha256), bytes=self.size)
             case EvaluationWork(openings=openings):
                 outcome = match(0, openings // 2, openings - openings // 2)
         self.do(c.CompleteWork(item=item.id, claim=claim, outcome=outcome))
         if item.kind != "evaluation":
             for voter in VOTERS:
-                self.do(c.ReportFiles(node=voter, has=(made,)))
+                self.do(c.ReportFiles(node=voter, has=(sha256,)))
 
-    def vanish(self, *nodes: str) -> None:
-        self.gone |= dict.fromkeys(nodes, self.agenda.now)
+    def kill(self, *nodes: str) -> None:
+        self.gone |= dict.fromkeys(nodes, self.events.now)
 
     def trainers(self, begin: float) -> Counter[str]:
-        """Who began how many fits since then."""
-        return Counter(node for at, node in self.fits if at >= begin)
+        """Count the training jobs that each node has started since `begin`."""
+        return Counter(node for at, node in self.training_starts if at >= begin)
 
 
-def test_large_fits_land_on_cards_and_go_on_when_all_of_them_vanish() -> None:
-    fleet = Fleet(LARGE, *CARDED)
-    fleet.agenda.run(HOUR_S)
-    with_cards = fleet.trainers(0.0)
-    assert set(with_cards) <= set(CARDED)
-    assert with_cards.total() >= 5 and len(with_cards) > 1
-    fits = [it for it in fleet.ledger.state.work.rows.values() if it.kind == "training"]
-    steps = {4 * it.payload.new_rows / it.payload.batch_size for it in fits if it.needs.gpu}
+def test_large_models_train_on_gpus_and_fall_back_to_cpus() -> None:
+    fleet = Fleet(LARGE, *GPU_NODES)
+    fleet.events.run(HOUR_S)
+    with_gpus = fleet.trainers(0.0)
+    assert set(with_gpus) <= set(GPU_NODES)
+    assert with_gpus.total() >= 5 and len(with_gpus) > 1
+    jobs = [it for it in fleet.ledger.state.work.rows.values() if it.kind == "training"]
+    steps = {4 * it.payload.new_rows / it.payload.batch_size for it in jobs if it.needs.gpu}
     assert steps and min(steps) >= 64
-    assert 64 < max(it.payload.batch_size for it in fits) <= 1024
-    assert set(fleet.matches) & set(PLAIN) and set(fleet.matches) & set(VOTERS)
-    assert fleet.told == []
+    assert 64 < max(it.payload.batch_size for it in jobs) <= 1024
+    assert set(fleet.matches) & set(CPU_NODES) and set(fleet.matches) & set(VOTERS)
+    assert fleet.problems == []
 
     while not any(item.kind == "training" for item in fleet.ledger.state.work.claimed()):
-        fleet.agenda.run(fleet.agenda.now + LOOK_S)
-    gone_at = fleet.agenda.now
-    fleet.vanish(*CARDED)
-    fleet.agenda.run(gone_at + HOUR_S)
+        fleet.events.run(fleet.events.now + POLL_INTERVAL_S)
+    gone_at = fleet.events.now
+    fleet.kill(*GPU_NODES)
+    fleet.events.run(gone_at + HOUR_S)
     without = fleet.trainers(gone_at + 1)
-    assert without.total() >= 5 and set(without) <= {*PLAIN, *VOTERS}
-    waited_s = min(at for at, _ in fleet.fits if at > gone_at) - gone_at
-    assert waited_s <= PATIENCE.claim_s + PATIENCE.unclaimed_s + 3 * LOOK_S
-    assert fleet.told  # the fits that waited meanwhile
+    assert without.total() >= 5 and set(without) <= {*CPU_NODES, *VOTERS}
+    waited_s = min(at for at, _ in fleet.training_starts if at > gone_at) - gone_at
+    assert waited_s <= TIMEOUTS.claim_s + TIMEOUTS.unclaimed_s + 3 * POLL_INTERVAL_S
+    assert fleet.problems  # The waiting jobs were reported.
     assert not any(item.needs.gpu for item in fleet.ledger.state.work.pending())
     fleet.ledger.state.check()
 
     fleet.gone.clear()
-    fleet.agenda.run(gone_at + 2 * HOUR_S)
+    fleet.events.run(gone_at + 2 * HOUR_S)
     back = fleet.trainers(gone_at + 1.5 * HOUR_S)
-    assert back and set(back) <= set(CARDED)
+    assert back and set(back) <= set(GPU_NODES)
 
 
-def test_cards_whose_nodes_take_no_work_do_not_hold_up_fits() -> None:
-    full, busy = Fleet(LARGE, CARDED[0]), Fleet(LARGE, CARDED[0])
-    full.full = busy.busy = frozenset(CARDED)
-    full.agenda.run(HOUR_S)
+def test_gpu_nodes_that_claim_nothing_do_not_block_training() -> None:
+    full, busy = Fleet(LARGE, GPU_NODES[0]), Fleet(LARGE, GPU_NODES[0])
+    full.full = busy.busy = frozenset(GPU_NODES)
+    full.events.run(HOUR_S)
     assert full.trainers(0.0).total() >= 5
-    busy.agenda.run(3 * HOUR_S)
+    busy.events.run(3 * HOUR_S)
     assert busy.trainers(0.0).total() >= 3
 
 
-def test_small_fits_and_fleets_without_cards_are_as_ever() -> None:
-    for fleet in (Fleet(SMALL, *CARDED), Fleet(LARGE)):
-        fleet.agenda.run(HOUR_S)
+def test_small_models_and_cpu_only_clusters_require_no_gpu() -> None:
+    for fleet in (Fleet(SMALL, *GPU_NODES), Fleet(LARGE)):
+        fleet.events.run(HOUR_S)
         assert not any(item.needs.gpu for item in fleet.ledger.state.work.rows.values())
-        assert set(fleet.trainers(0.0)) & {*PLAIN, *VOTERS}
-        assert fleet.told == []
+        assert set(fleet.trainers(0.0)) & {*CPU_NODES, *VOTERS}
+        assert fleet.problems == []

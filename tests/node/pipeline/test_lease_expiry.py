@@ -1,4 +1,4 @@
-"""What the leader remembers and ends: leases, overruns, sessions, tokens, unwanted and old work."""
+"""Timeouts that the leader enforces on claims, sessions, tokens, constraints and old work."""
 
 from cluster_support import CONFIG, SELFPLAY_DONE, Ledger, join_command, sha
 from replacing import ConstantPatcher
@@ -8,7 +8,7 @@ from ringrift.node.pipeline.expiry import LeaseTable, LeaseTimeouts
 from ringrift.node.state import commands as c
 from ringrift.node.state.models import Verdict
 
-PATIENCE = LeaseTimeouts(claim_s=30.0, session_s=60.0, overrun_s=20.0, unclaimed_s=60.0)
+TIMEOUTS = LeaseTimeouts(claim_s=30.0, session_s=60.0, overrun_s=20.0, unclaimed_s=60.0)
 
 
 def apply_all(ledger: Ledger, commands: list[c.Command]) -> None:
@@ -16,11 +16,11 @@ def apply_all(ledger: Ledger, commands: list[c.Command]) -> None:
         ledger.do(command)
 
 
-def test_a_claim_expires_a_term_after_it_was_last_heard_of() -> None:
+def test_claim_expires_one_lease_after_its_last_renewal() -> None:
     ledger = Ledger.bootstrap()
     item, other = ledger.add(), ledger.add()
     claim = ledger.claim(slots=2).claim
-    leases = LeaseTable(PATIENCE)
+    leases = LeaseTable(TIMEOUTS)
     assert leases.expire_claims(1, ledger.state, 100.0) == []
     assert leases.renew(1, ledger.state, "n", [(item, claim)], 120.0) == ()
     assert leases.expire_claims(1, ledger.state, 129.9) == []
@@ -34,11 +34,11 @@ def test_a_claim_expires_a_term_after_it_was_last_heard_of() -> None:
     assert leases.expire_claims(1, ledger.state, 1_000.0) == []
 
 
-def test_a_new_leader_grants_every_claim_a_full_term() -> None:
+def test_new_leader_grants_every_claim_a_full_lease() -> None:
     ledger = Ledger.bootstrap()
     item = ledger.add()
     claim = ledger.claim().claim
-    old, new = LeaseTable(PATIENCE), LeaseTable(PATIENCE)
+    old, new = LeaseTable(TIMEOUTS), LeaseTable(TIMEOUTS)
     old.expire_claims(1, ledger.state, 0.0)
     assert old.expire_claims(1, ledger.state, 31.0) != []
     assert new.expire_claims(1, ledger.state, 31.0) == []
@@ -46,11 +46,11 @@ def test_a_new_leader_grants_every_claim_a_full_term() -> None:
     assert new.expire_claims(1, ledger.state, 61.0) == [c.ExpireClaim(item=item, claim=claim)]
 
 
-def test_a_reclaimed_item_starts_a_new_term_and_strangers_renew_nothing() -> None:
+def test_new_claim_gets_a_fresh_lease_that_only_its_holder_can_renew() -> None:
     ledger = Ledger.bootstrap()
     item = ledger.add()
     first = ledger.claim().claim
-    leases = LeaseTable(PATIENCE)
+    leases = LeaseTable(TIMEOUTS)
     leases.expire_claims(1, ledger.state, 0.0)
     ledger.do(c.ReturnWork(item=item, claim=first, reason="drain"))
     second = ledger.claim().claim
@@ -60,34 +60,34 @@ def test_a_reclaimed_item_starts_a_new_term_and_strangers_renew_nothing() -> Non
     assert leases.expire_claims(1, ledger.state, 70.0) == [c.ExpireClaim(item=item, claim=second)]
 
 
-def test_a_champion_that_nobody_has_had_for_ten_minutes_makes_room_for_the_one_before() -> None:
-    ledger, away = Ledger.bootstrap(state_format=3), frozenset({"n"})
+def test_unavailable_champion_is_replaced_after_ten_minutes() -> None:
+    ledger, unreachable = Ledger.bootstrap(state_format=3), frozenset({"n"})
     ledger.do(join_command("m", supports=3))
     former, champion = ledger.publish(5), ledger.publish(6)
     for model, against in ((former, None), (champion, former)):
         verdict = Verdict("promoted", against, (), "better")
         ledger.do(c.Promote(config=CONFIG, model=model, verdict=verdict))
     ledger.do(c.ReportFiles(node="m", has=(former,)))
-    leases = LeaseTable(PATIENCE)
-    assert leases.replace_lost_champions(1, ledger.state, away, 0.0) == []
+    leases = LeaseTable(TIMEOUTS)
+    assert leases.replace_lost_champions(1, ledger.state, unreachable, 0.0) == []
     assert leases.replace_lost_champions(1, ledger.state, frozenset(), 300.0) == []
-    assert leases.replace_lost_champions(1, ledger.state, away, 301.0) == []
-    assert leases.replace_lost_champions(1, ledger.state, away, 900.0) == []
-    (command,) = leases.replace_lost_champions(1, ledger.state, away, 901.0)
+    assert leases.replace_lost_champions(1, ledger.state, unreachable, 301.0) == []
+    assert leases.replace_lost_champions(1, ledger.state, unreachable, 900.0) == []
+    (command,) = leases.replace_lost_champions(1, ledger.state, unreachable, 901.0)
     assert isinstance(command, c.SetChampion) and command.model == former
     ledger.do(command)
-    assert leases.replace_lost_champions(1, ledger.state, away, 902.0) == []
-    everybody = away | {"m"}
-    assert leases.replace_lost_champions(1, ledger.state, everybody, 903.0) == []
-    (command,) = leases.replace_lost_champions(1, ledger.state, everybody, 1_503.0)
+    assert leases.replace_lost_champions(1, ledger.state, unreachable, 902.0) == []
+    all_nodes = unreachable | {"m"}
+    assert leases.replace_lost_champions(1, ledger.state, all_nodes, 903.0) == []
+    (command,) = leases.replace_lost_champions(1, ledger.state, all_nodes, 1_503.0)
     assert isinstance(command, c.SetChampion) and command.model is None
 
 
-def test_an_idle_session_expires_and_a_used_one_does_not() -> None:
+def test_only_idle_sessions_expire() -> None:
     ledger = Ledger.bootstrap()
     ledger.submit(0, 0, c.OpenSession(owner="gone", boot=1))
     idle = ledger.state.index
-    table = LeaseTable(PATIENCE)
+    table = LeaseTable(TIMEOUTS)
     assert table.expire_sessions(1, ledger.state, 0.0) == []
     ledger.do(c.RestartNode(node="n", by="n"))
     expired = table.expire_sessions(1, ledger.state, 60.0)
@@ -96,12 +96,12 @@ def test_an_idle_session_expires_and_a_used_one_does_not() -> None:
     assert list(ledger.state.sessions.rows) == [1]
 
 
-def test_a_claim_worked_on_for_too_long_is_reaped_by_whoever_leads_long_enough() -> None:
+def test_claim_is_reaped_after_its_timeout_and_grace_period() -> None:
     ledger = Ledger.bootstrap()
     item = ledger.add()
     claim = ledger.claim().claim
     timeout = ledger.state.work.rows[item].timeout_s
-    old, new = LeaseTable(PATIENCE), LeaseTable(PATIENCE)
+    old, new = LeaseTable(TIMEOUTS), LeaseTable(TIMEOUTS)
     assert old.reap_claims(1, ledger.state, 0.0) == []
     assert new.reap_claims(1, ledger.state, 70.0) == []
     assert old.reap_claims(1, ledger.state, timeout + 19.9) == []
@@ -112,35 +112,35 @@ def test_a_claim_worked_on_for_too_long_is_reaped_by_whoever_leads_long_enough()
     assert old.reap_claims(1, ledger.state, timeout + 21.0) == []
 
 
-def test_only_work_that_could_be_claimed_but_for_its_preference_is_released() -> None:
+def test_constraints_are_relaxed_only_after_dependencies_complete() -> None:
     ledger = Ledger.bootstrap()
     first = ledger.add()
-    waits = ledger.add(target="n", after=(first,))
-    meant = ledger.add(target="n")
-    subject = LeaseTable(PATIENCE)
+    dependent = ledger.add(target="n", after=(first,))
+    targeted = ledger.add(target="n")
+    subject = LeaseTable(TIMEOUTS)
     assert subject.relax_constraints(1, ledger.state, 0.0) == []
     assert subject.relax_constraints(1, ledger.state, 59.9) == []
     released = subject.relax_constraints(1, ledger.state, 60.0)
-    assert released == [c.ReleaseWork(item=meant)]
+    assert released == [c.ReleaseWork(item=targeted)]
     apply_all(ledger, released)
     claimed = ledger.claim()
     assert claimed.items == (first,)
     ledger.do(c.CompleteWork(item=first, claim=claimed.claim, outcome=SELFPLAY_DONE))
     assert subject.relax_constraints(1, ledger.state, 100.0) == []
-    assert subject.relax_constraints(1, ledger.state, 160.0) == [c.ReleaseWork(item=waits)]
+    assert subject.relax_constraints(1, ledger.state, 160.0) == [c.ReleaseWork(item=dependent)]
 
 
-def test_a_token_goes_when_its_time_has_come() -> None:
+def test_token_expires_after_its_lifetime() -> None:
     ledger = Ledger.bootstrap()
     ledger.do(c.CreateToken(token=sha(1), role="node", lifetime_s=60, by="n"))
-    made = ledger.state.tokens.rows[sha(1)].created_at_ms
-    assert expiry.expire_tokens(ledger.state, made + 59_999) == []
-    assert expiry.expire_tokens(ledger.state, made + 60_000) == [
+    created_ms = ledger.state.tokens.rows[sha(1)].created_at_ms
+    assert expiry.expire_tokens(ledger.state, created_ms + 59_999) == []
+    assert expiry.expire_tokens(ledger.state, created_ms + 60_000) == [
         c.ExpireToken(token=sha(1), by="token-expiry")
     ]
 
 
-def test_ended_work_leaves_early_while_it_takes_up_too_much(
+def test_finished_work_is_evicted_early_when_over_the_size_budget(
     bounds: ConstantPatcher,
 ) -> None:
     ledger = Ledger.bootstrap()
@@ -156,7 +156,7 @@ def test_ended_work_leaves_early_while_it_takes_up_too_much(
     assert expiry.evict_finished_work(ledger.state, 1e9, 0) == []
 
 
-def test_ended_work_leaves_by_age_and_beyond_a_number(bounds: ConstantPatcher) -> None:
+def test_finished_work_is_evicted_by_age_and_count(bounds: ConstantPatcher) -> None:
     ledger = Ledger.bootstrap()
     items = [ledger.add() for _ in range(5)]
     for item in items[:4]:
@@ -167,7 +167,7 @@ def test_ended_work_leaves_by_age_and_beyond_a_number(bounds: ConstantPatcher) -
         c.EvictWork(items=tuple(items[:2]))
     ]
     bounds(MAX_FINISHED_ITEMS=1)
-    bounds(BATCH=2)
+    bounds(EVICTION_BATCH_SIZE=2)
     commands = expiry.evict_finished_work(ledger.state, 10.0, ended[0])
     assert commands == [c.EvictWork(items=tuple(items[:2])), c.EvictWork(items=(items[2],))]
     apply_all(ledger, commands)

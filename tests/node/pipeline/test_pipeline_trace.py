@@ -1,7 +1,7 @@
-"""Every controller together, with a worker that always succeeds: the trace of decisions is pinned.
+"""Golden traces of all controllers together, with a worker that always succeeds.
 
-`golden/pipeline.txt` is meant to be read: it tells how games become networks and champions. After a
-wanted change, `UPDATE_GOLDEN=1 pytest tests/node/pipeline/test_pipeline_trace.py` writes it anew.
+`golden/pipeline.txt` shows how games become models and champions. After an intended change,
+regenerate the traces by running this file with `UPDATE_GOLDEN=1`.
 """
 
 import os
@@ -31,8 +31,8 @@ STRENGTHS = {
 }
 
 
-class Laptop:
-    """One node with two slots: controllers decide, then whatever was claimed is completed."""
+class StandaloneNode:
+    """A two-slot node that alternates between running controllers and completing work."""
 
     def __init__(self) -> None:
         self.ledger = Ledger.bootstrap(state_format=2)
@@ -41,20 +41,20 @@ class Laptop:
         self.lines: list[str] = []
 
     def control(self) -> None:
-        self.lead(
+        self.run_controller(
             lambda state: self.populator.decide(
                 state, PIPELINE, 2, ShareAllocator().compute(state, PIPELINE, None, 0)
             )
         )
-        self.lead(lambda state: training.schedule_training(state, PIPELINE))
-        self.lead(lambda state: evaluation.schedule_evaluations(state, PIPELINE))
-        self.lead(lambda state: promotion.decide_promotions(state, PromotionSettings()))
-        self.lead(promotion.choose_selfplay_models)
-        self.lead(lambda state: expiry.evict_finished_work(state, 1e9, 0))
+        self.run_controller(lambda state: training.schedule_training(state, PIPELINE))
+        self.run_controller(lambda state: evaluation.schedule_evaluations(state, PIPELINE))
+        self.run_controller(lambda state: promotion.decide_promotions(state, PromotionSettings()))
+        self.run_controller(promotion.choose_selfplay_models)
+        self.run_controller(lambda state: expiry.evict_finished_work(state, 1e9, 0))
 
-    def lead(self, decide: Callable[[ClusterState], Sequence[c.Command]]) -> None:
+    def run_controller(self, decide: Callable[[ClusterState], Sequence[c.Command]]) -> None:
         for command in decide(self.ledger.state):
-            self.lines.append("  leader: " + described(command))
+            self.lines.append("  leader: " + describe(command))
             self.ledger.do(command)
 
     def work(self) -> None:
@@ -64,7 +64,7 @@ class Laptop:
             outcome: Outcome = SELFPLAY_DONE
             match item.payload:
                 case SelfplayWork(weights=weights):
-                    self.lines.append(f"  worker: 64 games by {short(weights)}")
+                    self.lines.append(f"  worker: 64 games by {format_player(weights)}")
                     for _ in range(2):
                         self.shards += 1
                         facts = shard(1000 + self.shards)
@@ -76,75 +76,77 @@ class Laptop:
                     outcome = training_outcome(sha(generation))
                     self.lines.append(f"  worker: generation {generation} trained")
                 case EvaluationWork(candidate=candidate, opponent=opponent):
-                    outcome = self.played(candidate, opponent)
+                    outcome = self.play_match(candidate, opponent)
             self.ledger.do(c.CompleteWork(item=number, claim=claimed.claim, outcome=outcome))
 
-    def played(self, candidate: str, opponent: str) -> Outcome:
+    def play_match(self, candidate: str, opponent: str) -> Outcome:
         generation = self.ledger.state.models.rows[candidate].generation
         strength = STRENGTHS[min(generation, max(STRENGTHS))]
         histogram = strength.get(opponent) or strength["champion"]
         wins = histogram[1] + 2 * histogram[2]
         self.lines.append(
-            f"  worker: {short(candidate)} won {wins} of {2 * sum(histogram)} against "
-            f"{short(opponent)}"
+            f"  worker: {format_player(candidate)} won {wins} of {2 * sum(histogram)} against "
+            f"{format_player(opponent)}"
         )
         return match(*histogram)
 
 
-def short(name: str | None) -> str:
-    """A model of these tests by its generation, anything else by its name."""
+def format_player(name: str | None) -> str:
+    """Format a model as its generation, or a baseline as its name."""
     if name is None:
         return "untrained"
     return f"generation {int(name, 16)}" if len(name) == 64 else name
 
 
-def described(command: c.Command) -> str:
+def describe(command: c.Command) -> str:
     match command:
         case c.AddWork(payload=TrainingWork(shards=shards, parent=parent, new_rows=rows)):
-            return f"fit on {len(shards)} shards, {rows} new rows, from {short(parent)}"
+            return (
+                f"train on {len(shards)} shards, {rows} new samples, from {format_player(parent)}"
+            )
         case c.AddWork(payload=EvaluationWork(candidate=one, opponent=other, first_opening=first)):
-            piece = "" if first is UNSET else f" from opening {first} on"
-            return f"match of {short(one)} against {short(other)}{piece}"
+            offset = "" if first is UNSET else f" from opening {first}"
+            return f"match of {format_player(one)} against {format_player(other)}{offset}"
         case c.AddWork(payload=SelfplayWork(games=games)):
-            return f"selfplay of {games} games"
+            return f"{games} self-play games"
         case c.SetGenerator(model=model, reason=reason):
-            return f"generator {short(model)}: {reason}"
+            return f"self-play model {format_player(model)}: {reason}"
         case c.Promote(model=model, verdict=verdict) | c.Reject(model=model, verdict=verdict):
-            return f"{verdict.decision} {short(model)}: {verdict.reason}"
+            return f"{verdict.decision} {format_player(model)}: {verdict.reason}"
         case _:
             return type(command).__name__
 
 
-def test_the_pipeline_decides_as_pinned() -> None:
-    laptop = Laptop()
+def test_pipeline_matches_the_golden_trace() -> None:
+    node = StandaloneNode()
     for tick in range(1, 21):
-        laptop.lines.append(f"tick {tick}")
-        laptop.control()
-        laptop.work()
-        laptop.ledger.state.check()
-    compare(laptop, "pipeline.txt")
+        node.lines.append(f"tick {tick}")
+        node.control()
+        node.work()
+        node.ledger.state.check()
+    assert_matches_golden(node, "pipeline.txt")
 
 
-def compare(laptop: Laptop, name: str) -> None:
-    trace = "\n".join(laptop.lines) + "\n"
+def assert_matches_golden(node: StandaloneNode, name: str) -> None:
+    trace = "\n".join(node.lines) + "\n"
     if os.environ.get("UPDATE_GOLDEN"):
         (GOLDEN / name).write_text(trace, encoding="utf-8")
     assert trace == (GOLDEN / name).read_text(encoding="utf-8")
 
 
-def test_on_a_busy_machine_every_third_candidate_is_measured_to_its_end() -> None:
-    """A fit takes as long as a piece; everybody's first games go badly, and the later ones well."""
-    laptop = Laptop()
-    ledger = laptop.ledger
+def test_busy_node_fully_evaluates_every_third_candidate() -> None:
+    """One model is trained per chunk. Each candidate starts badly and then wins."""
+    node = StandaloneNode()
+    ledger = node.ledger
     for generation in range(1, 17):
         ledger.publish(generation)
-        laptop.lines.append(f"generation {generation} is trained")
-        laptop.lead(lambda state: evaluation.schedule_evaluations(state, PIPELINE))
+        node.lines.append(f"generation {generation} is trained")
+        node.run_controller(lambda state: evaluation.schedule_evaluations(state, PIPELINE))
         claimed = ledger.claim()
         (number,) = claimed.items
         work = ledger.state.work.rows[number].payload
         assert isinstance(work, EvaluationWork)
         outcome = match(5, 11, 4) if work.first_opening == 0 else match(0, 4, 16)
         ledger.do(c.CompleteWork(item=number, claim=claimed.claim, outcome=outcome))
-        laptop.lead(lambda state: promotion.decide_promotions(state, PromotionSettings()))
-    compare(laptop, "busy.txt")
+        node.run_controller(lambda state: promotion.decide_promotions(state, PromotionSettings()))
+    assert_matches_golden(node, "busy.txt")

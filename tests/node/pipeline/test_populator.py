@@ -1,4 +1,4 @@
-"""What is queued for whom: selfplay for every slot, shared by all configs, and no more."""
+"""The populator queues enough self-play for every slot, shared among configurations."""
 
 from collections import Counter
 
@@ -19,11 +19,11 @@ PIPELINE = PipelineSettings(selfplay_games_per_item=64)
 
 
 def populate(state: ClusterState, settings: PipelineSettings, slots: int) -> list[c.Command]:
-    """What a populator that remembers nothing yet decides."""
-    return decided(selfplay.Populator(), state, settings, slots)
+    """Return the commands of a new populator."""
+    return run_populator(selfplay.Populator(), state, settings, slots)
 
 
-def decided(
+def run_populator(
     populator: selfplay.Populator, state: ClusterState, settings: PipelineSettings, slots: int
 ) -> list[c.Command]:
     return populator.decide(
@@ -31,21 +31,21 @@ def decided(
     )
 
 
-def test_a_new_config_is_made_active_first_and_populated_next() -> None:
+def test_new_configuration_is_activated_before_work_is_queued() -> None:
     ledger = Ledger()
     ledger.submit(0, 0, c.OpenSession(owner="n", boot=1))
     ledger.do(join_command("n"))
     activate = c.SetConfigMode(config=CONFIG, mode="active", by="populator")
     assert populate(ledger.state, PIPELINE, 2) == [activate]
     ledger.do(activate)
-    wanted = populate(ledger.state, PIPELINE, 2)
-    assert [type(command) for command in wanted] == [c.AddWork, c.AddWork]
-    first = wanted[0]
+    planned = populate(ledger.state, PIPELINE, 2)
+    assert [type(command) for command in planned] == [c.AddWork, c.AddWork]
+    first = planned[0]
     assert isinstance(first, c.AddWork) and isinstance(first.payload, SelfplayWork)
     assert (first.config, first.payload.games, first.payload.weights) == (CONFIG, 64, None)
 
 
-def test_only_what_is_missing_is_queued_and_never_twice() -> None:
+def test_only_missing_items_are_queued() -> None:
     ledger = Ledger.bootstrap()
     for command in populate(ledger.state, PIPELINE, 3):
         ledger.do(command)
@@ -78,49 +78,49 @@ def test_selfplay_leaves_room_in_the_queue_for_other_work() -> None:
     two = msgspec.structs.replace(PIPELINE, configs=(CONFIG, "hex8_3p"))
     ledger.do(c.SetConfigMode(config="hex8_3p", mode="active", by="n"))
     assert len(populate(ledger.state, two, 5)) == 5
-    wanted = populate(ledger.state, two, 5 * MAX_LIVE_ITEMS)
-    assert Counter(w.config for w in wanted if isinstance(w, c.AddWork)) == {
+    planned = populate(ledger.state, two, 5 * MAX_LIVE_ITEMS)
+    assert Counter(w.config for w in planned if isinstance(w, c.AddWork)) == {
         CONFIG: 50,
         "hex8_3p": 50,
     }
 
 
-def test_a_long_queue_is_let_run_down_before_anything_is_added(
+def test_backpressure_lasts_until_the_low_watermark(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setitem(work.MAX_PENDING, "selfplay", MAX_LIVE_ITEMS)
     ledger = Ledger.bootstrap()
     subject = selfplay.Populator()
     items = [ledger.add() for _ in range(selfplay.STOP_AT - 1)]
-    assert len(decided(subject, ledger.state, PIPELINE, 500)) == 1
+    assert len(run_populator(subject, ledger.state, PIPELINE, 500)) == 1
     items.append(ledger.add())
     while len(items) > selfplay.RESUME_AT:
-        assert decided(subject, ledger.state, PIPELINE, 600) == []
+        assert run_populator(subject, ledger.state, PIPELINE, 600) == []
         ledger.do(c.CancelWork(item=items.pop(), by="n"))
-    assert len(decided(subject, ledger.state, PIPELINE, 201)) == 1
+    assert len(run_populator(subject, ledger.state, PIPELINE, 201)) == 1
     items.append(ledger.add())
-    assert len(decided(subject, ledger.state, PIPELINE, 202)) == 1
+    assert len(run_populator(subject, ledger.state, PIPELINE, 202)) == 1
 
 
-def test_a_fleet_of_three_thousand_slots_has_work_for_all_of_them() -> None:
+def test_three_thousand_slots_all_get_work() -> None:
     ledger, populator, claimed = Ledger.bootstrap(state_format=4), selfplay.Populator(), 0
     while claimed < 3_000:
-        wanted = decided(populator, ledger.state, PIPELINE, 3_000)
-        assert wanted
-        for command in wanted:
+        planned = run_populator(populator, ledger.state, PIPELINE, 3_000)
+        assert planned
+        for command in planned:
             ledger.do(command)
-        claimed += len(ledger.claim(slots=len(wanted)).items)
+        claimed += len(ledger.claim(slots=len(planned)).items)
 
 
-def test_a_short_queue_is_shared_by_all_configs() -> None:
+def test_remaining_capacity_goes_to_underserved_configurations() -> None:
     ledger = Ledger.bootstrap()
     three = msgspec.structs.replace(PIPELINE, configs=(CONFIG, "hex8_3p", "hex8_4p"))
     for config in three.configs[1:]:
         ledger.do(c.SetConfigMode(config=config, mode="active", by="n"))
     for _ in range(93):
         ledger.add()
-    wanted = populate(ledger.state, three, 100)
-    assert [w.config for w in wanted if isinstance(w, c.AddWork)] == [
+    planned = populate(ledger.state, three, 100)
+    assert [w.config for w in planned if isinstance(w, c.AddWork)] == [
         "hex8_3p", "hex8_4p", "hex8_3p", "hex8_4p", "hex8_3p", "hex8_4p", "hex8_3p",
     ]  # fmt: skip
 
@@ -138,8 +138,6 @@ def test_a_short_queue_is_shared_by_all_configs() -> None:
         ("evaluation", "hexagonal_2p", 14_400),
     ],
 )
-def test_work_may_take_as_long_as_its_kind_and_board_need(
-    kind: work.Kind, config: str, seconds: int
-) -> None:
+def test_timeout_depends_on_kind_and_board(kind: work.Kind, config: str, seconds: int) -> None:
     assert work_timeout_s(kind, config, 1.0) == seconds
     assert work_timeout_s(kind, config, 2.5) == seconds * 5 // 2

@@ -37,11 +37,11 @@ def ledger():
 
 def shards_after(ledger, settings, *, hour):
     """Run the controller at `hour` until it is idle, and count the remaining shards."""
-    ledger.later_ms = hour * 3_600_000
+    ledger.clock_offset_ms = hour * 3_600_000
     for _ in range(5):
-        for command in retire(ledger.state, settings, 0, ledger.later_ms):
+        for command in retire(ledger.state, settings, 0, ledger.clock_offset_ms):
             ledger.do(command)
-    assert retire(ledger.state, settings, 0, ledger.later_ms) == []
+    assert retire(ledger.state, settings, 0, ledger.clock_offset_ms) == []
     ledger.state.check()
     return len(ledger.state.shards.rows)
 
@@ -50,7 +50,7 @@ def test_shards_are_retired_after_the_grace_period_and_still_count(ledger):
     assert shards_after(ledger, SMALL_WINDOW, hour=100) == 100
     assert shards_after(ledger, SMALL_WINDOW, hour=123) == 100
     assert shards_after(ledger, SMALL_WINDOW, hour=125) == 44
-    assert ledger.state.shards.of(CONFIG).full_rows == 16_000
+    assert ledger.state.shards.totals_for(CONFIG).full_rows == 16_000
 
 
 def test_undo_restarts_the_grace_period(ledger):
@@ -91,7 +91,7 @@ def test_dropped_shards_are_purged_unless_undropped_in_time(ledger):
     assert sha(2) in ledger.state.shards.rows
 
 
-def test_too_many_networks_are_thinned_out_and_champions_last(bounds: ConstantPatcher) -> None:
+def test_surplus_models_are_retired_before_former_champions(bounds: ConstantPatcher) -> None:
     ledger = ledger_with_replica_tracking()
     models = [ledger.publish(number) for number in range(10, 22)]
     champion = None
@@ -104,7 +104,7 @@ def test_too_many_networks_are_thinned_out_and_champions_last(bounds: ConstantPa
     assert retire(ledger.state, SETTINGS, 0, 0) == []
     bounds(MAX_KEPT_MODELS=8)
     (command,) = retire(ledger.state, SETTINGS, 0, 0)
-    # Of the eight before the newest four, six were rejected.
+    # Six of the oldest eight models were rejected.
     assert command == c.RetireModels(models=(models[2], models[5], models[7]))
     ledger.do(command)
     left = [model.sha256 for model in ledger.state.models.for_config(CONFIG)]
@@ -117,7 +117,7 @@ def test_too_many_networks_are_thinned_out_and_champions_last(bounds: ConstantPa
     assert len(left) <= 8 and {models[8], *models[-4:]} <= set(left)
 
 
-def test_champions_alone_do_not_become_too_many(bounds: ConstantPatcher) -> None:
+def test_former_champions_do_not_accumulate_without_limit(bounds: ConstantPatcher) -> None:
     bounds(MAX_KEPT_MODELS=8)
     ledger = ledger_with_replica_tracking()
     for number in range(10, 90):

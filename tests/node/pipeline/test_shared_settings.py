@@ -1,4 +1,4 @@
-"""What the whole cluster does is decided once, and is the same whoever leads."""
+"""Cluster settings are independent of which node is the leader."""
 
 import pytest
 from cluster_support import Ledger, join_command
@@ -21,7 +21,7 @@ def share(ledger: Ledger, **values: str) -> object:
     return ledger.do(c.ShareSettings(values=pairs, by="n"))
 
 
-def test_a_node_alone_goes_by_its_profile_and_two_by_that_of_the_first_leader() -> None:
+def test_leader_profile_becomes_cluster_settings_when_a_second_node_joins() -> None:
     ledger = Ledger.bootstrap(state_format=3)
     assert shared.share_leader_profile(ledger.state, FIRST) == []
     assert effective_section(ledger.state, SECOND.pipeline) is SECOND.pipeline
@@ -36,23 +36,23 @@ def test_a_node_alone_goes_by_its_profile_and_two_by_that_of_the_first_leader() 
     assert shared.share_leader_profile(older.state, FIRST) == []
 
 
-def test_a_change_holds_for_every_leader_and_can_be_taken_back() -> None:
+def test_change_overrides_every_profile_and_records_the_previous_value() -> None:
     ledger = Ledger.bootstrap(state_format=3)
     assert share(ledger, pipeline__batch_size="32") == Done(
         "pipeline.batch_size is now 32 for the whole cluster"
     )
     share(ledger, pipeline__batch_size="256", promotion__minimum_games="80")
-    for own in (FIRST, SECOND):
-        wanted = replace(own.pipeline, batch_size=256)
-        assert effective_section(ledger.state, own.pipeline) == wanted
-        assert effective_section(ledger.state, own.promotion).minimum_games == 80
+    for profile in (FIRST, SECOND):
+        wanted = replace(profile.pipeline, batch_size=256)
+        assert effective_section(ledger.state, profile.pipeline) == wanted
+        assert effective_section(ledger.state, profile.promotion).minimum_games == 80
     row = ledger.state.settings.rows["pipeline.batch_size"]
     assert (row.value, row.before, row.by) == ("256", "32", "n")
     same = Done("these are the cluster's settings already")
     assert share(ledger, pipeline__batch_size="256") == same
 
 
-def test_what_a_later_version_shares_is_passed_over() -> None:
+def test_unsupported_settings_are_ignored() -> None:
     ledger = Ledger.bootstrap(state_format=3)
     share(ledger, pipeline__of_tomorrow="1", pipeline__batch_size="32")
     share(ledger, pipeline__configs='["a_board_of_tomorrow"]')
@@ -60,7 +60,7 @@ def test_what_a_later_version_shares_is_passed_over() -> None:
 
 
 @pytest.mark.parametrize(
-    ("values", "status", "why"),
+    ("values", "status", "message"),
     [
         ({"pipeline.batchsize": "1"}, 404, "expected one of pipeline.configs"),
         ({"node.name": '"x"'}, 404, "Unknown cluster setting"),
@@ -79,15 +79,15 @@ def test_what_a_later_version_shares_is_passed_over() -> None:
         ({"pipeline.priorities": '["hex8_2p=2","hex8_2p=3"]'}, 400, "names hex8_2p more than"),
     ],
 )
-def test_a_setting_that_cannot_be_is_refused_with_what_is_wrong(
-    values: dict[str, str], status: int, why: str
+def test_invalid_setting_is_rejected_with_a_reason(
+    values: dict[str, str], status: int, message: str
 ) -> None:
-    with pytest.raises(RequestError, match=why) as caught:
+    with pytest.raises(RequestError, match=message) as caught:
         setting_commands(Ledger.bootstrap(state_format=3).state, FIRST, values, "n")
     assert caught.value.status == status
 
 
-def test_settings_that_belong_together_are_changed_together() -> None:
+def test_related_settings_are_validated_together() -> None:
     ledger = Ledger.bootstrap(state_format=3)
     ledger.do(join_command("m", supports=3))
     ledger.do(shared.share_leader_profile(ledger.state, FIRST)[0])
@@ -97,7 +97,7 @@ def test_settings_that_belong_together_are_changed_together() -> None:
         setting_commands(ledger.state, SECOND, {"pipeline.full_simulations": "8"}, "n")
 
 
-def test_what_is_not_shared_yet_is_taken_from_who_leads_then() -> None:
+def test_leader_profile_fills_only_unset_settings() -> None:
     ledger = Ledger.bootstrap(state_format=3)
     share(ledger, pipeline__batch_size="32")
     ledger.do(join_command("m", supports=3))

@@ -1,4 +1,4 @@
-"""A warm start: a baseline plays until the first network learned from it, and figures say so."""
+"""Warm start: a baseline plays until the first model is trained, and ratings are labelled."""
 
 import pytest
 from cluster_support import CONFIG, Ledger, match, sha, shard, training
@@ -22,33 +22,33 @@ WARM = PipelineSettings(warm_start="heuristic-3")
 
 
 def next_games(ledger: Ledger) -> SelfplayWork:
-    """What is queued next for one free slot."""
+    """Return the self-play work queued for one free slot."""
     shares = ShareAllocator().compute(ledger.state, WARM, None, 5_000)
     [command] = Populator().decide(ledger.state, WARM, 1, shares)
     assert isinstance(command, c.AddWork) and isinstance(command.payload, SelfplayWork)
     return command.payload
 
 
-def test_a_teacher_plays_until_there_is_a_network() -> None:
+def test_teacher_plays_until_the_first_model() -> None:
     ledger = Ledger.bootstrap(state_format=WARM_STARTS)
-    lessons = next_games(ledger)
-    assert lessons.active_teacher == "heuristic-3"
-    item = ledger.add(lessons)
+    warm_games = next_games(ledger)
+    assert warm_games.active_teacher == "heuristic-3"
+    item = ledger.add(warm_games)
     ledger.register(1, item, ledger.claim().claim)
     assert required_new_samples(ledger.state, CONFIG, WARM) == WARM_START_SAMPLES
     assert needs_more_samples(ledger.state, CONFIG, WARM)
-    network = ledger.publish(7)
+    model = ledger.publish(7)
     assert next_games(ledger).active_teacher is None
     assert required_new_samples(ledger.state, CONFIG, WARM) == WARM.fit_first_rows
 
-    work = EvaluationWork(candidate=network, opponent=HEURISTIC, openings=20, simulations=8)
+    work = EvaluationWork(candidate=model, opponent=HEURISTIC, openings=20, simulations=8)
     outcome = match(4, 10, 6)
     ledger.do(
         c.ImportNetwork(
             config=CONFIG, model=sha(8), bytes=9, parent=None, state=None, source="x", by="n"
         )
     )
-    for candidate in (network, sha(8)):
+    for candidate in (model, sha(8)):
         item = ledger.add(replace(work, candidate=candidate), priority=1_000)
         ledger.do(c.CompleteWork(item=item, claim=ledger.claim().claim, outcome=outcome))
     view = build_models_view(snapshot_registry(ledger.state, {}), 0)
@@ -59,7 +59,7 @@ def test_a_teacher_plays_until_there_is_a_network() -> None:
     assert view.baselines[CONFIG][HEURISTIC].warm_start is None
 
 
-def test_games_that_are_refused_are_no_warm_start() -> None:
+def test_refused_shard_does_not_mark_a_warm_start() -> None:
     ledger = Ledger.bootstrap(state_format=WARM_STARTS)
     ledger.register(1)
     item, claim = ledger.add(next_games(ledger)), ledger.claim().claim
@@ -69,35 +69,35 @@ def test_games_that_are_refused_are_no_warm_start() -> None:
     assert ledger.state.configs.rows[CONFIG].teacher is UNSET
 
 
-def test_a_first_fit_that_failed_for_good_does_not_wait_for_as_many_lessons_again() -> None:
+def test_failed_first_job_does_not_repeat_the_whole_warm_start() -> None:
     ledger = Ledger.bootstrap(state_format=WARM_STARTS)
     item = ledger.add(next_games(ledger))
     claim = ledger.claim().claim
     ledger.register(1, item, claim, games=WARM_START_SAMPLES // 5)
     assert not needs_more_samples(ledger.state, CONFIG, WARM)
-    fit = ledger.add(training((sha(1),), games=WARM_START_SAMPLES), attempts=1)
-    ledger.do(c.FailWork(item=fit, claim=ledger.claim().claim, reason="x"))
-    assert ledger.state.work.rows[fit].state == "failed"
+    job = ledger.add(training((sha(1),), games=WARM_START_SAMPLES), attempts=1)
+    ledger.do(c.FailWork(item=job, claim=ledger.claim().claim, reason="x"))
+    assert ledger.state.work.rows[job].state == "failed"
     assert needs_more_samples(ledger.state, CONFIG, WARM)
     ledger.register(2, item, claim, games=WARM_START_SAMPLES // 5 // 5)
     assert not needs_more_samples(ledger.state, CONFIG, WARM)
 
 
 @pytest.mark.parametrize("supports", [1, WARM_STARTS - 1])
-def test_an_older_node_keeps_all_from_being_taught(supports: int) -> None:
+def test_older_state_format_disables_warm_start(supports: int) -> None:
     assert next_games(Ledger.bootstrap(state_format=supports)).active_teacher is None
 
 
-def test_games_wait_for_the_teacher_while_the_format_rises() -> None:
+def test_warm_start_waits_for_a_pending_format_upgrade() -> None:
     ledger = Ledger.bootstrap(state_format=WARM_STARTS)
     fresh = Ledger()
-    for entry in ledger.entries[:-1]:  # all but the format
+    for entry in ledger.entries[:-1]:  # Omit the format upgrade.
         fresh.state.apply(entry)
     shares = ShareAllocator().compute(fresh.state, WARM, None, 5_000)
     assert Populator().decide(fresh.state, WARM, 1, shares) == []
     assert Populator().decide(fresh.state, PipelineSettings(), 1, shares) != []
 
 
-def test_without_the_wish_all_begins_with_noise() -> None:
+def test_warm_start_is_off_by_default() -> None:
     ledger = Ledger.bootstrap(state_format=WARM_STARTS)
     assert required_new_samples(ledger.state, CONFIG, PipelineSettings()) == WARM.fit_first_rows

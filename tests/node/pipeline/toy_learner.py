@@ -1,19 +1,18 @@
-"""A toy learner whose true strength is known, driven by the real pipeline in virtual time.
+"""A simulated learner with known strength, driven by the real controllers in virtual time.
 
-``python -m tests.node.pipeline.toy_learner --seeds 24`` prints how long it takes until the last of
-three configurations has a champion as strong as wanted, with each way to steer.
+``python -m tests.node.pipeline.toy_learner --seeds 24`` prints, for each strategy, the time until
+all three configurations have a champion at the target Elo.
 
-A network gains Elo with the games that its line has seen, each configuration at its own speed. A
-fit comes out better or worse by chance, and now and then one breaks something that later fits
-inherit and mend slowly. Matches are drawn from the true strengths.
+Elo grows with the games that a lineage has seen, at a different rate per configuration. Training
+results are noisy, and an occasional job causes a regression that its descendants recover from
+slowly. Match results are sampled from the true strengths.
 
-Where games are `alike`, every configuration has spells in which most of them repeat others. A game
-that is repeated teaches nothing, a fit lasts as long as the rows that it draws, and it learns less
-of games that it goes through less often. That going through them too often harms is not assumed.
+With `repetitive`, each configuration has periods in which most games are duplicates, which teach
+nothing. Training time is proportional to sample reuse, and low reuse learns less. Overfitting is
+not modelled.
 
-Where networks may grow, a larger one begins with the games of the window and gains as the small
-one does, and its games take three times as long. No toy network flattens, so this tells what false
-alarms cost.
+With growth enabled, a larger network starts from the training window, learns at the same rate and
+plays three times slower. No simulated network plateaus, so this measures the cost of false alarms.
 """
 
 import argparse
@@ -69,14 +68,19 @@ BASELINES: Final = {"random-1": 500.0, "heuristic-2": 1_200.0}
 
 
 REPETITION_PERIOD_H: Final = 4.0
-"""How long games are alike, and then are not."""
+"""Length of each alternating period of repetitive and normal games."""
 REPEATED: Final = 0.7
 TRAINING_S: Final = 120.0
 
 
 class LearningCurve(NamedTuple):
-    """Seconds that a game takes, the games after which a line has gained 100 Elo, 200 after three
-    times as many, and so on; and the full-search rows of a game."""
+    """The simulated properties of a configuration.
+
+    Attributes:
+        game_s: Seconds per game.
+        games: Games needed to gain 100 Elo. Gaining 200 takes three times as many.
+        rows: Full-search samples per game.
+    """
 
     game_s: float
     games: float
@@ -100,7 +104,7 @@ PIPELINE: Final = PipelineSettings(
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class ToyModel:
-    """What a network has seen, and what is broken in it."""
+    """A model's effective game count, inherited Elo regression and Elo noise."""
 
     games: float
     broken: float
@@ -109,7 +113,7 @@ class ToyModel:
 
 
 class ToyLearner:
-    """One node with four slots; `equal` shares of time, or those of the pipeline."""
+    """A four-slot node that uses the pipeline's shares, or equal shares if `equal` is set."""
 
     def __init__(
         self,
@@ -123,14 +127,16 @@ class ToyLearner:
         self.rng, self.settings, self.equal = random.Random(seed), settings, equal
         self.curves = curves
         self.repetitive, self.distinct = repetitive, dict[str, float]()
-        agreed = (
+        state_format = (
             LOOKAHEAD_MODELS if settings.feedback_growth else SHARD_QUALITY if repetitive else 3
         )
-        self.ledger, self.now, self.files = Ledger.bootstrap(state_format=agreed), 0.0, 1_000
-        can = replace(make_abilities(), slots=SLOTS, cores=SLOTS)
+        self.ledger, self.now, self.files = Ledger.bootstrap(state_format=state_format), 0.0, 1_000
+        abilities = replace(make_abilities(), slots=SLOTS, cores=SLOTS)
         self.ledger.do(
             c.JoinMember(
-                node="n", name="n", life=replace(make_boot(2, supports=agreed), abilities=can)
+                node="n",
+                name="n",
+                life=replace(make_boot(2, supports=state_format), abilities=abilities),
             )
         )
         for config in curves:
@@ -143,26 +149,24 @@ class ToyLearner:
         self.wanted = dict[int, Mapping[str, float]]()
 
     def shares(self) -> Shares:
-        """What is wanted now, as the pipeline has it but for this: for ten minutes ratings and
-        shares stay as they are."""
-        look = int(self.now // REFRESH_INTERVAL_S)
-        if look != self.last_refresh:
+        """Return the current shares, refreshing ratings and shares only every ten minutes."""
+        refresh = int(self.now // REFRESH_INTERVAL_S)
+        if refresh != self.last_refresh:
             self.last_refresh, self.rated = (
-                look,
+                refresh,
                 build_models_view(snapshot_registry(self.ledger.state, {}), 0),
             )
-        now_ms = int(1000 * REFRESH_INTERVAL_S) * (look + 1)
+        now_ms = int(1000 * REFRESH_INTERVAL_S) * (refresh + 1)
         found = self.allocation.compute(self.ledger.state, self.settings, self.rated, now_ms)
         if self.equal:
             views = {name: replace(view, wanted=1 / 3) for name, view in found.views.items()}
             found = dataclasses.replace(found, views=views)
-        self.wanted[look] = {name: view.wanted for name, view in found.views.items()}
+        self.wanted[refresh] = {name: view.wanted for name, view in found.views.items()}
         return found
 
     def share_volatility(self) -> float:
-        """By how many hundredths a share changes in an hour, on average; those of the first five
-        hours, when there is little to go by, do not count."""
-        hourly = [shares for look, shares in sorted(self.wanted.items()) if look >= 30][::6]
+        """Return the mean hourly share change in percentage points, after a five-hour warm-up."""
+        hourly = [shares for refresh, shares in sorted(self.wanted.items()) if refresh >= 30][::6]
         changes = [abs(b[name] - a[name]) for a, b in pairwise(hourly) for name in a]
         return 100 * statistics.fmean(changes) if changes else 0.0
 
@@ -215,7 +219,7 @@ class ToyLearner:
                 return TRAINING_S * reuse / PIPELINE.max_reuse
 
     def run(self, max_hours: float = MAX_HOURS) -> float:
-        """Hours until every champion is as strong as wanted, at most about so many."""
+        """Return the hours until all champions reach the target, stopping near `max_hours`."""
         while self.now < 3600 * max_hours:
             self.run_controllers()
             self.claim()
@@ -261,22 +265,25 @@ class ToyLearner:
     def train(self, config: str, work: TrainingWork) -> ToyModel:
         before = ToyModel(0, 0, 0) if work.parent is None else self.models[work.parent]
         broken = 0.8 * before.broken + (250.0 if self.rng.random() < 0.04 else 0.0)
-        a_game = self.curves[config].rows
-        games = work.new_rows / a_game * (self.learned_fraction(work) if self.repetitive else 1.0)
+        samples_per_game = self.curves[config].rows
+        games = (
+            work.new_rows
+            / samples_per_game
+            * (self.learned_fraction(work) if self.repetitive else 1.0)
+        )
         larger = before.larger or work.preset == "scout64"
         return ToyModel(before.games + games, broken, self.rng.gauss(0, 15), larger)
 
     def with_quality(self, facts: ShardFacts) -> ShardFacts:
-        """A shard that says how many of its games repeat others, which is true."""
-        place = list(CURVES).index(facts.config)  # spells come one configuration after the other
-        repeats = int(self.now / 3600 / REPETITION_PERIOD_H + 2 * place / 3) % 2 == 1
+        """Add quality metrics that report the shard's true duplicate rate."""
+        offset = list(CURVES).index(facts.config)  # Stagger the periods.
+        repeats = int(self.now / 3600 / REPETITION_PERIOD_H + 2 * offset / 3) % 2 == 1
         repeated = round(REPEATED * facts.decisions) if repeats else 0
         self.distinct[facts.sha256] = 1 - repeated / facts.decisions
         return replace(facts, quality=ShardQuality(32.0, 0.6, repeated))
 
     def learned_fraction(self, work: TrainingWork) -> float:
-        """The part of the new games that a fit learns: those that repeat none, and the less of them
-        the fewer times it goes through them."""
+        """Return the fraction of new games learned, given duplicates and sample reuse."""
         new, rows = list[float](), 0
         for sha256 in reversed(work.shards):
             if rows >= work.new_rows:
@@ -298,47 +305,48 @@ class ToyLearner:
         return histogram
 
 
-REPETITIVE, QUALITY = "games alike for hours", "and `quality` on"
+REPETITIVE, QUALITY = "repetitive games", "with `quality` on"
 STRATEGIES: Final[Mapping[str, tuple[PipelineSettings, bool]]] = {
-    "equal shares of time": (PIPELINE, True),
-    "shares by need": (PIPELINE, False),
-    "and `velocity` on": (replace(PIPELINE, feedback_velocity=True), False),
-    "and `promotion` on": (replace(PIPELINE, feedback_promotion=True), False),
-    "and `regression` off": (replace(PIPELINE, feedback_regression=False), False),
-    "and `growth` on": (replace(PIPELINE, feedback_growth=True), False),
+    "equal shares": (PIPELINE, True),
+    "demand-based shares": (PIPELINE, False),
+    "with `velocity` on": (replace(PIPELINE, feedback_velocity=True), False),
+    "with `promotion` on": (replace(PIPELINE, feedback_promotion=True), False),
+    "with `regression` off": (replace(PIPELINE, feedback_regression=False), False),
+    "with `growth` on": (replace(PIPELINE, feedback_growth=True), False),
     REPETITIVE: (PIPELINE, False),
     QUALITY: (replace(PIPELINE, feedback_quality=True), False),
 }
 
 
 CONTROLS: Final = {
-    "equal shares of time": "equal shares of time",
-    "shares by need": "equal shares of time",
+    "equal shares": "equal shares",
+    "demand-based shares": "equal shares",
     QUALITY: REPETITIVE,
 }
 
 
-def build_learner(way: str, seed: int) -> ToyLearner:
-    """A learner that goes by one of these ways."""
-    settings, equal = STRATEGIES[way]
-    return ToyLearner(seed, settings, equal=equal, repetitive=way in (REPETITIVE, QUALITY))
+def build_learner(strategy: str, seed: int) -> ToyLearner:
+    """Build a learner that uses the named strategy."""
+    settings, equal = STRATEGIES[strategy]
+    return ToyLearner(seed, settings, equal=equal, repetitive=strategy in (REPETITIVE, QUALITY))
 
 
-def run_trial(way: str, seed: int) -> tuple[float, float]:
-    """Hours until the last champion is strong enough, and how much shares swing."""
-    toy = build_learner(way, seed)
+def run_trial(strategy: str, seed: int) -> tuple[float, float]:
+    """Return the hours to reach the target and the share volatility."""
+    toy = build_learner(strategy, seed)
     return toy.run(), toy.share_volatility()
 
 
-def format_row(way: str, found: Mapping[str, Sequence[tuple[float, float]]]) -> str:
-    """A line of the table in docs/learning.md, from `measured` of the same seeds in each way."""
-    against = found[CONTROLS.get(way, "shares by need")]
-    ratios = [math.log(a / b) for (a, _), (b, _) in zip(found[way], against, strict=True)]
+def format_row(strategy: str, found: Mapping[str, Sequence[tuple[float, float]]]) -> str:
+    """Format a Markdown table row from trials that used the same seeds for every strategy."""
+    against = found[CONTROLS.get(strategy, "demand-based shares")]
+    ratios = [math.log(a / b) for (a, _), (b, _) in zip(found[strategy], against, strict=True)]
     mean, error = statistics.fmean(ratios), statistics.stdev(ratios) / len(ratios) ** 0.5
-    low, much, high = (100 * (math.exp(mean + z * error) - 1) for z in (-1.96, 0, 1.96))
-    hours = statistics.median(hours for hours, _ in found[way])
-    swing = statistics.fmean(swing for _, swing in found[way])
-    return f"| {way} | {hours:.1f} h | {much:+.0f} % [{low:+.0f}, {high:+.0f}] | {swing:.1f} |"
+    low, change, high = (100 * (math.exp(mean + z * error) - 1) for z in (-1.96, 0, 1.96))
+    hours = statistics.median(hours for hours, _ in found[strategy])
+    volatility = statistics.fmean(volatility for _, volatility in found[strategy])
+    difference = f"{change:+.0f} % [{low:+.0f}, {high:+.0f}]"
+    return f"| {strategy} | {hours:.1f} h | {difference} | {volatility:.1f} |"
 
 
 def main() -> None:
@@ -348,9 +356,9 @@ def main() -> None:
     options = parser.parse_args()
     found: dict[str, list[tuple[float, float]]] = {}
     with ProcessPoolExecutor(options.processes) as pool:
-        for way in STRATEGIES:
-            found[way] = list(pool.map(partial(run_trial, way), range(options.seeds)))
-            print(format_row(way, found), flush=True)
+        for strategy in STRATEGIES:
+            found[strategy] = list(pool.map(partial(run_trial, strategy), range(options.seeds)))
+            print(format_row(strategy, found), flush=True)
 
 
 if __name__ == "__main__":

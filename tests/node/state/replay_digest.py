@@ -1,4 +1,4 @@
-"""Prints the digest of the state made from the log in a directory: run by test_determinism."""
+"""Replay the Raft log in a directory and print the state digest, for `test_determinism`."""
 
 import sys
 from pathlib import Path
@@ -7,8 +7,8 @@ from ringrift.node.raft.log import Log
 from ringrift.node.runtime.disk import RealDisk
 from ringrift.node.state.state import ClusterState
 
-directory, incarnation = sys.argv[1:]
-log = Log.recover(RealDisk(Path(directory)), bytes.fromhex(incarnation), sealed=0)
+directory, cluster_id = sys.argv[1:]
+log = Log.recover(RealDisk(Path(directory)), bytes.fromhex(cluster_id), sealed=0)
 state = ClusterState()
 for entry in log.entries(0):
     state.apply(entry)

@@ -1,4 +1,4 @@
-"""What each command does to the state, and what is refused."""
+"""The effects and refusals of each command."""
 
 import pytest
 from cluster_support import (
@@ -43,7 +43,7 @@ def verdict(decision: str = "promoted", against: str | None = None) -> Verdict:
 # Sessions
 
 
-def test_a_repeated_number_gets_its_first_result_and_runs_once() -> None:
+def test_duplicate_request_returns_the_cached_result() -> None:
     ledger = Ledger.bootstrap()
     add = c.AddWork(config=CONFIG, payload=SELFPLAY, priority=1, max_attempts=3, timeout_s=60)
     first = ledger.submit(1, 50, add)
@@ -54,7 +54,7 @@ def test_a_repeated_number_gets_its_first_result_and_runs_once() -> None:
     assert list(ledger.state.work.rows) == [first.item]
 
 
-def test_a_number_that_left_the_window_is_refused_and_not_run() -> None:
+def test_request_older_than_the_session_window_is_rejected() -> None:
     ledger = Ledger.bootstrap()
     for seq in range(100, 100 + WINDOW + 1):
         ledger.submit(1, seq, c.RestartNode(node="n", by="n"))
@@ -65,7 +65,7 @@ def test_a_number_that_left_the_window_is_refused_and_not_run() -> None:
     assert ledger.state.members.rows["n"].restart_generation == generation
 
 
-def test_a_session_that_expired_or_never_was_runs_nothing() -> None:
+def test_expired_or_unknown_session_cannot_run_commands() -> None:
     ledger = Ledger.bootstrap()
     other = ledger.submit(0, 0, c.OpenSession(owner="m", boot=1))
     assert isinstance(other, SessionOpened)
@@ -83,7 +83,7 @@ def change(index: int, voters: tuple[str, ...] | None, session: int = 0, seq: in
     return Entry(index, 1, 0, session, seq, c.encode_command(c.ChangeVoters()), voters)
 
 
-def test_the_voters_are_those_whom_the_newest_entry_named() -> None:
+def test_voters_follow_the_latest_membership_entry() -> None:
     state = Ledger().state
     assert state.voters == ()
     applied = state.apply(change(1, ("a", "b", "c")))
@@ -98,7 +98,7 @@ def test_the_voters_are_those_whom_the_newest_entry_named() -> None:
         state.apply(Entry(4, 1, 0, 0, 0, restart, ("b",)))
 
 
-def test_a_repeated_change_of_voters_answers_as_at_first_but_the_log_is_obeyed() -> None:
+def test_voters_change_even_if_the_command_is_deduplicated() -> None:
     ledger = Ledger.bootstrap()
     index = ledger.state.index
     first = ledger.state.apply(change(index + 1, ("a", "n"), 1, 70))
@@ -109,7 +109,7 @@ def test_a_repeated_change_of_voters_answers_as_at_first_but_the_log_is_obeyed()
     assert ledger.state.voters == ("b",)
 
 
-def test_a_new_life_ends_the_sessions_of_earlier_ones() -> None:
+def test_new_boot_closes_earlier_sessions() -> None:
     ledger = Ledger.bootstrap()
     other = ledger.submit(0, 0, c.OpenSession(owner="m", boot=1))
     opened = ledger.submit(0, 0, c.OpenSession(owner="n", boot=2))
@@ -122,14 +122,14 @@ def test_a_new_life_ends_the_sessions_of_earlier_ones() -> None:
 # Members and desired state
 
 
-def test_a_copy_of_an_earlier_life_may_not_join() -> None:
+def test_outdated_boot_cannot_join() -> None:
     ledger = Ledger.bootstrap()
     ledger.do(join_command("n", 3))
     assert isinstance(ledger.do(join_command("n", 2)), Refused)
     assert ledger.state.members.rows["n"].boot == 3
 
 
-def test_a_new_life_returns_the_claims_of_the_old_one_unhurt() -> None:
+def test_new_boot_requeues_claims_without_counting_an_attempt() -> None:
     ledger = Ledger.bootstrap()
     item = ledger.add()
     claimed = ledger.claim()
@@ -142,7 +142,7 @@ def test_a_new_life_returns_the_claims_of_the_old_one_unhurt() -> None:
     assert isinstance(ledger.do(stale), Refused)
 
 
-def test_a_draining_node_claims_nothing_and_is_drained_with_its_last_claim() -> None:
+def test_draining_node_is_drained_after_releasing_its_last_claim() -> None:
     ledger = Ledger.bootstrap()
     item = ledger.add()
     claimed = ledger.claim()
@@ -155,7 +155,7 @@ def test_a_draining_node_claims_nothing_and_is_drained_with_its_last_claim() -> 
     assert ledger.state.work.rows[item].attempts == 0
 
 
-def test_restart_raises_the_generation_and_strangers_are_refused() -> None:
+def test_restart_increments_the_generation_of_known_nodes_only() -> None:
     ledger = Ledger.bootstrap()
     ledger.do(c.RestartNode(node="n", by="n"))
     assert ledger.state.members.rows["n"].restart_generation == 1
@@ -166,21 +166,21 @@ def test_restart_raises_the_generation_and_strangers_are_refused() -> None:
 # The queue
 
 
-def test_claims_go_by_priority_then_age_and_count_who_was_passed_over() -> None:
+def test_claims_follow_priority_then_age_and_count_skipped_items() -> None:
     ledger = Ledger.bootstrap()
     low, high, later = ledger.add(priority=1), ledger.add(priority=9), ledger.add(priority=9)
     ledger.register(1)
-    fit = ledger.add(training((sha(1),)), priority=99)
+    job = ledger.add(training((sha(1),)), priority=99)
     kinds = c.ClaimWork(node="n", boot=1, kinds=("selfplay",), slots=2)
     claimed = ledger.do(kinds)
     assert claimed == Claimed(ledger.state.index, (high, later), {"kind": 1, "slots": 1})
     ledger.do(c.SetConfigMode(config=CONFIG, mode="paused", by="n"))
     assert ledger.claim(slots=5).rejections == {"paused": 2}
     ledger.do(c.SetConfigMode(config=CONFIG, mode="active", by="n"))
-    assert ledger.claim(slots=5).items == (fit, low)
+    assert ledger.claim(slots=5).items == (job, low)
 
 
-def test_a_claim_hands_selfplay_the_generator_of_that_moment() -> None:
+def test_claim_assigns_the_current_selfplay_model() -> None:
     ledger = Ledger.bootstrap()
     item = ledger.add()
     model = ledger.publish(5)
@@ -190,20 +190,20 @@ def test_a_claim_hands_selfplay_the_generator_of_that_moment() -> None:
     assert isinstance(payload, SelfplayWork) and payload.weights == model
 
 
-def test_completion_is_idempotent_by_its_claim() -> None:
+def test_completion_is_idempotent_for_the_same_claim() -> None:
     ledger = Ledger.bootstrap()
     item = ledger.add()
     claimed = ledger.claim()
     done = c.CompleteWork(item=item, claim=claimed.claim, outcome=SELFPLAY_DONE)
     first = ledger.do(done)
-    digest_of_rows = ledger.state.work.rows[item]
+    completed = ledger.state.work.rows[item]
     assert ledger.do(done) == first
-    assert ledger.state.work.rows[item] is digest_of_rows
+    assert ledger.state.work.rows[item] is completed
     other = c.CompleteWork(item=item, claim=claimed.claim + 1, outcome=SELFPLAY_DONE)
     assert isinstance(ledger.do(other), Refused)
 
 
-def test_an_expired_claim_cannot_complete_after_somebody_else_claimed() -> None:
+def test_expired_claim_is_fenced_after_a_new_claim() -> None:
     ledger = Ledger.bootstrap()
     item = ledger.add()
     old = ledger.claim().claim
@@ -217,7 +217,7 @@ def test_an_expired_claim_cannot_complete_after_somebody_else_claimed() -> None:
     assert row.claim is not None and (row.state, row.claim.index) == ("claimed", new)
 
 
-def test_an_item_fails_for_good_after_its_attempts() -> None:
+def test_item_fails_permanently_after_max_attempts() -> None:
     ledger = Ledger.bootstrap()
     item = ledger.add(attempts=2)
     for reason in ("first", "second"):
@@ -227,7 +227,7 @@ def test_an_item_fails_for_good_after_its_attempts() -> None:
     assert ledger.claim().items == ()
 
 
-def test_a_cancelled_item_takes_nothing_more() -> None:
+def test_cancelled_item_cannot_be_completed() -> None:
     ledger = Ledger.bootstrap()
     item = ledger.add()
     claimed = ledger.claim()
@@ -239,14 +239,14 @@ def test_a_cancelled_item_takes_nothing_more() -> None:
     assert item not in ledger.state.work.rows
 
 
-def test_only_ended_items_can_be_evicted() -> None:
+def test_unfinished_items_are_not_evicted() -> None:
     ledger = Ledger.bootstrap()
     item = ledger.add()
     ledger.do(c.EvictWork(items=(item,)))
     assert item in ledger.state.work.rows
 
 
-def test_work_that_makes_no_sense_is_refused() -> None:
+def test_invalid_or_duplicate_work_is_refused() -> None:
     ledger = Ledger.bootstrap()
     model = ledger.publish(5)
     ledger.record(model, "random-1", 0, 5, 15)
@@ -270,7 +270,7 @@ def test_work_that_makes_no_sense_is_refused() -> None:
 # Shards
 
 
-def test_no_game_counts_twice_however_shards_are_cut() -> None:
+def test_overlapping_shards_are_refused() -> None:
     ledger = Ledger.bootstrap()
     item = ledger.add()
     claim = ledger.claim().claim
@@ -289,7 +289,7 @@ def test_no_game_counts_twice_however_shards_are_cut() -> None:
     ledger.state.check()
 
 
-def test_a_shard_of_a_lost_claim_is_kept_as_late() -> None:
+def test_shard_from_a_stale_claim_is_marked_late() -> None:
     ledger = Ledger.bootstrap()
     item = ledger.add()
     claim = ledger.claim().claim
@@ -299,7 +299,7 @@ def test_a_shard_of_a_lost_claim_is_kept_as_late() -> None:
     assert ledger.state.shards.totals_for(CONFIG).games == 64
 
 
-def test_whoever_registers_a_shard_is_its_maker_also_when_its_claim_is_gone() -> None:
+def test_shard_is_attributed_to_the_session_owner() -> None:
     ledger = Ledger.bootstrap()
     ledger.register(3, 4711, 12)
     ledger.submit(0, 0, c.OpenSession(owner="gpu-2", boot=1))
@@ -309,7 +309,7 @@ def test_whoever_registers_a_shard_is_its_maker_also_when_its_claim_is_gone() ->
     assert ledger.state.shards.rows[sha(4)].maker == "gpu-2"
 
 
-def test_whoever_claimed_the_training_is_the_maker_of_its_model() -> None:
+def test_model_is_attributed_to_the_claiming_node() -> None:
     ledger = Ledger.bootstrap()
     ledger.do(join_command("gpu-2"))
     ledger.register(1)
@@ -319,7 +319,7 @@ def test_whoever_claimed_the_training_is_the_maker_of_its_model() -> None:
     assert ledger.state.models.rows[sha(50)].maker == "gpu-2"
 
 
-def test_the_same_hash_with_other_facts_is_refused() -> None:
+def test_shard_with_conflicting_metadata_is_refused() -> None:
     ledger = Ledger.bootstrap()
     ledger.register(3)
     assert isinstance(ledger.register(3, games=31), Refused)
@@ -328,7 +328,7 @@ def test_the_same_hash_with_other_facts_is_refused() -> None:
 # Models
 
 
-def test_training_publishes_a_candidate_with_what_it_saw() -> None:
+def test_training_publishes_a_candidate_with_its_lineage() -> None:
     ledger = Ledger.bootstrap()
     first = ledger.publish(5, games=20)
     second = ledger.publish(6, games=30, parent=first)
@@ -342,7 +342,7 @@ def test_training_publishes_a_candidate_with_what_it_saw() -> None:
     assert ledger.state.model_status(rows[0]) == "candidate"
 
 
-def test_training_that_reproduces_a_known_model_makes_nothing_new() -> None:
+def test_duplicate_model_does_not_add_a_generation() -> None:
     ledger = Ledger.bootstrap()
     ledger.publish(5, games=20)
     ledger.publish(5, games=32)
@@ -351,7 +351,7 @@ def test_training_that_reproduces_a_known_model_makes_nothing_new() -> None:
     assert (row.generation, row.games_fitted) == (1, 32)
 
 
-def test_a_match_is_recorded_and_a_wrong_outcome_is_refused() -> None:
+def test_only_valid_match_results_are_recorded() -> None:
     ledger = Ledger.bootstrap()
     model = ledger.publish(5)
     item = ledger.add(EvaluationWork(model, "random-1", 20, 32))
@@ -363,7 +363,7 @@ def test_a_match_is_recorded_and_a_wrong_outcome_is_refused() -> None:
     assert ledger.state.models.rows[model].matches == {"random-1": match(1, 4, 15)}
 
 
-def test_pieces_make_one_match_in_which_no_opening_counts_twice() -> None:
+def test_chunks_accumulate_without_repeating_openings() -> None:
     ledger = Ledger.bootstrap(state_format=2)
     work = EvaluationWork(ledger.publish(5), "random-1", 20, 32)
     for node in ("m", "o"):
@@ -373,17 +373,25 @@ def test_pieces_make_one_match_in_which_no_opening_counts_twice() -> None:
     for first in (0, 40, 61):
         assert "begins at opening 60" in refusal(ledger, replace(work, first_opening=first))
     assert "is open already" in refusal(ledger, work)
-    for place, outcome in ((2, match(1, 4, 15)), (0, match(2, 8, 10))):
-        ledger.do(c.CompleteWork(item=items[place], claim=claims[place], outcome=outcome))
-        ledger.do(c.CompleteWork(item=items[place], claim=claims[place], outcome=outcome))
-    (met,) = ledger.state.models.rows[work.candidate].matches.values()
-    assert (met.histogram, met.distinct_openings, met.distinct_games) == ((3, 12, 25), 40, 80)
-    assert met.early and met.seconds == 18.0
+    for chunk_index, outcome in ((2, match(1, 4, 15)), (0, match(2, 8, 10))):
+        ledger.do(
+            c.CompleteWork(item=items[chunk_index], claim=claims[chunk_index], outcome=outcome)
+        )
+        ledger.do(
+            c.CompleteWork(item=items[chunk_index], claim=claims[chunk_index], outcome=outcome)
+        )
+    (recorded,) = ledger.state.models.rows[work.candidate].matches.values()
+    assert (recorded.histogram, recorded.distinct_openings, recorded.distinct_games) == (
+        (3, 12, 25),
+        40,
+        80,
+    )
+    assert recorded.early and recorded.seconds == 18.0
     ledger.do(c.FailWork(item=items[1], claim=claims[1], reason="no memory"))
     again = ledger.do(c.RetryWork(item=items[1], by="n"))
     assert again == Refused("The next piece of that match begins at opening 40.")
     assert "has met random-1 already" in refusal(ledger, work)
-    # What format 2 means is settled by the first release that has it: compare `tests/released`.
+    # Released formats must keep their digests; see `tests/released`.
     digest = ledger.state.digest()
     loader = Loader(CLUSTER_ID)
     for chunk in ledger.state.snapshot(CLUSTER_ID):
@@ -399,7 +407,7 @@ def refusal(ledger: Ledger, work: EvaluationWork) -> str:
     return refused.reason
 
 
-def test_promotion_is_conditional_on_the_champion_it_was_judged_against() -> None:
+def test_promotion_requires_a_verdict_against_the_current_champion() -> None:
     ledger = Ledger.bootstrap()
     first, second = ledger.publish(5), ledger.publish(6)
     stale = c.Promote(config=CONFIG, model=first, verdict=verdict(against=second))
@@ -425,12 +433,12 @@ def test_a_dethroned_champion_is_retired_not_rejected() -> None:
     assert ledger.state.model_status(ledger.state.models.rows[second]) == "champion"
 
 
-def test_a_rejection_may_not_promote_nor_name_a_stranger() -> None:
+def test_invalid_rejection_and_unknown_model_are_refused() -> None:
     ledger = Ledger.bootstrap()
     model = ledger.publish(5)
     assert isinstance(ledger.do(c.Reject(config=CONFIG, model=model, verdict=verdict())), Refused)
-    stranger = c.Reject(config=CONFIG, model=sha(9), verdict=verdict("rejected"))
-    assert isinstance(ledger.do(stranger), Refused)
+    unknown = c.Reject(config=CONFIG, model=sha(9), verdict=verdict("rejected"))
+    assert isinstance(ledger.do(unknown), Refused)
     generator = c.SetGenerator(config=CONFIG, model=sha(9), reason="x")
     assert isinstance(ledger.do(generator), Refused)
     other = c.SetGenerator(config="hex8_3p", model=model, reason="x")
@@ -444,12 +452,12 @@ def test_a_command_out_of_bounds_is_refused_before_it_is_logged() -> None:
     with pytest.raises(c.CommandError, match=r"\$\.slots"):
         c.encode_command(c.ClaimWork(node="n", boot=1, kinds=("selfplay",), slots=0))
     huge = join_command("n", 1, name="n" * MAX_COMMAND_BYTES)
-    with pytest.raises(c.CommandError, match="is the most"):
+    with pytest.raises(c.CommandError, match="the limit is"):
         c.encode_command(huge)
 
 
 @pytest.mark.parametrize("data", [b"", b"\xc1", b"\x81\xa2do\xa7unknown", b"\x91" * 5000, b"\xff"])
-def test_an_unreadable_command_stops_apply_and_changes_nothing(data: bytes) -> None:
+def test_undecodable_command_raises_and_leaves_the_state_unchanged(data: bytes) -> None:
     ledger = Ledger.bootstrap()
     before = ledger.state.digest()
     with pytest.raises(c.CommandError):
@@ -457,7 +465,7 @@ def test_an_unreadable_command_stops_apply_and_changes_nothing(data: bytes) -> N
     assert ledger.state.digest() == before
 
 
-def test_a_long_reason_is_clipped_to_what_may_be_logged() -> None:
+def test_long_reason_is_truncated() -> None:
     text = c.truncate_reason("line one\n" + "x" * 900)
     assert len(text) == 500 and "\n" not in text
     c.encode_command(c.FailWork(item=1, claim=1, reason=text))

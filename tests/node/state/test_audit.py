@@ -1,8 +1,8 @@
-"""What operators do leaves a line with who did it and what came of it, and nothing else does."""
+"""The audit log records the actor and result of every operator command."""
 
+from admission_support import admit, create_token, make_closed_cluster
 from cluster_support import CLUSTER_ID, CONFIG, SELFPLAY, Ledger, join_command, sha
 from replacing import ConstantPatcher
-from test_members import admit, closed, token
 
 from ringrift.node.state import charter
 from ringrift.node.state import commands as c
@@ -12,14 +12,14 @@ from ringrift.node.state.state import ClusterState
 from ringrift.wire.raft import Entry
 
 
-def lines(ledger: Ledger, after: int = 0) -> list[tuple[str, str, str, bool]]:
+def audit_records(ledger: Ledger, after: int = 0) -> list[tuple[str, str, str, bool]]:
     return [
         (line.actor, line.action, line.result, line.refused)
         for _, line in ledger.state.audit.after(after)
     ]
 
 
-def test_every_operation_is_told_with_its_actor_and_its_result() -> None:
+def test_operations_are_recorded_with_actor_and_result() -> None:
     ledger = Ledger.bootstrap()
     start = ledger.state.index
     item = ledger.add()
@@ -28,7 +28,7 @@ def test_every_operation_is_told_with_its_actor_and_its_result() -> None:
     ledger.do(c.SetNodeMode(node="n", mode="draining", deadline_s=60, by="bob"))
     ledger.do(c.SetNodeMode(node="x", mode="draining", by="bob"))
     ledger.do(c.CreateToken(token=sha(7), role="node", lifetime_s=900, by="bob"))
-    assert lines(ledger, start) == [
+    assert audit_records(ledger, start) == [
         ("alice", f"cancel_work item={item}", f"selfplay #{item} is cancelled", False),
         ("alice", f"retry_work item={item}", f"#{item + 2} is queued", False),
         (
@@ -47,7 +47,7 @@ def test_every_operation_is_told_with_its_actor_and_its_result() -> None:
     ]
 
 
-def test_what_no_operator_asked_for_leaves_no_line_and_a_repeat_leaves_one() -> None:
+def test_automatic_and_duplicate_commands_are_not_audited() -> None:
     ledger = Ledger.bootstrap()
     start = ledger.state.index
     ledger.do(join_command("m"))
@@ -56,39 +56,42 @@ def test_what_no_operator_asked_for_leaves_no_line_and_a_repeat_leaves_one() -> 
     ledger.state.apply(
         Entry(ledger.state.index + 1, 1, 0, 0, 0, c.encode_command(c.ChangeVoters()), ("n",))
     )
-    assert lines(ledger, start) == []
+    assert audit_records(ledger, start) == []
     for _ in range(2):
         ledger.submit(1, 90, c.RestartNode(node="n", by="alice"))
     ledger.submit(777, 1, c.RestartNode(node="n", by="alice"))
-    assert len(lines(ledger, start)) == 1
+    assert len(audit_records(ledger, start)) == 1
     add = c.AddWork(
         config=CONFIG, payload=SELFPLAY, priority=1, max_attempts=1, timeout_s=1, by="alice"
     )
     ledger.do(add)
     change = c.encode_command(c.ChangeVoters(by="alice"))
     ledger.state.apply(Entry(ledger.state.index + 1, 1, 0, 0, 0, change, ("n", "m")))
-    told = lines(ledger, start)[1:]
-    assert [line[1] for line in told] == [
+    records = audit_records(ledger, start)[1:]
+    assert [line[1] for line in records] == [
         f"add_work config={CONFIG} payload=selfplay priority=1 max_attempts=1 timeout_s=1",
         "change_voters",
     ]
-    assert told[1][2] == "the voters are now n, m"
+    assert records[1][2] == "the voters are now n, m"
 
 
-def test_the_revoked_and_viewers_change_nothing_and_that_is_told() -> None:
-    ledger = closed()
-    admit(ledger, token(ledger, 2, "viewer"), "eve", 502)
-    admit(ledger, token(ledger, 3, "operator"), "bob", 503)
+def test_revoked_and_viewer_commands_are_refused_and_audited() -> None:
+    ledger = make_closed_cluster()
+    admit(ledger, create_token(ledger, 2, "viewer"), "eve", 502)
+    admit(ledger, create_token(ledger, 3, "operator"), "bob", 503)
     ledger.do(c.RevokeMember(member="bob", by="alice"))
     start = ledger.state.index
     for actor, words in (("eve", "may only look"), ("bob", "is revoked")):
         refused = ledger.do(c.SetConfigMode(config=CONFIG, mode="paused", by=actor))
         assert isinstance(refused, Refused) and words in refused.reason
     assert ledger.state.configs.is_active(CONFIG)
-    assert [(line[0], line[3]) for line in lines(ledger, start)] == [("eve", True), ("bob", True)]
+    assert [(line[0], line[3]) for line in audit_records(ledger, start)] == [
+        ("eve", True),
+        ("bob", True),
+    ]
 
 
-def test_the_newest_lines_stay_and_an_archive_takes_the_others_before(
+def test_old_records_can_be_archived_before_eviction(
     bounds: ConstantPatcher,
 ) -> None:
     bounds(MAX_LINES=5)
@@ -111,7 +114,7 @@ def test_the_newest_lines_stay_and_an_archive_takes_the_others_before(
     assert copy.audit.after(0) == ledger.state.audit.after(0)
 
 
-def test_a_long_action_is_cut() -> None:
+def test_long_action_is_truncated() -> None:
     ledger = Ledger.bootstrap()
     many = c.AddWork(
         config=CONFIG,

@@ -1,4 +1,4 @@
-"""The state is a function of the log alone: another process, another hash seed, the same digest."""
+"""The state depends only on the log, not on the process or its hash seed."""
 
 import os
 import random
@@ -45,7 +45,7 @@ def test_the_log_alone_gives_the_same_digest_under_any_hash_seed(
         assert done.stdout.split() == [str(len(ledger.entries)), ledger.state.digest()]
 
 
-def test_the_drawn_log_reaches_every_table_and_both_answers(ledger: Ledger) -> None:
+def test_random_log_covers_every_table_with_successes_and_refusals(ledger: Ledger) -> None:
     state = ledger.state
     assert all(len(table) >= 1 for table in state.tables().values())
     assert len(state.models.rows) >= 5

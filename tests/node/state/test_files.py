@@ -1,4 +1,4 @@
-"""Who has which files, what leaves the index when it is old, and what is remembered of that."""
+"""Replica tracking, required files and shard retirement."""
 
 import random
 
@@ -24,20 +24,21 @@ from ringrift.node.state.results import Done, Refused, ShardKept
 from ringrift.node.state.shards import Totals
 from ringrift.node.state.snapshot import Loader
 from ringrift.node.state.state import ClusterState
+from ringrift.wire.events import ChampionLost, GamesRetired
 
 FORMAT = 3
-NOBODY = frozenset[str]()
+NO_NODES = frozenset[str]()
 
 
-def cluster(*nodes: str) -> Ledger:
-    """A state of format 3 with these nodes besides "n"."""
+def make_ledger(*nodes: str) -> Ledger:
+    """Create a format 3 ledger with node "n" and the given nodes."""
     ledger = Ledger.bootstrap(state_format=FORMAT)
     for node in nodes:
         ledger.do(join_command(node, supports=FORMAT))
     return ledger
 
 
-def restored(ledger: Ledger) -> ClusterState:
+def restore(ledger: Ledger) -> ClusterState:
     loader = Loader(CLUSTER_ID)
     for chunk in ledger.state.snapshot(CLUSTER_ID):
         loader.feed(chunk)
@@ -53,20 +54,20 @@ def promote(ledger: Ledger, model: str, against: str | None = None) -> None:
     assert isinstance(ledger.do(c.Promote(config=CONFIG, model=model, verdict=verdict)), Done)
 
 
-def test_a_file_is_where_its_maker_is_until_others_say_that_they_have_it() -> None:
-    ledger = cluster("m")
+def test_creator_is_the_only_holder_until_replicas_are_reported() -> None:
+    ledger = make_ledger("m")
     model = ledger.publish(5, state=sha(105))
     assert holders(ledger.state) == dict.fromkeys((model, sha(105), sha(1)), ("n",))
     ledger.do(c.ReportFiles(node="m", has=(sha(1), sha(105), sha(99))))
     assert holders(ledger.state) == {model: ("n",), sha(105): ("m", "n"), sha(1): ("m", "n")}
     ledger.do(c.ReportFiles(node="n", lacks=(sha(105), model)))
     assert holders(ledger.state) == {model: (), sha(105): ("m",), sha(1): ("m", "n")}
-    assert restored(ledger).digest() == ledger.state.digest()
+    assert restore(ledger).digest() == ledger.state.digest()
     assert isinstance(ledger.do(c.ReportFiles(node="x", has=(sha(1),))), Refused)
 
 
-def test_games_whose_last_copy_is_gone_still_count_and_may_turn_up() -> None:
-    ledger = cluster("m")
+def test_shard_without_replicas_still_counts_and_can_reappear() -> None:
+    ledger = make_ledger("m")
     ledger.register(1)
     ledger.do(c.ReportFiles(node="n", lacks=(sha(1),)))
     assert holders(ledger.state) == {sha(1): ()}
@@ -75,24 +76,21 @@ def test_games_whose_last_copy_is_gone_still_count_and_may_turn_up() -> None:
     assert holders(ledger.state) == {sha(1): ("m",)}
 
 
-def test_what_can_be_had_depends_on_who_is_away_and_who_belongs() -> None:
-    ledger = cluster("m")
+def test_availability_requires_a_reachable_member() -> None:
+    ledger = make_ledger("m")
     state = ledger.state
-    assert state.has_reachable_holder(("m",), NOBODY) and state.has_reachable_holder(
-        ("m", "n"), {"m"}
-    )
-    assert not state.has_reachable_holder(("m",), {"m"}) and not state.has_reachable_holder(
-        (), NOBODY
-    )
+    assert state.has_reachable_holder(("m",), NO_NODES)
+    assert state.has_reachable_holder(("m", "n"), {"m"})
+    assert not state.has_reachable_holder(("m",), {"m"})
+    assert not state.has_reachable_holder((), NO_NODES)
     ledger.do(c.RevokeMember(member="m", by="n"))
-    assert not state.has_reachable_holder(("m",), NOBODY)
-    assert Ledger.bootstrap().state.has_reachable_holder(
-        ("m",), {"m"}
-    )  # nobody says so before format 3
+    assert not state.has_reachable_holder(("m",), NO_NODES)
+    # Replicas are not tracked before format 3.
+    assert Ledger.bootstrap().state.has_reachable_holder(("m",), {"m"})
 
 
-def test_networks_are_needed_while_they_play_or_can_be_gone_back_to() -> None:
-    ledger = cluster()
+def test_models_are_retained_while_in_use_or_needed_for_rollback() -> None:
+    ledger = make_ledger()
     models = [ledger.publish(number, state=sha(100 + number)) for number in range(5, 15)]
     champion = None
     for model in models[:5]:
@@ -103,41 +101,39 @@ def test_networks_are_needed_while_they_play_or_can_be_gone_back_to() -> None:
         ledger.do(c.Reject(config=CONFIG, model=model, verdict=verdict))
     ledger.do(c.SetGenerator(config=CONFIG, model=models[6], reason="newest"))
     kinds = {file.sha256: file.kind for file in ledger.state.needed_files()}
-    networks = {sha256 for sha256, kind in kinds.items() if kind == "network"}
-    # The last champions, the newest two, and who plays.
-    assert networks == {*models[2:5], models[6], *models[8:]}
-    optimisers = {sha256 for sha256, kind in kinds.items() if kind == "optimiser"}
-    assert optimisers == {sha(109), sha(113), sha(114)}
+    weights = {sha256 for sha256, kind in kinds.items() if kind == "network"}
+    # The last three champions, the self-play model and the two newest models.
+    assert weights == {*models[2:5], models[6], *models[8:]}
+    optimizers = {sha256 for sha256, kind in kinds.items() if kind == "optimiser"}
+    assert optimizers == {sha(109), sha(113), sha(114)}
     ledger.add(training((sha(1),), models[0]))
     assert {models[0], sha(105)} <= holders(ledger.state).keys()
 
 
-def test_old_shards_leave_the_index_and_their_games_count_on_and_not_twice() -> None:
-    ledger = cluster()
+def test_retired_shards_still_count_and_cannot_be_resubmitted() -> None:
+    ledger = make_ledger()
     for number in range(1, 6):
         ledger.register(number)
-    whole = ledger.state.shards.totals_for(CONFIG)
+    totals = ledger.state.shards.totals_for(CONFIG)
     applied = ledger.apply(c.RetireShards(config=CONFIG, shards=(sha(1), sha(2), sha(77))))
-    assert [event.summary() for event in applied.events] == [
-        f"64 games of {CONFIG} are too old for training; they still count"
-    ]
+    assert applied.events == (GamesRetired(config=CONFIG, shards=2, games=64),)
     shards = ledger.state.shards
-    assert (shards.totals_for(CONFIG), shards.by_age(CONFIG)) == (whole, [sha(3), sha(4), sha(5)])
+    assert (shards.totals_for(CONFIG), shards.by_age(CONFIG)) == (totals, [sha(3), sha(4), sha(5)])
     again = ledger.register(2)
     assert isinstance(again, Refused) and "counted already" in again.reason
-    # The run of a retired shard may still go on.
+    # A run can continue after one of its shards is retired.
     later = c.RegisterShard(item=1, claim=1, shard=shard(9, run=2, first=32))
     assert ledger.do(later) == ShardKept(sha(9), True)
     ledger.do(c.ForgetShards(shards=(sha(3),)))
-    assert ledger.state.shards.totals_for(CONFIG).games == whole.games
+    assert ledger.state.shards.totals_for(CONFIG).games == totals.games
     ledger.state.check()
-    copy = restored(ledger)
+    copy = restore(ledger)
     assert copy.digest() == ledger.state.digest()
     assert copy.shards.totals_for(CONFIG) == ledger.state.shards.totals_for(CONFIG)
 
 
-def test_what_is_remembered_of_old_shards_has_a_most(bounds: ConstantPatcher) -> None:
-    ledger = cluster()
+def test_retired_game_ranges_have_a_size_limit(bounds: ConstantPatcher) -> None:
+    ledger = make_ledger()
     for number in range(1, 9):
         ledger.register(number)
     bounds(MAX_REMEMBERED_BYTES=150)
@@ -150,17 +146,16 @@ def test_what_is_remembered_of_old_shards_has_a_most(bounds: ConstantPatcher) ->
     assert shards.dedup_horizon_ms(CONFIG) in moments[:-1]
     assert shards.dedup_horizon_ms("hex8_3p") == 0
     assert isinstance(ledger.register(6), Refused)
-    assert restored(ledger).digest() == ledger.state.digest()
+    assert restore(ledger).digest() == ledger.state.digest()
 
 
 @settings(max_examples=25)
 @given(st.integers(0, 2**32), st.integers(200, 2_000))
-def test_a_copy_that_began_in_the_middle_remembers_the_same(seed: int, most: int) -> None:
-    """Whatever is retired, forgotten and handed in again, a restored state answers alike."""
-    rng, ledger = random.Random(seed), cluster()
-    copy = restored(ledger)
+def test_restored_state_deduplicates_retired_games_identically(seed: int, max_bytes: int) -> None:
+    rng, ledger = random.Random(seed), make_ledger()
+    copy = restore(ledger)
     with pytest.MonkeyPatch.context() as patch:
-        ConstantPatcher(patch)(MAX_REMEMBERED_BYTES=most)
+        ConstantPatcher(patch)(MAX_REMEMBERED_BYTES=max_bytes)
         for step in range(150):
             known = ledger.state.shards.by_age(CONFIG)
             if len(known) > 4 and rng.random() < 0.3:
@@ -173,17 +168,17 @@ def test_a_copy_that_began_in_the_middle_remembers_the_same(seed: int, most: int
             applied = ledger.apply(command)
             assert copy.apply(applied.entry) == applied
             if rng.random() < 0.1:
-                copy = restored(ledger)
+                copy = restore(ledger)
     ledger.state.check()
     assert copy.digest() == ledger.state.digest()
 
 
-def test_sums_add_up_field_by_field() -> None:
+def test_totals_merge_field_by_field() -> None:
     assert Totals(1, 2, 3, 4, 5, 6).merge(Totals(1, 1, 1, 1, 1, 1)) == Totals(2, 3, 4, 5, 6, 7)
 
 
-def test_an_operator_sets_a_champion_and_a_lost_one_leaves_none() -> None:
-    ledger = cluster()
+def test_champion_can_be_set_manually_and_cleared() -> None:
+    ledger = make_ledger()
     first, second = ledger.publish(5), ledger.publish(6)
     promote(ledger, first)
     reason = "it won the match of yesterday"
@@ -194,25 +189,23 @@ def test_an_operator_sets_a_champion_and_a_lost_one_leaves_none() -> None:
     ledger.do(replace(chosen, model=first))
     assert ledger.state.configs.rows[CONFIG].champion == first
     applied = ledger.apply(replace(chosen, model=None, reason="gone"))
-    assert [event.summary() for event in applied.events] == [
-        f"{CONFIG} has no champion any more: gone"
-    ]
+    assert applied.events == (ChampionLost(config=CONFIG, reason="gone"),)
     assert isinstance(ledger.do(replace(chosen, model=sha(77))), Refused)
     assert isinstance(ledger.do(replace(chosen, config="hex8_4p")), Refused)
 
 
-def test_who_signs_alone_is_known_only_when_all_have_said_so() -> None:
-    ledger = cluster("m", "o")
+def test_signers_are_unknown_until_all_nodes_report() -> None:
+    ledger = make_ledger("m", "o")
     members = ledger.state.members
 
-    def says(node: str, *, signs: bool) -> None:
-        said = replace(make_boot(supports=FORMAT), signs=signs)
-        ledger.do(c.JoinMember(node=node, name=node, life=said))
+    def announce(node: str, *, signs: bool) -> None:
+        boot = replace(make_boot(supports=FORMAT), signs=signs)
+        ledger.do(c.JoinMember(node=node, name=node, life=boot))
 
-    says("n", signs=True)
-    says("m", signs=False)
+    announce("n", signs=True)
+    announce("m", signs=False)
     assert members.signers() is None
-    says("o", signs=False)
+    announce("o", signs=False)
     assert members.signers() == ["n"]
-    says("n", signs=False)
+    announce("n", signs=False)
     assert members.signers() == []

@@ -1,4 +1,4 @@
-"""Every table has a most, and says so in one sentence instead of growing."""
+"""Every table has a size limit and refuses commands that would exceed it."""
 
 from functools import partial
 
@@ -26,49 +26,49 @@ from ringrift.node.state.results import Done, Refused, SessionOpened, ShardKept
 from ringrift.node.state.table import encode_row
 
 
-def refused(result: object, about: str) -> None:
+def assert_refused(result: object, expected: str) -> None:
     assert isinstance(result, Refused), result
-    assert about in result.reason and result.reason.endswith(".")
+    assert expected in result.reason and result.reason.endswith(".")
 
 
-def test_members_have_a_most(bounds: ConstantPatcher) -> None:
+def test_member_count_is_limited(bounds: ConstantPatcher) -> None:
     ledger = Ledger.bootstrap()
     bounds(MAX_MEMBERS=1)
-    refused(ledger.do(join_command("m")), "1 members")
+    assert_refused(ledger.do(join_command("m")), "1 members")
     again = join_command("n", 2)
     assert isinstance(ledger.do(again), Done)
 
 
-def test_sessions_have_a_most(bounds: ConstantPatcher) -> None:
+def test_session_count_is_limited(bounds: ConstantPatcher) -> None:
     ledger = Ledger.bootstrap()
     bounds(MAX_SESSIONS=1)
-    refused(ledger.submit(0, 0, c.OpenSession(owner="m", boot=1)), "1 sessions")
-    # The owner's own earlier session makes room for its next life.
+    assert_refused(ledger.submit(0, 0, c.OpenSession(owner="m", boot=1)), "1 sessions")
+    # A new boot replaces the owner's earlier session, so it needs no extra capacity.
     assert not isinstance(ledger.submit(0, 0, c.OpenSession(owner="n", boot=2)), Refused)
 
 
-def test_the_queue_has_a_most_live_and_a_most_in_all(bounds: ConstantPatcher) -> None:
+def test_live_and_total_work_items_are_limited(bounds: ConstantPatcher) -> None:
     ledger = Ledger.bootstrap()
     items = [ledger.add(), ledger.add()]
     add = c.AddWork(config=CONFIG, payload=SELFPLAY, priority=1, max_attempts=1, timeout_s=1)
     bounds(MAX_LIVE_ITEMS=2)
-    refused(ledger.do(add), "queued or claimed")
+    assert_refused(ledger.do(add), "queued or claimed")
     ledger.do(c.CancelWork(item=items[0], by="n"))
     bounds(MAX_ITEMS=2)
-    refused(ledger.do(add), "evict some")
+    assert_refused(ledger.do(add), "evict some")
     ledger.do(c.EvictWork(items=(items[0],)))
     ledger.add()
 
 
-def test_the_shard_index_has_a_most_but_knows_what_it_has(bounds: ConstantPatcher) -> None:
+def test_full_shard_index_accepts_only_known_shards(bounds: ConstantPatcher) -> None:
     ledger = Ledger.bootstrap()
     ledger.register(1)
     bounds(MAX_SHARDS=1)
-    refused(ledger.register(2), "1 shards")
+    assert_refused(ledger.register(2), "1 shards")
     assert ledger.register(1) == ShardKept(sha(1), True)
 
 
-def test_the_registry_has_a_most_and_no_fit_is_started_for_it(
+def test_full_registry_refuses_models_and_stops_training(
     bounds: ConstantPatcher,
 ) -> None:
     ledger = Ledger.bootstrap()
@@ -77,7 +77,7 @@ def test_the_registry_has_a_most_and_no_fit_is_started_for_it(
     claim = ledger.claim().claim
     bounds(MAX_MODELS=1)
     done = c.CompleteWork(item=item, claim=claim, outcome=training_outcome(sha(6)))
-    refused(ledger.do(done), "1 models")
+    assert_refused(ledger.do(done), "1 models")
     assert ledger.state.work.rows[item].state == "claimed"
     ledger.do(c.CancelWork(item=item, by="n"))
     ledger.register(2)
@@ -88,7 +88,7 @@ def test_the_registry_has_a_most_and_no_fit_is_started_for_it(
     assert schedule_training(ledger.state, eager) == []
 
 
-def test_a_model_keeps_so_many_matches_and_the_first_of_each_pair(
+def test_matches_per_model_are_limited(
     bounds: ConstantPatcher,
 ) -> None:
     ledger = Ledger.bootstrap()
@@ -99,9 +99,9 @@ def test_a_model_keeps_so_many_matches_and_the_first_of_each_pair(
     assert ledger.state.models.rows[model].matches == {"random-1": match(1, 9, 10)}
 
 
-def test_all_tables_together_have_a_most() -> None:
+def test_total_row_count_is_limited() -> None:
     configs = 12
-    most = (
+    max_rows = (
         members.MAX_MEMBERS
         + tokens.MAX_TOKENS
         + charter.MAX_SESSIONS
@@ -114,20 +114,20 @@ def test_all_tables_together_have_a_most() -> None:
         + shards.MAX_REMEMBERED_BYTES // 450  # the shortest row of retired shards
         + 1
     )
-    assert most <= 100_000
+    assert max_rows <= 100_000
 
 
-def test_tokens_have_a_most(bounds: ConstantPatcher) -> None:
+def test_token_count_is_limited(bounds: ConstantPatcher) -> None:
     ledger = Ledger.bootstrap()
     bounds(MAX_TOKENS=1)
     make = partial(c.CreateToken, by="n", role="node", lifetime_s=9)
     assert isinstance(ledger.do(make(token=sha(1))), Done)
-    refused(ledger.do(make(token=sha(2))), "1 tokens")
+    assert_refused(ledger.do(make(token=sha(2))), "1 tokens")
     ledger.do(c.ExpireToken(token=sha(1), by="n"))
     assert isinstance(ledger.do(make(token=sha(2))), Done)
 
 
-def test_a_full_state_takes_nothing_in_but_goes_on_and_can_be_emptied(
+def test_full_state_refuses_new_data_but_finishes_and_evicts_work(
     bounds: ConstantPatcher,
 ) -> None:
     ledger = Ledger.bootstrap()
@@ -138,14 +138,14 @@ def test_a_full_state_takes_nothing_in_but_goes_on_and_can_be_emptied(
     assert used == sum(table.bytes for table in ledger.state.tables().values())
     bounds(MAX_STATE_BYTES=used + state.RESERVE_BYTES - 1)
     assert ledger.state.full
-    for wish in (
+    for command in (
         c.AddWork(config=CONFIG, payload=SELFPLAY, priority=1, max_attempts=1, timeout_s=1),
         c.RegisterShard(item=item, claim=claim, shard=shard(9)),
         c.CreateToken(by="n", token=sha(1), role="node", lifetime_s=9),
         c.AdmitMember(by="n", token=sha(1), member="m", name="m", key=sha(2)),
         c.RetryWork(item=item, by="n"),
     ):
-        refused(ledger.do(wish), "is the most")
+        assert_refused(ledger.do(command), "is the most")
     assert selfplay.Populator().decide(ledger.state, PipelineSettings(), 2, NO_SHARES) == []
     done = c.CompleteWork(item=item, claim=claim, outcome=SELFPLAY_DONE)
     assert isinstance(ledger.do(done), Done)
@@ -156,7 +156,7 @@ def test_a_full_state_takes_nothing_in_but_goes_on_and_can_be_emptied(
     assert ledger.state.models.rows[model].verdict is None
 
 
-def test_the_bytes_of_a_state_are_those_of_its_rows() -> None:
+def test_table_size_equals_the_sum_of_encoded_rows() -> None:
     ledger = Ledger.bootstrap()
     for _ in range(30):
         ledger.add()
@@ -166,16 +166,16 @@ def test_the_bytes_of_a_state_are_those_of_its_rows() -> None:
         assert all(table.row_size(k) == len(encode_row(k, row)) for k, row in table.items())
 
 
-def test_a_config_that_is_not_in_the_cluster_takes_nothing() -> None:
+def test_unknown_configuration_accepts_no_work_or_shards() -> None:
     ledger = Ledger()
     ledger.submit(0, 0, c.OpenSession(owner="n", boot=1))
     ledger.do(join_command("n"))
     add = c.AddWork(config=CONFIG, payload=SELFPLAY, priority=1, max_attempts=1, timeout_s=1)
-    refused(ledger.do(add), f"Config {CONFIG} is not in the cluster")
-    refused(ledger.register(1), f"Config {CONFIG} is not in the cluster")
+    assert_refused(ledger.do(add), f"Config {CONFIG} is not in the cluster")
+    assert_refused(ledger.register(1), f"Config {CONFIG} is not in the cluster")
     other = c.SetConfigMode(config="square8_2p", mode="active", by="n")
     ledger.do(other)
     item = c.AddWork(config="square8_2p", payload=SELFPLAY, priority=1, max_attempts=1, timeout_s=1)
     ledger.do(item)
     ledger.do(c.SetConfigMode(config=CONFIG, mode="active", by="n"))
-    refused(ledger.register(1, item=ledger.state.index - 1), "not its shard's maker")
+    assert_refused(ledger.register(1, item=ledger.state.index - 1), "not its shard's maker")

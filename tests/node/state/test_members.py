@@ -1,17 +1,18 @@
-"""Who belongs to the cluster: tokens, keys, roles, lives, anchors, and who is indispensable."""
+"""Membership: tokens, keys, roles, boots, relays and revocation."""
 
 import pytest
-from cluster_support import CLUSTER_ID, CONFIG, Ledger, join_command, make_boot, sha
+from admission_support import admit, create_token, make_closed_cluster
+from cluster_support import CLUSTER_ID, Ledger, join_command, make_boot, sha
 from replacing import ConstantPatcher
 
 from ringrift.node.state import commands as c
-from ringrift.node.state.members import MAX_RELAYS, Reach, Role
+from ringrift.node.state.members import MAX_RELAYS, Reach
 from ringrift.node.state.results import Done, Refused, Result, SessionLost, SessionOpened
 from ringrift.wire.events import MemberAdmitted, MemberRevoked, NodeStarted
 from ringrift.wire.join import Place
 from ringrift.wire.raft import Entry
 
-BEHIND = Reach(inbound=False)
+OUTBOUND_ONLY = Reach(inbound=False)
 
 
 def refusal(result: Result) -> str:
@@ -20,30 +21,10 @@ def refusal(result: Result) -> str:
     return result.reason
 
 
-def token(ledger: Ledger, number: int, role: Role, member: str | None = None) -> str:
-    command = c.CreateToken(by="n", token=sha(number), role=role, lifetime_s=900, member=member)
-    assert isinstance(ledger.do(command), Done)
-    return sha(number)
+# Joining
 
 
-def admit(ledger: Ledger, secret: str, member: str, key: int) -> Result:
-    return ledger.do(c.AdmitMember(by="n", token=secret, member=member, name=member, key=sha(key)))
-
-
-def closed() -> Ledger:
-    """A cluster of a voter "n" and an operator "alice", both known by their keys."""
-    ledger = Ledger()
-    ledger.submit(0, 0, c.OpenSession(owner="n", boot=1))
-    ledger.do(c.JoinMember(node="n", name="n", life=make_boot(), key=sha(500)))
-    ledger.do(c.SetConfigMode(config=CONFIG, mode="active", by="n"))
-    admit(ledger, token(ledger, 1, "operator"), "alice", 501)
-    return ledger
-
-
-# Coming in
-
-
-def test_the_first_member_may_vote_and_in_an_open_cluster_whoever_comes_is_a_node() -> None:
+def test_open_cluster_makes_only_the_first_member_a_voter() -> None:
     ledger = Ledger.bootstrap()
     ledger.do(join_command("m"))
     assert [row.role for row in ledger.state.members.rows.values()] == ["voter", "node"]
@@ -51,11 +32,11 @@ def test_the_first_member_may_vote_and_in_an_open_cluster_whoever_comes_is_a_nod
     assert "needs a token" in refusal(ledger.do(keyed))
 
 
-def test_a_closed_cluster_takes_only_who_was_admitted_with_the_key_it_was_admitted_with() -> None:
-    ledger = closed()
+def test_closed_cluster_requires_admission_and_a_matching_key() -> None:
+    ledger = make_closed_cluster()
     assert ledger.state.members.rows["n"].key == sha(500)
     assert "needs a token" in refusal(ledger.do(join_command("m")))
-    secret = token(ledger, 2, "node")
+    secret = create_token(ledger, 2, "node")
     assert "needs a token" in refusal(ledger.do(join_command("m")))
     applied = ledger.apply(c.AdmitMember(by="n", token=secret, member="m", name="m", key=sha(502)))
     assert applied.events == (MemberAdmitted(member="m", role="node"),)
@@ -73,9 +54,9 @@ def test_a_closed_cluster_takes_only_who_was_admitted_with_the_key_it_was_admitt
     assert ledger.state.members.rows["m"].is_schedulable
 
 
-def test_a_token_lets_one_key_in_and_the_same_again_hears_the_same() -> None:
-    ledger = closed()
-    secret = token(ledger, 2, "voter")
+def test_single_use_token_admits_one_key_idempotently() -> None:
+    ledger = make_closed_cluster()
+    secret = create_token(ledger, 2, "voter")
     first = admit(ledger, secret, "m", 502)
     assert isinstance(first, Done)
     assert admit(ledger, secret, "m", 502) == first
@@ -88,9 +69,9 @@ def test_a_token_lets_one_key_in_and_the_same_again_hears_the_same() -> None:
     assert "not known" in refusal(admit(ledger, secret, "m", 502))
 
 
-def test_no_id_and_no_key_is_given_twice() -> None:
-    ledger = closed()
-    secret = token(ledger, 2, "node")
+def test_member_ids_and_keys_are_unique() -> None:
+    ledger = make_closed_cluster()
+    secret = create_token(ledger, 2, "node")
     assert "member already" in refusal(admit(ledger, secret, "alice", 502))
     assert "another member's" in refusal(admit(ledger, secret, "m", 501))
     assert isinstance(admit(ledger, secret, "m", 502), Done)
@@ -98,25 +79,25 @@ def test_no_id_and_no_key_is_given_twice() -> None:
     assert "exists already" in refusal(ledger.do(again))
 
 
-def test_a_member_without_a_key_gets_one_only_by_a_token_for_its_id() -> None:
+def test_keyless_member_needs_a_token_issued_for_its_id() -> None:
     ledger = Ledger.bootstrap()
-    anybody = token(ledger, 1, "voter")
-    assert "member already" in refusal(admit(ledger, anybody, "n", 500))
-    other = token(ledger, 2, "voter", member="m")
+    unrestricted = create_token(ledger, 1, "voter")
+    assert "member already" in refusal(admit(ledger, unrestricted, "n", 500))
+    other = create_token(ledger, 2, "voter", member="m")
     assert "not for n" in refusal(admit(ledger, other, "n", 500))
-    viewer = token(ledger, 3, "viewer", member="n")
+    viewer = create_token(ledger, 3, "viewer", member="n")
     assert "is a voter" in refusal(admit(ledger, viewer, "n", 500))
-    own = token(ledger, 4, "voter", member="n")
+    own = create_token(ledger, 4, "voter", member="n")
     assert isinstance(admit(ledger, own, "n", 500), Done)
     row = ledger.state.members.rows["n"]
     assert (row.key, row.boot, row.role) == (sha(500), 1, "voter")
     assert not ledger.state.members.is_open
 
 
-# Lives
+# Boots
 
 
-def test_a_second_process_in_one_life_is_refused_and_the_first_may_speak_again() -> None:
+def test_only_the_original_process_can_update_its_boot() -> None:
     ledger = Ledger.bootstrap()
     twin = c.JoinMember(node="n", name="n", life=make_boot(1, nonce=2))
     assert "another process" in refusal(ledger.do(twin))
@@ -130,76 +111,76 @@ def test_a_second_process_in_one_life_is_refused_and_the_first_may_speak_again()
     assert "life 1 is over" in refusal(ledger.do(join_command("n")))
 
 
-def test_people_do_not_join_nor_drain_nor_claim() -> None:
-    ledger = closed()
+def test_node_commands_are_refused_for_operators() -> None:
+    ledger = make_closed_cluster()
     person = c.JoinMember(node="alice", name="alice", life=make_boot(), key=sha(501))
-    wishes = [
+    requests = [
         person,
         c.SetNodeMode(node="alice", mode="draining", by="n"),
         c.RestartNode(node="alice", by="n"),
         c.ResetCircuits(node="alice", by="n"),
     ]
-    for wish in wishes:
-        assert "no node of the cluster" in refusal(ledger.do(wish))
+    for request in requests:
+        assert "no node of the cluster" in refusal(ledger.do(request))
     claim = c.ClaimWork(node="alice", boot=1, kinds=("selfplay",), slots=1)
     assert isinstance(ledger.do(claim), Refused)
 
 
-# Reach
+# Relays
 
 
-def test_anchors_are_other_nodes_that_accept_connections_two_of_them_voters() -> None:
+def test_relays_must_be_distinct_reachable_nodes_including_two_voters() -> None:
     ledger = Ledger.bootstrap()
     for node in ("a", "b", "c"):
         ledger.do(join_command(node))
     ledger.do(c.ChangeRole(member="a", role="voter", by="n"))
 
-    def behind(*anchors: str) -> Result:
-        reach = Reach(inbound=False, anchors=anchors)
+    def join_with_relays(*relays: str) -> Result:
+        reach = Reach(inbound=False, anchors=relays)
         return ledger.do(c.JoinMember(node="x", name="x", life=make_boot(reach=reach)))
 
-    assert "different nodes" in refusal(behind("a", "a"))
-    assert "different nodes" in refusal(behind("a", "n", "x"))
-    assert "cannot be an anchor" in refusal(behind("a", "n", "stranger"))
-    assert "2 of the anchors of x must be voters" in refusal(behind("a", "b", "c"))
-    assert isinstance(behind("a", "n", "c"), Done)
+    assert "different nodes" in refusal(join_with_relays("a", "a"))
+    assert "different nodes" in refusal(join_with_relays("a", "n", "x"))
+    assert "cannot be an anchor" in refusal(join_with_relays("a", "n", "stranger"))
+    assert "2 of the anchors of x must be voters" in refusal(join_with_relays("a", "b", "c"))
+    assert isinstance(join_with_relays("a", "n", "c"), Done)
     needless = make_boot(reach=Reach(anchors=("a",)))
     assert "needs no anchors" in refusal(ledger.do(c.JoinMember(node="y", name="y", life=needless)))
     with pytest.raises(c.CommandError):
-        behind("a", "n", "c", "b")
+        join_with_relays("a", "n", "c", "b")
     assert MAX_RELAYS == 3
     ledger.state.check()
 
 
-def test_who_is_revoked_or_accepts_no_connections_any_more_is_nobodys_anchor() -> None:
+def test_revoked_and_outbound_only_nodes_are_removed_as_relays() -> None:
     ledger = Ledger.bootstrap()
     for node in ("a", "b"):
         ledger.do(join_command(node))
     reach = Reach(inbound=False, anchors=("n", "a", "b"))
     ledger.do(c.JoinMember(node="x", name="x", life=make_boot(reach=reach)))
     ledger.do(c.RevokeMember(member="a", by="n"))
-    ledger.do(c.JoinMember(node="b", name="b", life=make_boot(2, reach=BEHIND)))
+    ledger.do(c.JoinMember(node="b", name="b", life=make_boot(2, reach=OUTBOUND_ONLY)))
     row = ledger.state.members.rows["x"]
     assert row.life is not None and row.life.reach.anchors == ("n",)
     ledger.state.check()
 
 
-# Going out
+# Revocation and roles
 
 
-def test_a_revoked_node_loses_its_sessions_and_claims_and_what_was_meant_for_it() -> None:
-    ledger = closed()
-    admit(ledger, token(ledger, 2, "node"), "m", 502)
+def test_revocation_closes_sessions_and_releases_work() -> None:
+    ledger = make_closed_cluster()
+    admit(ledger, create_token(ledger, 2, "node"), "m", 502)
     ledger.do(c.JoinMember(node="m", name="m", life=make_boot(), key=sha(502)))
     opened = ledger.submit(0, 0, c.OpenSession(owner="m", boot=1))
     assert isinstance(opened, SessionOpened)
-    held, meant = ledger.add(priority=60), ledger.add(target="m")
+    held, targeted = ledger.add(priority=60), ledger.add(target="m")
     claimed = ledger.claim(node="m")
     assert claimed.items == (held,)
     applied = ledger.apply(c.RevokeMember(member="m", by="alice"))
     assert MemberRevoked(member="m") in applied.events
     rows = ledger.state.work.rows
-    assert (rows[held].state, rows[held].attempts, rows[meant].target) == ("pending", 0, None)
+    assert (rows[held].state, rows[held].attempts, rows[targeted].target) == ("pending", 0, None)
     done = c.ReturnWork(item=held, claim=claimed.claim, reason="late")
     assert isinstance(ledger.submit(opened.session, 1, done), SessionLost)
     assert "is revoked" in refusal(ledger.submit(0, 0, c.OpenSession(owner="m", boot=2)))
@@ -212,25 +193,25 @@ def test_a_revoked_node_loses_its_sessions_and_claims_and_what_was_meant_for_it(
     ledger.state.check()
 
 
-def test_nothing_takes_the_last_voter_the_last_operator_or_one_that_decides() -> None:
-    ledger = closed()
+def test_current_voters_and_the_last_operator_cannot_be_revoked() -> None:
+    ledger = make_closed_cluster()
     for member, role in (("n", "node"), ("alice", "viewer")):
         assert "is the last" in refusal(ledger.do(c.RevokeMember(member=member, by="n")))
         change = c.ChangeRole(member=member, role=role, by="n")
         assert "is the last" in refusal(ledger.do(change))
-    admit(ledger, token(ledger, 2, "voter"), "m", 502)
-    admit(ledger, token(ledger, 3, "operator"), "bob", 503)
+    admit(ledger, create_token(ledger, 2, "voter"), "m", 502)
+    admit(ledger, create_token(ledger, 3, "operator"), "bob", 503)
     voters = c.encode_command(c.ChangeVoters())
     ledger.state.apply(Entry(ledger.state.index + 1, 1, 0, 0, 0, voters, ("n",)))
-    decides = refusal(ledger.do(c.RevokeMember(member="n", by="n")))
-    assert "one of the voters" in decides
+    reason = refusal(ledger.do(c.RevokeMember(member="n", by="n")))
+    assert "one of the voters" in reason
     assert isinstance(ledger.do(c.RevokeMember(member="m", by="n")), Done)
     assert isinstance(ledger.do(c.ChangeRole(member="alice", role="viewer", by="n")), Done)
     assert "is the last operator" in refusal(ledger.do(c.RevokeMember(member="bob", by="n")))
 
 
-def test_a_machine_never_becomes_a_person_nor_the_reverse() -> None:
-    ledger = closed()
+def test_role_cannot_change_between_node_and_operator() -> None:
+    ledger = make_closed_cluster()
     for member, role in (("n", "operator"), ("alice", "node")):
         change = c.ChangeRole(member=member, role=role, by="n")
         assert "cannot become" in refusal(ledger.do(change))
@@ -238,12 +219,12 @@ def test_a_machine_never_becomes_a_person_nor_the_reverse() -> None:
     assert "not a member" in refusal(ledger.do(c.ChangeRole(member="x", role="node", by="n")))
 
 
-def test_who_was_revoked_first_makes_room_and_stays_out(bounds: ConstantPatcher) -> None:
-    ledger = closed()
+def test_full_table_evicts_the_oldest_revoked_member(bounds: ConstantPatcher) -> None:
+    ledger = make_closed_cluster()
     for number, member in enumerate(("m", "o")):
-        admit(ledger, token(ledger, 10 + number, "node"), member, 510 + number)
+        admit(ledger, create_token(ledger, 10 + number, "node"), member, 510 + number)
     bounds(MAX_MEMBERS=4)
-    secret = token(ledger, 2, "node")
+    secret = create_token(ledger, 2, "node")
     assert "4 members" in refusal(admit(ledger, secret, "p", 502))
     for member in ("o", "m"):
         ledger.do(c.RevokeMember(member=member, by="alice"))
@@ -253,15 +234,15 @@ def test_who_was_revoked_first_makes_room_and_stays_out(bounds: ConstantPatcher)
     assert "needs a token" in refusal(ledger.do(gone))
 
 
-# What all agree on
+# Cluster parameters
 
 
-def test_the_format_is_raised_when_all_who_live_or_decide_understand_it(
+def test_format_upgrade_requires_support_from_every_node(
     bounds: ConstantPatcher,
 ) -> None:
     bounds(NEWEST=1)
-    ledger = closed()
-    admit(ledger, token(ledger, 2, "node"), "m", 502)
+    ledger = make_closed_cluster()
+    admit(ledger, create_token(ledger, 2, "node"), "m", 502)
     ledger.do(c.JoinMember(node="m", name="m", life=make_boot(), key=sha(502)))
     raised = c.RaiseFormat(format=2, by="alice")
     assert refusal(ledger.do(raised)) == "m, n must be updated or revoked first."
@@ -269,36 +250,36 @@ def test_the_format_is_raised_when_all_who_live_or_decide_understand_it(
     assert "m must be" in refusal(ledger.do(raised))
     ledger.do(c.RevokeMember(member="m", by="alice"))
     before = ledger.state.digest()
-    with pytest.raises(c.CommandError, match="understands 1; upgrade it on this machine"):
+    with pytest.raises(c.CommandError, match="supports up to 1"):
         ledger.do(raised)
     assert ledger.state.digest() == before
     bounds(NEWEST=2)
     assert isinstance(ledger.do(raised), Done)
     assert ledger.state.charter.current.format == 2
     assert "has format 2 already" in refusal(ledger.do(raised))
-    admit(ledger, token(ledger, 3, "node"), "old", 503)
+    admit(ledger, create_token(ledger, 3, "node"), "old", 503)
     late = c.JoinMember(node="old", name="old", life=make_boot(), key=sha(503))
     assert "must be updated first" in refusal(ledger.do(late))
 
 
-def test_a_voter_that_never_said_what_it_understands_holds_the_format() -> None:
-    ledger = closed()
+def test_voter_that_never_started_blocks_the_format_upgrade() -> None:
+    ledger = make_closed_cluster()
     voters = c.encode_command(c.ChangeVoters())
     ledger.state.apply(Entry(ledger.state.index + 1, 1, 0, 0, 0, voters, ("n", "z")))
     ledger.do(c.JoinMember(node="n", name="n", life=make_boot(2, supports=9), key=sha(500)))
     assert "z must be" in refusal(ledger.do(c.RaiseFormat(format=2, by="alice")))
 
 
-def test_the_timing_is_one_for_all() -> None:
-    ledger = closed()
+def test_timing_profile_is_cluster_wide() -> None:
+    ledger = make_closed_cluster()
     assert ledger.state.charter.current.timing == "local"
     ledger.do(c.SetTiming(timing="wan", by="alice"))
     assert ledger.state.charter.current.timing == "wan"
     assert isinstance(ledger.do(c.SetTiming(timing="wan", by="alice")), Done)
 
 
-def test_circuits_are_reset_and_deadlines_set_by_the_row_that_the_node_reads() -> None:
-    ledger = closed()
+def test_circuit_resets_and_drain_deadlines_are_stored_in_the_member_row() -> None:
+    ledger = make_closed_cluster()
     ledger.do(c.ResetCircuits(node="n", by="alice"))
     ledger.do(c.ResetCircuits(node="n", by="alice", circuit="training"))
     assert ledger.state.members.rows["n"].circuit == "training"
@@ -312,13 +293,13 @@ def test_circuits_are_reset_and_deadlines_set_by_the_row_that_the_node_reads() -
     ledger.state.check()
 
 
-def test_no_secret_and_no_key_but_their_hashes_are_in_the_state() -> None:
-    # Whatever a command could carry is a sha256 by its type; anything longer is refused.
+def test_state_stores_only_hashes_of_tokens_and_keys() -> None:
+    # The field types accept only SHA-256 hashes.
     with pytest.raises(c.CommandError):
         c.encode_command(c.CreateToken(by="n", token="5ecret" * 8, role="node", lifetime_s=9))
     with pytest.raises(c.CommandError):
         c.encode_command(
             c.AdmitMember(by="n", token=sha(1), member="m", name="m", key="-----BEGIN PUBLIC KEY")
         )
-    chunks = b"".join(closed().state.snapshot(CLUSTER_ID))
+    chunks = b"".join(make_closed_cluster().state.snapshot(CLUSTER_ID))
     assert sha(1).encode() in chunks and sha(501).encode() in chunks

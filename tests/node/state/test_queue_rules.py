@@ -1,4 +1,4 @@
-"""Work that waits for other work, is kept from nodes, meant for one, tried again, or too much."""
+"""Work queue dependencies, placement constraints, retries and limits."""
 
 import pytest
 from cluster_support import (
@@ -30,25 +30,25 @@ from ringrift.wire.events import WorkFailed, WorkReleased
 KINDS: tuple[Kind, ...] = ("selfplay", "training", "evaluation")
 
 
-def passed_over(ledger: Ledger, node: str = "n") -> dict[str, int]:
-    """Claim one item of any kind as `node`; return why the others were passed over."""
+def claim_rejections(ledger: Ledger, node: str = "n") -> dict[str, int]:
+    """Claim one item as `node` and return why the other items were skipped."""
     claimed = ledger.do(c.ClaimWork(node=node, boot=1, kinds=KINDS, slots=1))
     assert isinstance(claimed, Claimed)
     return claimed.rejections
 
 
 def fail(ledger: Ledger, node: str = "n") -> int:
-    """Have a node claim one item and fail it; returns the item."""
+    """Claim and fail one item as `node`, and return its ID."""
     claimed = ledger.claim(node=node)
     (item,) = claimed.items
-    ledger.do(c.FailWork(item=item, claim=claimed.claim, reason="it stumbled"))
+    ledger.do(c.FailWork(item=item, claim=claimed.claim, reason="crashed"))
     return item
 
 
 # Dependencies
 
 
-def test_an_item_is_claimed_when_all_it_depends_on_is_completed() -> None:
+def test_item_is_claimable_after_its_dependencies_complete() -> None:
     ledger = Ledger.bootstrap()
     first, second = ledger.add(priority=1), ledger.add(priority=1)
     last = ledger.add(priority=9, after=(second, first, second))
@@ -64,7 +64,7 @@ def test_an_item_is_claimed_when_all_it_depends_on_is_completed() -> None:
 
 
 @pytest.mark.parametrize("how", ["failed", "was cancelled"])
-def test_what_waits_for_an_item_that_ends_badly_fails_with_it_and_says_why(how: str) -> None:
+def test_failed_or_cancelled_dependency_fails_its_dependents(how: str) -> None:
     ledger = Ledger.bootstrap()
     first = ledger.add(attempts=1)
     second = ledger.add(after=(first,), priority=1)
@@ -90,14 +90,16 @@ def test_what_waits_for_an_item_that_ends_badly_fails_with_it_and_says_why(how: 
     assert isinstance(refused, Refused) and f"item {second}, which it depends on" in refused.reason
 
 
-def test_the_longest_chain_there_may_be_fails_as_one(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_failure_propagates_through_the_longest_dependency_chain(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setitem(queue.MAX_PENDING, "selfplay", MAX_LIVE_ITEMS)
     ledger = Ledger.bootstrap()
     chain = [ledger.add(attempts=1)]
     for _ in range(MAX_LIVE_ITEMS - 1):
         chain.append(ledger.add(after=(chain[-1],)))
     claim = ledger.claim().claim
-    command = c.FailWork(item=chain[0], claim=claim, reason="it stumbled")
+    command = c.FailWork(item=chain[0], claim=claim, reason="crashed")
     applied = ledger.apply(command)
     assert [e.item for e in applied.events if isinstance(e, WorkFailed)] == chain
     assert ledger.state.work.rows[chain[-1]].error == f"it waited for #{chain[-2]}, which failed"
@@ -105,10 +107,10 @@ def test_the_longest_chain_there_may_be_fails_as_one(monkeypatch: pytest.MonkeyP
     ledger.state.check()
 
 
-# Who may have it
+# Placement
 
 
-def test_what_needs_a_gpu_or_memory_or_another_kind_is_passed_over_by_name() -> None:
+def test_unmet_requirements_are_reported_by_reason() -> None:
     ledger = Ledger.bootstrap()
     gpu = make_boot(abilities=make_abilities(gpu="H100", memory_bytes=64 << 30))
     narrow = make_boot(abilities=make_abilities(kinds=("training",)))
@@ -116,25 +118,25 @@ def test_what_needs_a_gpu_or_memory_or_another_kind_is_passed_over_by_name() -> 
     ledger.do(c.JoinMember(node="t", name="t", life=narrow))
     ledger.add(needs=Needs(gpu=True))
     ledger.add(needs=Needs(memory_bytes=32 << 30))
-    assert passed_over(ledger) == {"gpu": 1, "memory": 1}
-    assert passed_over(ledger, "t") == {"unable": 2}
+    assert claim_rejections(ledger) == {"gpu": 1, "memory": 1}
+    assert claim_rejections(ledger, "t") == {"unable": 2}
     assert len(ledger.claim(slots=5, node="g").items) == 2
 
 
-def test_a_node_that_failed_an_item_gets_it_only_when_nobody_else_can_do_it() -> None:
+def test_excluded_node_retries_only_if_no_other_node_can() -> None:
     ledger = Ledger.bootstrap()
     ledger.do(join_command("m"))
     item = ledger.add()
     assert fail(ledger) == item
     assert ledger.state.work.rows[item].excluded == ("n",)
-    assert passed_over(ledger) == {"excluded": 1}
+    assert claim_rejections(ledger) == {"excluded": 1}
     ledger.do(c.SetNodeMode(node="m", mode="draining", by="n"))
     assert fail(ledger) == item
     ledger.do(c.SetNodeMode(node="m", mode="active", by="n"))
     assert ledger.claim(node="m").items == (item,)
 
 
-def test_a_member_that_never_started_or_is_revoked_or_cannot_is_nobody_else() -> None:
+def test_revoked_and_incapable_nodes_do_not_count_as_alternatives() -> None:
     ledger = Ledger.bootstrap()
     ledger.do(join_command("m"))
     ledger.do(join_command("o"))
@@ -142,12 +144,12 @@ def test_a_member_that_never_started_or_is_revoked_or_cannot_is_nobody_else() ->
     ledger.do(c.JoinMember(node="o", name="o", life=able_to_train))
     item = ledger.add()
     fail(ledger)
-    assert passed_over(ledger) == {"excluded": 1}
+    assert claim_rejections(ledger) == {"excluded": 1}
     ledger.do(c.RevokeMember(member="m", by="n"))
     assert ledger.claim().items == (item,)
 
 
-def test_an_item_remembers_the_newest_nodes_that_failed_it() -> None:
+def test_exclusion_list_keeps_the_most_recent_nodes() -> None:
     ledger = Ledger.bootstrap()
     nodes = [f"n{number}" for number in range(MAX_EXCLUDED + 1)]
     for node in nodes:
@@ -158,46 +160,46 @@ def test_an_item_remembers_the_newest_nodes_that_failed_it() -> None:
     assert ledger.state.work.rows[item].excluded == (*nodes[2:], "n")
 
 
-def test_an_item_for_one_node_is_for_all_once_it_is_released() -> None:
+def test_any_node_can_claim_a_targeted_item_after_release() -> None:
     ledger = Ledger.bootstrap()
     ledger.do(join_command("m"))
     item = ledger.add(target="m")
-    assert passed_over(ledger) == {"target": 1}
+    assert claim_rejections(ledger) == {"target": 1}
     applied = ledger.apply(c.ReleaseWork(item=item))
     assert applied.events == (WorkReleased(item=item, kind="selfplay", config=CONFIG),)
     assert ledger.apply(c.ReleaseWork(item=item)).events == ()
     assert ledger.claim().items == (item,)
     assert isinstance(ledger.do(c.ReleaseWork(item=item)), Refused)
-    stranger = c.AddWork(
+    unknown_target = c.AddWork(
         config=CONFIG, payload=SELFPLAY, priority=1, max_attempts=1, timeout_s=1, target="x"
     )
-    assert isinstance(ledger.do(stranger), Refused)
+    assert isinstance(ledger.do(unknown_target), Refused)
 
 
-def test_work_is_released_from_its_card_only_if_that_is_said() -> None:
+def test_gpu_requirement_is_dropped_only_on_request() -> None:
     ledger = Ledger.bootstrap(state_format=CPU_FALLBACK)
     item = ledger.add(needs=Needs(gpu=True, memory_bytes=5))
     ledger.do(c.ReleaseWork(item=item))
-    assert passed_over(ledger) == {"gpu": 1}
+    assert claim_rejections(ledger) == {"gpu": 1}
     ledger.do(c.ReleaseWork(item=item, card=True))
-    assert passed_over(ledger) == {}
+    assert claim_rejections(ledger) == {}
     assert ledger.state.work.rows[item].needs.memory_bytes == 5
 
 
-def test_a_node_trains_and_measures_one_of_a_config_at_a_time() -> None:
+def test_node_runs_one_evaluation_per_configuration_at_a_time() -> None:
     ledger = Ledger.bootstrap()
     ledger.do(join_command("m"))
     model = ledger.publish(5)
     games = ledger.add(priority=1)
     first, second = (ledger.add(EvaluationWork(model, o, 20, 32)) for o in ("a", "b"))
-    fit = ledger.add(training((sha(1),)))
+    job = ledger.add(training((sha(1),)))
     claimed = ledger.claim(slots=5)
-    assert (claimed.items, claimed.rejections) == ((first, fit, games), {"same": 1})
-    assert passed_over(ledger) == {"same": 1}
+    assert (claimed.items, claimed.rejections) == ((first, job, games), {"same": 1})
+    assert claim_rejections(ledger) == {"same": 1}
     assert ledger.claim(node="m").items == (second,)
 
 
-# Ends
+# Timeouts and retries
 
 
 def test_a_claim_that_ran_too_long_is_reaped_like_a_failure() -> None:
@@ -211,7 +213,7 @@ def test_a_claim_that_ran_too_long_is_reaped_like_a_failure() -> None:
     assert isinstance(ledger.do(c.ReapClaim(item=item, claim=claim)), Refused)
 
 
-def test_what_ended_badly_is_tried_again_from_the_start_and_once_at_a_time() -> None:
+def test_retry_resets_the_item_and_cannot_be_duplicated() -> None:
     ledger = Ledger.bootstrap()
     ledger.do(join_command("m"))
     before = ledger.add()
@@ -229,7 +231,7 @@ def test_what_ended_badly_is_tried_again_from_the_start_and_once_at_a_time() -> 
     assert isinstance(ledger.do(c.RetryWork(item=4711, by="n")), Refused)
 
 
-def test_a_retry_is_refused_for_what_adding_it_would_be() -> None:
+def test_retry_is_validated_like_new_work() -> None:
     ledger = Ledger.bootstrap()
     ledger.register(1)
     item = ledger.add(training((sha(1),)))
@@ -239,10 +241,10 @@ def test_a_retry_is_refused_for_what_adding_it_would_be() -> None:
     assert isinstance(refused, Refused) and "has training" in refused.reason
 
 
-# Bounds
+# Limits
 
 
-def test_each_kind_may_have_so_many_pending_and_what_comes_back_is_always_taken() -> None:
+def test_pending_limit_is_per_kind_and_exempts_requeued_items() -> None:
     ledger = Ledger.bootstrap()
     for _ in range(MAX_PENDING["selfplay"]):
         ledger.add()
@@ -256,7 +258,7 @@ def test_each_kind_may_have_so_many_pending_and_what_comes_back_is_always_taken(
     for _ in range(9):
         ledger.add()
     for item in claimed.items:
-        ledger.do(c.ReturnWork(item=item, claim=claimed.claim, reason="it drains"))
+        ledger.do(c.ReturnWork(item=item, claim=claimed.claim, reason="draining"))
     assert ledger.state.work.pending_counts["selfplay"] == 109
     assert ledger.do(add) == full
     ledger.state.check()
@@ -289,7 +291,7 @@ def test_every_pending_item_is_granted_or_counted_under_one_reason() -> None:
     assert len(claimed.items) + sum(claimed.rejections.values()) == 9
 
 
-def test_a_node_sees_what_a_claim_would_bring_without_making_one() -> None:
+def test_claimable_kinds_can_be_queried_without_claiming() -> None:
     ledger = Ledger.bootstrap()
     assert ledger.state.claimable("n", KINDS) == ()
     ledger.add(target="n")

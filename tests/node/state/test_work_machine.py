@@ -1,8 +1,4 @@
-"""The queue under any order of commands, against a second reading of its rules.
-
-`work_model.Model` says in plain words what each command must answer and what must stand then; it
-shares nothing with the state but the commands.
-"""
+"""Stateful property test of the work queue against the independent model in `work_model`."""
 
 import hypothesis.strategies as st
 from cluster_support import (
@@ -30,7 +26,7 @@ KINDS: tuple[Kind, ...] = ("selfplay", "evaluation")
 
 
 class WorkMachine(RuleBasedStateMachine):
-    """Every rule gives one command, often an outdated one, and predicts the answer."""
+    """Each rule applies a command, often a stale one, and checks the predicted result."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -48,8 +44,8 @@ class WorkMachine(RuleBasedStateMachine):
 
     def _join(self, node: str) -> None:
         boot = self.model.boots[node] = self.model.boots[node] + 1
-        says = make_boot(boot, abilities=make_abilities(gpu="H100" if node == GPU else None))
-        assert isinstance(self.ledger.do(c.JoinMember(node=node, name=node, life=says)), Done)
+        record = make_boot(boot, abilities=make_abilities(gpu="H100" if node == GPU else None))
+        assert isinstance(self.ledger.do(c.JoinMember(node=node, name=node, life=record)), Done)
 
     @rule(
         kind=st.sampled_from(KINDS),
@@ -68,7 +64,7 @@ class WorkMachine(RuleBasedStateMachine):
         depends_on: list[int],
         target_node: str | None,
     ) -> None:
-        depends_on = [item for item in map(self._item, depends_on) if item is not None]
+        depends_on = [item for item in map(self._pick_item, depends_on) if item is not None]
         command = c.AddWork(
             config=config,
             payload=self._payload(kind, config),
@@ -84,20 +80,20 @@ class WorkMachine(RuleBasedStateMachine):
             assert isinstance(result, Refused)
             return
         assert isinstance(result, Queued)
-        self.model.added(
+        self.model.add(
             result.item, (kind, config), priority, gpu=gpu, waits=depends_on, target=target_node
         )
 
-    def _item(self, pick: int) -> int | None:
-        """An item there is, or now and then one that there is not."""
+    def _pick_item(self, pick: int) -> int | None:
+        """Pick an existing item, or occasionally an unknown one."""
         known = sorted(self.model.items)
         return known[pick % len(known)] if known and pick % 20 else None if pick % 3 else 9_999
 
-    def _grant(self, pick: int) -> tuple[int, int] | None:
-        """A claim, mostly one that is current."""
+    def _pick_claim(self, pick: int) -> tuple[int, int] | None:
+        """Pick a claim, usually a current one."""
         current = [grant for grant in self.grants if self.model.holds(*grant)]
-        those = current if current and pick % 5 else self.grants
-        return those[pick % len(those)] if those else None
+        choices = current if current and pick % 5 else self.grants
+        return choices[pick % len(choices)] if choices else None
 
     def _payload(self, kind: Kind, config: str) -> Payload:
         if kind == "selfplay":
@@ -118,14 +114,14 @@ class WorkMachine(RuleBasedStateMachine):
             assert isinstance(result, Refused) and wanted == ()
             return
         assert isinstance(result, Claimed)
-        granted, rejections, claimable = self.model.claimed(node, kinds, slots, result.claim)
+        granted, rejections, claimable = self.model.claim(node, kinds, slots, result.claim)
         assert (result.items, result.rejections) == (granted, rejections)
         assert set(wanted) == claimable
         self.grants += [(item, result.claim) for item in granted]
 
     @rule(node=st.sampled_from(NODES), ends=st.lists(ENDS, min_size=1, max_size=6))
-    def work_for_a_while(self, node: str, ends: list[str]) -> None:
-        """Claim one item after the other and end each in some way."""
+    def run_attempts(self, node: str, ends: list[str]) -> None:
+        """Claim items one at a time, and end each claim as given in `ends`."""
         for how in ends:
             before = len(self.grants)
             self.claim(node, KINDS, 1)
@@ -135,7 +131,7 @@ class WorkMachine(RuleBasedStateMachine):
 
     @rule(pick=ANY, twice=st.booleans())
     def complete(self, pick: int, twice: bool) -> None:
-        grant = self._grant(pick)
+        grant = self._pick_claim(pick)
         if grant is None:
             return
         row = self.model.items.get(grant[0])
@@ -143,11 +139,11 @@ class WorkMachine(RuleBasedStateMachine):
         outcome: Outcome = match(5, 5, 10) if evaluation else SELFPLAY_DONE
         command = c.CompleteWork(item=grant[0], claim=grant[1], outcome=outcome)
         for _ in range(1 + twice):
-            assert isinstance(self.ledger.do(command), Done) == self.model.completed(*grant)
+            assert isinstance(self.ledger.do(command), Done) == self.model.complete(*grant)
 
     @rule(pick=ANY, how=ENDS)
-    def give_back(self, pick: int, how: str) -> None:
-        grant = self._grant(pick)
+    def end_claim(self, pick: int, how: str) -> None:
+        grant = self._pick_claim(pick)
         if grant is not None:
             self._end(grant, how)
 
@@ -156,47 +152,47 @@ class WorkMachine(RuleBasedStateMachine):
         command: c.Command
         match how:
             case "return":
-                command = c.ReturnWork(item=item, claim=claim, reason="it drains")
+                command = c.ReturnWork(item=item, claim=claim, reason="draining")
             case "fail":
-                command = c.FailWork(item=item, claim=claim, reason="it stumbled")
+                command = c.FailWork(item=item, claim=claim, reason="crashed")
             case "expire":
                 command = c.ExpireClaim(item=item, claim=claim)
             case _:
                 command = c.ReapClaim(item=item, claim=claim)
-        given_back = self.model.gave_back(item, claim, counts=how != "return")
-        assert isinstance(self.ledger.do(command), Done) == given_back
+        ended = self.model.end_claim(item, claim, counts=how != "return")
+        assert isinstance(self.ledger.do(command), Done) == ended
 
     @rule(pick=ANY)
     def cancel(self, pick: int) -> None:
-        item = self._item(pick)
+        item = self._pick_item(pick)
         if item is None:
             return
-        cancelled = self.model.cancelled(item)
+        cancelled = self.model.cancel(item)
         assert isinstance(self.ledger.do(c.CancelWork(item=item, by="n")), Done) == cancelled
 
     @rule(pick=ANY)
     def retry(self, pick: int) -> None:
-        item = self._item(pick)
+        item = self._pick_item(pick)
         if item is None:
             return
         result = self.ledger.do(c.RetryWork(item=item, by="n"))
-        assert isinstance(result, Queued) == self.model.retried(item, self.ledger.state.index)
+        assert isinstance(result, Queued) == self.model.retry(item, self.ledger.state.index)
 
     @rule(pick=ANY)
     def release(self, pick: int) -> None:
-        item = self._item(pick)
+        item = self._pick_item(pick)
         if item is None:
             return
-        released = self.model.released(item)
+        released = self.model.release(item)
         assert isinstance(self.ledger.do(c.ReleaseWork(item=item)), Done) == released
 
     @rule(pick=ANY)
     def evict(self, pick: int) -> None:
-        item = self._item(pick)
+        item = self._pick_item(pick)
         if item is None:
             return
         self.ledger.do(c.EvictWork(items=(item,)))
-        self.model.evicted(item)
+        self.model.evict(item)
 
     @rule(node=st.sampled_from(NODES), draining=st.sampled_from([False, False, True]))
     def drain(self, node: str, draining: bool) -> None:
@@ -211,13 +207,13 @@ class WorkMachine(RuleBasedStateMachine):
         (self.model.paused.add if paused else self.model.paused.discard)(config)
 
     @rule(node=st.sampled_from(NODES))
-    def start_anew(self, node: str) -> None:
+    def restart(self, node: str) -> None:
         self._join(node)
-        self.model.started_anew(node)
+        self.model.restart(node)
 
     @rule(pick=ANY, games=st.integers(1, 40))
     def register(self, pick: int, games: int) -> None:
-        grant = self._grant(pick)
+        grant = self._pick_claim(pick)
         row = self.model.items.get(grant[0]) if grant is not None else None
         if grant is None or row is None or (row.kind, row.config) != ("selfplay", CONFIGS[0]):
             return

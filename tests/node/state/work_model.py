@@ -1,16 +1,16 @@
-"""A second reading of the work queue's rules, as plain as they come."""
+"""A minimal reference model of the work queue."""
 
 from dataclasses import dataclass, field
 
 NODES = ("n", "m", "g")
 GPU = "g"
 CONFIGS = ("hex8_2p", "square8_2p")
-BAD_ENDS = ("failed", "cancelled")
+UNSUCCESSFUL = ("failed", "cancelled")
 
 
 @dataclass
 class Expected:
-    """What must be so of an item; `effective` counts how often it took effect."""
+    """The expected state of an item. `effective` counts its applied completions."""
 
     kind: str
     config: str
@@ -29,7 +29,7 @@ class Expected:
 
 
 class Model:
-    """All items by what was commanded."""
+    """The expected queue contents after the commands so far."""
 
     def __init__(self, attempts: int) -> None:
         self.items: dict[int, Expected] = {}
@@ -40,19 +40,19 @@ class Model:
         self._attempts = attempts
 
     def may_depend_on(self, items: list[int]) -> bool:
-        return all(i in self.items and self.items[i].state not in BAD_ENDS for i in items)
+        return all(i in self.items and self.items[i].state not in UNSUCCESSFUL for i in items)
 
-    def added(
+    def add(
         self,
         item: int,
-        of: tuple[str, str],
+        kind_and_config: tuple[str, str],
         priority: int,
         *,
         gpu: bool,
         waits: list[int],
         target: str | None,
     ) -> None:
-        self.items[item] = Expected(*of, priority, gpu, [], target)
+        self.items[item] = Expected(*kind_and_config, priority, gpu, [], target)
         self.items[item].waits = [i for i in waits if self.items[i].state != "completed"]
 
     def waits_for(self, item: int) -> set[int]:
@@ -61,20 +61,24 @@ class Model:
     def _state(self, item: int) -> str:
         return self.items[item].state if item in self.items else "gone"
 
-    def claimed(
+    def claim(
         self, node: str, kinds: tuple[str, ...], slots: int, claim: int
     ) -> tuple[tuple[int, ...], dict[str, int], set[str]]:
-        """What a claim must be granted, why not the others, and what kinds could be granted."""
+        """Apply a claim. Return the granted items, rejection counts and claimable kinds."""
         waiting = [i for i, row in self.items.items() if row.state == "pending"]
         waiting.sort(key=lambda i: (-self.items[i].priority, i))
-        claimable = {self.items[i].kind for i in waiting if not self._why_not(node, kinds, i)}
+        claimable = {
+            self.items[i].kind for i in waiting if not self._find_rejection(node, kinds, i)
+        }
         granted: list[int] = []
         rejections: dict[str, int] = {}
         for item in waiting:
             row = self.items[item]
-            why = self._why_not(node, kinds, item) or ("slots" if len(granted) == slots else "")
-            if why:
-                rejections[why] = rejections.get(why, 0) + 1
+            rejection = self._find_rejection(node, kinds, item) or (
+                "slots" if len(granted) == slots else ""
+            )
+            if rejection:
+                rejections[rejection] = rejections.get(rejection, 0) + 1
                 continue
             row.state, row.claim, row.owner = "claimed", claim, node
             row.attempts += 1
@@ -82,14 +86,14 @@ class Model:
         assert len(granted) + sum(rejections.values()) == len(waiting)
         return tuple(granted), rejections, claimable
 
-    def _why_not(self, node: str, kinds: tuple[str, ...], item: int) -> str:
+    def _find_rejection(self, node: str, kinds: tuple[str, ...], item: int) -> str:
         row = self.items[item]
-        fit = [n for n in NODES if n == GPU or not row.gpu]
-        others = [n for n in fit if n not in self.draining and n not in row.excluded]
+        capable = [n for n in NODES if n == GPU or not row.gpu]
+        others = [n for n in capable if n not in self.draining and n not in row.excluded]
         doing = {(r.kind, r.config) for r in self.items.values() if self._is_held_by(r, node)}
         reasons = {
             "kind": row.kind not in kinds,
-            "gpu": node not in fit,
+            "gpu": node not in capable,
             "same": row.kind == "evaluation" and (row.kind, row.config) in doing,
             "excluded": node in row.excluded and others != [],
             "target": row.target is not None and row.target != node,
@@ -106,7 +110,7 @@ class Model:
         row = self.items.get(item)
         return row is not None and (row.state, row.claim) == ("claimed", claim)
 
-    def completed(self, item: int, claim: int) -> bool:
+    def complete(self, item: int, claim: int) -> bool:
         row = self.items.get(item)
         if self.holds(item, claim) and row is not None:
             row.state = "completed"
@@ -114,7 +118,7 @@ class Model:
             self.met.add(item if row.root is None else row.root)
         return row is not None and (row.state, row.claim) == ("completed", claim)
 
-    def gave_back(self, item: int, claim: int, *, counts: bool) -> bool:
+    def end_claim(self, item: int, claim: int, *, counts: bool) -> bool:
         if not self.holds(item, claim):
             return False
         row = self.items[item]
@@ -125,28 +129,30 @@ class Model:
             return True
         row.excluded = [n for n in row.excluded if n != row.owner] + [row.owner]
         if row.attempts == self._attempts:
-            self._end_badly(item, "failed")
+            self._abort(item, "failed")
         return True
 
-    def _end_badly(self, item: int, state: str) -> None:
+    def _abort(self, item: int, state: str) -> None:
         self.items[item].state, self.items[item].claim = state, None
         for other, row in self.items.items():
             if row.state == "pending" and item in row.waits:
-                self._end_badly(other, "failed")
+                self._abort(other, "failed")
 
-    def cancelled(self, item: int) -> bool:
+    def cancel(self, item: int) -> bool:
         if self._state(item) in ("pending", "claimed"):
-            self._end_badly(item, "cancelled")
+            self._abort(item, "cancelled")
         return self._state(item) == "cancelled"
 
-    def retried(self, item: int, new: int) -> bool:
+    def retry(self, item: int, new: int) -> bool:
         row = self.items.get(item)
-        if row is None or row.state not in BAD_ENDS:
+        if row is None or row.state not in UNSUCCESSFUL:
             return False
         root = item if row.root is None else row.root
-        kin = [r for i, r in self.items.items() if root in (i, r.root)]
-        # Of one pair of players there is one match: that of the whole line of retries.
-        one_match = kin if row.kind == "evaluation" else [r for r in kin if r.retry_of == item]
+        related = [r for i, r in self.items.items() if root in (i, r.root)]
+        # A pair of players has only one match, shared by all retries of the item.
+        one_match = (
+            related if row.kind == "evaluation" else [r for r in related if r.retry_of == item]
+        )
         if any(r.state in ("pending", "claimed") for r in one_match):
             return False
         if row.kind == "evaluation" and root in self.met:
@@ -157,17 +163,17 @@ class Model:
         self.items[new] = fresh
         return True
 
-    def released(self, item: int) -> bool:
+    def release(self, item: int) -> bool:
         if self._state(item) != "pending":
             return False
         self.items[item].target, self.items[item].excluded = None, []
         return True
 
-    def evicted(self, item: int) -> None:
-        if self._state(item) in ("completed", *BAD_ENDS):
+    def evict(self, item: int) -> None:
+        if self._state(item) in ("completed", *UNSUCCESSFUL):
             del self.items[item]
 
-    def started_anew(self, node: str) -> None:
+    def restart(self, node: str) -> None:
         for row in self.items.values():
             if self._is_held_by(row, node):
                 row.state, row.claim = "pending", None
