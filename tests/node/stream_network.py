@@ -61,8 +61,8 @@ class StreamNetwork:
         self.nursery.start_soon(stream.run)
 
     def add_observer(self, name: str, source: FakeReplica) -> ObserverNode:
-        follower = Observer(CLUSTER_ID, VirtualClock(), TIMING.leader_timeout)
-        node = ObserverNode(name, follower)
+        observer = Observer(CLUSTER_ID, VirtualClock(), TIMING.leader_timeout)
+        node = ObserverNode(name, observer)
         self.nursery.start_soon(node.subscription.run)
         return node
 

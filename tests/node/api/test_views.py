@@ -30,9 +30,6 @@ def make_loop(name: str, healthy: bool | None, reason: str = "running") -> LoopV
     )  # fmt: skip
 
 
-# fmt: skip
-
-
 def test_new_node_reports_unknown_values_as_none() -> None:
     status = make_status(Ledger.bootstrap())
     (node,) = status.nodes

@@ -34,7 +34,7 @@ def state() -> ClusterState:
 
 
 @pytest.mark.parametrize(
-    ("who", "method", "path", "status"),
+    ("caller", "method", "path", "status"),
     [
         (None, "POST", "/join", None),
         (None, "GET", "/status", 401),

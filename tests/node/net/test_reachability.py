@@ -16,6 +16,7 @@ from ringrift.node.net.reachability import ReachabilityDetector, choose_probers
 from ringrift.node.runtime.profile import load_settings
 from ringrift.node.runtime.settings import PeersSettings, SettingsError
 from ringrift.wire.actions import CreateToken
+from tests.node.net.mesh_network import MeshNetwork
 from tests.node.process_cluster import cluster, ringrift
 from tests.node.process_support import DEADLINE_S, games
 
@@ -113,7 +114,7 @@ def test_tailscale_userspace_mode(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
 async def test_circuit_breaker_closes_on_reconnect(
     nursery: trio.Nursery, autojump_clock: MockClock, peer_dials: bool
 ) -> None:
-    network = Town(nursery)
+    network = MeshNetwork(nursery)
     network.down.add("b")
     mesh = network.add("a", "b")
     await trio.sleep(55)

@@ -115,7 +115,7 @@ async def test_untrusted_key_or_wrong_node_id_is_rejected() -> None:
             assert await stream.receive_some(1) != b""
         await trio.aclose_forcefully(stream)
         assert voter.peer_port.rejected == 1
-        with pytest.raises(LinkError, match="Expected x at .* found v"):
+        with pytest.raises(LinkError, match=r"Expected x at .* found v"):
             await TlsDialer(lambda: revoked, voter.is_trusted)("x", voter.address)
         with pytest.raises(LinkError, match="current member's key"):
             await TlsDialer(lambda: revoked, lambda subject: False)("v", voter.address)
