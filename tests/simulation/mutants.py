@@ -35,7 +35,7 @@ __all__ = ["MUTANTS", "RARE"]
 
 _handle_append_reply = LeaderState.handle_append_reply
 _append = Raft._append
-_begin = LeaseTable._begin
+_reset = LeaseTable._reset
 _truncate_outbox = Outbox.truncate
 _advance_commit = Raft._advance_commit
 _quorum_match_index = LeaderState.quorum_match_index
@@ -372,11 +372,11 @@ def renewals_ignored(leases: LeaseTable, *_: object) -> tuple[ClaimKey, ...]:
     return ()
 
 
-@mutant("leases", LeaseTable, "_begin")
+@mutant("leases", LeaseTable, "_reset")
 def new_leader_expires_immediately(leases: LeaseTable, term: int) -> None:
     """A new leader expires existing claims without waiting a full lease period."""
-    _begin(leases, term)
-    leases._heard = _NeverRenewed()
+    _reset(leases, term)
+    leases._leases = _NeverRenewed()
 
 
 class _NeverRenewed(TimeoutTracker[ClaimKey]):

@@ -1,7 +1,7 @@
 """The `Disk` contract on real and simulated disks, and simulated crash behavior."""
 
 import random
-import time
+import tracemalloc
 from pathlib import Path
 
 import pytest
@@ -187,12 +187,15 @@ def test_unsynced_truncation_has_all_crash_outcomes() -> None:
     }
 
 
-def test_fsync_cost_is_independent_of_file_size() -> None:
+def test_fsync_does_not_copy_the_file() -> None:
     disk = MemoryDisk(random.Random(0))
     disk.append("a", bytes(50_000_000))
     disk.fsync("a")
-    started = time.perf_counter()
-    for _ in range(2_000):
-        disk.append("a", b"x")
+    disk.append("a", b"x")
+    tracemalloc.start()
+    try:
         disk.fsync("a")
-    assert time.perf_counter() - started < 2
+        _, peak_bytes = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert peak_bytes < 5_000_000
