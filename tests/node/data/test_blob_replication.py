@@ -220,7 +220,8 @@ async def test_replication_fetches_reports_and_repairs_files(
         return applied
 
     loop = Replication(
-        "m", lambda: ledger.state, local, lambda: EMPTY, lambda: EMPTY if has_space else {"m"}, fetch,
+        "m", lambda: ledger.state, local, lambda: EMPTY,
+        lambda: EMPTY if has_space else {"m"}, fetch,
         publish_locally, propose, VirtualClock(), run_inline, 1_000, wakeup,
     )  # fmt: skip
     record = LoopRecord()
@@ -230,7 +231,7 @@ async def test_replication_fetches_reports_and_repairs_files(
             while not done():
                 await trio.sleep(1)
             return
-        raise AssertionError(f"timed out; last status: {record.reason}, {holder_sets()}")
+        raise AssertionError(f"timed out: {record.reason}, {holder_sets()}")
 
     def holder_sets() -> set[tuple[str, ...]]:
         return {shard.holders for shard in ledger.state.shards.rows.values()}

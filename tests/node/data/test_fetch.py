@@ -302,8 +302,8 @@ async def test_invalid_address_is_treated_as_unreachable(
 ) -> None:
     getaddrinfo = socket.getaddrinfo
 
-    def resolve_without_dns(host, port, family=0, type=0, proto=0, flags=0):
-        return getaddrinfo(host, port, family, type, proto, flags | socket.AI_NUMERICHOST)
+    def resolve_without_dns(host, port, family=0, kind=0, proto=0, flags=0):
+        return getaddrinfo(host, port, family, kind, proto, flags | socket.AI_NUMERICHOST)
 
     monkeypatch.setattr(socket, "getaddrinfo", resolve_without_dns)
     me = cluster.add_node("me")
