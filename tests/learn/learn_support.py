@@ -1,4 +1,8 @@
-"""Runs of learning made of events, for tests."""
+"""Factories for journal events and learning runs."""
+
+import sys
+import time
+from pathlib import Path
 
 from ringrift.learn.events import (
     CpuTimeUsed,
@@ -9,8 +13,13 @@ from ringrift.learn.events import (
     ShardAdded,
     TrainingFinished,
 )
+from ringrift.learn.journal import Journal
 from ringrift.learn.progress import Progress, replay_events
+from ringrift.learn.run import LearningRun
+from ringrift.learn.start import build_run_settings, create_or_resume_run
+from ringrift.node.runtime.clock import WorkingClock
 
+FAKE_JOB = Path(__file__).parents[1] / "node" / "fake_child.py"
 SETTINGS = Settings(config="hex8_2p", seed=7)
 
 
@@ -19,7 +28,7 @@ def sha(number: int) -> str:
 
 
 def shard_added(number: int, *, run: int = 1, games: int = 32, full_rows: int = 500) -> ShardAdded:
-    """The `number`-th shard of a run, from 0."""
+    """Return the event for a run's shard with the 0-based index `number`."""
     return ShardAdded(
         sha256=sha(1000 * run + number),
         bytes=1,
@@ -80,3 +89,20 @@ def make_progress(*events: Event, settings: Settings = SETTINGS) -> Progress:
     found = replay_events([RunCreated(settings, "0"), *events])
     assert found is not None
     return found
+
+
+def make_run(
+    directory: Path, behaviour: str = "good", *, once: bool = False, pace_s: float = 0.01
+) -> LearningRun:
+    journal = Journal(directory / "journal", time.sleep)
+    return LearningRun(
+        directory,
+        journal,
+        create_or_resume_run(journal, build_run_settings("hex8_2p", 1, None)),
+        cores=2,
+        clock=WorkingClock(),
+        limit_s=None,
+        on_change=lambda event: None,
+        once=once,
+        command=(sys.executable, str(FAKE_JOB), behaviour, str(pace_s)),
+    )

@@ -1,4 +1,4 @@
-"""What is appended is there after any kill; what is torn was never acknowledged."""
+"""Durability, locking and corruption handling of the journal."""
 
 import time
 import zlib
@@ -23,15 +23,15 @@ CONTENT = b"".join(map(encode_event, EVENTS))
 
 
 @given(st.integers(0, len(CONTENT)))
-def test_a_cut_anywhere_leaves_the_whole_lines_before_it(length: int) -> None:
-    events, whole = read_events(CONTENT[:length], "journal")
+def test_truncation_preserves_complete_lines(length: int) -> None:
+    events, intact_bytes = read_events(CONTENT[:length], "journal")
     assert events == EVENTS[: len(events)]
-    assert whole == len(b"".join(map(encode_event, events)))
+    assert intact_bytes == len(b"".join(map(encode_event, events)))
     assert CONTENT[:length].count(b"\n") == len(events)
 
 
 @given(st.integers(0, len(CONTENT) - len(encode_event(EVENTS[-1])) - 1), st.integers(1, 255))
-def test_a_changed_byte_before_the_last_line_is_damage(at: int, change: int) -> None:
+def test_corruption_before_last_line_is_detected(at: int, change: int) -> None:
     content = bytearray(CONTENT)
     content[at] ^= change
     try:
@@ -39,11 +39,11 @@ def test_a_changed_byte_before_the_last_line_is_damage(at: int, change: int) -> 
     except JournalError as error:
         assert "damaged at line" in str(error)
     else:
-        # Only a line end that vanished before the last line may look like a torn tail.
+        # Corrupting the newline before the last line is indistinguishable from a torn write.
         assert len(events) < len(EVENTS)
 
 
-def test_a_journal_goes_on_where_it_was(tmp_path: Path) -> None:
+def test_reopening_truncates_torn_line(tmp_path: Path) -> None:
     journal = Journal(tmp_path / "run" / "journal", time.sleep)
     for event in EVENTS[:2]:
         journal.append(event)
@@ -59,41 +59,41 @@ def test_a_journal_goes_on_where_it_was(tmp_path: Path) -> None:
     )
 
 
-def test_what_was_appended_outlasts_a_loss_of_power(tmp_path: Path, power: PowerLoss) -> None:
+def test_appended_events_survive_power_loss(tmp_path: Path, power: PowerLoss) -> None:
     journal = Journal(tmp_path / "runs" / "one" / "journal", time.sleep)
     for number, event in enumerate(EVENTS, start=1):
         journal.append(event)
-        left = power.copy_durable_state() / "runs" / "one" / "journal"
-        assert left.read_bytes() == b"".join(map(encode_event, EVENTS[:number]))
+        recovered = power.copy_durable_state() / "runs" / "one" / "journal"
+        assert recovered.read_bytes() == b"".join(map(encode_event, EVENTS[:number]))
     journal.close()
 
 
-def test_one_process_holds_a_journal(tmp_path: Path) -> None:
+def test_journal_is_locked_exclusively(tmp_path: Path) -> None:
     first = Journal(tmp_path / "journal", time.sleep)
     waited: list[float] = []
     with pytest.raises(JournalError, match="in use"):
         Journal(tmp_path / "journal", waited.append)
     assert waited
-    # One who leaves while the next waits is waited for.
+    # Opening succeeds if the lock is released during the retries.
     Journal(tmp_path / "journal", lambda _seconds: first.close()).close()
 
 
-def test_a_place_that_cannot_be_written_is_one_sentence(tmp_path: Path) -> None:
+def test_unwritable_path_is_reported(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("")
-    with pytest.raises(JournalError, match="choose another --out"):
+    with pytest.raises(JournalError, match="Choose another --out"):
         Journal(tmp_path / "file" / "journal", time.sleep)
 
 
-def test_a_line_of_another_version_is_named_and_never_cut() -> None:
-    body = b'{"type":"dreamt","at_s":1.0}'
+def test_unknown_event_is_reported_as_version_mismatch() -> None:
+    body = b'{"type":"unknown","at_s":1.0}'
     content = CONTENT + b"%08x %s\n" % (zlib.crc32(body), body)
-    with pytest.raises(JournalError, match="line 5, is of another version"):
+    with pytest.raises(JournalError, match=r"line 5, .*another version"):
         read_events(content, "journal")
 
 
-def test_somebodys_file_is_no_journal_and_stays_as_it_is(tmp_path: Path) -> None:
+def test_unrelated_file_is_rejected_and_left_intact(tmp_path: Path) -> None:
     path = tmp_path / "journal"
     path.write_text("my diary of one line")
-    with pytest.raises(JournalError, match="is no journal"):
+    with pytest.raises(JournalError, match=r"is not a .* journal"):
         Journal(path, time.sleep)
     assert path.read_text() == "my diary of one line"

@@ -1,4 +1,4 @@
-"""What the state of a run's node holds, and its journal does not yet."""
+"""Deriving missing journal events from cluster state."""
 
 from cluster_support import Ledger, sha, training
 from learn_support import SETTINGS
@@ -9,10 +9,10 @@ from ringrift.learn.progress import replay_events
 from ringrift.node.state.commands import FailWork
 
 
-def test_a_fit_that_failed_is_told_though_the_next_one_is_queued() -> None:
+def test_training_failure_is_recorded_when_next_job_is_queued() -> None:
     ledger, journal = Ledger.bootstrap(), list[Event]([RunCreated(SETTINGS, "0.1.0")])
 
-    def told() -> list[Event]:
+    def sync() -> list[Event]:
         progress = replay_events(journal)
         assert progress is not None
         events = missing_events(ledger.state, progress, 0.0)
@@ -23,8 +23,8 @@ def test_a_fit_that_failed_is_told_though_the_next_one_is_queued() -> None:
     ledger.claim()
     ledger.register(1)
     first = ledger.add(training((sha(1),), games=10), priority=100, attempts=1)
-    assert told()[-1] == TrainingStarted(10, 0.0)
+    assert sync()[-1] == TrainingStarted(10, 0.0)
     ledger.do(FailWork(first, ledger.claim().claim, "no memory"))
     ledger.add(training((sha(1),), games=20))
-    assert told() == [TrainingFailed("training failed: no memory", 0.0)]
-    assert told() == [TrainingStarted(20, 0.0)]
+    assert sync() == [TrainingFailed("training failed: no memory", 0.0)]
+    assert sync() == [TrainingStarted(20, 0.0)]

@@ -1,4 +1,4 @@
-"""The view says what holds, and unknown where nothing is known."""
+"""Text output of `ringrift learn`."""
 
 from learn_support import (
     cpu_time_used,
@@ -15,29 +15,29 @@ from ringrift.learn.view import JobActivity
 from ringrift.wire.job import Progress as Advance
 
 
-def test_a_young_run_shows_unknown_rather_than_numbers() -> None:
-    doing = {0: JobActivity("selfplay", "the untrained network", 1)}
-    text = "\n".join(view.render_page(make_progress(), doing, 3, None))
-    assert "core time  unknown" in text
+def test_new_run_shows_placeholders() -> None:
+    activities = {0: JobActivity("selfplay", "the untrained model", 1)}
+    text = "\n".join(view.render_page(make_progress(), activities, 3, None))
+    assert "CPU time   unknown" in text
     assert "champion   none yet" in text
     assert "starting" in text
 
 
-def test_a_warm_start_names_who_plays_and_says_so_beside_results() -> None:
+def test_warm_start_is_labelled_with_its_teacher() -> None:
     settings = Settings(config="hex8_2p", seed=7, warm_start="heuristic-3")
     text = "\n".join(
         view.render_page(make_progress(shard_added(0), settings=settings), {}, 3, None)
     )
-    assert "generator  heuristic-3" in text
-    assert "500 of 20,000 new rows" in text
+    assert "self-play  heuristic-3" in text
+    assert "500 of 20,000 new samples" in text
     run = make_progress(
         training_finished(1), match_played(1, "random-1", [2] * 20), settings=settings
     )
     (line,) = view.format_event(run, match_played(1, "random-1", [2] * 20))
-    assert line.endswith("(began with games of heuristic-3)")
+    assert line.endswith("(warm start: heuristic-3)")
 
 
-def test_the_page_fits_a_terminal_and_names_everybody() -> None:
+def test_page_fits_terminal_and_shows_results() -> None:
     run = make_progress(
         *(shard_added(n) for n in range(3)),
         training_finished(1, seen_rows=1500, at_s=61),
@@ -49,42 +49,40 @@ def test_the_page_fits_a_terminal_and_names_everybody() -> None:
         cpu_time_used("selfplay", 100, 140),
         cpu_time_used("evaluation", 20, 140),
     )
-    doing = {
+    activities = {
         0: JobActivity(
             "evaluation", "x", 1, Advance(3, 40, "games", 1.5, {"evaluations_per_s": 5e3})
         )
     }
-    lines = view.render_page(run, doing, 140, 3600)
+    lines = view.render_page(run, activities, 140, 3600)
     assert max(map(len, lines)) <= 100
     text = "\n".join(lines)
     assert "0:02:20 of 1:00:00" in text
-    assert "network 1, Elo" in text
-    assert "75% v network 1" in text
+    assert "model 1, Elo" in text
+    assert "75% vs model 1" in text
     assert "selfplay 83%" in text
     assert "5,000 evaluations/s" in text
 
 
-def test_news_tells_results_and_decisions_with_their_reasons() -> None:
+def test_event_lines_include_results_and_reasons() -> None:
     run = make_progress(training_finished(1), match_played(1, "random-1", [2] * 19 + [1]))
     (line,) = view.format_event(run, match_played(1, "random-1", [2] * 19 + [1]))
-    assert "network 1 against random-1: 97.5%" in line
+    assert "model 1 against random-1: 97.5%" in line
     (line,) = view.format_event(
         run, PromotionDecided(sha(1), "rejected", None, (), 9, "better than random: 40 %")
     )
-    assert "network 1 rejected (better than random: 40 %)" in line
+    assert "model 1 rejected (better than random: 40 %)" in line
     (line,) = view.format_event(
         run, MatchFailed(sha(1), "random-1", "no even openings were found", 0.0)
     )
-    assert "network 1 could not be played against random-1: no even openings" in line
+    assert "model 1 could not be evaluated against random-1: no even openings" in line
     assert view.format_event(run, shard_added(0)) == []
 
 
-def test_velocity_needs_two_rated_champions_and_no_line_is_too_long() -> None:
+def test_velocity_needs_two_champions_and_history_is_truncated() -> None:
     run = make_progress(training_finished(1, at_s=600), match_played(1, "heuristic-2", [0, 1] * 10))
     run.apply(PromotionDecided(sha(1), "promoted", None, (), 610.0))
-    assert "unknown: it takes two rated champions" in "\n".join(
-        view.render_page(run, {}, 620, None)
-    )
+    assert "needs two rated champions" in "\n".join(view.render_page(run, {}, 620, None))
     for number in range(2, 40):
         run.apply(training_finished(number, at_s=600.0 * number))
         run.apply(match_played(number, "heuristic-2", [1, 2] * 10))

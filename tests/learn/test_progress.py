@@ -1,4 +1,4 @@
-"""What a run holds follows from its events, and a game counts once."""
+"""Computing a run's state from its events."""
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -20,24 +20,24 @@ from ringrift.learn.events import (
 )
 
 
-def test_rows_are_new_until_a_fit_has_seen_them() -> None:
+def test_samples_are_new_until_trained_on() -> None:
     run = make_progress(shard_added(0), shard_added(1), training_finished(1, seen_rows=500))
     assert (run.games, run.full_rows, run.new_rows) == (64, 1000, 500)
 
 
-def test_a_lost_shard_counts_neither_as_new_nor_as_seen() -> None:
+def test_lost_shard_is_subtracted_from_sample_counts() -> None:
     events = [shard_added(n) for n in range(4)]
     run = make_progress(*events, training_finished(1, seen_rows=1250))
     run.apply(ShardLost(events[0].sha256, 0.0))
     assert (run.full_rows, run.seen_rows, run.lost_shards) == (1500, 750, 32)
-    run.apply(ShardLost(events[2].sha256, 0.0))  # half of it was seen
+    run.apply(ShardLost(events[2].sha256, 0.0))  # half of its samples were trained on
     assert (run.full_rows, run.seen_rows, run.new_rows) == (1000, 500, 500)
     run.apply(ShardLost(events[3].sha256, 0.0))
     run.apply(ShardLost(events[3].sha256, 0.0))
     assert (run.full_rows, run.new_rows, run.games, run.lost_shards) == (500, 0, 32, 96)
 
 
-def test_a_fit_that_has_begun_forgets_what_was_lost_and_all_of_it_if_nothing_is_left() -> None:
+def test_lost_shards_shrink_or_cancel_pending_training() -> None:
     events = [shard_added(n) for n in range(3)]
     run = make_progress(
         *events, training_finished(1, seen_rows=500), TrainingStarted(1500, 0.0), shard_added(3)
@@ -57,22 +57,22 @@ def test_a_fit_that_has_begun_forgets_what_was_lost_and_all_of_it_if_nothing_is_
 
 
 @given(st.lists(st.tuples(st.integers(1, 3), st.integers(0, 6), st.integers(1, 9)), max_size=20))
-def test_no_game_counts_twice_however_shards_are_cut(cuts: list[tuple[int, int, int]]) -> None:
+def test_overlapping_shards_are_not_counted_twice(cuts: list[tuple[int, int, int]]) -> None:
     counted: set[tuple[int, int]] = set()
     run = make_progress()
     for n, (number, first, games) in enumerate(cuts):
         shard = ShardAdded(sha(n), 1, f"{number:032x}", first, games, 0, games, 0, None, 0.0)
         numbers = {(number, first + i) for i in range(games)}
-        clashed = run.duplicate_shards
+        duplicates = run.duplicate_shards
         run.apply(shard)
         if counted & numbers:
-            assert run.duplicate_shards == clashed + 1
+            assert run.duplicate_shards == duplicates + 1
         else:
             counted |= numbers
     assert run.games == len(counted) == run.full_rows
 
 
-def test_pieces_of_a_match_add_up_and_none_counts_twice() -> None:
+def test_match_parts_are_merged_without_duplicates() -> None:
     run = make_progress(
         training_finished(1),
         match_played(1, "random-1", [2, 2]),
@@ -82,17 +82,20 @@ def test_pieces_of_a_match_add_up_and_none_counts_twice() -> None:
     assert run.candidate(sha(1)).pairings["random-1"].histogram == (1, 1, 2)
 
 
-def test_a_promotion_makes_the_champion_and_a_rejection_does_not() -> None:
-    def ruled(number: int, decision: str) -> PromotionDecided:
+def test_only_promotion_changes_champion() -> None:
+    def decision_event(number: int, decision: str) -> PromotionDecided:
         return PromotionDecided(sha(number), decision, None, (), 0.0)  # pyright: ignore[reportArgumentType]
 
     run = make_progress(
-        training_finished(1), ruled(1, "promoted"), training_finished(2), ruled(2, "rejected")
+        training_finished(1),
+        decision_event(1, "promoted"),
+        training_finished(2),
+        decision_event(2, "rejected"),
     )
     assert run.champion == sha(1)
 
 
-def test_time_and_core_seconds_add_up() -> None:
+def test_elapsed_and_cpu_time_accumulate() -> None:
     run = make_progress(
         cpu_time_used("selfplay", 10, 5.0),
         cpu_time_used("selfplay", 4, 9.0),

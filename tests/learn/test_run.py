@@ -1,4 +1,4 @@
-"""A whole run with children that compute nothing: started, heard, stopped, killed, gone on with."""
+"""End-to-end learning runs with fake job processes."""
 
 import errno
 import json
@@ -15,6 +15,7 @@ import psutil
 import pytest
 import trio
 from cluster_support import make_boot
+from learn_support import make_run
 from single_voter import open_single_voter
 
 from ringrift.learn.events import (
@@ -35,231 +36,211 @@ from ringrift.learn.start import StartError, build_run_settings, create_or_resum
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.raft.autopilot import plan_format_upgrade
 from ringrift.node.raft.proposer import Proposer
-from ringrift.node.runtime.clock import SystemClock, WorkingClock
+from ringrift.node.runtime.clock import SystemClock
 from ringrift.node.runtime.disk import RealDisk
 from ringrift.node.state.commands import ImportNetwork, JoinMember
 from ringrift.node.state.formats import NEWEST
 from ringrift.node.state.results import Done
 
 T = TypeVar("T")
-FAKE = Path(__file__).parents[1] / "node" / "fake_child.py"
-LIMIT_S = 240.0
+TIMEOUT_S = 240.0
 
 
-def learning(
-    directory: Path, behaviour: str = "good", *, once: bool = False, pace_s: float = 0.01
-) -> LearningRun:
-    journal = Journal(directory / "journal", time.sleep)
-    return LearningRun(
-        directory,
-        journal,
-        create_or_resume_run(journal, build_run_settings("hex8_2p", 1, None)),
-        cores=2,
-        clock=WorkingClock(),
-        limit_s=None,
-        on_change=lambda event: None,
-        once=once,
-        command=(sys.executable, str(FAKE), behaviour, str(pace_s)),
-    )
-
-
-def events_of(directory: Path) -> list[Event]:
+def read_journal(directory: Path) -> list[Event]:
     return read_events((directory / "journal").read_bytes(), "journal")[0]
 
 
-def own_children() -> set[psutil.Process]:
-    """All but the helper that multiprocessing starts for a test before, and keeps."""
+def child_processes() -> set[psutil.Process]:
+    """Return descendant processes, except a resource tracker left by earlier tests."""
     found = psutil.Process().children(recursive=True)
     return {child for child in found if "resource_tracker" not in " ".join(child.cmdline())}
 
 
-async def run_until(run: LearningRun, enough: int, kind: type[Event], like=lambda _event: True):
-    """Run until so many events of that kind, and like that, have been remembered."""
+async def run_until(run: LearningRun, count: int, kind: type[Event], predicate=lambda _event: True):
+    """Run until the journal has `count` events of type `kind` that satisfy `predicate`."""
 
-    def look(_event: Event | None) -> None:
-        if sum(isinstance(e, kind) and like(e) for e in run.journal.events) >= enough:
+    def stop_if_done(_event: Event | None) -> None:
+        if sum(isinstance(e, kind) and predicate(e) for e in run.journal.events) >= count:
             run.stop()
 
-    run.on_change = look
-    await run_to_its_end(run)
+    run.on_change = stop_if_done
+    await run_to_completion(run)
 
 
-async def run_to_its_end(run: LearningRun) -> None:
+async def run_to_completion(run: LearningRun) -> None:
     try:
-        with trio.fail_after(LIMIT_S):
+        with trio.fail_after(TIMEOUT_S):
             await run.run()
     finally:
         run.journal.close()
 
 
-async def test_it_plays_trains_evaluates_and_promotes(tmp_path: Path) -> None:
-    run = learning(tmp_path)
-    await run_until(run, 1, PromotionDecided, lambda ruled: ruled.decision == "promoted")
+async def test_run_plays_trains_evaluates_and_promotes(tmp_path: Path) -> None:
+    run = make_run(tmp_path)
+    await run_until(run, 1, PromotionDecided, lambda verdict: verdict.decision == "promoted")
     progress, events = run.progress, run.journal.events
     promoted = [
         e.candidate for e in events if isinstance(e, PromotionDecided) and e.decision == "promoted"
     ]
-    assert promoted[-1] == progress.champion  # while it stops, another may be measured
+    assert promoted[-1] == progress.champion  # another promotion may happen during shutdown
     assert progress.games == sum(event.games for event in events if isinstance(event, ShardAdded))
     assert {"selfplay", "evaluation"} <= progress.core_s.keys()
     opponents = {event.opponent for event in events if isinstance(event, MatchPlayed)}
     assert opponents >= {"random-1", "heuristic-2"}
-    for place, event in enumerate(events):
+    for index, event in enumerate(events):
         if isinstance(event, TrainingFinished):
-            begun = max(n for n, e in enumerate(events[:place]) if isinstance(e, TrainingStarted))
+            begun = max(n for n, e in enumerate(events[:index]) if isinstance(e, TrainingStarted))
             known = sum(e.full_rows for e in events[:begun] if isinstance(e, ShardAdded))
             assert 0 < event.seen_rows <= known
             assert (tmp_path / f"models/{event.sha256}.safetensors").is_file()
 
 
-async def test_once_ends_after_one_fit_and_a_second_sitting_goes_on(tmp_path: Path) -> None:
-    first = learning(tmp_path, once=True)
-    await run_to_its_end(first)
+async def test_once_stops_after_one_training_job_and_resumes(tmp_path: Path) -> None:
+    first = make_run(tmp_path, once=True)
+    await run_to_completion(first)
     assert len(first.progress.candidates) == 1
-    again = learning(tmp_path, once=True)
-    assert again.progress.at_s >= first.progress.at_s
-    await run_to_its_end(again)
-    assert len(again.progress.candidates) == 2
-    assert again.progress.games >= first.progress.games > 0
-    runs = [(e.run_id, e.first_game) for e in again.journal.events if isinstance(e, ShardAdded)]
+    resumed = make_run(tmp_path, once=True)
+    assert resumed.progress.at_s >= first.progress.at_s
+    await run_to_completion(resumed)
+    assert len(resumed.progress.candidates) == 2
+    assert resumed.progress.games >= first.progress.games > 0
+    runs = [(e.run_id, e.first_game) for e in resumed.journal.events if isinstance(e, ShardAdded)]
     assert len(set(runs)) == len(runs)
 
 
-async def test_a_run_ends_when_its_time_is_up_and_hands_in(tmp_path: Path) -> None:
-    run = learning(tmp_path)
+async def test_time_limit_stops_run_and_saves_games(tmp_path: Path) -> None:
+    run = make_run(tmp_path)
     run.limit_s = 1.0
-    await run_to_its_end(run)
+    await run_to_completion(run)
     assert run.progress.at_s >= 1.0
     assert run.progress.games > 0
-    assert not own_children()
+    assert not child_processes()
 
 
 @pytest.mark.parametrize(
-    ("behaviour", "words"),
+    ("behaviour", "message"),
     [
         ("refuse selfplay", "games must be positive"),
         ("refuse training", "training failed: .*games must be positive"),
         ("garbage training", "no line of a job"),
     ],
 )
-async def test_children_that_go_on_failing_end_the_run_in_one_sentence(
-    tmp_path: Path, behaviour: str, words: str
-) -> None:
-    with pytest.raises(LearnError, match=words):
-        await run_to_its_end(learning(tmp_path, behaviour, pace_s=0.1))
-    kept = [event for event in events_of(tmp_path) if isinstance(event, ShardAdded)]
-    assert bool(kept) == ("training" in behaviour)
-    assert any(isinstance(e, TrainingFailed) for e in events_of(tmp_path)) == (
+async def test_repeated_job_failures_stop_run(tmp_path: Path, behaviour: str, message: str) -> None:
+    with pytest.raises(LearnError, match=message):
+        await run_to_completion(make_run(tmp_path, behaviour, pace_s=0.1))
+    shards = [event for event in read_journal(tmp_path) if isinstance(event, ShardAdded)]
+    assert bool(shards) == ("training" in behaviour)
+    assert any(isinstance(e, TrainingFailed) for e in read_journal(tmp_path)) == (
         "training" in behaviour
     )
 
 
-async def test_a_match_that_dies_leaves_its_candidate_undecided_and_the_run_goes_on(
+async def test_crashed_match_leaves_candidate_undecided(
     tmp_path: Path,
 ) -> None:
-    # Slow enough for three tries, with pauses between them, before the next network comes.
-    run = learning(tmp_path, "dying evaluation", pace_s=1.5)
+    # Slow enough for three attempts, including backoff, before the next model is trained.
+    run = make_run(tmp_path, "dying evaluation", pace_s=1.5)
     await run_until(run, 1, MatchFailed)
-    unplayed = next(event for event in run.journal.events if isinstance(event, MatchFailed))
-    assert "SIGKILL" in unplayed.reason
-    again = learning(tmp_path)
-    await run_until(again, 1, MatchPlayed)
-    ruled = again.progress.candidate(unplayed.candidate).verdict
-    assert ruled is not None
-    assert (ruled.decision, "SIGKILL" in ruled.reason) == ("undecided", True)
+    failure = next(event for event in run.journal.events if isinstance(event, MatchFailed))
+    assert "SIGKILL" in failure.reason
+    resumed = make_run(tmp_path)
+    await run_until(resumed, 1, MatchPlayed)
+    verdict = resumed.progress.candidate(failure.candidate).verdict
+    assert verdict is not None
+    assert (verdict.decision, "SIGKILL" in verdict.reason) == ("undecided", True)
 
 
-async def test_a_run_with_imported_networks_is_for_a_node(tmp_path: Path) -> None:
-    await run_to_its_end(learning(tmp_path, once=True))
-    await import_network(tmp_path)
-    with pytest.raises(LearnError, match="go on with `ringrift up"):
-        await run_to_its_end(learning(tmp_path))
+async def test_directory_with_imported_models_is_rejected(tmp_path: Path) -> None:
+    await run_to_completion(make_run(tmp_path, once=True))
+    await import_model(tmp_path)
+    with pytest.raises(LearnError, match="Continue with `ringrift up"):
+        await run_to_completion(make_run(tmp_path))
 
 
-async def import_network(data: Path) -> None:
-    """Do in a directory what a node did that was started there for a while."""
+async def import_model(data: Path) -> None:
+    """Append a model import to the run's Raft log, as a node would."""
 
-    async def in_line(function: Callable[[], T]) -> T:
+    async def run_inline(function: Callable[[], T]) -> T:
         return function()
 
     me, clock = json.loads((data / "identity.json").read_text()), SystemClock()
     node, boot = me["node_id"], me["boot"] + 1
     disk = RealDisk(data / "log")
     voter = await open_single_voter(
-        disk, clock, in_line, node_id=node, cluster_id=me["incarnation"]
+        disk, clock, run_inline, node_id=node, cluster_id=me["incarnation"]
     )
-    came = ImportNetwork(
+    command = ImportNetwork(
         config="hex8_2p", model="5" * 64, bytes=9, parent=None, state=None, source="x", by=node
     )
     async with trio.open_nursery() as nursery:
         await nursery.start(voter.run)
         session = Proposer(voter, clock, node, boot)
-        said = make_boot(boot, supports=NEWEST)
-        await session.propose(JoinMember(node=node, name=node, life=said))
+        boot_info = make_boot(boot, supports=NEWEST)
+        await session.propose(JoinMember(node=node, name=node, life=boot_info))
         while raised := plan_format_upgrade(voter.state, frozenset()):
             await session.propose(raised[0])
-        assert isinstance((await session.propose(came)).result, Done)
+        assert isinstance((await session.propose(command)).result, Done)
         nursery.cancel_scope.cancel()
 
 
-async def test_a_full_disk_is_one_sentence_and_the_children_hand_in(
+async def test_full_disk_stops_run_without_losing_games(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    run = learning(tmp_path)
+    run = make_run(tmp_path)
     append = run.journal.append
 
-    def full(event: Event) -> None:
+    def append_until_full(event: Event) -> None:
         if run.progress.games >= 64:
             raise OSError(errno.ENOSPC, "No space left on device")
         append(event)
 
-    monkeypatch.setattr(run.journal, "append", full)
+    monkeypatch.setattr(run.journal, "append", append_until_full)
     with pytest.raises(LearnError, match="No space left"):
-        await run_to_its_end(run)
-    assert not own_children()
-    again = learning(tmp_path, once=True)
-    known = again.progress.games
-    await run_to_its_end(again)
-    assert again.progress.games > known
+        await run_to_completion(run)
+    assert not child_processes()
+    resumed = make_run(tmp_path, once=True)
+    known = resumed.progress.games
+    await run_to_completion(resumed)
+    assert resumed.progress.games > known
 
 
-async def test_games_of_missing_files_are_told_as_lost_and_the_run_goes_on(tmp_path: Path) -> None:
-    await run_to_its_end(learning(tmp_path, once=True))
-    kept = [event for event in events_of(tmp_path) if isinstance(event, ShardAdded)]
+async def test_missing_shards_are_recorded_as_lost(tmp_path: Path) -> None:
+    await run_to_completion(make_run(tmp_path, once=True))
+    shards = [event for event in read_journal(tmp_path) if isinstance(event, ShardAdded)]
     blobs = BlobStore(tmp_path / "blobs")
-    blobs.path(kept[0].sha256).unlink()
-    blobs.path(kept[1].sha256).write_text("bent")
-    again = learning(tmp_path, once=True)
-    await run_to_its_end(again)
-    lost = {event.sha256 for event in again.journal.events if isinstance(event, ShardLost)}
-    assert lost == {shard.sha256 for shard in kept[:2]}
-    assert again.progress.lost_shards == sum(shard.games for shard in kept[:2])
-    assert len(again.progress.candidates) == 2
+    blobs.path(shards[0].sha256).unlink()
+    blobs.path(shards[1].sha256).write_text("corrupt")
+    resumed = make_run(tmp_path, once=True)
+    await run_to_completion(resumed)
+    lost = {event.sha256 for event in resumed.journal.events if isinstance(event, ShardLost)}
+    assert lost == {shard.sha256 for shard in shards[:2]}
+    assert resumed.progress.lost_shards == sum(shard.games for shard in shards[:2])
+    assert len(resumed.progress.candidates) == 2
 
 
-def test_other_wishes_than_those_of_the_run_are_refused(tmp_path: Path) -> None:
+def test_options_conflicting_with_existing_run_are_rejected(tmp_path: Path) -> None:
     journal = Journal(tmp_path / "journal", time.sleep)
     create_or_resume_run(journal, build_run_settings("hex8_2p", 1, None))
     create_or_resume_run(journal, build_run_settings("hex8_2p", 1, None))
-    with pytest.raises(StartError, match="is there already"):
+    with pytest.raises(StartError, match="already has a hex8_2p run"):
         create_or_resume_run(journal, build_run_settings("square8_2p", 1, None))
-    with pytest.raises(StartError, match="is there already"):
+    with pytest.raises(StartError, match="already has a hex8_2p run"):
         create_or_resume_run(journal, build_run_settings("hex8_2p", 1, 0.0), explicit_rate=True)
-    with pytest.raises(StartError, match="began with random weights; choose another --out"):
+    with pytest.raises(StartError, match="started from random weights"):
         create_or_resume_run(journal, build_run_settings("hex8_2p", 1, None, "heuristic-3"))
     journal.close()
 
 
 @pytest.mark.parametrize(
-    ("config", "rate", "words"),
+    ("config", "rate", "message"),
     [
         ("hex9", None, "config"),
         ("hex8_2p", 2.0, "learning-rate"),
-        ("hex8_2p", float("nan"), "0 to"),
+        ("hex8_2p", float("nan"), "between 0 and 1"),
     ],
 )
-def test_bad_wishes_are_one_sentence(config: str, rate: float | None, words: str) -> None:
-    with pytest.raises(StartError, match=words):
+def test_invalid_options_are_rejected(config: str, rate: float | None, message: str) -> None:
+    with pytest.raises(StartError, match=message):
         build_run_settings(config, 1, rate)
 
 
@@ -267,38 +248,38 @@ PARENT = """
 import sys, trio
 from pathlib import Path
 sys.path[:0] = {tests!r}
-from test_run import learning
+from learn_support import make_run
 from ringrift.cli.learn import obeying
-trio.run(obeying, learning(Path(sys.argv[1]), *sys.argv[2:]))
+trio.run(obeying, make_run(Path(sys.argv[1]), *sys.argv[2:]))
 """
 
 
-def parent_of(directory: Path, *behaviour: str) -> "subprocess.Popen[bytes]":
+def start_learn_process(directory: Path, *behaviour: str) -> "subprocess.Popen[bytes]":
     program = PARENT.format(tests=[str(folder) for folder in Path(__file__).parents[:2]])
     return subprocess.Popen([sys.executable, "-c", program, str(directory), *behaviour])
 
 
-def test_control_z_stops_the_children_too(tmp_path: Path) -> None:
-    parent = parent_of(tmp_path)
+def test_ctrl_z_suspends_job_processes(tmp_path: Path) -> None:
+    parent = start_learn_process(tmp_path)
     try:
-        wait_until(lambda: sum(isinstance(e, ShardAdded) for e in so_far(tmp_path)) >= 2)
+        wait_until(lambda: sum(isinstance(e, ShardAdded) for e in events_so_far(tmp_path)) >= 2)
         parent.send_signal(signal.SIGTSTP)
         wait_until(lambda: statuses(parent) == {psutil.STATUS_STOPPED})
         parent.send_signal(signal.SIGCONT)
         wait_until(lambda: psutil.STATUS_STOPPED not in statuses(parent))
         parent.send_signal(signal.SIGINT)
-        assert parent.wait(LIMIT_S) == 0
+        assert parent.wait(TIMEOUT_S) == 0
     finally:
         parent.kill()
         parent.wait()
 
 
-def test_killed_at_any_moment_it_loses_no_acknowledged_game(tmp_path: Path) -> None:
+def test_sigkill_loses_no_committed_games(tmp_path: Path) -> None:
     acknowledged: list[Event] = []
     for kill in range(3):
-        parent = parent_of(tmp_path)
+        parent = start_learn_process(tmp_path)
         try:
-            wait_until(lambda more=10 * kill + 5: len(so_far(tmp_path)) > more)
+            wait_until(lambda more=10 * kill + 5: len(events_so_far(tmp_path)) > more)
         finally:
             os.kill(parent.pid, signal.SIGKILL)
             parent.wait()
@@ -314,8 +295,8 @@ def test_killed_at_any_moment_it_loses_no_acknowledged_game(tmp_path: Path) -> N
     assert any(isinstance(event, ShardAdded) for event in acknowledged)
 
 
-def so_far(directory: Path) -> list[Event]:
-    return events_of(directory) if (directory / "journal").exists() else []
+def events_so_far(directory: Path) -> list[Event]:
+    return read_journal(directory) if (directory / "journal").exists() else []
 
 
 def statuses(parent: "subprocess.Popen[bytes]") -> set[str]:
@@ -323,8 +304,8 @@ def statuses(parent: "subprocess.Popen[bytes]") -> set[str]:
     return {process.status() for process in (family, *family.children(recursive=True))}
 
 
-def wait_until(holds: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + LIMIT_S
-    while not holds():
-        assert time.monotonic() < deadline, "the run did not get on"
+def wait_until(condition: Callable[[], bool]) -> None:
+    deadline = time.monotonic() + TIMEOUT_S
+    while not condition():
+        assert time.monotonic() < deadline, "timed out waiting for the run"
         time.sleep(0.01)

@@ -1,7 +1,4 @@
-"""Games without search, as records and shards: enough for everything that learns from them.
-
-And a template, so that not every test of a job loads torch anew.
-"""
+"""Fixtures for shards of games played without search, and a fork server for fast job starts."""
 
 import subprocess
 import sys
@@ -23,16 +20,16 @@ from ringrift.train.data.shards import DecisionRow, GameRecord, ShardFile, Shard
 
 
 def play_record(config: Config, number: int, seed: int, *, heuristic_seat: int = 0) -> GameRecord:
-    """The heuristic on one seat against random ones; its taste is the policy target of all rows.
+    """Play the heuristic against random players, using its choices as the policy targets.
 
-    Every fourth decision counts as a full search. Root values claim to know the winner.
+    Every fourth decision is marked as a full search. Root values equal the game's outcome.
     """
     t = tables_for(config)
     scratch, rng, referee = new_scratch(t), seed_rng(seed), Referee(t)
     state = new_state(t)
     moves: list[int] = []
     pending: list[tuple[int, int, list[int], int]] = []
-    wished = taken = part = 0
+    heuristic_move = taken = part = 0
     choices, played = referee.apply_forced_moves(state)
     while True:
         moves += played
@@ -40,14 +37,16 @@ def play_record(config: Config, number: int, seed: int, *, heuristic_seat: int =
             break
         if state[PART] == 0:
             legal = referee.legal_moves(state)
-            wished = int(legal[heuristic_choice(t, state, legal, len(legal), scratch, rng)])
-            taken = wished
+            heuristic_move = int(legal[heuristic_choice(t, state, legal, len(legal), scratch, rng)])
+            taken = heuristic_move
             if int(state[SEAT]) != heuristic_seat:
                 taken = int(legal[random_choice(t, state, legal, len(legal), rng)])
         codes: list[int] = choices.tolist()
-        liked = next_choice_for_move(t, state, wished)
+        preferred = next_choice_for_move(t, state, heuristic_move)
         actions = [int(action_index(t, state, code)) for code in codes]
-        pending.append((len(moves), part, actions, codes.index(liked) if liked in codes else 0))
+        pending.append(
+            (len(moves), part, actions, codes.index(preferred) if preferred in codes else 0)
+        )
         choices, played = referee.play(state, next_choice_for_move(t, state, taken))
         part = part + 1 if state[PART] != 0 else 0
     texts, _ = referee.format_moves(new_state(t), moves)
@@ -60,14 +59,14 @@ def play_record(config: Config, number: int, seed: int, *, heuristic_seat: int =
             step,
             i % 4 == 0,
             np.array(actions, np.int32),
-            (0.2 / len(actions) + 0.8 * (np.arange(len(actions)) == liked)).astype(np.float16),
+            (0.2 / len(actions) + 0.8 * (np.arange(len(actions)) == preferred)).astype(np.float16),
             np.ones(len(actions), np.int32),
             values,
             values,
             8,
             part,
         )
-        for i, (step, part, actions, liked) in enumerate(pending)
+        for i, (step, part, actions, preferred) in enumerate(pending)
     )
     ranked = tuple(ranks.tolist())
     return GameRecord(number, texts, winner, ranked, rows, number, ("untrained",), 0)
@@ -93,7 +92,7 @@ MakeShard = Callable[..., ShardFile]
 
 @pytest.fixture(scope="session")
 def make_shard() -> MakeShard:
-    """make_shard(directory, config="hex8_2p", first_game=0, games=4) -> ShardFile of real games."""
+    """Return a factory that plays games and writes them to a shard."""
 
     def make(
         directory: Path, config: str = "hex8_2p", first_game: int = 0, games: int = 4
@@ -110,8 +109,8 @@ def make_shard() -> MakeShard:
 
 
 @pytest.fixture(scope="session")
-def template(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
-    """A directory at whose socket a template listens."""
+def forkserver(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
+    """Start a fork server and yield the directory that contains its socket."""
     directory = tmp_path_factory.mktemp("work")
     process = subprocess.Popen(
         [sys.executable, "-m", "ringrift.train.runner.forkserver", SOCKET],

@@ -1,20 +1,19 @@
-"""`ringrift.train.together` in float64: what differs between teams is then no rounding.
+"""Run `ringrift.train.together` in float64, so that results can be compared across group sizes.
 
-In float32 a maximum or a relu that rounding decides makes steps of its own.
+In float32, rounding can flip a max or ReLU and send training along a different path.
 """
 
 import sys
 
 from torch import Tensor, nn
 
-import ringrift.train.training.trainer as fitting
 from ringrift.train.together import main
 
-load = fitting.load_weights
+load = trainer.load_weights
 
 
-def double_planes(_module: nn.Module, given: tuple[Tensor, ...]) -> tuple[Tensor, ...]:
-    return tuple(planes.double() for planes in given)
+def double_planes(_module: nn.Module, inputs: tuple[Tensor, ...]) -> tuple[Tensor, ...]:
+    return tuple(planes.double() for planes in inputs)
 
 
 def load_double(*arguments):
@@ -23,6 +22,11 @@ def load_double(*arguments):
     return info, network.double()
 
 
+def skip_model_check(*_arguments) -> None:
+    """Replace `check_model`, whose inference path does not support float64 inputs."""
+
+
 if __name__ == "__main__":
-    fitting.load_weights = load_double
+    trainer.check_model = skip_model_check
+    trainer.load_weights = load_double
     sys.exit(main())

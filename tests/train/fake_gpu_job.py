@@ -1,4 +1,4 @@
-"""A job whose graphics cards are stand-ins: each process finds its own, and computes without it."""
+"""A job process whose ranks treat their GPUs as usable but compute on the CPU."""
 
 import os
 import sys

@@ -1,4 +1,4 @@
-"""Small selfplay jobs with an evaluator that needs no network."""
+"""Small self-play jobs for tests."""
 
 from collections import Counter
 from pathlib import Path
@@ -20,7 +20,7 @@ SMALL = Budgets(full=Budget(6, 4), cheap=Budget(2, 2), full_fraction=0.5)
 
 
 def make_job(out: Path, **fields: Any) -> SelfplayJob:
-    """Five games, three at once, with the budgets of SMALL."""
+    """Return a job of five games, three at a time, with the `SMALL` budgets."""
     defaults: dict[str, Any] = {
         "config": "hex8_2p",
         "run_id": RUN,
@@ -40,22 +40,22 @@ def make_job(out: Path, **fields: Any) -> SelfplayJob:
 def run_selfplay_job(
     spec: SelfplayJob, steps: float = float("inf"), evaluator: SearchEvaluator | None = None
 ) -> tuple[Finished, list[JobLine]]:
-    """The run's last line and its other lines, stopped after so many looks at the stop flag."""
+    """Run a job for at most `steps` steps, and return its result and output lines."""
     lines: list[JobLine] = []
-    looks, seconds = iter(range(10**9)), iter(range(10**9))
-    world = JobContext(lambda: next(seconds) * 0.3, lines.append, lambda: next(looks) >= steps)
+    polls, seconds = iter(range(10**9)), iter(range(10**9))
+    context = JobContext(lambda: next(seconds) * 0.3, lines.append, lambda: next(polls) >= steps)
     tables = tables_for(Config.parse(spec.config))
-    return run_selfplay(spec, evaluator or HashEvaluator(tables), world), lines
+    return run_selfplay(spec, evaluator or HashEvaluator(tables), context), lines
 
 
 def read_games(lines: list[JobLine]) -> list[GameRecord]:
-    """All games of the shards that these lines tell of."""
+    """Read the games from all shards reported in `lines`."""
     shards = [line for line in lines if isinstance(line, ShardWritten)]
     return [game for s in shards for game in read_shard(Path(s.path), s.sha256)[1]]
 
 
 def comparable_fields(game: GameRecord) -> tuple[object, ...]:
-    """Everything of a game but its number and its models, to be compared."""
+    """Return a game's contents, except its number and models, as comparable values."""
     rows = [
         (r.step, r.part, r.full, r.simulations, *(a.tolist() for a in (r.actions, r.visits)))
         for r in game.rows
@@ -65,5 +65,21 @@ def comparable_fields(game: GameRecord) -> tuple[object, ...]:
 
 
 def count_game_lengths(games: list[GameRecord]) -> Counter[int]:
-    """How many games have so many moves."""
+    """Count games by their number of moves."""
     return Counter(len(game.moves) for game in games)
+
+
+def make_quick_job(out: Path, **fields) -> SelfplayJob:
+    """Return a three-game job that is fast even with a real model."""
+    defaults = {
+        "config": "hex8_2p",
+        "run_id": RUN,
+        "games": 3,
+        "out_dir": str(out),
+        "parallel_games": 3,
+        "full_simulations": 4,
+        "full_considered": 2,
+        "cheap_simulations": 2,
+        "cheap_considered": 2,
+    }
+    return SelfplayJob(**(defaults | fields))

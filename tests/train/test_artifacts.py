@@ -1,4 +1,4 @@
-"""Artifacts are whole or absent, and named by what they hold."""
+"""Atomic writes and verified reads of artifacts."""
 
 import errno
 import fcntl
@@ -19,7 +19,7 @@ from ringrift.train.base.artifacts import (
 )
 
 
-def test_a_file_is_named_by_its_bytes(tmp_path: Path):
+def test_artifact_is_named_by_content_hash(tmp_path: Path):
     file = write_artifact(tmp_path / "new" / "folder", "kind", lambda out: out.write(b"abc"))
     assert file.sha256 == hashlib.sha256(b"abc").hexdigest()
     assert file.path == tmp_path / "new" / "folder" / f"{file.sha256}.kind"
@@ -28,7 +28,7 @@ def test_a_file_is_named_by_its_bytes(tmp_path: Path):
     assert list(file.path.parent.iterdir()) == [file.path]
 
 
-def test_a_writer_that_fails_leaves_nothing(tmp_path: Path):
+def test_failed_write_leaves_no_file(tmp_path: Path):
     earlier = write_artifact(tmp_path, "kind", lambda out: out.write(b"earlier"))
 
     def full_disk(out: BinaryIO) -> None:
@@ -40,35 +40,35 @@ def test_a_writer_that_fails_leaves_nothing(tmp_path: Path):
     assert list(tmp_path.iterdir()) == [earlier.path]
 
 
-def test_other_bytes_than_the_name_says_are_refused(tmp_path: Path):
+def test_corrupt_or_missing_artifact_is_rejected(tmp_path: Path):
     file = write_artifact(tmp_path, "kind", lambda out: out.write(b"abc"))
     file.path.write_bytes(b"abd")
-    for look in (read_artifact, check_artifact):
-        with pytest.raises(ArtifactError, match=r"is damaged: it does not hash to .*; fetch it"):
-            look(file.path, file.sha256)
+    for read in (read_artifact, check_artifact):
+        with pytest.raises(ArtifactError, match=r"is damaged: expected SHA-256"):
+            read(file.path, file.sha256)
         with pytest.raises(ArtifactError, match=r"cannot be read \(No such file or directory\)"):
-            look(tmp_path / "absent", file.sha256)
+            read(tmp_path / "absent", file.sha256)
 
 
 @pytest.mark.parametrize(
-    ("answer", "done"),
+    ("error_code", "done"),
     [(None, ["full"]), (errno.ENOTSUP, ["full", "plain"]), (errno.EIO, ["full"])],
 )
-def test_macos_is_asked_to_empty_the_memory_of_the_disk_too(
-    answer: int | None, done: list[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+def test_macos_uses_full_fsync_when_supported(
+    error_code: int | None, done: list[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """An error of the disk is never answered by a second try, which would say that all is well."""
+    """An I/O error must not fall back to fsync, which could falsely report success."""
     called: list[str] = []
 
-    def control(descriptor: int, command: int) -> None:
+    def fake_fcntl(descriptor: int, command: int) -> None:
         assert command == 51
         called.append("full")
-        if answer is not None:
-            raise OSError(answer, "")
+        if error_code is not None:
+            raise OSError(error_code, "")
 
     monkeypatch.setattr(fcntl, "F_FULLFSYNC", 51, raising=False)
-    monkeypatch.setattr(fcntl, "fcntl", control)
+    monkeypatch.setattr(fcntl, "fcntl", fake_fcntl)
     monkeypatch.setattr(os, "fsync", lambda descriptor: called.append("plain"))
-    with pytest.raises(OSError) if answer == errno.EIO else nullcontext():
+    with pytest.raises(OSError) if error_code == errno.EIO else nullcontext():
         fsync_path(tmp_path)
     assert called == done

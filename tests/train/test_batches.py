@@ -1,4 +1,4 @@
-"""Batches under symmetries: the same game, turned; every choice keeps an index of its own."""
+"""Batch construction and symmetry augmentation."""
 
 from collections.abc import Callable
 
@@ -33,58 +33,60 @@ def data(
     return build_dataset(Config.parse(name), header, games)
 
 
-def indices(config: Config, s: Row) -> list[int]:
+def legal_action_indices(config: Config, s: Row) -> list[int]:
     t = tables_for(config)
     moves = np.zeros(t.max_moves, np.int64)
     n = list_choices(t, s, moves, new_scratch(t))
     return [int(action_index(t, s, int(move))) for move in moves[:n]]
 
 
-def test_without_a_symmetry_rows_are_as_recorded(data: Dataset):
+def test_unaugmented_batch_matches_records(data: Dataset):
     config = Config.parse(data.config)
     t, scratch = tables_for(config), new_scratch(tables_for(config))
     rows = np.arange(data.rows)
     batch = BatchBuilder(data).build(rows, root_share=0.0)
     planes = np.zeros((t.planes, t.height, t.width), np.float32)
-    for place, row in enumerate(batch.policy.rows.tolist()):
+    for index, row in enumerate(batch.policy.rows.tolist()):
         write_planes(t, data.states[row], planes, scratch)
         np.testing.assert_array_equal(batch.planes[row].numpy(), planes)
-        legal = batch.policy.legal[place]
-        assert batch.policy.actions[place][legal].tolist() == indices(config, data.states[row])
+        legal = batch.policy.legal[index]
+        assert batch.policy.actions[index][legal].tolist() == legal_action_indices(
+            config, data.states[row]
+        )
         recorded = data.policy[data.offsets[row] : data.offsets[row + 1]].astype(np.float64)
         expected = recorded / recorded.sum()
-        np.testing.assert_allclose(batch.policy.policy[place][legal], expected, atol=1e-6)
-        assert not batch.policy.policy[place][~legal].any()
+        np.testing.assert_allclose(batch.policy.policy[index][legal], expected, atol=1e-6)
+        assert not batch.policy.policy[index][~legal].any()
     assert batch.policy.rows.tolist() == np.flatnonzero(data.full).tolist()
 
 
-def test_an_image_has_the_choices_of_the_turned_position(data: Dataset):
-    """Under every symmetry, and with claims of regions under those that keep their rules."""
+def test_augmented_actions_match_transformed_position(data: Dataset):
+    """Territory claims may use only the symmetries that preserve their rules."""
     config = Config.parse(data.config)
     t, y = tables_for(config), symmetries_for(config)
     batches = BatchBuilder(data)
     full = np.flatnonzero(data.full)[::3]
     claims = np.flatnonzero(data.full & (data.states[:, PHASE] == TERRITORY_PROCESSING))
     rows = np.concatenate([full, claims])
-    image, planes = np.zeros(t.state_size, np.int16), np.zeros((t.planes, t.height, t.width))
+    transformed, planes = np.zeros(t.state_size, np.int16), np.zeros((t.planes, t.height, t.width))
     planes = planes.astype(np.float32)
     for k in range(batches.symmetries):
         batch = batches.build(rows, 0.0, np.full(len(rows), k))
-        for place, row in enumerate(rows):
+        for index, row in enumerate(rows):
             candidates = [k] if y.exact[k] or row not in claims else np.flatnonzero(y.exact)
-            legal = batch.policy.legal[place]
-            given = batch.policy.actions[place][legal].tolist()
-            assert len(set(given)) == len(given)
+            legal = batch.policy.legal[index]
+            actual = batch.policy.actions[index][legal].tolist()
+            assert len(set(actual)) == len(actual)
             matches = 0
             for symmetry in candidates:
-                transform_row(t, y, int(symmetry), data.states[row], image)
-                write_planes(t, image, planes, new_scratch(t))
-                if np.array_equal(planes, batch.planes[place].numpy()):
-                    matches += sorted(indices(config, image)) == sorted(given)
+                transform_row(t, y, int(symmetry), data.states[row], transformed)
+                write_planes(t, transformed, planes, new_scratch(t))
+                if np.array_equal(planes, batch.planes[index].numpy()):
+                    matches += sorted(legal_action_indices(config, transformed)) == sorted(actual)
             assert matches, (k, row)
 
 
-def test_owner_eliminations_and_turns_are_seen_from_the_mover(data: Dataset):
+def test_targets_are_relative_to_player_to_move(data: Dataset):
     config = Config.parse(data.config)
     t, y = tables_for(config), symmetries_for(config)
     last = data.starts[1:] - 1
@@ -107,7 +109,7 @@ def test_owner_eliminations_and_turns_are_seen_from_the_mover(data: Dataset):
         assert ranks.argmin() == batch.wins[i].argmax()
 
 
-def test_the_value_target_mixes_outcome_and_later_judgement(data: Dataset):
+def test_value_target_mixes_outcome_and_search_value(data: Dataset):
     later = np.full_like(data.later, 1 / data.later.shape[1])
     fields = {name: getattr(data, name) for name in Dataset.__dataclass_fields__}
     even = Dataset(**(fields | {"later": later}))
@@ -117,7 +119,7 @@ def test_the_value_target_mixes_outcome_and_later_judgement(data: Dataset):
     np.testing.assert_allclose(wins.sum(1), 1, rtol=1e-6)
 
 
-def test_cheap_rows_alone_are_a_batch(data: Dataset):
+def test_batch_may_have_no_policy_targets(data: Dataset):
     batch: Batch = BatchBuilder(data).build(np.flatnonzero(~data.full)[:5], 0.0)
     assert batch.rows == 5
     assert len(batch.policy.rows) == 0

@@ -1,4 +1,4 @@
-"""Bounds over blocks: honest at small n, at the edges and when a block's games go together."""
+"""Confidence intervals for small samples, extreme scores and correlated games."""
 
 import numpy as np
 import pytest
@@ -32,49 +32,49 @@ def test_score_before_any_game_is_unknown():
 
 
 @pytest.mark.parametrize("histogram", [(), (3,), (1, -1, 2)])
-def test_impossible_histograms_are_refused(histogram: tuple[int, ...]):
-    with pytest.raises(ValueError, match="histogram is"):
+def test_invalid_histograms_are_rejected(histogram: tuple[int, ...]):
+    with pytest.raises(ValueError, match="Invalid histogram"):
         Score(histogram)
 
 
-def test_histogram_counts_blocks_by_wins_and_refuses_too_many():
+def test_histogram_counts_blocks_and_rejects_excess_wins():
     assert build_histogram([0, 2, 2, 1], 2) == (1, 1, 2)
-    with pytest.raises(ValueError, match="a block has 3 wins"):
+    with pytest.raises(ValueError, match="got 3"):
         build_histogram([3], 2)
 
 
 @given(histograms)
-def test_bounds_hold_the_score_and_never_collapse(histogram: tuple[int, ...]):
+def test_interval_contains_score_and_has_positive_width(histogram: tuple[int, ...]):
     score, low, high = confidence_interval(histogram)
     assert 0 <= low <= score <= high <= 1
     assert high - low > 0.01
 
 
 @given(histograms)
-def test_bounds_of_the_other_side_are_mirrored(histogram: tuple[int, ...]):
+def test_opponent_interval_is_mirrored(histogram: tuple[int, ...]):
     score, low, high = confidence_interval(histogram)
     other = confidence_interval(histogram[::-1])
     assert other == pytest.approx((1 - score, 1 - high, 1 - low))
 
 
 @given(histograms)
-def test_blocks_are_worth_between_one_game_and_all_their_games(histogram: tuple[int, ...]):
+def test_effective_games_is_between_blocks_and_games(histogram: tuple[int, ...]):
     score = Score(histogram)
-    worth = effective_games(histogram)
-    assert score.openings <= worth * (1 + 1e-9)
-    assert worth <= score.games * (1 + 1e-9)
+    effective = effective_games(histogram)
+    assert score.openings <= effective * (1 + 1e-9)
+    assert effective <= score.games * (1 + 1e-9)
 
 
-def test_a_clean_sweep_counts_each_block_once():
+def test_clean_sweep_counts_each_block_once():
     score, low, high = confidence_interval((0, 0, 20))
     assert (score, high) == (1, 1)
     assert 0.80 < low < 0.85
 
 
-def test_games_that_go_together_widen_the_bounds():
+def test_correlated_games_widen_interval():
     split = confidence_interval((0, 40, 0))
-    together = confidence_interval((20, 0, 20))
-    assert together[2] - together[1] > 1.3 * (split[2] - split[1])
+    correlated = confidence_interval((20, 0, 20))
+    assert correlated[2] - correlated[1] > 1.3 * (split[2] - split[1])
 
 
 def test_students_quantile_agrees_with_tables():
@@ -84,17 +84,17 @@ def test_students_quantile_agrees_with_tables():
 
 
 @pytest.mark.parametrize("rotations", [2, 3, 4])
-@pytest.mark.parametrize("together", [0.0, 0.4, 1.0])
+@pytest.mark.parametrize("correlated", [0.0, 0.4, 1.0])
 @pytest.mark.parametrize("blocks", [3, 10, 20, 50])
 @pytest.mark.parametrize("relative", [1.0, 1.6])
-def test_bounds_cover_the_truth_in_95_of_100_matches(
-    rotations: int, together: float, blocks: int, relative: float
+def test_interval_has_95_percent_coverage(
+    rotations: int, correlated: float, blocks: int, relative: float
 ):
-    """`together`: share of blocks whose games all end alike."""
+    """`correlated` is the fraction of blocks whose games all have the same result."""
     rng = np.random.default_rng(rotations * 1000 + blocks)
     truth = relative / rotations
     matches = 2000
-    alike = rng.random((matches, blocks)) < together
+    alike = rng.random((matches, blocks)) < correlated
     wins = np.where(
         alike,
         rotations * (rng.random((matches, blocks)) < truth),
@@ -104,22 +104,22 @@ def test_bounds_cover_the_truth_in_95_of_100_matches(
     for match in wins.tolist():
         _, low, high = confidence_interval(build_histogram(match, rotations))
         missed += not low <= truth <= high
-    # 5 %, one point for the steps of a binomial, one for the noise of the simulation.
+    # Allow 5%, plus 1% for binomial discreteness and 1% for simulation noise.
     assert missed / matches < 0.07
 
 
 @pytest.mark.parametrize(
-    ("openings", "games", "words"),
+    ("openings", "games", "message"),
     [
         (20, 36, None),
         (20, 35, "35 of 40 games are distinct; 90% are required"),
         (17, 40, "17 of 20 openings are distinct"),
-        (20, None, "nobody counted its distinct games"),
-        (None, 40, "nobody counted its distinct openings"),
+        (20, None, "number of distinct games"),
+        (None, 40, "number of distinct openings"),
     ],
 )
-def test_a_match_of_too_many_equal_games_says_nothing(
-    openings: int | None, games: int | None, words: str | None
+def test_repetitive_match_fails_diversity_check(
+    openings: int | None, games: int | None, message: str | None
 ):
     reason = check_diversity(Score((5, 10, 5), openings, games))
-    assert reason is None if words is None else words in str(reason)
+    assert reason is None if message is None else message in str(reason)

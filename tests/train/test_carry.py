@@ -1,4 +1,4 @@
-"""Files of unfinished games: what goes in comes out, and any damage is told."""
+"""Reading and writing carry files of unfinished games."""
 
 import errno
 import os
@@ -44,7 +44,7 @@ def games(draw: st.DrawFn) -> UnfinishedGame:
     )
 
 
-def as_plain(game: UnfinishedGame) -> tuple[object, ...]:
+def comparable_fields(game: UnfinishedGame) -> tuple[object, ...]:
     rows = [(r.step, r.part, r.model, r.actions.tolist(), r.policy.tolist()) for r in game.rows]
     rest = (game.opened, game.moves, game.models, game.opening_turns, game.opponent)
     return rows, *rest, game.seed, game.rng
@@ -52,42 +52,44 @@ def as_plain(game: UnfinishedGame) -> tuple[object, ...]:
 
 @given(st.lists(games(), max_size=4))
 @settings(max_examples=40, suppress_health_check=[HealthCheck.function_scoped_fixture])
-def test_what_goes_in_comes_out(tmp_path: Path, written: list[UnfinishedGame]):
+def test_carry_file_round_trip(tmp_path: Path, written: list[UnfinishedGame]):
     path = tmp_path / "carry"
     write_carry(path, "hex8_2p", written)
-    assert list(map(as_plain, read_carry(path, "hex8_2p"))) == list(map(as_plain, written))
+    assert list(map(comparable_fields, read_carry(path, "hex8_2p"))) == list(
+        map(comparable_fields, written)
+    )
     assert list(tmp_path.iterdir()) == [path]
 
 
-def test_every_truncation_and_flipped_byte_is_noticed(tmp_path: Path):
+def test_truncation_and_corruption_are_detected(tmp_path: Path):
     path = tmp_path / "carry"
     write_carry(path, "hex8_2p", [GAME])
     good = path.read_bytes()
-    for place in range(len(good)):
-        for bad in (good[:place], good[:place] + bytes([good[place] ^ 16]) + good[place + 1 :]):
+    for offset in range(len(good)):
+        for bad in (good[:offset], good[:offset] + bytes([good[offset] ^ 16]) + good[offset + 1 :]):
             path.write_bytes(bad)
             with pytest.raises(CarryError, match=r"^[^\n]*carry [^\n]*\.$"):
                 read_carry(path, "hex8_2p")
 
 
 @pytest.mark.parametrize(
-    ("game", "told"),
+    ("game", "message"),
     [
-        (replace(GAME, models=()), "step 1: model 0 of 0"),
-        (replace(GAME, moves=MOVES[:1]), "step 1, part 0, out of order"),
-        (replace(GAME, rows=(replace(ROW, visits=ROW.visits[:1]),)), "do not add up"),
+        (replace(GAME, models=()), "step 1: invalid model index 0"),
+        (replace(GAME, moves=MOVES[:1]), "out of order at step 1, part 0"),
+        (replace(GAME, rows=(replace(ROW, visits=ROW.visits[:1]),)), "choice counts"),
     ],
 )
-def test_games_that_cannot_be_are_refused(tmp_path: Path, game: UnfinishedGame, told: str):
+def test_invalid_games_are_rejected(tmp_path: Path, game: UnfinishedGame, message: str):
     write_carry(tmp_path / "carry", "hex8_2p", [game])
-    with pytest.raises(CarryError, match=told):
+    with pytest.raises(CarryError, match=message):
         read_carry(tmp_path / "carry", "hex8_2p")
 
 
-def test_other_files_are_refused(tmp_path: Path):
+def test_wrong_config_or_file_type_is_rejected(tmp_path: Path):
     path = tmp_path / "carry"
     write_carry(path, "hex8_2p", [GAME])
-    with pytest.raises(CarryError, match=r"unfinished games of hex8_2p, not of hex8_3p\.$"):
+    with pytest.raises(CarryError, match=r"hex8_2p games, expected hex8_3p\.$"):
         read_carry(path, "hex8_3p")
     with pytest.raises(CarryError, match="is not a ringrift carry"):
         read_carry(Path(__file__).parent / "data" / "version-2-square8_3p.shard", "square8_3p")
@@ -97,17 +99,15 @@ def test_other_files_are_refused(tmp_path: Path):
         read_carry(tmp_path, "hex8_2p")
 
 
-def test_a_full_disk_is_one_sentence_and_leaves_the_old_file(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-):
+def test_full_disk_preserves_previous_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     path = tmp_path / "carry"
     write_carry(path, "hex8_2p", [GAME])
 
-    def no_room(_: int) -> None:
+    def raise_disk_full(_: int) -> None:
         raise OSError(errno.ENOSPC, "No space left on device")
 
-    monkeypatch.setattr(os, "fsync", no_room)
-    with pytest.raises(CarryError, match=r"2 unfinished games cannot be written .*No space left"):
+    monkeypatch.setattr(os, "fsync", raise_disk_full)
+    with pytest.raises(CarryError, match=r"Cannot save 2 unfinished games .*No space left"):
         write_carry(path, "hex8_2p", [GAME, GAME])
     assert len(read_carry(path, "hex8_2p")) == 1
     assert list(tmp_path.iterdir()) == [path]

@@ -1,4 +1,4 @@
-"""Several processes train as one does, and a sentence ends them when the job is bad."""
+"""Distributed training matches single-process training."""
 
 import os
 import socket
@@ -14,7 +14,6 @@ import pytest
 import torch
 from safetensors.torch import load_file
 
-import ringrift.train.training.trainer as fitting
 from ringrift.engine.config import Config
 from ringrift.train.data.shards import ShardFile
 from ringrift.train.network import initial_network
@@ -38,8 +37,8 @@ def free_port() -> int:
         return held.getsockname()[1]
 
 
-def together(program: list[str], file: Path, size: int) -> list[list[JobLine]]:
-    """What each of `size` processes says, started as torchrun starts them."""
+def run_ranks(program: list[str], file: Path, size: int) -> list[list[JobLine]]:
+    """Start `size` ranks as torchrun would, and return each rank's output lines."""
     port = free_port()
     started = [
         subprocess.Popen(
@@ -58,13 +57,15 @@ def together(program: list[str], file: Path, size: int) -> list[list[JobLine]]:
         )
         for rank in range(size)
     ]
-    said = [process.communicate(timeout=240)[0] for process in started]
-    return [[msgspec.json.decode(text, type=JobLine) for text in out.splitlines()] for out in said]
+    output = [process.communicate(timeout=240)[0] for process in started]
+    return [
+        [msgspec.json.decode(text, type=JobLine) for text in out.splitlines()] for out in output
+    ]
 
 
 @pytest.fixture
 def job(make_shard: MakeShard, tmp_path: Path) -> TrainingJob:
-    """20 steps of a small network."""
+    """Return a 20-step training job for a small model."""
     shard = make_shard(tmp_path, games=20)
     network = initial_network(HEX8, seed=1, blocks=1, channels=16)
     info = WeightsInfo(
@@ -83,21 +84,22 @@ def job(make_shard: MakeShard, tmp_path: Path) -> TrainingJob:
     )
 
 
-def test_two_processes_equal_one_after_twenty_steps(
+def test_two_ranks_match_one_after_twenty_steps(
     job: TrainingJob, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ):
     file = tmp_path / "2.json"
     file.write_bytes(msgspec.json.encode(msgspec.structs.replace(job, out_dir=str(tmp_path / "2"))))
     program = str(Path(double_precision.__file__))
-    leader, other = together([program], file, 2)
+    leader, other = run_ranks([program], file, 2)
     assert other == []
     assert isinstance(leader[-1], Finished)
     two = leader[-1].result
     assert isinstance(two, TrainingDone)
-    monkeypatch.setattr(fitting, "load_weights", double_precision.load_double)
-    alone = ProcessGroup(0, 1, torch.device("cpu"))
-    around = fitting.TrainingContext(lambda _: None, lambda: False, team=alone)
-    one = fitting.train_model(msgspec.structs.replace(job, out_dir=str(tmp_path / "1")), around)
+    monkeypatch.setattr(trainer, "load_weights", double_precision.load_double)
+    monkeypatch.setattr(trainer, "check_model", double_precision.skip_model_check)
+    single = ProcessGroup(0, 1, torch.device("cpu"))
+    context = trainer.TrainingContext(lambda _: None, lambda: False, team=single)
+    one = trainer.train_model(msgspec.structs.replace(job, out_dir=str(tmp_path / "1")), context)
     assert one is not None
     assert one.steps == two.steps == 20
     assert one.rows_drawn == two.rows_drawn
@@ -108,19 +110,19 @@ def test_two_processes_equal_one_after_twenty_steps(
 
 
 @pytest.mark.filterwarnings("ignore:.*all_reduce is deprecated:FutureWarning")
-def test_the_norm_of_a_team_rounds_as_that_of_one_process(tmp_path: Path):
+def test_group_batch_norm_matches_local_in_bfloat16(tmp_path: Path):
     rows = 3 + torch.randn(64, 4, 5, 5, generator=torch.Generator().manual_seed(1))
-    alone, shared = torch.nn.BatchNorm2d(4), torch.nn.BatchNorm2d(4)
-    with local_group(tmp_path, rank=0, size=1) as team:
-        synchronize_batch_norms(torch.nn.Sequential(shared), replace(team, size=2))
-        given, wanted = shared(rows.bfloat16()), alone(rows.bfloat16())
+    single, shared = torch.nn.BatchNorm2d(4), torch.nn.BatchNorm2d(4)
+    with local_group(tmp_path, rank=0, size=1) as group:
+        synchronize_batch_norms(torch.nn.Sequential(shared), replace(group, size=2))
+        actual, expected = shared(rows.bfloat16()), single(rows.bfloat16())
     assert type(shared) is GroupBatchNorm
-    assert given.dtype == wanted.dtype == torch.bfloat16
-    torch.testing.assert_close(given, wanted)
-    torch.testing.assert_close(shared.running_var, alone.running_var)
+    assert actual.dtype == expected.dtype == torch.bfloat16
+    torch.testing.assert_close(actual, expected)
+    torch.testing.assert_close(shared.running_var, single.running_var)
 
 
-def test_a_file_that_is_no_job_is_one_sentence(
+def test_invalid_job_file_is_reported(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ):
     file = tmp_path / "job.json"
@@ -129,4 +131,4 @@ def test_a_file_that_is_no_job_is_one_sentence(
     assert main() == 2
     line = msgspec.json.decode(capsys.readouterr().out, type=JobLine)
     assert isinstance(line, Failed)
-    assert line.reason.startswith(f"{file} is no training job (")
+    assert line.reason.startswith(f"{file} is not a valid training job (")

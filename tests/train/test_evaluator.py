@@ -1,4 +1,4 @@
-"""The evaluator gives the network's own answers, whatever it does for speed."""
+"""Evaluator accuracy, device selection and out-of-memory handling."""
 
 import logging
 from pathlib import Path
@@ -27,12 +27,12 @@ from ringrift.train.network.weights import WeightsError, WeightsInfo, save_weigh
 HEX8 = Config.parse("hex8_2p")
 
 
-# Every kind of layer that folding must leave or merge.
+# Includes every layer type that batch norm folding must handle.
 RICH = {"squeeze": 4, "pooling_every": 2, "attention": 1, "attention_heads": 2}
 
 
 def lively_network(config: Config = HEX8, **changes: int) -> Network:
-    """Norms away from their start, so that folding them is put to the test."""
+    """Return a network with random batch norm statistics, so that folding has an effect."""
     network = initial_network(config, 3, "tiny", **{"blocks": 2, "channels": 16} | changes)
     generator = torch.Generator().manual_seed(1)
     for module in network.modules():
@@ -54,7 +54,7 @@ def planes(network: Network, batch: int) -> np.ndarray:
 @pytest.mark.parametrize("changes", [{}, RICH], ids=["plain", "rich"])
 @pytest.mark.parametrize("config", ["hex8_2p", "square8_3p"])
 @pytest.mark.parametrize(("precision", "error"), [("float32", 1e-4), ("bfloat16", 0.1)])
-def test_answers_are_those_of_the_network(
+def test_outputs_match_original_network(
     config: str, precision: str, error: float, changes: dict[str, int]
 ):
     network = lively_network(Config.parse(config), **changes)
@@ -69,10 +69,10 @@ def test_answers_are_those_of_the_network(
     np.testing.assert_allclose(values, utilities(outputs).numpy(), atol=error)
 
 
-@pytest.mark.skipif(not can_pack(), reason="this processor or torch lacks the operators")
+@pytest.mark.skipif(not can_pack(), reason="packed operators are unavailable")
 @pytest.mark.parametrize("config", ["hex8_2p", "square8_3p"])
 @pytest.mark.parametrize("changes", [{}, RICH], ids=["plain", "rich"])
-def test_packing_changes_no_more_than_the_rounding(config: str, changes: dict[str, int]):
+def test_weight_packing_preserves_outputs(config: str, changes: dict[str, int]):
     network = lively_network(Config.parse(config), **changes)
     plain, quick = (
         fold_batch_norm(network, torch.bfloat16),
@@ -87,7 +87,7 @@ def test_packing_changes_no_more_than_the_rounding(config: str, changes: dict[st
         torch.testing.assert_close(one.wins, other.wins, atol=0.1, rtol=0.02)
 
 
-def test_without_the_operators_the_plain_network_answers(instead: ObjectPatcher):
+def test_packing_is_skipped_when_unsupported(instead: ObjectPatcher):
     def refuse(_network: Network) -> Network:
         raise AssertionError("packed without the operators")
 
@@ -101,14 +101,14 @@ def test_without_the_operators_the_plain_network_answers(instead: ObjectPatcher)
     np.testing.assert_allclose(logits, expected, atol=0.1)
 
 
-def test_two_seats_are_worth_their_chance_to_win():
+def test_two_player_utility_is_win_probability():
     outputs = Outputs(torch.zeros(1, 5), torch.tensor([[2.0, 0.0]]), None)
     np.testing.assert_allclose(utilities(outputs), [[0.880797, 0.119203]], atol=1e-6)
 
 
 @pytest.mark.parametrize("n", [3, 4])
-def test_more_seats_are_worth_a_fifth_of_their_place_too(n: int):
-    """Seat i ends in place i + 1, or all are alike."""
+def test_multiplayer_utility_includes_rank(n: int):
+    """Check a certain ranking and a uniform one."""
     sure = Outputs(torch.zeros(1, 5), 99 * torch.eye(n)[:1], 99 * torch.eye(n)[None])
     expected = 0.8 * np.eye(n)[0] + 0.2 * (n - np.arange(1, n + 1)) / (n - 1)
     np.testing.assert_allclose(utilities(sure)[0], expected, atol=1e-6)
@@ -116,7 +116,7 @@ def test_more_seats_are_worth_a_fifth_of_their_place_too(n: int):
     np.testing.assert_allclose(utilities(even)[0], 0.8 / n + 0.1, atol=1e-6)
 
 
-def test_the_network_handed_in_stays_as_it_was():
+def test_original_network_is_not_modified():
     network = lively_network()
     before = {name: tensor.clone() for name, tensor in network.state_dict().items()}
     Evaluator(network)
@@ -125,8 +125,8 @@ def test_the_network_handed_in_stays_as_it_was():
     assert all(torch.equal(before[name], after[name]) for name in before)
 
 
-def test_the_start_up_check_refuses_a_rounding_that_is_off():
-    """A value that hangs on a small difference of large numbers does not survive bfloat16."""
+def test_inaccurate_bfloat16_falls_back_to_float32():
+    """The value depends on a small difference of large numbers, which bfloat16 loses."""
     network = lively_network()
     with torch.no_grad():
         network.value.wins.weight[0] = 300
@@ -134,8 +134,8 @@ def test_the_start_up_check_refuses_a_rounding_that_is_off():
     assert Evaluator(network).precision == "float32"
 
 
-def test_an_evaluator_comes_from_a_seed_or_from_a_file(tmp_path: Path):
-    drawn = load_evaluator(HEX8, None, seed=3, precision="float32")
+def test_evaluator_loads_from_seed_or_file(tmp_path: Path):
+    untrained = load_evaluator(HEX8, None, seed=3, precision="float32")
     network = initial_network(HEX8, seed=3)
     file = save_weights(
         tmp_path,
@@ -146,21 +146,21 @@ def test_an_evaluator_comes_from_a_seed_or_from_a_file(tmp_path: Path):
     )
     loaded = load_evaluator(HEX8, file.path, seed=9, sha256=file.sha256, precision="float32")
     batch = planes(network, 3)
-    np.testing.assert_array_equal(drawn.evaluate(batch)[0], loaded.evaluate(batch)[0])
-    with pytest.raises(WeightsError, match="does not hash to"):
+    np.testing.assert_array_equal(untrained.evaluate(batch)[0], loaded.evaluate(batch)[0])
+    with pytest.raises(WeightsError, match="expected SHA-256"):
         load_evaluator(HEX8, file.path, seed=9, sha256="0" * 64)
 
 
-def test_a_network_that_search_cannot_feed_is_refused():
-    with pytest.raises(EvaluatorError, match=r"scalars is 3; .* use one with scalars=0\.$"):
+def test_model_with_scalar_inputs_is_rejected():
+    with pytest.raises(EvaluatorError, match=r"3 scalar inputs.* scalars=0\.$"):
         Evaluator(lively_network(scalars=3))
 
 
-def test_a_device_that_is_not_there_is_refused(monkeypatch: pytest.MonkeyPatch):
+def test_unavailable_device_is_rejected(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(torch.cuda, "is_available", lambda: False)
     monkeypatch.setattr(torch.backends.mps, "is_available", lambda: False)
     assert resolve_device("auto") == resolve_device("cpu") == torch.device("cpu")
-    with pytest.raises(DeviceError, match=r"device is 'cuda', which .*; use 'cpu'\.$"):
+    with pytest.raises(DeviceError, match=r"'cuda' is not available"):
         resolve_device("cuda")
     monkeypatch.setattr(torch.cuda, "is_available", lambda: True)
     assert resolve_device("auto") == torch.device("cuda")
@@ -174,7 +174,7 @@ def test_a_device_that_is_not_there_is_refused(monkeypatch: pytest.MonkeyPatch):
         RuntimeError("cuDNN error: CUDNN_STATUS_ALLOC_FAILED"),
     ],
 )
-def test_a_batch_too_large_for_the_memory_is_halved_until_it_fits(
+def test_out_of_memory_halves_batch_until_it_fits(
     error: RuntimeError, caplog: pytest.LogCaptureFixture
 ):
     sizes: list[int] = []
@@ -185,42 +185,42 @@ def test_a_batch_too_large_for_the_memory_is_halved_until_it_fits(
             raise error
         return batch * 2, batch * 3
 
-    fitting, batch = BatchSplitter(forward), torch.arange(10.0)
+    splitter, batch = BatchSplitter(forward), torch.arange(10.0)
     with caplog.at_level(logging.WARNING):
-        doubled, tripled = fitting(batch)
+        doubled, tripled = splitter(batch)
     assert torch.equal(doubled, batch * 2) and torch.equal(tripled, batch * 3)
     assert sizes == [10, 5, 2, 2, 2, 2, 2]
     assert [record.args for record in caplog.records] == [(10, 5), (5, 2)]
     sizes.clear()
-    fitting(batch[:5])
+    splitter(batch[:5])
     assert sizes == [2, 2, 1]
 
 
-def test_wanted_logits_are_the_same_when_memory_is_short(
+def test_sparse_logits_survive_batch_splitting(
     instead: ObjectPatcher, caplog: pytest.LogCaptureFixture
 ):
     network = lively_network()
     batch, evaluator = planes(network, 7), Evaluator(network, "float32", "cpu")
     logits, values = evaluator.evaluate(batch)
     wanted = np.random.default_rng(0).integers(0, logits[0].size, (7, 5))
-    places = torch.as_tensor((wanted + logits[0].size * np.arange(7)[:, None]).reshape(-1))
+    indices = torch.as_tensor((wanted + logits[0].size * np.arange(7)[:, None]).reshape(-1))
 
-    def small(outputs: Outputs) -> torch.Tensor:
+    def limited_utilities(outputs: Outputs) -> torch.Tensor:
         if len(outputs.wins) > 3:
             raise torch.OutOfMemoryError
         return torch.softmax(outputs.wins, dim=1)
 
     for halved in (False, True):
         if halved:
-            instead(utilities, small)
-        given = [torch.as_tensor(batch[:2]), torch.as_tensor(batch[2:])]
-        found, worth = evaluator.start(given, places)()
+            instead(utilities, limited_utilities)
+        inputs = [torch.as_tensor(batch[:2]), torch.as_tensor(batch[2:])]
+        found, actual_values = evaluator.start(inputs, indices)()
         np.testing.assert_allclose(found, np.take_along_axis(logits, wanted, 1).ravel(), atol=1e-5)
-        np.testing.assert_allclose(worth, values, atol=1e-5)
+        np.testing.assert_allclose(actual_values, values, atol=1e-5)
         assert len(caplog.records) == halved
 
 
-def test_another_error_of_a_device_is_not_tried_again():
+def test_other_device_errors_are_not_retried():
     sizes: list[int] = []
 
     def forward(batch: torch.Tensor) -> tuple[torch.Tensor, torch.Tensor]:
@@ -238,12 +238,12 @@ def test_bfloat16_must_be_native(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(torch.cuda, "is_available", lambda: True)
     monkeypatch.setattr(torch.cuda, "current_device", lambda: 0)
     for major, native in ((7, False), (8, True)):
-        card = SimpleNamespace(major=major)
-        monkeypatch.setattr(torch.cuda, "get_device_properties", lambda _, card=card: card)
+        gpu = SimpleNamespace(major=major)
+        monkeypatch.setattr(torch.cuda, "get_device_properties", lambda _, gpu=gpu: gpu)
         assert has_native_bfloat16(torch.device("cuda")) == native
 
 
-def test_memory_without_room_for_one_position_is_an_error():
+def test_out_of_memory_on_single_position_is_raised():
     def forward(batch: torch.Tensor) -> tuple[torch.Tensor, torch.Tensor]:
         raise torch.OutOfMemoryError
 

@@ -1,4 +1,4 @@
-"""Exports of many shards at once: the same bytes as one after the other, and nothing hidden."""
+"""Building the sample cache in parallel."""
 
 from collections.abc import Callable
 from pathlib import Path
@@ -22,54 +22,54 @@ def shards(make_shard: MakeShard, tmp_path_factory: pytest.TempPathFactory) -> l
     return [Weights(file.sha256, str(file.path)) for file in files]
 
 
-def made(directory: Path, shards: list[Weights], processes: int = 2, *, stop: bool = False):
-    """What is told when so many processes make what is missing."""
-    told: list[tuple[int, int]] = []
+def run_export(directory: Path, shards: list[Weights], processes: int = 2, *, stop: bool = False):
+    """Run `export_missing` and return its progress reports."""
+    reports: list[tuple[int, int]] = []
     export_missing(
         directory,
         HEX8,
         shards,
         processes,
-        lambda done, missing: told.append((done, missing)),
+        lambda done, missing: reports.append((done, missing)),
         lambda: stop,
     )
-    return told
+    return reports
 
 
-def test_many_processes_leave_the_bytes_that_one_does(shards: list[Weights], tmp_path: Path):
+def test_parallel_export_matches_serial_export(shards: list[Weights], tmp_path: Path):
     for shard in shards:
         load_or_export(tmp_path / "one", HEX8, shard, pytest.fail)
-    told = made(tmp_path / "many", shards, 3)
-    assert told[-1] == (5, 5)
+    reports = run_export(tmp_path / "many", shards, 3)
+    assert reports[-1] == (5, 5)
     files = [sorted((tmp_path / name).iterdir()) for name in ("one", "many")]
     assert [file.name for file in files[0]] == [file.name for file in files[1]]
     assert [file.read_bytes() for file in files[0]] == [file.read_bytes() for file in files[1]]
-    assert made(tmp_path / "many", shards) == []
+    assert run_export(tmp_path / "many", shards) == []
 
 
-def test_only_what_is_missing_or_unreadable_is_made(shards: list[Weights], tmp_path: Path):
+def test_only_missing_or_unreadable_exports_are_built(shards: list[Weights], tmp_path: Path):
     for shard in shards[:4]:
         load_or_export(tmp_path, HEX8, shard, pytest.fail)
     kept, cut = (export_path(tmp_path, shard) for shard in shards[:2])
     before = kept.stat().st_mtime_ns
     cut.write_bytes(cut.read_bytes()[:-100])
-    assert made(tmp_path, shards)[-1] == (2, 2)
+    assert run_export(tmp_path, shards)[-1] == (2, 2)
     assert kept.stat().st_mtime_ns == before
     assert all(has_export(tmp_path, HEX8, shard) for shard in shards)
 
 
-def test_one_process_or_one_shard_is_left_to_the_reader(shards: list[Weights], tmp_path: Path):
-    assert made(tmp_path, shards, 1) == made(tmp_path, shards[:1], 8) == []
+def test_single_process_or_single_shard_is_skipped(shards: list[Weights], tmp_path: Path):
+    assert run_export(tmp_path, shards, 1) == run_export(tmp_path, shards[:1], 8) == []
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_damaged_shard_hinders_no_other(shards: list[Weights], tmp_path: Path):
+def test_damaged_shard_does_not_block_others(shards: list[Weights], tmp_path: Path):
     bad = Weights(shards[0].sha256, str(tmp_path / "absent.shard"))
-    assert made(tmp_path, [bad, *shards[1:]])[-1] == (5, 5)
+    assert run_export(tmp_path, [bad, *shards[1:]])[-1] == (5, 5)
     assert [has_export(tmp_path, HEX8, shard) for shard in shards] == [False] + 4 * [True]
 
 
-def test_a_stop_leaves_whole_files_only(shards: list[Weights], tmp_path: Path):
-    made(tmp_path, shards, stop=True)
+def test_stop_leaves_no_partial_files(shards: list[Weights], tmp_path: Path):
+    run_export(tmp_path, shards, stop=True)
     whole = {export_path(tmp_path, shard) for shard in shards}
     assert set(tmp_path.iterdir()) <= whole

@@ -1,4 +1,4 @@
-"""The feedback formulas: bounded, monotonic where they should be, and silent about the unknown."""
+"""Bounds, monotonicity and missing-value handling of the feedback formulas."""
 
 import dataclasses
 import subprocess
@@ -88,7 +88,7 @@ needs = st.builds(
     training_waits=st.booleans(),
     loops=st.dictionaries(st.sampled_from(["a", "b"]), st.floats(0.3, 3)),
 )
-standings = st.builds(CurriculumState, st.floats(0.3, 3), st.integers(0, 50))
+curriculum_states = st.builds(CurriculumState, st.floats(0.3, 3), st.integers(0, 50))
 
 GOOD = DataMetrics(
     games=1000,
@@ -112,7 +112,7 @@ def quality_with(m: DataMetrics = GOOD, **changes: Any) -> float:
 
 
 @given(measures)
-def test_quality_is_a_share_and_never_gains_from_worse_data(m: DataMetrics):
+def test_quality_is_bounded_and_monotonic(m: DataMetrics):
     now = quality_with(m)
     assert 0 <= now <= 1
     for worse in (
@@ -137,17 +137,17 @@ def test_one_missing_measurement_makes_quality_unknown(m: DataMetrics, name: str
     assert select_intensity(found.score, gate) is None
 
 
-def test_stale_data_falls_through_every_gate():
+def test_stale_data_closes_gate():
     assert quality_with() > 0.95
     assert quality_with(age_h=24) < 0.02
     assert quality_gate(HEX8, quality_with(age_h=24), 100, None) == "closed"
 
 
-def test_lost_and_flat_targets_are_both_bad():
+def test_one_hot_and_uniform_targets_lower_quality():
     assert quality_with(target_entropy=0.0) == quality_with(target_entropy=1.0) < quality_with()
 
 
-def test_the_gate_of_each_config_is_the_one_of_the_table():
+def test_quality_threshold_depends_on_config():
     gates = {config.name: required_quality(config) for config in CONFIGS}
     assert gates["hex8_2p"] == 0.50
     assert max(gates.values()) == gates["hexagonal_4p"] == pytest.approx(0.73)
@@ -164,29 +164,29 @@ def test_the_gate_of_each_config_is_the_one_of_the_table():
 # Curriculum
 
 
-@given(standings, st.floats(0, 1000), share)
-def test_curriculum_stays_between_its_clamps(standing: CurriculumState, drop: float, part: float):
-    fell = after_regression(standing, drop)
-    assert fell.weight <= standing.weight
-    assert after_regression(standing, drop + 50).weight <= fell.weight
-    assert after_promotion(standing).weight >= standing.weight
-    assert after_failure(standing).multiplier >= standing.multiplier
-    assert after_propagation(standing, part).weight >= standing.weight
-    for after in (fell, after_promotion(standing), after_failure(standing)):
+@given(curriculum_states, st.floats(0, 1000), share)
+def test_curriculum_weight_is_bounded(state: CurriculumState, drop: float, part: float):
+    fell = after_regression(state, drop)
+    assert fell.weight <= state.weight
+    assert after_regression(state, drop + 50).weight <= fell.weight
+    assert after_promotion(state).weight >= state.weight
+    assert after_failure(state).multiplier >= state.multiplier
+    assert after_propagation(state, part).weight >= state.weight
+    for after in (fell, after_promotion(state), after_failure(state)):
         assert 0.3 <= after.multiplier <= 3
 
 
-def test_three_failures_escalate_and_a_promotion_forgets_them():
-    standing = CurriculumState()
+def test_three_failures_escalate_and_promotion_resets_them():
+    state = CurriculumState()
     for _ in range(3):
-        assert not standing.needs_attention
-        standing = after_failure(standing)
-    assert standing.needs_attention
-    assert standing.multiplier == pytest.approx(1.6)
-    assert after_promotion(standing) == CurriculumState(1.1, 0)
+        assert not state.needs_attention
+        state = after_failure(state)
+    assert state.needs_attention
+    assert state.multiplier == pytest.approx(1.6)
+    assert after_promotion(state) == CurriculumState(1.1, 0)
 
 
-def test_propagation_needs_kinship_or_a_shown_lead():
+def test_transfer_needs_related_config_or_elo_lead():
     square19 = Config.parse("square19_2p")
     assert transfer_share(SQUARE8, square19, None) == 0.80
     assert transfer_share(SQUARE8, Config.parse("square8_3p"), None) == 0.60
@@ -214,7 +214,7 @@ def test_mastery_is_unknown_before_twenty_games():
     maybe_velocity,
     st.sampled_from([None, "accelerating", "stable", "decelerating", "plateauing"]),
 )
-def test_plans_stay_within_their_clamps(level: Intensity, base: float, v: float | None, trend: Any):
+def test_training_plans_are_bounded(level: Intensity, base: float, v: float | None, trend: Any):
     plan = training_plan(level, base_reuse=base, velocity=v, trend=trend)
     assert 0 <= plan.reuse <= 4
     assert 0.3 <= plan.rate <= 2.5
@@ -223,7 +223,7 @@ def test_plans_stay_within_their_clamps(level: Intensity, base: float, v: float 
 
 
 @given(share, share, st.sampled_from(CONFIGS))
-def test_better_data_never_trains_less(a: float, b: float, config: Config):
+def test_better_data_never_lowers_reuse(a: float, b: float, config: Config):
     reuse = [
         training_plan(level, base_reuse=2.0).reuse
         for level in (select_intensity(q, quality_gate(config, q, 0, None)) for q in sorted((a, b)))
@@ -232,7 +232,7 @@ def test_better_data_never_trains_less(a: float, b: float, config: Config):
     assert reuse == sorted(reuse)
 
 
-def test_unknown_velocity_amplifies_nothing():
+def test_unknown_velocity_does_not_change_plan():
     assert training_plan("normal", base_reuse=2.0) == training_plan(
         "normal", base_reuse=2.0, velocity=0.7
     )
@@ -241,11 +241,11 @@ def test_unknown_velocity_amplifies_nothing():
 
 @given(st.integers(0, 10**6), st.integers(0, 10**6), st.floats(1, 2), maybe_velocity)
 def test_boosts_stay_between_one_and_two(n: int, stalled: int, boost: float, v: float | None):
-    asked = required_exploration_boost(n, stalled)
-    assert 1 <= asked <= 2
-    assert required_exploration_boost(n + 1, stalled) >= asked
-    assert required_exploration_boost(n, stalled + 1) >= asked
-    assert asked <= next_boost(boost, asked, v) <= 2
+    required = required_exploration_boost(n, stalled)
+    assert 1 <= required <= 2
+    assert required_exploration_boost(n + 1, stalled) >= required
+    assert required_exploration_boost(n, stalled + 1) >= required
+    assert required <= next_boost(boost, required, v) <= 2
     assert next_boost(boost, 1.0, None) == boost
 
 
@@ -273,33 +273,31 @@ def test_severity_is_unknown_without_games_or_measurements():
 
 
 @given(st.sampled_from(Severity), st.integers(1, 100), maybe_elo)
-def test_responses_are_bounded_and_never_softer_for_worse(
-    level: Severity, n: int, drop: float | None
-):
-    answer = plan_response(level, n, drop)
-    assert 1 <= answer.exploration <= 2
-    assert 0 <= answer.extra_games <= 2000
-    assert plan_response(level, n + 1, drop).extra_games >= answer.extra_games
+def test_responses_are_bounded_and_monotonic(level: Severity, n: int, drop: float | None):
+    response = plan_response(level, n, drop)
+    assert 1 <= response.exploration <= 2
+    assert 0 <= response.extra_games <= 2000
+    assert plan_response(level, n + 1, drop).extra_games >= response.extra_games
     if level < Severity.CRITICAL:
-        assert plan_response(Severity(level + 1), n, drop).extra_games >= answer.extra_games
+        assert plan_response(Severity(level + 1), n, drop).extra_games >= response.extra_games
     assert escalate_severity(level, n).severity in (level, min(Severity.CRITICAL, level + 1))
 
 
-def test_escalation_follows_the_streak():
+def test_consecutive_regressions_escalate():
     assert escalate_severity(Severity.MINOR, 1).severity == Severity.MINOR
     assert escalate_severity(Severity.MINOR, 2).severity == Severity.MODERATE
     assert [escalate_severity(Severity.MINOR, n).act for n in (1, 2, 3)] == [False, False, True]
     assert escalate_severity(Severity.NONE, 9) == escalate_severity(Severity.NONE, 0)
 
 
-def test_rollbacks_say_what_is_in_their_way():
+def test_rollback_lists_all_blockers():
     day = 86_400.0
     assert rollback_blockers(Severity.SEVERE, 3, 20, (), now=day) == ()
     assert rollback_blockers(Severity.SEVERE, 3, 20, (0.0, 1.0, 2.0), now=2 * day) == ()
     full = rollback_blockers(Severity.MINOR, 2, 19, (day - 3, day - 2, day - 1), now=day)
     assert len(full) == 5
     assert rollback_blockers(Severity.CRITICAL, 3, 20, (0.0,), now=3599.0) == (
-        "the last rollback is less than 1 h ago",
+        "the last rollback was less than 1 h ago",
     )
 
 
@@ -307,29 +305,27 @@ def test_rollbacks_say_what_is_in_their_way():
 
 
 @given(st.dictionaries(st.sampled_from(CONFIGS), needs, min_size=1))
-def test_shares_sum_to_one_and_no_config_gets_fifty_times_another(
-    have: dict[Config, AllocationInputs],
+def test_shares_sum_to_one_and_respect_minimums(
+    inputs: dict[Config, AllocationInputs],
 ):
-    shares = selfplay_shares(have)
+    shares = selfplay_shares(inputs)
     assert sum(shares.values()) == pytest.approx(1)
     assert min(shares.values()) >= MIN_SHARE - 1e-12
     assert max(shares.values()) <= 50 * min(shares.values())
-    hungry = [config for config, need in have.items() if need.games < UNDER_SERVED]
-    if hungry:
-        assert sum(shares[config] for config in hungry) >= RESERVE - 1e-9
+    underserved = [config for config, need in inputs.items() if need.games < UNDER_SERVED]
+    if underserved:
+        assert sum(shares[config] for config in underserved) >= RESERVE - 1e-9
     assert sum(allocate(shares, 997).values()) == 997
 
 
 @given(needs, st.integers(0, 10**6), st.sampled_from(CONFIGS))
-def test_a_config_with_fewer_games_never_scores_less(
-    need: AllocationInputs, games: int, config: Config
-):
+def test_fewer_games_never_lower_score(need: AllocationInputs, games: int, config: Config):
     assume(games <= need.games)
     assert 0 < score(config, need) <= 50
     assert score(config, dataclasses.replace(need, games=games)) >= score(config, need)
 
 
-def test_equal_needs_share_equally_and_the_unmeasured_count_for_nobody():
+def test_missing_measurements_give_equal_shares():
     blank = AllocationInputs(
         games=9000,
         elo=None,
@@ -346,7 +342,7 @@ def test_equal_needs_share_equally_and_the_unmeasured_count_for_nobody():
         selfplay_shares({})
 
 
-def test_the_weak_get_more_the_surer_that_is():
+def test_weakness_factor_scales_with_rating_confidence():
     assert (
         weakness_factor(None, 50) == weakness_factor(1200, None) == weakness_factor(1500, 50) == 1
     )
@@ -357,13 +353,13 @@ def test_the_weak_get_more_the_surer_that_is():
 
 
 @given(st.integers(0, 10**6), maybe_elo, st.sampled_from(LEVELS), st.sampled_from(CONFIGS))
-def test_budgets_are_explicit_and_bounded(games: int, elo: float | None, level: Any, c: Config):
+def test_search_budget_is_bounded(games: int, elo: float | None, level: Any, c: Config):
     budget = search_budget(c, games, elo, level)
     assert 1 <= budget <= (800 if c.board in ("square19", "hexagonal") else 5600)
     assert search_budget(c, games, None, level) <= budget
 
 
-def test_budgets_are_those_of_the_table():
+def test_search_budget_matches_documented_values():
     assert search_budget(HEX8, 99, 2500, "normal") == 64
     assert search_budget(HEX8, 1000, 1799, "normal") == 800
     assert search_budget(HEX8, 1000, 2000, "hot_path") == 4800
@@ -371,18 +367,18 @@ def test_budgets_are_those_of_the_table():
     assert search_budget(HEXAGONAL4, 1000, 2000, "normal") == 800
 
 
-# All of them
+# Validation and imports
 
 
-def test_impossible_measurements_are_named():
-    with pytest.raises(FeedbackError, match=r"truncated is 1\.5; it must be from 0 to 1"):
+def test_out_of_range_measurement_is_named_in_error():
+    with pytest.raises(FeedbackError, match=r"truncated .* got 1\.5"):
         quality_with(truncated=1.5)
-    with pytest.raises(FeedbackError, match="age_h is nan"):
+    with pytest.raises(FeedbackError, match=r"age_h .* got nan"):
         quality_with(age_h=float("nan"))
 
 
 def test_feedback_imports_neither_torch_nor_numba():
-    names = ("curriculum", "exploration", "intensity", "quality", "regression", "shares")
+    names = ("curriculum", "quality", "regression", "shares")
     imports = ", ".join(f"ringrift.train.feedback.{name}" for name in names)
     code = f"import sys, {imports}; print([n for n in ('torch', 'numba') if n in sys.modules])"
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)

@@ -1,4 +1,4 @@
-"""Games of selfplay: each for itself, varied as asked for, recorded step by step."""
+"""Determinism, exploration and recording of batched self-play games."""
 
 import numpy as np
 import pytest
@@ -18,13 +18,13 @@ from ringrift.train.search.search import Budget
 HEX8 = tables_for(Config.parse("hex8_2p"))
 
 
-def generation(config: str, *, games: int, slots: int, budgets=SMALL, **variety) -> GameBatch:
+def make_batch(config: str, *, games: int, slots: int, budgets=SMALL, **exploration) -> GameBatch:
     tables = tables_for(Config.parse(config))
     return GameBatch(
         tables,
         HashEvaluator(tables),
         budgets,
-        ExplorationSettings(**variety),
+        ExplorationSettings(**exploration),
         run_id=RUN,
         source="hash",
         games=games,
@@ -33,11 +33,11 @@ def generation(config: str, *, games: int, slots: int, budgets=SMALL, **variety)
 
 
 def generate(config: str, *, games: int, slots: int, **changes) -> dict[int, GameRecord]:
-    """Finished games by the number of their opening."""
-    play = generation(config, games=games, slots=slots, **changes)
+    """Return finished games, keyed by start index."""
+    batch = make_batch(config, games=games, slots=slots, **changes)
     found: dict[int, GameRecord] = {}
-    while not play.is_finished:
-        for game in play.step():
+    while not batch.is_finished:
+        for game in batch.step():
             assert game.number == len(found)
             found[game.opened] = game
     return found
@@ -48,12 +48,12 @@ def five_games():
     return generate("hex8_2p", games=5, slots=3)
 
 
-def test_every_started_game_ends(five_games):
+def test_every_started_game_finishes(five_games):
     assert sorted(five_games) == [0, 1, 2, 3, 4]
     assert len({game.moves for game in five_games.values()}) == 5
 
 
-def test_a_game_depends_on_its_opening_number_only(five_games):
+def test_games_do_not_depend_on_batch_size(five_games):
     other = generate("hex8_2p", games=3, slots=1)
     for opened, game in other.items():
         assert comparable_fields(game) == comparable_fields(five_games[opened])
@@ -61,7 +61,7 @@ def test_a_game_depends_on_its_opening_number_only(five_games):
 
 @pytest.mark.parametrize("config", ["hex8_2p", "square8_3p"])
 def test_records_replay_step_by_step(config, five_games):
-    """Every step is there, rows stand at exactly the searched decisions and list their choices."""
+    """Records contain every move, and exactly the searched decisions with their choices."""
     tables = tables_for(Config.parse(config))
     games = five_games if config == "hex8_2p" else generate(config, games=2, slots=2)
     referee = Referee(tables)
@@ -92,7 +92,7 @@ def test_records_replay_step_by_step(config, five_games):
 
 
 def check_row(tables, state, legal, row) -> None:
-    # The utilities of an end sum to this; the evaluator's, of any other position, to one.
+    # Utilities sum to 1 for the fake evaluator, and to the upper bound for terminal positions.
     assert 1 - 1e-5 <= row.root_value.sum() <= 0.8 + 0.1 * tables.players + 1e-5
     assert row.simulations == (6 if row.full else 2)
     if not row.full:
@@ -103,27 +103,27 @@ def check_row(tables, state, legal, row) -> None:
     assert row.visits.sum() == 6
 
 
-def test_a_move_chosen_in_parts_is_chosen_again_after_a_carry():
-    whole, place = next(
+def test_partly_chosen_move_is_repeated_after_resume():
+    reference, index = next(
         (game, i)
         for game in generate("hex8_2p", games=24, slots=24).values()
         for i, row in enumerate(game.rows)
         if row.part > 0
     )
-    first = generation("hex8_2p", games=whole.opened + 1, slots=whole.opened + 1)
+    first = make_batch("hex8_2p", games=reference.opened + 1, slots=reference.opened + 1)
     first.step()
-    # Only the wanted game goes on, from before its first move.
-    [wanted] = [game for game in first.unfinished() if game.opened == whole.opened]
-    amid = generation("hex8_2p", games=1, slots=1)
-    amid.resume_games([wanted])
-    while amid.decisions < place:
-        amid.step()
-    [carried] = amid.unfinished()
-    assert len(carried.rows) == place - whole.rows[place].part
-    last = generation("hex8_2p", games=1, slots=1)
+    # Resume only the selected game, from before its first move.
+    [wanted] = [game for game in first.unfinished() if game.opened == reference.opened]
+    middle = make_batch("hex8_2p", games=1, slots=1)
+    middle.resume_games([wanted])
+    while middle.decisions < index:
+        middle.step()
+    [carried] = middle.unfinished()
+    assert len(carried.rows) == index - reference.rows[index].part
+    last = make_batch("hex8_2p", games=1, slots=1)
     last.resume_games([carried])
     [game] = [game for _ in range(10_000) if not last.is_finished for game in last.step()]
-    assert comparable_fields(game) == comparable_fields(whole)
+    assert comparable_fields(game) == comparable_fields(reference)
 
 
 @pytest.mark.parametrize(("share", "turns"), [(0.0, {0}), (1.0, {2, 4, 6})])
@@ -138,16 +138,16 @@ def test_random_openings_last_whole_turns_and_are_not_searched(share, turns):
     [
         (0.0, ConstantEvaluator(HEX8, [0.5, 0.5]), 16, {1}),
         (1.0, ConstantEvaluator(HEX8, [0.5, 0.5]), 16, {4, 5, 6}),
-        (1e-3, HashEvaluator(HEX8), 2, {1, 2}),  # which symmetry it was judged under may decide
+        (1e-3, HashEvaluator(HEX8), 2, {1, 2}),  # depends on the random input symmetry
         (10.0, HashEvaluator(HEX8), 16, {4, 5, 6}),
     ],
 )
-def test_first_moves_vary_as_the_temperature_says(temperature, evaluator, searched, distinct):
-    """Cheap searches have no noise; what is left is sampling."""
+def test_temperature_controls_first_move_diversity(temperature, evaluator, searched, distinct):
+    """Cheap searches have no noise, so the variation comes from move sampling."""
     assert len(first_moves(evaluator, Budget(searched, searched), temperature)) in distinct
 
 
-def test_first_moves_are_drawn_among_those_that_were_searched():
+def test_only_visited_moves_are_sampled():
     even = ConstantEvaluator(HEX8, [0.5, 0.5])
     assert len(first_moves(even, Budget(2, 2), 1.0)) == 2
 
@@ -155,24 +155,24 @@ def test_first_moves_are_drawn_among_those_that_were_searched():
 def first_moves(evaluator, cheap: Budget, temperature: float) -> set[str]:
     budgets = Budgets(full=cheap, cheap=cheap, full_fraction=1e-9)
     varied = ExplorationSettings(random_openings=0.0, sampled_turns=1, temperature=temperature)
-    play = GameBatch(HEX8, evaluator, budgets, varied, run_id=RUN, source="any", games=6, slots=6)
-    begun = []
-    while len(begun) < 6:
-        play.step()
-        begun = [game for game in play.unfinished() if game.moves]
-    return {game.moves[0] for game in begun}
+    batch = GameBatch(HEX8, evaluator, budgets, varied, run_id=RUN, source="any", games=6, slots=6)
+    started = []
+    while len(started) < 6:
+        batch.step()
+        started = [game for game in batch.unfinished() if game.moves]
+    return {game.moves[0] for game in started}
 
 
-def test_a_baseline_plays_one_seat_where_it_is_asked_for():
+def test_baseline_opponent_plays_one_seat():
     tables = tables_for(Config.parse("square8_3p"))
     games = generate(
         "square8_3p", games=8, slots=8, opponent=HEURISTIC_NAME, opponent_share=0.5
     ).values()
-    with_it = [game for game in games if HEURISTIC_NAME in game.models]
-    assert 1 <= len(with_it) < 8
+    with_baseline = [game for game in games if HEURISTIC_NAME in game.models]
+    assert 1 <= len(with_baseline) < 8
     for game in games:
         seats = searched_seats(tables, game)
-        assert len(seats) == (2 if game in with_it else 3)
+        assert len(seats) == (2 if game in with_baseline else 3)
         assert set(game.models) - {HEURISTIC_NAME} == {"hash"}
         assert {game.models[row.model] for row in game.rows} == {"hash"}
 
@@ -189,28 +189,28 @@ def searched_seats(tables, game: GameRecord) -> set[int]:
     return seats
 
 
-def test_an_unknown_opponent_is_one_sentence():
-    with pytest.raises(ValueError, match=r"player 'nobody-7' is unknown; use one of"):
-        generation("hex8_2p", games=1, slots=1, opponent="nobody-7", opponent_share=1.0)
+def test_unknown_opponent_is_rejected():
+    with pytest.raises(ValueError, match=r"unknown-7"):
+        make_batch("hex8_2p", games=1, slots=1, opponent="unknown-7", opponent_share=1.0)
 
 
 @pytest.mark.parametrize("config", CONFIGS, ids=lambda config: config.name)
-def test_every_config_can_be_generated(config):
+def test_every_config_can_be_played(config):
     tables = tables_for(config)
     evaluator = ConstantEvaluator(tables, [1 / tables.players] * tables.players)
-    play = GameBatch(
+    batch = GameBatch(
         tables, evaluator, SMALL, ExplorationSettings(), run_id=RUN, source="flat", games=2, slots=2
     )
     for _ in range(60):
-        play.step()
-    assert play.decisions > 10
+        batch.step()
+    assert batch.decisions > 10
 
 
-def test_games_sampled_to_their_end_have_one():
-    """Also where all choices that were searched are proven lost, so that none has any weight."""
+def test_games_finish_when_every_move_is_sampled():
+    """This includes positions where every visited choice is a proven loss with zero weight."""
     games = generate("hex8_2p", games=40, slots=40, sampled_turns=1000)
     assert len(games) == 40
 
 
-def test_moves_vary_at_first(five_games):
+def test_first_moves_vary(five_games):
     assert len({game.moves[0] for game in five_games.values()}) >= 4

@@ -1,4 +1,4 @@
-"""The header of a network's file says which preset it is of, and no file makes that fail."""
+"""Reading a model's architecture from its file header."""
 
 from pathlib import Path
 from typing import get_args
@@ -13,22 +13,25 @@ from ringrift.wire.job import Preset
 from ringrift.wire.presets import TRUNKS
 
 
-def test_every_preset_that_can_be_chosen_has_its_words():
+def test_every_preset_has_a_description():
     assert set(TRUNKS) == set(get_args(Preset))
 
 
 @pytest.mark.parametrize(
-    ("preset", "scalars", "words"),
-    [*((name, 0, words) for name, words in TRUNKS.items()), ("tiny", 21, "4 × 48, 21 scalars")],
+    ("preset", "scalars", "expected"),
+    [
+        *((name, 0, expected) for name, expected in TRUNKS.items()),
+        ("tiny", 21, "4 × 48, 21 scalars"),
+    ],
 )
-def test_a_saved_network_is_named_by_its_trunk(
-    tmp_path: Path, preset: str, scalars: int, words: str
+def test_saved_model_header_describes_trunk(
+    tmp_path: Path, preset: str, scalars: int, expected: str
 ):
     net = initial_network(Config.parse("hex8_2p"), 1, preset, scalars=scalars)
-    about = WeightsInfo(
+    info = WeightsInfo(
         config="hex8_2p", architecture=net.architecture, parent=None, run_id="0" * 32
     )
-    assert read_architecture(save_weights(tmp_path, net, about).path) == words
+    assert read_architecture(save_weights(tmp_path, net, info).path) == expected
 
 
 @pytest.mark.parametrize(
@@ -41,7 +44,7 @@ def test_a_saved_network_is_named_by_its_trunk(
         b"\x19" + bytes(7) + b'{"__metadata__": "nobody"}',
     ],
 )
-def test_another_file_has_no_architecture(tmp_path: Path, content: bytes):
+def test_invalid_file_has_no_architecture(tmp_path: Path, content: bytes):
     path = tmp_path / "file"
     assert read_architecture(path) is None
     path.write_bytes(content)

@@ -1,4 +1,4 @@
-"""Files that somebody brings: what they are, in which order they come, which are of no use."""
+"""Identifying, ordering and rejecting files for import."""
 
 import dataclasses
 import os
@@ -22,41 +22,42 @@ from ringrift.train.runner.importer import (
 
 LEARN = Path(__file__).parents[1] / "released" / "learn"
 SHARDS = sorted((LEARN / "shards").glob("*.shard"))
-FIRST, SECOND = "244e50a0", "8eb06f98"  # the networks, by age
+FIRST, SECOND = "244e50a0", "8eb06f98"  # model hashes, oldest first
 
 
-def the(pattern: str) -> Path:
+def find_released_file(pattern: str) -> Path:
     (path,) = LEARN.glob(pattern)
     return path
 
 
-def test_released_files_say_what_they_are() -> None:
-    games, network = inspect_file(SHARDS[0]), inspect_file(the(f"models/{SECOND}*"))
+def test_released_files_are_identified() -> None:
+    games, network = inspect_file(SHARDS[0]), inspect_file(find_released_file(f"models/{SECOND}*"))
     assert isinstance(games, ImportedShard) and games.sha256 == SHARDS[0].stem
     assert isinstance(network, ImportedModel)
     assert (network.config, str(network.parent)[:8]) == ("hex8_2p", FIRST)
-    optimiser = inspect_file(the("models/dcc9ab93*"))
+    optimiser = inspect_file(find_released_file("models/dcc9ab93*"))
     assert isinstance(optimiser, ImportedOptimizer) and optimiser.network == network.sha256
 
 
-def test_what_is_older_comes_first_and_a_network_with_its_optimiser() -> None:
+def test_import_order_is_parents_first_then_oldest_shards() -> None:
     newer, older = ImportedShard(Path("a"), "a" * 64, 9), ImportedShard(Path("b"), "b" * 64, 3)
     child = ImportedModel(Path("c"), "c" * 64, 5, "hex8_2p", "d" * 64)
     parent = ImportedModel(Path("d"), "d" * 64, 6, "hex8_2p", "e" * 64)
     old, new = (
-        ImportedModel(Path(it), it * 64, at, "hex8_2p", None) for it, at in (("2", 1), ("3", 9))
+        ImportedModel(Path(item), item * 64, at, "hex8_2p", None)
+        for item, at in (("2", 1), ("3", 9))
     )
-    its, lone = (
+    paired, orphan = (
         ImportedOptimizer(Path("f"), "f" * 64, "c" * 64),
         ImportedOptimizer(Path("0"), "0" * 64, "1" * 64),
     )
-    coming, left = order_for_import([its, newer, new, child, lone, older, parent, old])
-    assert [it.path.name for it in coming] == ["2", "d", "c", "3", "b", "a"]
-    assert coming[2] == dataclasses.replace(child, optimiser=its)
-    assert left == [lone]
+    ordered, unpaired = order_for_import([paired, newer, new, child, orphan, older, parent, old])
+    assert [item.path.name for item in ordered] == ["2", "d", "c", "3", "b", "a"]
+    assert ordered[2] == dataclasses.replace(child, optimiser=paired)
+    assert unpaired == [orphan]
 
 
-def test_when_a_shard_was_written_is_known(tmp_path: Path) -> None:
+def test_shard_timestamp_comes_from_mtime(tmp_path: Path) -> None:
     shard = tmp_path / "old.shard"
     shard.write_bytes(SHARDS[0].read_bytes())
     os.utime(shard, (5.0, 7.5))
@@ -65,7 +66,7 @@ def test_when_a_shard_was_written_is_known(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("content", "words"),
+    ("content", "message"),
     [
         (None, "No such file"),
         (b"", "is not a ringrift shard"),
@@ -78,30 +79,30 @@ def test_when_a_shard_was_written_is_known(tmp_path: Path) -> None:
         (b"RRCARRY\n", "unfinished games"),
     ],
 )
-def test_what_is_of_no_use_is_one_sentence_that_names_the_file(
-    tmp_path: Path, content: bytes | None, words: str
+def test_invalid_file_error_names_the_file(
+    tmp_path: Path, content: bytes | None, message: str
 ) -> None:
-    path = tmp_path / "brought"
+    path = tmp_path / "input"
     if content is not None:
         path.write_bytes(content)
-    with pytest.raises(ImportFileError, match=words) as caught:
+    with pytest.raises(ImportFileError, match=message) as caught:
         inspect_file(path)
     assert str(path) in str(caught.value) and "\n" not in str(caught.value)
 
 
-def test_a_directory_is_no_file() -> None:
+def test_directory_is_rejected() -> None:
     with pytest.raises(ImportFileError, match="directory"):
         inspect_file(LEARN)
 
 
-def test_a_network_of_another_version_is_refused(tmp_path: Path) -> None:
-    info, network = load_weights(the(f"models/{FIRST}*"), Config.parse("hex8_2p"))
+def test_model_with_old_encoding_is_rejected(tmp_path: Path) -> None:
+    info, network = load_weights(find_released_file(f"models/{FIRST}*"), Config.parse("hex8_2p"))
     old = save_weights(tmp_path, network, replace(info, encoding=1))
-    with pytest.raises(ImportFileError, match=r"has encoding version 1; .*train anew"):
+    with pytest.raises(ImportFileError, match=r"encoding version 1"):
         inspect_file(old.path)
 
 
-def test_games_that_these_rules_do_not_allow_are_refused(tmp_path: Path) -> None:
+def test_illegal_games_are_rejected(tmp_path: Path) -> None:
     header, games = read_shard(SHARDS[0])
     other = write_shard(tmp_path, replace(header, config="square8_2p"), games)
     with pytest.raises(ImportFileError, match="cannot be replayed"):

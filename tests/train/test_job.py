@@ -1,4 +1,4 @@
-"""The child process as its parent sees it: lines, signals, exit status."""
+"""The job process protocol: output lines, signals and exit status."""
 
 import json
 import os
@@ -13,6 +13,7 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 from replacing import ObjectPatcher
+from selfplay_support import make_quick_job
 
 from ringrift.node.worker.forkserver import SOCKET
 from ringrift.train.base.context import JobContext
@@ -45,34 +46,19 @@ from ringrift.wire.job import (
 )
 
 RUN = "0123456789abcdef" * 2
-PATIENCE_S = 600  # kernels may have to be compiled first, on a busy machine
-
-
-def selfplay(out: Path, **fields) -> SelfplayJob:
-    defaults = {
-        "config": "hex8_2p",
-        "run_id": RUN,
-        "games": 3,
-        "out_dir": str(out),
-        "parallel_games": 3,
-        "full_simulations": 4,
-        "full_considered": 2,
-        "cheap_simulations": 2,
-        "cheap_considered": 2,
-    }
-    return SelfplayJob(**(defaults | fields))
+TIMEOUT_S = 600  # kernels may have to be compiled first, on a busy machine
 
 
 @contextmanager
-def child(template: Path):
-    """A job as a node starts it: a copy of the template, which begins at once."""
+def start_job(forkserver: Path):
+    """Start a job through the fork server, as a node does."""
     process = subprocess.Popen(
-        [sys.executable, "-I", "-S", launch.__file__, str(template / SOCKET)],
+        [sys.executable, "-I", "-S", launch.__file__, str(forkserver / SOCKET)],
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
     )
-    timer = threading.Timer(PATIENCE_S, process.kill)
+    timer = threading.Timer(TIMEOUT_S, process.kill)
     timer.start()
     try:
         yield process
@@ -84,21 +70,21 @@ def child(template: Path):
             pipe.close()
 
 
-def ask(process, spec: bytes) -> None:
+def send_spec(process, spec: bytes) -> None:
     process.stdin.write(spec + b"\n")
     process.stdin.flush()
 
 
-def run(template: Path, spec) -> tuple[int, list[JobLine], str]:
-    """Exit status, lines and stderr of a job whose parent stays."""
+def run(forkserver: Path, spec) -> tuple[int, list[JobLine], str]:
+    """Run a job with stdin held open, and return its exit status, lines and stderr."""
     data = spec if isinstance(spec, bytes) else msgspec.json.encode(spec)
-    with child(template) as process:
-        ask(process, data)
+    with start_job(forkserver) as process:
+        send_spec(process, data)
         lines = [msgspec.json.decode(line, type=JobLine) for line in process.stdout]
         return process.wait(), lines, process.stderr.read().decode()
 
 
-def decoded(spec: bytes):
+def decode_spec(spec: bytes):
     reader, writer = os.pipe()
     os.write(writer, spec)
     os.close(writer)
@@ -108,7 +94,7 @@ def decoded(spec: bytes):
         os.close(reader)
 
 
-GOOD = json.loads(msgspec.json.encode(selfplay(Path("/tmp/x"))))
+GOOD = json.loads(msgspec.json.encode(make_quick_job(Path("/tmp/x"))))
 
 
 @pytest.mark.parametrize(
@@ -123,14 +109,14 @@ GOOD = json.loads(msgspec.json.encode(selfplay(Path("/tmp/x"))))
         ({"full_fraction": "half"}, "full_fraction: expected `float`, got `str`"),
     ],
 )
-def test_a_bad_field_is_named_in_one_sentence(change, names):
+def test_invalid_spec_error_names_the_field(change, names):
     with pytest.raises(SpecError) as caught:
-        decoded(json.dumps(GOOD | change).encode() + b"\n")
-    sentence = str(caught.value)
-    assert sentence.startswith("job spec: ")
-    assert names in sentence
-    assert sentence.endswith(".")
-    assert "\n" not in sentence
+        decode_spec(json.dumps(GOOD | change).encode() + b"\n")
+    message = str(caught.value)
+    assert message.startswith("Invalid job spec: ")
+    assert names in message
+    assert message.endswith(".")
+    assert "\n" not in message
 
 
 @pytest.mark.parametrize(
@@ -145,9 +131,9 @@ def test_a_bad_field_is_named_in_one_sentence(change, names):
         b'{"x":' + b"[" * 100_000,
         b"x" * (1 << 21),
     ],
-    ids=["nothing", "blank", "cut", "list", "no text", "no text in it", "deep", "endless"],
+    ids=["empty", "blank", "truncated", "list", "binary", "invalid utf-8", "deep", "huge"],
 )
-def test_garbage_is_refused(text, tmp_path):
+def test_malformed_spec_is_rejected(text, tmp_path):
     file = tmp_path / "spec"
     file.write_bytes(text)
     descriptor = os.open(file, os.O_RDONLY)
@@ -158,22 +144,22 @@ def test_garbage_is_refused(text, tmp_path):
         os.close(descriptor)
 
 
-def test_a_spec_may_be_followed_by_more():
-    assert decoded(json.dumps(GOOD).encode() + b"\nmore").games == 3
+def test_input_after_spec_is_ignored():
+    assert decode_spec(json.dumps(GOOD).encode() + b"\nmore").games == 3
 
 
-def test_a_fit_may_have_very_many_shards(tmp_path: Path):
+def test_training_spec_may_list_thousands_of_shards(tmp_path: Path):
     shards = tuple(
         Weights(f"{n:064x}", f"/runs/hex8_2p/shards/{n:064x}.shard") for n in range(9_000)
     )
-    asked = TrainingJob("hex8_2p", "ab" * 16, "/runs/hex8_2p/models", shards, new_rows=10)
+    job = TrainingJob("hex8_2p", "ab" * 16, "/runs/hex8_2p/models", shards, new_rows=10)
     file = tmp_path / "spec"
-    file.write_bytes(msgspec.json.encode(asked) + b"\n")
+    file.write_bytes(msgspec.json.encode(job) + b"\n")
     with file.open("rb") as spec:
-        assert read_spec(spec.fileno()) == asked
+        assert read_spec(spec.fileno()) == job
 
 
-def test_lines_of_many_threads_stay_whole():
+def test_concurrent_lines_are_not_interleaved():
     reader, writer = os.pipe()
     lines = JobLineWriter(writer, clock=lambda: 0.0, unheard=pytest.fail)
     line = Progress(1, 2, "games", None, {f"figure {i}": float(i) for i in range(50)})
@@ -190,29 +176,29 @@ def test_lines_of_many_threads_stay_whole():
     assert got == [line] * 80
 
 
-def test_lines_that_nobody_reads_ask_to_stop():
+def test_broken_pipe_triggers_callback():
     reader, writer = os.pipe()
     os.close(reader)
-    asked = []
-    lines = JobLineWriter(writer, clock=lambda: 0.0, unheard=lambda: asked.append(True))
+    calls = []
+    lines = JobLineWriter(writer, clock=lambda: 0.0, unheard=lambda: calls.append(True))
     lines.send(Heartbeat())
     os.close(writer)
-    assert asked == [True]
+    assert calls == [True]
 
 
-def test_a_bad_spec_ends_with_status_2_and_touches_nothing(template, tmp_path):
-    status, lines, stderr = run(template, json.dumps(GOOD | {"games": -1}).encode())
+def test_invalid_spec_exits_with_status_2(forkserver, tmp_path):
+    status, lines, stderr = run(forkserver, json.dumps(GOOD | {"games": -1}).encode())
     assert status == 2
     assert [type(line) for line in lines] == [Failed]
     assert "games" in lines[0].reason
     assert stderr == ""
 
 
-def test_a_failure_is_one_sentence_with_the_traceback_on_stderr(template, tmp_path):
+def test_failure_reports_reason_and_logs_traceback(forkserver, tmp_path):
     weights = tmp_path / "w.safetensors"
     weights.write_bytes(b"no weights at all")
     status, lines, stderr = run(
-        template, selfplay(tmp_path / "out", weights=Weights("0" * 64, str(weights)))
+        forkserver, make_quick_job(tmp_path / "out", weights=Weights("0" * 64, str(weights)))
     )
     assert status == 1
     assert isinstance(lines[-1], Failed)
@@ -223,15 +209,16 @@ def test_a_failure_is_one_sentence_with_the_traceback_on_stderr(template, tmp_pa
 
 
 @pytest.fixture(scope="module")
-def learned(template, tmp_path_factory):
-    """Selfplay, training and both kinds of evaluation, each as a child of its own."""
+def completed_jobs(forkserver, tmp_path_factory):
+    """Run a self-play job, then a training job on its games."""
     out = tmp_path_factory.mktemp("loop")
     played = run(
-        template, selfplay(out, games=6, games_per_shard=4, parallel_games=4, full_fraction=1.0)
+        forkserver,
+        make_quick_job(out, games=6, games_per_shard=4, parallel_games=4, full_fraction=1.0),
     )
     shards = [line for line in played[1] if isinstance(line, ShardWritten)]
     trained = run(
-        template,
+        forkserver,
         TrainingJob(
             config="hex8_2p",
             run_id=RUN,
@@ -244,8 +231,8 @@ def learned(template, tmp_path_factory):
     return out, played, shards, trained
 
 
-def test_selfplay_runs_to_its_end(learned):
-    _, (status, lines, _), shards, _ = learned
+def test_selfplay_job_completes(completed_jobs):
+    _, (status, lines, _), shards, _ = completed_jobs
     assert status == 0
     assert sorted((s.first_game, s.games) for s in shards) == [(0, 4), (4, 2)]
     end = lines[-1]
@@ -255,8 +242,8 @@ def test_selfplay_runs_to_its_end(learned):
     assert all(Path(s.path).stat().st_size == s.bytes for s in shards)
 
 
-def candidate(learned) -> Weights:
-    _, _, _, (status, lines, stderr) = learned
+def candidate(completed_jobs) -> Weights:
+    _, _, _, (status, lines, stderr) = completed_jobs
     assert status == 0, stderr
     assert isinstance(lines[-1], Finished)
     done = lines[-1].result
@@ -265,10 +252,10 @@ def candidate(learned) -> Weights:
 
 
 @pytest.mark.parametrize("opponent", ["random-1", "itself"])
-def test_training_makes_weights_that_can_be_evaluated(template, learned, opponent):
-    weights = candidate(learned)
+def test_trained_model_can_be_evaluated(forkserver, completed_jobs, opponent):
+    weights = candidate(completed_jobs)
     status, lines, stderr = run(
-        template,
+        forkserver,
         EvaluationJob(
             config="hex8_2p",
             run_id=RUN,
@@ -286,11 +273,11 @@ def test_training_makes_weights_that_can_be_evaluated(template, learned, opponen
 
 
 @pytest.mark.parametrize("how", ["SIGTERM", "end of stdin"])
-def test_asked_to_stop_it_hands_in_what_it_has(template, how, tmp_path):
+def test_stopped_job_saves_its_games(forkserver, how, tmp_path):
     carry = tmp_path / "unfinished"
-    spec = selfplay(tmp_path, games=10_000, games_per_shard=10_000, carry=str(carry))
-    with child(template) as process:
-        ask(process, msgspec.json.encode(spec))
+    spec = make_quick_job(tmp_path, games=10_000, games_per_shard=10_000, carry=str(carry))
+    with start_job(forkserver) as process:
+        send_spec(process, msgspec.json.encode(spec))
         lines = []
         for text in process.stdout:
             lines.append(msgspec.json.decode(text, type=JobLine))
@@ -310,9 +297,12 @@ def test_asked_to_stop_it_hands_in_what_it_has(template, how, tmp_path):
     assert end.result.carried == len(read_carry(carry, "hex8_2p")) > 0
 
 
-def test_games_reach_the_disk_when_the_parent_dies(template, tmp_path):
-    with child(template) as process:
-        ask(process, msgspec.json.encode(selfplay(tmp_path, games=10_000, games_per_shard=10_000)))
+def test_games_are_saved_when_parent_dies(forkserver, tmp_path):
+    with start_job(forkserver) as process:
+        send_spec(
+            process,
+            msgspec.json.encode(make_quick_job(tmp_path, games=10_000, games_per_shard=10_000)),
+        )
         for text in process.stdout:
             line = msgspec.json.decode(text, type=JobLine)
             if isinstance(line, Progress) and line.done:
@@ -324,19 +314,19 @@ def test_games_reach_the_disk_when_the_parent_dies(template, tmp_path):
     assert sum(games) > 0
 
 
-@pytest.mark.parametrize(("one_by_one", "at_once"), [(True, MAX_FUSED_PARALLEL_GAMES), (False, 64)])
-def test_no_more_games_are_played_at_once_than_that_speeds_up(
-    instead: ObjectPatcher, tmp_path: Path, one_by_one: bool, at_once: int
+@pytest.mark.parametrize(("is_fused", "expected"), [(True, MAX_FUSED_PARALLEL_GAMES), (False, 64)])
+def test_fused_inference_limits_parallel_games(
+    instead: ObjectPatcher, tmp_path: Path, is_fused: bool, expected: int
 ) -> None:
     played: list[SelfplayJob] = []
-    assert backend  # imported by now: what uses a thing is known when it is replaced
-    instead(load_evaluator, lambda *_, **__: SimpleNamespace(one_by_one=one_by_one))
+    assert backend  # must be imported before its references can be patched
+    instead(load_evaluator, lambda *_, **__: SimpleNamespace(is_fused=is_fused))
     instead(run_selfplay, lambda spec, *_: played.append(spec))
     job = SelfplayJob(
         config="hex8_2p", run_id="ab" * 16, games=1, out_dir=str(tmp_path), parallel_games=64
     )
     run_job(job, JobContext(lambda: 0.0, lambda _: None, lambda: False))
-    assert [spec.parallel_games for spec in played] == [at_once]
+    assert [spec.parallel_games for spec in played] == [expected]
 
 
 TWO_SIGNALS = """
@@ -347,20 +337,20 @@ def again(*_):
     signal.raise_signal(signal.SIGTERM)
     return again
 
-def do(spec, world):
+def do(spec, context):
     sys.settrace(again)  # at every line of the handler
     signal.raise_signal(signal.SIGTERM)
     sys.settrace(None)
-    return job.Finished(result=None, partial=world.stopping())
+    return job.Finished(result=None, partial=context.stopping())
 
-job._do, job._watch_parent = do, lambda *_: None
+job._dispatch, job._watch_parent = do, lambda *_: None
 job.main()
 """
 
 
-def test_a_signal_within_the_handler_of_another_does_not_hang_a_job(tmp_path: Path) -> None:
+def test_nested_signal_does_not_deadlock(tmp_path: Path) -> None:
     spec = SelfplayJob(config="hex8_2p", run_id=RUN, games=1, out_dir=str(tmp_path))
-    said = subprocess.check_output(
-        [sys.executable, "-c", TWO_SIGNALS], input=msgspec.json.encode(spec), timeout=PATIENCE_S
+    output = subprocess.check_output(
+        [sys.executable, "-c", TWO_SIGNALS], input=msgspec.json.encode(spec), timeout=TIMEOUT_S
     )
-    assert b'"partial":true' in said
+    assert b'"partial":true' in output

@@ -1,4 +1,4 @@
-"""Losses of every head, against definitions written down once more."""
+"""Each head's loss, checked against an independent implementation."""
 
 from collections.abc import Callable
 from pathlib import Path
@@ -26,15 +26,15 @@ MakeShard = Callable[..., ShardFile]
 
 @pytest.fixture(scope="module")
 def batch(make_shard: MakeShard, tmp_path_factory: pytest.TempPathFactory) -> Batch:
-    """Rows of real games of three seats."""
+    """Return a batch from three-player games."""
     file = make_shard(tmp_path_factory.mktemp("losses"), "hex8_3p", games=2)
     header, games = read_shard(file.path)
     data = build_dataset(Config.parse("hex8_3p"), header, games)
     return BatchBuilder(data).build(np.arange(40), root_share=0.3)
 
 
-def outputs(batch: Batch, seed: int = 0) -> Outputs:
-    """Random outputs of every head: what a network with all of them would say."""
+def random_outputs(batch: Batch, seed: int = 0) -> Outputs:
+    """Return random outputs for every head."""
     torch.manual_seed(seed)
     b, h, w = len(batch.planes), *batch.planes.shape[2:]
     cells = batch.owner.shape[1]
@@ -42,26 +42,30 @@ def outputs(batch: Batch, seed: int = 0) -> Outputs:
     return Outputs(*(torch.randn(shape, requires_grad=True) for shape in shapes))
 
 
-def test_every_head_is_scored(batch: Batch):
-    said = outputs(batch)
-    sums, present = loss_sums(said, batch)
+def test_head_losses_match_reference(batch: Batch):
+    predicted = random_outputs(batch)
+    sums, present = loss_sums(predicted, batch)
     counts = loss_counts(batch)
     assert present.tolist() == [1] * len(TERMS)
     assert (sums > 0).all()
     assert (counts > 0).all()
-    assert said.owner is not None and said.eliminations is not None and said.ranks is not None
-    wins = functional.cross_entropy(said.wins, batch.wins, reduction="sum")
+    assert (
+        predicted.owner is not None
+        and predicted.eliminations is not None
+        and predicted.ranks is not None
+    )
+    wins = functional.cross_entropy(predicted.wins, batch.wins, reduction="sum")
     ranks = sum(
-        functional.cross_entropy(said.ranks[:, seat], batch.ranks[:, seat], reduction="sum")
+        functional.cross_entropy(predicted.ranks[:, seat], batch.ranks[:, seat], reduction="sum")
         for seat in range(3)
     )
-    log_owner = said.owner.log_softmax(2).gather(2, batch.owner[:, :, None])
+    log_owner = predicted.owner.log_softmax(2).gather(2, batch.owner[:, :, None])
     expected = {
         "wins": wins,
         "ranks": ranks / 3,
         "owner": -log_owner.sum(),
         "eliminations": functional.smooth_l1_loss(
-            said.eliminations, batch.eliminations, reduction="sum"
+            predicted.eliminations, batch.eliminations, reduction="sum"
         )
         / 3,
     }
@@ -69,15 +73,15 @@ def test_every_head_is_scored(batch: Batch):
         assert sums[TERMS.index(name)].item() == pytest.approx(value.item(), rel=1e-4), name
 
 
-def test_the_policy_is_scored_over_legal_indices_alone(batch: Batch):
-    said, target = outputs(batch), batch.policy
-    logits = said.policy
+def test_policy_loss_ignores_illegal_actions(batch: Batch):
+    predicted, target = random_outputs(batch), batch.policy
+    logits = predicted.policy
     expected = 0.0
     for i, row in enumerate(target.rows.tolist()):
         legal = target.actions[i][target.legal[i]]
         chosen = logits[row, legal].log_softmax(0)
         expected -= (target.policy[i][target.legal[i]] * chosen).sum().item()
-    sums, _ = loss_sums(said, batch)
+    sums, _ = loss_sums(predicted, batch)
     assert sums[TERMS.index("policy")].item() == pytest.approx(expected, rel=1e-4)
     sums[TERMS.index("policy")].backward()
     assert logits.grad is not None
@@ -86,17 +90,17 @@ def test_the_policy_is_scored_over_legal_indices_alone(batch: Batch):
     assert int(reached.sum()) == int(target.legal.sum())
 
 
-def test_heads_that_are_missing_cost_nothing(batch: Batch):
-    said = outputs(batch)
-    sums, present = loss_sums(Outputs(said.policy, said.wins, None), batch)
+def test_missing_heads_have_zero_loss(batch: Batch):
+    predicted = random_outputs(batch)
+    sums, present = loss_sums(Outputs(predicted.policy, predicted.wins, None), batch)
     assert sums[2:].tolist() == present[2:].tolist() == [0] * 3
-    both = loss_sums(said, batch)[0]
+    both = loss_sums(predicted, batch)[0]
     assert torch.equal(sums[:2], both[:2])
 
 
-def test_parts_of_a_batch_add_up_to_the_whole(batch: Batch):
-    said = outputs(batch)
-    sums, _ = loss_sums(said, batch)
+def test_micro_batch_losses_sum_to_total(batch: Batch):
+    predicted = random_outputs(batch)
+    sums, _ = loss_sums(predicted, batch)
     counts = loss_counts(batch)
     loss = total_loss(sums, counts)
     expected = sum(w * s.item() / c.item() for w, s, c in zip(WEIGHTS, sums, counts, strict=True))
@@ -104,16 +108,18 @@ def test_parts_of_a_batch_add_up_to_the_whole(batch: Batch):
     assert torch.isclose(total_loss(sums / 4, counts) * 4, loss)
 
 
-def test_no_policy_row_at_all_is_no_loss(batch: Batch, make_shard: MakeShard, tmp_path: Path):
+def test_batch_without_policy_targets_has_no_policy_gradient(
+    batch: Batch, make_shard: MakeShard, tmp_path: Path
+):
     del batch
     header, games = read_shard(make_shard(tmp_path, games=1).path)
     data = build_dataset(Config.parse("hex8_2p"), header, games)
     cheap = BatchBuilder(data).build(np.flatnonzero(~data.full)[:3], root_share=0.0)
-    said = Outputs(
+    predicted = Outputs(
         torch.randn(3, 5913, requires_grad=True), torch.randn(3, 2, requires_grad=True), None
     )
-    sums, _ = loss_sums(said, cheap)
+    sums, _ = loss_sums(predicted, cheap)
     loss = total_loss(sums, loss_counts(cheap))
     loss.backward()
     assert torch.isfinite(loss)
-    assert said.policy.grad is not None and not said.policy.grad.any()
+    assert predicted.policy.grad is not None and not predicted.policy.grad.any()

@@ -1,4 +1,4 @@
-"""Players that decide without a tree, or without a network."""
+"""The policy-only and rollout players."""
 
 import numpy as np
 import pytest
@@ -27,40 +27,40 @@ def positions(config: str, seed: int):
 
 
 @pytest.mark.parametrize("config", ["hex8_2p", "square8_3p"])
-def test_policy_only_takes_what_the_policy_likes_best(config):
-    tables, due = positions(config, 3)
+def test_policy_player_picks_highest_logit(config):
+    tables, batch = positions(config, 3)
     evaluator, scratch = HashEvaluator(tables), new_scratch(tables)
-    chosen = PolicyPlayer(tables, evaluator, slots=64).choose(due)
+    chosen = PolicyPlayer(tables, evaluator, slots=64).choose(batch)
     planes = np.zeros((tables.planes, tables.height, tables.width), np.float32)
     choices = np.zeros(tables.max_moves, np.int64)
-    for position, move in zip(due, chosen, strict=True):
+    for position, move in zip(batch, chosen, strict=True):
         write_planes(tables, position.state, planes, scratch)
         logits, _ = evaluator.evaluate_one(planes)
         n = list_choices(tables, position.state, choices, scratch)
-        likes = {
+        choice_logits = {
             int(c): float(logits[action_index(tables, position.state, int(c))]) for c in choices[:n]
         }
-        assert likes[move] == max(likes.values())
+        assert choice_logits[move] == max(choice_logits.values())
     small = PolicyPlayer(tables, evaluator, slots=5)
-    assert small.choose(due) == chosen
-    assert small.evaluations == len(due)
+    assert small.choose(batch) == chosen
+    assert small.evaluations == len(batch)
 
 
-def test_rollouts_depend_on_the_game_only():
-    tables, due = positions("hex8_2p", 4)
-    due = due[5:45:8]
-    together = RolloutPlayer(tables, 16).choose(due)
+def test_rollouts_do_not_depend_on_batching():
+    tables, batch = positions("hex8_2p", 4)
+    batch = batch[5:45:8]
+    batched = RolloutPlayer(tables, 16).choose(batch)
     again = positions("hex8_2p", 4)[1][5:45:8]
-    assert [RolloutPlayer(tables, 16).choose([p])[0] for p in again] == together
+    assert [RolloutPlayer(tables, 16).choose([p])[0] for p in again] == batched
 
 
-def test_rollouts_see_a_win_at_hand():
+def test_rollouts_find_immediate_wins():
     won = 0
     for seed in range(10):
-        tables, due = positions("hex8_2p", seed)
-        state = due[-1].state
+        tables, batch = positions("hex8_2p", seed)
+        state = batch[-1].state
         mover = int(state[SEAT])
-        move = RolloutPlayer(tables, 2 * len(due[-1].legal)).choose(due[-1:])[0]
+        move = RolloutPlayer(tables, 2 * len(batch[-1].legal)).choose(batch[-1:])[0]
         Referee(tables).play(state, move)
         won += int(state[WINNER]) == mover
     assert won >= 5
@@ -82,5 +82,5 @@ def test_rollouts_beat_random_play(config):
     assert sum(match.blocks) > 6 * (tables.players + 1) // 2
 
 
-def test_the_rollout_baseline_has_its_name():
+def test_rollout_baseline_is_found_by_name():
     assert isinstance(baseline(ROLLOUTS_NAME, tables_for(Config.parse("hex8_2p"))), RolloutPlayer)

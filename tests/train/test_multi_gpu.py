@@ -1,4 +1,4 @@
-"""A job with several cards does its fit in as many processes, and is one child to its parent."""
+"""Multi-GPU training with one rank per GPU, using fake GPUs."""
 
 import sys
 from collections.abc import Callable
@@ -11,10 +11,9 @@ import torch
 import trio
 from replacing import ObjectPatcher
 
-import ringrift.train.training.trainer as fitting
 from ringrift.engine.config import Config
 from ringrift.node.runtime.clock import SystemClock
-from ringrift.node.worker.jobs import checkpoint_of
+from ringrift.node.worker.kinds.training import TrainingHandler
 from ringrift.node.worker.process import JobProcess, ProcessLimits
 from ringrift.train.base.context import JobContext
 from ringrift.train.base.gpus import OUT_OF_MEMORY_MESSAGE, GpuError, format_cuda_unavailable
@@ -38,19 +37,19 @@ from ringrift.wire.job import (
 
 MakeShard = Callable[..., object]
 HEX8 = Config.parse("hex8_2p")
-CARDS = ("GPU-a", "GPU-b")
-PATIENCE_S = 600
-LIMITS = ProcessLimits(silence_s=PATIENCE_S, run_s=PATIENCE_S, grace_s=PATIENCE_S)
+GPUS = ("GPU-a", "GPU-b")
+TIMEOUT_S = 600
+LIMITS = ProcessLimits(silence_s=TIMEOUT_S, run_s=TIMEOUT_S, grace_s=TIMEOUT_S)
 
-SPEAKS = """
+FAKE_RANK = """
 import json, os, signal, sys, time
 rank, size, parts, folder = os.environ["RINGRIFT_TEAM"].split(" ", 3)
-card, spec = os.environ["CUDA_VISIBLE_DEVICES"], json.loads(sys.stdin.readline())
-def say(**line): print(json.dumps(line), flush=True)
-def finish(**fields): say(line="finished", result=None, partial=True, **fields)
-open(os.path.join(spec["out_dir"], rank), "w").write(f"{card} {size} {os.getpid()}")
+gpu, spec = os.environ["CUDA_VISIBLE_DEVICES"], json.loads(sys.stdin.readline())
+def emit(**line): print(json.dumps(line), flush=True)
+def finish(**fields): emit(line="finished", result=None, partial=True, **fields)
+open(os.path.join(spec["out_dir"], rank), "w").write(f"{gpu} {size} {os.getpid()}")
 """
-"""What a stand-in for a process of a team begins with."""
+"""Preamble of the scripts that act as ranks."""
 
 
 @pytest.fixture
@@ -59,51 +58,53 @@ def job(tmp_path: Path) -> TrainingJob:
 
 
 class Parent:
-    """Hears a job, and may ask it to stop."""
+    """A fake parent that records job lines and requests a stop after `stops_after` of them."""
 
     def __init__(self, stops_after: int = 1000) -> None:
-        self.heard: list[JobLine] = []
+        self.lines: list[JobLine] = []
         self._stops_after = stops_after
-        self.world = JobContext(lambda: 0.0, self.heard.append, self._stopping)
+        self.context = JobContext(lambda: 0.0, self.lines.append, self._stopping)
 
     def _stopping(self) -> bool:
-        return len(self.heard) >= self._stops_after
+        return len(self.lines) >= self._stops_after
 
 
-def end_of(job: TrainingJob, parent: Parent, code: str) -> Finished | Failed:
-    """How a fit of two stand-ins ends; none of them is left."""
-    end = train_on_gpus(CARDS, job, parent.world, (sys.executable, "-c", SPEAKS + code))
+def run_fake_ranks(job: TrainingJob, parent: Parent, code: str) -> Finished | Failed:
+    """Run `code` as two ranks, check that both exited, and return the result."""
+    end = train_on_gpus(GPUS, job, parent.context, (sys.executable, "-c", FAKE_RANK + code))
     out = Path(job.out_dir)
     for file in out.iterdir():
-        if told := file.read_text():  # one may have been ended before it could write
-            card, size, pid = told.split()
-            assert (card, size) == (CARDS[int(file.name)], "2")
+        if received := file.read_text():  # a rank may be killed before it writes
+            gpu, size, pid = received.split()
+            assert (gpu, size) == (GPUS[int(file.name)], "2")
             assert not psutil.pid_exists(int(pid))
     return end
 
 
-def test_the_first_process_speaks_for_all(job: TrainingJob) -> None:
+def test_only_rank_zero_output_is_forwarded(job: TrainingJob) -> None:
     parent = Parent()
-    code = "say(line='heartbeat'); say(line='progress', done=int(rank), total=2, unit='r', rate=0)"
-    assert end_of(job, parent, f"{code}; finish()") == Finished(None, partial=True)
-    assert parent.heard == [Heartbeat(), Progress(0, 2, "r", 0)]
+    code = (
+        "emit(line='heartbeat'); emit(line='progress', done=int(rank), total=2, unit='r', rate=0)"
+    )
+    assert run_fake_ranks(job, parent, f"{code}; finish()") == Finished(None, partial=True)
+    assert parent.lines == [Heartbeat(), Progress(0, 2, "r", 0)]
 
 
 @pytest.mark.parametrize(
-    ("dies", "words"),
+    ("dies", "message"),
     [
-        ("os.kill(os.getpid(), signal.SIGKILL)", "GPU-b ended without a result (signal 9)"),
-        ("sys.exit(3)", "GPU-b ended without a result (exit code 3)"),
-        ("say(line='failed', reason='no memory')", "no memory"),
+        ("os.kill(os.getpid(), signal.SIGKILL)", "GPU-b exited without a result (signal 9)"),
+        ("sys.exit(3)", "GPU-b exited without a result (exit code 3)"),
+        ("emit(line='failed', reason='no memory')", "no memory"),
     ],
 )
-def test_one_that_dies_ends_all_for_its_reason(job: TrainingJob, dies: str, words: str) -> None:
-    end = end_of(job, Parent(), f"\nif rank == '1': {dies}\ntime.sleep(600)")
+def test_rank_failure_stops_all_ranks(job: TrainingJob, dies: str, message: str) -> None:
+    end = run_fake_ranks(job, Parent(), f"\nif rank == '1': {dies}\ntime.sleep(600)")
     assert isinstance(end, Failed)
-    assert words in end.reason
+    assert message in end.reason
 
 
-def test_what_the_death_of_one_does_to_others_is_no_reason(job: TrainingJob) -> None:
+def test_killed_rank_is_reported_as_root_cause(job: TrainingJob) -> None:
     code = """
 there = os.path.join(folder, "there")
 if rank == "1":
@@ -111,74 +112,72 @@ if rank == "1":
     os.kill(os.getpid(), signal.SIGKILL)
 while not os.path.exists(there): time.sleep(.01)
 time.sleep(.05)
-say(line="failed", reason="connection closed by peer")
+emit(line="failed", reason="connection closed by peer")
 """
-    end = end_of(job, Parent(), code)
+    end = run_fake_ranks(job, Parent(), code)
     assert isinstance(end, Failed)
     assert "GPU-b" in end.reason
 
 
-def test_with_too_little_memory_all_start_again_with_smaller_parts(
+def test_out_of_memory_restarts_with_smaller_micro_batches(
     job: TrainingJob, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    code = f"""
+    code = """
 if int(parts) == 4: finish()
-elif rank == "1": say(line="failed", reason="{OUT_OF_MEMORY_MESSAGE} for it")
+elif rank == "1": emit(line="failed", reason="any text", code="gpu_out_of_memory")
 else: time.sleep(600)
 """
-    assert end_of(job, Parent(), code) == Finished(None, partial=True)
+    assert run_fake_ranks(job, Parent(), code) == Finished(None, partial=True)
     assert capsys.readouterr().err.splitlines() == [
-        f"The GPU's memory is too small: {rows} rows a card at a time." for rows in (16, 8)
+        f"GPU out of memory; retrying with micro-batches of {rows} per GPU." for rows in (16, 8)
     ]
 
 
-@pytest.mark.parametrize("cards", ["", "0"])
-def test_a_fit_that_was_given_a_card_does_not_go_on_without(
-    cards: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setenv("CUDA_VISIBLE_DEVICES", cards)
+@pytest.mark.parametrize("gpus", ["", "0"])
+def test_unusable_gpu_does_not_fall_back_to_cpu(gpus: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("CUDA_VISIBLE_DEVICES", gpus)
     monkeypatch.setattr(torch.cuda, "is_available", lambda: False)
-    if not cards:
+    if not gpus:
         with open_process_group() as alone:
             assert (alone.size, alone.device.type) == (1, "cpu")
         return
     with pytest.raises(GpuError, match=format_cuda_unavailable("0")), open_process_group():
-        pytest.fail("it went on")
+        pytest.fail("fell back to the CPU")
 
 
-def test_asked_to_stop_all_are_told(job: TrainingJob) -> None:
+def test_asked_to_stop_all_are_received(job: TrainingJob) -> None:
     code = """
-told = []
-signal.signal(signal.SIGTERM, lambda *_: told.append(1))
-say(line="heartbeat")
-while not told: time.sleep(.01)
+received = []
+signal.signal(signal.SIGTERM, lambda *_: received.append(1))
+emit(line="heartbeat")
+while not received: time.sleep(.01)
 finish()
 """
-    assert end_of(job, Parent(stops_after=1), code) == Finished(None, partial=True)
+    assert run_fake_ranks(job, Parent(stops_after=1), code) == Finished(None, partial=True)
 
 
-def test_asked_to_stop_before_they_could_listen_they_hand_in_nothing(job: TrainingJob) -> None:
-    end = end_of(job, Parent(stops_after=0), "time.sleep(600)")
+def test_stop_during_startup_returns_partial_result(job: TrainingJob) -> None:
+    end = run_fake_ranks(job, Parent(stops_after=0), "time.sleep(600)")
     assert end == Finished(None, partial=True)
 
 
-def test_the_leader_reads_the_games_for_all(
+def test_rank_zero_shares_training_window(
     make_shard: MakeShard, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, instead: ObjectPatcher
 ) -> None:
     shard = make_shard(tmp_path, games=4)
-    here = Weights(shard.sha256, str(shard.path))
-    asked = TrainingJob("hex8_2p", "7" * 32, str(tmp_path), (here,), new_rows=1)
+    local_shard = Weights(shard.sha256, str(shard.path))
+    spec = TrainingJob("hex8_2p", "7" * 32, str(tmp_path), (local_shard,), new_rows=1)
     device = torch.device("cpu")
-    monkeypatch.setattr(ProcessGroup, "any", lambda _team, flag: flag)
-    monkeypatch.setattr(ProcessGroup, "wait", lambda _team: None)
+    monkeypatch.setattr(ProcessGroup, "any", lambda _group, flag: flag)
+    monkeypatch.setattr(ProcessGroup, "barrier", lambda _group: None)
 
     def window(rank: int):
-        team = ProcessGroup(rank, 2, device, tmp_path)
-        around = fitting.TrainingContext(lambda _: None, lambda: False, team=team)
-        return fitting._window(asked, HEX8, around)
+        group = ProcessGroup(rank, 2, device, tmp_path)
+        context = trainer.TrainingContext(lambda _: None, lambda: False, team=group)
+        return trainer._load_window(spec, HEX8, context)
 
     first = window(0)
-    instead(load_training_window, lambda *_, **__: pytest.fail("they were read twice"))
+    instead(load_training_window, lambda *_, **__: pytest.fail("the window was loaded twice"))
     second = window(1)
     assert first.sha256 == second.sha256
     assert first.dataset.games == second.dataset.games == 4
@@ -186,36 +185,38 @@ def test_the_leader_reads_the_games_for_all(
 
 
 @pytest.mark.parametrize(("parts", "rows"), [(1, [16]), (4, [4] * 4), (64, [1] * 16)])
-def test_a_process_of_several_says_what_its_card_is_too_small_for(
+def test_rank_reports_out_of_memory(
     parts: int, rows: list[int], make_shard: MakeShard, tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:  # fmt: skip
     shard = make_shard(tmp_path, games=4)
-    here = Weights(shard.sha256, str(shard.path))
-    asked = TrainingJob("hex8_2p", "7" * 32, str(tmp_path), (here,), new_rows=80, batch_size=32)
-    monkeypatch.setattr(ProcessGroup, "any", lambda _team, flag: flag)
-    monkeypatch.setattr(ProcessGroup, "wait", lambda _team: None)
+    local_shard = Weights(shard.sha256, str(shard.path))
+    spec = TrainingJob(
+        "hex8_2p", "7" * 32, str(tmp_path), (local_shard,), new_rows=80, batch_size=32
+    )
+    monkeypatch.setattr(ProcessGroup, "any", lambda _group, flag: flag)
+    monkeypatch.setattr(ProcessGroup, "barrier", lambda _group: None)
 
-    def look(_learner: Learner, batches: list[Batch], _learning: bool) -> None:
+    def raise_out_of_memory(_learner: Learner, batches: list[Batch], _learning: bool) -> None:
         assert [len(batch.planes) for batch in batches] == rows
         raise torch.OutOfMemoryError("CUDA out of memory.")
 
-    monkeypatch.setattr(Learner, "look", look)
-    team = ProcessGroup(0, 2, torch.device("cpu"), tmp_path, parts)
-    around = fitting.TrainingContext(lambda _: None, lambda: False, team=team)
-    # With one row at a time there is nothing left to halve.
-    error, words = (
+    monkeypatch.setattr(Learner, "forward_backward", raise_out_of_memory)
+    group = ProcessGroup(0, 2, torch.device("cpu"), tmp_path, parts)
+    context = trainer.TrainingContext(lambda _: None, lambda: False, team=group)
+    # A micro-batch of one sample cannot be split further.
+    error, message = (
         (GpuError, OUT_OF_MEMORY_MESSAGE) if parts < 16 else (torch.OutOfMemoryError, "CUDA")
     )
-    with pytest.raises(error, match=words):
-        fitting.train_model(asked, around)
+    with pytest.raises(error, match=message):
+        trainer.train_model(spec, context)
 
 
-async def child_of(asked: TrainingJob, directory: Path, *, stops: bool) -> Finished | Failed:
-    """How a node's child with two cards ends; it `stops` when it has read the games."""
+async def run_job_process(spec: TrainingJob, directory: Path, *, stops: bool) -> Finished | Failed:
+    """Run a two-GPU job process. If `stops` is set, stop it once it has loaded its games."""
     directory.mkdir()
     job = (sys.executable, fake_gpu_job.__file__)
-    child = JobProcess(job, asked, directory, LIMITS, SystemClock())
+    process = JobProcess(job, spec, directory, LIMITS, SystemClock())
     pids: list[int] = []
 
     async def on_start(pid: int) -> None:
@@ -225,25 +226,23 @@ async def child_of(asked: TrainingJob, directory: Path, *, stops: bool) -> Finis
         if isinstance(line, Progress) and line.unit == "rows replayed":
             pids.extend(rank.pid for rank in psutil.Process(pids[0]).children())
             if stops:
-                child.stop()
+                process.stop()
 
-    with trio.fail_after(PATIENCE_S):
-        end = await child.run(on_start, on_line, "0,1")
+    with trio.fail_after(TIMEOUT_S):
+        end = await process.run(on_start, on_line, "0,1")
     assert len(set(pids)) == 3
     assert not any(map(psutil.pid_exists, pids))
     return end
 
 
-async def test_a_fit_of_two_processes_goes_on_after_a_stop_and_makes_a_candidate(
-    make_shard: MakeShard, tmp_path: Path
-) -> None:
+async def test_two_rank_job_resumes_from_checkpoint(make_shard: MakeShard, tmp_path: Path) -> None:
     shard = make_shard(tmp_path, games=4)
     network = initial_network(HEX8, seed=1, blocks=1, channels=16)
     info = WeightsInfo(
         config="hex8_2p", architecture=network.architecture, parent=None, run_id="0" * 32
     )
     parent = save_weights(tmp_path, network, info)
-    asked = TrainingJob(
+    spec = TrainingJob(
         config="hex8_2p",
         run_id="7" * 32,
         out_dir=str(tmp_path / "out"),
@@ -254,12 +253,12 @@ async def test_a_fit_of_two_processes_goes_on_after_a_stop_and_makes_a_candidate
         batch_size=32,
         checkpoint_dir=str(tmp_path / "kept"),
     )
-    assert await child_of(asked, tmp_path / "1", stops=True) == Finished(None, partial=True)
-    assert checkpoint_of(asked) is not None
-    end = await child_of(asked, tmp_path / "2", stops=False)
+    assert await run_job_process(spec, tmp_path / "1", stops=True) == Finished(None, partial=True)
+    assert TrainingHandler().find_checkpoint(spec) is not None
+    end = await run_job_process(spec, tmp_path / "2", stops=False)
     assert isinstance(end, Finished) and isinstance(end.result, TrainingDone)
     assert end.result.parameters_changed
-    assert end.result.rows_drawn == 320  # the last step had no row for one of them
+    assert end.result.rows_drawn == 320  # the last batch had fewer samples than ranks
     load_weights(Path(end.result.path), HEX8, end.result.sha256)
     suffixes = sorted(path.suffix for path in (tmp_path / "out").iterdir())
     assert suffixes == [".npz", ".safetensors", ".state"]

@@ -1,4 +1,4 @@
-"""Openings: distinct under symmetry, numbered, and none that the judge holds for decided."""
+"""Generating distinct, reproducible and balanced openings."""
 
 import numpy as np
 import pytest
@@ -32,7 +32,7 @@ def test_openings_are_distinct_decisions_after_full_turns(config):
     assert texts != [format_state(t, opening.start) for opening in random_openings(t, 8, 20)]
 
 
-def test_an_opening_is_the_same_however_many_are_asked_for():
+def test_opening_does_not_depend_on_requested_count():
     t = tables("hex8_2p")
     judge = make_value_function(t, HashEvaluator(t))
     whole = [opening.key for opening in random_openings(t, 7, 130, judge=judge)]
@@ -44,7 +44,7 @@ def test_an_opening_is_the_same_however_many_are_asked_for():
     assert parts == whole
 
 
-def test_positions_alike_under_symmetry_have_one_key():
+def test_symmetric_positions_share_a_key():
     t = tables("square8_2p")
     symmetries, spare = symmetries_for(Config("square8", 2)), new_state(t)
     opening = random_openings(t, 7, 1)[0]
@@ -55,7 +55,7 @@ def test_positions_alike_under_symmetry_have_one_key():
 
 
 @pytest.mark.parametrize("config", ["hex8_2p", "hex8_3p"])
-def test_only_openings_that_the_judge_holds_for_even_are_kept(config):
+def test_unbalanced_openings_are_skipped(config):
     t = tables(config)
     judge = make_value_function(t, HashEvaluator(t))
 
@@ -70,15 +70,15 @@ def test_only_openings_that_the_judge_holds_for_even_are_kept(config):
     ]
 
 
-def test_the_even_utility_is_what_an_equal_player_expects():
-    """.8 of a fair share of first places, and .2 of the middle rank."""
+def test_even_utility_matches_equal_players():
+    """The utility weights an even win rate by 0.8 and the mean rank by 0.2."""
     assert even_utility(2) == 0.5
     for n in (3, 4):
         assert even_utility(n) == pytest.approx(0.8 / n + 0.2 * (n - (n + 1) / 2) / (n - 1))
 
 
-def test_when_all_are_decided_there_is_no_match():
+def test_too_few_balanced_openings_is_an_error():
     t = tables("hex8_2p")
     judge = make_value_function(t, ConstantEvaluator(t, [0.9, 0.1]))
-    with pytest.raises(ValueError, match="openings is 2; only 0 distinct and even ones were found"):
+    with pytest.raises(ValueError, match="only 0 of 2"):
         random_openings(t, 7, 2, judge=judge)

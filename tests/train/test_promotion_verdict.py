@@ -1,4 +1,4 @@
-"""Promotion: every line required, every line shown, and few equal challengers let through."""
+"""Promotion checks and their error rates."""
 
 import numpy as np
 import pytest
@@ -8,7 +8,7 @@ from ringrift.engine.heuristic import TURN_NAME
 from ringrift.train.stats.promotion import (
     HEURISTIC,
     RANDOM,
-    Check,
+    PromotionCheck,
     PromotionSettings,
     SequentialTest,
     Verdict,
@@ -20,7 +20,7 @@ from ringrift.train.stats.rating import Score, build_histogram
 
 
 def match(*histogram: int, openings: int | None = None, games: int | None = None) -> Score:
-    """A match in which all openings and games differ, unless said otherwise."""
+    """Return a score whose openings and games are all distinct by default."""
     played = Score(tuple(histogram))
     return Score(
         tuple(histogram),
@@ -34,13 +34,15 @@ EVEN = match(5, 10, 5)
 LOST = match(15, 5, 0)
 
 
-def line(verdict: Verdict, name: str) -> Check:
+def find_check(verdict: Verdict, name: str) -> PromotionCheck:
     return next(check for check in verdict.checks if check.name == name)
 
 
-def test_a_clearly_better_candidate_is_promoted_with_every_reason():
+def test_better_candidate_is_promoted_with_all_checks_listed():
     verdict = promotion_verdict(2, SWEEP, EVEN, SWEEP)
     assert verdict.decision == "promoted"
+    beaten = [check.opponent for check in verdict.checks if check.kind == "superiority"]
+    assert beaten == ["random", "champion"]
     assert [check.name for check in verdict.checks] == [
         "better than random",
         "better than champion",
@@ -52,44 +54,44 @@ def test_a_clearly_better_candidate_is_promoted_with_every_reason():
         "distinct openings against champion",
         "distinct games against champion",
     ]
-    assert line(verdict, "better than champion").required == "lower 95 % bound > 50.0%"
-    assert line(verdict, "better than champion").actual.startswith("95.0% [")
-    assert line(verdict, "games against champion").actual == "40"
+    assert find_check(verdict, "better than champion").required == "lower 95% bound > 50.0%"
+    assert find_check(verdict, "better than champion").actual.startswith("95.0% [")
+    assert find_check(verdict, "games against champion").actual == "40"
 
 
 @pytest.mark.parametrize(
     ("random", "champion", "failed"),
     [(EVEN, SWEEP, "better than random"), (SWEEP, EVEN, "better than champion")],
 )
-def test_one_failed_line_rejects(random: Score, champion: Score, failed: str):
+def test_one_failed_check_rejects_candidate(random: Score, champion: Score, failed: str):
     verdict = promotion_verdict(2, random, EVEN, champion)
     assert verdict.decision == "rejected"
     assert [check.name for check in verdict.checks if check.passed is False] == [failed]
 
 
-def test_the_first_champion_needs_only_random():
+def test_first_champion_only_needs_to_beat_random():
     assert promotion_verdict(2, SWEEP, LOST, None, has_champion=False).decision == "promoted"
     assert promotion_verdict(2, EVEN, LOST, None, has_champion=False).decision == "rejected"
 
 
-def test_a_match_not_played_leaves_the_question_open():
+def test_missing_match_leaves_candidate_undecided():
     verdict = promotion_verdict(2, SWEEP, None, None)
     assert verdict.decision == "undecided"
-    assert line(verdict, "better than champion").actual == "not played"
-    assert line(verdict, "not worse than heuristic").actual == "not played"
+    assert find_check(verdict, "better than champion").actual == "not played"
+    assert find_check(verdict, "not worse than heuristic").actual == "not played"
     assert promotion_verdict(2, None, None, SWEEP).decision == "undecided"
 
 
-def test_the_heuristic_is_reported_until_the_champion_is_better_than_it():
+def test_heuristic_check_is_optional_until_champion_beats_it():
     verdict = promotion_verdict(2, SWEEP, LOST, SWEEP, champion_against_heuristic=EVEN)
     assert verdict.decision == "promoted"
-    assert line(verdict, "not worse than heuristic").passed is None
+    assert find_check(verdict, "not worse than heuristic").passed is None
     verdict = promotion_verdict(2, SWEEP, LOST, SWEEP, champion_against_heuristic=SWEEP)
     assert verdict.decision == "rejected"
-    assert line(verdict, "not worse than heuristic").passed is False
+    assert find_check(verdict, "not worse than heuristic").passed is False
     verdict = promotion_verdict(2, SWEEP, EVEN, SWEEP, champion_against_heuristic=SWEEP)
     assert verdict.decision == "promoted"
-    assert line(verdict, "not worse than heuristic").passed is True
+    assert find_check(verdict, "not worse than heuristic").passed is True
     verdict = promotion_verdict(2, SWEEP, None, SWEEP, champion_against_heuristic=SWEEP)
     assert verdict.decision == "rejected"
 
@@ -104,34 +106,34 @@ def test_the_heuristic_is_reported_until_the_champion_is_better_than_it():
         (Score((0, 0, 20), None, 40), "distinct openings against champion"),
     ],
 )
-def test_too_short_or_too_uniform_a_match_cannot_decide(thin: Score, named: str):
+def test_short_or_repetitive_match_leaves_candidate_undecided(thin: Score, named: str):
     verdict = promotion_verdict(2, SWEEP, EVEN, thin)
     assert verdict.decision == "undecided"
     assert named in [check.name for check in verdict.checks if check.passed is False]
 
 
-def test_settings_say_how_much_a_match_must_hold():
+def test_minimum_match_size_is_configurable():
     short = match(0, 0, 10)
     settings = PromotionSettings(minimum_games=20, minimum_openings=10)
     assert promotion_verdict(2, short, None, short).decision == "undecided"
     assert promotion_verdict(2, short, None, short, settings).decision == "promoted"
 
 
-def test_more_seats_have_a_smaller_even_share():
+def test_win_rate_threshold_depends_on_player_count():
     third = match(5, 8, 5, 4)
     verdict = promotion_verdict(3, third, None, third)
     assert verdict.decision == "rejected"
-    assert line(verdict, "better than champion").required == "lower 95 % bound > 33.3%"
+    assert find_check(verdict, "better than champion").required == "lower 95% bound > 33.3%"
     strong = match(1, 6, 20, 5)
     assert promotion_verdict(3, strong, None, strong).decision == "promoted"
 
 
-def test_a_match_of_other_seats_is_refused():
-    with pytest.raises(ValueError, match="2 rotations; it must have 3"):
+def test_wrong_player_count_is_rejected():
+    with pytest.raises(ValueError, match="3 rotations, got 2"):
         promotion_verdict(3, SWEEP, None, None)
 
 
-def test_shown_worse_needs_games_and_a_clear_loss():
+def test_significantly_worse_requires_a_clear_loss():
     assert not is_significantly_worse(None)
     assert not is_significantly_worse((0, 0, 0))
     assert not is_significantly_worse((5, 10, 5))
@@ -139,31 +141,31 @@ def test_shown_worse_needs_games_and_a_clear_loss():
     assert is_significantly_worse((14, 5, 1))
 
 
-def test_by_the_sequential_test_a_running_match_is_undecided_whatever_else_failed():
+def test_running_sequential_test_is_always_undecided():
     test = SequentialTest()
     running = promotion_verdict(2, EVEN, EVEN, match(4, 9, 7), test=test)
     assert running.decision == "undecided"
-    tested = line(running, "better than champion")
+    tested = find_check(running, "better than champion")
     assert tested.passed is None
     assert tested.required == "log-likelihood ratio >= 2.90 within 1000 games"
-    assert tested.actual.endswith("in 40 games, not ended")
+    assert tested.actual.endswith("in 40 games, still running")
     assert promotion_verdict(2, SWEEP, EVEN, None, test=test).decision == "undecided"
 
 
-def test_the_sequential_test_decides_with_the_rest_of_the_list():
+def test_sequential_result_is_combined_with_other_checks():
     test = SequentialTest(maximum_games=80)
     assert promotion_verdict(2, SWEEP, EVEN, SWEEP, test=test).decision == "promoted"
     assert promotion_verdict(2, EVEN, EVEN, SWEEP, test=test).decision == "rejected"
     assert promotion_verdict(2, SWEEP, EVEN, LOST, test=test).decision == "rejected"
-    spent = promotion_verdict(2, SWEEP, EVEN, match(5, 24, 11), test=test)
-    assert spent.decision == "rejected"
-    assert "the most it may play" in line(spent, "better than champion").actual
+    exhausted = promotion_verdict(2, SWEEP, EVEN, match(5, 24, 11), test=test)
+    assert exhausted.decision == "rejected"
+    assert "game limit reached" in find_check(exhausted, "better than champion").actual
     uniform = promotion_verdict(2, SWEEP, EVEN, match(0, 2, 18, games=30), test=test)
     assert uniform.decision == "undecided"
 
 
 @pytest.mark.parametrize(
-    ("reference", "may"),
+    ("reference", "eligible"),
     [
         (SWEEP, True),
         (EVEN, True),
@@ -173,23 +175,23 @@ def test_the_sequential_test_decides_with_the_rest_of_the_list():
         (match(15, 5, 0, games=20), True),
     ],
 )
-def test_a_candidate_generates_unless_a_sound_match_shows_it_worse(
-    reference: Score | None, may: bool
+def test_candidate_is_eligible_for_selfplay_unless_significantly_worse(
+    reference: Score | None, eligible: bool
 ):
-    assert is_eligible_for_selfplay(reference) is may
+    assert is_eligible_for_selfplay(reference) is eligible
 
 
-def test_the_baselines_are_named_as_the_engine_names_them():
+def test_baseline_names_match_engine():
     assert (RANDOM, HEURISTIC) == (RANDOM_NAME, TURN_NAME)
 
 
 @pytest.mark.parametrize("seats", [2, 3, 4])
-@pytest.mark.parametrize("together", [0.0, 0.5, 1.0])
-def test_few_equal_challengers_are_promoted_or_called_worse(seats: int, together: float):
-    """`together`: share of openings that one side wins from every seat."""
+@pytest.mark.parametrize("correlated", [0.0, 0.5, 1.0])
+def test_equal_challengers_are_rarely_misclassified(seats: int, correlated: float):
+    """`correlated` is the fraction of openings that one player wins from every seat."""
     rng = np.random.default_rng(seats)
     challengers, blocks = 3000, 20
-    alike = rng.random((challengers, blocks)) < together
+    alike = rng.random((challengers, blocks)) < correlated
     wins = np.where(
         alike,
         seats * (rng.random((challengers, blocks)) < 1 / seats),
@@ -206,7 +208,7 @@ def test_few_equal_challengers_are_promoted_or_called_worse(seats: int, together
 
 
 def test_most_clearly_stronger_challengers_are_promoted():
-    """+200 Elo (76 %) over 40 games: enough power to be worth the games."""
+    """A 40-game match has over 80% power at +200 Elo (a 76% win rate)."""
     rng = np.random.default_rng(3)
     promoted = 0
     for _ in range(500):

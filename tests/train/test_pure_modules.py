@@ -1,4 +1,4 @@
-"""What decides, or has yet to say on how many threads others compute, imports none of them."""
+"""Modules imported by the node, or before thread limits are set, avoid PyTorch and numba."""
 
 import subprocess
 import sys
@@ -9,20 +9,16 @@ import pytest
 @pytest.mark.parametrize(
     "module",
     [
-        "artifacts",
-        "blocks",
-        "identity",
+        "base.artifacts",
+        "data.shards",
+        "inference.serving.batching",
         "job",
-        "promotion",
-        "rating",
-        "records",
-        "results",
-        "sequential",
-        "serving.batching",
-        "velocity",
+        "stats.promotion",
+        "stats.rating",
+        "stats.results",
     ],
 )
-def test_decisions_are_imported_without_torch_and_numba(module: str):
+def test_module_imports_neither_torch_nor_numba(module: str):
     code = (
         f"import sys, ringrift.train.{module}; "
         "print([name for name in ('torch', 'numba') if name in sys.modules])"

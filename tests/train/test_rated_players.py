@@ -1,4 +1,4 @@
-"""Rated players: one text each, and nothing that could be two players."""
+"""Identifiers of rated players."""
 
 import pytest
 
@@ -9,7 +9,7 @@ from ringrift.train.stats.results import NO_SEARCH, RatedPlayer, search_hash
 SHA = "ab" * 32
 
 
-def test_a_player_and_its_text_are_one():
+def test_player_identifier_round_trip():
     network = RatedPlayer("hex8_2p", SHA, search_hash({"simulations": 64, "considered": 16}))
     baseline = RatedPlayer("hex8_2p", "heuristic-2")
     assert baseline.text == "hex8_2p/heuristic-2/none"
@@ -22,7 +22,7 @@ def test_every_baseline_can_be_rated(name: str):
     assert RatedPlayer("hex8_2p", name).who == name
 
 
-def test_other_settings_are_another_player_and_their_order_is_not():
+def test_search_hash_depends_on_values_not_order():
     wide = search_hash({"simulations": 64, "considered": 16})
     assert wide == search_hash({"considered": 16, "simulations": 64})
     assert wide != search_hash({"considered": 16, "simulations": 65})
@@ -30,15 +30,15 @@ def test_other_settings_are_another_player_and_their_order_is_not():
 
 
 @pytest.mark.parametrize(
-    ("text", "words"),
+    ("text", "message"),
     [
-        ("hex8_2p/heuristic-2", "must be config/who/search"),
+        ("hex8_2p/heuristic-2", "expected config/who/search"),
         ("hex9_2p/heuristic-2/none", "hex9_2p"),
-        ("hex8_2p/heuristic/none", "baseline with its version"),
-        ("hex8_2p/abab/none", "neither the sha256 of weights"),
-        ("hex8_2p/heuristic-2/64 simulations", "12 digits of a hash"),
+        ("hex8_2p/heuristic/none", "Invalid player 'heuristic'"),
+        ("hex8_2p/abab/none", "Invalid player 'abab'"),
+        ("hex8_2p/heuristic-2/64 simulations", "12 hex digits"),
     ],
 )
-def test_what_names_no_player_is_refused(text: str, words: str):
-    with pytest.raises(ValueError, match=words):
+def test_invalid_identifier_is_rejected(text: str, message: str):
+    with pytest.raises(ValueError, match=message):
         RatedPlayer.parse(text)

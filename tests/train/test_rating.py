@@ -1,4 +1,4 @@
-"""Maximum-likelihood ratings: right values, right errors, and no rating without a connection."""
+"""Maximum-likelihood ratings and their standard errors."""
 
 import math
 
@@ -8,7 +8,7 @@ import pytest
 from ringrift.train.stats.rating import ELO_PER_NAT, Match, fit_ratings, head_to_head_difference
 
 
-def test_two_players_have_the_closed_form():
+def test_two_player_rating_matches_closed_form():
     # 30 of 40 and one virtual draw: 30.5 : 10.5.
     rated = fit_ratings([Match("a", "anchor", 1, 30, 40)], "anchor")
     assert rated["anchor"].elo == 1200
@@ -20,8 +20,8 @@ def test_two_players_have_the_closed_form():
     assert rated["a"].games == 40
 
 
-def test_five_thousand_networks_are_rated_as_one_is():
-    # A table of the errors between all of them would take minutes and gigabytes.
+def test_ratings_scale_to_five_thousand_models():
+    # A dense covariance matrix would take minutes and gigabytes.
     alone = fit_ratings([Match("a", "anchor", 1, 30, 40)], "anchor")["a"]
     many = fit_ratings([Match(f"n{n}", "anchor", 1, 30, 40) for n in range(5_200)], "anchor")
     assert len(many) == 5_201
@@ -31,13 +31,13 @@ def test_five_thousand_networks_are_rated_as_one_is():
 
 
 @pytest.mark.parametrize("opponents", [1, 2, 3])
-def test_an_even_share_is_an_equal_rating(opponents: int):
+def test_even_score_gives_equal_rating(opponents: int):
     seats = opponents + 1
     rated = fit_ratings([Match("a", "anchor", opponents, 10, 10 * seats)], "anchor")
     assert rated["a"].elo == pytest.approx(1200)
 
 
-def test_one_against_three_follows_strength_over_sum():
+def test_four_player_rating_follows_bradley_terry():
     games = 4_000_000
     strength = 10 ** (100 / 400)
     wins = round(games * strength / (strength + 3))
@@ -45,14 +45,14 @@ def test_one_against_three_follows_strength_over_sum():
     assert rated["a"].elo == pytest.approx(1300, abs=0.1)
 
 
-def test_turning_a_match_round_changes_nothing():
+def test_swapping_players_does_not_change_rating():
     forward = fit_ratings([Match("a", "anchor", 1, 30, 40)], "anchor")
     backward = fit_ratings([Match("anchor", "a", 1, 10, 40)], "anchor")
     assert forward["a"].elo == pytest.approx(backward["a"].elo)
     assert forward["a"].standard_error == pytest.approx(backward["a"].standard_error)
 
 
-def test_a_clean_sweep_stays_finite_and_its_error_is_wide():
+def test_clean_sweep_has_finite_rating_and_large_error():
     rated = fit_ratings([Match("a", "anchor", 1, 400, 400)], "anchor")
     elo, error = rated["a"].elo, rated["a"].standard_error
     assert elo is not None and error is not None
@@ -60,7 +60,7 @@ def test_a_clean_sweep_stays_finite_and_its_error_is_wide():
     assert error > 150
 
 
-def test_players_not_tied_to_the_anchor_have_no_rating_but_their_games():
+def test_disconnected_players_are_unrated():
     rated = fit_ratings(
         [
             Match("a", "anchor", 1, 5, 10),
@@ -76,14 +76,14 @@ def test_players_not_tied_to_the_anchor_have_no_rating_but_their_games():
     assert rated["a"].elo is not None
 
 
-def test_nobody_played_leaves_only_the_anchor():
+def test_no_matches_rates_only_anchor():
     rated = fit_ratings([], "anchor", 1000)
     assert list(rated) == ["anchor"]
     assert rated["anchor"].elo == 1000
     assert rated["anchor"].games == 0
 
 
-def test_a_chain_adds_up_and_its_error_grows():
+def test_ratings_and_errors_accumulate_along_chain():
     rated = fit_ratings([Match("a", "anchor", 1, 300, 400), Match("b", "a", 1, 300, 400)], "anchor")
     first, second = rated["a"], rated["b"]
     assert first.elo is not None and second.elo is not None
@@ -92,13 +92,13 @@ def test_a_chain_adds_up_and_its_error_grows():
     assert second.standard_error > first.standard_error
 
 
-def test_a_pair_that_met_in_several_ways_has_one_virtual_game():
+def test_prior_is_one_virtual_game_per_pair():
     split = fit_ratings([Match("a", "anchor", 1, 15, 20), Match("anchor", "a", 1, 5, 20)], "anchor")
     whole = fit_ratings([Match("a", "anchor", 1, 30, 40)], "anchor")
     assert split["a"].elo == pytest.approx(whole["a"].elo)
 
 
-def test_blocks_whose_games_go_together_widen_the_error():
+def test_correlated_games_increase_error():
     rated = fit_ratings(
         [
             Match.from_histogram("together", "anchor", (10, 0, 30)),
@@ -116,12 +116,12 @@ def test_blocks_whose_games_go_together_widen_the_error():
     ("a", "b", "opponents", "wins", "games"),
     [("a", "a", 1, 1, 2), ("a", "b", 0, 1, 2), ("a", "b", 1, 3, 2), ("a", "b", 1, -1, 2)],
 )
-def test_impossible_matches_are_refused(a: str, b: str, opponents: int, wins: int, games: int):
-    with pytest.raises(ValueError, match="is impossible"):
+def test_invalid_matches_are_rejected(a: str, b: str, opponents: int, wins: int, games: int):
+    with pytest.raises(ValueError, match="Invalid match"):
         Match(a, b, opponents, wins, games)
 
 
-def test_extreme_and_uneven_tables_settle():
+def test_extreme_results_converge():
     matches = [Match(f"p{i + 1}", f"p{i}", 1, 1_000_000, 1_000_000) for i in range(12)]
     matches += [Match("p0", "anchor", 3, 0, 7), Match("p12", "anchor", 1, 1, 10_000_000)]
     rated = fit_ratings(matches, "anchor")
@@ -129,8 +129,8 @@ def test_extreme_and_uneven_tables_settle():
 
 
 @pytest.mark.parametrize("seed", range(6))
-def test_every_rating_is_at_the_maximum_and_its_error_is_of_the_whole_information(seed: int):
-    """Held against the matrix of all players, whoever met whom."""
+def test_solver_matches_dense_reference(seed: int):
+    """The gradient is zero, and errors match the inverse of the full information matrix."""
     rng = np.random.default_rng(seed)
     names = ["anchor", *(f"p{i}" for i in range(1, 25))]
     matches: list[Match] = []
@@ -152,14 +152,14 @@ def test_every_rating_is_at_the_maximum_and_its_error_is_of_the_whole_informatio
     assert [rated[name].standard_error for name in names[1:]] == pytest.approx(errors)
 
 
-def test_a_first_step_that_overshoots_is_shortened():
-    """Against 2000 opponents at once an equal start lies far out on the flat of the curve."""
+def test_overshooting_newton_step_is_damped():
+    """With 2,000 opponents, the initial guess is in the flat tail of the logistic curve."""
     rated = fit_ratings([Match("a", "anchor", 2000, 2_000_000, 4_000_000)], "anchor")
     assert rated["a"].elo == pytest.approx(1200 + 400 * math.log10(2000), abs=0.1)
 
 
 @pytest.mark.parametrize("opponents", [1, 2])
-def test_two_errors_cover_the_truth_in_95_of_100_tournaments(opponents: int):
+def test_standard_errors_have_95_percent_coverage(opponents: int):
     """Eight players of known strength, a sparse random pairing, 300 tournaments."""
     rng = np.random.default_rng(7)
     covered = total = 0
@@ -180,7 +180,7 @@ def test_two_errors_cover_the_truth_in_95_of_100_tournaments(opponents: int):
     assert 0.93 < covered / total < 0.98
 
 
-def test_headlines_come_from_matches_of_fixed_length_only():
+def test_head_to_head_ignores_early_stopped_matches():
     early = Match("a", "b", 1, 30, 32, early=True)
     fixed = Match("a", "b", 1, 60, 100)
     found = head_to_head_difference([early, fixed, Match("a", "c", 1, 99, 100)], "a", "b")
@@ -194,8 +194,8 @@ def test_headlines_come_from_matches_of_fixed_length_only():
     assert head_to_head_difference([early], "a", "b") is None
 
 
-def test_both_directions_of_a_match_of_three_agree_on_a_difference():
-    """+200 Elo: alone 61 %, and alone against two of them 14 % of first places."""
+def test_three_player_difference_is_same_in_both_seatings():
+    """At a 200 Elo gap, the lone player wins 61% if it is stronger and 14% if it is weaker."""
     strength = 10 ** (200 / 400)
     alone = Match("a", "b", 2, round(3000 * strength / (strength + 2)), 3000)
     reverse = Match("b", "a", 2, round(3000 / (1 + 2 * strength)), 3000)

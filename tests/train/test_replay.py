@@ -1,4 +1,4 @@
-"""Records replay to the exact positions; a record that does not fit the rules is refused."""
+"""Replaying game records to reconstruct their positions."""
 
 import dataclasses
 from collections.abc import Callable
@@ -22,7 +22,7 @@ def game(make_shard: MakeShard, tmp_path_factory: pytest.TempPathFactory) -> Gam
 
 
 @pytest.mark.parametrize("config", ["hex8_2p", "square8_3p"])
-def test_every_row_finds_its_position(make_shard: MakeShard, tmp_path: Path, config: str):
+def test_replay_reconstructs_every_decision(make_shard: MakeShard, tmp_path: Path, config: str):
     _, games = read_shard(make_shard(tmp_path, config, games=2).path)
     replayer = Replayer(tables_for(Config.parse(config)))
     for record in games:
@@ -32,30 +32,30 @@ def test_every_row_finds_its_position(make_shard: MakeShard, tmp_path: Path, con
             np.testing.assert_array_equal(row.actions, actions)
 
 
-def test_rows_may_be_fewer_than_decisions(game: GameRecord):
+def test_record_may_omit_decisions(game: GameRecord):
     fewer = dataclasses.replace(game, rows=game.rows[3::2])
     whole = Replayer(HEX8).decisions(game, swap=False)
     part = Replayer(HEX8).decisions(fewer, swap=False)
     np.testing.assert_array_equal(part.states, whole.states[3::2])
 
 
-def refused(game: GameRecord, told: str, **changes: object) -> None:
+def assert_rejected(game: GameRecord, message: str, **changes: object) -> None:
     broken = dataclasses.replace(game, **changes)  # pyright: ignore[reportArgumentType]
-    with pytest.raises(RecordError, match=told):
+    with pytest.raises(RecordError, match=message):
         Replayer(HEX8).decisions(broken, swap=False)
 
 
-def test_records_against_the_rules_are_refused(game: GameRecord):
+def test_illegal_records_are_rejected(game: GameRecord):
     moves = game.moves
-    place = game.rows[5].step
-    absent = (*moves[:place], "place_ring 9,9,-18 1", *moves[place + 1 :])
-    refused(game, f"step {place}: 'place_ring 9,9,-18 1' is not legal there", moves=absent)
-    refused(game, "does not end as recorded", winner=1 - game.winner)
-    refused(game, "does not end as recorded", moves=moves[:-20])
-    refused(game, "does not end as recorded", moves=(*moves, "no_line_action"))
+    index = game.rows[5].step
+    absent = (*moves[:index], "place_ring 9,9,-18 1", *moves[index + 1 :])
+    assert_rejected(game, f"step {index}: move 'place_ring 9,9,-18 1' is not legal", moves=absent)
+    assert_rejected(game, "does not end as recorded", winner=1 - game.winner)
+    assert_rejected(game, "does not end as recorded", moves=moves[:-20])
+    assert_rejected(game, "does not end as recorded", moves=(*moves, "no_line_action"))
     steps = {row.step for row in game.rows}
     forced = next(step for step in range(len(moves)) if step not in steps)
-    refused(
+    assert_rejected(
         game,
         f"no decision at step {forced}",
         rows=(dataclasses.replace(game.rows[0], step=forced),),
@@ -63,10 +63,10 @@ def test_records_against_the_rules_are_refused(game: GameRecord):
 
 
 @pytest.mark.parametrize("config", ["hex8_2p", "square8_2p"])
-def test_parts_of_a_move_find_their_own_positions(
+def test_multi_part_moves_replay_to_their_positions(
     make_shard: MakeShard, tmp_path: Path, config: str
 ):
-    """Also where the first part, which has the same step, makes no row."""
+    """Later parts are found even if the first part of the same move was not recorded."""
     _, games = read_shard(make_shard(tmp_path, config, games=6).path)
     replayer = Replayer(tables_for(Config.parse(config)))
     later = 0
@@ -81,7 +81,7 @@ def test_parts_of_a_move_find_their_own_positions(
     assert later > 0
 
 
-def test_the_position_after_some_moves_is_that_of_the_game(game: GameRecord):
+def test_move_prefix_reconstructs_position(game: GameRecord):
     replayer = Replayer(HEX8)
     states = replayer.decisions(game, swap=False).states
     for i in range(0, len(game.rows), 7):
@@ -89,13 +89,13 @@ def test_the_position_after_some_moves_is_that_of_the_game(game: GameRecord):
             position, codes = replayer.position(game.moves[: game.rows[i].step])
             np.testing.assert_array_equal(position, states[i])
             assert len(codes) == game.rows[i].step
-    with pytest.raises(RecordError, match="step 0: 'nothing' is not legal there"):
+    with pytest.raises(RecordError, match="step 0: move 'nothing' is not legal"):
         replayer.position(("nothing",))
 
 
 @pytest.mark.parametrize("config", ["hex8_2p", "square8_3p"])
-def test_games_stay_readable(config: str):
-    """Files of version 2, written once and never again."""
+def test_version_2_shards_remain_readable(config: str):
+    """The fixture files must never be regenerated."""
     header, (record,) = read_shard(Path(__file__).parent / "data" / f"version-2-{config}.shard")
     assert (header.config, header.games, record.number) == (config, 1, 0)
     assert any(row.part > 0 for row in record.rows) == (config == "hex8_2p")

@@ -1,4 +1,4 @@
-"""The driver: shards of consecutive games, and games that go on in a later run."""
+"""Self-play jobs: writing shards and resuming unfinished games."""
 
 import errno
 import logging
@@ -34,7 +34,7 @@ def run_id(number: int) -> str:
     return f"{number:032x}"
 
 
-def done(end) -> SelfplayDone:
+def get_result(end) -> SelfplayDone:
     assert isinstance(end.result, SelfplayDone)
     return end.result
 
@@ -50,10 +50,13 @@ def test_shards_hold_all_games_in_order(tmp_path: Path):
         assert all(game.models == ("untrained",) for game in games)
     assert sorted(game.opened for game in read_games(lines)) == [0, 1, 2, 3, 4]
     assert not end.partial
-    assert (done(end).games, done(end).decisions) == (5, sum(s.decisions for s in shards))
+    assert (get_result(end).games, get_result(end).decisions) == (
+        5,
+        sum(s.decisions for s in shards),
+    )
 
 
-def test_progress_counts_games_and_speeds(tmp_path: Path):
+def test_progress_reports_games_and_rates(tmp_path: Path):
     _, lines = run_selfplay_job(make_job(tmp_path, games=1))
     progress = [line for line in lines if isinstance(line, Progress)]
     assert progress
@@ -62,29 +65,29 @@ def test_progress_counts_games_and_speeds(tmp_path: Path):
     assert progress[-1].figures["evaluations_per_s"] > 0
 
 
-def test_asked_to_stop_it_hands_in_what_has_finished(tmp_path: Path):
+def test_stopped_job_writes_finished_games(tmp_path: Path):
     spec = make_job(tmp_path, games=40, parallel_games=8, games_per_shard=40)
     end, lines = run_selfplay_job(spec, steps=420)
     [shard] = [line for line in lines if isinstance(line, ShardWritten)]
     assert end.partial
-    assert 0 < done(end).games < 40
-    assert (shard.first_game, shard.games) == (0, done(end).games)
-    assert done(end).carried == 0
+    assert 0 < get_result(end).games < 40
+    assert (shard.first_game, shard.games) == (0, get_result(end).games)
+    assert get_result(end).carried == 0
     assert len(list(tmp_path.iterdir())) == 1
 
 
 @given(st.integers(0, 30), st.integers(1, 12))
-def test_no_game_is_lost_or_cut_twice(games: int, per_shard: int):
-    cutter = ShardBuffer(per_shard)
+def test_shard_buffer_returns_each_game_once(games: int, per_shard: int):
+    buffer = ShardBuffer(per_shard)
     records = [GameRecord(n, (), 0, (1, 2), (), n, (), 0) for n in range(games)]
-    cut = [shard for record in records if (shard := cutter.add(record))]
+    cut = [shard for record in records if (shard := buffer.add(record))]
     assert all(len(shard) == per_shard for shard in cut)
-    assert [game for shard in [*cut, cutter.flush()] for game in shard] == records
-    assert cutter.flush() == []
+    assert [game for shard in [*cut, buffer.flush()] for game in shard] == records
+    assert buffer.flush() == []
 
 
-def test_short_slices_play_the_very_games_of_one_long_run(tmp_path: Path):
-    """So a time limit favours no length, wherever it cuts."""
+def test_interrupted_runs_play_same_games_as_one_run(tmp_path: Path):
+    """Time limits therefore do not bias the distribution of game lengths."""
     carry = str(tmp_path / "unfinished")
     whole = read_games(run_selfplay_job(make_job(tmp_path / "one", games=12, parallel_games=12))[1])
     sliced: list[GameRecord] = []
@@ -101,26 +104,26 @@ def test_short_slices_play_the_very_games_of_one_long_run(tmp_path: Path):
         sliced += read_games(lines)
         slices += 1
         assert end.partial == (len(sliced) < 12) == Path(carry).exists()
-        assert done(end).carried == 12 - len(sliced)
+        assert get_result(end).carried == 12 - len(sliced)
     assert slices > 8
     assert count_game_lengths(sliced) == count_game_lengths(whole)
     order = {game.opened: comparable_fields(game) for game in whole}
     assert {game.opened: comparable_fields(game) for game in sliced} == order
 
 
-def test_places_stay_full_until_enough_games_have_finished(tmp_path: Path):
+def test_ongoing_job_keeps_slots_full(tmp_path: Path):
     carry = tmp_path / "unfinished"
     end, lines = run_selfplay_job(make_job(tmp_path, carry=str(carry), games=4, ongoing=True))
     played = read_games(lines)
     assert not end.partial
-    assert 4 <= done(end).games == len(played) <= 6
+    assert 4 <= get_result(end).games == len(played) <= 6
     left = read_carry(carry, "hex8_2p")
-    assert done(end).carried == len(left) > 0
+    assert get_result(end).carried == len(left) > 0
     opened = [game.opened for game in (*played, *left)]
-    assert sorted(opened) == list(range(len(opened)))  # long ones too are finished or go on
+    assert sorted(opened) == list(range(len(opened)))  # every game is finished or carried over
 
 
-def test_what_goes_on_and_cannot_be_kept_is_lost_and_nothing_else(
+def test_ongoing_job_tolerates_carry_write_failure(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, instead: ObjectPatcher
 ):
     def full(path: Path, config: str, games: object) -> None:
@@ -131,11 +134,11 @@ def test_what_goes_on_and_cannot_be_kept_is_lost_and_nothing_else(
         make_job(tmp_path, carry=str(tmp_path / "unfinished"), games=2, ongoing=True)
     )
     assert not end.partial
-    assert (done(end).games, done(end).carried) == (len(read_games(lines)), 0)
+    assert (get_result(end).games, get_result(end).carried) == (len(read_games(lines)), 0)
     assert "cannot be written" in caplog.text
 
 
-def test_another_network_goes_on_and_is_named(tmp_path: Path):
+def test_resumed_game_records_both_models(tmp_path: Path):
     carry = str(tmp_path / "unfinished")
     run_selfplay_job(make_job(tmp_path, carry=carry), steps=120)
     tables = tables_for(Config.parse("hex8_2p"))
@@ -151,7 +154,7 @@ def test_another_network_goes_on_and_is_named(tmp_path: Path):
     assert read_shard(next((tmp_path / "new").glob("*.shard")))[0].source == NEW.sha256
 
 
-def test_a_game_that_the_new_run_does_not_need_waits_for_the_next(tmp_path: Path):
+def test_surplus_games_stay_in_carry_file(tmp_path: Path):
     carry = tmp_path / "unfinished"
     run_selfplay_job(make_job(tmp_path, carry=str(carry)), steps=60)
     run_selfplay_job(
@@ -160,14 +163,14 @@ def test_a_game_that_the_new_run_does_not_need_waits_for_the_next(tmp_path: Path
     before = {game.opened: game for game in read_carry(carry, "hex8_2p")}
     assert sorted(before) == [0, 1, 2]
     end, lines = run_selfplay_job(make_job(tmp_path, carry=str(carry), run_id=run_id(1), games=1))
-    assert (end.partial, done(end).carried) == (False, 2)
+    assert (end.partial, get_result(end).carried) == (False, 2)
     [played] = read_games(lines)
     left = read_carry(carry, "hex8_2p")
     assert sorted([played.opened, *(game.opened for game in left)]) == [0, 1, 2]
     assert all(game.rng == before[game.opened].rng for game in left)
 
 
-def test_games_of_a_child_that_will_not_come_back_are_played_on_too(tmp_path: Path):
+def test_orphaned_carry_file_is_adopted(tmp_path: Path):
     own, orphan = tmp_path / "own", tmp_path / "orphan"
     for path, number in ((own, 0), (orphan, 1)):
         run_selfplay_job(make_job(tmp_path, carry=str(path), run_id=run_id(number)), steps=60)
@@ -179,15 +182,15 @@ def test_games_of_a_child_that_will_not_come_back_are_played_on_too(tmp_path: Pa
     assert not orphan.exists()
     played = {game.moves for game in read_games(lines)}
     assert len(played) == len(wanted) == 6
-    assert all(any(game[: len(begun)] == begun for game in played) for begun in wanted)
+    assert all(any(game[: len(prefix)] == prefix for game in played) for prefix in wanted)
 
 
-def test_an_opponent_plays_on_after_a_carry_although_the_new_run_has_none(tmp_path: Path):
+def test_resumed_game_keeps_its_opponent(tmp_path: Path):
     carry = str(tmp_path / "unfinished")
     two = {"games": 2, "parallel_games": 2}
-    asked = {"opponent": "heuristic-1", "opponent_share": 1.0}
-    whole = read_games(run_selfplay_job(make_job(tmp_path, **two, **asked))[1])
-    run_selfplay_job(make_job(tmp_path, carry=carry, **two, **asked), steps=30)
+    opponent_fields = {"opponent": "heuristic-1", "opponent_share": 1.0}
+    whole = read_games(run_selfplay_job(make_job(tmp_path, **two, **opponent_fields))[1])
+    run_selfplay_job(make_job(tmp_path, carry=carry, **two, **opponent_fields), steps=30)
     _, lines = run_selfplay_job(make_job(tmp_path / "new", carry=carry, run_id=run_id(1), **two))
     assert {comparable_fields(game)[2] for game in read_games(lines)} == {
         game.moves for game in whole
@@ -195,8 +198,8 @@ def test_an_opponent_plays_on_after_a_carry_although_the_new_run_has_none(tmp_pa
     assert all("heuristic-1" in game.models for game in read_games(lines))
 
 
-def test_the_carry_file_is_gone_before_a_move_is_made(tmp_path: Path):
-    """Whoever kills the run then loses unfinished games, but never has one played on twice."""
+def test_carry_file_is_deleted_before_play(tmp_path: Path):
+    """A crash may lose unfinished games, but never resumes one twice."""
     carry = tmp_path / "unfinished"
     run_selfplay_job(make_job(tmp_path, carry=str(carry)), steps=60)
 
@@ -214,7 +217,7 @@ def test_the_carry_file_is_gone_before_a_move_is_made(tmp_path: Path):
 
 
 @pytest.mark.parametrize("how", ["flipped", "illegal", "other config", "unknown opponent"])
-def test_a_bad_carry_file_is_set_aside_and_play_goes_on(
+def test_invalid_carry_file_is_quarantined(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, how: str
 ):
     carry = tmp_path / "unfinished"
@@ -230,7 +233,7 @@ def test_a_bad_carry_file_is_set_aside_and_play_goes_on(
     elif how == "other config":
         write_carry(carry, "hex8_3p", [])
     else:
-        write_carry(carry, "hex8_2p", [replace(games[0], opponent=Opponent(1, "nobody-7"))])
+        write_carry(carry, "hex8_2p", [replace(games[0], opponent=Opponent(1, "unknown-7"))])
     bad_bytes = carry.read_bytes()
     with caplog.at_level(logging.WARNING):
         end, lines = run_selfplay_job(
@@ -239,12 +242,12 @@ def test_a_bad_carry_file_is_set_aside_and_play_goes_on(
     assert not end.partial
     assert len(read_games(lines)) == 1
     assert (tmp_path / "unfinished.damaged").read_bytes() == bad_bytes
-    [told] = caplog.messages
-    assert told.startswith("Unfinished games are set aside as") and told.endswith(".")
-    assert "\n" not in told
+    [message] = caplog.messages
+    assert message.startswith("Cannot resume unfinished games") and message.endswith(".")
+    assert "\n" not in message
 
 
-def test_a_full_disk_ends_the_run_in_one_sentence_and_keeps_earlier_shards(
+def test_full_disk_fails_job_and_keeps_earlier_shards(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ):
     synced = iter([True])
@@ -256,16 +259,18 @@ def test_a_full_disk_ends_the_run_in_one_sentence_and_keeps_earlier_shards(
         real(fd)
 
     monkeypatch.setattr(os, "fsync", fsync)
-    with pytest.raises(RecordError, match=r"cannot be written to .*No space left on device"):
+    with pytest.raises(RecordError, match=r"Cannot write a shard .*No space left on device"):
         run_selfplay_job(make_job(tmp_path))
     [path] = tmp_path.iterdir()
     assert read_shard(path, path.stem)[0].games == 2
 
 
 @pytest.mark.parametrize(
-    "fields", [{"opponent_share": 0.5}, {"opponent": "heuristic-1"}], ids=["nobody", "never"]
+    "fields",
+    [{"opponent_share": 0.5}, {"opponent": "heuristic-1"}],
+    ids=["no opponent", "no share"],
 )
-def test_an_opponent_needs_a_share_and_a_share_an_opponent(tmp_path: Path, fields: dict):
-    with pytest.raises(ValueError, match="give a baseline and a share above 0, or neither"):
+def test_opponent_and_share_must_be_set_together(tmp_path: Path, fields: dict):
+    with pytest.raises(ValueError, match="must be set together"):
         run_selfplay_job(make_job(tmp_path, **fields))
     assert list(tmp_path.iterdir()) == []

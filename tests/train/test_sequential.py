@@ -1,4 +1,4 @@
-"""The sequential test: a function of the histogram, with the errors that it states."""
+"""Stopping rule and error rates of the sequential test."""
 
 import math
 
@@ -31,15 +31,15 @@ from ringrift.train.stats.promotion import (
 histograms = st.lists(st.integers(0, 60), min_size=3, max_size=5).filter(any).map(tuple)
 
 
-def test_a_share_follows_from_elo_and_seats():
+def test_expected_win_rate_depends_on_elo_and_seats():
     assert expected_win_rate(0, 2) == 0.5
     assert expected_win_rate(50, 2) == pytest.approx(0.5715, abs=1e-4)
     assert expected_win_rate(50, 3) == pytest.approx(0.4000, abs=1e-4)
     assert expected_win_rate(0, 4) == 0.25
 
 
-def test_the_ratio_is_that_of_two_normal_means():
-    """28 blocks and half a virtual one at each end: mean .6 of the 28."""
+def test_ratio_matches_normal_likelihoods():
+    """The variance includes half a virtual block at each extreme, but the mean does not."""
     histogram = (4, 14, 10)
     s0, s1, mean = 0.5, expected_win_rate(50, 2), 17 / 28
     centre = (0.5 * 14 + 1.0 * 10.5) / 29
@@ -49,7 +49,7 @@ def test_the_ratio_is_that_of_two_normal_means():
 
 
 @given(histograms)
-def test_the_sign_of_the_ratio_says_which_score_is_nearer(histogram: tuple[int, ...]):
+def test_ratio_sign_favours_nearer_hypothesis(histogram: tuple[int, ...]):
     seats = len(histogram) - 1
     score = sum(k * n for k, n in enumerate(histogram)) / sum(histogram) / seats
     nearer_to_better = score - (1 / seats + expected_win_rate(50, seats)) / 2
@@ -57,17 +57,17 @@ def test_the_sign_of_the_ratio_says_which_score_is_nearer(histogram: tuple[int, 
     assert ratio == 0 or math.copysign(1, ratio) == math.copysign(1, nearer_to_better)
 
 
-def test_clear_results_end_it_and_even_ones_go_on():
+def test_only_clear_results_stop_the_test():
     test = promotion_test(1)
     assert run_sequential_test((0, 4, 16), test).verdict == "accepted"
     assert run_sequential_test((16, 4, 0), test).verdict == "rejected"
-    seen = run_sequential_test((5, 9, 6), test)
-    assert seen.verdict == "continue"
-    assert seen.rejects_at < seen.ratio < seen.accepts_at
-    assert (seen.games, seen.maximum_games) == (40, 1000)
+    result = run_sequential_test((5, 9, 6), test)
+    assert result.verdict == "continue"
+    assert result.rejects_at < result.ratio < result.accepts_at
+    assert (result.games, result.maximum_games) == (40, 1000)
 
 
-def test_it_looks_only_when_it_said_it_would():
+def test_verdict_changes_only_at_scheduled_analyses():
     test = SequentialTest()
     assert run_sequential_test((0, 0, 19), test).verdict == "continue"
     assert run_sequential_test((0, 0, 20), test).verdict == "accepted"
@@ -80,54 +80,54 @@ def test_it_looks_only_when_it_said_it_would():
     assert SequentialTest(maximum_games=100).next_analysis(30, 3) == 32
 
 
-def test_at_the_maximum_a_challenger_not_shown_better_is_rejected():
+def test_inconclusive_challenger_is_rejected_at_game_limit():
     test = SequentialTest(maximum_games=80)
     midway = (5, 24, 11)
     assert run_sequential_test(midway, SequentialTest()).verdict == "continue"
-    seen = run_sequential_test(midway, test)
-    assert (seen.verdict, seen.exhausted) == ("rejected", True)
+    result = run_sequential_test(midway, test)
+    assert (result.verdict, result.exhausted) == ("rejected", True)
     assert not run_sequential_test((20, 20, 0), test).exhausted
 
 
-def test_blocks_played_beyond_the_end_do_not_count():
+def test_blocks_after_stopping_point_are_ignored():
     test = SequentialTest(maximum_games=100)
     even = [0, 1, 1, 1, 2] * 4
     assert find_stopping_point(even, 2, test)[0] == 20
     assert find_stopping_point(even, 2, test)[1].verdict == "continue"
-    blocks, seen = find_stopping_point([*even, *[2] * 16, *[0] * 14], 2, test)
-    assert (blocks, seen.verdict) == (36, "accepted")
-    assert seen == run_sequential_test((4, 12, 20), test)
-    blocks, seen = find_stopping_point([1] * 60, 2, SequentialTest(maximum_games=100, elo=1))
-    assert (blocks, seen.exhausted) == (48, True)
+    blocks, result = find_stopping_point([*even, *[2] * 16, *[0] * 14], 2, test)
+    assert (blocks, result.verdict) == (36, "accepted")
+    assert result == run_sequential_test((4, 12, 20), test)
+    blocks, result = find_stopping_point([1] * 60, 2, SequentialTest(maximum_games=100, elo=1))
+    assert (blocks, result.exhausted) == (48, True)
 
 
 @pytest.mark.parametrize(
-    ("changes", "words"),
+    ("changes", "message"),
     [
-        ({"error": 0.0}, "error is 0.0"),
-        ({"miss": 0.5}, "miss is 0.5"),
-        ({"elo": -1.0}, "elo is -1.0"),
-        ({"every": 0}, "looks are after 20 blocks and every 0"),
+        ({"error": 0.0}, "error must"),
+        ({"miss": 0.5}, "miss must"),
+        ({"elo": -1.0}, "elo must"),
+        ({"every": 0}, "got 20 and 0"),
     ],
 )
-def test_impossible_tests_are_refused(changes: dict[str, float], words: str):
-    with pytest.raises(ValueError, match=words):
+def test_invalid_parameters_are_rejected(changes: dict[str, float], message: str):
+    with pytest.raises(ValueError, match=message):
         SequentialTest(**changes)
 
 
-def test_too_short_a_maximum_is_refused():
-    with pytest.raises(ValueError, match="maximum_games is 30; it must hold 20 blocks of 2"):
+def test_game_limit_before_first_analysis_is_rejected():
+    with pytest.raises(ValueError, match="20 blocks of 2 games, got 30"):
         run_sequential_test((1, 2, 3), SequentialTest(maximum_games=30))
 
 
-def test_the_errors_of_a_row_add_up_to_the_whole():
+def test_error_budgets_sum_to_total():
     assert sum(error_budget(k) for k in range(1, 10_000)) == pytest.approx(0.05, rel=1e-3)
     assert promotion_test(1).error == pytest.approx(0.035)
-    with pytest.raises(ValueError, match="attempt is 0"):
+    with pytest.raises(ValueError, match="at least 1, got 0"):
         error_budget(0)
 
 
-def test_the_models_of_correlation_are_what_they_say():
+def test_simulated_correlations_have_expected_variance():
     assert variance_ratio(block_law(2, 0)) == pytest.approx(1)
     assert variance_ratio(block_law(3, 0, bias=200)) < 0.8
     assert variance_ratio(block_law(2, 0, taste=200)) > 1.15
@@ -147,62 +147,64 @@ EQUAL: list[tuple[int, dict[str, float]]] = [
 ]
 
 
-def accept_share(law, challengers: int, seed: int) -> float:
-    """Over challengers whose blocks are looked at one look after the other, as in a match."""
-    rng, seats, test = np.random.default_rng(seed), len(law) - 1, promotion_test(1)
+def acceptance_rate(distribution, challengers: int, seed: int) -> float:
+    """Return the fraction of simulated challengers that `run_sequential_test` accepts."""
+    rng, seats, test = np.random.default_rng(seed), len(distribution) - 1, promotion_test(1)
     accepted = 0
     for _ in range(challengers):
-        histogram, seen = np.zeros(seats + 1, dtype=np.int64), None
-        while seen is None or seen.verdict == "continue":
+        histogram, result = np.zeros(seats + 1, dtype=np.int64), None
+        while result is None or result.verdict == "continue":
             blocks = int(histogram.sum())
-            histogram += rng.multinomial(test.next_analysis(blocks, seats) - blocks, law)
-            seen = run_sequential_test(tuple(histogram.tolist()), test)
-        accepted += seen.verdict == "accepted"
+            histogram += rng.multinomial(test.next_analysis(blocks, seats) - blocks, distribution)
+            result = run_sequential_test(tuple(histogram.tolist()), test)
+        accepted += result.verdict == "accepted"
     return accepted / challengers
 
 
 @given(histograms)
-def test_the_simulated_ratio_is_the_real_one(histogram: tuple[int, ...]):
+def test_simulated_ratio_matches_implementation(histogram: tuple[int, ...]):
     many = log_likelihood_ratios(np.array([histogram]), 50)
     assert many[0] == pytest.approx(log_likelihood_ratio(histogram, 50))
 
 
-def test_the_simulation_decides_as_the_test_does():
-    law = block_law(2, 40, bias=100)
-    (simulated,) = challenge(np.random.default_rng(1), law, [promotion_test(1)], 2000)
-    assert abs(accept_share(law, 200, seed=2) - simulated.accepted) < 0.09
+def test_simulated_acceptance_matches_implementation():
+    distribution = block_law(2, 40, bias=100)
+    (simulated,) = challenge(np.random.default_rng(1), distribution, [promotion_test(1)], 2000)
+    assert abs(acceptance_rate(distribution, 200, seed=2) - simulated.accepted) < 0.09
 
 
 @pytest.mark.parametrize(("seats", "model"), EQUAL)
 def test_few_equal_challengers_are_accepted(seats: int, model: dict[str, float]):
-    law = law_with_score(seats, 1 / seats, **model)
-    (outcome,) = challenge(np.random.default_rng(seats), law, [promotion_test(1)], 1000)
+    distribution = law_with_score(seats, 1 / seats, **model)
+    (outcome,) = challenge(np.random.default_rng(seats), distribution, [promotion_test(1)], 1000)
     assert outcome.accepted <= 0.05
 
 
-def test_no_even_distribution_of_blocks_fools_it():
+def test_error_rate_holds_for_adversarial_distributions():
     rng = np.random.default_rng(3)
     for seats in (2, 3, 4):
-        for law in hostile_laws(seats, 3):
-            assert challenge(rng, law, [promotion_test(1)], 1000)[0].accepted <= 0.05
+        for distribution in hostile_laws(seats, 3):
+            assert challenge(rng, distribution, [promotion_test(1)], 1000)[0].accepted <= 0.05
 
 
 @pytest.mark.parametrize("model", [{}, {"bias": 200.0}, {"taste": 200.0}, {"alike": 1.0}])
-def test_a_row_of_twenty_equal_candidates_is_seldom_fooled(model: dict[str, float]):
-    law = law_with_score(2, 0.5, **model)
-    assert fooled_in_a_row(np.random.default_rng(4), law, 2000) <= 0.055  # .05 and its noise
+def test_error_rate_holds_over_twenty_equal_candidates(model: dict[str, float]):
+    distribution = law_with_score(2, 0.5, **model)
+    assert (
+        fooled_in_a_row(np.random.default_rng(4), distribution, 2000) <= 0.055
+    )  # .05 and its noise
 
 
 def test_a_challenger_50_elo_better_is_accepted_within_300_games():
-    law = law_with_score(2, expected_win_rate(50, 2))
-    (outcome,) = challenge(np.random.default_rng(5), law, [promotion_test(1)], 2000)
+    distribution = law_with_score(2, expected_win_rate(50, 2))
+    (outcome,) = challenge(np.random.default_rng(5), distribution, [promotion_test(1)], 2000)
     assert outcome.accepted >= 0.9
     assert outcome.games <= 300
 
 
-def test_a_flipped_sign_would_be_noticed(instead: ObjectPatcher):
+def test_flipped_sign_is_detected(instead: ObjectPatcher):
     instead(log_likelihood_ratio, lambda h, elo: -log_likelihood_ratio(h, elo))
     with pytest.raises(AssertionError):
-        test_clear_results_end_it_and_even_ones_go_on()
+        test_only_clear_results_stop_the_test()
     with pytest.raises(AssertionError):
-        test_the_simulation_decides_as_the_test_does()
+        test_simulated_acceptance_matches_implementation()

@@ -1,4 +1,4 @@
-"""Shards: what goes in comes out, equal games give equal bytes, any damage is told."""
+"""Shard serialization, quality metrics and corruption detection."""
 
 import dataclasses
 import errno
@@ -118,7 +118,7 @@ def small_shard() -> tuple[ShardHeader, list[GameRecord]]:
 
 @given(shards())
 @settings(max_examples=60, suppress_health_check=[HealthCheck.function_scoped_fixture])
-def test_what_goes_in_comes_out(tmp_path: Path, shard: tuple[ShardHeader, list[GameRecord]]):
+def test_shard_round_trip(tmp_path: Path, shard: tuple[ShardHeader, list[GameRecord]]):
     written = write_shard(tmp_path, *shard)
     read_header, games = read_shard(written.path, written.sha256)
     assert read_header == shard[0]
@@ -131,13 +131,15 @@ def test_what_goes_in_comes_out(tmp_path: Path, shard: tuple[ShardHeader, list[G
     assert write_shard(tmp_path, *shard) == written
 
 
-def test_counts_of_a_written_shard(tmp_path: Path):
+def test_written_shard_reports_counts(tmp_path: Path):
     written = write_shard(tmp_path, *small_shard())
     assert (written.games, written.decisions, written.full_rows, written.steps) == (1, 1, 1, 2)
     assert [path.name for path in tmp_path.iterdir()] == [written.path.name]
 
 
-def searched(step: int, *policy: float, simulations: int = 32, full: bool = True) -> DecisionRow:
+def make_decision(
+    step: int, *policy: float, simulations: int = 32, full: bool = True
+) -> DecisionRow:
     choices = len(policy)
     return DecisionRow(
         step, full, np.arange(choices, dtype=np.int32), np.array(policy, np.float16),
@@ -145,29 +147,34 @@ def searched(step: int, *policy: float, simulations: int = 32, full: bool = True
     )  # fmt: skip
 
 
-def played(number: int, moves: str, *rows: DecisionRow) -> GameRecord:
+def make_game(number: int, moves: str, *rows: DecisionRow) -> GameRecord:
     return GameRecord(number, tuple(moves), 0, (1, 2), rows, number, ("untrained",), 0)
 
 
-def test_quality_tells_sure_from_flat_policies_and_small_from_large_searches():
-    flat, sure = searched(0, 0.25, 0.25, 0.25, 0.25), searched(1, 0, 1, 0, simulations=64)
-    cheap = searched(2, 0.5, 0.5, simulations=8, full=False)
-    assert measure_quality([played(0, "abc", flat)]) == ShardQuality(32.0, 1.0, 0)
-    assert measure_quality([played(0, "abc", flat, sure, cheap)]) == ShardQuality(48.0, 0.5, 0)
-    assert measure_quality([played(0, "abc", cheap)]) == ShardQuality(None, None, 0)
-    taught = searched(0, 0, 1, 0, simulations=0)  # a baseline chose; nobody searched
-    assert measure_quality([played(0, "abc", taught)]) == ShardQuality(None, None, 0)
+def test_quality_measures_entropy_and_simulations():
+    flat, one_hot = (
+        make_decision(0, 0.25, 0.25, 0.25, 0.25),
+        make_decision(1, 0, 1, 0, simulations=64),
+    )
+    cheap = make_decision(2, 0.5, 0.5, simulations=8, full=False)
+    assert measure_quality([make_game(0, "abc", flat)]) == ShardQuality(32.0, 1.0, 0)
+    assert measure_quality([make_game(0, "abc", flat, one_hot, cheap)]) == ShardQuality(
+        48.0, 0.5, 0
+    )
+    assert measure_quality([make_game(0, "abc", cheap)]) == ShardQuality(None, None, 0)
+    taught = make_decision(0, 0, 1, 0, simulations=0)  # a warm-start sample
+    assert measure_quality([make_game(0, "abc", taught)]) == ShardQuality(None, None, 0)
 
 
-def test_decisions_count_as_repeated_where_another_game_came_the_same_way():
-    rows = [searched(step, 0.5, 0.5) for step in range(4)]
-    games = [played(n, moves, *rows) for n, moves in enumerate(("abcd", "xbcd", "abzz", "abcd"))]
-    # "abcd" once more is known whole; "abzz" begins alike, and its third move is chosen there, too.
+def test_shared_move_prefixes_count_as_repeated():
+    rows = [make_decision(step, 0.5, 0.5) for step in range(4)]
+    games = [make_game(n, moves, *rows) for n, moves in enumerate(("abcd", "xbcd", "abzz", "abcd"))]
+    # The second "abcd" repeats 4 positions, "abzz" repeats 3, and "xbcd" repeats 1.
     assert measure_quality(games).repeated == 4 + 3 + 1
-    assert measure_quality(games[:2]).repeated == 1  # where every game begins
+    assert measure_quality(games[:2]).repeated == 1  # only the initial position
 
 
-def test_a_shard_keeps_its_quality_and_older_ones_have_none(tmp_path: Path):
+def test_quality_is_stored_and_absent_in_old_shards(tmp_path: Path):
     first, games = small_shard()
     written = write_shard(tmp_path, first, games)
     assert read_quality(written.path) == measure_quality(games)
@@ -178,7 +185,7 @@ def test_a_shard_keeps_its_quality_and_older_ones_have_none(tmp_path: Path):
     assert read_quality(tmp_path / "gone.shard") is None
 
 
-def test_every_flipped_byte_is_noticed(tmp_path: Path):
+def test_every_flipped_byte_is_detected(tmp_path: Path):
     written = write_shard(tmp_path, *small_shard())
     good = written.path.read_bytes()
     damaged = tmp_path / "damaged.shard"
@@ -188,7 +195,7 @@ def test_every_flipped_byte_is_noticed(tmp_path: Path):
             read_shard(damaged)
 
 
-def test_every_truncation_is_noticed(tmp_path: Path):
+def test_every_truncation_is_detected(tmp_path: Path):
     written = write_shard(tmp_path, *small_shard())
     good = written.path.read_bytes()
     damaged = tmp_path / "damaged.shard"
@@ -198,80 +205,76 @@ def test_every_truncation_is_noticed(tmp_path: Path):
             read_shard(damaged)
 
 
-def test_the_error_is_one_sentence_naming_the_file(tmp_path: Path):
+def test_read_error_names_the_file(tmp_path: Path):
     written = write_shard(tmp_path, *small_shard())
     good = written.path.read_bytes()
     written.path.write_bytes(good[:-1] + b"\x00")
-    with pytest.raises(
-        RecordError, match=r"^shard [^ ]*\.shard is damaged: its checksum does not hold\.$"
-    ):
+    with pytest.raises(RecordError, match=r"^shard [^ ]*\.shard is damaged: checksum mismatch\.$"):
         read_shard(written.path)
-    with pytest.raises(RecordError, match="does not hash to"):
+    with pytest.raises(RecordError, match="expected SHA-256"):
         read_shard(written.path, written.sha256)
     with pytest.raises(RecordError, match="cannot be read"):
         read_shard(tmp_path / "absent.shard")
 
 
-def test_a_later_format_is_named(tmp_path: Path):
+def test_newer_format_version_is_rejected(tmp_path: Path):
     written = write_shard(tmp_path, *small_shard())
     content = bytearray(written.path.read_bytes())
     content[8:10] = (9).to_bytes(2, "little")
     content[10:42] = hashlib.sha256(bytes(content[8:10]) + bytes(content[42:])).digest()
     written.path.write_bytes(content)
-    with pytest.raises(
-        RecordError, match="format version 9; this ringrift reads up to 2: upgrade it"
-    ):
+    with pytest.raises(RecordError, match=r"format version 9, .* up to 2"):
         read_shard(written.path)
 
 
-def test_games_must_be_those_of_the_header(tmp_path: Path):
+def test_games_must_match_header(tmp_path: Path):
     _, games = small_shard()
     for wrong in (header(2), header(1, first=3)):
         with pytest.raises(RecordError):
             write_shard(tmp_path, wrong, games)
-    with pytest.raises(RecordError, match="it holds 0 games"):
+    with pytest.raises(RecordError, match="found 0 games"):
         write_shard(tmp_path, header(0), [])
     assert list(tmp_path.iterdir()) == []
 
 
 @pytest.mark.parametrize(
-    ("change", "told"),
+    ("change", "message"),
     [
-        ({"winner": 2}, "has winner 2 of 2 seats"),
-        ({"ranking": (1,), "winner": 0}, "values for the wrong seats"),
-        ({"moves": ("no_line_action",)}, "step 1, part 0, out of order"),
-        ({"models": ()}, "step 1: model 0 of 0"),
-        ({"opened": -1}, "start number or opening below 0"),
+        ({"winner": 2}, "invalid winner 2"),
+        ({"ranking": (1,), "winner": 0}, "expected values for 1 seats"),
+        ({"moves": ("no_line_action",)}, "out of order at step 1, part 0"),
+        ({"models": ()}, "step 1: invalid model index 0"),
+        ({"opened": -1}, "negative start index"),
     ],
 )
-def test_malformed_games_are_refused(tmp_path: Path, change: dict[str, Any], told: str):
+def test_malformed_games_are_rejected(tmp_path: Path, change: dict[str, Any], message: str):
     shard_header, (game,) = small_shard()
-    with pytest.raises(RecordError, match=told):
+    with pytest.raises(RecordError, match=message):
         write_shard(tmp_path, shard_header, [dataclasses.replace(game, **change)])
     assert list(tmp_path.iterdir()) == []
 
 
 @pytest.mark.parametrize(
-    ("change", "told"),
+    ("change", "message"),
     [
-        ({"visits": np.array([1], np.int32)}, "choices of unequal number"),
-        ({"part": -1}, "step 1, part -1, out of order"),
-        ({"model": 1}, "step 1: model 1 of 1"),
+        ({"visits": np.array([1], np.int32)}, "differ in length"),
+        ({"part": -1}, "out of order at step 1, part -1"),
+        ({"model": 1}, "step 1: invalid model index 1"),
         (
             {name: np.zeros(0, np.int32) for name in ("actions", "policy", "visits")},
-            "a full search without policy",
+            "has no policy",
         ),
     ],
 )
-def test_malformed_rows_are_refused(tmp_path: Path, change: dict[str, Any], told: str):
+def test_malformed_decisions_are_rejected(tmp_path: Path, change: dict[str, Any], message: str):
     shard_header, (game,) = small_shard()
     row = dataclasses.replace(game.rows[0], **change)
-    with pytest.raises(RecordError, match=told):
+    with pytest.raises(RecordError, match=message):
         write_shard(tmp_path, shard_header, [dataclasses.replace(game, rows=(row,))])
 
 
-def foreign_shard(path: Path, version: int, body: bytes) -> Path:
-    """A file that another program sealed properly around `body`."""
+def write_raw_shard(path: Path, version: int, body: bytes) -> Path:
+    """Write an arbitrary body with a valid shard prefix and checksum."""
     sealed = version.to_bytes(2, "little") + body
     path.write_bytes(b"RRSHARD\n" + sealed[:2] + hashlib.sha256(sealed).digest() + body)
     return path
@@ -282,7 +285,7 @@ COLUMNS += ["policy", "visits", "root_values", "raw_values", "surprises"]
 
 
 def packed_game(changes: dict[str, object]) -> list[object]:
-    """A packed game without rows, by columns in their order."""
+    """Return the serialized form of a game without decisions, with `changes` applied."""
     game: dict[str, object] = {"number": 0, "opened": 0, "opening_turns": 0, "moves": []}
     game |= {"models": [], "winner": 0, "ranking": [1, 2]}
     columns = dict.fromkeys(COLUMNS, b"")
@@ -292,47 +295,47 @@ def packed_game(changes: dict[str, object]) -> list[object]:
 
 
 @pytest.mark.parametrize(
-    ("changes", "told"),
+    ("changes", "message"),
     [
         ({"full": b"\x01"}, "game 0 has columns of unequal length"),
-        ({"actions": b"\x01\x00\x00\x00"}, "game 0 has choices that do not add up"),
-        ({"steps": b"\x01"}, "cannot be used"),
+        ({"actions": b"\x01\x00\x00\x00"}, "game 0 has choice counts"),
+        ({"steps": b"\x01"}, "is invalid"),
         ({"winner": "me"}, r"Expected `int`, got `str` - at `\$\[1\]\[0\]\[\d\]`"),
-        ({"number": 5}, "it has game 5 instead of 0"),
+        ({"number": 5}, "expected game 0, got game 5"),
     ],
 )
-def test_well_sealed_nonsense_is_refused(tmp_path: Path, changes: dict[str, object], told: str):
+def test_invalid_body_with_valid_checksum_is_rejected(
+    tmp_path: Path, changes: dict[str, object], message: str
+):
     body = zstandard.compress(msgspec.msgpack.encode([header(1), [packed_game(changes)]]))
-    with pytest.raises(RecordError, match=told):
-        read_shard(foreign_shard(tmp_path / "foreign.shard", VERSION, body))
+    with pytest.raises(RecordError, match=message):
+        read_shard(write_raw_shard(tmp_path / "foreign.shard", VERSION, body))
 
 
-def test_a_game_without_rows_is_read(tmp_path: Path):
+def test_game_without_decisions_is_readable(tmp_path: Path):
     body = zstandard.compress(msgspec.msgpack.encode([header(1), [packed_game({"moves": ["a"]})]]))
-    path = foreign_shard(tmp_path / "foreign.shard", VERSION, body)
+    path = write_raw_shard(tmp_path / "foreign.shard", VERSION, body)
     assert read_shard(path)[1][0].moves == ("a",)
 
 
-def test_a_full_disk_is_one_sentence_and_leaves_nothing(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-):
+def test_full_disk_leaves_no_partial_shard(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     earlier = write_shard(tmp_path, *small_shard())
 
-    def no_room(_: int) -> None:
+    def raise_disk_full(_: int) -> None:
         raise OSError(errno.ENOSPC, "No space left on device")
 
-    monkeypatch.setattr(os, "fsync", no_room)
+    monkeypatch.setattr(os, "fsync", raise_disk_full)
     shard_header, (game,) = small_shard()
-    with pytest.raises(RecordError, match=r"cannot be written to .*No space left.*make room"):
+    with pytest.raises(RecordError, match=r"Cannot write a shard .*No space left.*Free up space"):
         write_shard(tmp_path, shard_header, [dataclasses.replace(game, opened=4)])
     assert list(tmp_path.iterdir()) == [earlier.path]
     assert read_shard(earlier.path, earlier.sha256)[1][0].moves == game.moves
 
 
-def test_a_body_that_is_too_large_is_not_unpacked(tmp_path: Path):
+def test_oversized_or_invalid_body_is_not_decompressed(tmp_path: Path):
     # A frame header alone: single segment, 8-byte content size of 2**40.
     bomb = bytes.fromhex("28b52ffde0") + (1 << 40).to_bytes(8, "little") + b"\x00" * 8
-    with pytest.raises(RecordError, match="unpacks to more than"):
-        read_shard(foreign_shard(tmp_path / "bomb.shard", 2, bomb))
-    with pytest.raises(RecordError, match="cannot be used"):
-        read_shard(foreign_shard(tmp_path / "noise.shard", 2, b"noise" * 20))
+    with pytest.raises(RecordError, match="decompresses to more than"):
+        read_shard(write_raw_shard(tmp_path / "bomb.shard", 2, bomb))
+    with pytest.raises(RecordError, match="cannot be decompressed"):
+        read_shard(write_raw_shard(tmp_path / "noise.shard", 2, b"noise" * 20))

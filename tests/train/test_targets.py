@@ -1,4 +1,4 @@
-"""What a game teaches: chances, later judgement, surprise and ranks."""
+"""Value, rank and policy weight targets."""
 
 import numpy as np
 import pytest
@@ -13,13 +13,13 @@ from ringrift.train.data.dataset import (
 )
 
 
-def test_with_two_seats_a_utility_is_a_chance():
+def test_two_player_utility_equals_win_probability():
     given_ = np.array([[0.3, 0.7], [1, 0]], np.float32)
     np.testing.assert_allclose(win_probabilities(given_), given_)
 
 
 @pytest.mark.parametrize("players", [3, 4])
-def test_the_utility_of_a_sure_end_and_of_an_even_game_are_told_apart(players: int):
+def test_terminal_and_even_utilities_convert_correctly(players: int):
     rank = np.arange(1, players + 1)
     end = 0.8 * (rank == 1) + 0.2 * (players - rank) / (players - 1)
     even = np.full(players, 0.8 / players + 0.1)
@@ -31,7 +31,7 @@ def test_the_utility_of_a_sure_end_and_of_an_even_game_are_told_apart(players: i
 
 @settings(derandomize=True, max_examples=50)
 @given(st.lists(st.floats(0, 1, width=32), min_size=3, max_size=4).filter(lambda u: sum(u) > 0.7))
-def test_chances_are_a_distribution_in_the_order_of_utilities(utilities: list[float]):
+def test_win_probabilities_are_normalized_and_preserve_order(utilities: list[float]):
     chances = win_probabilities(np.array(utilities, np.float32))
     assert chances.sum() == pytest.approx(1, abs=1e-5)
     assert (chances >= 0).all()
@@ -39,37 +39,37 @@ def test_chances_are_a_distribution_in_the_order_of_utilities(utilities: list[fl
     assert (np.diff(chances[order]) >= -1e-6).all()
 
 
-def test_the_judgement_two_turns_of_each_seat_later_is_the_target():
+def test_value_target_looks_two_turns_per_player_ahead():
     turns = np.array([1, 1, 2, 4, 5, 6, 8])
     chances = np.arange(14, dtype=np.float32).reshape(7, 2)
     outcome = np.array([0, 1], np.float32)
     later = n_step_value_targets(turns, chances, outcome)
-    # Turn 1 looks at turn 5, turn 2 at 6, turn 4 at 8; nothing is left after turn 8.
+    # Turns 1, 2 and 4 use turns 5, 6 and 8. Later turns use the outcome.
     np.testing.assert_array_equal(later[:4], chances[[4, 4, 5, 6]])
     np.testing.assert_array_equal(later[4:], np.tile(outcome, (3, 1)))
 
 
-def test_half_of_a_policys_weight_is_its_surprise():
+def test_half_of_policy_weight_follows_surprise():
     assert surprise_weights(np.array([0, 0, 1, 3], np.float32)).tolist() == [0.5, 0.5, 1.0, 2.0]
 
 
-def test_without_any_surprise_policies_weigh_the_same():
+def test_zero_surprise_gives_uniform_weights():
     assert surprise_weights(np.zeros(2, np.float32)).tolist() == [1, 1]
 
 
-def test_an_unknown_surprise_weighs_like_the_mean_one():
+def test_unknown_surprise_gets_mean_weight():
     found = surprise_weights(np.array([np.nan, 0, 2], np.float32))
     assert found.tolist() == [1.0, 0.5, 1.5]
     assert surprise_weights(np.full(3, np.nan, np.float32)).tolist() == [1, 1, 1]
 
 
-def test_one_great_surprise_is_bounded():
+def test_surprise_outlier_is_clipped():
     found = surprise_weights(np.array([100.0] + [0.1] * 999, np.float32))
     assert np.mean(found) == pytest.approx(1)
     assert 4 < max(found) < 10
 
 
-def test_tied_seats_share_the_ranks_they_hold():
+def test_tied_seats_share_ranks():
     shares = rank_shares(np.array([[2, 1, 3, 4], [1, 2, 2, 2], [3, 1, 3, 2]], np.int8))
     np.testing.assert_array_equal(shares[0], np.eye(4)[[1, 0, 2, 3]])
     np.testing.assert_allclose(shares[1], [[1, 0, 0, 0]] + 3 * [[0, 1 / 3, 1 / 3, 1 / 3]])

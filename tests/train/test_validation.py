@@ -44,7 +44,7 @@ def test_finite_weights_with_unusable_outputs_are_rejected(tmp_path, value, suff
 
 
 def test_selfplay_and_match_reject_a_diverged_model_before_playing(tmp_path, capsys, monkeypatch):
-    monkeypatch.setattr("ringrift.train.job.give_way", lambda threads: None)
+    monkeypatch.setattr("ringrift.train.base.process.give_way", lambda threads: None)
     bad = model_filled_with(1e30, "weight", tmp_path)
     for command in (
         lambda: selfplay(out=tmp_path / "out", games=1, model=bad),
@@ -113,5 +113,5 @@ def test_shard_with_non_finite_targets_is_rejected(tmp_path):
 
 def test_decompression_bomb_is_not_unpacked(tmp_path):
     (tmp_path / "bomb").write_bytes(seal("shard", VERSION, bytes(40 << 20)))
-    with pytest.raises(ImportFileError, match="unpacks to more"):
+    with pytest.raises(ImportFileError, match="decompresses to more"):
         inspect_file(tmp_path / "bomb")

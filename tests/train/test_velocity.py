@@ -1,4 +1,4 @@
-"""Velocity: the right slope, an honest error, and no word without evidence."""
+"""Estimating and classifying Elo velocity."""
 
 import numpy as np
 import pytest
@@ -6,19 +6,19 @@ import pytest
 from ringrift.train.stats.rating import Snapshot, Velocity, pace, trend, velocity
 
 
-def test_the_slope_is_that_of_the_line_and_good_ratings_weigh_more():
+def test_slope_is_weighted_by_precision():
     line = [Snapshot(h, 1200 + 30 * h, 20) for h in (0, 1, 2, 4)]
     known = velocity(line)
     assert known is not None
     assert known.elo_per_hour == pytest.approx(30)
     hours = np.array([0, 1, 2, 4])
     assert known.standard_error == pytest.approx(20 / np.sqrt(((hours - hours.mean()) ** 2).sum()))
-    drawn = velocity([*line, Snapshot(8, 0, 1e6)])
-    assert drawn is not None
-    assert drawn.elo_per_hour == pytest.approx(30, abs=0.1)
+    with_outlier = velocity([*line, Snapshot(8, 0, 1e6)])
+    assert with_outlier is not None
+    assert with_outlier.elo_per_hour == pytest.approx(30, abs=0.1)
 
 
-def test_scatter_beyond_the_stated_errors_widens_the_error():
+def test_excess_scatter_increases_error():
     tight = velocity([Snapshot(h, e, 10) for h, e in enumerate((0, 10, 0, 10, 0))])
     loose = velocity([Snapshot(h, e, 10) for h, e in enumerate((0, 100, 0, 100, 0))])
     assert tight is not None and loose is not None
@@ -26,12 +26,12 @@ def test_scatter_beyond_the_stated_errors_widens_the_error():
 
 
 @pytest.mark.parametrize("snapshots", [[], [Snapshot(1, 2, 3)], [Snapshot(1, 2, 3)] * 3])
-def test_without_two_points_in_time_it_is_unknown(snapshots: list[Snapshot]):
+def test_velocity_needs_two_distinct_times(snapshots: list[Snapshot]):
     assert velocity(snapshots) is None
     assert pace(None) == trend(None, Velocity(1, 1)) == "unknown"
 
 
-def test_its_bounds_cover_the_truth_in_95_of_100_runs():
+def test_interval_has_95_percent_coverage():
     rng = np.random.default_rng(1)
     covered = 0
     for _ in range(1000):
@@ -46,7 +46,7 @@ def test_its_bounds_cover_the_truth_in_95_of_100_runs():
 
 
 @pytest.mark.parametrize(
-    ("known", "word"),
+    ("known", "expected"),
     [
         (Velocity(0, 0.5), "stalled"),
         (Velocity(0, 3), "plateau"),
@@ -55,12 +55,12 @@ def test_its_bounds_cover_the_truth_in_95_of_100_runs():
         (Velocity(60, 20), "steady"),
     ],
 )
-def test_a_pace_is_named_only_where_the_bounds_allow_no_other(known: Velocity, word: str):
-    assert pace(known) == word
+def test_pace_is_classified_by_confidence_bounds(known: Velocity, expected: str):
+    assert pace(known) == expected
 
 
 @pytest.mark.parametrize(
-    ("now", "before", "word"),
+    ("now", "before", "expected"),
     [
         (Velocity(40, 5), Velocity(80, 5), "decelerating"),
         (Velocity(80, 5), Velocity(40, 5), "accelerating"),
@@ -70,10 +70,10 @@ def test_a_pace_is_named_only_where_the_bounds_allow_no_other(known: Velocity, w
         (Velocity(1, 2), None, "plateauing"),
     ],
 )
-def test_a_trend_is_a_change_beyond_its_error(now: Velocity, before: Velocity | None, word: str):
-    assert trend(now, before) == word
+def test_trend_requires_significant_change(now: Velocity, before: Velocity | None, expected: str):
+    assert trend(now, before) == expected
 
 
-def test_a_rating_without_error_is_refused():
-    with pytest.raises(ValueError, match="an error above 0"):
+def test_zero_standard_error_is_rejected():
+    with pytest.raises(ValueError, match="positive error"):
         Snapshot(1, 1200, 0)

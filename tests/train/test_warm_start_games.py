@@ -1,4 +1,4 @@
-"""A warm start learns what a baseline chose, decision by decision, and how its games ended."""
+"""Warm-start games played by a baseline teacher."""
 
 from pathlib import Path
 
@@ -14,26 +14,28 @@ from ringrift.train.games.batch import ExplorationSettings
 from ringrift.train.games.warm_start import WarmStartGames
 
 CONFIG = Config.parse("hex8_3p")
-OPENED = ExplorationSettings(random_openings=1.0)
+RANDOM_OPENINGS = ExplorationSettings(random_openings=1.0)
 
 
 def play(teacher: str = "heuristic-1", games: int = 2, *, run: int = 1) -> list[GameRecord]:
-    lessons = WarmStartGames(tables_for(CONFIG), teacher, OPENED, run_id=f"{run:032x}", games=games)
+    source = WarmStartGames(
+        tables_for(CONFIG), teacher, RANDOM_OPENINGS, run_id=f"{run:032x}", games=games
+    )
     played: list[GameRecord] = []
-    while not lessons.is_finished:
-        played += lessons.step()
-    assert lessons.decisions == sum(len(game.rows) for game in played)
+    while not source.is_finished:
+        played += source.step()
+    assert source.decisions == sum(len(game.rows) for game in played)
     return played
 
 
-def test_fits_read_the_choices_and_the_outcome() -> None:
+def test_targets_are_teacher_choices_and_outcome() -> None:
     games = play()
     header = ShardHeader(
         config=CONFIG.name, run_id="0" * 32, first_game=0, games=2, source="untrained",
         full_simulations=2, full_considered=2, cheap_simulations=2, cheap_considered=2,
         full_fraction=1.0,
     )  # fmt: skip
-    data = build_dataset(CONFIG, header, games)  # replays them, and compares the choices
+    data = build_dataset(CONFIG, header, games)  # also validates the games by replaying them
     assert data.full.all()
     won = data.ranking[data.game] == 1
     np.testing.assert_array_equal(data.later, won)
@@ -43,18 +45,18 @@ def test_fits_read_the_choices_and_the_outcome() -> None:
         assert all(sorted(row.policy)[-2:] == [0, 1] for row in game.rows)
 
 
-def test_each_game_follows_from_its_run_and_number() -> None:
+def test_game_is_determined_by_run_id_and_number() -> None:
     first, again, other = play(), play(games=1), play(run=2)
     assert first[0].moves == again[0].moves
     assert len({game.moves for game in (*first, *other)}) == 4
 
 
-def test_a_teacher_must_be_a_baseline() -> None:
-    with pytest.raises(EngineError, match="'grandmaster' is unknown; use one of random-1"):
+def test_teacher_must_be_a_baseline() -> None:
+    with pytest.raises(EngineError, match=r"grandmaster.*random-1"):
         play("grandmaster")
 
 
-def test_asked_to_stop_it_does_not_play_a_long_game_to_its_end(tmp_path: Path) -> None:
+def test_stop_does_not_wait_for_current_game(tmp_path: Path) -> None:
     spec = make_job(tmp_path, teacher="heuristic-2", games=9, games_per_shard=9)
     first, *_ = read_games(run_selfplay_job(spec)[1])
     end, lines = run_selfplay_job(spec, steps=len({row.step for row in first.rows}) + 3)

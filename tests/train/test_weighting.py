@@ -1,4 +1,4 @@
-"""The thirteen weightings: their formulas, and that nothing missing is passed over."""
+"""Sample weighting strategies."""
 
 import numpy as np
 import pytest
@@ -14,7 +14,7 @@ from ringrift.train.data.sampling import (
     strategy_weights,
 )
 
-FACTS = SampleFeatures(
+FEATURES = SampleFeatures(
     rows=4,
     progress=np.array([0, 0.5, 1, 1], np.float32),
     phase=np.array([RING_PLACEMENT, MOVEMENT, CAPTURE, CHAIN_CAPTURE]),
@@ -48,36 +48,36 @@ EXPECTED = {
 }
 
 
-def test_there_are_thirteen():
+def test_every_strategy_has_expected_weights():
     assert set(STRATEGIES) == set(EXPECTED)
     assert len(EXPECTED) == 13
 
 
 @pytest.mark.parametrize("strategy", EXPECTED)
 def test_weights_follow_the_formula(strategy: str):
-    np.testing.assert_allclose(strategy_weights(strategy, FACTS), EXPECTED[strategy], rtol=1e-6)
+    np.testing.assert_allclose(strategy_weights(strategy, FEATURES), EXPECTED[strategy], rtol=1e-6)
 
 
 @pytest.mark.parametrize("strategy", sorted(set(EXPECTED) - {"uniform"}))
-def test_a_missing_fact_is_an_error(strategy: str):
-    with pytest.raises(WeightingError, match=f"weighting {strategy} needs .* of every row"):
+def test_missing_feature_is_an_error(strategy: str):
+    with pytest.raises(WeightingError, match=f"{strategy} needs .* not available"):
         strategy_weights(strategy, SampleFeatures(rows=4))
 
 
-def test_other_mistakes_are_named():
-    with pytest.raises(WeightingError, match="weighting 'best' is unknown; use one of uniform, "):
-        strategy_weights("best", FACTS)
-    with pytest.raises(WeightingError, match="progress is given for 4 rows of 5"):
-        strategy_weights("late_game", SampleFeatures(rows=5, progress=FACTS.progress))
-    with pytest.raises(WeightingError, match="source 'rumour' is none of high, medium, base"):
+def test_invalid_strategy_length_or_source_is_rejected():
+    with pytest.raises(WeightingError, match=r"Unknown weighting 'best'.*uniform"):
+        strategy_weights("best", FEATURES)
+    with pytest.raises(WeightingError, match="progress has 4 values, expected 5"):
+        strategy_weights("late_game", SampleFeatures(rows=5, progress=FEATURES.progress))
+    with pytest.raises(WeightingError, match=r"Unknown source 'rumour'.*high, medium, base"):
         strategy_weights("source", SampleFeatures(rows=1, source=np.array(["rumour"])))
 
 
-def test_a_dataset_says_where_its_chains_begin_and_who_played():
+def test_features_include_chain_starts_and_source():
     states = np.zeros((7, state.CELLS), np.int16)
     states[:, state.PHASE] = [
         *(MOVEMENT, CAPTURE, CHAIN_CAPTURE, CHAIN_CAPTURE, CAPTURE),
-        # Where there was no choice before, the first decision of a game may be within a chain.
+        # A game's first decision can be inside a chain if the earlier moves were forced.
         *(CHAIN_CAPTURE, MOVEMENT),
     ]
     states[:, state.TURN] = [1, 2, 2, 2, 4, 1, 2]
@@ -88,8 +88,8 @@ def test_a_dataset_says_where_its_chains_begin_and_who_played():
         "holdout": np.zeros(2, bool),
         "source": np.array([b"f" * 64, b"heuristic-1"]),
     }
-    facts = extract_features(Dataset(**dict.fromkeys(FIELDS) | {"config": "hex8_2p"} | known))
-    assert facts.chain_start is not None and facts.source is not None
-    assert facts.chain_start.tolist() == [False, True, *[False] * 5]
-    assert facts.source.tolist() == [*["high"] * 5, "base", "base"]
-    np.testing.assert_allclose(facts.progress, [0.25, 0.5, 0.5, 0.5, 1, 0.5, 1])
+    features = extract_features(Dataset(**dict.fromkeys(FIELDS) | {"config": "hex8_2p"} | known))
+    assert features.chain_start is not None and features.source is not None
+    assert features.chain_start.tolist() == [False, True, *[False] * 5]
+    assert features.source.tolist() == [*["high"] * 5, "base", "base"]
+    np.testing.assert_allclose(features.progress, [0.25, 0.5, 0.5, 0.5, 1, 0.5, 1])

@@ -1,4 +1,4 @@
-"""When training is due and its window, against numbers worked out by hand."""
+"""Training frequency and window size."""
 
 from itertools import pairwise
 
@@ -8,22 +8,22 @@ from ringrift.train.stats.window import LAPTOP_START_ROWS, rows_due, window_rows
 
 
 @pytest.mark.parametrize(("played", "due"), [(0, 100), (500, 100), (2000, 200), (90_000, 900)])
-def test_a_fit_waits_for_a_share_of_all_rows_within_bounds(played: int, due: int):
+def test_required_samples_is_a_clamped_fraction(played: int, due: int):
     assert rows_due(played, share=0.1, first=100, most=900) == due
 
 
-def test_all_rows_are_kept_until_the_window_is_full():
+def test_window_covers_all_samples_until_start_size():
     assert [window_rows(n) for n in (0, 1, 19_999, 20_000)] == [0, 1, 19_999, 20_000]
     assert window_rows(200_000, 250_000) == 200_000
 
 
-def test_it_grows_by_the_power_law():
+def test_window_follows_power_law():
     # 20,000 * (1 + .4 * (16 ** .75 - 1) / .75) = 20,000 * (1 + .4 * 7 / .75)
     assert window_rows(16 * LAPTOP_START_ROWS) == 94_666
     assert window_rows(16 * 250_000, 250_000) == 1_183_333
 
 
-def test_it_grows_ever_more_slowly():
+def test_window_growth_is_sublinear():
     sizes = [window_rows(n) for n in range(20_000, 400_000, 10_000)]
     steps = [b - a for a, b in pairwise(sizes)]
     assert sizes == sorted(sizes)
@@ -31,6 +31,6 @@ def test_it_grows_ever_more_slowly():
     assert steps[0] < 0.4 * 10_000
 
 
-def test_nonsense_is_refused():
-    with pytest.raises(ValueError, match="seen is -1"):
+def test_negative_sample_count_is_rejected():
+    with pytest.raises(ValueError, match="got -1"):
         window_rows(-1)
