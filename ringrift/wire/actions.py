@@ -258,7 +258,7 @@ class Shard(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         games: The number of consecutive games.
         decisions: The number of recorded decisions.
         full_rows: The number of full-search samples.
-        steps: The number of engine steps.
+        steps: The total number of moves.
         source: The model or baseline that played the games.
     """
 
