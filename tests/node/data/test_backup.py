@@ -185,7 +185,7 @@ def test_node_recovers_a_file_that_another_node_lost(site: Site) -> None:
 
 def test_leader_without_a_backup_waits_for_a_live_nodes_recovery(site: Site) -> None:
     dead, gossip = set(), {"m": SimpleNamespace(state=SoftState(sick_loops=(LOOP_NAME,)))}
-    cluster = SimpleNamespace(fetch=None, dead=lambda: dead, soft_states=lambda: gossip)
+    cluster = SimpleNamespace(fetch=None, dead_nodes=lambda: dead, soft_states=lambda: gossip)
     leader = Backups(SimpleNamespace(settings=Settings("test")), cluster, site.propose, set)
     assert leader.recovery_is_pending()
     dead.add("m")
