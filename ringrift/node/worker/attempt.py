@@ -37,7 +37,7 @@ from ringrift.node.state.results import Refused
 from ringrift.node.state.work import Item, Kind, Payload
 from ringrift.node.worker.admission import Slots
 from ringrift.node.worker.kinds import HANDLERS, input_files
-from ringrift.node.worker.kinds.base import JobContext, JobError, ResultContext
+from ringrift.node.worker.kinds.base import BuildContext, JobError, ResultContext
 from ringrift.node.worker.process import JobProcess, ProcessLimits
 from ringrift.node.worker.workspace import (
     BlobLostError,
@@ -254,7 +254,7 @@ class Attempt:
                 await self._context.propose(ForgetShards(shards=batch))
 
     def _build_job(self, payload: Payload, run_id: str) -> JobSpec:
-        context = JobContext(
+        context = BuildContext(
             config=self.item.config,
             run_id=run_id,
             blobs=self._workspace.blobs,

@@ -27,7 +27,7 @@ from ringrift.node.runtime.settings import PipelineSettings, WorkerSettings
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import SelfplayWork
 from ringrift.node.worker.admission import Admission, Slots
-from ringrift.node.worker.kinds.base import JobContext, JobError
+from ringrift.node.worker.kinds.base import BuildContext, JobError
 from ringrift.node.worker.kinds.selfplay import SelfplayHandler
 from ringrift.node.worker.process import JobProcess, ProcessLimits
 from ringrift.node.worker.workspace import (
@@ -197,7 +197,7 @@ class OfflineSelfplay:
             """Ignore the line. Shards are collected from the output directory."""
 
         try:
-            context = JobContext(
+            context = BuildContext(
                 config=config,
                 run_id=self._workspace.run_id(None),
                 blobs=self._workspace.blobs,

@@ -20,7 +20,7 @@ from ringrift.node.state.work import (
     TrainingWork,
 )
 from ringrift.node.worker.kinds import HANDLERS, input_files, job_kind
-from ringrift.node.worker.kinds.base import JobContext, JobError, ResultContext
+from ringrift.node.worker.kinds.base import BuildContext, JobError, ResultContext
 from ringrift.node.worker.kinds.selfplay import SelfplayHandler
 from ringrift.node.worker.kinds.training import TrainingHandler
 from ringrift.wire.job import (
@@ -60,7 +60,7 @@ def item(payload: Payload) -> Item:
 def build_job(
     item: Item, *, run_id: str = RUN, threads: int = 1, cache_root: Path = Path("/kept")
 ) -> JobSpec:
-    context = JobContext(
+    context = BuildContext(
         config=item.config,
         run_id=run_id,
         blobs=FakeStore(),

@@ -30,7 +30,7 @@ class OutputFile(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class JobContext:
+class BuildContext:
     """The local paths and resources that go into a job spec.
 
     Attributes:
@@ -107,7 +107,7 @@ class WorkHandler(ABC, Generic[WorkT, JobT, ResultT]):
         """Return the hashes of the files that the job reads. None entries are ignored."""
 
     @abstractmethod
-    def build_job(self, work: WorkT, context: JobContext, /) -> JobT:
+    def build_job(self, work: WorkT, context: BuildContext, /) -> JobT:
         """Build the job spec. Raise `JobError` if the job cannot run on this node."""
 
     @abstractmethod

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from msgspec import UNSET
 
 from ringrift.node.state.work import EvaluationOutcome, EvaluationWork
-from ringrift.node.worker.kinds.base import JobContext, JobError, ResultContext, WorkHandler
+from ringrift.node.worker.kinds.base import BuildContext, JobError, ResultContext, WorkHandler
 from ringrift.wire.job import EvaluationDone, EvaluationJob
 
 SHA256_DIGITS = 64
@@ -19,7 +19,7 @@ class EvaluationHandler(WorkHandler[EvaluationWork, EvaluationJob, EvaluationDon
     def list_inputs(self, work: EvaluationWork) -> Sequence[str | None]:
         return [work.candidate, work.opponent if _is_model(work.opponent) else None]
 
-    def build_job(self, work: EvaluationWork, context: JobContext) -> EvaluationJob:
+    def build_job(self, work: EvaluationWork, context: BuildContext) -> EvaluationJob:
         opponent_model = context.resolve(work.opponent) if _is_model(work.opponent) else None
         return EvaluationJob(
             config=context.config,

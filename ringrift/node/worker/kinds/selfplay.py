@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from ringrift.node.state.shards import ShardFacts
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import SelfplayOutcome, SelfplayWork
-from ringrift.node.worker.kinds.base import JobContext, JobError, ResultContext, WorkHandler
+from ringrift.node.worker.kinds.base import BuildContext, JobError, ResultContext, WorkHandler
 from ringrift.wire.job import SelfplayDone, SelfplayJob, ShardWritten
 
 UNTRAINED = "untrained"
@@ -22,7 +22,7 @@ class SelfplayHandler(WorkHandler[SelfplayWork, SelfplayJob, SelfplayDone]):
     def list_inputs(self, work: SelfplayWork) -> Sequence[str | None]:
         return [work.weights]
 
-    def build_job(self, work: SelfplayWork, context: JobContext) -> SelfplayJob:
+    def build_job(self, work: SelfplayWork, context: BuildContext) -> SelfplayJob:
         return SelfplayJob(
             config=context.config,
             run_id=context.run_id,

@@ -11,7 +11,7 @@ from ringrift.node.data.blobs import BlobError
 from ringrift.node.state.formats import ARCHITECTURE_NAMES
 from ringrift.node.state.work import TrainingOutcome, TrainingWork
 from ringrift.node.worker.kinds.base import (
-    JobContext,
+    BuildContext,
     JobError,
     OutputFile,
     ResultContext,
@@ -47,7 +47,7 @@ class TrainingHandler(WorkHandler[TrainingWork, TrainingJob, TrainingDone]):
         parent_state = None if work.parent_state in failures else work.parent_state
         return replace(work, shards=shards, parent_state=parent_state)
 
-    def build_job(self, work: TrainingWork, context: JobContext) -> TrainingJob:
+    def build_job(self, work: TrainingWork, context: BuildContext) -> TrainingJob:
         checkpoint = None
         if context.checkpoint is not None and context.blobs.has(context.checkpoint):
             checkpoint = context.resolve(context.checkpoint)
