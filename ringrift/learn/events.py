@@ -8,9 +8,9 @@ from typing import Annotated, Literal
 
 import msgspec
 
-from ringrift.wire.job import ConfigName, Head, Sha256, Share, Simulations, Teacher, Turns
+from ringrift.wire.job import ConfigName, Head, Kind, Sha256, Share, Simulations, Teacher, Turns
 
-Stage = Literal["selfplay", "training", "evaluation"]
+Stage = Kind
 
 
 class Settings(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

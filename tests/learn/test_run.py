@@ -249,8 +249,8 @@ import sys, trio
 from pathlib import Path
 sys.path[:0] = {tests!r}
 from learn_support import make_run
-from ringrift.cli.learn import obeying
-trio.run(obeying, make_run(Path(sys.argv[1]), *sys.argv[2:]))
+from ringrift.cli.learn import run_with_signals
+trio.run(run_with_signals, make_run(Path(sys.argv[1]), *sys.argv[2:]))
 """
 
 

@@ -8,6 +8,7 @@ import sys
 from torch import Tensor, nn
 
 from ringrift.train.together import main
+from ringrift.train.training import trainer
 
 load = trainer.load_weights
 

@@ -19,6 +19,7 @@ from ringrift.train.data.shards import ShardFile
 from ringrift.train.network import initial_network
 from ringrift.train.network.weights import WeightsInfo, save_weights
 from ringrift.train.together import main
+from ringrift.train.training import trainer
 from ringrift.train.training.distributed import (
     GroupBatchNorm,
     ProcessGroup,

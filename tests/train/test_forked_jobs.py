@@ -11,6 +11,7 @@ from pathlib import Path
 import msgspec
 import psutil
 import pytest
+from selfplay_support import make_quick_job
 
 from ringrift.node.worker.forkserver import SOCKET, SPAWN_COMMAND
 from ringrift.train.runner import launch
@@ -50,7 +51,7 @@ def test_forked_and_spawned_jobs_play_same_games(forkserver: Path) -> None:
     for name, command in (("1-1", ()), ("2-1", SPAWN_COMMAND)):
         job_dir = forkserver / name
         process = start_process(job_dir, f"../{SOCKET}", *command)
-        output = submit_job(process, selfplay(job_dir))
+        output = submit_job(process, make_quick_job(job_dir))
         assert isinstance(output[-1], Finished) and not output[-1].partial
         if command:  # importing PyTorch takes longer than the heartbeat interval
             assert any(isinstance(line, Heartbeat | Progress) for line in output)
@@ -108,7 +109,7 @@ def test_forked_job_stops_gracefully(forkserver: Path, to_group: bool) -> None:
     job_dir = forkserver / f"3-{int(to_group)}"
     process = start_process(job_dir, f"../{SOCKET}")
     assert process.stdin is not None and process.stdout is not None
-    endless = selfplay(job_dir, games=100_000, games_per_shard=1, parallel_games=1)
+    endless = make_quick_job(job_dir, games=100_000, games_per_shard=1, parallel_games=1)
     process.stdin.write(msgspec.json.encode(endless) + b"\n")
     process.stdin.flush()
     while not isinstance(

@@ -17,6 +17,7 @@ from selfplay_support import make_quick_job
 
 from ringrift.node.worker.forkserver import SOCKET
 from ringrift.train.base.context import JobContext
+from ringrift.train.base.gpus import GpuOutOfMemoryError, GpuUnavailableError
 from ringrift.train.data.shards import read_shard
 from ringrift.train.games.batch import read_carry
 from ringrift.train.games.selfplay import run_selfplay
@@ -26,6 +27,7 @@ from ringrift.train.job import (
     MAX_FUSED_PARALLEL_GAMES,
     JobLineWriter,
     SpecError,
+    _build_failure,
     read_spec,
     run_job,
 )
@@ -354,3 +356,16 @@ def test_nested_signal_does_not_deadlock(tmp_path: Path) -> None:
         [sys.executable, "-c", TWO_SIGNALS], input=msgspec.json.encode(spec), timeout=TIMEOUT_S
     )
     assert b'"partial":true' in output
+
+
+@pytest.mark.parametrize(
+    ("error", "code", "gpu"),
+    [
+        (GpuUnavailableError("GPU-a"), "gpu_unavailable", "GPU-a"),
+        (GpuOutOfMemoryError(16), "gpu_out_of_memory", None),
+        (ValueError(str(GpuOutOfMemoryError(16))), "other", None),
+    ],
+)
+def test_failure_code_depends_on_exception_type(tmp_path: Path, error, code, gpu) -> None:
+    failure = _build_failure(make_quick_job(tmp_path), error)
+    assert (failure.code, failure.gpu) == (code, gpu)

@@ -21,6 +21,7 @@ from ringrift.train.data.batches import Batch
 from ringrift.train.data.dataset import load_training_window
 from ringrift.train.network import initial_network
 from ringrift.train.network.weights import WeightsInfo, load_weights, save_weights
+from ringrift.train.training import trainer
 from ringrift.train.training.distributed import ProcessGroup
 from ringrift.train.training.learner import Learner
 from ringrift.train.training.multi_gpu import open_process_group, train_on_gpus
@@ -145,7 +146,7 @@ def test_unusable_gpu_does_not_fall_back_to_cpu(gpus: str, monkeypatch: pytest.M
         pytest.fail("fell back to the CPU")
 
 
-def test_asked_to_stop_all_are_received(job: TrainingJob) -> None:
+def test_stop_is_forwarded_to_all_ranks(job: TrainingJob) -> None:
     code = """
 received = []
 signal.signal(signal.SIGTERM, lambda *_: received.append(1))
