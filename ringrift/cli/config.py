@@ -126,10 +126,10 @@ def history(
 
 def _find_setting(view: SettingsView, name: str) -> SettingView:
     """Look up a setting by its display name or stored name, or exit with code 2."""
-    for setting in view.settings:
-        if setting.name == stored_name(name.lower()):
-            return setting
-    fail(f"Unknown setting {name!r}{_suggest_name(name, [s.name for s in view.settings])}", 2)
+    settings, key = {setting.name: setting for setting in view.settings}, stored_name(name.lower())
+    if key not in settings:
+        fail(f"Unknown setting {name!r}{_suggest_name(name, list(settings))}", 2)
+    return settings[key]
 
 
 def _submit_settings(target: Target, values: dict[str, str]) -> None:

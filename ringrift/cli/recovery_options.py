@@ -3,13 +3,22 @@
 import sys
 from collections.abc import Generator
 from contextlib import contextmanager
+from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 from cyclopts import Parameter
 
 from ringrift.bounded import MIB, read_bounded
-from ringrift.cli.target import fail, format_target_options, require_confirmation
+from ringrift.cli.target import (
+    DEFAULT_PROFILE,
+    DataDirectory,
+    Profile,
+    fail,
+    flag,
+    format_target_options,
+    require_confirmation,
+)
 from ringrift.wire.decoding import convert
 from ringrift.wire.join import Place, TokenFormatError
 
@@ -31,6 +40,23 @@ At = Annotated[
     ),
 ]
 Root = Annotated[Path, Parameter(help="Root key file written by `ringrift init`.")]
+
+
+@Parameter(name="*")
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RestoreFlags:
+    """Options of both restore commands."""
+
+    root: Root | None = None
+    name: Annotated[str | None, Parameter(help="Name of the restored node, if it is new.")] = None
+    at: At = ()
+    replace: Annotated[
+        bool, flag("Move an existing node in the data directory to a subdirectory.")
+    ] = False
+    allow_missing: Annotated[bool, flag("Restore even if games or models are missing.")] = False
+    confirm: Confirm = None
+    profile: Profile = DEFAULT_PROFILE
+    data: DataDirectory = None
 
 
 @contextmanager

@@ -1,16 +1,6 @@
 """`ringrift restore` and `ringrift operator snapshot restore`."""
 
-import datetime as dt
-import os
-import secrets
-import shlex
-import sys
-import time
-from collections.abc import Generator
-from contextlib import contextmanager, suppress
-from dataclasses import dataclass
-from pathlib import Path
-from typing import Annotated, NoReturn
+from typing import Annotated
 
 from cyclopts import Parameter
 
@@ -18,77 +8,17 @@ from ringrift.cli.backup import (
     Cluster,
     MachineRole,
     SnapshotName,
-    backup_errors,
-    format_snapshots,
-    format_time,
     list_snapshots,
-    print_errors,
-    show_progress,
 )
-from ringrift.cli.join import resolve_node_name
-from ringrift.cli.proxy import resolve_proxy
 from ringrift.cli.recovery_options import (
-    At,
-    Confirm,
     File,
-    Root,
-    confirm_cluster,
-    expand_home,
-    load_root,
-    parse_addresses,
-    print_next_steps,
-    recovery_errors,
+    RestoreFlags,
 )
 from ringrift.cli.target import (
-    DEFAULT_PROFILE,
-    DataDirectory,
-    Profile,
-    fail,
     flag,
-    format_target_options,
-    resolve_directory,
-    resolve_profile_directory,
-    warn,
 )
-from ringrift.node.data.backup.catalog import Catalog, SelectionError
-from ringrift.node.data.backup.location import find_backup
-from ringrift.node.data.backup.snapshots import Snapshot, SnapshotId, count_games
-from ringrift.node.data.backup.store import ObjectLostError
-from ringrift.node.lifecycle import backup, intent
-from ringrift.node.lifecycle.recovery import finish_cluster_switch, inspect_log, require_identity
-from ringrift.node.lifecycle.restore import (
-    RestoreOptions,
-    check_root,
-    commit,
-    committed_restore,
-    plan_restore,
-    restore_files,
-    state_containing,
-)
-from ringrift.node.lifecycle.restore_target import Journal, TargetInUseError
-from ringrift.node.runtime.directory import NodePaths, PathError, lock_data_directory
-from ringrift.node.state.state import ClusterState
-from ringrift.wire.text import printable
 
-
-@Parameter(name="*")
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Flags:
-    """Options of both restore commands."""
-
-    root: Root | None = None
-    name: Annotated[str | None, Parameter(help="Name of the restored node, if it is new.")] = None
-    at: At = ()
-    replace: Annotated[
-        bool, flag("Move an existing node in the data directory to a subdirectory.")
-    ] = False
-    allow_missing: Annotated[bool, flag("Restore even if games or models are missing.")] = False
-    confirm: Confirm = None
-    profile: Profile = DEFAULT_PROFILE
-    data: DataDirectory = None
-
-
-DEFAULT_FLAGS = Flags()
+DEFAULT_FLAGS = RestoreFlags()
 
 
 def restore_backup(
@@ -99,227 +29,19 @@ def restore_backup(
     snapshot: SnapshotName = None,
     list_only: Annotated[bool, flag("List the snapshots and exit.", "--list")] = False,
     machine_role: MachineRole = False,
-    flags: Flags = DEFAULT_FLAGS,
+    flags: RestoreFlags = DEFAULT_FLAGS,
 ) -> None:
     """Restore cluster state, games and models from a backup."""
     if list_only:
         list_snapshots(place, cluster=cluster, machine_role=machine_role, profile=flags.profile)
         return
-    paths = NodePaths(resolve_profile_directory(flags.profile, flags.data))
-    with _restoring(paths, flags):
-        repository, named = find_backup(
-            place, os.environ, machine_role=machine_role, proxy=resolve_proxy(flags.profile)
-        )
-        if named is not None and snapshot is not None:
-            fail("Pass either a snapshot file or --snapshot, not both", 2)
-        snapshot = named or snapshot
-        catalog = Catalog(repository)
-        job = _Restore(paths, flags, Path(repository.location), catalog, machine_role)
-        job.from_backup(cluster, snapshot)
+    from ringrift.cli.restorer import run_backup_restore
+
+    run_backup_restore(place, cluster, snapshot, flags, machine_role=machine_role)
 
 
-def restore_snapshot(file: File, /, *, flags: Flags = DEFAULT_FLAGS) -> None:
+def restore_snapshot(file: File, /, *, flags: RestoreFlags = DEFAULT_FLAGS) -> None:
     """Create a new cluster from a saved snapshot, with this node as its only voter."""
-    paths = NodePaths(resolve_directory(flags.profile, flags.data))
-    with _restoring(paths, flags):
-        file = expand_home(file)
-        if file.is_dir() or file.parts[0] == "s3:":
-            fail("Expected a local snapshot file. To restore a backup, use `ringrift restore`", 2)
-        real = Path(os.path.realpath(file))
-        key = SnapshotId.parse(f"{real.parent.name}/{real.name}")
-        catalog = None if key is None else Catalog(find_backup(str(real), os.environ)[0])
-        job = _Restore(paths, flags, file, catalog)
-        job.from_snapshot(backup.load(file) if key is None else job.read(key))
+    from ringrift.cli.restorer import run_snapshot_restore
 
-
-@contextmanager
-def _restoring(paths: NodePaths, flags: Flags) -> Generator[None]:
-    """Lock the data directory, and block cluster creation in it until the restore succeeds."""
-    with recovery_errors(), backup_errors(), lock_data_directory(paths):
-        if not paths.identity.exists():
-            intent.record(paths, "restore")
-        try:
-            try:
-                finish_cluster_switch(paths)
-            except PathError as error:
-                if not flags.replace:
-                    raise TargetInUseError(f"{paths.identity} is damaged.") from error
-            yield
-        except TargetInUseError as error:
-            fail(
-                f"Nothing was restored: {error} Add --replace to move its files to a "
-                "subdirectory, or choose another directory with --data.",
-                2,
-            )
-        intent.complete(paths)
-
-
-class _Restore:
-    """One run of a restore command. `catalog` is None for a snapshot file outside a backup."""
-
-    def __init__(
-        self,
-        paths: NodePaths,
-        flags: Flags,
-        source: Path,
-        catalog: Catalog | None,
-        machine_role: bool = False,
-    ) -> None:
-        self._paths, self._flags, self._catalog = paths, flags, catalog
-        self._machine_role = machine_role
-        self._options = RestoreOptions(
-            addresses=parse_addresses(flags.at),
-            node=f"{resolve_node_name(flags.profile, flags.name)}-{secrets.token_hex(3)}",
-            root=None if flags.root is None else load_root(flags.root),
-            replace=flags.replace,
-            inputs=[source] if flags.root is None else [source, expand_home(flags.root)],
-        )
-
-    def from_backup(self, cluster: str | None, selector: str | None) -> None:
-        """Restore the selected snapshot, or only its files if the node already has its state."""
-        assert self._catalog is not None
-        key = self._select(self._catalog, cluster, selector)
-        snapshot = self.read(key)
-        check_root(snapshot, self._options.root)
-        print(f"Snapshot {key} was taken at {format_time(self._catalog.time_of(key))}.")
-        if self._resume(key):
-            return
-        if self._flags.replace or not self._paths.identity.exists():
-            self._create(snapshot)
-            return
-        state = state_containing(self._paths, snapshot, exact=selector is not None)
-        print("The node already has this state or a later one, so only files are restored.")
-        self._fetch(state, None)
-
-    def from_snapshot(self, snapshot: Snapshot) -> None:
-        """Replace the node's state with a snapshot."""
-        check_root(snapshot, self._options.root)
-        if not self._resume(SnapshotId(snapshot.incarnation, snapshot.state.index)):
-            self._create(snapshot)
-
-    def read(self, key: SnapshotId) -> Snapshot:
-        """Read a snapshot from the backup, or exit and offer an older snapshot."""
-        assert self._catalog is not None
-        try:
-            return self._catalog.repository.read_snapshot(key)
-        except ObjectLostError as error:
-            self._fail_with_offer(f"Cannot restore: {error}.", key, [], 2)
-
-    def _select(self, catalog: Catalog, cluster: str | None, selector: str | None) -> SnapshotId:
-        if cluster is None and selector is None:
-            cluster = self._flags.confirm
-        try:
-            key = catalog.select(cluster, selector)
-        except SelectionError:
-            print(format_snapshots(catalog.summaries(catalog.snapshots)), flush=True)
-            raise
-        # A live cluster may have written a newer snapshot since this restore was interrupted.
-        journal = self._unstarted_restore() if intent.pending(self._paths) else None
-        if journal and selector is None and journal.source in catalog.matching(key.cluster, None):
-            return journal.source
-        if self._flags.confirm is None and selector is None:
-            print(format_snapshots(catalog.summaries(catalog.matching(key.cluster, None))))
-            print("Using the latest snapshot. Choose another with --snapshot.")
-        return key
-
-    def _unstarted_restore(self) -> Journal | None:
-        with suppress(PathError):  # a damaged identity is replaced
-            journal = committed_restore(self._paths)
-            if journal is not None and journal.boot == require_identity(self._paths).boot:
-                return journal
-        return None
-
-    def _resume(self, key: SnapshotId) -> bool:
-        """Finish an earlier restore of this snapshot if it has already committed."""
-        journal = self._unstarted_restore()
-        if journal is None or journal.source != key:
-            return False
-        if self._flags.replace and not intent.pending(self._paths):
-            return False
-        print("This snapshot is already restored here; verifying its files.")
-        self._fetch(inspect_log(self._paths).state, None)
-        self._finish(journal)
-        return True
-
-    def _create(self, snapshot: Snapshot) -> None:
-        paths, state = self._paths, snapshot.state
-        now = dt.datetime.now(dt.UTC)
-        plan = plan_restore(paths, snapshot, self._options, secrets.token_hex(16), now)
-        node = plan.target.identity
-        print(
-            f"Restoring cluster {snapshot.incarnation} at log index {state.index}: "
-            f"{count_games(state):,} games, {len(state.models.rows):,} models.\n"
-            f"Later changes are not included. {node.node_id} will be the only voter."
-        )
-        if plan.root_is_unverified:
-            warn(
-                "this snapshot is from an earlier release, so --root cannot be verified. "
-                "Other members can only rejoin if it is their cluster's root key."
-            )
-        previous = snapshot.incarnation if plan.target.is_new else node.incarnation
-        confirm_cluster(self._flags.confirm, previous)
-        intent.record(paths, "restore")
-        key = SnapshotId(snapshot.incarnation, state.index)
-        self._fetch(state, key)
-        journal, moved = commit(plan, int(time.time() * 1000))
-        if moved is not None:
-            print(printable(f"Moved the previous node's files to {moved}."))
-        self._finish(journal)
-
-    def _fetch(self, state: ClusterState, key: SnapshotId | None) -> None:
-        """Restore the files or exit. A snapshot outside a backup promises only the state."""
-        repository = None if self._catalog is None else self._catalog.repository
-        failures = restore_files(self._paths, state, repository, show_progress)
-        needed = list(state.needed_files())
-        print(f"{len(needed) - len(failures)} of {len(needed)} files are present and verified.")
-        if not failures:
-            return
-        if repository is None:
-            warn(
-                f"only the state is restored; {len(failures)} game and model files are missing. "
-                f"Before starting the node, copy another node's blobs/ to {self._paths.blobs}, "
-                "unless members that hold the files will rejoin."
-            )
-            return
-        print_errors(list(failures.values()))
-        if self._flags.allow_missing:
-            warn(f"continuing without {len(failures)} file(s).")
-            return
-        self._fail_with_offer(
-            f"The restore is incomplete: {len(failures)} file(s) are unavailable. Copy another "
-            f"node's blobs/ to {self._paths.blobs} and run the command again, or add "
-            "--allow-missing to continue without them.",
-            key,
-            list(failures),
-            1,
-        )
-
-    def _fail_with_offer(
-        self, message: str, key: SnapshotId | None, lost: list[str], code: int
-    ) -> NoReturn:
-        sys.stdout.flush()
-        catalog, flags = self._catalog, self._flags
-        if catalog is None or key is None:
-            fail(message, code)
-        older = catalog.usable_before(key, lost)
-        if older is None:
-            fail(f"{message} The backup has no older complete snapshot of this cluster.", code)
-        command = ["ringrift", "restore", catalog.repository.location, "--snapshot", older.id]
-        values = [("--root", flags.root), ("--name", flags.name), *(("--at", a) for a in flags.at)]
-        for option, value in [*values, ("--confirm", flags.confirm and key.cluster[:8])]:
-            command += [] if value is None else [option, str(value)]
-        command += ["--replace"] if flags.replace else []
-        command += ["--machine-role"] if self._machine_role else []
-        fail(
-            f"{message} To restore the older snapshot from {format_time(older.at)} with "
-            f"{older.games} games, run "
-            f"`{shlex.join(command)}{format_target_options(flags.profile, flags.data)}`",
-            code,
-        )
-
-    def _finish(self, journal: Journal) -> None:
-        print(
-            "Backup settings are not restored: this node makes no backups unless backup.to is "
-            "set in its profile."
-        )
-        print_next_steps(journal.cluster, self._flags.profile, self._paths.data, journal.rejoin)
+    run_snapshot_restore(file, flags)

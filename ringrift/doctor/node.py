@@ -27,7 +27,6 @@ from ringrift.doctor.check import (
     warning,
 )
 from ringrift.engine.caches import can_write
-from ringrift.node.lifecycle.restarts import is_planned_restart
 from ringrift.node.runtime import hardware
 from ringrift.node.runtime.profile import load_settings
 from ringrift.node.runtime.settings import SettingsError
@@ -303,6 +302,8 @@ def check_sentinel(
     is_foreign: Callable[[int, Path], bool] = _is_foreign,
 ) -> Finding:
     """Check that the sentinel, if running, has a responsive node that did not crash recently."""
+    from ringrift.node.lifecycle.restarts import is_planned_restart  # Imports trio.
+
     try:
         view = fetch(port)
     except NotRunningError:

@@ -25,6 +25,7 @@ BUILD_INPUTS = (
     "ringrift/__init__.py",
     "ringrift/build.py",
     "ringrift/moved.py",
+    "ringrift/old_names.py",
 )
 
 

@@ -76,9 +76,9 @@ def test_verify_accepts_a_reformatted_game(
 @pytest.mark.parametrize(
     ("change", "message"),
     [
-        ({"init": 5}, "line 1: init is '5'; it must be a text."),
-        ({"steps": [1]}, "line 1: steps holds something else"),
-        ({"rules": {"ringsPerPlayer": "many"}}, "ringsPerPlayer is 'many'; it must be a whole"),
+        ({"init": 5}, "line 1: Invalid init"),
+        ({"steps": [1]}, "line 1: Invalid steps"),
+        ({"rules": {"ringsPerPlayer": "many"}}, "line 1: Invalid ringsPerPlayer"),
     ],
 )
 def test_invalid_field_error_includes_the_line_number(
@@ -93,7 +93,7 @@ def test_invalid_field_error_includes_the_line_number(
     [
         ((), "at least one file"),
         (("absent.jsonl",), "absent.jsonl cannot be read"),
-        ((__file__,), "is not JSON on line 1"),
+        ((__file__,), "JSON on line 1"),
     ],
 )
 def test_verify_rejects_unusable_files(
@@ -131,7 +131,7 @@ def test_show_shifts_hex_rows(capsys: pytest.CaptureFixture[str]) -> None:
 
 def test_show_rejects_an_invalid_state(capsys: pytest.CaptureFixture[str]) -> None:
     assert _run("show", STATE.replace("p=1", "p=7")) == 2
-    assert "state field p is '7'" in capsys.readouterr().err
+    assert "state field p" in capsys.readouterr().err
 
 
 def test_importing_the_command_is_cheap() -> None:

@@ -55,7 +55,7 @@ class FakeCluster:
 @pytest.fixture(autouse=True)
 def cluster(monkeypatch) -> FakeCluster:
     fake = FakeCluster()
-    monkeypatch.setattr(enroll, "ask_to_join", fake.admit)
+    monkeypatch.setattr(enroll, "request_join", fake.admit)
     monkeypatch.setattr(enroll, "MIN_BACKOFF_S", 0.001)
     return fake
 
@@ -156,7 +156,7 @@ def test_empty_or_misnamed_variable_does_not_create_a_cluster(monkeypatch, name,
 
 def test_sigterm_stops_a_join(cluster, started, monkeypatch):
     monkeypatch.setenv(TOKEN_VARIABLE, cluster.text)
-    monkeypatch.setattr(enroll, "ask_to_join", lambda *_: signal.raise_signal(signal.SIGTERM))
+    monkeypatch.setattr(enroll, "request_join", lambda *_: signal.raise_signal(signal.SIGTERM))
     assert ringrift("node").returncode == 0 and not started
 
 

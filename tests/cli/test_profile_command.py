@@ -57,7 +57,7 @@ def test_new_profile_inherits_from_its_parent(tmp_path: Path) -> None:
             "own.toml:3: [peers] port: must differ",
         ),
         ("extends = 3", "own.toml:1: extends: must name a profile"),
-        ('\nextends = "desktop"', "own.toml:2: extends: there is no profile 'desktop'"),
+        ('\nextends = "desktop"', "own.toml:2: extends: unknown profile 'desktop'"),
         ('extends = "cuda"\n[worker]\nslots = "x"', "own.toml:3: [worker] slots: "),
     ],
 )

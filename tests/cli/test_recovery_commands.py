@@ -29,12 +29,12 @@ def run_operator(*arguments: object) -> tuple[int, str]:
 @pytest.mark.parametrize(
     ("arguments", "expected"),
     [
-        (("recover",), "No node lives in"),
-        (("rejoin", REJOIN_TOKEN), "No node lives in"),
+        (("recover",), "No node found"),
+        (("rejoin", REJOIN_TOKEN), "No node found"),
         (("authority", "--root", "root.pem"), "root.pem cannot be used"),
-        (("authority", "--root", "noise"), "The private key cannot be read"),
+        (("authority", "--root", "noise"), "private key"),
         (("snapshot", "restore", "nowhere"), "nowhere cannot be used"),
-        (("snapshot", "restore", "noise"), "noise is no whole snapshot"),
+        (("snapshot", "restore", "noise"), "noise is not a valid snapshot"),
         (("snapshot", "restore", "noise", "--at", "host"), "Invalid --at 'host'"),
         (("snapshot", "restore", "noise", "--at", "h:99999"), "expected HOST:PORT"),
         (("snapshot", "restore", "noise", "--name", "a b"), "letters, digits"),
@@ -86,8 +86,8 @@ def test_invalid_rejoin_token_and_missing_vote_file_are_rejected(tmp_path: Path)
     )
     for token in ("nonsense", REJOIN_TOKEN[:-5]):
         code, message = run_operator("rejoin", token, "--data", tmp_path)
-        assert code == 2 and "copy all of it" in message
+        assert code == 2 and "copy the whole token" in message
     code, message = run_operator("rejoin", REJOIN_TOKEN, "--data", tmp_path)
-    assert code == 2 and "not of the cluster" in message
+    assert code == 2 and "token's cluster" in message
     code, message = run_operator("recover", "--data", tmp_path)
-    assert code == 2 and "no vote file" in message
+    assert code == 2 and "vote file" in message

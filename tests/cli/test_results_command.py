@@ -70,7 +70,7 @@ def test_modified_match_is_detected(folder: Path, capsys: pytest.CaptureFixture[
     ("damage", "expected"),
     [
         ("no summary", "has no summary.json"),
-        ("no matches", "holds no raw matches"),
+        ("no matches", "no raw matches"),
         ("torn match", "matches.jsonl, line 1"),
         ("torn summary", "summary.json: "),
     ],

@@ -191,4 +191,4 @@ def test_unusable_data_directory_is_reported(tmp_path: Path) -> None:
     with start(tmp_path / "file" / "data", HEALTHY_SENTINEL) as process:
         _, errors = process.communicate(timeout=TIMEOUT_S)
     assert process.returncode == 2
-    assert "Cannot use" in errors and "Traceback" not in errors
+    assert "data directory" in errors and "Traceback" not in errors

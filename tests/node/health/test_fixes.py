@@ -29,9 +29,11 @@ def steps_in(source: str) -> Iterator[FixStep]:
     is_advice = any(ast.unparse(call.func) == "Advice" for call in calls)
     for call in calls:
         keywords = {keyword.arg: keyword.value for keyword in call.keywords}
-        if ast.unparse(call.func) == "_run":
+        if ast.unparse(call.func) == "_command_step":
             words = call.args
         elif ast.unparse(call.func) == "FixStep" and "command" in keywords:
+            if ast.unparse(keywords["command"]) == "self.command":
+                continue  # A fault's command is only known at run time.
             words = variables.get(ast.unparse(keywords["command"]), keywords["command"]).elts
         else:
             continue

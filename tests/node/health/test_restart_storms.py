@@ -9,10 +9,9 @@ import sys
 from bisect import bisect_left
 from collections import Counter
 
-from ringrift.node.bootcycle.restarts import RestartTracker, Start
-from ringrift.node.bootcycle.sentinel import PROBE_INTERVAL_S
-
 from ringrift.node.health.resilience import MemoryPressure
+from ringrift.node.lifecycle.restarts import RestartTracker, Start
+from ringrift.node.lifecycle.sentinel import PROBE_INTERVAL_S
 from ringrift.node.runtime.circuits import CircuitBreakers
 from ringrift.node.runtime.loops import RestartPolicy
 from ringrift.node.runtime.settings import NodeSettings
