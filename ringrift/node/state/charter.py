@@ -174,7 +174,7 @@ class Session(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     boot: int
     last_index: int
     floor: int = 0
-    cached: tuple[CachedResult, ...] = ()
+    kept: tuple[CachedResult, ...] = ()
 
 
 class Sessions:
