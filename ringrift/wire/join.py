@@ -58,7 +58,9 @@ def decode_token(word: str, prefix: str, kind: type[T], name: str) -> T:
         data = base64.b64decode(body + "=" * (-len(body) % 4), altchars=b"-_", validate=True)
         return msgpack_decoder(kind).decode(data)
     except (binascii.Error, msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-        raise TokenFormatError(f"the {name} is damaged or truncated: copy the whole token") from error
+        raise TokenFormatError(
+            f"the {name} is damaged or truncated: copy the whole token"
+        ) from error
 
 
 Role = Literal["node", "voter", "operator", "viewer"]

@@ -102,7 +102,9 @@ class SoftStateUpdate(
     state: SoftState
 
 
-class _GossipStruct(msgspec.Struct, frozen=True, gc=False, tag_field="say", forbid_unknown_fields=True):
+class _GossipStruct(
+    msgspec.Struct, frozen=True, gc=False, tag_field="say", forbid_unknown_fields=True
+):
     pass
 
 
