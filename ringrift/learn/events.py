@@ -8,7 +8,8 @@ from typing import Annotated, Literal
 
 import msgspec
 
-from ringrift.wire.job import ConfigName, Head, Kind, Sha256, Share, Simulations, Teacher, Turns
+from ringrift.wire.job import ConfigName, Head, Sha256, Share, Simulations, Teacher, Turns
+from ringrift.wire.work_kinds import Kind
 
 Stage = Kind
 

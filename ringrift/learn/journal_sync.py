@@ -20,7 +20,7 @@ from ringrift.node.state.models import Model
 from ringrift.node.state.shards import Shard
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import EvaluationWork, Item, TrainingWork
-from ringrift.node.worker.jobs import UNTRAINED
+from ringrift.node.worker.kinds.selfplay import UNTRAINED
 
 
 def missing_events(state: ClusterState, progress: Progress, at_s: float) -> list[Event]:

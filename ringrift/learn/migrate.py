@@ -33,7 +33,7 @@ from ringrift.node.state.models import Check, ConfigRow, Model, Verdict
 from ringrift.node.state.shards import Shard, ShardFacts
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import EvaluationOutcome, TrainingOutcome
-from ringrift.node.worker.jobs import UNTRAINED
+from ringrift.node.worker.kinds.selfplay import UNTRAINED
 from ringrift.node.worker.workspace import CACHE_DIRECTORY
 from ringrift.train.base.artifacts import create_directory
 

@@ -37,7 +37,7 @@ from ringrift.node.services import ClusterServices, StandaloneServices
 from ringrift.node.state.formats import GOSSIPED_BLOCKERS, GOSSIPED_CIRCUITS, REPLICA_TRACKING
 from ringrift.node.worker.admission import Admission, blocked_kinds, decide_admission
 from ringrift.node.worker.devices import GpuAllocator
-from ringrift.node.worker.jobs import input_files
+from ringrift.node.worker.kinds import input_files
 from ringrift.node.worker.worker import Worker
 from ringrift.wire.peer import SoftState
 

@@ -10,11 +10,6 @@ from typing import Annotated, Final, Literal
 
 import msgspec
 
-from ringrift.wire import work_kinds
-
-Kind = work_kinds.Kind
-KINDS = work_kinds.WORK_KINDS
-
 Sha256 = Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{64}$")]
 RunId = Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{32}$")]
 ENDLESS_GAMES = 10_000_000

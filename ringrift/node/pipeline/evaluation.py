@@ -49,7 +49,7 @@ from ringrift.train.stats.promotion import (
     promotion_test,
 )
 from ringrift.train.stats.rating import Score
-from ringrift.wire.job import KINDS
+from ringrift.wire.work_kinds import WORK_KINDS
 
 NAME = "evaluation"
 DEADLINE_FRACTION = 0.5
@@ -192,7 +192,7 @@ def _is_within_budget(state: ClusterState, config: str, share: float) -> bool:
 
     Only finished items still in the state count. Without any, evaluation is within budget.
     """
-    spent: dict[Kind, float] = dict.fromkeys(KINDS, 0.0)
+    spent: dict[Kind, float] = dict.fromkeys(WORK_KINDS, 0.0)
     for kind in spent:
         for item in state.work.matching(config, kind):
             if item.claim is not None and item.ended_at_ms is not None:

@@ -23,7 +23,7 @@ from ringrift.node.state.commands import (
 )
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import Item, Kind, TrainingWork
-from ringrift.wire.job import KINDS
+from ringrift.wire.work_kinds import WORK_KINDS
 
 Board = Literal["hex8", "square8", "square19", "hexagonal"]
 
@@ -132,7 +132,7 @@ class LeaseTable:
         unclaimed_s = self.timeouts.unclaimed_s
         constrained = {item.id: unclaimed_s for item in ready if item.target or item.excluded}
         without_gpu_node = {
-            kind: unclaimed_s for kind in KINDS if not has_gpu_node(state, kind, unreachable)
+            kind: unclaimed_s for kind in WORK_KINDS if not has_gpu_node(state, kind, unreachable)
         }
         gpu_timeouts = {
             i.id: without_gpu_node.get(i.kind, BUSY_GPU_TIMEOUT_S)

@@ -18,8 +18,8 @@ from ringrift.wire.address import parse_address
 from ringrift.wire.job import ConfigName, Preset, Teacher
 from ringrift.wire.proxy import parse_proxy
 from ringrift.wire.setting_names import display_field
+from ringrift.wire.work_kinds import WORK_KINDS, Kind
 
-Kind = Literal["selfplay", "training", "evaluation"]
 Seconds = Annotated[float, Meta(gt=0, le=1e7)]
 Percent = Annotated[float, Meta(gt=0, le=100)]
 Share = Annotated[float, Meta(ge=0, le=1)]
@@ -136,7 +136,7 @@ class WorkerSettings(Section, frozen=True):
     threads_per_slot: Annotated[int, Meta(ge=1, le=256, description="compute threads per job")] = 1
     kinds: Annotated[
         tuple[Kind, ...], Meta(description="kinds of work this node claims; may be empty")
-    ] = ("selfplay", "training", "evaluation")
+    ] = WORK_KINDS
     claim_interval_s: Annotated[
         Seconds, Meta(description="polling interval when no work is available")
     ] = 0.5

@@ -17,7 +17,6 @@ from ringrift.train.stats.rating import build_histogram
 from ringrift.wire.job import (
     ConfigName,
     EvaluationDone,
-    Kind,
     Positive,
     Preset,
     SelfplayDone,
@@ -26,6 +25,7 @@ from ringrift.wire.job import (
     Teacher,
     TrainingDone,
 )
+from ringrift.wire.work_kinds import Kind as Kind
 
 WorkState = Literal["pending", "claimed", "completed", "failed", "cancelled"]
 Opponent = Annotated[str, msgspec.Meta(min_length=1, max_length=64)]
