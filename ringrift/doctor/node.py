@@ -117,7 +117,7 @@ def check_raft_log(data: Path) -> Finding:
         fix = "check the permissions of its files"
         return failed(f"{log} cannot be read", cause=str(error), fix=fix)
     if "damage" in result:
-        fix = "keep a copy, then join again or restore a backup: see docs/recovery.md"
+        fix = "keep a copy, then join again or restore a backup: see docs/guides/recovery.md"
         return failed(f"{log} is damaged", cause=result["damage"], fix=fix)
     return ok(f"intact up to entry {result['last']:,}")
 
@@ -133,7 +133,7 @@ def check_profile(
     try:
         settings = load_settings(profile, environment())
     except SettingsError as error:
-        fix = "correct the setting; see docs/settings.md"
+        fix = "correct the setting; see docs/reference/settings.md"
         return failed(profile, cause=str(error), fix=fix)
     work = (
         f"trains {', '.join(settings.pipeline.configs)}"

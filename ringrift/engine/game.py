@@ -48,7 +48,7 @@ class Result:
 
 
 class Game:
-    """A mutable game whose positions and moves use the notation in docs/records.md.
+    """A mutable game whose positions and moves use the notation in docs/reference/records.md.
 
     Create a game with `Game.new` or `Game.from_text`. Instances are not thread-safe.
 

@@ -6,7 +6,7 @@
 - heuristic-3 rescores its best end-of-turn positions after the next seat's best turn. With more
   than two players, that seat maximizes its own score and later seats are not searched.
 
-See docs/heuristic.md.
+See docs/reference/heuristic.md.
 """
 
 from typing import NamedTuple

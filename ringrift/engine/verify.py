@@ -1,4 +1,4 @@
-"""Verify the engine by replaying recorded games and test vectors (docs/records.md)."""
+"""Verify the engine by replaying recorded games and test vectors (docs/reference/records.md)."""
 
 import json
 import zlib

@@ -44,7 +44,7 @@ class _Job(msgspec.Struct, frozen=True, tag_field="kind", forbid_unknown_fields=
 
 
 Preset = Literal["scout", "scout64", "tiny", "tiny64", "v2", "v3", "v4", "v5", "v5-heavy-large"]
-"""A named network architecture. See docs/networks.md for their sizes."""
+"""A named network architecture. See docs/reference/networks.md for their sizes."""
 
 Teacher = Literal["heuristic-2", "heuristic-3"]
 """A baseline that can play warm-start games."""

@@ -1,4 +1,4 @@
-"""docs/cli.md, its second half: every verb and flag, written from the program's own parser.
+"""docs/reference/cli.md, its second half: every verb and flag, written from the program's own parser.
 
 Write it anew by ``python tests/cli/cli_reference.py``; a test compares the page with the program.
 """
@@ -11,7 +11,7 @@ import cyclopts
 
 from ringrift.cli.main import build_parser
 
-PAGE = Path(__file__).parents[2] / "docs" / "cli.md"
+PAGE = Path(__file__).parents[2] / "docs/reference/cli.md"
 BEGIN = "<!-- From here on written by `python tests/cli/cli_reference.py`. -->\n"
 
 # Flags of many verbs, explained once above the verbs; only what they add is listed with each.

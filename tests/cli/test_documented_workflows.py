@@ -113,7 +113,7 @@ def machines() -> Iterator[list[Machine]]:
 
 
 def test_documented_cluster_setup_works(machines: list[Machine]) -> None:
-    page = (ROOT / "docs" / "cluster.md").read_text()
+    page = (ROOT / "docs/guides/cluster.md").read_text()
     lines = page.partition("```sh\n")[2].partition("```")[0].splitlines()
     here, token = machines[0], ""
     for line in lines:

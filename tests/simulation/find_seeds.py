@@ -1,4 +1,4 @@
-"""Find the first seed that catches each mutant and record it in docs/simulation.md.
+"""Find the first seed that catches each mutant and record it in docs/internals/simulation.md.
 
     python tests/simulation/find_seeds.py [NAME…]
 
@@ -17,7 +17,7 @@ from mutation import Mutant
 from ringrift.node.sim.checkers.history import Violation
 from ringrift.node.sim.runner import run_seed
 
-PAGE = Path(__file__).parents[2] / "docs" / "simulation.md"
+PAGE = Path(__file__).parents[2] / "docs/internals/simulation.md"
 SEEDS = 500
 SIZE = 5
 TABLE_HEADER = "| area | planted bug | seed | rule |"

@@ -91,7 +91,7 @@ def test_presets_produce_finite_nonzero_gradients(config: str, preset: str):
 
 
 def test_parameter_counts_match_the_documentation():
-    """docs/networks.md lists these counts, in millions, for hex8_2p."""
+    """docs/reference/networks.md lists these counts, in millions, for hex8_2p."""
     expected = {"tiny": 0.16, "tiny64": 0.27, "v2": 0.83, "v3": 6.67, "v4": 2.71, "v5": 3.80}
     expected |= {"v5-heavy": 3.85, "v5-heavy-large": 15.86, "scout": 0.04, "scout64": 0.25}
     assert set(expected) == set(PRESETS)

@@ -57,7 +57,7 @@ def test_each_action_has_its_key_in_the_app(action: Action) -> None:
 
 @pytest.mark.parametrize("action", ACTIONS, ids=lambda action: action.verb)
 def test_each_action_is_in_the_manual(action: Action) -> None:
-    manual = Path(__file__).parents[2] / "docs" / "dashboard.md"
+    manual = Path(__file__).parents[2] / "docs/guides/dashboard.md"
     line = f"| `{key_name(action)}` | {action.title} | {action.description} |"
     assert line in manual.read_text(encoding="utf-8").splitlines()
 

@@ -219,7 +219,7 @@ def _resolve_stalemate(t: Tables, s: Row) -> None:
 
 @kernel
 def _update_lps_round(t: Tables, s: Row, seat: int) -> None:
-    """Start or complete a last-player-standing round (docs/rules.md, section 8)."""
+    """Start or complete a last-player-standing round (docs/reference/rules.md, section 8)."""
     first, holder = int64(s[LPS_FIRST]), int64(s[LPS_HOLDER])
     seen = False
     for q in range(t.players):

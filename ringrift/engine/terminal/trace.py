@@ -1,4 +1,4 @@
-"""Convert games to and from the recorded-game format (docs/records.md)."""
+"""Convert games to and from the recorded-game format (docs/reference/records.md)."""
 
 import json
 import zlib

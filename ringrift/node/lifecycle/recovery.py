@@ -1,4 +1,4 @@
-"""Recover a cluster that has permanently lost its quorum (docs/recovery.md).
+"""Recover a cluster that has permanently lost its quorum (docs/guides/recovery.md).
 
 `recover_cluster` creates a new cluster from a stopped voter's Raft log or a saved snapshot, and
 `rejoin_cluster` moves the other members to it. Both run offline, with the data directory locked by

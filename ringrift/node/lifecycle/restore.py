@@ -1,4 +1,4 @@
-"""Restore a snapshot and its files into a data directory (docs/backup.md).
+"""Restore a snapshot and its files into a data directory (docs/guides/backup.md).
 
     plan_restore    check that the directory, credentials and snapshot belong together
     restore_files   download and verify the files

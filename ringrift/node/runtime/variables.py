@@ -86,7 +86,7 @@ def _is_service_link(name: str, value: str) -> bool:
 def _hint(name: str) -> str:
     matches = [known for known in PUBLIC if known.endswith(f"_{name.removeprefix(ENV_PREFIX)}")]
     matches = matches or difflib.get_close_matches(name, PUBLIC, n=1, cutoff=0.85)
-    return f"did you mean {' or '.join(matches)}?" if matches else "see docs/settings.md."
+    return f"did you mean {' or '.join(matches)}?" if matches else "see docs/reference/settings.md."
 
 
 def _letters(name: str) -> str:

@@ -1,7 +1,7 @@
 """Network hyperparameters and named presets.
 
 The policy head is always convolutional, and networks for three or four players always have a rank
-head. See docs/networks.md for guidance on choosing a preset.
+head. See docs/reference/networks.md for guidance on choosing a preset.
 """
 
 from collections.abc import Mapping

@@ -2,7 +2,7 @@
 
 PyTorch runs the whole batch through each layer in turn, writing every activation to memory. These
 kernels run a few positions through the whole network at a time, so activations stay in the core's
-cache. See docs/networks.md.
+cache. See docs/reference/networks.md.
 """
 
 from collections.abc import Sequence

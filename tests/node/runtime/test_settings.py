@@ -179,7 +179,7 @@ def test_unknown_profile_error_lists_builtin_profiles() -> None:
 
 
 def test_settings_page_is_current_and_complete() -> None:
-    page = (ROOT / "docs" / "settings.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs/reference/settings.md").read_text(encoding="utf-8")
     assert page == render_settings_page()
     rows = [line for line in page.splitlines() if line.startswith("| `") and line.count("|") == 6]
     assert len(rows) == sum(len(kind.__struct_fields__) for kind in SECTIONS.values())

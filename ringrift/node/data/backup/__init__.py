@@ -1,4 +1,4 @@
-"""Back up cluster state and files to a directory or an S3 bucket (docs/backup.md).
+"""Back up cluster state and files to a directory or an S3 bucket (docs/guides/backup.md).
 
 store, folder, s3   named objects in a directory or a bucket
 location            parse a location and open its store

@@ -61,7 +61,7 @@ Rule = Literal[
 class Violation(Exception):  # noqa: N818 - a finding about the system under test
     """An invariant violation, with its node, virtual time and description.
 
-    `rule` is a stable identifier that appears in JSON output; see docs/simulation.md.
+    `rule` is a stable identifier that appears in JSON output; see docs/internals/simulation.md.
     """
 
     rule: Rule
