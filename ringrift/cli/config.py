@@ -34,7 +34,7 @@ app = App(name="config")
 
 @app.command
 def show(*, target: Target = LOCAL_NODE, as_json: AsJson = False) -> None:
-    """Show cluster settings and who changed them. See docs/reference/settings.md for descriptions."""
+    """Show cluster settings and who changed them."""
     with open_client(target) as client:
         view = client.settings()
     if as_json:

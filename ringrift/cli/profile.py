@@ -118,7 +118,8 @@ def new(
         with path.open("x", encoding="utf-8") as file:
             file.write(
                 f"# Describe this profile here.\nextends = {quoted}\n\n"
-                "# See docs/reference/settings.md for all settings. For example:\n# [worker]\n# slots = 4\n"
+                "# See docs/reference/settings.md for all settings. For example:\n"
+                "# [worker]\n# slots = 4\n"
             )
     except SettingsError as error:
         fail(str(error), 2)

@@ -1,4 +1,4 @@
-"""Format and parse the canonical notation for cells, moves and positions (docs/reference/records.md).
+"""Format and parse the canonical notation for cells, moves and positions (records.md).
 
 The parsers reject malformed or illegal input with an `EngineError` that names the invalid field.
 Cells are written as x,y on square boards and in cube coordinates x,y,z on hex boards.

@@ -206,7 +206,7 @@ def line_axes(config: Config) -> Offsets:
 
 
 def spread_offsets(config: Config) -> Offsets:
-    """Return the offsets along which a region's border spreads (docs/reference/rules.md, section 6)."""
+    """Return the offsets along which a region's border spreads (rules, section 6)."""
     return () if config.board == "hexagonal" else _SQUARE_DIRECTIONS
 
 

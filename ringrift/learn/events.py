@@ -15,7 +15,7 @@ Stage = Kind
 
 
 class Settings(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Run settings, fixed when the run is created. docs/internals/learning.md explains the defaults.
+    """Run settings, fixed when the run is created. learning.md explains the defaults.
 
     `heads`, `random_openings` and `opening_turns` are part of the format but have no effect.
 

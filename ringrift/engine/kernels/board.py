@@ -148,7 +148,7 @@ def _dilate_row(t: Tables, area: Bits, x: int) -> np.uint64:
 
 @kernel
 def write_border(t: Tables, bits: Bits, area: Bits, border: Bits) -> None:
-    """Fill `border` with a region's adjacent and connected markers (docs/reference/rules.md, section 6)."""
+    """Fill `border` with a region's adjacent and connected markers (rules, section 6)."""
     for x in range(t.height):
         border[x] = _adjacent_mask(t, area, x) & _marker_mask(bits, x) & ~area[x]
     grew = t.spreads == 1

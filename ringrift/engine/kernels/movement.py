@@ -164,7 +164,7 @@ def _move_across_markers(t: Tables, s: Row, start: int, end: int, d: int) -> boo
 
 @kernel
 def apply_stack_move(t: Tables, s: Row, move: int) -> None:
-    """Apply MOVE, CAPTURE_FIRST or CAPTURE_NEXT to the board (docs/reference/rules.md, sections 2 and 3)."""
+    """Apply MOVE, CAPTURE_FIRST or CAPTURE_NEXT to the board (rules, sections 2 and 3)."""
     start, end = field_a(move), field_b(move)
     captured = -1
     if move_kind(move) != moves.MOVE:
@@ -223,7 +223,7 @@ def list_placements(t: Tables, s: Row, seat: int, out: Moves, limit: int) -> int
 
 @kernel
 def list_placement_phase(t: Tables, s: Row, out: Moves) -> int:
-    """Write the legal moves in ring_placement and return the count (docs/reference/rules.md, section 1)."""
+    """Write the legal moves in ring_placement and return the count (rules, section 1)."""
     seat = int64(s[SEAT])
     n = list_placements(t, s, seat, out, t.max_moves)
     if n > 0 and (has_move_or_capture(t, s, seat) or can_recover(s, seat)):
@@ -296,7 +296,7 @@ def slide_end(t: Tables, s: Row, start: int, d: int, lines: bool) -> int:
 
 @kernel
 def list_recovery(t: Tables, s: Row, out: Moves, scratch: Scratch) -> int:
-    """Write all recovery moves and skip_recovery; return the count (docs/reference/rules.md, section 5)."""
+    """Write all recovery moves and skip_recovery; return the count (rules, section 5)."""
     seat, payers = int64(s[SEAT]), scratch.payers
     payer_count = list_buried(t, s, seat, payers)
     n = 0

@@ -103,7 +103,7 @@ def list_payments(t: Tables, s: Row, pend: int, out: Moves) -> int:
 
 @kernel
 def list_line_phase(t: Tables, s: Row, out: Moves) -> int:
-    """Write the legal moves in line_processing and return the count (docs/reference/rules.md, section 4)."""
+    """Write the legal moves in line_processing and return the count (rules, section 4)."""
     if s[PEND] == PEND_LINE:
         return list_payments(t, s, PEND_LINE, out)
     marker = MARKER + int64(s[SEAT])
@@ -225,7 +225,7 @@ def _pop_next_area(t: Tables, x: int, inside: Bits, left: Bits, area: Bits) -> b
 
 @kernel
 def list_regions(t: Tables, s: Row, out: Moves, scratch: Scratch, limit: int) -> int:
-    """Write up to `limit` claimable regions and return the count (docs/reference/rules.md, section 6).
+    """Write up to `limit` claimable regions and return the count (rules, section 6).
 
     Borders are tried in order: no colour, the mover's, then the following seats'. A region that
     several borders produce is listed only under the first.

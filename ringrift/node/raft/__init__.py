@@ -10,5 +10,5 @@
     autopilot             voter changes, leadership transfers and state format upgrades
 
 A proposal travels from `Proposer.propose` through the gateway in `node/net` to the leader's
-`Voter.commit`, `VoterCore.propose` and `Raft.propose`. See docs/internals/log.md for the storage design.
+`Voter.commit`, `VoterCore.propose` and `Raft.propose`. See log.md for the storage design.
 """

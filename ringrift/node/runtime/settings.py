@@ -1,6 +1,6 @@
 """Node settings with their defaults, bounds and descriptions.
 
-docs/reference/settings.md is generated from these types. Field names are stored in the replicated state and
+The settings reference is generated from these types. Field names are in the replicated state and
 must not change; `ringrift.wire.setting_names` gives some fields a different name for users.
 """
 
