@@ -48,9 +48,9 @@ from pathlib import Path
 
 import msgspec
 import trio
-from pulses import Pulses, busy
-from state_rows import filled
-from voters import (
+from stress import Pulses, busy
+from state_size import filled
+from voter_cluster import (
     INCARNATION,
     Cluster,
     Process,

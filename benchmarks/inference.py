@@ -1,6 +1,6 @@
 """How many positions a second each network of the family judges on one core.
 
-Run `python benchmarks/network.py [CONFIG …]`. Networks are untrained, positions are those of random
+Run `python benchmarks/inference.py [CONFIG …]`. Networks are untrained, positions are those of random
 games, a batch is 64. Beside what search gets stand the same network called as torch has it, and how
 much of what this core can multiply is used: the limit is that of a tile whose numbers lie in the
 first cache. Operations are counted as torch does them; Winograd's filters need fewer, and so pass

@@ -1,6 +1,6 @@
 """What it costs a voter to feed many followers, in CPU time of the process that feeds.
 
-    .venv/bin/python benchmarks/feed.py [--followers 50] [--rate 50] [--seconds 20] [--tls]
+    .venv/bin/python benchmarks/log_streaming.py [--followers 50] [--rate 50] [--seconds 20] [--tls]
 
 A sole voter decides `--rate` commands a second, first without followers, then with them; the
 difference is what feeding costs, printed as a ratio of one core. Followers read in a process of

@@ -1,6 +1,6 @@
 """What a run of learning has reached: its last network by matches of fixed length.
 
-    .venv/bin/python benchmarks/hour.py --run DIR --out docs/results/hex8_2p-1 [--minute 15]
+    .venv/bin/python benchmarks/evaluate_run.py --run DIR --out docs/results/hex8_2p-1 [--minute 15]
 
 Measured is whoever played selfplay when the run ended, and whoever did at `--minute` of its compute
 time, both as the journal says: no choice among networks is left to whoever reads the results. The

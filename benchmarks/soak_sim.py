@@ -1,6 +1,6 @@
 """Have a cluster train for a simulated year: state flat, disks bounded, the leader quick?
 
-    .venv/bin/python benchmarks/year.py [--days 365] [--games-per-s 100] [--nodes 50] [--seed 1]
+    .venv/bin/python benchmarks/soak_sim.py [--days 365] [--games-per-s 100] [--nodes 50] [--seed 1]
 
 Twelve configurations. Real are the replicated state, all that the leader decides, and the rules by
 which files are copied and deleted; time, games and machines are made up. A tenth of the machines

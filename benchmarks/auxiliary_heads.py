@@ -1,6 +1,6 @@
 """What auxiliary heads are worth: fits from scratch on the games of one run, with and without them.
 
-    .venv/bin/python benchmarks/heads.py --run DIR [--rows 100000] [--seeds 3]
+    .venv/bin/python benchmarks/auxiliary_heads.py --run DIR [--rows 100000] [--seeds 3]
 
 Every fit draws as many rows from the same newest games, one core each. Told is how well it then
 reads games that no fit learns from: cross entropy of the policy and of who wins, in nats, as means

@@ -1,7 +1,7 @@
 """How fast this checkout plays beside another one: the same job of selfplay in turns, on one core.
 
     git worktree add ../before 64d2d05
-    .venv/bin/python benchmarks/versions.py ../before [CONFIG ...]
+    .venv/bin/python benchmarks/compare_versions.py ../before [CONFIG ...]
 
 The untrained `tiny` plays. Counted are the processor's seconds of the whole process, from its first
 report of evaluations on: the start of Python and compiling are left out.

@@ -1,7 +1,7 @@
 """What it is worth to divide time by need: networks of one node that learns several configurations,
 against those of nodes that each learn one of them for an equal part of the time.
 
-    .venv/bin/python benchmarks/shares.py --out DIR [--minutes 60] [--openings 100] [CONFIG ...]
+    .venv/bin/python benchmarks/allocation_strength.py --out DIR [--minutes 60] [--openings 100] [CONFIG ...]
 
 Both sides have one core, at the same time. Then for each configuration the network that played
 selfplay at the end of the one meets that of the other. Prints a row for each: games and networks of
@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from churn import RINGRIFT
-from three import SMALL, START_S, learning
+from multi_config import SMALL, START_S, learning
 
 from ringrift.client import Client, ClientError
 from ringrift.engine.config import Config

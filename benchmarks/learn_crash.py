@@ -1,6 +1,6 @@
 """Kill a run of learning, parent and children, at random moments; count every game afterwards.
 
-    .venv/bin/python benchmarks/learn_kill_drill.py --out DIR --minutes 60 [--kills 10] [--seed 2]
+    .venv/bin/python benchmarks/learn_crash.py --out DIR --minutes 60 [--kills 10] [--seed 2]
 
 Runs `ringrift learn` and, at moments drawn evenly over its compute time, sends SIGKILL to it and to
 all its children, then starts it again. What had been acknowledged before a kill must be there after

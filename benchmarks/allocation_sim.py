@@ -1,6 +1,6 @@
 """Have one machine train all twelve configurations for two simulated weeks: does each get its turn?
 
-    PYTHONPATH=.:tests .venv/bin/python benchmarks/fortnight.py [--days 14] [--seed 1]
+    PYTHONPATH=.:tests .venv/bin/python benchmarks/allocation_sim.py [--days 14] [--seed 1]
 
 Real are the replicated state, all that the leader decides, and the limits of health; time, games
 and strength are those of `tests/node/pipeline/toy_learner.py`, on four slots. For each it prints

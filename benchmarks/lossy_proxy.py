@@ -1,6 +1,6 @@
 """Links that lose: TCP in the middle, with the lateness that loss is on a stream.
 
-    echo '{"loss": 0.05, "links": [[19001, 18775], …]}' | python benchmarks/relay.py
+    echo '{"loss": 0.05, "links": [[19001, 18775], …]}' | python benchmarks/lossy_proxy.py
 
 One port for each directed pair (who dials, whom); bytes go both ways in order. On a stream nothing
 is lost, it is late: a packet that is lost comes when it is sent again, and all behind it wait. So

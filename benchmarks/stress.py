@@ -12,7 +12,7 @@ from contextlib import contextmanager
 
 import msgspec
 import trio
-from voters import Cluster
+from voter_cluster import Cluster
 
 from ringrift.wire.job import SelfplayJob
 

@@ -1,6 +1,6 @@
 """Which settings learn faster: runs of equal time, and matches of what came out of them.
 
-    .venv/bin/python benchmarks/variants.py --out DIR --minutes 20 --seeds 3 \\
+    .venv/bin/python benchmarks/compare_settings.py --out DIR --minutes 20 --seeds 3 \\
         plain deep:full_simulations=64 slow:learning_rate=0.001
 
 A variant is a name and the fields of `learn.events.Settings` in which it differs from the defaults:

@@ -1,6 +1,6 @@
 """Have one node learn several configurations, and see whether each gets its turn in time.
 
-    .venv/bin/python benchmarks/three.py [--minutes 60] [--port-offset 1700] [--keep DIR] CONFIG ...
+    .venv/bin/python benchmarks/multi_config.py [--minutes 60] [--port-offset 1700] [--keep DIR] CONFIG ...
 
 Without names they are the three small ones. The node plays, trains and measures as it does for its
 users, with the settings that come with it. Every ten minutes a row for each configuration: games,

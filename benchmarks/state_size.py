@@ -1,6 +1,6 @@
 """What a state of 100,000 rows costs: its snapshot, its way back, and the longest single step.
 
-    .venv/bin/python benchmarks/state_rows.py [--scale 1.0]
+    .venv/bin/python benchmarks/state_size.py [--scale 1.0]
 
 Every table is filled to the most it holds (times `--scale`) with rows as a year of work would leave
 them. Then the state is pictured, dumped and loaded chunk by chunk, as a voter does it under load.

@@ -1,6 +1,6 @@
 """Kill a node at work, with real jobs, at random moments; count every game afterwards.
 
-    .venv/bin/python benchmarks/kill_drill.py [--kills 10] [--seed 1] [--port-offset 500]
+    .venv/bin/python benchmarks/node_crash.py [--kills 10] [--seed 1] [--port-offset 500]
 
 Victims are a compute child, the node under its sentinel, and sentinel and node together. After each
 kill the node must come back with at least the games it had acknowledged, and go on. At the end the
