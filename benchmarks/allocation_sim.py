@@ -1,12 +1,13 @@
-"""Have one machine train all twelve configurations for two simulated weeks: does each get its turn?
+"""Simulate one node training all twelve configurations, and check that none is starved.
 
-    PYTHONPATH=.:tests .venv/bin/python benchmarks/allocation_sim.py [--days 14] [--seed 1]
+    PYTHONPATH=.:tests python benchmarks/allocation_sim.py [--days 14] [--seed 1]
 
-Real are the replicated state, all that the leader decides, and the limits of health; time, games
-and strength are those of `tests/node/pipeline/toy_learner.py`, on four slots. For each it prints
-games, networks, Elo, the part of selfplay's time that it was to have and had, and in which part of
-the two weeks games, a fit or a match were late, as a node counts that. Exit status 1 when that was
-more than a twentieth, or a share was wrong by more than two hundredths.
+The replicated state, controllers and health thresholds are real. Time, games and playing strength
+come from `tests/node/pipeline/toy_learner.py`, with four slots. For each configuration, prints the
+target and actual shares of self-play time and the fraction of time that each stage was overdue.
+
+Exits with status 1 if a stage was overdue more than 5% of the time, or a share missed its target by
+more than 2 percentage points.
 """
 
 import argparse
@@ -24,27 +25,27 @@ from ringrift.node.state.work import Item, SelfplayWork
 from ringrift.wire.peer import SoftState
 from tests.node.pipeline.toy_learner import REFRESH_INTERVAL_S, SLOTS, LearningCurve, ToyLearner
 
-# Seconds of a slot for a game of two seats, and how slowly networks get stronger.
+# Two-player learning curves. The first value is the cost of a game in slot-seconds.
 BOARDS = {
     "hex8": LearningCurve(0.7, 60.0, 17),
     "square8": LearningCurve(1.0, 100.0, 20),
     "square19": LearningCurve(25.0, 100.0, 80),
     "hexagonal": LearningCurve(50.0, 100.0, 100),
 }
-TRUTHS = {
-    f"{board}_{seats}p": truth._replace(game_s=truth.game_s * seats / 2)
-    for board, truth in BOARDS.items()
+CURVES = {
+    f"{board}_{seats}p": curve._replace(game_s=curve.game_s * seats / 2)
+    for board, curve in BOARDS.items()
     for seats in (2, 3, 4)
 }
 STAGES = ("SELFPLAY", "TRAINING", "EVALUATION")
-LATE = 0.05
-LONGEST_S = 0.9 * 7_200
-"""Then selfplay hands in what it has."""
+MAX_OVERDUE_FRACTION = 0.05
+MAX_SELFPLAY_S = 0.9 * 7_200
+"""Time after which a self-play job submits partial results."""
 
 
 @dataclass
-class Events:
-    """When what happened last, as a node's recorder knows it."""
+class FakeHistory:
+    """A fake history that records when each event last occurred."""
 
     last: dict[tuple[str, str | None], int] = field(default_factory=dict)
 
@@ -55,19 +56,19 @@ class Events:
         return self.last.get((event, config))
 
 
-class Fortnight(ToyLearner):
-    """The toy with all configurations, which keeps account of time and waiting."""
+class AllocationSimulation(ToyLearner):
+    """A simulated learner that tracks self-play time and overdue stages per configuration."""
 
     def __init__(self, seed: int) -> None:
-        settings = PipelineSettings(configs=tuple(TRUTHS))
-        super().__init__(seed, settings, curves=TRUTHS)
-        self.spent, self.due, self.looks = Counter[str](), Counter[str](), 0
-        self.late = Counter[tuple[str, str]]()
-        self.past = Events()
+        settings = PipelineSettings(configs=tuple(CURVES))
+        super().__init__(seed, settings, curves=CURVES)
+        self.selfplay_s, self.target_shares, self.samples = Counter[str](), Counter[str](), 0
+        self.overdue = Counter[tuple[str, str]]()
+        self.history = FakeHistory()
 
-    def length_s(self, item: Item) -> float:
+    def duration_s(self, item: Item) -> float:
         if isinstance(item.payload, SelfplayWork):
-            return min(super().duration_s(item), LONGEST_S)
+            return min(super().duration_s(item), MAX_SELFPLAY_S)
         return super().duration_s(item)
 
     def do(self, command: c.Command) -> object:
@@ -75,34 +76,34 @@ class Fortnight(ToyLearner):
         applied = self.ledger.apply(command)
         for event in applied.events:
             config = getattr(event, "config", None)
-            self.past.last[event.__struct_config__.tag, config] = int(1000 * self.now)
+            self.history.last[event.__struct_config__.tag, config] = int(1000 * self.now)
         return applied.result
 
-    def end(self, item: Item, claim: int) -> None:
+    def complete(self, item: Item, claim: int) -> None:
         if isinstance(item.payload, SelfplayWork):
-            began_s = item.claim.at_ms / 1000
-            games = max(1, int((self.now - began_s) / TRUTHS[item.config].game_s))
+            started_s = item.claim.at_ms / 1000
+            games = max(1, int((self.now - started_s) / CURVES[item.config].game_s))
             games = min(games, item.payload.games)
             item = replace(item, payload=replace(item.payload, games=games))
-            self.spent[item.config] += self.now - began_s
+            self.selfplay_s[item.config] += self.now - started_s
         super().complete(item, claim)
-        look = int(self.now // REFRESH_INTERVAL_S)
-        while self.looks < look:
-            self.looks += 1
-            self.look()
+        samples_due = int(self.now // REFRESH_INTERVAL_S)
+        while self.samples < samples_due:
+            self.samples += 1
+            self.sample()
 
-    def look(self) -> None:
+    def sample(self) -> None:
         for config, view in self.shares().views.items():
-            self.due[config] += view.wanted
+            self.target_shares[config] += view.wanted
         observed = Observation(
             me="n", now_ms=int(1000 * self.now), uptime_s=self.now, leader_id="n", term=1,
             commit_index=1, applied_index=1, applied_age_s=None, loops=(), progress={},
-            local=SoftState(slots=SLOTS, slots_busy=SLOTS), history=self.past,
+            local=SoftState(slots=SLOTS, slots_busy=SLOTS), history=self.history,
         )  # fmt: skip
         for config, ages in stage_ages(self.ledger.state, observed).items():
             for age in ages:
                 if age.age_s is not None and age.age_s > age.limit_s and not age.busy:
-                    self.late[config, age.name] += 1
+                    self.overdue[config, age.name] += 1
 
 
 def main() -> None:
@@ -110,23 +111,30 @@ def main() -> None:
     parser.add_argument("--days", type=float, default=14.0)
     parser.add_argument("--seed", type=int, default=1)
     options = parser.parse_args()
-    toy = Fortnight(options.seed)
-    toy.run(24 * options.days)
-    state, well = toy.ledger.state, True
-    print("| config | games | networks | Elo | share | had | late games | late fit | late match |")
+    simulation = AllocationSimulation(options.seed)
+    simulation.run(24 * options.days)
+    state, passed = simulation.ledger.state, True
+    print(
+        "| config | games | models | Elo | target share | actual share "
+        "| self-play overdue | training overdue | evaluation overdue |"
+    )
     print("| --- | --- | --- | --- | --- | --- | --- | --- | --- |")
-    for config in TRUTHS:
-        wanted = toy.due[config] / toy.due.total()
-        had = toy.spent[config] / toy.spent.total()
-        late = [toy.late[config, stage] / toy.looks for stage in STAGES]
-        well = well and abs(wanted - had) <= 0.02 and max(late) <= LATE
+    for config in CURVES:
+        target = simulation.target_shares[config] / simulation.target_shares.total()
+        actual = simulation.selfplay_s[config] / simulation.selfplay_s.total()
+        overdue = [simulation.overdue[config, stage] / simulation.samples for stage in STAGES]
+        passed = passed and abs(target - actual) <= 0.02 and max(overdue) <= MAX_OVERDUE_FRACTION
         cells = [
-            config, f"{state.shards.totals_for(config).games:,}", str(len(state.models.for_config(config))),
-            f"{toy.champion_elo(config):.0f}", f"{wanted:.1%}", f"{had:.1%}",
-            *(f"{part:.1%}" for part in late),
-        ]  # fmt: skip
+            config,
+            f"{state.shards.totals_for(config).games:,}",
+            str(len(state.models.for_config(config))),
+            f"{simulation.champion_elo(config):.0f}",
+            f"{target:.1%}",
+            f"{actual:.1%}",
+            *(f"{fraction:.1%}" for fraction in overdue),
+        ]
         print(f"| {' | '.join(cells)} |")
-    sys.exit(0 if well else 1)
+    sys.exit(0 if passed else 1)
 
 
 if __name__ == "__main__":

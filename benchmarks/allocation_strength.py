@@ -1,12 +1,11 @@
-"""What it is worth to divide time by need: networks of one node that learns several configurations,
-against those of nodes that each learn one of them for an equal part of the time.
+"""Compare playing strength under demand-based and equal allocation of training time.
 
-    .venv/bin/python benchmarks/allocation_strength.py --out DIR [--minutes 60] [--openings 100] [CONFIG ...]
+    python benchmarks/allocation_strength.py --out DIR [--minutes 60] [--openings 100] [CONFIG ...]
 
-Both sides have one core, at the same time. Then for each configuration the network that played
-selfplay at the end of the one meets that of the other. Prints a row for each: games and networks of
-both sides, and the share of games that the first side won, with its 95 % bounds; the raw matches go
-to DIR/results.
+One node trains all configurations together. Concurrently, a series of nodes trains one
+configuration each for an equal share of the time. Both sides use one core. Their final self-play
+models then play a match per configuration. Prints the demand-based side's win rate with a 95%
+confidence interval, and writes raw matches to DIR/results.
 """
 
 import argparse
@@ -19,7 +18,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from churn import RINGRIFT
-from multi_config import SMALL, START_S, learning
+from multi_config import DEFAULT_CONFIGS, STARTUP_TIMEOUT_S, start_node
 
 from ringrift.client import Client, ClientError
 from ringrift.engine.config import Config
@@ -30,83 +29,94 @@ from ringrift.wire.views import StatusView
 ONE_CORE = "[worker]\nslots = 1\n"
 
 
-class Reached(NamedTuple):
-    """What a side has of one configuration."""
+class TrainingResult(NamedTuple):
+    """The result of training one configuration."""
 
     games: int
-    networks: int
-    generator: Path
+    models: int
+    weights: Path
 
 
-def told(client: Client) -> StatusView:
-    until = time.monotonic() + START_S
+def wait_for_status(client: Client) -> StatusView:
+    deadline = time.monotonic() + STARTUP_TIMEOUT_S
     while True:
         try:
             return client.status()
         except ClientError:
-            if time.monotonic() > until:
+            if time.monotonic() > deadline:
                 raise
             time.sleep(1.0)
 
 
-def learn(data: Path, configs: Sequence[str], minutes: float, offset: int) -> dict[str, Reached]:
-    """Have one core learn these configurations for so long, from its first work on."""
-    found = dict[str, Reached]()
-    with learning(data, configs, offset, ONE_CORE) as client:
-        told(client)
+def train(
+    data: Path, configs: Sequence[str], minutes: float, offset: int
+) -> dict[str, TrainingResult]:
+    """Train the configurations on one core for `minutes` after the node starts responding."""
+    results = dict[str, TrainingResult]()
+    with start_node(data, configs, offset, ONE_CORE) as client:
+        wait_for_status(client)
         time.sleep(60 * minutes)
         models = client.models().models
-        for config in told(client).configs:
-            assert config.generator, f"{config.name} has no network yet; give more --minutes"
-            file = data / f"{config.name}.safetensors"  # `match` tells a network by its ending
+        for config in wait_for_status(client).configs:
+            assert config.generator, f"{config.name} has no model yet; increase --minutes"
+            file = data / f"{config.name}.safetensors"  # `match` requires this file extension
             shutil.copyfile(data / "d" / "blobs" / config.generator[:2] / config.generator, file)
-            made = sum(model.config == config.name for model in models)
-            found[config.name] = Reached(config.games, made, file)
-    return found
+            model_count = sum(model.config == config.name for model in models)
+            results[config.name] = TrainingResult(config.games, model_count, file)
+    return results
 
 
-def one_by_one(out: Path, configs: Sequence[str], minutes: float) -> dict[str, Reached]:
-    found = dict[str, Reached]()
+def train_sequentially(
+    out: Path, configs: Sequence[str], minutes: float
+) -> dict[str, TrainingResult]:
+    results = dict[str, TrainingResult]()
     for config in configs:
-        found |= learn(out / config, [config], minutes / len(configs), 2000)
-    return found
+        results |= train(out / config, [config], minutes / len(configs), 2000)
+    return results
 
 
-def meet(out: Path, config: str, needs: Path, equal: Path, openings: int) -> str:
-    """Play the two networks against each other; returns who won how much."""
-    command = [*RINGRIFT, "match", "--config", config, "--model", str(needs), "--cores", "1"]
+def play_match(out: Path, config: str, demand_based: Path, equal: Path, openings: int) -> str:
+    """Play a match and return the formatted win rate of the demand-based model."""
+    command = [*RINGRIFT, "match", "--config", config, "--model", str(demand_based), "--cores", "1"]
     command += ["--against", str(equal), "--openings", str(openings), "--out", str(out / config)]
     subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
-    # With more than two seats a second match follows, in which the other one plays alone.
+    # With more than two players, a second match swaps the roles. Use only the first.
     blocks = read_raw(out / config / "matches.jsonl")[0].blocks
     score, low, high = confidence_interval(build_histogram(blocks, Config.parse(config).players))
     return f"{score:.1%} [{low:.1%}, {high:.1%}]"
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description="Compare shares by need with equal ones.")
-    parser.add_argument("configs", nargs="*", default=SMALL)
+    parser = argparse.ArgumentParser(description="Compare demand-based and equal allocation.")
+    parser.add_argument("configs", nargs="*", default=DEFAULT_CONFIGS)
     parser.add_argument("--out", type=Path, required=True)
     parser.add_argument("--minutes", type=float, default=60.0)
     parser.add_argument("--openings", type=int, default=100)
     options = parser.parse_args()
     configs = options.configs
     with ThreadPoolExecutor(2) as pool:
-        by_need = pool.submit(learn, options.out / "by-need", configs, options.minutes, 1800)
-        equal = pool.submit(one_by_one, options.out, configs, options.minutes)
-        sides = by_need.result(), equal.result()
-        met = {
+        demand_based = pool.submit(
+            train, options.out / "demand-based", configs, options.minutes, 1800
+        )
+        equal = pool.submit(train_sequentially, options.out, configs, options.minutes)
+        sides = demand_based.result(), equal.result()
+        matches = {
             config: pool.submit(
-                meet, options.out / "results", config, *(side[config].generator for side in sides),
+                play_match,
+                options.out / "results",
+                config,
+                *(side[config].weights for side in sides),
                 options.openings,
             )
             for config in configs
-        }  # fmt: skip
-        print("| config | by need | equal | won by the network of the first |")
+        }
+        print("| config | demand-based | equal | demand-based win rate |")
         print("| --- " * 4 + "|")
         for config in configs:
-            each = (f"{side[config].games:,} games, {side[config].networks}" for side in sides)
-            print("|", " | ".join((config, *each, met[config].result())), "|", flush=True)
+            cells = (
+                f"{side[config].games:,} games, {side[config].models} models" for side in sides
+            )
+            print("|", " | ".join((config, *cells, matches[config].result())), "|", flush=True)
 
 
 if __name__ == "__main__":

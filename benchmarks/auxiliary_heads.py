@@ -1,10 +1,10 @@
-"""What auxiliary heads are worth: fits from scratch on the games of one run, with and without them.
+"""Compare validation losses of models trained with and without auxiliary heads.
 
-    .venv/bin/python benchmarks/auxiliary_heads.py --run DIR [--rows 100000] [--seeds 3]
+    python benchmarks/auxiliary_heads.py --run DIR [--samples 100000] [--seeds 3]
 
-Every fit draws as many rows from the same newest games, one core each. Told is how well it then
-reads games that no fit learns from: cross entropy of the policy and of who wins, in nats, as means
-over the seeds, and how far each seed differs from that without heads.
+Each model is trained from scratch on one core, on the same number of samples from the latest games
+of a `ringrift learn` run. Prints the mean policy and value cross-entropy in nats, and each seed's
+difference from the model without auxiliary heads.
 """
 
 import argparse
@@ -13,6 +13,7 @@ import tempfile
 from concurrent.futures import ProcessPoolExecutor
 from multiprocessing import get_context
 from pathlib import Path
+from unittest.mock import patch
 
 from ringrift.learn.journal import read_events
 from ringrift.learn.progress import Progress, replay_events
@@ -26,43 +27,47 @@ VARIANTS: tuple[tuple[Head, ...], ...] = (
     ("eliminations",),
     ("owner", "eliminations"),
 )
-WINDOW_ROWS = 100_000
-HOLDOUT_ROWS = 20_000
+WINDOW_SAMPLES = 100_000
+VALIDATION_SAMPLES = 20_000
 
 
-def run_of(directory: Path) -> Progress:
-    found = replay_events(read_events((directory / "journal").read_bytes(), str(directory))[0])
-    assert found is not None
-    return found
+def load_progress(directory: Path) -> Progress:
+    progress = replay_events(read_events((directory / "journal").read_bytes(), str(directory))[0])
+    assert progress is not None
+    return progress
 
 
-def read_by(directory: Path, heads: tuple[Head, ...], seed: int, rows: int) -> tuple[float, float]:
-    """Losses of policy and value of a network that was fitted to `rows` rows with these heads."""
+def train_and_validate(
+    directory: Path, heads: tuple[Head, ...], seed: int, samples: int
+) -> tuple[float, float]:
+    """Train a model with the given heads and return its policy and value validation losses."""
     from ringrift.train.training import trainer
 
-    trainer._HOLDOUT_ROWS = HOLDOUT_ROWS
-    progress, blobs = run_of(directory), BlobStore(directory / "blobs")
-    with tempfile.TemporaryDirectory() as out:
+    progress, blobs = load_progress(directory), BlobStore(directory / "blobs")
+    with (
+        tempfile.TemporaryDirectory() as out,
+        patch.object(trainer, "_MAX_VALIDATION_SAMPLES", VALIDATION_SAMPLES),
+    ):
         job = TrainingJob(
             config=progress.settings.config,
             run_id=f"{seed:032x}",
             out_dir=out,
             shards=tuple(Weights(shard, str(blobs.path(shard))) for shard in progress.shards),
-            new_rows=rows // 4,
-            window_rows=WINDOW_ROWS,
+            new_rows=samples // 4,
+            window_rows=WINDOW_SAMPLES,
             export_dir=str(directory / "work" / "exports"),
             precision="auto",
             heads=heads,
         )
-        done = trainer.train_model(job, trainer.TrainingContext(lambda told: None, lambda: False))
-    assert done is not None and done.holdout_policy_loss and done.holdout_value_loss
-    return done.holdout_policy_loss, done.holdout_value_loss
+        result = trainer.train_model(job, trainer.TrainingContext(lambda _: None, lambda: False))
+    assert result is not None and result.holdout_policy_loss and result.holdout_value_loss
+    return result.holdout_policy_loss, result.holdout_value_loss
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description="Compare auxiliary heads on one run's games.")
     parser.add_argument("--run", type=Path, required=True)
-    parser.add_argument("--rows", type=int, default=100_000)
+    parser.add_argument("--samples", type=int, default=100_000)
     parser.add_argument("--seeds", type=int, default=3)
     parser.add_argument("--cores", type=int, default=2)
     options = parser.parse_args()
@@ -71,18 +76,21 @@ def main() -> None:
         options.cores, get_context("spawn"), initializer=give_way, initargs=(1,)
     ) as pool:
         pending = {
-            heads: [pool.submit(read_by, options.run, heads, seed, options.rows) for seed in seeds]
+            heads: [
+                pool.submit(train_and_validate, options.run, heads, seed, options.samples)
+                for seed in seeds
+            ]
             for heads in VARIANTS
         }
-        plain = [each.result() for each in pending[()]]
-        for heads, fits in pending.items():
-            losses = [each.result() for each in fits]
-            words = [" + ".join(heads) or "none"]
-            for place, name in enumerate(("policy", "value")):
-                mean = statistics.mean(loss[place] for loss in losses)
-                apart = [a[place] - b[place] for a, b in zip(losses, plain, strict=True)]
-                words.append(f"{name} {mean:.4f} ({', '.join(f'{x:+.4f}' for x in apart)})")
-            print(" | ".join(words), flush=True)
+        baseline = [future.result() for future in pending[()]]
+        for heads, futures in pending.items():
+            losses = [future.result() for future in futures]
+            cells = [" + ".join(heads) or "none"]
+            for index, name in enumerate(("policy", "value")):
+                mean = statistics.mean(loss[index] for loss in losses)
+                deltas = [a[index] - b[index] for a, b in zip(losses, baseline, strict=True)]
+                cells.append(f"{name} {mean:.4f} ({', '.join(f'{x:+.4f}' for x in deltas)})")
+            print(" | ".join(cells), flush=True)
 
 
 if __name__ == "__main__":

@@ -1,13 +1,12 @@
-"""Have machines vanish with their disks, one after the other, while a cluster trains.
+"""Measure data loss and training stalls while nodes are permanently lost and replaced.
 
-    .venv/bin/python benchmarks/churn.py [--minutes 60] [--every 10] [--seed 1] [--port-offset 900]
+    python benchmarks/churn.py [--minutes 60] [--every 10] [--seed 1] [--port-offset 900]
 
-Three voters and an ephemeral machine, with real jobs, all of them as processes on this machine.
-Every so many minutes one of them is killed with all its children, and its directory is deleted. An
-operator's commands take it out of the cluster, and a new machine joins in its place.
+Three voters and one ephemeral node run real jobs on this machine. Every `--every` minutes, a random
+node and its jobs are killed and its data directory is deleted. The node is then revoked, and a
+replacement joins.
 
-Prints a line for each loss and a summary; exit status 1 when games were lost, a fit failed for want
-of a file, or for over a minute no game came and no fit or match got on.
+Exits with status 1 if games were lost, a training job failed, or no job made progress for a minute.
 """
 
 import argparse
@@ -47,29 +46,29 @@ selfplay_games_per_item = 32
 games_per_shard = 8
 parallel_games = 16
 full_simulations = 4
-full_considered = 4
+full_root_moves = 4
 cheap_simulations = 2
-cheap_considered = 2
-fit_first_rows = 500
-fit_most_rows = 1500
+cheap_root_moves = 2
+min_new_samples = 500
+max_new_samples = 1500
 """
 RINGRIFT = (sys.executable, "-c", "from ringrift.cli.main import main; main()")
 NAMES = ("anvil", "bellows", "ember", "forge", "hammer", "kiln", "quench", "tongs")
-PATIENCE_S, STILL_S = 300.0, 60.0
+LEADER_TIMEOUT_S, MAX_STALL_S = 300.0, 60.0
 
 
-def ringrift(*arguments: object) -> str:
-    done = subprocess.run(
+def run_cli(*arguments: object) -> str:
+    result = subprocess.run(
         [*RINGRIFT, *map(str, arguments)], capture_output=True, text=True, check=False, timeout=120
     )
-    if done.returncode:
-        raise SystemExit(f"ringrift {arguments[0]}: {done.stderr.strip()}")
-    return done.stdout.strip()
+    if result.returncode:
+        raise SystemExit(f"ringrift {arguments[0]}: {result.stderr.strip()}")
+    return result.stdout.strip()
 
 
 @dataclass
 class Machine:
-    """One node under its sentinel, in a directory of its own."""
+    """A node, its sentinel and its data directory."""
 
     directory: Path
     role: Role
@@ -81,13 +80,19 @@ class Machine:
         self.profile = self.directory / "churn.toml"
         self.profile.write_text(PROFILE.format(ephemeral=str(self.role == "node").lower()))
         self.data = self.directory / "d"
-        self.place = ("--data", self.data, "--profile", self.profile)
+        self.common_args = ("--data", self.data, "--profile", self.profile)
         self.client = Client(self.data / "node.sock")
 
     def start(self) -> None:
-        command = (*RINGRIFT, "node", *map(str, self.place), "--port-offset", str(self.offset))
-        with (self.directory / "words").open("ab") as words:
-            self.process = subprocess.Popen(command, stdout=words, stderr=words)
+        command = (
+            *RINGRIFT,
+            "node",
+            *map(str, self.common_args),
+            "--port-offset",
+            str(self.offset),
+        )
+        with (self.directory / "output.log").open("ab") as log:
+            self.process = subprocess.Popen(command, stdout=log, stderr=log)
 
     def status(self) -> StatusView | None:
         try:
@@ -95,165 +100,170 @@ class Machine:
         except ClientError:
             return None
 
-    def vanish(self) -> None:
+    def destroy(self) -> None:
         assert self.process is not None
-        family = psutil.Process(self.process.pid)
-        for each in (family, *family.children(recursive=True)):
-            each.kill()
+        sentinel = psutil.Process(self.process.pid)
+        for process in (sentinel, *sentinel.children(recursive=True)):
+            process.kill()
         self.process.wait()
         self.client.close()
         shutil.rmtree(self.directory)
 
 
 @dataclass
-class Churn:
-    """The machines of now, and what was seen of them all."""
+class ChurnCluster:
+    """The current nodes and the measurements collected from them."""
 
     root: Path
     offset: int
     machines: list[Machine] = field(default_factory=list[Machine])
-    made: int = 0
+    nodes_created: int = 0
     games: int = 0
     done: dict[tuple[int, int | None], int] = field(default_factory=dict)
-    grew_at: float = 0.0
-    moved_at: float = 0.0
-    without_games_s: float = 0.0
-    still_s: float = 0.0
-    faults: list[str] = field(default_factory=list[str])
+    last_game_at: float = 0.0
+    last_progress_at: float = 0.0
+    max_game_gap_s: float = 0.0
+    max_stall_s: float = 0.0
+    failures: list[str] = field(default_factory=list[str])
 
     def add(self, role: Role) -> Machine:
-        self.made += 1
-        name, key = f"{NAMES[self.made % len(NAMES)]}-{self.made}", self.root / "root.pem"
-        machine = Machine(self.root / name, role, self.offset + 100 * self.made)
+        self.nodes_created += 1
+        name, key = (
+            f"{NAMES[self.nodes_created % len(NAMES)]}-{self.nodes_created}",
+            self.root / "root.pem",
+        )
+        machine = Machine(self.root / name, role, self.offset + 100 * self.nodes_created)
         if not self.machines:
-            ringrift("init", *machine.place, "--name", name, "--timing", "local", "--root", key)
+            run_cli(
+                "init", *machine.common_args, "--name", name, "--timing", "local", "--root", key
+            )
         else:
-            token = self.asked().client.act(CreateToken(role=role, lifetime_s=600)).token
-            self.do("join", token, "--name", name, *machine.place)
-            if role == "voter":  # else the first loss might be of the only one that lets others in
-                self.do("operator", "authority", "--root", key, *machine.place)
+            token = self.wait_for_voter().client.act(CreateToken(role=role, lifetime_s=600)).token
+            self.run_command("join", token, "--name", name, *machine.common_args)
+            if role == "voter":  # any surviving voter must be able to admit new nodes
+                self.run_command("operator", "authority", "--root", key, *machine.common_args)
         machine.start()
         self.machines.append(machine)
         return machine
 
-    def do(self, *arguments: object) -> None:
-        """Carry out an operator's command, and go on looking meanwhile."""
+    def run_command(self, *arguments: object) -> None:
+        """Run a CLI command while continuing to poll the cluster."""
         with ThreadPoolExecutor(1) as pool:
-            done = pool.submit(ringrift, *arguments)
-            while not done.done():
-                self.look()
-            done.result()
+            future = pool.submit(run_cli, *arguments)
+            while not future.done():
+                self.poll()
+            future.result()
 
-    def asked(self) -> Machine:
-        """A machine that answers and sees a leader; a voter, for only they are asked for roles."""
-        until = time.monotonic() + PATIENCE_S
-        while time.monotonic() < until:
+    def wait_for_voter(self) -> Machine:
+        """Return a reachable voter that has a leader. Only voters accept role changes."""
+        deadline = time.monotonic() + LEADER_TIMEOUT_S
+        while time.monotonic() < deadline:
             for machine in self.machines:
                 status = machine.status() if machine.role == "voter" else None
                 if status is not None and status.leader_id is not None:
                     return machine
-            self.look()
-        raise SystemExit(f"nobody has led for {PATIENCE_S:.0f} s")
+            self.poll()
+        raise SystemExit(f"No leader was elected within {LEADER_TIMEOUT_S:.0f} s")
 
-    def look(self) -> StatusView | None:
-        """Note what grew and what failed; one second."""
+    def poll(self) -> StatusView | None:
+        """Wait one second, record progress and failures, and return the most recent status."""
         time.sleep(1)
-        told = [status for machine in self.machines if (status := machine.status()) is not None]
-        if not told:
+        statuses = [status for machine in self.machines if (status := machine.status()) is not None]
+        if not statuses:
             return None
-        newest = max(told, key=lambda status: status.applied_index)
+        newest = max(statuses, key=lambda status: status.applied_index)
         games = sum(config.games for config in newest.configs)
         if games < self.games:
-            self.faults.append(f"{self.games} games had been acknowledged, {games} are left")
-        self._note(games, told)
+            self.failures.append(f"Only {games} of {self.games} acknowledged games remain")
+        self._record_progress(games, statuses)
         for item in newest.work:
             if item.kind == "training" and item.state == "failed":
-                self.faults.append(f"training #{item.id} failed: {item.error}")
+                self.failures.append(f"training #{item.id} failed: {item.error}")
         return newest
 
-    def _note(self, games: int, told: list[StatusView]) -> None:
-        """For how long no game came, and for how long not even a child got on."""
+    def _record_progress(self, games: int, statuses: list[StatusView]) -> None:
+        """Update the longest intervals without a new game and without any job progress."""
         now = time.monotonic()
         done = {
             (item.id, item.claim): item.progress.done
-            for status in told
+            for status in statuses
             for item in status.work
             if item.progress is not None
         }
         if games > self.games:
-            self.without_games_s = max(self.without_games_s, now - self.grew_at)
-            self.grew_at = now
+            self.max_game_gap_s = max(self.max_game_gap_s, now - self.last_game_at)
+            self.last_game_at = now
         if games > self.games or any(count > self.done.get(key, 0) for key, count in done.items()):
-            self.still_s = max(self.still_s, now - self.moved_at)
-            self.moved_at = now
+            self.max_stall_s = max(self.max_stall_s, now - self.last_progress_at)
+            self.last_progress_at = now
         self.games, self.done = games, self.done | done
 
-    def replace(self, gone: Machine) -> None:
-        """What an operator does when a machine is gone for good."""
-        gone_id = next(m.id for m in self._members() if m.name == gone.directory.name)
-        client = self.asked().client
-        if gone.role == "voter":
+    def replace(self, victim: Machine) -> None:
+        """Demote and revoke a lost node, then add a node with the same role."""
+        gone_id = next(m.id for m in self._list_members() if m.name == victim.directory.name)
+        client = self.wait_for_voter().client
+        if victim.role == "voter":
             client.act(ChangeRole(member=gone_id, role="node"))
-            while any(m.id == gone_id and m.votes for m in self._members()):
-                self.look()
+            while any(m.id == gone_id and m.votes for m in self._list_members()):
+                self.poll()
         client.act(RevokeMember(member=gone_id))
-        self.add(gone.role)
+        self.add(victim.role)
 
-    def _members(self):
-        status = self.asked().status()
+    def _list_members(self):
+        status = self.wait_for_voter().status()
         return () if status is None else status.members
 
 
 @contextmanager
-def cluster(offset: int) -> Iterator[Churn]:
+def start_cluster(offset: int) -> Iterator[ChurnCluster]:
     with tempfile.TemporaryDirectory(prefix="churn-") as directory:
-        churn = Churn(Path(directory), offset)
+        churn = ChurnCluster(Path(directory), offset)
         try:
             for role in ("voter", "voter", "voter", "node"):
                 churn.add(role)
-                churn.asked()
+                churn.wait_for_voter()
             yield churn
         finally:
             for machine in churn.machines:
-                machine.vanish()
+                machine.destroy()
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(description="Lose machines while a cluster trains.")
+    parser = argparse.ArgumentParser(description="Destroy and replace nodes during training.")
     parser.add_argument("--minutes", type=float, default=60)
     parser.add_argument("--every", type=float, default=10)
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--port-offset", type=int, default=900)
     options = parser.parse_args()
     rng = random.Random(options.seed)
-    with cluster(options.port_offset) as churn:
-        while (status := churn.look()) is None or status.configs[0].generation < 2:
+    with start_cluster(options.port_offset) as churn:
+        while (status := churn.poll()) is None or status.configs[0].generation < 2:
             pass
-        begun = churn.grew_at = churn.moved_at = time.monotonic()
-        churn.without_games_s = churn.still_s = 0.0
+        started = churn.last_game_at = churn.last_progress_at = time.monotonic()
+        churn.max_game_gap_s = churn.max_stall_s = 0.0
         losses = 0
-        while (minutes := (time.monotonic() - begun) / 60) < options.minutes:
+        while (minutes := (time.monotonic() - started) / 60) < options.minutes:
             if minutes >= (losses + 1) * options.every:
                 losses += 1
-                gone = churn.machines.pop(rng.randrange(len(churn.machines)))
+                victim = churn.machines.pop(rng.randrange(len(churn.machines)))
                 before, generation = churn.games, status.configs[0].generation if status else 0
-                gone.vanish()
-                churn.replace(gone)
+                victim.destroy()
+                churn.replace(victim)
                 print(
-                    f"{minutes:5.1f} min: {gone.directory.name} ({gone.role}) vanished with "
-                    f"{before} games and generation {generation} decided",
+                    f"{minutes:5.1f} min: destroyed {victim.directory.name} ({victim.role}) "
+                    f"at {before} games, generation {generation}",
                     flush=True,
                 )
-            status = churn.look() or status
-        faults = sorted(set(churn.faults))
+            status = churn.poll() or status
+        failures = sorted(set(churn.failures))
         generation = status.configs[0].generation if status else 0
     print(
-        f"{losses} machines lost in {options.minutes:.0f} minutes: {churn.games} games, "
-        f"{generation} networks; at most {churn.without_games_s:.0f} s without new games, and "
-        f"{churn.still_s:.0f} s in which no fit or match got on either"
+        f"{losses} nodes lost in {options.minutes:.0f} minutes: {churn.games} games, "
+        f"{generation} models; up to {churn.max_game_gap_s:.0f} s without a new game and "
+        f"{churn.max_stall_s:.0f} s without any job progress"
     )
-    print("\n".join(faults) or "no game lost, no fit without its files")
-    return int(bool(faults) or churn.still_s > STILL_S)
+    print("\n".join(failures) or "No games were lost and no training jobs failed.")
+    return int(bool(failures) or churn.max_stall_s > MAX_STALL_S)
 
 
 if __name__ == "__main__":

@@ -1,14 +1,15 @@
-"""Which settings learn faster: runs of equal time, and matches of what came out of them.
+"""Compare training settings by playing matches between runs of equal duration.
 
-    .venv/bin/python benchmarks/compare_settings.py --out DIR --minutes 20 --seeds 3 \\
+    python benchmarks/compare_settings.py --out DIR --minutes 20 --seeds 3 \\
         plain deep:full_simulations=64 slow:learning_rate=0.001
 
-A variant is a name and the fields of `learn.events.Settings` in which it differs from the defaults:
-those that `learn.start.node_settings` hands to the run's node. Each runs with every seed on one
-core, as many side by side as there are cores: `--minutes 20` is what `ringrift learn --minutes 10`
-has with two. Then whoever played selfplay at the end of each run meets the heuristics, and the run
-of the first variant with the same seed. Raw matches go to results/ in a run's folder; printed are
-mean scores over the seeds with their standard errors. What is there is not run or played again.
+A variant is a name plus overrides for fields of `learn.events.Settings` that
+`learn.start.node_settings` passes to the node. Each variant and seed runs on one core, so
+`--minutes 20` corresponds to `ringrift learn --minutes 10` on two cores.
+
+Each final self-play model plays the heuristics and the first variant's model for the same seed.
+Prints mean scores over seeds with standard errors, and writes raw matches to results/ in each run's
+directory. Completed runs and matches are reused.
 """
 
 import argparse
@@ -31,12 +32,12 @@ from ringrift.train.stats.results import RatedPlayer, read_raw
 
 RINGRIFT = str(Path(sys.executable).parent / "ringrift")
 BASELINES = ("heuristic-1", "heuristic-2")
-NOT_HANDED_ON = {"heads", "random_openings", "opening_turns"}
+UNSUPPORTED_FIELDS = {"heads", "random_openings", "opening_turns"}
 
 
 @dataclass(frozen=True)
 class Variant:
-    """Settings under a name."""
+    """A named set of setting overrides."""
 
     name: str
     fields: dict[str, object]
@@ -45,14 +46,14 @@ class Variant:
     def parse(text: str) -> "Variant":
         name, _, rest = text.partition(":")
         pairs = [part.split("=", 1) for part in rest.split(",") if part]
-        for field in dict(pairs).keys() & NOT_HANDED_ON:
-            sys.exit(f"{field} does not reach the run's node, and would change nothing.")
+        for field in dict(pairs).keys() & UNSUPPORTED_FIELDS:
+            sys.exit(f"Cannot vary {field}: it is not passed to the node.")
         return Variant(name, dict(pairs))
 
     def settings(self, config: str, seed: int) -> Settings:
-        """Raises msgspec.ValidationError for a field or value that there is not."""
-        told = {"config": config, "seed": seed} | self.fields
-        return msgspec.convert(told, Settings, strict=False)
+        """Return the settings, or raise `msgspec.ValidationError` for an invalid override."""
+        fields = {"config": config, "seed": seed} | self.fields
+        return msgspec.convert(fields, Settings, strict=False)
 
 
 @dataclass(frozen=True)
@@ -63,58 +64,70 @@ class Run:
 
     def progress(self) -> Progress:
         journal = self.directory / "journal"
-        found = replay_events(read_events(journal.read_bytes(), str(journal))[0])
-        assert found is not None
-        return found
+        progress = replay_events(read_events(journal.read_bytes(), str(journal))[0])
+        assert progress is not None
+        return progress
 
-    def last(self) -> Path:
-        """Weights of whoever played selfplay at the end."""
-        generator = self.progress().generator
-        assert generator is not None, f"{self.directory}: no network was trained; give more minutes"
-        return self.directory / "models" / f"{generator}.safetensors"
+    def final_weights(self) -> Path:
+        """Return the path of the final self-play model."""
+        model = self.progress().generator
+        assert model is not None, f"{self.directory}: no model was trained; increase --minutes"
+        return self.directory / "models" / f"{model}.safetensors"
 
 
-def learn(run: Run, config: str, minutes: float) -> None:
+def train(run: Run, config: str, minutes: float) -> None:
     journal = Journal(run.directory / "journal", time.sleep)
     if not journal.events:
         journal.append(RunCreated(run.variant.settings(config, run.seed), __version__))
     journal.close()
     if run.progress().settings != run.variant.settings(config, run.seed):
-        sys.exit(f"{run.directory} holds a run of other settings; choose another --out or name.")
+        sys.exit(f"{run.directory} has different settings; change --out or the variant name.")
     command = [RINGRIFT, "learn", "--config", config, "--seed", str(run.seed)]
     command += ["--minutes", str(minutes), "--cores", "1", "--out", str(run.directory)]
     subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
-    there = run.progress()
+    progress = run.progress()
     print(
-        f"{run.directory.name}: {there.games:,} games, {len(there.candidates)} networks", flush=True
+        f"{run.directory.name}: {progress.games:,} games, {len(progress.candidates)} models",
+        flush=True,
     )
 
 
-def measure(run: Run, against: list[str], config: str, openings: int) -> None:
+def evaluate(run: Run, against: list[str], config: str, openings: int) -> None:
     out = run.directory / "results"
     raw = out / "matches.jsonl"
-    met = {RatedPlayer.parse(match.others).who for match in read_raw(raw)} if raw.exists() else ()
-    against = [name for name in against if Path(name).stem not in met]  # weights: by their sha256
+    played = (
+        {RatedPlayer.parse(match.others).who for match in read_raw(raw)} if raw.exists() else ()
+    )
+    against = [name for name in against if Path(name).stem not in played]  # stem = model hash
     if not against:
         return
-    command = [RINGRIFT, "match", "--config", config, "--model", str(run.last()), "--cores", "1"]
-    command += [word for name in against for word in ("--against", name)]
+    command = [
+        RINGRIFT,
+        "match",
+        "--config",
+        config,
+        "--model",
+        str(run.final_weights()),
+        "--cores",
+        "1",
+    ]
+    command += [arg for name in against for arg in ("--against", name)]
     command += ["--openings", str(openings), "--seed", "variants", "--out", str(out)]
     subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
 
 
-def scores(run: Run) -> dict[str, float]:
-    """Shares of first places by opponent; networks are all called "first"."""
-    found: dict[str, float] = {}
+def read_scores(run: Run) -> dict[str, float]:
+    """Return win rates by opponent. The first variant's model has the key "first"."""
+    win_rates: dict[str, float] = {}
     for match in read_raw(run.directory / "results" / "matches.jsonl"):
         opponent = RatedPlayer.parse(match.others).who
-        share = Score(build_histogram(match.blocks, len(match.finals[0]))).score
-        assert share is not None
-        found[opponent if opponent in BASELINES else "first"] = share
-    return found
+        win_rate = Score(build_histogram(match.blocks, len(match.finals[0]))).score
+        assert win_rate is not None
+        win_rates[opponent if opponent in BASELINES else "first"] = win_rate
+    return win_rates
 
 
-def told(values: list[float]) -> str:
+def format_mean(values: list[float]) -> str:
     if len(values) < 2:
         return f"{statistics.mean(values):6.1%}      "
     error = statistics.stdev(values) / len(values) ** 0.5
@@ -122,7 +135,7 @@ def told(values: list[float]) -> str:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description="Which settings learn faster.")
+    parser = argparse.ArgumentParser(description="Compare training settings in equal-time runs.")
     parser.add_argument("variants", nargs="+", type=Variant.parse)
     parser.add_argument("--out", type=Path, required=True)
     parser.add_argument("--config", default="hex8_2p")
@@ -138,21 +151,27 @@ def main() -> None:
     }
     first = options.variants[0].name
     with ThreadPoolExecutor(options.cores) as pool:
-        for done in [pool.submit(learn, r, options.config, options.minutes) for r in runs.values()]:
-            done.result()
-        waiting = []
+        for future in [
+            pool.submit(train, r, options.config, options.minutes) for r in runs.values()
+        ]:
+            future.result()
+        futures = []
         for run in runs.values():
-            rival = [] if run.variant.name == first else [str(runs[first, run.seed].last())]
-            asked = (run, [*BASELINES, *rival], options.config, options.openings)
-            waiting.append(pool.submit(measure, *asked))
-        for done in waiting:
-            done.result()
+            reference = (
+                [] if run.variant.name == first else [str(runs[first, run.seed].final_weights())]
+            )
+            args = (run, [*BASELINES, *reference], options.config, options.openings)
+            futures.append(pool.submit(evaluate, *args))
+        for future in futures:
+            future.result()
     opponents = (*BASELINES, "first")
     print(f"\n{'variant':20}" + "".join(f"{name:>16}" for name in opponents))
     for variant in options.variants:
-        each = [scores(runs[variant.name, seed]) for seed in range(1, options.seeds + 1)]
-        columns = [[score[name] for score in each if name in score] for name in opponents]
-        print(f"{variant.name:20}" + "".join(f"{told(c) if c else '':>16}" for c in columns))
+        seed_scores = [
+            read_scores(runs[variant.name, seed]) for seed in range(1, options.seeds + 1)
+        ]
+        columns = [[score[name] for score in seed_scores if name in score] for name in opponents]
+        print(f"{variant.name:20}" + "".join(f"{format_mean(c) if c else '':>16}" for c in columns))
 
 
 if __name__ == "__main__":

@@ -1,10 +1,11 @@
-"""How fast this checkout plays beside another one: the same job of selfplay in turns, on one core.
+"""Compare single-core self-play throughput between this checkout and another.
 
-    git worktree add ../before 64d2d05
-    .venv/bin/python benchmarks/compare_versions.py ../before [CONFIG ...]
+    git worktree add ../baseline REVISION
+    python benchmarks/compare_versions.py ../baseline [CONFIG ...]
 
-The untrained `tiny` plays. Counted are the processor's seconds of the whole process, from its first
-report of evaluations on: the start of Python and compiling are left out.
+The checkouts alternately run the same job with an untrained `tiny` network. CPU time is measured
+from the first throughput report, which excludes startup and compilation. The script uses only the
+JSON job protocol, so it also works with earlier releases.
 """
 
 import argparse
@@ -19,11 +20,11 @@ from pathlib import Path
 
 import psutil
 
-HERE = Path(__file__).parents[1]
+ROOT = Path(__file__).parents[1]
 
 
-def evaluations_a_second(checkout: Path, config: str, seconds: float) -> float:
-    """Have the job of a checkout play for so long."""
+def measure_throughput(checkout: Path, config: str, seconds: float) -> float:
+    """Run a checkout's self-play job for `seconds` of CPU time. Return evaluations per second."""
     with (
         tempfile.TemporaryDirectory() as out,
         subprocess.Popen(
@@ -33,37 +34,40 @@ def evaluations_a_second(checkout: Path, config: str, seconds: float) -> float:
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             text=True,
-        ) as child,
+        ) as process,
     ):
         job = {"kind": "selfplay", "config": config, "run_id": "1" * 32, "out_dir": out}
         job |= {"games": 100_000, "parallel_games": 64}
-        print(json.dumps(job), file=child.stdin, flush=True)
+        print(json.dumps(job), file=process.stdin, flush=True)
         first = None
-        for line in child.stdout:
+        for line in process.stdout:
             if rate := json.loads(line).get("figures", {}).get("evaluations_per_s"):
-                now, spent = time.monotonic(), sum(psutil.Process(child.pid).cpu_times()[:2])
-                first = first or (now, spent)
-                if spent - first[1] >= seconds:
-                    return rate * (now - first[0]) / (spent - first[1])  # its rate is by the clock
-    sys.exit(f"The job of {checkout} ended early.")
+                now, cpu_s = time.monotonic(), sum(psutil.Process(process.pid).cpu_times()[:2])
+                first = first or (now, cpu_s)
+                if cpu_s - first[1] >= seconds:
+                    # Convert the job's wall-clock rate to a rate per CPU second.
+                    return rate * (now - first[0]) / (cpu_s - first[1])
+    sys.exit(f"The self-play job in {checkout} exited early.")
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description="Compare the speed of selfplay of two checkouts.")
+    parser = argparse.ArgumentParser(
+        description="Compare self-play throughput between two checkouts."
+    )
     parser.add_argument("other", type=Path)
     parser.add_argument("configs", nargs="*", default=["hex8_2p", "square8_2p"])
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--seconds", type=float, default=8.0)
     options = parser.parse_args()
-    checkouts = HERE, options.other.resolve()
+    checkouts = ROOT, options.other.resolve()
     for config in options.configs:
         rounds = [
-            [evaluations_a_second(each, config, options.seconds) for each in checkouts]
+            [measure_throughput(checkout, config, options.seconds) for checkout in checkouts]
             for _ in range(options.rounds)
         ]
         ours, theirs = map(statistics.median, zip(*rounds, strict=True))
         ratios = ", ".join(f"{a / b:.2f}" for a, b in rounds)
-        print(f"{config}: {ours:.0f} against {theirs:.0f} evaluations/s; × {ratios}", flush=True)
+        print(f"{config}: {ours:.0f} vs {theirs:.0f} evaluations/s; ratios {ratios}", flush=True)
 
 
 if __name__ == "__main__":

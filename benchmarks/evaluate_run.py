@@ -1,11 +1,10 @@
-"""What a run of learning has reached: its last network by matches of fixed length.
+"""Evaluate the final model of a `ringrift learn` run in fixed-length matches.
 
-    .venv/bin/python benchmarks/evaluate_run.py --run DIR --out docs/results/hex8_2p-1 [--minute 15]
+    python benchmarks/evaluate_run.py --run DIR --out FOLDER [--minute 15]
 
-Measured is whoever played selfplay when the run ended, and whoever did at `--minute` of its compute
-time, both as the journal says: no choice among networks is left to whoever reads the results. The
-raw matches go to `matches.jsonl` in the folder, the course of the run to `course.json`, and
-`ringrift results summarise` and `verify` make and check every figure of them.
+Evaluates the self-play models at the end of the run and at `--minute` of compute time. Both are
+read from the journal, which avoids selection bias. Writes raw matches to `matches.jsonl` and the
+training history to `course.json`. Use `ringrift results` to summarize and verify the matches.
 """
 
 import argparse
@@ -23,37 +22,39 @@ BASELINES = ("random-1", "heuristic-1", "heuristic-2", "heuristic-3")
 RINGRIFT = str(Path(sys.executable).parent / "ringrift")
 
 
-def until(events: list[Event], at_s: float) -> Progress:
-    """The run as it stood then."""
-    found = replay_events(e for e in events if getattr(e, "at_s", 0.0) <= at_s)
-    assert found is not None
-    return found
+def replay_until(events: list[Event], at_s: float) -> Progress:
+    """Return the run's progress after `at_s` seconds of compute time."""
+    progress = replay_events(e for e in events if getattr(e, "at_s", 0.0) <= at_s)
+    assert progress is not None
+    return progress
 
 
-def generator(events: list[Event], at_s: float) -> Candidate:
-    """Who played selfplay then; before the first fit, the first network there was."""
-    run, whole = until(events, at_s), until(events, float("inf"))
-    return whole.candidates[0] if run.generator is None else whole.candidate(run.generator)
+def find_selfplay_model(events: list[Event], at_s: float) -> Candidate:
+    """Return the self-play model at `at_s`, or the first model if there was none yet."""
+    run, final = replay_until(events, at_s), replay_until(events, float("inf"))
+    return final.candidates[0] if run.generator is None else final.candidate(run.generator)
 
 
-def course(events: list[Event]) -> list[dict[str, object]]:
-    """A line a network: when it was made, of how much, how it lost and scored."""
-    run = until(events, float("inf"))
-    lines: list[dict[str, object]] = []
+def build_history(events: list[Event]) -> list[dict[str, object]]:
+    """Return one record per model with its creation time, training data, losses and scores."""
+    run = replay_until(events, float("inf"))
+    records: list[dict[str, object]] = []
     for candidate in run.candidates:
-        fit = candidate.trained
-        games = sum(e.games for e in events if isinstance(e, ShardAdded) and e.at_s <= fit.at_s)
-        lines.append(
+        training = candidate.trained
+        games = sum(
+            e.games for e in events if isinstance(e, ShardAdded) and e.at_s <= training.at_s
+        )
+        records.append(
             {
                 "network": candidate.number,
                 "sha256": candidate.sha256,
-                "minutes": round(fit.at_s / 60, 2),
+                "minutes": round(training.at_s / 60, 2),
                 "games": games,
-                "rows_drawn": fit.rows_drawn,
-                "policy_loss": fit.policy_loss,
-                "value_loss": fit.value_loss,
-                "holdout_policy_loss": fit.holdout_policy_loss,
-                "holdout_value_loss": fit.holdout_value_loss,
+                "rows_drawn": training.rows_drawn,
+                "policy_loss": training.policy_loss,
+                "value_loss": training.value_loss,
+                "holdout_policy_loss": training.holdout_policy_loss,
+                "holdout_value_loss": training.holdout_value_loss,
                 "decision": candidate.verdict and candidate.verdict.decision,
                 "scores": {
                     run.display_name(opponent): [
@@ -63,15 +64,15 @@ def course(events: list[Event]) -> list[dict[str, object]]:
                 },
             }
         )
-    return lines
+    return records
 
 
-def play(options: argparse.Namespace, model: Path, against: list[str]) -> None:
+def play_matches(options: argparse.Namespace, model: Path, against: list[str]) -> None:
     config = options.config
     subprocess.run(
         [
             *(RINGRIFT, "match", "--config", config, "--model", str(model)),
-            *(word for name in against for word in ("--against", name)),
+            *(arg for name in against for arg in ("--against", name)),
             *("--openings", str(options.openings), "--simulations", str(options.simulations)),
             *("--seed", "measured", "--out", str(options.out)),
         ],
@@ -80,7 +81,7 @@ def play(options: argparse.Namespace, model: Path, against: list[str]) -> None:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description="Measure what a run of learning has reached.")
+    parser = argparse.ArgumentParser(description="Evaluate the final model of a training run.")
     parser.add_argument("--run", type=Path, required=True)
     parser.add_argument("--out", type=Path, required=True)
     parser.add_argument("--minute", type=float, default=15.0)
@@ -90,10 +91,13 @@ def main() -> None:
     options = parser.parse_args()
     journal = options.run / "journal"
     events = read_events(journal.read_bytes(), str(journal))[0]
-    run = until(events, float("inf"))
+    run = replay_until(events, float("inf"))
     options.config = run.settings.config
-    last, earlier = generator(events, float("inf")), generator(events, 60 * options.minute)
-    told = {
+    last, earlier = (
+        find_selfplay_model(events, float("inf")),
+        find_selfplay_model(events, 60 * options.minute),
+    )
+    report = {
         "settings": {name: getattr(run.settings, name) for name in run.settings.__struct_fields__},
         "version": run.version,
         "minutes": run.at_s / 60,
@@ -105,20 +109,20 @@ def main() -> None:
         "matches": sum(isinstance(e, MatchPlayed) for e in events),
         "measured": last.number,
         "earlier": {"minute": options.minute, "network": earlier.number},
-        "networks": course(events),
+        "networks": build_history(events),
     }
     options.out.mkdir(parents=True, exist_ok=True)
-    (options.out / "course.json").write_text(json.dumps(told, indent=1) + "\n")
+    (options.out / "course.json").write_text(json.dumps(report, indent=1) + "\n")
     weights = {
         c.number: options.run / "models" / f"{c.sha256}.safetensors" for c in (last, earlier)
     }
-    rivals = [] if earlier.sha256 == last.sha256 else [str(weights[earlier.number])]
-    print(f"network {last.number} of {run.at_s / 60:.1f} min, {run.games:,} games", flush=True)
-    play(options, weights[last.number], options.baselines)
-    if rivals:
-        print(f"network {earlier.number}, that of minute {options.minute:g}", flush=True)
-        play(options, weights[earlier.number], ["heuristic-1"])
-        play(options, weights[last.number], rivals)
+    opponents = [] if earlier.sha256 == last.sha256 else [str(weights[earlier.number])]
+    print(f"model {last.number} after {run.at_s / 60:.1f} min, {run.games:,} games", flush=True)
+    play_matches(options, weights[last.number], options.baselines)
+    if opponents:
+        print(f"model {earlier.number} from minute {options.minute:g}", flush=True)
+        play_matches(options, weights[earlier.number], ["heuristic-1"])
+        play_matches(options, weights[last.number], opponents)
 
 
 if __name__ == "__main__":

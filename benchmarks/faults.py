@@ -1,15 +1,16 @@
-"""Break a running cluster in thirty ways, and see how soon each fault is told and over.
+"""Inject 30 faults into a running cluster and measure detection and recovery times.
 
-    .venv/bin/python benchmarks/faults.py [--only WORDS] [--port-offset 1500]
+    python benchmarks/faults.py [--only TEXT] [--port-offset 1500]
 
-Three voters and a fourth machine under their sentinels; their children are stand-ins that compute
-nothing. A fault is *told* when another machine than the one it struck has a problem or an event of
-it, and *over* when all machines answer, none has a problem left, and games arrive again: counted
-from the fault, or from what mends it where somebody has to. What the cluster does about it by
-itself is listed with the time from the fault. False are problems that do not belong to the fault,
-restarts of other machines, and a new leader or other voters where the old ones were well.
+Three voters and one non-voter run under their sentinels, with fake job processes. Columns:
 
-Prints a row for each; exit status 1 when one is not told, not over, or something about it is false.
+- detection: time until a node other than the target reports the expected problem or event.
+- automatic actions: how the cluster responded, timed from the injection.
+- recovery: time until all nodes are healthy and new games arrive. Timed from the injection, or from
+  the repair if the fault needs one.
+- false alarms: unrelated problems, restarts of other nodes, and needless leader or voter changes.
+
+Exits with status 1 if a fault is not detected, the cluster does not recover, or an alarm is false.
 """
 
 import argparse
@@ -25,7 +26,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 import psutil
-from churn import RINGRIFT, ringrift
+from churn import RINGRIFT, run_cli
 
 from ringrift.client import Client, ClientError
 from ringrift.wire.actions import (
@@ -40,7 +41,7 @@ from ringrift.wire.actions import (
 )
 from ringrift.wire.views import StatusView
 
-FAKE = Path(__file__).parents[1] / "tests" / "node" / "fake_child.py"
+FAKE_JOB = Path(__file__).parents[1] / "tests" / "node" / "fake_child.py"
 PROFILE = """
 [node]
 disk_floor_bytes = 0
@@ -57,41 +58,39 @@ tailscale = false
 [pipeline]
 selfplay_games_per_item = 64
 games_per_shard = 16
-fit_first_rows = 320
+min_new_samples = 320
 """
-USUAL_TIERS, SHORT_TIERS = "[96.0, 97.0, 98.0, 99.0]", "[0.1, 0.2, 98.0, 99.0]"
-LIMIT_S, LOOK_S = 180.0, 0.1
+NORMAL_TIERS, LOW_MEMORY_TIERS = "[96.0, 97.0, 98.0, 99.0]", "[0.1, 0.2, 98.0, 99.0]"
+WAIT_TIMEOUT_S, POLL_INTERVAL_S = 180.0, 0.1
 CONFIG = "hex8_2p"
 
 
 class Machine:
-    """A node under its sentinel, and how its children behave."""
+    """A node and its sentinel, with configurable fake job processes."""
 
     def __init__(self, directory: Path, offset: int) -> None:
         directory.mkdir()
         self.name = directory.name
         self.data, self.profile = directory / "d", directory / "faults.toml"
         self.behaviour, self.offset = directory / "behaviour", offset
-        self.behave("good")
+        self.set_behaviour("good")
         self.configure()
         self.client = Client(self.data / "node.sock")
         self.sentinel: psutil.Process | None = None
 
-    def behave(self, behaviour: str) -> None:
-        """Have the children that begin from now on do this."""
+    def set_behaviour(self, behaviour: str) -> None:
+        """Set the behaviour of job processes that start from now on."""
         self.behaviour.write_text(behaviour)
 
-    def configure(self, tiers: str = USUAL_TIERS) -> None:
-        child = f'exec "{sys.executable}" "{FAKE}" "$(cat "{self.behaviour}")" 2'
+    def configure(self, tiers: str = NORMAL_TIERS) -> None:
+        child = f'exec "{sys.executable}" "{FAKE_JOB}" "$(cat "{self.behaviour}")" 2'
         command = json.dumps(["sh", "-c", child])
         self.profile.write_text(PROFILE.format(tiers=tiers, command=command))
 
     def start(self) -> None:
-        place = ("--data", self.data, "--profile", self.profile, "--port-offset", self.offset)
-        with (self.profile.parent / "words").open("ab") as words:
-            started = subprocess.Popen(
-                [*RINGRIFT, "node", *map(str, place)], stdout=words, stderr=words
-            )
+        args = ("--data", self.data, "--profile", self.profile, "--port-offset", self.offset)
+        with (self.profile.parent / "output.log").open("ab") as log:
+            started = subprocess.Popen([*RINGRIFT, "node", *map(str, args)], stdout=log, stderr=log)
         self.sentinel = psutil.Process(started.pid)
 
     def status(self) -> StatusView | None:
@@ -100,337 +99,367 @@ class Machine:
         except ClientError:
             return None
 
-    def node(self) -> psutil.Process:
+    def node_process(self) -> psutil.Process:
         status = self.status()
         while status is None:
-            time.sleep(LOOK_S)
+            time.sleep(POLL_INTERVAL_S)
             status = self.status()
         return psutil.Process(status.pid)
 
-    def children(self) -> list[psutil.Process]:
-        """The children at work; waits until there is one."""
-        while not (found := self.node().children()):
-            time.sleep(LOOK_S)
-        return found
+    def wait_for_jobs(self) -> list[psutil.Process]:
+        """Wait until at least one job process is running, and return all of them."""
+        while not (jobs := self.node_process().children()):
+            time.sleep(POLL_INTERVAL_S)
+        return jobs
 
-    def off(self) -> None:
-        """As if somebody pulled the plug."""
+    def power_off(self) -> None:
+        """Simulate a power loss by killing the sentinel, the node and its jobs."""
         assert self.sentinel is not None
-        for each in (self.sentinel, *self.sentinel.children(recursive=True)):
-            each.kill()
+        for process in (self.sentinel, *self.sentinel.children(recursive=True)):
+            process.kill()
         self.sentinel.wait()
 
 
-Mend = Callable[[], object] | None
+Repair = Callable[[], object] | None
 
 
 @dataclass
-class Town:
-    """The machines, and what they have told since the last fault."""
+class Cluster:
+    """The nodes, and the events and problems they have reported since the last fault."""
 
     machines: dict[str, Machine] = field(default_factory=dict[str, Machine])
-    seen: dict[str, int] = field(default_factory=dict[str, int])
-    since: float = 0.0
-    acts: dict[str, tuple[float, str | None]] = field(default_factory=dict)
-    why: dict[str, str] = field(default_factory=dict)
-    asked: dict[str, futures.Future[StatusView | None]] = field(default_factory=dict)
+    last_event_seq: dict[str, int] = field(default_factory=dict[str, int])
+    injected_at: float = 0.0
+    actions: dict[str, tuple[float, str | None]] = field(default_factory=dict)
+    problem_causes: dict[str, str] = field(default_factory=dict)
+    pending: dict[str, futures.Future[StatusView | None]] = field(default_factory=dict)
     pool: futures.ThreadPoolExecutor = field(default_factory=futures.ThreadPoolExecutor)
 
-    def looks(self) -> dict[str, StatusView]:
-        """What the machines say now; who has not answered yet, as a frozen one, in a later look."""
+    def poll(self) -> dict[str, StatusView]:
+        """Return statuses by node name. A later poll collects responses from slow nodes."""
         for name, machine in self.machines.items():
-            if name not in self.asked:
-                self.asked[name] = self.pool.submit(machine.status)
-        done, _ = futures.wait(self.asked.values(), LOOK_S)
-        told = {
-            name: self.asked.pop(name).result()
+            if name not in self.pending:
+                self.pending[name] = self.pool.submit(machine.status)
+        done, _ = futures.wait(self.pending.values(), POLL_INTERVAL_S)
+        responses = {
+            name: self.pending.pop(name).result()
             for name in self.machines
-            if self.asked[name] in done
+            if self.pending[name] in done
         }
-        return {name: status for name, status in told.items() if status is not None}
+        return {name: status for name, status in responses.items() if status is not None}
 
     def leader(self) -> Machine:
         while True:
-            for status in self.looks().values():
-                led = [node.name for node in status.nodes if node.id == status.leader_id]
-                if led:
-                    return self.machines[led[0]]
-            time.sleep(LOOK_S)
+            for status in self.poll().values():
+                leaders = [node.name for node in status.nodes if node.id == status.leader_id]
+                if leaders:
+                    return self.machines[leaders[0]]
+            time.sleep(POLL_INTERVAL_S)
 
-    def voter(self) -> Machine:
-        """One that votes and does not lead."""
+    def follower(self) -> Machine:
+        """Return a voter that is not the leader."""
         leader = self.leader()
         return next(m for m in self.machines.values() if m not in (leader, self.machines["node"]))
 
     def act(self, request: ActionRequest) -> None:
-        """Ask until somebody decides it."""
-        until = time.monotonic() + LIMIT_S
-        while time.monotonic() < until:
+        """Submit an action to the leader, retrying until it succeeds or times out."""
+        deadline = time.monotonic() + WAIT_TIMEOUT_S
+        while True:
             try:
                 self.leader().client.act(request)
                 return
-            except ClientError as error:
-                last = error
-                time.sleep(LOOK_S)
-        raise last
+            except ClientError:
+                if time.monotonic() >= deadline:
+                    raise
+                time.sleep(POLL_INTERVAL_S)
 
-    def told(self, looks: dict[str, StatusView], struck: Machine | None) -> set[str]:
-        """The kinds of problems now, and the names of new events, of all but the one struck."""
-        words = set[str]()
-        for name, status in looks.items():
-            if struck is not None and name == struck.name:
+    def collect_symptoms(self, statuses: dict[str, StatusView], target: Machine | None) -> set[str]:
+        """Return current problem kinds and new event names from every node except `target`."""
+        symptoms = set[str]()
+        for name, status in statuses.items():
+            if target is not None and name == target.name:
                 continue
             for problem in status.problems or ():
-                words.add(problem.kind)
-                self.why.setdefault(problem.kind, f"{problem.kind}: {problem.because}")
+                symptoms.add(problem.kind)
+                self.problem_causes.setdefault(problem.kind, f"{problem.kind}: {problem.because}")
             try:
-                new = self.machines[name].client.recent_events(200, self.seen.get(name))
+                new = self.machines[name].client.recent_events(200, self.last_event_seq.get(name))
             except ClientError:
                 continue
             for event in new:
-                if event.at >= self.since:
-                    words.add(event.name)
-                    if event.name in ACTS:
-                        self.acts.setdefault(event.name, (event.at - self.since, event.node))
-            self.seen[name] = max((e.seq for e in new), default=self.seen.get(name, -1))
-        return words
+                if event.at >= self.injected_at:
+                    symptoms.add(event.name)
+                    if event.name in RECOVERY_ACTIONS:
+                        self.actions.setdefault(
+                            event.name, (event.at - self.injected_at, event.node)
+                        )
+            self.last_event_seq[name] = max(
+                (e.seq for e in new), default=self.last_event_seq.get(name, -1)
+            )
+        return symptoms
 
-    def well(self, looks: dict[str, StatusView], games: int) -> bool:
-        """Whether all answer, agree on who leads and that nothing is wrong, and games arrived."""
+    def is_healthy(self, statuses: dict[str, StatusView], games: int) -> bool:
+        """Return whether all nodes are healthy, agree on a leader and have new games."""
         return (
-            len(looks) == len(self.machines)
-            and len({status.leader_id for status in looks.values()} - {None}) == 1
-            and not any(status.leader_id is None for status in looks.values())
-            and {it.kind for look in looks.values() for it in look.problems or ()} <= {FLAPS}
-            and all(sum(c.games for c in status.configs) > games for status in looks.values())
+            len(statuses) == len(self.machines)
+            and len({status.leader_id for status in statuses.values()} - {None}) == 1
+            and not any(status.leader_id is None for status in statuses.values())
+            and {problem.kind for status in statuses.values() for problem in status.problems or ()}
+            <= {FLAPPING}
+            and all(sum(c.games for c in status.configs) > games for status in statuses.values())
         )
 
 
 @dataclass(frozen=True)
 class Fault:
-    """What happens, to whom; `strike` returns what mends it, None when it mends itself.
+    """A fault scenario.
 
-    `sign` is the event or problem by which it is told, `more` what else may be said of it.
+    Attributes:
+        role: Role of the target: "leader", "voter" or "node".
+        inject: Injects the fault. Returns a repair function, or None if recovery is automatic.
+        symptom: The event name or problem kind that counts as detection.
+        allowed_problems: Other problem kinds that are not false alarms.
     """
 
     name: str
-    whom: str
-    strike: Callable[[Town, Machine], Mend]
-    sign: str
-    more: tuple[str, ...] = ()
+    role: str
+    inject: Callable[[Cluster, Machine], Repair]
+    symptom: str
+    allowed_problems: tuple[str, ...] = ()
 
 
-def kill(town: Town, struck: Machine) -> Mend:
-    struck.node().kill()
+def kill(cluster: Cluster, target: Machine) -> Repair:
+    target.node_process().kill()
 
 
-def freeze(town: Town, struck: Machine) -> Mend:
-    struck.node().suspend()
+def freeze(cluster: Cluster, target: Machine) -> Repair:
+    target.node_process().suspend()
 
 
-def unplug(town: Town, struck: Machine) -> Mend:
-    struck.off()
-    return struck.start
+def power_off(cluster: Cluster, target: Machine) -> Repair:
+    target.power_off()
+    return target.start
 
 
-def unplug_with(change: Callable[[Machine], object]) -> Callable[[Town, Machine], Mend]:
-    """Pull the plug, change what is on the disk, and start again."""
+def restart_after(change: Callable[[Machine], object]) -> Callable[[Cluster, Machine], Repair]:
+    """Return an injector that powers off a node, modifies its files and restarts it."""
 
-    def strike(town: Town, struck: Machine) -> Mend:
-        struck.off()
-        change(struck)
-        struck.start()
+    def inject(cluster: Cluster, target: Machine) -> Repair:
+        target.power_off()
+        change(target)
+        target.start()
 
-    return strike
-
-
-def unplug_two(town: Town, struck: Machine) -> Mend:
-    other = next(m for m in town.machines.values() if m not in (struck, town.machines["node"]))
-    for each in (struck, other):
-        each.off()
-    return lambda: (struck.start(), other.start())
+    return inject
 
 
-def kill_all(town: Town, struck: Machine) -> Mend:
-    for each in [machine.node() for machine in town.machines.values()]:
-        each.kill()
+def power_off_two_voters(cluster: Cluster, target: Machine) -> Repair:
+    other = next(
+        m for m in cluster.machines.values() if m not in (target, cluster.machines["node"])
+    )
+    for machine in (target, other):
+        machine.power_off()
+    return lambda: (target.start(), other.start())
 
 
-def kill_sentinel(town: Town, struck: Machine) -> Mend:
-    assert struck.sentinel is not None
-    struck.sentinel.kill()
-    struck.sentinel.wait()
-    return struck.start
+def kill_all(cluster: Cluster, target: Machine) -> Repair:
+    for process in [machine.node_process() for machine in cluster.machines.values()]:
+        process.kill()
 
 
-def to_children(how: str, *, all_of_them: bool = False) -> Callable[[Town, Machine], Mend]:
-    def strike(town: Town, struck: Machine) -> Mend:
-        for child in struck.children()[: None if all_of_them else 1]:
-            getattr(child, how)()
+def kill_sentinel(cluster: Cluster, target: Machine) -> Repair:
+    assert target.sentinel is not None
+    target.sentinel.kill()
+    target.sentinel.wait()
+    return target.start
 
-    return strike
+
+def signal_jobs(method: str, *, all_jobs: bool = False) -> Callable[[Cluster, Machine], Repair]:
+    def inject(cluster: Cluster, target: Machine) -> Repair:
+        for child in target.wait_for_jobs()[: None if all_jobs else 1]:
+            getattr(child, method)()
+
+    return inject
 
 
-def misbehave(behaviour: str, *, everywhere: bool = False) -> Callable[[Town, Machine], Mend]:
-    """Have children fail; what mends it are good ones, a reset, and another try."""
+def fail_jobs(behaviour: str, *, everywhere: bool = False) -> Callable[[Cluster, Machine], Repair]:
+    """Return an injector that fails jobs. Its repair resets circuit breakers and retries work."""
 
-    def strike(town: Town, struck: Machine) -> Mend:
-        whose = list(town.machines.values()) if everywhere else [struck]
-        for machine in whose:
-            machine.behave(behaviour)
+    def inject(cluster: Cluster, target: Machine) -> Repair:
+        targets = list(cluster.machines.values()) if everywhere else [target]
+        for machine in targets:
+            machine.set_behaviour(behaviour)
 
-        def mend() -> None:
-            for machine in whose:
-                machine.behave("good")
+        def repair() -> None:
+            for machine in targets:
+                machine.set_behaviour("good")
                 status = machine.status()
                 assert status is not None
-                town.act(ResetCircuits(node=status.node_id))
-            for problem in town.leader().client.status().problems or ():
+                cluster.act(ResetCircuits(node=status.node_id))
+            for problem in cluster.leader().client.status().problems or ():
                 if isinstance(problem.remedy, RetryWork):
-                    town.act(problem.remedy)
+                    cluster.act(problem.remedy)
 
-        return mend
+        return repair
 
-    return strike
+    return inject
 
 
-def ask(
+def submit_action(
     request: Callable[[str], ActionRequest], undo: Callable[[str], ActionRequest] | None = None
 ):
-    """What operators do, which is no fault: nobody may call it one."""
+    """Return an injector for an operator action, which must not be reported as a problem."""
 
-    def strike(town: Town, struck: Machine) -> Mend:
-        status = struck.client.status()
-        town.act(request(status.node_id))
-        return None if undo is None else lambda: town.act(undo(status.node_id))
+    def inject(cluster: Cluster, target: Machine) -> Repair:
+        status = target.client.status()
+        cluster.act(request(status.node_id))
+        return None if undo is None else lambda: cluster.act(undo(status.node_id))
 
-    return strike
+    return inject
 
 
-def drain_all(town: Town, struck: Machine) -> Mend:
-    nodes = [node.id for node in struck.client.status().nodes]
+def drain_all(cluster: Cluster, target: Machine) -> Repair:
+    nodes = [node.id for node in target.client.status().nodes]
     for node in nodes:
-        town.act(SetNodeMode(node=node, mode="draining"))
-    return lambda: [town.act(SetNodeMode(node=node, mode="active")) for node in nodes]
+        cluster.act(SetNodeMode(node=node, mode="draining"))
+    return lambda: [cluster.act(SetNodeMode(node=node, mode="active")) for node in nodes]
 
 
-def forget(machine: Machine) -> None:
-    """Cut the last entry off a log."""
+def truncate_log(machine: Machine) -> None:
+    """Truncate the last entry of the Raft log."""
     newest = max((machine.data / "log").glob("*.log"), key=lambda path: path.name)
     with newest.open("r+b") as file:
         file.truncate(newest.stat().st_size - 5)
 
 
-def spoil_history(machine: Machine) -> None:
-    """Damage what lies behind the first pages, so that it can still be opened."""
+def corrupt_history(machine: Machine) -> None:
+    """Corrupt the history database, leaving the first pages intact so that it still opens."""
     history = machine.data / "history.sqlite"
-    for beside in ("-wal", "-shm"):
-        Path(f"{history}{beside}").unlink(missing_ok=True)
-    whole = history.read_bytes()
-    history.write_bytes(whole[: 12 * 4096].ljust(len(whole), b"x"))
+    for suffix in ("-wal", "-shm"):
+        Path(f"{history}{suffix}").unlink(missing_ok=True)
+    content = history.read_bytes()
+    history.write_bytes(content[: 12 * 4096].ljust(len(content), b"x"))
+
+
+def simulate_low_memory(cluster: Cluster, target: Machine) -> Repair:
+    def restart(tiers: str) -> None:
+        target.power_off()
+        target.configure(tiers)
+        target.start()
+
+    restart(LOW_MEMORY_TIERS)
+    return lambda: restart(NORMAL_TIERS)
 
 
 RETURNED, STARTED, ELECTED = "WORK_RETURNED", "NODE_STARTED", "LEADER_ELECTED"
-AWAY, VOTERS = "node_away", "VOTERS_CHANGED"
-ACTS = {
-    ELECTED: "elects a leader",
-    VOTERS: "changes its voters",
-    STARTED: "starts the node",
-    RETURNED: "hands the work to others",
-    "CIRCUIT_OPENED": "rests between tries",
+UNREACHABLE, VOTERS = "node_away", "VOTERS_CHANGED"
+RECOVERY_ACTIONS = {
+    ELECTED: "leader elected",
+    VOTERS: "voters changed",
+    STARTED: "node restarted",
+    RETURNED: "work requeued",
+    "CIRCUIT_OPENED": "circuit breaker opened",
 }
-"""What a cluster does by itself, by the event that tells of it."""
-FAILS = ("loop_fails", "work_failed")
-FLAPS = "node_flaps"
-"""Said for an hour of a machine that was struck three times, and true."""
+"""Descriptions of automatic recovery actions, by event name."""
+JOB_PROBLEMS = ("loop_fails", "work_failed")
+FLAPPING = "node_flaps"
+"""Always allowed: a node that is targeted three times in an hour really is flapping."""
 FAULTS = (
-    Fault("the leader is killed", "leader", kill, ELECTED, (AWAY,)),
-    Fault("the leader freezes", "leader", freeze, ELECTED, (AWAY,)),
-    Fault("the leader's machine goes off", "leader", unplug, ELECTED, (AWAY,)),
-    Fault("a voter is killed", "voter", kill, STARTED, (AWAY,)),
-    Fault("a voter freezes", "voter", freeze, AWAY),
-    Fault("a voter's machine goes off", "voter", unplug, AWAY),
-    Fault("a node is killed", "node", kill, STARTED, (AWAY,)),
-    Fault("a node freezes", "node", freeze, AWAY),
-    Fault("a node's machine goes off", "node", unplug, AWAY),
-    Fault("two of three voters go off", "voter", unplug_two, "quorum_lost", (AWAY, "no_leader")),
-    Fault("all nodes are killed at once", "node", kill_all, STARTED, (AWAY, "no_leader")),
-    Fault("a sentinel is killed", "voter", kill_sentinel, AWAY),
-    Fault("a disk forgets what it had synced", "voter", unplug_with(forget), AWAY),
-    Fault("the history is damaged", "node", unplug_with(spoil_history), STARTED, (AWAY,)),
-    Fault("a child is killed", "node", to_children("kill"), RETURNED),
-    Fault("all children are killed", "voter", to_children("kill", all_of_them=True), RETURNED),
-    Fault("a child freezes", "node", to_children("suspend"), RETURNED),
-    Fault("every child of a node crashes", "node", misbehave("crash"), RETURNED, FAILS),
-    Fault("every child of a node is killed at once", "node", misbehave("dying"), RETURNED, FAILS),
-    Fault("every child of a node talks nonsense", "node", misbehave("garbage"), RETURNED, FAILS),
-    Fault("every child refuses its job", "node", misbehave("refuse"), RETURNED, FAILS),
+    Fault("leader killed", "leader", kill, ELECTED, (UNREACHABLE,)),
+    Fault("leader frozen", "leader", freeze, ELECTED, (UNREACHABLE,)),
+    Fault("leader powered off", "leader", power_off, ELECTED, (UNREACHABLE,)),
+    Fault("follower killed", "voter", kill, STARTED, (UNREACHABLE,)),
+    Fault("follower frozen", "voter", freeze, UNREACHABLE),
+    Fault("follower powered off", "voter", power_off, UNREACHABLE),
+    Fault("non-voter killed", "node", kill, STARTED, (UNREACHABLE,)),
+    Fault("non-voter frozen", "node", freeze, UNREACHABLE),
+    Fault("non-voter powered off", "node", power_off, UNREACHABLE),
     Fault(
-        "fits fail everywhere", "node", misbehave("crash training", everywhere=True),
-        "work_failed", FAILS,
+        "two voters powered off",
+        "voter",
+        power_off_two_voters,
+        "quorum_lost",
+        (UNREACHABLE, "no_leader"),
+    ),
+    Fault("all nodes killed", "node", kill_all, STARTED, (UNREACHABLE, "no_leader")),
+    Fault("sentinel killed", "voter", kill_sentinel, UNREACHABLE),
+    Fault("synced log entry lost", "voter", restart_after(truncate_log), UNREACHABLE),
+    Fault("history corrupted", "node", restart_after(corrupt_history), STARTED, (UNREACHABLE,)),
+    Fault("job killed", "node", signal_jobs("kill"), RETURNED),
+    Fault("all jobs killed", "voter", signal_jobs("kill", all_jobs=True), RETURNED),
+    Fault("job frozen", "node", signal_jobs("suspend"), RETURNED),
+    Fault("jobs crash", "node", fail_jobs("crash"), RETURNED, JOB_PROBLEMS),
+    Fault("jobs die on startup", "node", fail_jobs("dying"), RETURNED, JOB_PROBLEMS),
+    Fault("jobs print invalid output", "node", fail_jobs("garbage"), RETURNED, JOB_PROBLEMS),
+    Fault("jobs reject their input", "node", fail_jobs("refuse"), RETURNED, JOB_PROBLEMS),
+    Fault(
+        "training fails everywhere",
+        "node",
+        fail_jobs("crash training", everywhere=True),
+        "work_failed",
+        JOB_PROBLEMS,
     ),
     Fault(
-        "matches fail everywhere", "node", misbehave("crash evaluation", everywhere=True),
-        "work_failed", FAILS,
+        "evaluation fails everywhere",
+        "node",
+        fail_jobs("crash evaluation", everywhere=True),
+        "work_failed",
+        JOB_PROBLEMS,
     ),
     Fault(
-        "selfplay fails everywhere", "node", misbehave("crash selfplay", everywhere=True),
-        "work_failed", (*FAILS, "no_games"),
+        "self-play fails everywhere",
+        "node",
+        fail_jobs("crash selfplay", everywhere=True),
+        "work_failed",
+        (*JOB_PROBLEMS, "no_games"),
     ),
-    Fault("all nodes are drained", "node", drain_all, "nobody_can"),
+    Fault("all nodes drained", "node", drain_all, "nobody_can"),
     Fault(
-        "one node is drained", "node",
-        ask(lambda node: SetNodeMode(node=node, mode="draining"),
-            lambda node: SetNodeMode(node=node, mode="active")),
+        "one node drained",
+        "node",
+        submit_action(
+            lambda node: SetNodeMode(node=node, mode="draining"),
+            lambda node: SetNodeMode(node=node, mode="active"),
+        ),
         "NODE_MODE_CHANGED",
     ),
     Fault(
-        "a node is told to restart", "voter", ask(lambda node: RestartNode(node=node)), STARTED,
-        (AWAY,),
+        "restart requested",
+        "voter",
+        submit_action(lambda node: RestartNode(node=node)),
+        STARTED,
+        (UNREACHABLE,),
     ),
     Fault(
-        "the leader hands over", "leader", ask(lambda _: TransferLeadership()),
+        "leadership transferred",
+        "leader",
+        submit_action(lambda _: TransferLeadership()),
         "TRANSFER_REQUESTED",
     ),
     Fault(
-        "a configuration is paused", "node",
-        ask(lambda _: SetConfigMode(config=CONFIG, mode="paused"),
-            lambda _: SetConfigMode(config=CONFIG, mode="active")),
+        "configuration paused",
+        "node",
+        submit_action(
+            lambda _: SetConfigMode(config=CONFIG, mode="paused"),
+            lambda _: SetConfigMode(config=CONFIG, mode="active"),
+        ),
         "CONFIG_MODE_CHANGED",
     ),
-)  # fmt: skip
-
-
-def short_of_memory(town: Town, struck: Machine) -> Mend:
-    struck.off()
-    struck.configure(SHORT_TIERS)
-    struck.start()
-
-    def mend() -> None:
-        struck.off()
-        struck.configure()
-        struck.start()
-
-    return mend
-
-
-FAULTS += (
-    Fault("a machine runs short of memory", "node", short_of_memory, "memory_short", (AWAY,)),
+    Fault("low memory", "node", simulate_low_memory, "memory_short", (UNREACHABLE,)),
 )
 
 
 @contextmanager
-def town_of(offset: int) -> Iterator[Town]:
+def start_cluster(offset: int) -> Iterator[Cluster]:
     with tempfile.TemporaryDirectory(prefix="faults-") as directory:
-        town, root = Town(), Path(directory)
+        cluster, root = Cluster(), Path(directory)
         try:
-            for place, name in enumerate(("one", "two", "three", "node")):
-                machine = Machine(root / name, offset + 100 * place)
-                where = ("--data", machine.data, "--profile", machine.profile)
-                if not town.machines:
-                    ringrift(
+            for index, name in enumerate(("one", "two", "three", "node")):
+                machine = Machine(root / name, offset + 100 * index)
+                args = ("--data", machine.data, "--profile", machine.profile)
+                if not cluster.machines:
+                    run_cli(
                         "init",
-                        *where,
+                        *args,
                         "--name",
                         name,
                         "--timing",
@@ -440,85 +469,95 @@ def town_of(offset: int) -> Iterator[Town]:
                     )
                 else:
                     role = "node" if name == "node" else "voter"
-                    invited = town.leader().client.act(CreateToken(role=role, lifetime_s=600))
-                    ringrift("join", invited.token, "--name", name, *where)
+                    result = cluster.leader().client.act(CreateToken(role=role, lifetime_s=600))
+                    run_cli("join", result.token, "--name", name, *args)
                 machine.start()
-                town.machines[name] = machine
-            yield town
+                cluster.machines[name] = machine
+            yield cluster
         finally:
-            for machine in town.machines.values():
+            for machine in cluster.machines.values():
                 if machine.sentinel is not None and machine.sentinel.is_running():
-                    machine.off()
+                    machine.power_off()
 
 
-def wait(town: Town, holds: Callable[[dict[str, StatusView]], bool]) -> float | None:
-    """How long it took until this held; None when it never did."""
-    began = time.monotonic()
-    while (passed := time.monotonic() - began) < LIMIT_S:
-        if holds(town.looks()):
-            return passed
-        time.sleep(LOOK_S)
+def wait_until(
+    cluster: Cluster, condition: Callable[[dict[str, StatusView]], bool]
+) -> float | None:
+    """Return the seconds until `condition` holds, or None on timeout."""
+    started = time.monotonic()
+    while (elapsed := time.monotonic() - started) < WAIT_TIMEOUT_S:
+        if condition(cluster.poll()):
+            return elapsed
+        time.sleep(POLL_INTERVAL_S)
     return None
 
 
-def strike(town: Town, fault: Fault) -> bool:
-    """Break the cluster, wait until it is told and over, and print how long that took."""
-    struck = {"leader": town.leader, "voter": town.voter}.get(
-        fault.whom, lambda: town.machines["node"]
+def run_scenario(cluster: Cluster, fault: Fault) -> bool:
+    """Inject a fault, print its detection and recovery times, and return whether it passed."""
+    target = {"leader": cluster.leader, "voter": cluster.follower}.get(
+        fault.role, lambda: cluster.machines["node"]
     )()
-    town.acts.clear()
-    town.why.clear()
-    town.since = time.time()
-    words, began, status = set[str](), time.monotonic(), struck.status()
-    mend = fault.strike(town, struck)
+    cluster.actions.clear()
+    cluster.problem_causes.clear()
+    cluster.injected_at = time.time()
+    symptoms, started, status = set[str](), time.monotonic(), target.status()
+    repair = fault.inject(cluster, target)
 
-    def told(looks: dict[str, StatusView]) -> bool:
-        words.update(town.told(looks, struck))
-        return fault.sign in words
+    def is_detected(statuses: dict[str, StatusView]) -> bool:
+        symptoms.update(cluster.collect_symptoms(statuses, target))
+        return fault.symptom in symptoms
 
-    told_s = None if wait(town, told) is None else time.monotonic() - began
-    if mend is not None:
-        began = time.monotonic()
-        mend()
-    games = max(sum(c.games for c in status.configs) for status in town.looks().values())
+    detection_s = None if wait_until(cluster, is_detected) is None else time.monotonic() - started
+    if repair is not None:
+        started = time.monotonic()
+        repair()
+    games = max(sum(c.games for c in status.configs) for status in cluster.poll().values())
 
-    def over(looks: dict[str, StatusView]) -> bool:
-        words.update(town.told(looks, None))
-        return town.well(looks, games)
+    def is_recovered(statuses: dict[str, StatusView]) -> bool:
+        symptoms.update(cluster.collect_symptoms(statuses, None))
+        return cluster.is_healthy(statuses, games)
 
-    over_s = None if wait(town, over) is None else time.monotonic() - began
-    expected = (fault.sign, *fault.more, FLAPS)
-    alarms = [town.why[kind] for kind in sorted(town.why) if kind not in expected]
-    well = fault.whom != "leader" and "no_leader" not in fault.more
-    for act, (_, node) in town.acts.items():
-        others = act == STARTED and status is not None and node != status.node_id
-        if well and (others or act in (ELECTED, VOTERS)):
-            alarms.append(ACTS[act])
-    acts = (f"{ACTS[act]} ({after_s:.1f} s)" for act, (after_s, _) in town.acts.items())
-    seconds = ["never" if each is None else f"{each:.1f} s" for each in (told_s, over_s)]
-    helped = " after it was mended" if mend is not None else ""
+    recovery_s = None if wait_until(cluster, is_recovered) is None else time.monotonic() - started
+    expected = (fault.symptom, *fault.allowed_problems, FLAPPING)
+    alarms = [
+        cluster.problem_causes[kind]
+        for kind in sorted(cluster.problem_causes)
+        if kind not in expected
+    ]
+    expect_stable_leader = fault.role != "leader" and "no_leader" not in fault.allowed_problems
+    for act, (_, node) in cluster.actions.items():
+        other_node_restarted = act == STARTED and status is not None and node != status.node_id
+        if expect_stable_leader and (other_node_restarted or act in (ELECTED, VOTERS)):
+            alarms.append(RECOVERY_ACTIONS[act])
+    actions = (
+        f"{RECOVERY_ACTIONS[act]} ({after_s:.1f} s)"
+        for act, (after_s, _) in cluster.actions.items()
+    )
+    seconds = [
+        "never" if elapsed is None else f"{elapsed:.1f} s" for elapsed in (detection_s, recovery_s)
+    ]
+    suffix = " after repair" if repair is not None else ""
     print(
-        f"| {fault.name} | {seconds[0]} | {', '.join(acts)} | {seconds[1]}{helped} | "
+        f"| {fault.name} | {seconds[0]} | {', '.join(actions)} | {seconds[1]}{suffix} | "
         f"{', '.join(alarms)} |",
         flush=True,
     )
-    return told_s is not None and over_s is not None and not alarms
+    return detection_s is not None and recovery_s is not None and not alarms
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(
-        description="Break a running cluster, one way after the other."
-    )
-    parser.add_argument("--only", default="", help="faults whose names contain these words")
+    parser = argparse.ArgumentParser(description="Inject faults into a running cluster.")
+    parser.add_argument("--only", default="", help="run only faults whose name contains this text")
     parser.add_argument("--port-offset", type=int, default=1500)
     options = parser.parse_args()
-    with town_of(options.port_offset) as town:
-        if wait(town, lambda looks: town.well(looks, 0)) is None:
-            raise SystemExit(f"the cluster does not begin: {town.looks()}")
-        print("| fault | told after | what it does | over after | false |\n" + "| --- " * 5 + "|")
-        good = [strike(town, fault) for fault in FAULTS if options.only in fault.name]
-    print(f"{sum(good)} of {len(good)} told and over, without a false alarm")
-    return int(not all(good))
+    with start_cluster(options.port_offset) as cluster:
+        if wait_until(cluster, lambda statuses: cluster.is_healthy(statuses, 0)) is None:
+            raise SystemExit(f"The cluster did not become healthy: {cluster.poll()}")
+        print("| fault | detection | automatic actions | recovery | false alarms |")
+        print("| --- " * 5 + "|")
+        results = [run_scenario(cluster, fault) for fault in FAULTS if options.only in fault.name]
+    print(f"{sum(results)} of {len(results)} scenarios passed")
+    return int(not all(results))
 
 
 if __name__ == "__main__":

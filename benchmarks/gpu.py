@@ -1,19 +1,17 @@
-"""What a graphics card, or the processor where there is none, brings for selfplay and fits.
+"""Measure inference, self-play and training throughput on a GPU, or on the CPU if there is none.
 
-Run `python benchmarks/gpu.py [--config hex8_2p] [--preset v3] [--device cuda]`; `--quick` takes a
-minute on two cores and is rough. It prints tables for docs. Beside each figure
-stands its peer, the bare network: called as it is, on data that lies on the device, at its best
-batch; and the figure's share of that.
+    python benchmarks/gpu.py [--config hex8_2p] [--preset v3] [--device cuda] [--quick]
 
-- selfplay: how many search processes share one evaluator process, as on a node; "own" has each
-  judge by itself. Positions a second are counted. Games a second follow from decisions a second and
-  the length of games that hardly search, by an untrained network.
-- networks: positions judged a second as the evaluator process does it, transfers included, and the
-  share of the card's peak in bfloat16, where that is known
-- fits: rows a second, reading included
+Prints three Markdown tables. The baseline in each is the raw forward pass, at its best batch size,
+on data that is already on the device.
 
-On a card nothing else should run meanwhile: seconds are those of the wall clock. On a processor
-they are those that one core has worked, for games and their evaluator together.
+- Inference: positions/s including transfers, and utilization of the GPU's bfloat16 peak if known.
+- Self-play: positions/s with a shared inference server and with in-process inference. Games/s is
+  estimated from decisions/s and the length of untrained games with minimal search.
+- Training: samples/s including data loading.
+
+GPU results use wall-clock time, so the GPU should be otherwise idle. CPU results use the total CPU
+time of the self-play processes and the server. `--quick` gives rough results in about a minute.
 """
 
 import argparse
@@ -59,8 +57,8 @@ from ringrift.train.search.search import Budget
 from ringrift.train.training.trainer import TrainingContext, train_model
 from ringrift.wire.job import JobLine, Progress, SelfplayJob, ShardWritten, TrainingJob, Weights
 
-ON_CARDS = tuple(name for name, fields in PRESETS.items() if not fields.get("outlook"))
-PEAKS = {
+GPU_PRESETS = tuple(name for name, fields in PRESETS.items() if not fields.get("outlook"))
+PEAK_TFLOPS = {
     "H100 PCIe": 756,
     "H100 NVL": 835,
     "H100": 989,
@@ -71,69 +69,69 @@ PEAKS = {
     "RTX 4090": 165,
     "RTX 3090": 71,
 }
-"""TFLOP/s in bfloat16 without sparsity; the first name that fits counts."""
-RUN = "0" * 32
+"""Dense bfloat16 TFLOP/s by GPU name. The first match is used."""
+RUN_ID = "0" * 32
 BUDGETS = Budgets(full=Budget(32, 16), cheap=Budget(8, 8), full_fraction=0.25)
-SHORT = Budget(2, 2)
+MINIMAL_BUDGET = Budget(2, 2)
 
 
 @dataclass(frozen=True, slots=True)
-class Extent:
-    """How much is measured, and for how long each."""
+class Sweep:
+    """The presets and sizes to measure, and the duration of each measurement."""
 
     presets: tuple[str, ...]
     batches: tuple[int, ...]
     processes: tuple[int, ...]
-    fit_batches: tuple[int, ...]
+    training_batches: tuple[int, ...]
     seconds: float
 
 
-def extent(device: str, only: str | None, *, quick: bool) -> Extent:
-    """What is worth measuring on this device, of one network or of all."""
+def plan_sweep(device: str, only: str | None, *, quick: bool) -> Sweep:
+    """Choose sizes that suit the device, for the preset `only` or for all GPU presets."""
     if quick:
         batches = (64,) if device == "cpu" else (64, 1024)
-        return Extent((only or played_with(device),), batches, (1, 2), batches, 2.0)
-    presets = (only,) if only else ON_CARDS
+        return Sweep((only or default_preset(device),), batches, (1, 2), batches, 2.0)
+    presets = (only,) if only else GPU_PRESETS
     cores = max(2, os.cpu_count() or 1)
     counts = tuple(n for n in (1, 2, 4, 8, 12, 16, 24, 32, 48, 64) if n <= cores)
     if device == "cpu":
-        return Extent(presets, (16, 64, 256), counts, (64, 256), 10.0)
-    return Extent(presets, (64, 256, 512, 1024, 2048, 4096), counts, (256, 1024, 4096), 10.0)
+        return Sweep(presets, (16, 64, 256), counts, (64, 256), 10.0)
+    return Sweep(presets, (64, 256, 512, 1024, 2048, 4096), counts, (256, 1024, 4096), 10.0)
 
 
-def played_with(device: str) -> str:
-    """The network whose selfplay is measured, unless another is asked for."""
+def default_preset(device: str) -> str:
+    """Return the default preset for the self-play measurement."""
     return "tiny" if device == "cpu" else "v3"
 
 
-def row(*cells: object) -> None:
+def print_row(*cells: object) -> None:
     print("| " + " | ".join(map(str, cells)) + " |", flush=True)
 
 
-def table(*names: str) -> None:
+def print_header(*names: str) -> None:
     print()
-    row(*names)
-    row(*["---"] * len(names))
+    print_row(*names)
+    print_row(*["---"] * len(names))
 
 
-def figure(value: float) -> str:
+def format_number(value: float) -> str:
     return f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
 
 
-# Selfplay. Its processes are forks, so this comes before anything here uses a card.
+# Self-play forks its workers, so it must run before this process initializes CUDA.
 
 
-def played(
-    config: Config, weights: Weights, place: Path | None, counts: NDArray[np.int64], seed: int
+def run_worker(
+    config: Config, weights: Weights, socket_path: Path | None, counts: NDArray[np.int64], seed: int
 ) -> None:
-    """Play until killed; `counts` has the positions judged and the decisions made so far."""
+    """Play until killed, writing the evaluation and decision totals to `counts`."""
     tables = tables_for(config)
-    if place is None:
+    if socket_path is None:
         evaluator = load_evaluator(config, Path(weights.path), seed=0)
         slots = job.MAX_FUSED_PARALLEL_GAMES if evaluator.is_fused else 32
     else:
         slots = job.MIN_SERVER_PARALLEL_GAMES
-        evaluator = SharedEvaluator(place, Hello(config.name, slots // GROUPS, weights, 0))
+        evaluator = SharedEvaluator(socket_path, Hello(config.name, slots // GROUPS, weights, 0))
     run = f"{seed:032x}"
     play = GameBatch(
         tables,
@@ -151,8 +149,8 @@ def played(
 
 
 @contextmanager
-def evaluator_process(device: str, directory: Path) -> Iterator[tuple[Path, psutil.Process]]:
-    """As a node starts it for a card."""
+def start_inference_server(device: str, directory: Path) -> Iterator[tuple[Path, psutil.Process]]:
+    """Start an inference server as a node would, and yield its socket path and process."""
     path = directory / "evaluator.sock"
     with socket.socket(socket.AF_UNIX) as listener:
         listener.bind(str(path))
@@ -174,26 +172,28 @@ def evaluator_process(device: str, directory: Path) -> Iterator[tuple[Path, psut
         path.unlink()
 
 
-def worked(processes: Iterable[psutil.Process]) -> float:
-    """Seconds that cores have spent on these processes."""
+def total_cpu_seconds(processes: Iterable[psutil.Process]) -> float:
+    """Return the total CPU time of the processes."""
     return sum(sum(process.cpu_times()[:2]) for process in processes)
 
 
-def rates(
+def measure_workers(
     config: Config,
     weights: Weights,
-    served: tuple[Path, psutil.Process] | None,
+    server: tuple[Path, psutil.Process] | None,
     processes: int,
     device: str,
     seconds: float,
 ) -> tuple[NDArray[np.float64], int]:
-    """Positions and decisions a second of so many processes, and the memory of one."""
-    place = None if served is None else served[0]
+    """Return the combined positions/s and decisions/s, and the RSS of one worker in bytes."""
+    socket_path = None if server is None else server[0]
     shared = RawArray("q", 2 * processes)
     counts = np.frombuffer(shared, dtype=np.int64).reshape(processes, 2)
     context = get_context("fork")
     players = [
-        context.Process(target=played, args=(config, weights, place, counts[i], i), daemon=True)
+        context.Process(
+            target=run_worker, args=(config, weights, socket_path, counts[i], i), daemon=True
+        )
         for i in range(processes)
     ]
     for player in players:
@@ -202,75 +202,81 @@ def rates(
         while (counts[:, 1] == 0).any():
             time.sleep(0.05)
             if not all(player.is_alive() for player in players):
-                raise SystemExit("A game process has ended; see above.")
-        seen = [psutil.Process(player.pid) for player in players]
-        everybody = seen if served is None else [*seen, served[1]]
+                raise SystemExit("A self-play process exited unexpectedly; see its output above.")
+        workers = [psutil.Process(player.pid) for player in players]
+        measured = workers if server is None else [*workers, server[1]]
 
         def clock() -> float:
-            return worked(everybody) if device == "cpu" else time.monotonic()
+            return total_cpu_seconds(measured) if device == "cpu" else time.monotonic()
 
         before, start = counts.sum(0), clock()
         time.sleep(seconds)
-        return (counts.sum(0) - before) / (clock() - start), seen[0].memory_info().rss
+        return (counts.sum(0) - before) / (clock() - start), workers[0].memory_info().rss
     finally:
         for player in players:
             player.kill()
             player.join()
 
 
-def card_bytes() -> int | None:
-    """Memory in use on the first card, None without one."""
+def read_gpu_memory() -> int | None:
+    """Return the bytes in use on the first GPU, or None if there is no GPU."""
     if shutil.which("nvidia-smi") is None:
         return None
     command = ["nvidia-smi", "--query-gpu=memory.used", "--format=csv,noheader,nounits", "-i", "0"]
-    said = subprocess.run(command, capture_output=True, text=True, check=False).stdout
-    return int(said) << 20 if said.strip().isdigit() else None
+    output = subprocess.run(command, capture_output=True, text=True, check=False).stdout
+    return int(output) << 20 if output.strip().isdigit() else None
 
 
 @dataclass(frozen=True, slots=True)
-class Played:
+class SelfplayResult:
     processes: int
-    way: str
+    mode: str
     positions: float
     decisions: float
-    game_bytes: int
-    evaluator_bytes: int | None
-    card_bytes: int | None
+    worker_bytes: int
+    server_bytes: int | None
+    gpu_bytes: int | None
 
 
-def selfplay(
-    config: Config, weights: Weights, device: str, sizes: Extent, directory: Path
-) -> list[Played]:
-    found: list[Played] = []
+def benchmark_selfplay(
+    config: Config, weights: Weights, device: str, sizes: Sweep, directory: Path
+) -> list[SelfplayResult]:
+    results: list[SelfplayResult] = []
     for count in sizes.processes:
-        before = card_bytes()
-        with evaluator_process(device, directory) as served:
-            (positions, decisions), size = rates(
-                config, weights, served, count, device, sizes.seconds
+        before = read_gpu_memory()
+        with start_inference_server(device, directory) as server:
+            (positions, decisions), size = measure_workers(
+                config, weights, server, count, device, sizes.seconds
             )
-            used = None if before is None else (card_bytes() or 0) - before
-            own = served[1].memory_info().rss
-            found.append(Played(count, "shared", positions, decisions, size, own, used))
-        (positions, decisions), size = rates(config, weights, None, count, device, sizes.seconds)
-        found.append(Played(count, "own", positions, decisions, size, None, None))
-    return found
+            used = None if before is None else (read_gpu_memory() or 0) - before
+            server_rss = server[1].memory_info().rss
+            results.append(
+                SelfplayResult(count, "server", positions, decisions, size, server_rss, used)
+            )
+        (positions, decisions), size = measure_workers(
+            config, weights, None, count, device, sizes.seconds
+        )
+        results.append(SelfplayResult(count, "in-process", positions, decisions, size, None, None))
+    return results
 
 
-# Networks.
+# Inference.
 
 
-def noise(network: Network, batch: int) -> torch.Tensor:
+def random_planes(network: Network, batch: int) -> torch.Tensor:
     a = network.architecture
     planes = np.random.default_rng(0).random((batch, a.planes, a.height, a.width)) < 0.2
     return torch.as_tensor(planes.astype(np.float32))
 
 
-def each(start: Callable[[], Callable[[], object]], seconds: float, device: torch.device) -> float:
-    """Seconds of one call, the next always started before the last is waited for."""
+def time_pipelined(
+    start: Callable[[], Callable[[], object]], seconds: float, device: torch.device
+) -> float:
+    """Return the best seconds per call, starting each call before awaiting the previous one."""
     clock = time.thread_time if device.type == "cpu" else time.perf_counter
     start()()
-    best, begun = float("inf"), time.perf_counter()
-    while time.perf_counter() - begun < seconds:
+    best, started = float("inf"), time.perf_counter()
+    while time.perf_counter() - started < seconds:
         since, runs = clock(), 1
         last = start()
         while clock() - since < seconds / 5:
@@ -284,55 +290,59 @@ def each(start: Callable[[], Callable[[], object]], seconds: float, device: torc
     return best
 
 
-def bare(network: Network, sizes: Extent, device: torch.device) -> tuple[float, int]:
-    """The most positions a second of the network alone, and the batch."""
+def measure_baseline(network: Network, sizes: Sweep, device: torch.device) -> tuple[float, int]:
+    """Return the best positions/s of the raw forward pass, and the batch size that reached it."""
     fast = has_native_bfloat16(device)
-    plain = fold_batch_norm(network, torch.bfloat16 if fast else torch.float32)
-    plain = (pack_weights(plain) if fast and device.type == "cpu" and can_pack() else plain).to(
+    folded = fold_batch_norm(network, torch.bfloat16 if fast else torch.float32)
+    folded = (pack_weights(folded) if fast and device.type == "cpu" and can_pack() else folded).to(
         device
     )
-    found: list[tuple[float, int]] = []
+    results: list[tuple[float, int]] = []
     with torch.inference_mode():
         for batch in sizes.batches:
-            planes = noise(network, batch).to(device, next(plain.parameters()).dtype)
+            planes = random_planes(network, batch).to(device, next(folded.parameters()).dtype)
             planes = planes.contiguous(memory_format=torch.channels_last)
 
             def start(planes: torch.Tensor = planes) -> Callable[[], object]:
-                outputs = plain(planes)
+                outputs = folded(planes)
                 return lambda: outputs
 
-            found.append((batch / each(start, sizes.seconds / 4, device), batch))
-    return max(found)
+            results.append((batch / time_pipelined(start, sizes.seconds / 4, device), batch))
+    return max(results)
 
 
-def flops(network: Network) -> int:
-    """Floating-point operations of one position."""
+def count_flops(network: Network) -> int:
+    """Return the floating-point operations per position."""
     with torch.inference_mode(), FlopCounterMode(display=False) as counter:
-        network(noise(network, 1))
+        network(random_planes(network, 1))
     return counter.get_total_flops()
 
 
-def peak(device: torch.device) -> float | None:
-    """FLOP/s of this card in bfloat16."""
+def find_peak_flops(device: torch.device) -> float | None:
+    """Return the GPU's peak bfloat16 FLOP/s, or None if unknown."""
     name = torch.cuda.get_device_name(device) if device.type == "cuda" else ""
-    return next((1e12 * tera for known, tera in PEAKS.items() if known in name), None)
+    return next((1e12 * tera for known, tera in PEAK_TFLOPS.items() if known in name), None)
 
 
-def networks(config: Config, sizes: Extent, device: torch.device) -> dict[str, tuple[float, int]]:
-    """Print what each judges; return what each reaches alone."""
-    table("network", "batch", "positions/s", "bare network", "ratio", "of the bf16 peak")
-    peers: dict[str, tuple[float, int]] = {}
-    most = peak(device)
+def benchmark_inference(
+    config: Config, sizes: Sweep, device: torch.device
+) -> dict[str, tuple[float, int]]:
+    """Print inference throughput and return the baseline for each preset."""
+    print_header(
+        "inference preset", "batch", "positions/s", "baseline", "ratio", "bf16 utilization"
+    )
+    baselines: dict[str, tuple[float, int]] = {}
+    peak_flops = find_peak_flops(device)
     for preset in sizes.presets:
         network = initial_network(config, 0, preset, scalars=0).eval()
-        peers[preset] = best, at = bare(network, sizes, device)
+        baselines[preset] = best, best_batch = measure_baseline(network, sizes, device)
         evaluator = Evaluator(network, device=device.type)  # pyright: ignore[reportArgumentType]
-        actions, cost = tables_for(config).actions, flops(network)
+        actions, cost = tables_for(config).actions, count_flops(network)
         for batch in sizes.batches:
-            planes = noise(network, batch)
+            planes = random_planes(network, batch)
             if device.type == "cuda":
-                planes = planes.pin_memory()  # as the memory is that games share with the process
-            # Some forty choices are legal at once.
+                planes = planes.pin_memory()  # the server's shared memory is pinned too
+            # A typical position has about 40 legal moves.
             wanted = torch.arange(0, batch * actions, max(1, actions // 40))
 
             def start(
@@ -342,27 +352,27 @@ def networks(config: Config, sizes: Extent, device: torch.device) -> dict[str, t
             ) -> Callable[[], object]:
                 return evaluator.start([planes], wanted)
 
-            speed = batch / each(start, sizes.seconds / 4, device)
-            share = "unknown" if most is None else f"{speed * cost / most:.1%}"
-            peer = f"{figure(best)} at {at}"
-            row(preset, batch, figure(speed), peer, f"{speed / best:.0%}", share)
-    return peers
+            speed = batch / time_pipelined(start, sizes.seconds / 4, device)
+            share = "unknown" if peak_flops is None else f"{speed * cost / peak_flops:.1%}"
+            baseline = f"{format_number(best)} at {best_batch}"
+            print_row(preset, batch, format_number(speed), baseline, f"{speed / best:.0%}", share)
+    return baselines
 
 
-# Fits.
+# Training.
 
 
-def short_games(config: Config, directory: Path, games: int) -> tuple[list[Weights], float]:
-    """Shards of games that hardly search, and the decisions of a game."""
+def generate_shards(config: Config, directory: Path, games: int) -> tuple[list[Weights], float]:
+    """Play games with minimal search. Return their shards and the mean decisions per game."""
     lines: list[JobLine] = []
     spec = SelfplayJob(
         config=config.name,
-        run_id=RUN,
+        run_id=RUN_ID,
         games=games,
         out_dir=str(directory),
         parallel_games=games,
-        full_simulations=SHORT.simulations,
-        full_considered=SHORT.considered,
+        full_simulations=MINIMAL_BUDGET.simulations,
+        full_considered=MINIMAL_BUDGET.considered,
         full_fraction=1.0,
     )
     run_selfplay(
@@ -373,32 +383,34 @@ def short_games(config: Config, directory: Path, games: int) -> tuple[list[Weigh
     return [Weights(shard.sha256, shard.path) for shard in shards], decisions / games
 
 
-def fits(
+def benchmark_training(
     config: Config,
-    sizes: Extent,
+    sizes: Sweep,
     shards: list[Weights],
     directory: Path,
-    peers: dict[str, tuple[float, int]],
+    baselines: dict[str, tuple[float, int]],
     device: torch.device,
 ) -> None:
     clock = time.process_time if device.type == "cpu" else time.monotonic
-    table("fit of", "batch", "rows/s", "bare network, positions/s", "ratio")
+    print_header("training preset", "batch", "samples/s", "baseline, positions/s", "ratio")
     for preset in sizes.presets:
-        for batch in sizes.fit_batches:
-            said: list[Progress] = []
-            begun: list[float] = []
+        for batch in sizes.training_batches:
+            reports: list[Progress] = []
+            report_times: list[float] = []
 
-            def report(line: Progress, said: list[Progress] = said, begun=begun) -> None:
+            def report(
+                line: Progress, reports: list[Progress] = reports, report_times=report_times
+            ) -> None:
                 if line.unit == "rows" and line.rate:
-                    begun.append(clock())
-                    said.append(line)
+                    report_times.append(clock())
+                    reports.append(line)
 
-            def stop(begun: list[float] = begun) -> bool:
-                return bool(begun) and clock() - begun[0] > sizes.seconds
+            def stop(report_times: list[float] = report_times) -> bool:
+                return bool(report_times) and clock() - report_times[0] > sizes.seconds
 
             spec = TrainingJob(
                 config=config.name,
-                run_id=RUN,
+                run_id=RUN_ID,
                 out_dir=str(directory),
                 shards=tuple(shards),
                 new_rows=250_000,
@@ -407,8 +419,14 @@ def fits(
                 preset=preset,
             )
             train_model(spec, TrainingContext(report, stop, note=lambda _: None, clock=clock))
-            speed, (best, at) = said[-1].rate or 0.0, peers[preset]
-            row(preset, batch, figure(speed), f"{figure(best)} at {at}", f"{speed / best:.0%}")
+            speed, (best, best_batch) = reports[-1].rate or 0.0, baselines[preset]
+            print_row(
+                preset,
+                batch,
+                format_number(speed),
+                f"{format_number(best)} at {best_batch}",
+                f"{speed / best:.0%}",
+            )
 
 
 def main() -> None:
@@ -416,63 +434,66 @@ def main() -> None:
         description=__doc__, formatter_class=argparse.RawTextHelpFormatter
     )
     parser.add_argument("--config", default="hex8_2p")
-    parser.add_argument("--preset", choices=ON_CARDS, help="only this network")
+    parser.add_argument("--preset", choices=GPU_PRESETS, help="measure only this preset")
     parser.add_argument("--device", default="auto", choices=["auto", "cuda", "cpu"])
     parser.add_argument("--quick", action="store_true")
-    given = parser.parse_args()
-    config = Config.parse(given.config)
+    options = parser.parse_args()
+    config = Config.parse(options.config)
     torch.set_num_threads(1)
-    # Asked in another process: forks of one that has used a card cannot use it.
-    asked = "import sys; from ringrift.train.inference.evaluator import device_for; "
-    asked += "print(device_for(sys.argv[1]).type)"
+    # Detect the device in a subprocess, because CUDA cannot be used after a fork.
+    script = "import sys; from ringrift.train.inference.evaluator import resolve_device; "
+    script += "print(resolve_device(sys.argv[1]).type)"
     kind = subprocess.run(
-        [sys.executable, "-c", asked, given.device], check=True, stdout=subprocess.PIPE, text=True
+        [sys.executable, "-c", script, options.device],
+        check=True,
+        stdout=subprocess.PIPE,
+        text=True,
     ).stdout.strip()
-    preset = given.preset or played_with(kind)
-    sizes = extent(kind, given.preset, quick=given.quick)
+    preset = options.preset or default_preset(kind)
+    sizes = plan_sweep(kind, options.preset, quick=options.quick)
 
     with tempfile.TemporaryDirectory() as name:
         directory = Path(name)
-        shards, length = short_games(config, directory, 8 if given.quick else 200)
+        shards, length = generate_shards(config, directory, 8 if options.quick else 200)
         network = initial_network(config, 0, preset, scalars=0)
         info = WeightsInfo(
-            config=config.name, architecture=network.architecture, parent=None, run_id=RUN
+            config=config.name, architecture=network.architecture, parent=None, run_id=RUN_ID
         )
         file = save_weights(directory, network, info)
         weights = Weights(file.sha256, str(file.path))
-        found = selfplay(config, weights, kind, sizes, directory)
+        results = benchmark_selfplay(config, weights, kind, sizes, directory)
 
         device = resolve_device(kind)  # pyright: ignore[reportArgumentType]
-        what = torch.cuda.get_device_name() if kind == "cuda" else f"no card: {kind}"
-        print(f"{what}; {os.cpu_count()} cores; {config.name}; torch {torch.__version__}")
-        peers = networks(config, sizes, device)
-        best, at = peers[preset]
-        table(
-            f"selfplay of {preset}, processes",
-            "evaluator",
+        device_name = torch.cuda.get_device_name() if kind == "cuda" else f"no GPU: {kind}"
+        print(f"{device_name}; {os.cpu_count()} cores; {config.name}; torch {torch.__version__}")
+        baselines = benchmark_inference(config, sizes, device)
+        best, best_batch = baselines[preset]
+        print_header(
+            f"self-play processes ({preset})",
+            "inference",
             "games/s",
             "positions/s",
-            "bare network",
+            "baseline",
             "ratio",
-            "MB a game process",
-            "MB the evaluator process",
-            "MB of the card",
+            "worker MB",
+            "server MB",
+            "GPU MB",
         )
-        for it in found:
+        for result in results:
             sizes_mb = [
                 "" if size is None else f"{size / 1e6:,.0f}"
-                for size in (it.game_bytes, it.evaluator_bytes, it.card_bytes)
+                for size in (result.worker_bytes, result.server_bytes, result.gpu_bytes)
             ]
-            row(
-                it.processes,
-                it.way,
-                figure(it.decisions / length),
-                figure(it.positions),
-                f"{figure(best)} at {at}",
-                f"{it.positions / best:.0%}",
+            print_row(
+                result.processes,
+                result.mode,
+                format_number(result.decisions / length),
+                format_number(result.positions),
+                f"{format_number(best)} at {best_batch}",
+                f"{result.positions / best:.0%}",
                 *sizes_mb,
             )
-        fits(config, sizes, shards, directory, peers, device)
+        benchmark_training(config, sizes, shards, directory, baselines, device)
 
 
 if __name__ == "__main__":

@@ -1,13 +1,12 @@
-"""What the heuristic players are worth, and what a turn of theirs costs.
+"""Measure the strength and CPU time per turn of the heuristic players.
 
-    .venv/bin/python benchmarks/heuristic.py [--seed 1] [--games 400] [--config hex8_2p] [MATCH …]
+    python benchmarks/heuristic.py [--seed 1] [--games 400] [--config hex8_2p] [MATCH ...]
 
-A MATCH is `player:opponent`, such as `heuristic-2:random-1`; without any, those of the acceptance
-are played on each `--config` (may be given several times; default: all small ones). Openings are
-random and distinct, and every one is played with the player in every seat; the interval is over
-openings, not games. Times are CPU time of this process, summed over the decisions of a turn.
+A MATCH is `player:opponent`, such as `heuristic-2:random-1`. The default is every match that has a
+target score. `--config` can be repeated and defaults to all small-board configurations. Each
+distinct random opening is played from every seat, and confidence intervals are over openings.
 
-Without `--config` and MATCH it ends with status 1 when one of its bounds is missed.
+Exits with status 1 if a score or time target is missed.
 """
 
 import argparse
@@ -26,46 +25,51 @@ from ringrift.train.data.replay import Referee, winning_seat
 from ringrift.train.games.match import random_openings
 from ringrift.train.stats.rating import Score, build_histogram, confidence_interval
 
-RANDOM, ONE, TWO, THREE = "random-1", "heuristic-1", "heuristic-2", "heuristic-3"
-SMALL = ("hex8_2p", "square8_2p", "hex8_3p", "square8_3p", "hex8_4p", "square8_4p")
-MEAN_MS = 20.0
+RANDOM, HEURISTIC_1, HEURISTIC_2, HEURISTIC_3 = (
+    "random-1",
+    "heuristic-1",
+    "heuristic-2",
+    "heuristic-3",
+)
+SMALL_CONFIGS = ("hex8_2p", "square8_2p", "hex8_3p", "square8_3p", "hex8_4p", "square8_4p")
+MAX_MEAN_TURN_MS = 20.0
 
-# (player, opponent) -> least score by config, by the interval's lower end where it says "better".
-SCORES = {
-    (TWO, RANDOM): dict(zip(SMALL, (0.98, 0.98, 0.8, 0.8, 0.7, 0.7), strict=True)),
-    (TWO, ONE): {"hex8_2p": 0.75, "square8_2p": 0.95},
+# Targets by (player, opponent) and configuration, for the score and its lower confidence bound.
+MIN_SCORES = {
+    (HEURISTIC_2, RANDOM): dict(zip(SMALL_CONFIGS, (0.98, 0.98, 0.8, 0.8, 0.7, 0.7), strict=True)),
+    (HEURISTIC_2, HEURISTIC_1): {"hex8_2p": 0.75, "square8_2p": 0.95},
 }
-BETTER = {(THREE, TWO): {"hex8_2p": 0.5, "square8_2p": 0.5}}
+MIN_LOWER_BOUNDS = {(HEURISTIC_3, HEURISTIC_2): {"hex8_2p": 0.5, "square8_2p": 0.5}}
 
 
 @dataclass
-class Timed:
-    """A baseline, and the CPU seconds of each of its turns."""
+class TimedPlayer:
+    """A baseline player that records the CPU seconds of each turn."""
 
     player: Baseline
     turns: list[float] = field(default_factory=list)
     turn: int = -1
 
     def choose(self, s: Row, legal: Moves, rng: np.ndarray) -> int:
-        """The move chosen."""
-        began = time.process_time()
+        """Return the player's move, and add the time taken to the current turn."""
+        started = time.process_time()
         index = self.player.choose(s, legal, rng)
-        took = time.process_time() - began
+        elapsed = time.process_time() - started
         if s[TURN] == self.turn:
-            self.turns[-1] += took
+            self.turns[-1] += elapsed
         else:
             self.turn = int(s[TURN])
-            self.turns.append(took)
+            self.turns.append(elapsed)
         return int(legal[index])
 
     def __str__(self) -> str:
         turns = np.array(self.turns) * 1e3
-        most = np.percentile(turns, 99)
-        return f"{turns.mean():.2f} ms a turn, p99 {most:.0f}, max {turns.max():.0f}"
+        p99 = np.percentile(turns, 99)
+        return f"{turns.mean():.2f} ms per turn, p99 {p99:.0f}, max {turns.max():.0f}"
 
 
-def play(referee: Referee, start: Row, seats: list[Timed], rng: np.ndarray) -> int:
-    """The seat that wins."""
+def play_game(referee: Referee, start: Row, seats: list[TimedPlayer], rng: np.ndarray) -> int:
+    """Play one game and return the winning seat."""
     s = start.copy()
     for player in seats:
         player.turn = -1
@@ -76,68 +80,77 @@ def play(referee: Referee, start: Row, seats: list[Timed], rng: np.ndarray) -> i
     return winning_seat(s)
 
 
-def match(
+def play_match(
     t: Tables, candidate: Baseline, opponent: Baseline, *, games: int, seed: int
-) -> tuple[Score, Timed, Timed]:
-    """Play about `games` games, a whole number of openings."""
-    referee, one, other = Referee(t), Timed(candidate), Timed(opponent)
+) -> tuple[Score, TimedPlayer, TimedPlayer]:
+    """Play `games` games, rounded up to a whole number of openings."""
+    referee, timed_player, timed_opponent = (
+        Referee(t),
+        TimedPlayer(candidate),
+        TimedPlayer(opponent),
+    )
     blocks: list[int] = []
     for number, opening in enumerate(random_openings(t, seed, -(-games // t.players))):
         won = 0
         for seat in range(t.players):
-            seats = [other] * t.players
-            seats[seat] = one
+            seats = [timed_opponent] * t.players
+            seats[seat] = timed_player
             won += (
-                play(
+                play_game(
                     referee, opening.start, seats, seed_rng(derive_seed(seed, "game", number, seat))
                 )
                 == seat
             )
         blocks.append(won)
-    return Score(build_histogram(blocks, t.players)), one, other
+    return Score(build_histogram(blocks, t.players)), timed_player, timed_opponent
 
 
-def warm() -> None:
-    """Compile, so that no turn pays for it."""
+def warm_up() -> None:
+    """Compile the kernels so that timings exclude compilation."""
     t = tables_for(Config.parse("hex8_2p"))
-    match(t, find_baseline(THREE)(t), find_baseline(ONE)(t), games=2, seed=0)
+    play_match(t, find_baseline(HEURISTIC_3)(t), find_baseline(HEURISTIC_1)(t), games=2, seed=0)
 
 
 def main() -> int:
-    """Play what was asked for; the exit status."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--games", type=int, default=400)
     parser.add_argument("--config", action="append")
     parser.add_argument("match", nargs="*")
-    asked = parser.parse_args()
-    warm()
+    options = parser.parse_args()
+    warm_up()
     missed = 0
-    for name in asked.config or SMALL:
-        pairs = [tuple(pair.split(":")) for pair in asked.match]
+    for name in options.config or SMALL_CONFIGS:
+        pairs = [tuple(pair.split(":")) for pair in options.match]
         if not pairs:
-            pairs = [pair for pair, least in (SCORES | BETTER).items() if name in least]
+            pairs = [
+                pair for pair, targets in (MIN_SCORES | MIN_LOWER_BOUNDS).items() if name in targets
+            ]
         t = tables_for(Config.parse(name))
         for player, opponent in pairs:
-            score, one, other = match(
+            score, timed_player, timed_opponent = play_match(
                 t,
                 find_baseline(player)(t),
                 find_baseline(opponent)(t),
-                games=asked.games,
-                seed=asked.seed,
+                games=options.games,
+                seed=options.seed,
             )
-            share, low, high = confidence_interval(score.histogram)
+            win_rate, low, high = confidence_interval(score.histogram)
             print(
                 f"{name}: {player} wins {score.wins} of {score.games} against {opponent} = "
-                f"{share:.1%} (95 % {low:.1%} to {high:.1%}, {score.openings} openings)"
+                f"{win_rate:.1%} (95% CI {low:.1%} to {high:.1%}, {score.openings} openings)"
             )
-            print(f"    {player} {one}\n    {opponent} {other}", flush=True)
-            kept = share >= SCORES.get((player, opponent), {}).get(name, 0.0)
-            kept = kept and low > BETTER.get((player, opponent), {}).get(name, -1.0)
-            slow = player == TWO and name in SMALL and np.mean(one.turns) > MEAN_MS / 1e3
-            missed += not kept or slow
+            print(f"    {player} {timed_player}\n    {opponent} {timed_opponent}", flush=True)
+            passed = win_rate >= MIN_SCORES.get((player, opponent), {}).get(name, 0.0)
+            passed = passed and low > MIN_LOWER_BOUNDS.get((player, opponent), {}).get(name, -1.0)
+            slow = (
+                player == HEURISTIC_2
+                and name in SMALL_CONFIGS
+                and np.mean(timed_player.turns) > MAX_MEAN_TURN_MS / 1e3
+            )
+            missed += not passed or slow
     if missed:
-        print(f"{missed} matches missed a bound.")
+        print(f"{missed} matches missed a target.")
     return 1 if missed else 0
 
 

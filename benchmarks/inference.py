@@ -1,13 +1,13 @@
-"""How many positions a second each network of the family judges on one core.
+"""Measure single-core inference throughput for each network preset.
 
-Run `python benchmarks/inference.py [CONFIG …]`. Networks are untrained, positions are those of random
-games, a batch is 64. Beside what search gets stand the same network called as torch has it, and how
-much of what this core can multiply is used: the limit is that of a tile whose numbers lie in the
-first cache. Operations are counted as torch does them; Winograd's filters need fewer, and so pass
-100 %. `search.py` tells how much of this speed selfplay keeps.
+    python benchmarks/inference.py [CONFIG ...]
 
-Seconds are those of the processor and the best of some runs in turn, so that other processes
-disturb the figures less.
+Runs untrained networks on batches of 64 positions from random games. "speedup" is relative to plain
+PyTorch. "of peak" is relative to the matrix kernel with its operands in the L1 cache. It uses
+PyTorch's operation count, so Winograd convolutions can exceed 100%. See `search.py` for throughput
+during self-play.
+
+Each timing is the best CPU time of several interleaved runs, to reduce noise from other processes.
 """
 
 import sys
@@ -32,41 +32,41 @@ from ringrift.wire.presets import LOOKAHEAD_BOARDS
 
 BATCH = 64
 SECONDS = 1.0
-LEAST_RUNS = 2
+MIN_RUNS = 2
 INPUTS, TILES = 128, 50_000
 
 
-def seconds_of(*calls: Callable[[], object]) -> list[float]:
-    """The quickest run of each."""
+def time_calls(*calls: Callable[[], object]) -> list[float]:
+    """Return the minimum CPU seconds for each callable."""
     best, spent, runs = [float("inf")] * len(calls), 0.0, 0
-    while runs < LEAST_RUNS or spent < SECONDS * len(calls):
-        for place, call in enumerate(calls):
+    while runs < MIN_RUNS or spent < SECONDS * len(calls):
+        for index, call in enumerate(calls):
             start = time.thread_time()
             call()
             seconds = time.thread_time() - start
-            best[place], spent = min(best[place], seconds), spent + seconds
+            best[index], spent = min(best[index], seconds), spent + seconds
         runs += 1
     return best
 
 
 @kernel
-def repeat(tile: Tile, x: np.ndarray, weight: np.ndarray, out: np.ndarray) -> None:
+def repeat_multiply(tile: Tile, x: np.ndarray, weight: np.ndarray, out: np.ndarray) -> None:
     for _ in range(TILES):
         multiply(tile, x, weight, out)
 
 
-def most_flops() -> float:
-    """Floating-point operations a second of this core, in a tile."""
+def measure_peak_flops() -> float:
+    """Return the matrix kernel's FLOP/s on this core."""
     tile = select_tile(48)
     rows, outputs = len(tile[0]), tile_width(tile)
     x, out = np.zeros((rows, INPUTS), np.float32), np.zeros((rows, outputs), np.float32)
     weight = split_into_strips(np.zeros((INPUTS, outputs)), tile)
-    (seconds,) = seconds_of(lambda: repeat(tile, x, weight, out))
+    (seconds,) = time_calls(lambda: repeat_multiply(tile, x, weight, out))
     return 2 * rows * INPUTS * outputs * TILES / seconds
 
 
-def positions(config: Config) -> np.ndarray:
-    """Planes of every fifth decision of random games."""
+def sample_positions(config: Config) -> np.ndarray:
+    """Return a batch of encoded positions, taking every fifth decision of random games."""
     t, rng, rows = tables_for(config), np.random.default_rng(0), []
     referee = Referee(t)
     while len(rows) < 5 * BATCH:
@@ -83,32 +83,34 @@ def positions(config: Config) -> np.ndarray:
 def main(names: list[str]) -> None:
     torch.set_num_threads(1)
     keep_memory()
-    most = most_flops()
-    print(f"a tile alone: {most / 1e9:.0f} GFLOP/s")
-    print("config         preset            M parameters  precision    evals/s  of torch  of tile")
+    peak_flops = measure_peak_flops()
+    print(f"matrix kernel peak: {peak_flops / 1e9:.0f} GFLOP/s")
+    print("config         preset            M parameters  precision    evals/s   speedup  of peak")
     for name in names:
         config = Config.parse(name)
-        planes = positions(config)
-        wanted = np.arange(0, BATCH * tables_for(config).actions, 100)  # about as many are legal
+        planes = sample_positions(config)
+        wanted = np.arange(
+            0, BATCH * tables_for(config).actions, 100
+        )  # about 1% of moves are legal
         for preset, fields in PRESETS.items():
             if fields.get("outlook") and config.board not in LOOKAHEAD_BOARDS:
                 continue
-            # As search uses them: it has no scalars to give.
+            # Search provides no scalar inputs.
             network = initial_network(config, 0, preset, scalars=0).eval()
             evaluator = Evaluator(network, device="cpu")
-            given = torch.as_tensor(planes)
+            inputs = torch.as_tensor(planes)
             with torch.inference_mode():
                 with FlopCounterMode(display=False) as counter:
-                    network(given)
-                ours, torchs = seconds_of(
+                    network(inputs)
+                evaluator_s, torch_s = time_calls(
                     lambda: evaluator.evaluate_wanted(planes, wanted),  # noqa: B023
-                    lambda: network(given),  # noqa: B023
+                    lambda: network(inputs),  # noqa: B023
                 )
             millions = sum(parameter.numel() for parameter in network.parameters()) / 1e6
-            share = counter.get_total_flops() / ours / most
+            utilization = counter.get_total_flops() / evaluator_s / peak_flops
             print(
                 f"{name:14} {preset:16} {millions:13.2f}  {evaluator.precision:9} "
-                f"{BATCH / ours:10.0f} {torchs / ours:8.2f}× {share:7.0%}",
+                f"{BATCH / evaluator_s:10.0f} {torch_s / evaluator_s:8.2f}× {utilization:7.0%}",
                 flush=True,
             )
 

@@ -1,13 +1,13 @@
-"""Kill a run of learning, parent and children, at random moments; count every game afterwards.
+"""Kill `ringrift learn` at random times and check that no game is lost or duplicated.
 
-    .venv/bin/python benchmarks/learn_crash.py --out DIR --minutes 60 [--kills 10] [--seed 2]
+    python benchmarks/learn_crash.py --out DIR --minutes 60 [--kills 10] [--seed 2]
 
-Runs `ringrift learn` and, at moments drawn evenly over its compute time, sends SIGKILL to it and to
-all its children, then starts it again. What had been acknowledged before a kill must be there after
-it, word for word. At the end every acknowledged shard is read back: its hash must hold, and no two
-games may have the same moves by the same searches (short games do repeat each other's moves, but
-each is searched under symmetries of its own). Prints a line a kill and a summary; exit status 1
-when a game was lost or counted twice, or there was none.
+Sends SIGKILL to the whole process tree at uniformly random points in compute time, then resumes the
+run. Acknowledged journal events must survive unchanged. Finally, every shard's hash is verified and
+games are checked for duplicates. Short games can have identical moves, so the check also compares
+search values, which differ because each game uses its own random symmetries.
+
+Exits with status 1 if a game was lost or duplicated, or if no games were played.
 """
 
 import argparse
@@ -28,21 +28,21 @@ from ringrift.node.data.blobs import BlobStore
 from ringrift.train.data.shards import read_shard
 
 
-def events(directory: Path) -> list[Event]:
+def load_events(directory: Path) -> list[Event]:
     journal = directory / "journal"
     return read_events(journal.read_bytes(), str(journal))[0] if journal.exists() else []
 
 
-def progress(directory: Path) -> Progress | None:
-    return replay_events(events(directory))
+def load_progress(directory: Path) -> Progress | None:
+    return replay_events(load_events(directory))
 
 
 def start(command: list[str]) -> subprocess.Popen[bytes]:
     return subprocess.Popen(command, stdout=subprocess.DEVNULL)
 
 
-def kill_all(parent: subprocess.Popen[bytes]) -> int:
-    """SIGKILL to the parent and all below it; how many they were."""
+def kill_process_tree(parent: subprocess.Popen[bytes]) -> int:
+    """Send SIGKILL to a process tree and return the number of processes killed."""
     victims = psutil.Process(parent.pid).children(recursive=True)
     parent.send_signal(signal.SIGKILL)
     for victim in victims:
@@ -52,32 +52,32 @@ def kill_all(parent: subprocess.Popen[bytes]) -> int:
     return 1 + len(victims)
 
 
-def reached(directory: Path, parent: subprocess.Popen[bytes], at_s: float) -> bool:
-    """Wait until so much compute time has passed; False when the run ended before."""
+def wait_for_compute_time(directory: Path, parent: subprocess.Popen[bytes], at_s: float) -> bool:
+    """Wait for `at_s` seconds of compute time. Return False if the run exits first."""
     while parent.poll() is None:
-        there = progress(directory)
-        left = at_s - (there.at_s if there is not None else 0.0)
-        if left <= 0:
+        progress = load_progress(directory)
+        remaining_s = at_s - (progress.at_s if progress is not None else 0.0)
+        if remaining_s <= 0:
             return True
-        time.sleep(max(1.0, left / 2))  # reading the journal takes time from the run
+        time.sleep(max(1.0, remaining_s / 2))  # polling competes with the run for CPU
     return False
 
 
-def count(shards: Iterable[str], directory: Path) -> tuple[int, int]:
-    """(games read back, games with moves and searches of their own)."""
+def count_games(shards: Iterable[str], directory: Path) -> tuple[int, int]:
+    """Return the numbers of games and of distinct games, comparing moves and search values."""
     games, played = 0, set[tuple[tuple[str, ...], bytes]]()
     blobs = BlobStore(directory / "blobs")
     for shard in shards:
         records = read_shard(blobs.path(shard), shard)[1]
         games += len(records)
         for record in records:
-            found = b"".join(row.root_value.tobytes() for row in record.rows)
-            played.add((record.moves, found))
+            root_values = b"".join(row.root_value.tobytes() for row in record.rows)
+            played.add((record.moves, root_values))
     return games, len(played)
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(description="Kill a run of learning and count its games.")
+    parser = argparse.ArgumentParser(description="Kill a training run and count its games.")
     parser.add_argument("--out", type=Path, required=True)
     parser.add_argument("--minutes", type=float, default=60.0)
     parser.add_argument("--kills", type=int, default=10)
@@ -90,42 +90,43 @@ def main() -> int:
         *("--seed", str(options.seed), "--minutes", str(options.minutes), "--out", str(directory)),
     ]
     rng = random.Random(options.seed)
-    moments = sorted(rng.uniform(0, 60 * options.minutes) for _ in range(options.kills))
-    lost = kills = 0
+    kill_times = sorted(rng.uniform(0, 60 * options.minutes) for _ in range(options.kills))
+    mismatches = kills = 0
     parent = start(command)
-    for at_s in moments:
-        if not reached(directory, parent, at_s):
+    for at_s in kill_times:
+        if not wait_for_compute_time(directory, parent, at_s):
             print(f"the run ended before the kill at {at_s:.0f} s", flush=True)
             break
         time.sleep(rng.uniform(0, 3))
-        acknowledged = events(directory)
-        processes = kill_all(parent)
+        acknowledged = load_events(directory)
+        processes = kill_process_tree(parent)
         kills += 1
-        after = events(directory)
-        kept = [
+        after = load_events(directory)
+        totals = [
             sum(e.games for e in seen if isinstance(e, ShardAdded))
             for seen in (acknowledged, after)
         ]
-        lost += after[: len(acknowledged)] != acknowledged
+        mismatches += after[: len(acknowledged)] != acknowledged
         print(
-            f"kill {kills} at {at_s:.0f} s: {processes} processes, {kept[0]} games acknowledged "
-            f"before, {kept[1]} after",
+            f"kill {kills} at {at_s:.0f} s: {processes} processes, {totals[0]} games acknowledged "
+            f"before, {totals[1]} after",
             flush=True,
         )
         parent = start(command)
     parent.wait()
-    found = progress(directory)
-    if found is None or parent.returncode != 0:
+    progress = load_progress(directory)
+    if progress is None or parent.returncode != 0:
         print(f"the run ended with exit status {parent.returncode}")
         return 1
-    games, distinct = count(found.shards, directory)
+    games, distinct = count_games(progress.shards, directory)
     print(
-        f"{kills} kills, {found.at_s / 60:.1f} min of work: {found.games} games acknowledged, "
-        f"{games} read back, {distinct} distinct; {found.duplicate_shards} shards refused as repeats, "
-        f"{found.lost_shards} games lost, {lost} histories changed"
+        f"{kills} kills in {progress.at_s / 60:.1f} min: {progress.games} games acknowledged, "
+        f"{games} read back, {distinct} distinct; "
+        f"{progress.duplicate_shards} duplicate shards rejected, "
+        f"{progress.lost_shards} games lost, {mismatches} journal mismatches"
     )
-    whole = 0 < found.games == games == distinct  # a drill without a game shows nothing
-    return int(bool(lost) or bool(found.lost_shards) or not whole)
+    intact = 0 < progress.games == games == distinct  # a run with no games proves nothing
+    return int(bool(mismatches) or bool(progress.lost_shards) or not intact)
 
 
 if __name__ == "__main__":

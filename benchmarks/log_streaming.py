@@ -1,11 +1,11 @@
-"""What it costs a voter to feed many followers, in CPU time of the process that feeds.
+"""Measure the CPU cost of streaming the Raft log to many observers.
 
-    .venv/bin/python benchmarks/log_streaming.py [--followers 50] [--rate 50] [--seconds 20] [--tls]
+    python benchmarks/log_streaming.py [--observers 50] [--rate 50] [--seconds 20] [--tls]
 
-A sole voter decides `--rate` commands a second, first without followers, then with them; the
-difference is what feeding costs, printed as a ratio of one core. Followers read in a process of
-their own over loopback sockets, with the cluster's TLS if asked to; with `--memory` they are
-streams in this process that read nothing but the lengths of frames.
+A single voter commits `--rate` commands per second, first without observers and then with them. The
+difference in its CPU usage is reported as a fraction of one core. Observers run in a separate
+process and connect over loopback. With `--memory`, they are in-process streams that parse only
+frame lengths.
 """
 
 import argparse
@@ -37,11 +37,11 @@ from ringrift.node.state import formats
 from ringrift.node.state.members import Abilities, Boot
 from ringrift.wire import peer as p
 
-INCARNATION = "ab" * 16
-CLUSTER = bytes.fromhex(INCARNATION)
+CLUSTER_ID = "ab" * 16
+CLUSTER_ID_BYTES = bytes.fromhex(CLUSTER_ID)
 TIMING = TIMINGS["lan"]
 CLOCK = SystemClock()
-LIFE = Boot(
+BOOT = Boot(
     boot=1,
     nonce="0" * 32,
     version="1",
@@ -50,38 +50,40 @@ LIFE = Boot(
 )
 
 
-class Sink(trio.abc.Stream):
-    """A follower that counts frames and says that it has taken them."""
+class AckingStream(trio.abc.Stream):
+    """A fake observer stream that counts and acknowledges frames."""
 
     def __init__(self, name: str) -> None:
-        self._answers = [
-            encode_frame(CLUSTER, p.Hello(name, 1, "0", 1)),
-            encode_frame(CLUSTER, p.Subscribe(0)),
+        self._replies = [
+            encode_frame(CLUSTER_ID_BYTES, p.Hello(name, 1, "0", 1)),
+            encode_frame(CLUSTER_ID_BYTES, p.Subscribe(0)),
         ]
-        self._taken = -1
-        self._rest = b""
-        self._bell = trio.Event()
+        self._frames_received = -1
+        self._buffer = b""
+        self._reply_ready = trio.Event()
 
     async def send_all(self, data: bytes | bytearray | memoryview) -> None:
         await trio.lowlevel.checkpoint()
-        data, place = self._rest + bytes(data), 0
-        while place + 4 <= len(data):
-            end = place + 4 + int.from_bytes(data[place : place + 4], "big")
+        data, offset = self._buffer + bytes(data), 0
+        while offset + 4 <= len(data):
+            end = offset + 4 + int.from_bytes(data[offset : offset + 4], "big")
             if end > len(data):
                 break
-            place = end
-            self._taken += 1
-            if self._taken % (p.MAX_UNACKED_MESSAGES // 2) == 0 and self._taken:
-                self._answers.append(encode_frame(CLUSTER, p.LogAck(self._taken)))
-                self._bell.set()
-        self._rest = data[place:]
+            offset = end
+            self._frames_received += 1
+            if self._frames_received % (p.MAX_UNACKED_MESSAGES // 2) == 0 and self._frames_received:
+                self._replies.append(
+                    encode_frame(CLUSTER_ID_BYTES, p.LogAck(self._frames_received))
+                )
+                self._reply_ready.set()
+        self._buffer = data[offset:]
 
     async def receive_some(self, max_bytes: int | None = None) -> bytes:
-        while not self._answers:
-            await self._bell.wait()
-            self._bell = trio.Event()
+        while not self._replies:
+            await self._reply_ready.wait()
+            self._reply_ready = trio.Event()
         await trio.lowlevel.checkpoint()
-        return self._answers.pop(0)
+        return self._replies.pop(0)
 
     async def wait_send_all_might_not_block(self) -> None:
         await trio.lowlevel.checkpoint()
@@ -90,15 +92,15 @@ class Sink(trio.abc.Stream):
         await trio.lowlevel.checkpoint()
 
 
-async def feed(feeder: LogStream, stream: trio.abc.Stream, name: str) -> None:
-    """Serve one follower until it ends."""
-    link = Link(stream, CLUSTER, name, CLOCK, dialled=False)
+async def serve_observer(log_stream: LogStream, stream: trio.abc.Stream, name: str) -> None:
+    """Stream the log to one observer until it disconnects."""
+    link = Link(stream, CLUSTER_ID_BYTES, name, CLOCK, dialled=False)
 
     def receive(message: p.PeerMessage) -> None:
         if isinstance(message, p.Subscribe):
-            feeder.subscribe(link, message)
+            log_stream.subscribe(link, message)
         elif isinstance(message, p.LogAck):
-            feeder.acknowledge(link, message)
+            log_stream.acknowledge(link, message)
 
     try:
         await link.handshake(p.Hello("voter", 1, "0", 1))
@@ -106,13 +108,13 @@ async def feed(feeder: LogStream, stream: trio.abc.Stream, name: str) -> None:
     except LinkError:
         pass
     finally:
-        feeder.on_disconnected(name)
+        log_stream.on_disconnected(name)
         with trio.CancelScope(shield=True):
             await link.close_stream()
 
 
-def contexts() -> tuple[ssl.SSLContext, ssl.SSLContext]:
-    """What the voter and its followers show each other."""
+def create_tls_contexts() -> tuple[ssl.SSLContext, ssl.SSLContext]:
+    """Return TLS contexts for the voter and the observers."""
     now = dt.datetime.now(dt.UTC)
     root = certificates.create_root(now)
     key, signer = certificates.new_key(), certificates.new_signer(root, "voter", now)
@@ -128,40 +130,40 @@ def contexts() -> tuple[ssl.SSLContext, ssl.SSLContext]:
     return server, client
 
 
-def follow(port: int, followers: int, context: ssl.SSLContext | None) -> None:
-    """The process of the followers."""
+def run_observers(port: int, observers: int, context: ssl.SSLContext | None) -> None:
+    """Run all observers. This is the entry point of the observer process."""
 
-    async def one(number: int) -> None:
+    async def run_observer(number: int) -> None:
         plain = await trio.open_tcp_stream("127.0.0.1", port)
         stream = plain if context is None else trio.SSLStream(plain, context)
         name = f"f{number}"
         await plain.send_all(number.to_bytes(2, "big"))
-        await plain.receive_some(1)  # the voter measures itself alone first
-        link = Link(stream, CLUSTER, "voter", CLOCK, dialled=True)
-        follower = Observer(INCARNATION, CLOCK, TIMING.leader_timeout)
-        following = LogSubscription(follower, lambda: [link], CLOCK, TIMING)
+        await plain.receive_some(1)  # wait for the baseline measurement to finish
+        link = Link(stream, CLUSTER_ID_BYTES, "voter", CLOCK, dialled=True)
+        observer = Observer(CLUSTER_ID, CLOCK, TIMING.leader_timeout)
+        subscription = LogSubscription(observer, lambda: [link], CLOCK, TIMING)
 
         def receive(message: p.PeerMessage) -> None:
             if isinstance(message, p.LogBatch | p.LogSnapshotChunk):
-                following.receive(link, message)
+                subscription.receive(link, message)
 
         await link.handshake(p.Hello(name, 1, "0", 1))
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(following.run)
+            nursery.start_soon(subscription.run)
             with suppress(LinkError):
                 await link.run(receive)
             nursery.cancel_scope.cancel()
 
-    async def every() -> None:
+    async def run_all() -> None:
         async with trio.open_nursery() as nursery:
-            for number in range(followers):
-                nursery.start_soon(one, number)
+            for number in range(observers):
+                nursery.start_soon(run_observer, number)
 
-    trio.run(every)
+    trio.run(run_all)
 
 
 @asynccontextmanager
-async def voter() -> AsyncIterator[tuple[Voter, Proposer]]:
+async def start_voter() -> AsyncIterator[tuple[Voter, Proposer]]:
     with tempfile.TemporaryDirectory(prefix="feed-") as directory:
         replica = await Voter.open(
             RealDisk(Path(directory)),
@@ -171,25 +173,25 @@ async def voter() -> AsyncIterator[tuple[Voter, Proposer]]:
             NullTransport(),
             TIMING,
             node_id="n",
-            cluster_id=INCARNATION,
+            cluster_id=CLUSTER_ID,
             initial_voters=("n",),
         )
         async with trio.open_nursery() as nursery:
             await nursery.start(replica.run)
             proposer = Proposer(replica, CLOCK, "n", 1)
-            await proposer.propose(c.JoinMember(node="n", name="n", life=LIFE))
+            await proposer.propose(c.JoinMember(node="n", name="n", life=BOOT))
             yield replica, proposer
             nursery.cancel_scope.cancel()
 
 
-async def work(proposer: Proposer, rate: float, seconds: float) -> float:
-    """Decide commands at a rate; returns the CPU time it took, a second."""
-    began, cpu = time.perf_counter(), time.process_time()
+async def measure_cpu_usage(proposer: Proposer, rate: float, seconds: float) -> float:
+    """Commit `rate` commands per second and return CPU usage as a fraction of one core."""
+    started, cpu = time.perf_counter(), time.process_time()
     async with trio.open_nursery() as nursery:
         for number in range(int(rate * seconds)):
-            await trio.sleep(max(0.0, began + number / rate - time.perf_counter()))
+            await trio.sleep(max(0.0, started + number / rate - time.perf_counter()))
             nursery.start_soon(proposer.propose, c.RestartNode(node="n", by="n"))
-    return (time.process_time() - cpu) / (time.perf_counter() - began)
+    return (time.process_time() - cpu) / (time.perf_counter() - started)
 
 
 async def measure(
@@ -199,44 +201,45 @@ async def measure(
         number = int.from_bytes(await plain.receive_some(2), "big")
         await plain.send_all(b"!")
         stream = plain if server is None else trio.SSLStream(plain, server, server_side=True)
-        await feed(feeder, stream, f"f{number}")
+        await serve_observer(log_stream, stream, f"f{number}")
 
-    async with voter() as (replica, proposer), trio.open_nursery() as nursery:
-        alone = await work(proposer, options.rate, options.seconds)
-        feeder = LogStream(replica, CLUSTER, CLOCK, TIMING)
-        nursery.start_soon(feeder.run)
+    async with start_voter() as (replica, proposer), trio.open_nursery() as nursery:
+        baseline = await measure_cpu_usage(proposer, options.rate, options.seconds)
+        log_stream = LogStream(replica, CLUSTER_ID_BYTES, CLOCK, TIMING)
+        nursery.start_soon(log_stream.run)
         if options.memory:
-            for number in range(options.followers):
-                nursery.start_soon(feed, feeder, Sink(f"f{number}"), f"f{number}")
+            for number in range(options.observers):
+                nursery.start_soon(
+                    serve_observer, log_stream, AckingStream(f"f{number}"), f"f{number}"
+                )
         else:
             listening = trio.SocketListener(trio.socket.from_stdlib_socket(listener))
             nursery.start_soon(trio.serve_listeners, serve, [listening])
-        while len(feeder.observers) < options.followers:
+        while len(log_stream.observers) < options.observers:
             await trio.sleep(0.1)
         await trio.sleep(2)
-        feeding = await work(proposer, options.rate, options.seconds)
-        behind = max(replica.applied_index - index for index in feeder.observers.values())
+        streaming = await measure_cpu_usage(proposer, options.rate, options.seconds)
+        lag = max(replica.applied_index - index for index in log_stream.observers.values())
         print(
-            f"{options.followers} followers, {options.rate} entries/s: {feeding - alone:.3f} of a "
-            f"core for feeding, {alone:.3f} for deciding alone; at the end nobody was told more "
-            f"than {behind} entries late"
+            f"{options.observers} observers, {options.rate} entries/s: {streaming - baseline:.3f} cores "
+            f"for streaming, {baseline:.3f} for committing; maximum final lag {lag} entries"
         )
         nursery.cancel_scope.cancel()
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
-    parser.add_argument("--followers", type=int, default=50)
+    parser.add_argument("--observers", type=int, default=50)
     parser.add_argument("--rate", type=int, default=50)
     parser.add_argument("--seconds", type=float, default=20.0)
     parser.add_argument("--tls", action="store_true")
     parser.add_argument("--memory", action="store_true")
     options = parser.parse_args()
-    server, client = contexts() if options.tls else (None, None)
-    with socket.create_server(("127.0.0.1", 0), backlog=options.followers) as listener:
+    server, client = create_tls_contexts() if options.tls else (None, None)
+    with socket.create_server(("127.0.0.1", 0), backlog=options.observers) as listener:
         port = listener.getsockname()[1]
         fork = multiprocessing.get_context("fork")
-        reader = fork.Process(target=follow, args=(port, options.followers, client))
+        reader = fork.Process(target=run_observers, args=(port, options.observers, client))
         if not options.memory:
             reader.start()
         try:

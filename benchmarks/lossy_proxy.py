@@ -1,13 +1,11 @@
-"""Links that lose: TCP in the middle, with the lateness that loss is on a stream.
+"""A TCP proxy that simulates packet loss as retransmission delay.
 
-    echo '{"loss": 0.05, "links": [[19001, 18775], …]}' | python benchmarks/lossy_proxy.py
+    python benchmarks/lossy_proxy.py
 
-One port for each directed pair (who dials, whom); bytes go both ways in order. On a stream nothing
-is lost, it is late: a packet that is lost comes when it is sent again, and all behind it wait. So
-every chunk of up to 1,448 bytes (a segment) is, with the probability `loss`, late by a
-retransmission of 200 ms, Linux' shortest; by 400 ms more when that is lost again, and so on. A busy
-stream of a kernel would often notice sooner, so this is rather worse than the real thing. Runs
-until stdin ends.
+Reads `{"loss": 0.05, "links": [[listen_port, target_port], ...]}` from stdin and runs until stdin
+closes. Each segment of up to 1,448 bytes is delayed with probability `loss` by 200 ms, the minimum
+retransmission timeout on Linux. The timeout doubles on repeated loss, and later segments wait
+behind the delayed one. This is pessimistic, because real TCP often retransmits sooner.
 """
 
 import json
@@ -23,16 +21,16 @@ RETRANSMIT_S = 0.2
 WINDOW_SEGMENTS = 4_096
 
 
-def lateness(rng: random.Random, loss: float) -> float:
-    """Seconds by which a segment comes late."""
-    late, again = 0.0, RETRANSMIT_S
+def sample_delay(rng: random.Random, loss: float) -> float:
+    """Return a random retransmission delay in seconds for one segment."""
+    delay, timeout = 0.0, RETRANSMIT_S
     while rng.random() < loss:
-        late, again = late + again, 2 * again
-    return late
+        delay, timeout = delay + timeout, 2 * timeout
+    return delay
 
 
-async def carry(source: trio.SocketStream, sink: trio.SocketStream, loss: float) -> None:
-    """Carry one direction to its end."""
+async def forward(source: trio.SocketStream, sink: trio.SocketStream, loss: float) -> None:
+    """Forward data in one direction until EOF."""
     rng = random.Random()
     send, receive = trio.open_memory_channel[tuple[float, bytes]](WINDOW_SEGMENTS)
 
@@ -41,9 +39,9 @@ async def carry(source: trio.SocketStream, sink: trio.SocketStream, loss: float)
         async with send:
             while data := await source.receive_some(65_536):
                 now = trio.current_time()
-                for at in range(0, len(data), SEGMENT_BYTES):
-                    due = max(due, now + lateness(rng, loss))
-                    await send.send((due, data[at : at + SEGMENT_BYTES]))
+                for offset in range(0, len(data), SEGMENT_BYTES):
+                    due = max(due, now + sample_delay(rng, loss))
+                    await send.send((due, data[offset : offset + SEGMENT_BYTES]))
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(read)
@@ -52,18 +50,20 @@ async def carry(source: trio.SocketStream, sink: trio.SocketStream, loss: float)
             await sink.send_all(data)
 
 
-async def join(target: int, loss: float, dialled: trio.SocketStream) -> None:
-    """Carry a connection until either side ends it."""
+async def proxy_connection(target: int, loss: float, client: trio.SocketStream) -> None:
+    """Proxy a connection until either side closes it."""
     try:
-        onward = await trio.open_tcp_stream("127.0.0.1", target)
-        async with onward, trio.open_nursery() as nursery:
+        upstream = await trio.open_tcp_stream("127.0.0.1", target)
+        async with upstream, trio.open_nursery() as nursery:
 
-            async def one_way(source: trio.SocketStream, sink: trio.SocketStream) -> None:
-                await carry(source, sink, loss)
+            async def forward_then_close(
+                source: trio.SocketStream, sink: trio.SocketStream
+            ) -> None:
+                await forward(source, sink, loss)
                 nursery.cancel_scope.cancel()
 
-            nursery.start_soon(one_way, dialled, onward)
-            nursery.start_soon(one_way, onward, dialled)
+            nursery.start_soon(forward_then_close, client, upstream)
+            nursery.start_soon(forward_then_close, upstream, client)
     except* (trio.BrokenResourceError, OSError):
         pass
 
@@ -71,10 +71,10 @@ async def join(target: int, loss: float, dialled: trio.SocketStream) -> None:
 async def main() -> None:
     async with trio.lowlevel.FdStream(os.dup(0)) as stdin:
         data = await stdin.receive_some(1 << 20)
-        wish = json.loads(data)
+        config = json.loads(data)
         async with trio.open_nursery() as nursery:
-            for port, target in wish["links"]:
-                handler = partial(join, target, wish["loss"])
+            for port, target in config["links"]:
+                handler = partial(proxy_connection, target, config["loss"])
                 serve = partial(trio.serve_tcp, handler, port, host="127.0.0.1")
                 await nursery.start(serve)
             print("ready", flush=True)

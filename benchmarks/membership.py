@@ -1,18 +1,19 @@
-"""Membership in virtual time: how soon joins and deaths are seen, and how many deaths are false.
+"""Measure gossip detection latency and false positives in virtual time.
 
-    .venv/bin/python benchmarks/membership.py seen     [--trials 200]
-    .venv/bin/python benchmarks/membership.py false    [--hours 3000]
-    .venv/bin/python benchmarks/membership.py starved  [--trials 40]
-    .venv/bin/python benchmarks/membership.py all --json
+    python benchmarks/membership.py detection       [--trials 200]
+    python benchmarks/membership.py false-positives [--hours 3000]
+    python benchmarks/membership.py starved         [--trials 40]
+    python benchmarks/membership.py all --json
 
-30 nodes, five of them voters. In the set-up "open" all accept connections; in "nat" twelve do, and
-18 are reached through three anchors. 5 % of all messages are lost.
+Simulates 30 nodes, including five voters, with 5% message loss. In the "open" setup, all nodes
+accept inbound connections. In "nat", 18 do not, and each uses three relays.
 
-`seen`: seconds until all living nodes see a join (its member row reaches each within 0.5 s); until
-all believe the death of a machine that lost its power ("dark"); and until all voters and nodes that
-accept connections, then all, believe the death of a killed process. `false`: node-hours in which
-nobody dies. `starved`: ten minutes in which one observer runs for up to 0.3 s and stands still for
-up to 4 s in turn, with local health and without.
+- detection: seconds until all nodes detect a join, a power loss and a killed process
+  ("killed_all"). "killed" waits only for voters and nodes that accept connections. A new member's
+  table row reaches each node within 0.5 s.
+- false-positives: suspicions and declared deaths while all nodes are healthy.
+- starved: the same counts from one node that alternately runs for up to 0.3 s and pauses for up to
+  4 s over ten minutes, with and without local health and pause detection.
 """
 
 import argparse
@@ -31,7 +32,7 @@ from ringrift.node.membership.timing import GossipTiming, gossip_timing
 from ringrift.node.raft.timing import TIMINGS, Profile
 from ringrift.node.sim.network import NetworkConditions
 
-SIZE, VOTERS, LOST = 30, 5, 0.05
+SIZE, VOTERS, LOSS_RATE = 30, 5, 0.05
 INBOUND = {"open": SIZE, "nat": 12}
 DELAYS: dict[Profile, tuple[float, float]] = {
     "local": (0.0001, 0.001),
@@ -43,7 +44,7 @@ RUN_S = 1200.0
 STARVED_S = 600.0
 
 
-def table(setup: str) -> dict[str, Peer]:
+def build_member_table(setup: str) -> dict[str, Peer]:
     inbound = INBOUND[setup]
     return {
         f"n{i:02}": Peer(is_voter=i < VOTERS)
@@ -56,85 +57,97 @@ def table(setup: str) -> dict[str, Peer]:
     }
 
 
-def fleet(seed: int, setup: str, profile: Profile, timing: GossipTiming | None = None) -> Fleet:
+def build_fleet(
+    seed: int, setup: str, profile: Profile, timing: GossipTiming | None = None
+) -> Fleet:
     fastest, slowest = DELAYS[profile]
-    weather = NetworkConditions(loss_rate=LOST, min_delay=fastest, max_delay=slowest)
+    conditions = NetworkConditions(loss_rate=LOSS_RATE, min_delay=fastest, max_delay=slowest)
     timing = timing or gossip_timing(TIMINGS[profile])
-    return Fleet(seed, table(setup), timing, weather)
+    return Fleet(seed, build_member_table(setup), timing, conditions)
 
 
-def until(here: Fleet, seen: Callable[[], bool], limit: float = 120.0) -> float:
-    """Seconds from now until it is seen, to 10 ms."""
-    began = here.agenda.now
-    while not seen() and here.agenda.now < began + limit:
-        here.agenda.run(here.agenda.now + 0.01)
-    return here.agenda.now - began
+def run_until(fleet: Fleet, condition: Callable[[], bool], limit: float = 120.0) -> float:
+    """Advance the simulation in 10 ms steps until `condition` holds. Return the seconds elapsed."""
+    started = fleet.events.now
+    while not condition() and fleet.events.now < started + limit:
+        fleet.events.run(fleet.events.now + 0.01)
+    return fleet.events.now - started
 
 
-def believed(here: Fleet, who: Iterable[str], of: str, status: str) -> bool:
-    now = here.agenda.now
-    for name in who:
-        standing = here.nodes[name].core.member_statuses(now).get(of)
-        if standing is None or standing.status != status:
+def all_report_status(fleet: Fleet, nodes: Iterable[str], member: str, status: str) -> bool:
+    now = fleet.events.now
+    for name in nodes:
+        entry = fleet.nodes[name].core.member_statuses(now).get(member)
+        if entry is None or entry.status != status:
             return False
     return True
 
 
-def one_seen(profile: Profile, setup: str, seed: int) -> dict[str, float]:
-    """A join, a power cut, and a kill, of different nodes."""
-    here = fleet(seed, setup, profile)
-    whole = dict(here.table)
-    joins, dark, killed = here.rng.sample(sorted(whole), 3)
-    if not whole[joins].inbound or all(joins not in p.relays for p in whole.values()):
-        here.table = {name: place for name, place in whole.items() if name != joins}
-    for name in here.table:
-        here.start(name)
-    here.agenda.run(WARM_UP_S)
-    found: dict[str, float] = {}
-    if joins not in here.table:
-        here.table = whole
-        here.start(joins, lambda: 0.5 * here.rng.random())
-        others = [name for name in here.nodes if name != joins]
-        found["join"] = until(here, lambda: believed(here, others, joins, "alive"))
-    here.agenda.run(here.agenda.now + 10)
-    here.cut_power(dark)
-    found["dark"] = until(here, lambda: believed(here, here.nodes, dark, "dead"))
-    here.agenda.run(here.agenda.now + 10)
-    here.kill(killed)
-    witnesses = [name for name in here.nodes if whole[name].is_witness]
-    found["killed"] = until(here, lambda: believed(here, witnesses, killed, "dead"))
-    found["killed_all"] = found["killed"] + until(
-        here, lambda: believed(here, here.nodes, killed, "dead")
+def run_detection_trial(profile: Profile, setup: str, seed: int) -> dict[str, float]:
+    """Return detection times for a join, a power loss and a kill on three different nodes."""
+    fleet = build_fleet(seed, setup, profile)
+    full_table = dict(fleet.table)
+    joiner, powered_off, killed = fleet.rng.sample(sorted(full_table), 3)
+    if not full_table[joiner].inbound or all(joiner not in p.relays for p in full_table.values()):
+        fleet.table = {name: peer for name, peer in full_table.items() if name != joiner}
+    for name in fleet.table:
+        fleet.start(name)
+    fleet.events.run(WARM_UP_S)
+    results: dict[str, float] = {}
+    if joiner not in fleet.table:
+        fleet.table = full_table
+        fleet.start(joiner, lambda: 0.5 * fleet.rng.random())
+        others = [name for name in fleet.nodes if name != joiner]
+        results["join"] = run_until(
+            fleet, lambda: all_report_status(fleet, others, joiner, "alive")
+        )
+    fleet.events.run(fleet.events.now + 10)
+    fleet.cut_power(powered_off)
+    results["power_loss"] = run_until(
+        fleet, lambda: all_report_status(fleet, fleet.nodes, powered_off, "dead")
     )
-    return found
+    fleet.events.run(fleet.events.now + 10)
+    fleet.kill(killed)
+    witnesses = [name for name in fleet.nodes if full_table[name].is_witness]
+    results["killed"] = run_until(
+        fleet, lambda: all_report_status(fleet, witnesses, killed, "dead")
+    )
+    results["killed_all"] = results["killed"] + run_until(
+        fleet, lambda: all_report_status(fleet, fleet.nodes, killed, "dead")
+    )
+    return results
 
 
-def one_calm(profile: Profile, setup: str, length: float, seed: int) -> tuple[int, int]:
-    """Suspicions and deaths among nodes all of which live."""
-    here = fleet(seed, setup, profile)
-    for name in here.table:
-        here.start(name)
-    here.agenda.run(length)
-    counters = [node.core.counters for node in here.nodes.values()]
+def run_healthy_trial(
+    profile: Profile, setup: str, duration_s: float, seed: int
+) -> tuple[int, int]:
+    """Return the numbers of suspicions and declared deaths in a healthy cluster."""
+    fleet = build_fleet(seed, setup, profile)
+    for name in fleet.table:
+        fleet.start(name)
+    fleet.events.run(duration_s)
+    counters = [node.core.counters for node in fleet.nodes.values()]
     return sum(c.accused for c in counters), sum(c.declared for c in counters)
 
 
-def one_starved(profile: Profile, setup: str, healthy: bool, seed: int) -> tuple[int, int]:
-    """Accusations and deaths of nodes that are well, by the starved observer."""
+def run_starved_trial(
+    profile: Profile, setup: str, local_health: bool, seed: int
+) -> tuple[int, int]:
+    """Return how often a CPU-starved node suspects healthy peers and declares them dead."""
     timing = gossip_timing(TIMINGS[profile])
-    if not healthy:
-        timing = replace(timing, worst=0, late=math.inf)
-    here = fleet(seed, setup, profile, timing)
-    for name in here.table:
-        here.start(name)
-    here.agenda.run(WARM_UP_S)
-    here.starve("n03", 0.3, 4.0, WARM_UP_S + STARVED_S)
-    here.agenda.run(WARM_UP_S + STARVED_S)
-    counters = here.nodes["n03"].core.counters
+    if not local_health:
+        timing = replace(timing, max_health_score=0, pause_threshold=math.inf)
+    fleet = build_fleet(seed, setup, profile, timing)
+    for name in fleet.table:
+        fleet.start(name)
+    fleet.events.run(WARM_UP_S)
+    fleet.starve("n03", 0.3, 4.0, WARM_UP_S + STARVED_S)
+    fleet.events.run(WARM_UP_S + STARVED_S)
+    counters = fleet.nodes["n03"].core.counters
     return counters.accused, counters.declared
 
 
-def shares(values: list[float]) -> dict[str, float]:
+def summarize(values: list[float]) -> dict[str, float]:
     values = sorted(values)
     p99 = values[min(len(values) - 1, math.ceil(0.99 * len(values)) - 1)]
     return {
@@ -147,55 +160,53 @@ def shares(values: list[float]) -> dict[str, float]:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("what", choices=["seen", "false", "starved", "all"])
+    parser.add_argument("scenario", choices=["detection", "false-positives", "starved", "all"])
     parser.add_argument("--profile", choices=list(TIMINGS), default="lan")
     parser.add_argument("--setup", choices=[*INBOUND, "both"], default="both")
     parser.add_argument("--trials", type=int, default=200)
-    parser.add_argument("--hours", type=float, default=3000.0, help="node-hours over all set-ups")
+    parser.add_argument("--hours", type=float, default=3000.0, help="node-hours over all setups")
     parser.add_argument("--jobs", type=int, default=2)
     parser.add_argument("--json", action="store_true")
     options = parser.parse_args()
     setups = list(INBOUND) if options.setup == "both" else [options.setup]
-    found: dict[str, object] = {"profile": options.profile, "nodes": SIZE, "lost": LOST}
+    results: dict[str, object] = {"profile": options.profile, "nodes": SIZE, "loss_rate": LOSS_RATE}
     with multiprocessing.Pool(options.jobs) as pool:
         for setup in setups:
-            if options.what in ("seen", "all"):
-                one = partial(one_seen, options.profile, setup)
-                trials = pool.map(one, range(options.trials), chunksize=4)
-                for kind in ("join", "dark", "killed", "killed_all"):
-                    found[f"{setup} {kind} s"] = shares([t[kind] for t in trials if kind in t])
-            if options.what in ("starved", "all"):
+            if options.scenario in ("detection", "all"):
+                run_trial = partial(run_detection_trial, options.profile, setup)
+                trials = pool.map(run_trial, range(options.trials), chunksize=4)
+                for kind in ("join", "power_loss", "killed", "killed_all"):
+                    results[f"{setup} {kind} s"] = summarize([t[kind] for t in trials if kind in t])
+            if options.scenario in ("starved", "all"):
                 counts: dict[str, dict[str, int]] = {}
-                for name, healthy in (("with local health", True), ("without", False)):
-                    one = partial(one_starved, options.profile, setup, healthy)
-                    pairs = pool.map(one, range(options.trials // 5), chunksize=1)
+                for name, local_health in (("with local health", True), ("without", False)):
+                    run_trial = partial(run_starved_trial, options.profile, setup, local_health)
+                    pairs = pool.map(run_trial, range(options.trials // 5), chunksize=1)
                     counts[name] = {
-                        "accused": sum(a for a, _ in pairs),
-                        "declared": sum(d for _, d in pairs),
+                        "suspicions": sum(a for a, _ in pairs),
+                        "deaths": sum(d for _, d in pairs),
                     }
-                found[f"{setup} starved"] = counts
-        if options.what in ("false", "all"):
+                results[f"{setup} starved"] = counts
+        if options.scenario in ("false-positives", "all"):
             runs = math.ceil(options.hours * 3600 / (SIZE * RUN_S) / len(setups))
-            accused = declared = 0
+            suspicions = deaths = 0
             for setup in setups:
-                one = partial(one_calm, options.profile, setup, RUN_S)
-                for a, d in pool.imap_unordered(one, range(runs), chunksize=2):
-                    accused, declared = accused + a, declared + d
+                run_trial = partial(run_healthy_trial, options.profile, setup, RUN_S)
+                for a, d in pool.imap_unordered(run_trial, range(runs), chunksize=2):
+                    suspicions, deaths = suspicions + a, deaths + d
             hours = runs * len(setups) * SIZE * RUN_S / 3600
-            # Without any death the 95 % bound is 3 in so many hours: the rule of three.
-            bound = (
-                3.0 / hours if declared == 0 else (declared + 2 * math.sqrt(declared) + 2) / hours
-            )
-            found["false"] = {
+            # Rule of three: with no events in n hours, the 95% upper bound on the rate is 3 / n.
+            bound = 3.0 / hours if deaths == 0 else (deaths + 2 * math.sqrt(deaths) + 2) / hours
+            results["false-positives"] = {
                 "node_hours": round(hours),
-                "suspicions": accused,
-                "deaths": declared,
+                "suspicions": suspicions,
+                "deaths": deaths,
                 "deaths_per_1000_node_hours_95_bound": round(1000 * bound, 2),
             }
     if options.json:
-        print(json.dumps(found, indent=2))
+        print(json.dumps(results, indent=2))
     else:
-        for name, value in found.items():
+        for name, value in results.items():
             print(f"{name}: {value}")
 
 

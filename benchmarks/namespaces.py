@@ -1,22 +1,21 @@
-"""Whole nodes, each in a network of its own: found by mDNS, parted and healed, and hidden.
+"""Test mDNS discovery, network partitions and outbound-only nodes in network namespaces.
 
-    sudo .venv/bin/python benchmarks/namespaces.py parted [--hold 30]
-    sudo .venv/bin/python benchmarks/namespaces.py hidden
-    sudo .venv/bin/python benchmarks/namespaces.py sweep
+    sudo .venv/bin/python benchmarks/namespaces.py partition [--hold 30]
+    sudo .venv/bin/python benchmarks/namespaces.py outbound-only
+    sudo .venv/bin/python benchmarks/namespaces.py clean
 
-Needs root and Linux: every node runs in a network namespace, joined by a veth pair to a bridge in
-one more. Nodes, sentinels, founding and joining are production; their children are the fake ones
-of the tests. Timing is lan. All namespaces go at the end; `sweep` removes what a killed run left.
+Requires Linux and root. Each node runs in its own namespace, connected to a bridge by a veth pair.
+Nodes are real and use `lan` timing; job processes are fake.
 
-`parted`: five voters. One of them joins with its list of seeds emptied, so that only mDNS can bring
-it and the others together. Then the leader and one more are moved to another bridge: the three
-others elect a leader and decide, the two decide nothing and say so. After `--hold` seconds they are
-joined again: one leader, all the same state, and nothing lost that was acknowledged.
+- partition: starts five voters, one of which has no seeds and must find the others by mDNS. The
+  leader and one follower are then isolated for `--hold` seconds. The majority must keep committing,
+  and the minority must report loss of quorum and commit nothing. After the partition heals, all
+  nodes must converge without losing an acknowledged write.
+- outbound-only: starts three voters and five nodes that accept no inbound connections. Those five
+  must complete work, and drain when the request is sent through another node.
+- clean: removes namespaces left by a killed run.
 
-`hidden`: three voters and five nodes that accept no connections (62 %). The five claim, work and
-hand in, and obey a drain that is asked of another hidden node, or of a voter.
-
-Prints times in seconds. Exit status 1 when a bound is broken.
+Exits with status 1 if a check fails.
 """
 
 import argparse
@@ -38,13 +37,14 @@ from ringrift.client import Client, ClientError
 from ringrift.node.state.snapshot import Loader
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.actions import ActionRequest, CreateToken, SetConfigMode, SetNodeMode
+from ringrift.wire.join import Role
 from ringrift.wire.views import StatusView
 
 ROOT = Path(__file__).parent.parent
 PREFIX = "rrbench"
 SWITCH = f"{PREFIX}-switch"
 SUBNET = "10.77.0"
-DEADLINE_S = 120.0
+WAIT_TIMEOUT_S = 120.0
 PROFILE = f"""
 [node]
 disk_floor_bytes = 0
@@ -55,50 +55,50 @@ command = ['{sys.executable}', '{ROOT / "tests" / "node" / "fake_child.py"}', 'g
 [pipeline]
 selfplay_games_per_item = 16
 games_per_shard = 4
-fit_first_rows = 10000000
-fit_most_rows = 10000000
+min_new_samples = 10000000
+max_new_samples = 10000000
 [discovery]
 tailscale = false
 """
 
 
-def ip(*words: str) -> None:
-    subprocess.run(["ip", *words], check=True, capture_output=True, text=True)
+def run_ip(*arguments: str) -> None:
+    subprocess.run(["ip", *arguments], check=True, capture_output=True, text=True)
 
 
-def sweep() -> None:
-    """Remove all namespaces of this benchmark, and with them what is inside."""
+def delete_namespaces() -> None:
+    """Delete this benchmark's namespaces and their interfaces."""
     listed = subprocess.run(["ip", "netns", "list"], check=True, capture_output=True, text=True)
     for line in listed.stdout.splitlines():
         if line.split()[0].startswith(PREFIX):
-            ip("netns", "del", line.split()[0])
+            run_ip("netns", "del", line.split()[0])
 
 
 @contextmanager
-def switch() -> Iterator[None]:
-    """Two bridges that know nothing of each other, in a namespace of their own."""
-    sweep()
+def create_switch() -> Iterator[None]:
+    """Create two isolated bridges in a dedicated namespace."""
+    delete_namespaces()
     try:
-        ip("netns", "add", SWITCH)
+        run_ip("netns", "add", SWITCH)
         for bridge in ("main", "other"):
-            ip("-n", SWITCH, "link", "add", bridge, "type", "bridge", "mcast_snooping", "0")
-            ip("-n", SWITCH, "link", "set", bridge, "up")
+            run_ip("-n", SWITCH, "link", "add", bridge, "type", "bridge", "mcast_snooping", "0")
+            run_ip("-n", SWITCH, "link", "set", bridge, "up")
         yield
     finally:
-        sweep()
+        delete_namespaces()
 
 
-def ringrift(namespace: str, *arguments: str | Path) -> str:
+def run_cli(namespace: str, *arguments: str | Path) -> str:
     code = "from ringrift.cli.main import main; main()"
     command = ["ip", "netns", "exec", namespace, sys.executable, "-c", code, *map(str, arguments)]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
-    if done.returncode:
-        raise SystemExit(f"ringrift {arguments[0]}: {done.stderr}")
-    return done.stdout.strip()
+    result = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+    if result.returncode:
+        raise SystemExit(f"ringrift {arguments[0]}: {result.stderr}")
+    return result.stdout.strip()
 
 
-class Site:
-    """A namespace, a data directory, and the node that runs there."""
+class Host:
+    """A node with its own network namespace and data directory."""
 
     def __init__(self, directory: Path, number: int, *, inbound: bool) -> None:
         self.name, self.namespace = f"n{number}", f"{PREFIX}-{number}"
@@ -111,47 +111,47 @@ class Site:
         self.client = Client(self.data / "node.sock")
         self.port = f"port{number}"
         self._sentinel: subprocess.Popen[bytes] | None = None
-        ip("netns", "add", self.namespace)
+        run_ip("netns", "add", self.namespace)
         peer = ("peer", "name", "eth0", "netns", self.namespace)
-        ip("link", "add", self.port, "netns", SWITCH, "type", "veth", *peer)
-        ip("-n", self.namespace, "addr", "add", f"{SUBNET}.{number}/24", "dev", "eth0")
+        run_ip("link", "add", self.port, "netns", SWITCH, "type", "veth", *peer)
+        run_ip("-n", self.namespace, "addr", "add", f"{SUBNET}.{number}/24", "dev", "eth0")
         for link in ("lo", "eth0"):
-            ip("-n", self.namespace, "link", "set", link, "up")
-        self.plug("main")
-        ip("-n", SWITCH, "link", "set", self.port, "up")
+            run_ip("-n", self.namespace, "link", "set", link, "up")
+        self.attach("main")
+        run_ip("-n", SWITCH, "link", "set", self.port, "up")
 
-    def plug(self, bridge: str) -> None:
-        """Move the node's cable to a bridge."""
-        ip("-n", SWITCH, "link", "set", self.port, "master", bridge)
+    def attach(self, bridge: str) -> None:
+        """Attach the node's interface to a bridge."""
+        run_ip("-n", SWITCH, "link", "set", self.port, "master", bridge)
 
-    def run(self, verb: str, *arguments: str | Path) -> str:
-        place = ("--data", self.data, "--profile", self.profile)
-        return ringrift(self.namespace, verb, *arguments, *place)
+    def run(self, command: str, *arguments: str | Path) -> str:
+        common_args = ("--data", self.data, "--profile", self.profile)
+        return run_cli(self.namespace, command, *arguments, *common_args)
 
     def start(self) -> None:
         code = "from ringrift.cli.main import main; main()"
         command = ["ip", "netns", "exec", self.namespace, sys.executable, "-c", code, "node"]
-        place = ["--data", str(self.data), "--profile", str(self.profile)]
+        common_args = ["--data", str(self.data), "--profile", str(self.profile)]
         setting = {} if self.inbound else {"RINGRIFT_PEERS_INBOUND": "false"}
-        with (self.directory / "words").open("wb") as words:
+        with (self.directory / "output.log").open("wb") as log:
             self._sentinel = subprocess.Popen(
-                [*command, *place], stdout=words, stderr=words, env={**os.environ, **setting}
+                [*command, *common_args], stdout=log, stderr=log, env={**os.environ, **setting}
             )
 
     def stop(self) -> None:
-        """End the sentinel, and with it the node and its children."""
+        """Stop the sentinel, the node and its jobs."""
         self.client.close()
         if self._sentinel is None:
             return
-        family = [psutil.Process(self._sentinel.pid)]
+        processes = [psutil.Process(self._sentinel.pid)]
         with suppress(psutil.NoSuchProcess):
-            family += family[0].children(recursive=True)
+            processes += processes[0].children(recursive=True)
         self._sentinel.send_signal(signal.SIGINT)
         with suppress(subprocess.TimeoutExpired):
             self._sentinel.wait(20)
-        for member in family:
-            if member.is_running():
-                member.kill()
+        for process in processes:
+            if process.is_running():
+                process.kill()
         self._sentinel.wait()
 
     def status(self) -> StatusView | None:
@@ -161,80 +161,83 @@ class Site:
             return None
 
     def state(self) -> ClusterState:
-        """The whole replicated state of this node."""
-        data, loader = b"".join(self.client.snapshot()), Loader(self.incarnation)
-        at = 0
-        while at < len(data):
-            length = int.from_bytes(data[at : at + 4], "big")
-            loader.feed(data[at + 4 : at + 4 + length])
-            at += 4 + length
+        """Download and return this node's replicated state."""
+        data, loader = b"".join(self.client.snapshot()), Loader(self.cluster_id)
+        offset = 0
+        while offset < len(data):
+            length = int.from_bytes(data[offset : offset + 4], "big")
+            loader.feed(data[offset + 4 : offset + 4 + length])
+            offset += 4 + length
         return ClusterState.from_snapshot(loader)
 
     @property
-    def incarnation(self) -> str:
+    def cluster_id(self) -> str:
         status = self.status()
         assert status is not None
         return status.cluster
 
 
 class Fleet:
-    """The sites of one set-up."""
+    """The hosts and failed checks of one scenario."""
 
     def __init__(self, directory: Path, stack: ExitStack) -> None:
         self.directory, self._stack = directory, stack
-        self.sites: dict[str, Site] = {}
-        self.broken: list[str] = []
+        self.hosts: dict[str, Host] = {}
+        self.failures: list[str] = []
 
-    def add(self, *, inbound: bool = True) -> Site:
-        site = Site(self.directory, len(self.sites) + 1, inbound=inbound)
-        self._stack.callback(site.stop)
-        self.sites[site.name] = site
-        return site
+    def add(self, *, inbound: bool = True) -> Host:
+        host = Host(self.directory, len(self.hosts) + 1, inbound=inbound)
+        self._stack.callback(host.stop)
+        self.hosts[host.name] = host
+        return host
 
-    def found(self) -> Site:
+    def create_cluster(self) -> Host:
         first = self.add()
         first.run("init", "--name", first.name, "--timing", "lan", "--root", self.directory / "pem")
         first.start()
-        self.until("the first node leads", lambda told: told["n1"].leader_id == told["n1"].node_id)
+        self.wait_until(
+            "first node is leader",
+            lambda statuses: statuses["n1"].leader_id == statuses["n1"].node_id,
+        )
         return first
 
-    def join(self, role: str, *, inbound: bool = True) -> Site:
-        """Have one more node join; it does not run yet."""
-        site = self.add(inbound=inbound)
-        token = self.sites["n1"].client.act(CreateToken(role=role, lifetime_s=600)).token
-        site.run("join", str(token), "--name", site.name)
-        return site
+    def join(self, role: Role, *, inbound: bool = True) -> Host:
+        """Join a new node to the cluster without starting it."""
+        host = self.add(inbound=inbound)
+        token = self.hosts["n1"].client.act(CreateToken(role=role, lifetime_s=600)).token
+        host.run("join", str(token), "--name", host.name)
+        return host
 
-    def until(
+    def wait_until(
         self,
-        what: str,
-        holds: Callable[[dict[str, StatusView]], bool],
-        whom: Iterable[str] | None = None,
-        began: float | None = None,
+        description: str,
+        condition: Callable[[dict[str, StatusView]], bool],
+        names: Iterable[str] | None = None,
+        started: float | None = None,
     ) -> dict[str, StatusView]:
-        """Wait until those nodes (all) answer and this holds; tell how long it took."""
-        began = time.monotonic() if began is None else began
-        deadline = time.monotonic() + DEADLINE_S
-        whom = list(self.sites if whom is None else whom)
-        told: dict[str, StatusView | None] = {}
+        """Wait for `condition` on the named nodes (default: all) and print the elapsed time."""
+        started = time.monotonic() if started is None else started
+        deadline = time.monotonic() + WAIT_TIMEOUT_S
+        names = list(self.hosts if names is None else names)
+        statuses: dict[str, StatusView | None] = {}
         while time.monotonic() < deadline:
-            told = {name: self.sites[name].status() for name in whom}
-            here = {name: status for name, status in told.items() if status is not None}
-            if len(here) == len(whom) and holds(here):
-                print(f"{time.monotonic() - began:6.1f} s  {what}", flush=True)
-                return here
+            statuses = {name: self.hosts[name].status() for name in names}
+            reachable = {name: status for name, status in statuses.items() if status is not None}
+            if len(reachable) == len(names) and condition(reachable):
+                print(f"{time.monotonic() - started:6.1f} s  {description}", flush=True)
+                return reachable
             time.sleep(0.1)
-        for name, status in told.items():
-            print(f"{name}: {None if status is None else brief(status)}")
-        raise SystemExit(f"BROKEN: within {DEADLINE_S:.0f} s: {what}")
+        for name, status in statuses.items():
+            print(f"{name}: {None if status is None else format_status(status)}")
+        raise SystemExit(f"FAIL: timed out after {WAIT_TIMEOUT_S:.0f} s: {description}")
 
-    def must(self, bound: str, holds: bool) -> None:
-        print(f"{'held' if holds else 'BROKEN'}: {bound}", flush=True)
-        if not holds:
-            self.broken.append(bound)
+    def check(self, description: str, passed: bool) -> None:
+        print(f"{'PASS' if passed else 'FAIL'}: {description}", flush=True)
+        if not passed:
+            self.failures.append(description)
 
 
-def brief(status: StatusView) -> str:
+def format_status(status: StatusView) -> str:
     loops = [f"{loop.name}: {loop.reason}" for loop in status.loops if loop.healthy is False]
     return (
         f"leader {status.leader_id}, term {status.term}, voters {len(status.voters)}, peers "
@@ -243,93 +246,95 @@ def brief(status: StatusView) -> str:
     )
 
 
-def together(size: int, voters: int) -> Callable[[dict[str, StatusView]], bool]:
-    """All follow one leader, know who votes, and see each other alive."""
+def make_convergence_check(size: int, voters: int) -> Callable[[dict[str, StatusView]], bool]:
+    """Return a predicate for one agreed leader, `voters` voters and `size` live nodes."""
 
-    def holds(told: dict[str, StatusView]) -> bool:
-        leaders = {status.leader_id for status in told.values()}
+    def condition(statuses: dict[str, StatusView]) -> bool:
+        leaders = {status.leader_id for status in statuses.values()}
         return (
             len(leaders) == 1
             and None not in leaders
-            and all(len(status.voters) == voters for status in told.values())
-            and all(status.alive_peers == size - 1 for status in told.values())
+            and all(len(status.voters) == voters for status in statuses.values())
+            and all(status.alive_peers == size - 1 for status in statuses.values())
         )
 
-    return holds
+    return condition
 
 
-def linked(status: StatusView) -> float:
+def count_links(status: StatusView) -> float:
     peers = [loop.figures.get("linked") for loop in status.loops if loop.name == "peers"]
     return float(peers[0] or 0) if peers else 0
 
 
-def alike(told: dict[str, StatusView]) -> bool:
-    return len({(s.applied_index, s.state_digest) for s in told.values()}) == 1
+def have_same_state(statuses: dict[str, StatusView]) -> bool:
+    return len({(s.applied_index, s.state_digest) for s in statuses.values()}) == 1
 
 
 class Writer(threading.Thread):
-    """Has something decided through one node, over and over; keeps what was acknowledged."""
+    """A thread that repeatedly writes through one node and records the acknowledgements."""
 
-    def __init__(self, site: Site) -> None:
+    def __init__(self, host: Host) -> None:
         super().__init__(daemon=True)
-        self._client = Client(site.data / "node.sock")
-        self._ends = threading.Event()
+        self._client = Client(host.data / "node.sock")
+        self._stopping = threading.Event()
         self.acknowledged: list[tuple[float, int]] = []
         self.failed = 0
 
     def run(self) -> None:
-        while not self._ends.wait(0.2):
-            wish: ActionRequest = SetConfigMode(config="hex8_2p", mode="active")
+        while not self._stopping.wait(0.2):
+            request: ActionRequest = SetConfigMode(config="hex8_2p", mode="active")
             try:
-                index = self._client.act(wish).index
+                index = self._client.act(request).index
                 self.acknowledged.append((time.monotonic(), index))
             except ClientError:
                 self.failed += 1
 
-    def end(self) -> None:
-        self._ends.set()
+    def stop(self) -> None:
+        self._stopping.set()
         self.join()
         self._client.close()
 
-    def after(self, moment: float) -> list[float]:
+    def ack_times_after(self, moment: float) -> list[float]:
         return [at for at, _ in self.acknowledged if at > moment]
 
 
-def parted(fleet: Fleet, hold_s: float) -> None:
-    told = gathered(fleet)
-    leader = next(name for name, status in told.items() if status.node_id == status.leader_id)
-    minority = [leader, next(name for name in fleet.sites if name != leader)]
-    majority = [name for name in fleet.sites if name not in minority]
-    print(f"{leader} leads; {' and '.join(minority)} are cut off from {', '.join(majority)}")
-    writers = {name: Writer(fleet.sites[name]) for name in (minority[0], minority[1], majority[0])}
+def run_partition(fleet: Fleet, hold_s: float) -> None:
+    statuses = start_voters(fleet)
+    leader = next(name for name, status in statuses.items() if status.node_id == status.leader_id)
+    minority = [leader, next(name for name in fleet.hosts if name != leader)]
+    majority = [name for name in fleet.hosts if name not in minority]
+    print(f"Leader is {leader}; isolating {' and '.join(minority)} from {', '.join(majority)}")
+    writers = {name: Writer(fleet.hosts[name]) for name in (minority[0], minority[1], majority[0])}
     for writer in writers.values():
         writer.start()
     time.sleep(3)
-    ids = {told[name].node_id for name in majority}
-    known = cut_off(fleet, minority, majority, ids, writers, hold_s)
-    healed(fleet, minority, writers, known)
+    ids = {statuses[name].node_id for name in majority}
+    commit_index = partition(fleet, minority, majority, ids, writers, hold_s)
+    heal(fleet, minority, writers, commit_index)
 
 
-def gathered(fleet: Fleet) -> dict[str, StatusView]:
-    """Five voters, the last of which was told of nobody."""
-    fleet.found()
+def start_voters(fleet: Fleet) -> dict[str, StatusView]:
+    """Start five voters, the last of which has no seed addresses."""
+    fleet.create_cluster()
     for _ in range(3):
         fleet.join("voter").start()
-    site = fleet.join("voter")
-    (site.data / "seeds.json").write_text("{}")
-    site.start()
-    began = time.monotonic()
-    fleet.until("the node without seeds answers", lambda told: True, [site.name], began)
-    fleet.until(
-        "the node without seeds is linked, found by mDNS",
-        lambda told: linked(told[site.name]) > 0,
-        [site.name],
-        began,
+    host = fleet.join("voter")
+    (host.data / "seeds.json").write_text("{}")
+    host.start()
+    started = time.monotonic()
+    fleet.wait_until("the node without seeds responds", lambda statuses: True, [host.name], started)
+    fleet.wait_until(
+        "the node without seeds connects using mDNS",
+        lambda statuses: count_links(statuses[host.name]) > 0,
+        [host.name],
+        started,
     )
-    return fleet.until("all five vote, and see each other", together(5, 5), began=began)
+    return fleet.wait_until(
+        "five voters are connected", make_convergence_check(5, 5), started=started
+    )
 
 
-def cut_off(
+def partition(
     fleet: Fleet,
     minority: list[str],
     majority: list[str],
@@ -337,97 +342,109 @@ def cut_off(
     writers: dict[str, Writer],
     hold_s: float,
 ) -> int:
-    """Hold the partition; returns up to which index the majority decided."""
-    cut = time.monotonic()
+    """Partition the cluster for `hold_s` seconds and return the majority's commit index."""
+    partitioned_at = time.monotonic()
     for name in minority:
-        fleet.sites[name].plug("other")
-    fleet.until(
+        fleet.hosts[name].attach("other")
+    fleet.wait_until(
         "the majority has a leader",
-        lambda told: (
-            len({s.leader_id for s in told.values()} & ids)
+        lambda statuses: (
+            len({s.leader_id for s in statuses.values()} & ids)
             == 1
-            == len({s.leader_id for s in told.values()})
+            == len({s.leader_id for s in statuses.values()})
         ),
         majority,
-        cut,
+        partitioned_at,
     )
-    parted = fleet.until(
-        "the minority says that it has no quorum",
-        lambda told: not any(s.voter_quorum_ok for s in told.values()),
+    minority_before = fleet.wait_until(
+        "the minority reports loss of quorum",
+        lambda statuses: not any(s.voter_quorum_ok for s in statuses.values()),
         minority,
-        cut,
+        partitioned_at,
     )
-    time.sleep(max(0.0, cut + hold_s - time.monotonic()))
-    still = {name: fleet.sites[name].status() for name in minority}
-    rest = {name: fleet.sites[name].status() for name in majority}
-    decided = writers[majority[0]].after(cut)
-    print(f"{decided[0] - cut if decided else -1:6.1f} s  the majority decides")
-    # What was on its way when the cable was pulled may be acknowledged a moment later.
-    late = [at - cut for name in minority for at in writers[name].after(cut + 0.5)]
-    fleet.must("the majority decides", len(decided) > hold_s)
-    fleet.must("the minority decides nothing", not late)
-    fleet.must(
-        "the minority says so to the end, and its log stands still",
+    time.sleep(max(0.0, partitioned_at + hold_s - time.monotonic()))
+    minority_after = {name: fleet.hosts[name].status() for name in minority}
+    majority_after = {name: fleet.hosts[name].status() for name in majority}
+    commit_times = writers[majority[0]].ack_times_after(partitioned_at)
+    print(
+        f"{commit_times[0] - partitioned_at if commit_times else -1:6.1f} s  the majority commits"
+    )
+    # Writes in flight when the partition starts may still be acknowledged shortly afterwards.
+    late = [
+        at - partitioned_at
+        for name in minority
+        for at in writers[name].ack_times_after(partitioned_at + 0.5)
+    ]
+    fleet.check("the majority commits", len(commit_times) > hold_s)
+    fleet.check("the minority commits nothing", not late)
+    fleet.check(
+        "the minority still reports no quorum and its commit index is unchanged",
         all(
-            s is not None and not s.voter_quorum_ok and s.commit_index == parted[name].commit_index
-            for name, s in still.items()
+            s is not None
+            and not s.voter_quorum_ok
+            and s.commit_index == minority_before[name].commit_index
+            for name, s in minority_after.items()
         ),
     )
-    fleet.must(
-        "the majority says that it has a quorum",
-        all(s is not None and s.voter_quorum_ok for s in rest.values()),
+    fleet.check(
+        "the majority reports a quorum",
+        all(s is not None and s.voter_quorum_ok for s in majority_after.values()),
     )
-    return max(s.commit_index for s in rest.values() if s is not None)
+    return max(s.commit_index for s in majority_after.values() if s is not None)
 
 
-def healed(fleet: Fleet, minority: list[str], writers: dict[str, Writer], known: int) -> None:
-    """Put the cables back; nothing that was acknowledged may be missing anywhere."""
-    began = time.monotonic()
+def heal(fleet: Fleet, minority: list[str], writers: dict[str, Writer], commit_index: int) -> None:
+    """Heal the partition and check that every node has every acknowledged write."""
+    started = time.monotonic()
     for name in minority:
-        fleet.sites[name].plug("main")
-    fleet.until(
-        "after the healing the minority has caught up with what was decided without it",
-        lambda told: all(s.applied_index >= known for s in told.values()),
+        fleet.hosts[name].attach("main")
+    fleet.wait_until(
+        "the minority has caught up",
+        lambda statuses: all(s.applied_index >= commit_index for s in statuses.values()),
         minority,
-        began,
+        started,
     )
-    fleet.until("all follow one leader, and see each other", together(5, 5), began=began)
-    first = {name: writers[name].after(began)[:1] for name in minority}
+    fleet.wait_until(
+        "all nodes are connected and agree on the leader",
+        make_convergence_check(5, 5),
+        started=started,
+    )
+    first = {name: writers[name].ack_times_after(started)[:1] for name in minority}
     for writer in writers.values():
-        writer.end()
-    again = {name: round(at[0] - began, 1) for name, at in first.items() if at}
-    print(f"        acknowledged again by the two after (s): {again}")
-    # With nothing to do the log stands still, and states can be compared.
-    fleet.sites["n1"].client.act(SetConfigMode(config="hex8_2p", mode="paused"))
-    fleet.until("all work is paused, and all have the same state", alike, began=began)
+        writer.stop()
+    resumed_s = {name: round(at[0] - started, 1) for name, at in first.items() if at}
+    print(f"        seconds until writes through the minority resumed: {resumed_s}")
+    # Pause all work so that the log stops growing and states can be compared.
+    fleet.hosts["n1"].client.act(SetConfigMode(config="hex8_2p", mode="paused"))
+    fleet.wait_until("all nodes have the same state", have_same_state, started=started)
     acknowledged = [index for writer in writers.values() for _, index in writer.acknowledged]
     lost = {
-        name: [index for index in acknowledged if index not in site.state().audit.rows]
-        for name, site in fleet.sites.items()
+        name: [index for index in acknowledged if index not in host.state().audit.rows]
+        for name, host in fleet.hosts.items()
     }
     failed = sum(writer.failed for writer in writers.values())
-    print(f"{len(acknowledged)} actions acknowledged, {failed} not")
-    fleet.must("nothing acknowledged is lost, at any node", not any(lost.values()))
+    print(f"{len(acknowledged)} actions acknowledged, {failed} failed")
+    fleet.check("every node has every acknowledged write", not any(lost.values()))
 
 
-def hidden(fleet: Fleet) -> None:
-    fleet.found()
+def run_outbound_only(fleet: Fleet) -> None:
+    fleet.create_cluster()
     for _ in range(2):
         fleet.join("voter").start()
-    fleet.until("three vote, and see each other", together(3, 3))
-    behind = [fleet.join("node", inbound=False) for _ in range(5)]
-    began = time.monotonic()
-    for site in behind:
-        site.start()
-    fleet.until("all eight see each other", together(8, 3), began=began)
-    names = {site.name: site for site in behind}
-    told = fleet.sites["n1"].status()
-    assert told is not None
-    ids = {node.name: node.id for node in told.nodes}
+    fleet.wait_until("three voters are connected", make_convergence_check(3, 3))
+    outbound_hosts = [fleet.join("node", inbound=False) for _ in range(5)]
+    started = time.monotonic()
+    for host in outbound_hosts:
+        host.start()
+    fleet.wait_until("all eight nodes are connected", make_convergence_check(8, 3), started=started)
+    names = {host.name: host for host in outbound_hosts}
+    status = fleet.hosts["n1"].status()
+    assert status is not None
+    ids = {node.name: node.id for node in status.nodes}
 
-    def handed_in() -> dict[str, tuple[int, int]]:
-        """Items completed and games handed in, by hidden node."""
-        state = fleet.sites["n2"].state()
+    def count_submitted() -> dict[str, tuple[int, int]]:
+        """Return the completed work items and submitted games of each outbound-only node."""
+        state = fleet.hosts["n2"].state()
         done = [
             r.claim.node for r in state.work.rows.values() if r.state == "completed" and r.claim
         ]
@@ -440,64 +457,70 @@ def hidden(fleet: Fleet) -> None:
             for name in names
         }
 
-    deadline = time.monotonic() + DEADLINE_S
-    while not all(items and games for items, games in handed_in().values()):
+    deadline = time.monotonic() + WAIT_TIMEOUT_S
+    while not all(items and games for items, games in count_submitted().values()):
         if time.monotonic() > deadline:
             break
         time.sleep(0.5)
-    print(f"{time.monotonic() - began:6.1f} s  (items, games) handed in: {handed_in()}")
-    fleet.must(
-        "every hidden node claims, works and hands in",
-        all(items and games for items, games in handed_in().values()),
+    print(f"{time.monotonic() - started:6.1f} s  (items, games) submitted: {count_submitted()}")
+    fleet.check(
+        "every outbound-only node completes work",
+        all(items and games for items, games in count_submitted().values()),
     )
-    state = fleet.sites["n2"].state()
-    made = {s.facts.sha256 for s in state.shards.rows.values() if s.maker in map(ids.get, names)}
-    kept = {
-        path.name for n in ("n1", "n2", "n3") for path in fleet.sites[n].data.glob("blobs/**/*")
+    state = fleet.hosts["n2"].state()
+    produced = {
+        s.facts.sha256 for s in state.shards.rows.values() if s.maker in map(ids.get, names)
     }
-    there = sum(any(sha in name for name in kept) for sha in made)
-    print(f"        {there} of {len(made)} shards of hidden nodes lie at a voter, too")
+    stored = {
+        path.name for n in ("n1", "n2", "n3") for path in fleet.hosts[n].data.glob("blobs/**/*")
+    }
+    replicated = sum(any(sha in name for name in stored) for sha in produced)
+    print(f"        {replicated} of {len(produced)} outbound-only shards are replicated to a voter")
     one, other, third = list(names)[:3]
-    for asked, target, seen in ((other, one, third), ("n2", third, one)):
-        began = time.monotonic()
-        fleet.sites[asked].client.act(SetNodeMode(node=target, mode="draining"))
-        fleet.until(
-            f"{target} (hidden) is drained, asked of {asked}, seen at {seen}",
-            lambda told, target=target: any(
-                n.name == target and n.mode == "drained" for n in next(iter(told.values())).nodes
+    for entry_node, target, observing_node in ((other, one, third), ("n2", third, one)):
+        started = time.monotonic()
+        fleet.hosts[entry_node].client.act(SetNodeMode(node=target, mode="draining"))
+        fleet.wait_until(
+            f"{target} is drained (requested on {entry_node}, observed on {observing_node})",
+            lambda status, target=target: any(
+                n.name == target and n.mode == "drained" for n in next(iter(status.values())).nodes
             ),
-            [seen],
-            began,
+            [observing_node],
+            started,
         )
-        fleet.sites[asked].client.act(SetNodeMode(node=target, mode="active"))
-    fleet.must("hidden nodes obey a drain sent through another node", True)
+        fleet.hosts[entry_node].client.act(SetNodeMode(node=target, mode="active"))
+    fleet.check("outbound-only nodes can be drained through another node", True)
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
-    parser.add_argument("what", choices=["parted", "hidden", "sweep"])
+    parser.add_argument("scenario", choices=["partition", "outbound-only", "clean"])
     parser.add_argument("--hold", type=float, default=30.0)
-    parser.add_argument("--keep", type=Path, help="where to copy what the nodes said when broken")
+    parser.add_argument("--keep", type=Path, help="copy node logs and state here on failure")
     options = parser.parse_args()
-    if options.what == "sweep":
-        sweep()
+    if options.scenario == "clean":
+        delete_namespaces()
         return 0
-    print(f"load of the machine before: {', '.join(f'{x:.1f}' for x in os.getloadavg())}")
-    with switch(), tempfile.TemporaryDirectory(prefix="ns-") as directory, ExitStack() as stack:
+    print(f"Load average before: {', '.join(f'{x:.1f}' for x in os.getloadavg())}")
+    with (
+        create_switch(),
+        tempfile.TemporaryDirectory(prefix="ns-") as directory,
+        ExitStack() as stack,
+    ):
         fleet = Fleet(Path(directory), stack)
-        whole = False
+        passed = False
         try:
-            if options.what == "parted":
-                parted(fleet, options.hold)
+            if options.scenario == "partition":
+                run_partition(fleet, options.hold)
             else:
-                hidden(fleet)
-            whole = not fleet.broken
+                run_outbound_only(fleet)
+            passed = not fleet.failures
         finally:
-            if options.keep and not whole:
+            if options.keep and not passed:
                 ignored = shutil.ignore_patterns("*.sock", "blobs", "tls")
                 shutil.copytree(directory, options.keep, ignore=ignored, dirs_exist_ok=True)
-    print(f"load of the machine after: {', '.join(f'{x:.1f}' for x in os.getloadavg())}")
-    return int(bool(fleet.broken))
+    print(f"Load average after: {', '.join(f'{x:.1f}' for x in os.getloadavg())}")
+    return int(bool(fleet.failures))
 
 
 if __name__ == "__main__":

@@ -1,11 +1,12 @@
-"""Kill a node at work, with real jobs, at random moments; count every game afterwards.
+"""Kill a working node at random times and check that no game is lost or duplicated.
 
-    .venv/bin/python benchmarks/node_crash.py [--kills 10] [--seed 1] [--port-offset 500]
+    python benchmarks/node_crash.py [--kills 10] [--seed 1] [--port-offset 500]
 
-Victims are a compute child, the node under its sentinel, and sentinel and node together. After each
-kill the node must come back with at least the games it had acknowledged, and go on. At the end the
-log alone is replayed and every registered shard is read back: each game (run id, n) exactly once.
-Prints one line a kill and a summary; exit status 1 when anything was lost or counted twice.
+Each kill targets a job process, the node, or both the node and its sentinel. The node must recover
+all acknowledged games and produce new ones. Finally, the state is rebuilt from the Raft log and
+every registered shard is read: each game ID (run ID and game number) must occur exactly once.
+
+Exits with status 1 if a game was lost or duplicated.
 """
 
 import argparse
@@ -35,18 +36,23 @@ from ringrift.train.data.shards import read_shard
 from ringrift.wire.views import StatusView
 
 PROFILE = """
+[peers]
+listen = "127.0.0.1"
+[discovery]
+mdns = false
+tailscale = false
 [pipeline]
 configs = ["hex8_2p"]
 selfplay_games_per_item = 32
 games_per_shard = 4
 parallel_games = 16
-fit_first_rows = 1000
+min_new_samples = 1000
 """
-DEADLINE_S = 240.0
+WAIT_TIMEOUT_S = 240.0
 
 
-class Drill:
-    """One data directory and whoever runs on it."""
+class NodeRunner:
+    """A node and its sentinel, which can be restarted on the same data directory."""
 
     def __init__(self, directory: Path, offset: int) -> None:
         profile = directory / "drill.toml"
@@ -57,32 +63,34 @@ class Drill:
             *("--data", str(self.data), "--port-offset", str(offset)),
         ]
         self.client = Client(self.data / "node.sock")
-        self.words = directory / "words.log"
+        self.log_path = directory / "output.log"
         self.sentinel = self.start()
 
     def start(self) -> subprocess.Popen[bytes]:
-        with self.words.open("ab") as words:
-            return subprocess.Popen(self.command, stdout=words, stderr=words)
+        with self.log_path.open("ab") as log:
+            return subprocess.Popen(self.command, stdout=log, stderr=log)
 
-    def until(self, holds: Callable[[StatusView], bool]) -> StatusView:
-        deadline = time.monotonic() + DEADLINE_S
+    def wait_until(self, condition: Callable[[StatusView], bool]) -> StatusView:
+        deadline = time.monotonic() + WAIT_TIMEOUT_S
         status = None
         while time.monotonic() < deadline:
             try:
                 status = self.client.status()
-                if holds(status):
+                if condition(status):
                     return status
             except ClientError:
                 pass
             time.sleep(0.1)
-        raise SystemExit(f"nothing came back within {DEADLINE_S:.0f} s; last seen: {status}")
+        raise SystemExit(
+            f"Timed out waiting for the node after {WAIT_TIMEOUT_S:.0f} s; last status: {status}"
+        )
 
 
-def games(status: StatusView) -> int:
+def count_games(status: StatusView) -> int:
     return sum(config.games for config in status.configs)
 
 
-def jobs(node: int) -> list[psutil.Process]:
+def find_jobs(node: int) -> list[psutil.Process]:
     return [
         p
         for p in psutil.Process(node).children()
@@ -90,49 +98,51 @@ def jobs(node: int) -> list[psutil.Process]:
     ]
 
 
-def kill(drill: Drill, victim: str, status: StatusView, rng: random.Random) -> None:
-    if victim == "child":
-        rng.choice(jobs(status.pid)).kill()
+def kill(runner: NodeRunner, victim: str, status: StatusView, rng: random.Random) -> None:
+    if victim == "job":
+        rng.choice(find_jobs(status.pid)).kill()
     elif victim == "node":
         os.kill(status.pid, signal.SIGKILL)
     else:
-        drill.sentinel.kill()
+        runner.sentinel.kill()
         os.kill(status.pid, signal.SIGKILL)
-        drill.sentinel.wait()
-        drill.sentinel = drill.start()
+        runner.sentinel.wait()
+        runner.sentinel = runner.start()
 
 
-def one_kill(drill: Drill, number: int, rng: random.Random) -> None:
-    status = drill.until(lambda s: s.work_counts.get("claimed", 0) > 0 and bool(jobs(s.pid)))
-    time.sleep(rng.uniform(0.0, 12.0))
-    status = drill.until(lambda s: bool(jobs(s.pid)))
-    before = {item.id: item for item in status.work if item.state == "claimed"}
-    victim = rng.choice(["child", "node", "sentinel and node"])
-    kill(drill, victim, status, rng)
-    killed = time.monotonic()
-    after = drill.until(
-        lambda s: (victim == "child" or s.pid != status.pid) and games(s) > games(status)
+def kill_and_recover(runner: NodeRunner, number: int, rng: random.Random) -> None:
+    status = runner.wait_until(
+        lambda s: s.work_counts.get("claimed", 0) > 0 and bool(find_jobs(s.pid))
     )
-    back = time.monotonic() - killed
+    time.sleep(rng.uniform(0.0, 12.0))
+    status = runner.wait_until(lambda s: bool(find_jobs(s.pid)))
+    before = {item.id: item for item in status.work if item.state == "claimed"}
+    victim = rng.choice(["job", "node", "sentinel and node"])
+    kill(runner, victim, status, rng)
+    killed = time.monotonic()
+    after = runner.wait_until(
+        lambda s: (victim == "job" or s.pid != status.pid) and count_games(s) > count_games(status)
+    )
+    recovery_s = time.monotonic() - killed
     print(
-        f"kill {number}: {victim}, {games(status)} games acknowledged before, "
-        f"{games(after)} after {back:.1f} s, items at work were {sorted(before)}",
+        f"kill {number}: {victim}, {count_games(status)} games acknowledged before, "
+        f"{count_games(after)} after {recovery_s:.1f} s, claimed work items: {sorted(before)}",
         flush=True,
     )
 
 
-def replayed(data: Path) -> ClusterState:
-    """The state that the log of the stopped node holds."""
+def replay_log(data: Path) -> ClusterState:
+    """Rebuild a stopped node's state from its Raft log."""
 
     async def run() -> ClusterState:
-        async def in_line(function: Callable[[], object]) -> object:
+        async def run_inline(function: Callable[[], object]) -> object:
             return function()
 
         identity = start_next_boot(NodePaths(data), "drill", lambda n: "0" * n)
         replica = await Voter.open(
             RealDisk(data / "log"),
             SystemClock(),
-            in_line,  # type: ignore[arg-type]
+            run_inline,  # type: ignore[arg-type]
             random.Random(0),
             NullTransport(),
             TIMINGS["local"],
@@ -144,9 +154,9 @@ def replayed(data: Path) -> ClusterState:
     return trio.run(run)
 
 
-def count(data: Path) -> tuple[int, int, int, int]:
-    """(shards, games by the index, games read back, distinct game ids)."""
-    state = replayed(data)
+def audit_games(data: Path) -> tuple[int, int, int, int]:
+    """Return the numbers of shards, indexed games, games read and distinct game IDs."""
+    state = replay_log(data)
     blobs = BlobStore(data / "blobs")
     seen: set[tuple[str, int]] = set()
     read = 0
@@ -165,17 +175,17 @@ def main() -> int:
     options = parser.parse_args()
     rng = random.Random(options.seed)
     with tempfile.TemporaryDirectory(prefix="drill-") as directory:
-        drill = Drill(Path(directory), options.port_offset)
+        runner = NodeRunner(Path(directory), options.port_offset)
         try:
             for number in range(1, options.kills + 1):
-                one_kill(drill, number, rng)
-            acknowledged = games(drill.until(lambda s: True))
+                kill_and_recover(runner, number, rng)
+            acknowledged = count_games(runner.wait_until(lambda s: True))
         finally:
-            drill.sentinel.send_signal(signal.SIGINT)
-            drill.sentinel.wait()
-        shards, indexed, read, distinct = count(drill.data)
+            runner.sentinel.send_signal(signal.SIGINT)
+            runner.sentinel.wait()
+        shards, indexed, read, distinct = audit_games(runner.data)
     print(f"{shards} shards: {indexed} games in the index, {read} read back, {distinct} distinct;")
-    print(f"{acknowledged} had been acknowledged before the end.")
+    print(f"{acknowledged} games were acknowledged before shutdown.")
     return int(not (indexed == read == distinct >= acknowledged))
 
 

@@ -1,18 +1,20 @@
-"""What the promotion test and the generator gate get wrong, and how many games they take.
+"""Simulate the error rates and lengths of the promotion test and the self-play gate.
 
-Run `python benchmarks/promotion.py`; a minute or two on one core. Challengers are simulated as
-histograms of block scores. The games of a block are tied together by what their opening does:
+    python benchmarks/promotion.py [--challengers 10000]
 
-  independent   nothing
-  bias S        it favours seats, by normal draws of S Elo a seat: what one side gains by it, the
-                other gains in another rotation, so block scores vary less
-  taste S       it suits the challenger or does not, by a normal draw of S Elo: block scores vary
-                more, and no test can do with as few games
-  alike         in half of the blocks all games end alike (.5), or in all of them (1)
-  hostile       the worst of 20 random distributions of block scores whose mean is even
+Takes a minute or two on one core. Challengers are simulated as histograms of block scores. The
+games in a block share an opening, whose effect is modelled in several ways:
 
-`variance` is that of block scores against independent games. A challenger "of +50 Elo" scores what
-+50 Elo would score on average over the openings, in every model.
+  independent    The opening has no effect.
+  bias S         Each seat gets a normally distributed advantage with standard deviation S Elo.
+                 Seat rotation cancels it out, which reduces the variance of block scores.
+  affinity S     The challenger gets such an advantage in every seat. This increases the variance,
+                 so any test needs more games.
+  correlation P  In a fraction P of blocks, all games have the same result.
+  adversarial    The worst of 20 random score distributions for an equally strong challenger.
+
+`variance` is the block score variance relative to independent games. In every model, a "+50 Elo"
+challenger has the expected score of a +50 Elo player, averaged over openings.
 """
 
 import argparse
@@ -37,92 +39,92 @@ MODELS: dict[str, dict[str, float]] = {
     "bias 100": {"bias": 100.0},
     "bias 200": {"bias": 200.0},
     "bias 400": {"bias": 400.0},
-    "taste 100": {"taste": 100.0},
-    "taste 200": {"taste": 200.0},
-    "alike .5": {"alike": 0.5},
-    "alike 1": {"alike": 1.0},
+    "affinity 100": {"affinity": 100.0},
+    "affinity 200": {"affinity": 200.0},
+    "correlation .5": {"correlation": 0.5},
+    "correlation 1": {"correlation": 1.0},
 }
-ROW = 20
-GENERATOR_BLOCKS = 20
+ATTEMPTS = 20
+GATE_BLOCKS = 20
 
 
 @dataclass(frozen=True)
 class Outcome:
-    """Of many challengers: share accepted, mean games, and the games 95 % of them stay below."""
+    """The acceptance rate, and the mean and 95th percentile of games per test."""
 
     accepted: float
     games: float
     games_95: float
 
 
-def block_law(
-    seats: int, elo: float, *, bias: float = 0.0, taste: float = 0.0, alike: float = 0.0
+def block_distribution(
+    seats: int, elo: float, *, bias: float = 0.0, affinity: float = 0.0, correlation: float = 0.0
 ) -> Vector:
-    """Probability of a block with k first places, k = 0..seats, averaged over openings."""
+    """Return the probability of k wins in a block for k = 0..seats, averaged over openings."""
     rng = np.random.default_rng(5)
-    openings = 4000 if bias or taste else 1
-    favour = bias * rng.normal(size=(openings, seats))
-    liking = taste * rng.normal(size=openings)
-    law = np.zeros((openings, seats + 1))
-    law[:, 0] = 1
+    openings = 4000 if bias or affinity else 1
+    seat_advantage = bias * rng.normal(size=(openings, seats))
+    challenger_advantage = affinity * rng.normal(size=openings)
+    distribution = np.zeros((openings, seats + 1))
+    distribution[:, 0] = 1
     for seat in range(seats):
-        strength = favour.copy()
-        strength[:, seat] += elo + liking
+        strength = seat_advantage.copy()
+        strength[:, seat] += elo + challenger_advantage
         weight = 10 ** (strength / 400)
         win = (weight[:, seat] / weight.sum(axis=1))[:, None]
-        law[:, 1:] = law[:, 1:] * (1 - win) + law[:, :-1] * win
-        law[:, :1] *= 1 - win
-    mixed = law.mean(axis=0)
-    score = mean_of(mixed)
-    together = np.zeros(seats + 1)
-    together[0], together[-1] = 1 - score, score
-    return (1 - alike) * mixed + alike * together
+        distribution[:, 1:] = distribution[:, 1:] * (1 - win) + distribution[:, :-1] * win
+        distribution[:, :1] *= 1 - win
+    mixed = distribution.mean(axis=0)
+    score = mean_score(mixed)
+    correlated = np.zeros(seats + 1)
+    correlated[0], correlated[-1] = 1 - score, score
+    return (1 - correlation) * mixed + correlation * correlated
 
 
-def law_with_score(seats: int, score: float, **model: float) -> Vector:
-    """The block law of that model whose mean score is `score`."""
+def distribution_with_score(seats: int, score: float, **model: float) -> Vector:
+    """Return the block distribution with mean score `score` under an opening model."""
     low, high = -800.0, 800.0
     for _ in range(50):
         middle = (low + high) / 2
-        if mean_of(block_law(seats, middle, **model)) < score:
+        if mean_score(block_distribution(seats, middle, **model)) < score:
             low = middle
         else:
             high = middle
-    return block_law(seats, (low + high) / 2, **model)
+    return block_distribution(seats, (low + high) / 2, **model)
 
 
-def mean_of(law: Vector) -> float:
-    return float(law @ np.arange(len(law))) / (len(law) - 1)
+def mean_score(distribution: Vector) -> float:
+    return float(distribution @ np.arange(len(distribution))) / (len(distribution) - 1)
 
 
-def variance_ratio(law: Vector) -> float:
-    """Variance of block scores against that of as many independent games."""
-    seats, score = len(law) - 1, mean_of(law)
-    variance = float(law @ (np.arange(seats + 1) / seats - score) ** 2)
+def variance_ratio(distribution: Vector) -> float:
+    """Return the block score variance relative to that of independent games."""
+    seats, score = len(distribution) - 1, mean_score(distribution)
+    variance = float(distribution @ (np.arange(seats + 1) / seats - score) ** 2)
     return variance * seats / (score * (1 - score))
 
 
-def hostile_laws(seats: int, count: int) -> Iterator[Vector]:
-    """Random laws with an even mean: a mixture of one that scores below and one above."""
+def adversarial_distributions(seats: int, count: int) -> Iterator[Vector]:
+    """Yield random distributions with mean 1 / seats, each mixing a weak and a strong one."""
     rng = np.random.default_rng(9)
-    even, made = 1 / seats, 0
-    while made < count:
+    even, generated = 1 / seats, 0
+    while generated < count:
         low, high = rng.dirichlet(np.full(seats + 1, 0.4), size=2)
-        a, b = mean_of(low), mean_of(high)
+        a, b = mean_score(low), mean_score(high)
         if a < even < b:
-            made += 1
+            generated += 1
             share = (even - a) / (b - a)
             yield (1 - share) * low + share * high
 
 
-def challenge(
-    rng: np.random.Generator, law: Vector, tests: Sequence[SequentialTest], count: int
+def simulate_tests(
+    rng: np.random.Generator, distribution: Vector, tests: Sequence[SequentialTest], count: int
 ) -> list[Outcome]:
-    """Put the same `count` challengers with this block law to each of `tests`."""
-    seats, blocks = len(law) - 1, [0]
+    """Run each test on the same `count` simulated challengers."""
+    seats, blocks = len(distribution) - 1, [0]
     while (due := tests[0].next_analysis(blocks[-1], seats)) > blocks[-1]:
         blocks.append(due)
-    steps = [rng.multinomial(n, law, size=count) for n in np.diff(blocks)]
+    steps = [rng.multinomial(n, distribution, size=count) for n in np.diff(blocks)]
     ratios = log_likelihood_ratios(np.cumsum(np.stack(steps, axis=1), axis=1), tests[0].elo)
     games = np.array(blocks[1:]) * seats
     outcomes: list[Outcome] = []
@@ -142,23 +144,23 @@ def challenge(
     return outcomes
 
 
-def challenge_overtaken(
-    rng: np.random.Generator, law: Vector, test: SequentialTest, count: int
+def simulate_preempted_tests(
+    rng: np.random.Generator, distribution: Vector, test: SequentialTest, count: int
 ) -> Outcome:
-    """Challengers with a newer candidate waiting all the time, as in a run of `ringrift learn`.
+    """Simulate tests while a newer candidate is always waiting, as in `ringrift learn`.
 
-    Their test gives way, undecided, after any piece of `GENERATOR_BLOCKS` whose games so far do not
-    speak for them.
+    After every `GATE_BLOCKS` blocks, a test is abandoned unless its log-likelihood ratio is
+    positive.
     """
-    seats = len(law) - 1
+    seats = len(distribution) - 1
     last = test.max_blocks(seats)
     blocks = np.arange(test.first_look, last + 1, test.every)
     steps = np.diff(blocks, prepend=0)
-    drawn = np.stack([rng.multinomial(n, law, size=count) for n in steps], axis=1)
+    drawn = np.stack([rng.multinomial(n, distribution, size=count) for n in steps], axis=1)
     ratios = log_likelihood_ratios(np.cumsum(drawn, axis=1), test.elo)
     accepted = ratios >= test.accepts_at
-    gives_way = (ratios <= 0) & (blocks % GENERATOR_BLOCKS == 0)
-    ended = accepted | gives_way | (ratios <= test.rejects_at)
+    preempted = (ratios <= 0) & (blocks % GATE_BLOCKS == 0)
+    ended = accepted | preempted | (ratios <= test.rejects_at)
     ended[:, -1] = True
     first = ended.argmax(axis=1)
     lengths = blocks[first] * seats
@@ -170,7 +172,7 @@ def challenge_overtaken(
 
 
 def log_likelihood_ratios(histograms: Counts, elo: float) -> Vector:
-    """`sequential.log_likelihood_ratio` of many histograms [..., seats + 1] at once."""
+    """Vectorize `log_likelihood_ratio` over histograms of shape [..., seats + 1]."""
     seats = histograms.shape[-1] - 1
     scores = np.arange(seats + 1) / seats
     even, better = 1 / seats, expected_win_rate(elo, seats)
@@ -184,88 +186,98 @@ def log_likelihood_ratios(histograms: Counts, elo: float) -> Vector:
     return blocks * (better - even) * (2 * score - even - better) / (2 * variance)
 
 
-def fooled_in_a_row(rng: np.random.Generator, law: Vector, count: int, length: int = ROW) -> float:
-    """Chance that any of `length` equal candidates in a row against one champion is promoted.
+def familywise_error_rate(
+    rng: np.random.Generator, distribution: Vector, count: int, length: int = ATTEMPTS
+) -> float:
+    """Return the probability that any of `length` consecutive equal challengers is promoted.
 
-    Each attempt's own rate over `count` challengers; attempts are independent.
+    Attempts are independent, and each attempt's rate is estimated from `count` challengers.
     """
-    outcomes = challenge(rng, law, [promotion_test(k) for k in range(1, length + 1)], count)
+    outcomes = simulate_tests(
+        rng, distribution, [promotion_test(k) for k in range(1, length + 1)], count
+    )
     return 1 - float(np.prod([1 - outcome.accepted for outcome in outcomes]))
 
 
-def called_worse(rng: np.random.Generator, law: Vector, count: int) -> float:
-    """Share of challengers with this law whom the generator gate refuses after 20 openings."""
-    histograms: list[list[int]] = rng.multinomial(GENERATOR_BLOCKS, law, size=count).tolist()
+def exclusion_rate(rng: np.random.Generator, distribution: Vector, count: int) -> float:
+    """Return the fraction of challengers excluded from self-play after 20 openings."""
+    histograms: list[list[int]] = rng.multinomial(GATE_BLOCKS, distribution, size=count).tolist()
     return float(np.mean([is_significantly_worse(tuple(histogram)) for histogram in histograms]))
 
 
-def _tests(challengers: int) -> None:
+def _report_promotion(challengers: int) -> None:
     rng = np.random.default_rng(1)
     first, fifth = promotion_test(1), promotion_test(5)
     print(
-        f"promotion test, {challengers} challengers a figure: `first` of its row at error "
-        f"{first.error:.3f}, fifth at {fifth.error:.5f}; `row`: any of {ROW} equal ones promoted"
+        f"Promotion test, {challengers} challengers per result. Error budget: {first.error:.3f} "
+        f"for the first attempt, {fifth.error:.5f} for the fifth. "
+        f"any: at least one of {ATTEMPTS} equal challengers is promoted."
     )
     print(
-        f"{'seats':5} {'model':12} {'variance':>8} | {'equal, first':>12} {'games':>5} "
-        f"{'row':>6} | {'+50, first':>10} {'games':>5} {'95 %':>5} | {'+100, fifth':>11} games"
+        f"{'seats':5} {'model':14} {'variance':>8} | {'equal, first':>12} {'games':>5} "
+        f"{'any':>6} | {'+50, first':>10} {'games':>5} {'p95':>5} | {'+100, fifth':>11} games"
     )
     for seats in (2, 3, 4):
         for name, model in MODELS.items():
             equal, better, strong = (
-                law_with_score(seats, expected_win_rate(elo, seats), **model)
+                distribution_with_score(seats, expected_win_rate(elo, seats), **model)
                 for elo in (0, 50, 100)
             )
-            fooled = challenge(rng, equal, [first], challengers)[0]
-            row = fooled_in_a_row(rng, equal, challengers)
-            power = challenge(rng, better, [first], challengers)[0]
-            late = challenge(rng, strong, [fifth], challengers)[0]
+            false_positive = simulate_tests(rng, equal, [first], challengers)[0]
+            familywise = familywise_error_rate(rng, equal, challengers)
+            power = simulate_tests(rng, better, [first], challengers)[0]
+            fifth_power = simulate_tests(rng, strong, [fifth], challengers)[0]
             print(
-                f"{seats:5} {name:12} {variance_ratio(equal):8.2f} | "
-                f"{fooled.accepted:12.1%} {fooled.games:5.0f} {row:6.1%} | "
+                f"{seats:5} {name:14} {variance_ratio(equal):8.2f} | "
+                f"{false_positive.accepted:12.1%} {false_positive.games:5.0f} {familywise:6.1%} | "
                 f"{power.accepted:10.1%} {power.games:5.0f} {power.games_95:5.0f} | "
-                f"{late.accepted:11.1%} {late.games:5.0f}",
+                f"{fifth_power.accepted:11.1%} {fifth_power.games:5.0f}",
                 flush=True,
             )
         rates = [
-            challenge(rng, law, [first], challengers)[0].accepted for law in hostile_laws(seats, 20)
+            simulate_tests(rng, distribution, [first], challengers)[0].accepted
+            for distribution in adversarial_distributions(seats, 20)
         ]
-        print(f"{seats:5} hostile: at most {max(rates):.1%}", flush=True)
+        print(f"{seats:5} adversarial: at most {max(rates):.1%}", flush=True)
 
 
-def _overtaken(challengers: int) -> None:
+def _report_preemption(challengers: int) -> None:
     rng = np.random.default_rng(3)
-    print("\na newer candidate waits all the time (2 seats, independent): accepted, mean games")
+    print("\nWith a newer candidate waiting (2 seats, independent): acceptance rate, mean games")
     for attempt in (1, 2, 5, 10):
-        shares = [
-            challenge_overtaken(rng, block_law(2, float(elo)), promotion_test(attempt), challengers)
+        outcomes = [
+            simulate_preempted_tests(
+                rng, block_distribution(2, float(elo)), promotion_test(attempt), challengers
+            )
             for elo in (0, 50, 100, 200)
         ]
-        told = "  ".join(f"{o.accepted:6.2%} {o.games:4.0f}" for o in shares)
-        print(f"attempt {attempt:2}, equal, +50, +100, +200 Elo: {told}")
+        cells = "  ".join(f"{o.accepted:6.2%} {o.games:4.0f}" for o in outcomes)
+        print(f"attempt {attempt:2}, equal, +50, +100, +200 Elo: {cells}")
 
 
-def _gate(challengers: int) -> None:
+def _report_gate(challengers: int) -> None:
     rng = np.random.default_rng(2)
-    print("\ngenerator gate after 20 openings: refused though equal, 50, 100 and 200 Elo weaker")
+    print("\nSelf-play gate after 20 openings: exclusion rate at 0, -50, -100 and -200 Elo")
     for seats in (2, 3, 4):
         for name, model in MODELS.items():
-            refused = [
-                called_worse(
-                    rng, law_with_score(seats, expected_win_rate(-elo, seats), **model), challengers
+            excluded = [
+                exclusion_rate(
+                    rng,
+                    distribution_with_score(seats, expected_win_rate(-elo, seats), **model),
+                    challengers,
                 )
                 for elo in (0, 50, 100, 200)
             ]
-            print(f"{seats:5} {name:12} " + " ".join(f"{share:6.1%}" for share in refused))
+            print(f"{seats:5} {name:14} " + " ".join(f"{share:6.1%}" for share in excluded))
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0] if __doc__ else None)
     parser.add_argument("--challengers", type=int, default=10_000)
-    asked = parser.parse_args()
-    _tests(asked.challengers)
-    _overtaken(asked.challengers)
-    _gate(min(asked.challengers, 1000))
+    options = parser.parse_args()
+    _report_promotion(options.challengers)
+    _report_preemption(options.challengers)
+    _report_gate(min(options.challengers, 1000))
 
 
 if __name__ == "__main__":

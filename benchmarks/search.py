@@ -1,16 +1,16 @@
-"""What a simulation costs outside the network, and how much of the network's speed selfplay keeps.
+"""Measure search overhead per simulation and inference throughput during self-play.
 
-Run `python benchmarks/search.py [CONFIG …]` on an otherwise idle core; without names all 12 configs
-are measured. Columns:
+    python benchmarks/search.py [CONFIG ...]
 
-- us/sim: selfplay outside the network, whose answers cost nothing here, per simulation; sym: the
-  same when every leaf is judged under a random symmetry
-- evals/sim: evaluations a simulation that kept subtrees and proven results leave, in selfplay with
-  the untrained network; without them it is one, and one more for the root of every decision
-- bare, selfplay: evaluations a second of that network in batches of 64, alone and in selfplay
+Run it on an idle core. The default is all 12 configurations. Columns:
 
-Each figure is the best of several windows of processor seconds, since whatever else runs only slows
-a window down; those that are compared alternate.
+- us/sim: microseconds per simulation, excluding inference.
+- sym: the same with a random symmetry applied to each leaf.
+- evals/sim: evaluations per simulation with an untrained network. Without subtree reuse and proven
+  results, there would be one per simulation plus one per root.
+- raw, selfplay: evaluations/s at batch size 64, in isolation and during self-play.
+
+Each result is the best of several interleaved CPU-time windows, since noise only slows a window.
 """
 
 import sys
@@ -33,16 +33,16 @@ SLOTS = 64
 FULL, CHEAP = Budget(32, 16), Budget(8, 8)
 FULL_FRACTION = 0.25
 SAMPLED_TURNS = 2
-MOST_OPENING_TURNS = 36
+MAX_OPENING_TURNS = 36
 WINDOWS = 12
 WINDOW_S = 0.2
-WARM_STEPS = 40
-# Simulations count when their decision is made: with fewer, those under way blur the ratio.
-FEWEST_SIMULATIONS = 100 * SLOTS
+WARMUP_STEPS = 40
+# Simulations are counted when a search finishes, so unfinished searches skew smaller totals.
+MIN_SIMULATIONS = 100 * SLOTS
 
 
-class FreeEvaluator:
-    """The same random opinion for every position."""
+class ConstantEvaluator:
+    """An evaluator that returns precomputed random logits and uniform values."""
 
     def __init__(self, tables: Tables) -> None:
         rng = np.random.default_rng(0)
@@ -63,7 +63,7 @@ class Game:
 
 
 class Selfplay:
-    """Endless games, decided as selfplay does, with nothing recorded."""
+    """An endless self-play loop that records no games."""
 
     def __init__(self, tables: Tables, evaluator: SearchEvaluator, *, symmetric: bool) -> None:
         self.search = Search(
@@ -71,96 +71,98 @@ class Selfplay:
         )
         self._tables = tables
         self._referee = Referee(tables)
-        self._opened = 0
+        self._games_started = 0
         # The first games open with random turns, so that all stages of a game are measured.
-        self._games = [self._open(MOST_OPENING_TURNS * i // SLOTS) for i in range(SLOTS)]
+        self._games = [self._new_game(MAX_OPENING_TURNS * i // SLOTS) for i in range(SLOTS)]
         for slot in range(SLOTS):
-            self._begin(slot)
+            self._start_search(slot)
 
     def step(self) -> None:
         for slot in self.search.step():
             game = self._games[slot]
-            choice = self._choice(game, self.search.result(slot))
+            choice = self._choose_move(game, self.search.result(slot))
             if len(self._referee.play(game.state, choice)[0]) == 0:
-                self._games[slot] = self._open()
-            self._begin(slot)
+                self._games[slot] = self._new_game()
+            self._start_search(slot)
 
-    def _open(self, turns: int = 0) -> Game:
+    def _new_game(self, turns: int = 0) -> Game:
         state = new_state(self._tables)
-        self._opened += 1
-        rng = seed_rng(self._opened)
+        self._games_started += 1
+        rng = seed_rng(self._games_started)
         legal, _ = play_random_turns(self._referee, state, turns, rng)
-        return Game(self._opened, rng, state) if len(legal) > 0 else self._open()
+        return Game(self._games_started, rng, state) if len(legal) > 0 else self._new_game()
 
-    def _begin(self, slot: int) -> None:
+    def _start_search(self, slot: int) -> None:
         game = self._games[slot]
         full = uniform(game.rng) < FULL_FRACTION
         budget, rng = (FULL, game.rng) if full else (CHEAP, None)
         self.search.begin(slot, game.state, budget, rng, salt=game.number)
 
-    def _choice(self, game: Game, found: Decision) -> int:
+    def _choose_move(self, game: Game, decision: Decision) -> int:
         if game.state[TURN] > SAMPLED_TURNS * self._tables.players:
-            return int(found.moves[found.winner])
-        return int(found.moves[np.searchsorted(np.cumsum(found.policy), uniform(game.rng))])
+            return int(decision.moves[decision.winner])
+        return int(decision.moves[np.searchsorted(np.cumsum(decision.policy), uniform(game.rng))])
 
 
-def rate(step: Callable[[], None], count: Callable[[], int]) -> float:
-    """Events a processor second, in one window."""
+def measure_rate(step: Callable[[], None], count: Callable[[], int]) -> float:
+    """Return events per CPU second over one window."""
     before, start = count(), time.process_time()
     while (seconds := time.process_time() - start) < WINDOW_S:
         step()
     return (count() - before) / seconds
 
 
-def best_rates(*measured: tuple[Callable[[], None], Callable[[], int]]) -> list[float]:
-    """The best window of each, taken in turns."""
-    rounds = [[rate(*one) for one in measured] for _ in range(WINDOWS)]
+def measure_best_rates(*workloads: tuple[Callable[[], None], Callable[[], int]]) -> list[float]:
+    """Return each workload's best rate over interleaved windows."""
+    rounds = [[measure_rate(*workload) for workload in workloads] for _ in range(WINDOWS)]
     return [max(column) for column in zip(*rounds, strict=True)]
 
 
-def outside(tables: Tables) -> list[float]:
-    """Microseconds a simulation outside the network, without and with symmetries."""
-    plays = [Selfplay(tables, FreeEvaluator(tables), symmetric=s) for s in (False, True)]
+def measure_overhead(tables: Tables) -> list[float]:
+    """Return microseconds per simulation excluding inference, without and with symmetries."""
+    plays = [Selfplay(tables, ConstantEvaluator(tables), symmetric=s) for s in (False, True)]
     for play in plays:
-        for _ in range(WARM_STEPS):
+        for _ in range(WARMUP_STEPS):
             play.step()
-    rates = best_rates(*((p.step, lambda p=p: p.search.simulations) for p in plays))
+    rates = measure_best_rates(*((p.step, lambda p=p: p.search.simulations) for p in plays))
     return [1e6 / r for r in rates]
 
 
-def inside(config: Config, tables: Tables) -> tuple[str, float, float]:
-    """(evaluations a simulation if enough were made, bare ones a second, those in selfplay)."""
+def measure_throughput(config: Config, tables: Tables) -> tuple[str, float, float]:
+    """Return formatted evaluations per simulation, then raw and self-play evaluations/s."""
     network = load_evaluator(config, None, seed=0)
     play = Selfplay(tables, network, symmetric=False)
-    for _ in range(WARM_STEPS):
+    for _ in range(WARMUP_STEPS):
         play.step()
     planes = np.zeros((SLOTS, tables.planes, tables.height, tables.width), dtype=np.float32)
-    asked = 0
+    evaluated = 0
 
-    def ask() -> None:
-        nonlocal asked
+    def evaluate_batch() -> None:
+        nonlocal evaluated
         network.evaluate_wanted(planes, np.arange(0, SLOTS * tables.actions, 100))
-        asked += SLOTS
+        evaluated += SLOTS
 
     search = play.search
     evaluations, simulations = search.evaluations, search.simulations
-    bare, played = best_rates((ask, lambda: asked), (play.step, lambda: search.evaluations))
-    made = search.simulations - simulations
-    if made < FEWEST_SIMULATIONS:
-        return "unknown", bare, played
-    return f"{(search.evaluations - evaluations) / made:.2f}", bare, played
+    raw, selfplay = measure_best_rates(
+        (evaluate_batch, lambda: evaluated), (play.step, lambda: search.evaluations)
+    )
+    completed = search.simulations - simulations
+    if completed < MIN_SIMULATIONS:
+        return "unknown", raw, selfplay
+    return f"{(search.evaluations - evaluations) / completed:.2f}", raw, selfplay
 
 
 def main(names: list[str]) -> None:
     torch.set_num_threads(1)
-    print("config         us/sim    sym  evals/sim    bare  selfplay  share")
+    print("config         us/sim    sym  evals/sim     raw  selfplay  ratio")
     for config in (Config.parse(name) for name in names) if names else CONFIGS:
         tables = tables_for(config)
-        plain, turned = outside(tables)
-        saved, bare, played = inside(config, tables)
+        plain, symmetric = measure_overhead(tables)
+        evals_per_sim, raw, selfplay = measure_throughput(config, tables)
         print(
-            f"{config.name:14} {plain:6.1f} {turned:6.1f} {saved:>10} {bare:7.0f} {played:9.0f}"
-            f" {played / bare:6.1%}",
+            f"{config.name:14} {plain:6.1f} {symmetric:6.1f} {evals_per_sim:>10} {raw:7.0f} {selfplay:9.0f}"
+            f" {selfplay / raw:6.1%}",
             flush=True,
         )
 

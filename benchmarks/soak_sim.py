@@ -1,14 +1,14 @@
-"""Have a cluster train for a simulated year: state flat, disks bounded, the leader quick?
+"""Simulate a year of training and check that state size, disk usage and latency stay bounded.
 
-    .venv/bin/python benchmarks/soak_sim.py [--days 365] [--games-per-s 100] [--nodes 50] [--seed 1]
+    python benchmarks/soak_sim.py [--days 365] [--games-per-s 100] [--nodes 50] [--seed 1]
 
-Twelve configurations. Real are the replicated state, all that the leader decides, and the rules by
-which files are copied and deleted; time, games and machines are made up. A tenth of the machines
-sleep at night, and every day some vanish with their disks while others join.
+The replicated state, controllers and file replication and retention policies are real. Time, games
+and nodes are simulated, for all twelve configurations. A tenth of the nodes are offline at night,
+and five are permanently lost and replaced each day. Finally, a real node starts from the resulting
+state. A simulated year takes about 30 minutes on one core.
 
-Prints a line a month. At the end a real node starts on the state that is left. Exit status 1 when
-the state outgrew its bound or still grows, a disk did, a round of a controller took over 50 ms of
-the processor, or the start over 10 s. A year takes half an hour of a core.
+Exits with status 1 if the state is too large or still growing, a disk exceeds its limit, a
+controller iteration takes over 50 ms of CPU time, or startup takes over 10 s.
 """
 
 import argparse
@@ -26,7 +26,12 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from ringrift.client import Client, ClientError
-from ringrift.node.data.placement import ReplicaPlacement, StoredFile, select_for_deletion
+from ringrift.node.data.placement import (
+    ReplicaPlacement,
+    RetentionPolicy,
+    StoredFile,
+    select_for_deletion,
+)
 from ringrift.node.lifecycle import backup
 from ringrift.node.pipeline import allocation, expiry
 from ringrift.node.pipeline.allocation import ShareAllocator
@@ -62,27 +67,37 @@ from ringrift.wire.raft import NO_SESSION, Entry
 CONFIGS = tuple(
     f"{b}_{n}p" for b in ("hex8", "square8", "square19", "hexagonal") for n in (2, 3, 4)
 )
-allocation.TARGET_ITEM_S = (
-    3_600.0  # time passes in steps that are longer than the usual ten minutes
-)
+# The default work item duration of ten minutes is shorter than one simulation step.
+allocation.TARGET_ITEM_S = 3_600.0
 KINDS = ("selfplay", "training", "evaluation")
 DAY_S, STEP_S = 86_400, 1_200
 SLOTS, VOTERS = 1, 5
-FIT_S, MATCH_S = 3_000.0, 1_200.0
-ROWS_A_GAME, BYTES_A_GAME, NETWORK_BYTES = 15, 1_900, 4_000_000
-LOST_A_DAY = 5
-ROUND_S, START_S = 0.05, 10.0
-GROWTH = 1.05
-"""The state may be so much larger than a quarter of the time ago."""
-DISK = 1.5
-"""A disk may hold so many times what nodes keep of files that nothing needs."""
+TRAINING_S, MATCH_S = 3_000.0, 1_200.0
+SAMPLES_PER_GAME, BYTES_PER_GAME, MODEL_BYTES = 15, 1_900, 4_000_000
+NODES_LOST_PER_DAY = 5
+MAX_ITERATION_S, MAX_STARTUP_S = 0.05, 10.0
+MAX_STATE_GROWTH = 1.05
+"""Maximum growth factor of the state over the last quarter of the run."""
+MAX_DISK_FACTOR = 1.5
+"""Maximum disk usage, as a multiple of `node.max_unused_bytes`."""
 START_MS = 1_800_000_000_000
-INCARNATION = "ab" * 16
+CLUSTER_ID = "ab" * 16
+PROFILE = """
+[worker]
+kinds = ["evaluation"]
+[node]
+disk_floor_bytes = 0
+[peers]
+listen = "127.0.0.1"
+[discovery]
+mdns = false
+tailscale = false
+"""
 
 
 @dataclass
 class Machine:
-    """A node: its session, what it works on, and its files."""
+    """A simulated node with its client session and stored files."""
 
     name: str
     boot: int = 0
@@ -92,35 +107,35 @@ class Machine:
     files: dict[str, StoredFile] = field(default_factory=dict[str, StoredFile])
 
 
-class Year:
-    """The cluster, at `now` seconds since its first day."""
+class Simulation:
+    """A simulated cluster. `now` is the virtual time in seconds."""
 
     def __init__(self, games_per_s: float, nodes: int, seed: int) -> None:
         self.rng, self.state, self.now = random.Random(seed), ClusterState(), 0.0
-        self.games_a_slot = games_per_s / (nodes * SLOTS)
-        # An item is to take about an hour, whatever the speed.
-        games = max(32, int(3_600 * self.games_a_slot))
+        self.games_per_slot_s = games_per_s / (nodes * SLOTS)
+        # Size work items to take about an hour at any throughput.
+        games = max(32, int(3_600 * self.games_per_slot_s))
         self.settings = PipelineSettings(
             configs=CONFIGS, selfplay_games_per_item=games, games_per_shard=games
         )
         self.machines: dict[str, Machine] = {}
         self.numbers = itertools.count(1)
-        self.ends: list[tuple[float, int, int, str]] = []
+        self.completions: list[tuple[float, int, int, str]] = []
         self.strength: dict[str, float] = {}
         self.leases = LeaseTable(LeaseTimeouts(2.5 * STEP_S, 10 * DAY_S, 3_600, 3_600))
         self.populator, self.turns = Populator(), itertools.count()
         self.allocation = ShareAllocator()
-        self.rounds: dict[str, float] = defaultdict(float)
+        self.max_iteration_s: dict[str, float] = defaultdict(float)
         self.refused, self.lost = Counter[str](), 0
         for number in range(nodes):
             self.join(sleeps=number >= VOTERS and number % 10 == 0)
         leader = next(iter(self.machines))
         voters = tuple(sorted(self.machines)[:VOTERS])
-        self.do(leader, c.ChangeVoters(), voters=voters)
+        self.propose(leader, c.ChangeVoters(), voters=voters)
 
-    # Entries of the log.
+    # Raft log.
 
-    def entry(
+    def apply_entry(
         self, command: c.Command, session: int, seq: int, voters: tuple[str, ...] | None = None
     ) -> Result:
         at_ms = START_MS + int(self.now * 1000)
@@ -128,18 +143,20 @@ class Year:
         entry = Entry(self.state.index + 1, 1, at_ms, session, seq, data, voters)
         return self.state.apply(entry).result
 
-    def do(self, node: str, command: c.Command, voters: tuple[str, ...] | None = None) -> Result:
+    def propose(
+        self, node: str, command: c.Command, voters: tuple[str, ...] | None = None
+    ) -> Result:
         machine = self.machines[node]
         machine.commands += 1
-        result = self.entry(command, machine.session, machine.commands, voters)
+        result = self.apply_entry(command, machine.session, machine.commands, voters)
         if isinstance(result, Refused):
             self.refused[f"{type(command).__name__}: {result.reason[:60]}"] += 1
         return result
 
-    def sha(self) -> str:
+    def random_hash(self) -> str:
         return f"{self.rng.getrandbits(256):064x}"
 
-    # Machines that come and go.
+    # Membership.
 
     def join(self, *, sleeps: bool = False) -> None:
         machine = Machine(f"node-{next(self.numbers):05d}", sleeps=sleeps)
@@ -148,100 +165,108 @@ class Year:
 
     def boot(self, machine: Machine) -> None:
         machine.boot, machine.commands = machine.boot + 1, 0
-        opened = self.entry(c.OpenSession(owner=machine.name, boot=machine.boot), NO_SESSION, 0)
+        opened = self.apply_entry(
+            c.OpenSession(owner=machine.name, boot=machine.boot), NO_SESSION, 0
+        )
         assert isinstance(opened, SessionOpened), opened
         machine.session = opened.session
-        life = Boot(
+        boot = Boot(
             boot=machine.boot, nonce=f"{self.rng.getrandbits(128):032x}", version="0.1.0",
             supports=NEWEST, signs=True, ephemeral=False, reach=Reach(),
             abilities=Abilities(KINDS, SLOTS, SLOTS, 1 << 36),
         )  # fmt: skip
-        self.do(machine.name, c.JoinMember(node=machine.name, name=machine.name, life=life))
+        self.propose(machine.name, c.JoinMember(node=machine.name, name=machine.name, life=boot))
 
-    def away(self) -> set[str]:
-        """Those that sleep now: for a third of each day."""
+    def offline_nodes(self) -> set[str]:
+        """Return the offline nodes. Nodes that sleep are offline for a third of each day."""
         night = self.now % DAY_S < DAY_S / 3
         return {machine.name for machine in self.machines.values() if machine.sleeps and night}
 
     def churn(self) -> None:
-        """Some machines vanish with their disks, others take their places."""
+        """Replace random non-voters with new nodes, losing their files."""
         leader = next(iter(self.machines))
         replaceable = [name for name in self.machines if name not in self.state.voters]
-        for name in self.rng.sample(replaceable, LOST_A_DAY):
-            gone = self.machines.pop(name)
-            self.do(leader, c.RevokeMember(member=name, by="alice"))
-            self.join(sleeps=gone.sleeps)
-        self.copy_files(list(self.state.needed_files()))
+        for name in self.rng.sample(replaceable, NODES_LOST_PER_DAY):
+            removed = self.machines.pop(name)
+            self.propose(leader, c.RevokeMember(member=name, by="alice"))
+            self.join(sleeps=removed.sleeps)
+        self.repair_replicas(list(self.state.needed_files()))
 
     # Work.
 
     def claim(self) -> None:
-        away = self.away()
-        for name in sorted(self.machines.keys() - away):
+        offline = self.offline_nodes()
+        for name in sorted(self.machines.keys() - offline):
             free = SLOTS - sum(
-                slots_required(it.kind, SLOTS) for it in self.state.work.claimed_by(name)
+                slots_required(item.kind, SLOTS) for item in self.state.work.claimed_by(name)
             )
             if free > 0 and self.state.claimable(name, KINDS):
                 boot = self.machines[name].boot
-                claimed = self.do(name, c.ClaimWork(node=name, boot=boot, kinds=KINDS, slots=free))
+                claimed = self.propose(
+                    name, c.ClaimWork(node=name, boot=boot, kinds=KINDS, slots=free)
+                )
                 assert isinstance(claimed, Claimed), claimed
                 for number in claimed.items:
-                    ends = self.now + self.length_s(self.state.work.rows[number])
-                    heapq.heappush(self.ends, (ends, number, claimed.claim, name))
+                    finish_at = self.now + self.duration_s(self.state.work.rows[number])
+                    heapq.heappush(self.completions, (finish_at, number, claimed.claim, name))
 
-    def length_s(self, item: Item) -> float:
+    def duration_s(self, item: Item) -> float:
         match item.payload:
             case SelfplayWork(games=games):
-                usual = games / self.games_a_slot
+                mean_s = games / self.games_per_slot_s
             case TrainingWork():
-                usual = FIT_S
+                mean_s = TRAINING_S
             case EvaluationWork():
-                usual = MATCH_S
-        return usual * self.rng.uniform(0.8, 1.2)
+                mean_s = MATCH_S
+        return mean_s * self.rng.uniform(0.8, 1.2)
 
-    def hand_in(self) -> None:
-        """What is done by now, of machines that are still there."""
+    def submit_results(self) -> None:
+        """Submit the results of finished work on reachable nodes."""
         new: list[tuple[str, str]] = []
-        while self.ends and self.ends[0][0] <= self.now:
-            _, number, claim, name = heapq.heappop(self.ends)
+        while self.completions and self.completions[0][0] <= self.now:
+            _, number, claim, name = heapq.heappop(self.completions)
             item = self.state.work.rows.get(number)
-            if name not in self.machines or item is None or name in self.away():
+            if name not in self.machines or item is None or name in self.offline_nodes():
                 continue
             if item.claim is None or item.claim.index != claim or not item.live:
                 continue
-            outcome, files = self.outcome(name, item, claim)
-            self.do(name, c.CompleteWork(item=number, claim=claim, outcome=outcome))
+            outcome, files = self.simulate_work(name, item, claim)
+            self.propose(name, c.CompleteWork(item=number, claim=claim, outcome=outcome))
             for sha256, size in files:
                 self.machines[name].files[sha256] = StoredFile(sha256, size, self.now)
                 new.append((sha256, name))
-        keepers = ReplicaPlacement.from_state(self.state, self.away())
-        self.copy([(sha256, [name]) for sha256, name in new], keepers)
+        placement = ReplicaPlacement.from_state(self.state, self.offline_nodes())
+        self.replicate([(sha256, [name]) for sha256, name in new], placement)
 
-    def outcome(self, name: str, item: Item, claim: int) -> tuple[Outcome, list[tuple[str, int]]]:
+    def simulate_work(
+        self, name: str, item: Item, claim: int
+    ) -> tuple[Outcome, list[tuple[str, int]]]:
         match item.payload:
             case SelfplayWork(games=games, weights=weights):
                 shard = ShardFacts(
-                    sha256=self.sha(), bytes=games * BYTES_A_GAME, config=item.config,
+                    sha256=self.random_hash(), bytes=games * BYTES_PER_GAME, config=item.config,
                     run_id=f"{self.rng.getrandbits(128):032x}", first_game=0, games=games,
-                    decisions=60 * games, full_rows=ROWS_A_GAME * games, steps=70 * games,
+                    decisions=60 * games, full_rows=SAMPLES_PER_GAME * games, steps=70 * games,
                     source=weights or "untrained",
                 )  # fmt: skip
-                self.do(name, c.RegisterShard(item=item.id, claim=claim, shard=shard))
+                self.propose(name, c.RegisterShard(item=item.id, claim=claim, shard=shard))
                 return SelfplayOutcome(games, 60 * games, 1.0), [(shard.sha256, shard.bytes)]
             case TrainingWork(parent=parent):
-                network, optimiser = self.sha(), self.sha()
-                self.strength[network] = self.strength.get(parent or "", 0.0) + self.rng.gauss(2, 9)
-                fit = TrainingOutcome(
-                    model=network, bytes=NETWORK_BYTES, dataset=self.sha(), rows=200_000,
+                model, optimizer = self.random_hash(), self.random_hash()
+                self.strength[model] = self.strength.get(parent or "", 0.0) + self.rng.gauss(2, 9)
+                training = TrainingOutcome(
+                    model=model, bytes=MODEL_BYTES, dataset=self.random_hash(), rows=200_000,
                     rows_drawn=800_000, steps=12_500, reuse=4.0, policy_loss=2.1, value_loss=0.6,
                     holdout_policy_loss=2.2, holdout_value_loss=0.61, parameters_changed=True,
-                    seconds=FIT_S, state=optimiser,
+                    seconds=TRAINING_S, state=optimizer,
                 )  # fmt: skip
-                return fit, [(network, NETWORK_BYTES), (optimiser, 2 * NETWORK_BYTES)]
+                return training, [(model, MODEL_BYTES), (optimizer, 2 * MODEL_BYTES)]
             case EvaluationWork(candidate=candidate, opponent=opponent, openings=openings):
-                return self.match(item.config, candidate, opponent, openings), []
+                return self.simulate_match(item.config, candidate, opponent, openings), []
 
-    def match(self, config: str, candidate: str, opponent: str, openings: int) -> EvaluationOutcome:
+    def simulate_match(
+        self, config: str, candidate: str, opponent: str, openings: int
+    ) -> EvaluationOutcome:
         seats = int(config[-2])
         against = self.strength.get(opponent, -800.0 if opponent.startswith("random") else -100.0)
         odds = 10 ** ((self.strength[candidate] - against) / 400)
@@ -250,21 +275,21 @@ class Year:
             histogram[sum(self.rng.random() < odds / (odds + seats - 1) for _ in range(seats))] += 1
         return EvaluationOutcome(tuple(histogram), openings, openings * seats, MATCH_S)
 
-    # Files: copies come at once, and what nothing needs goes once a day.
+    # Files. Replication is instantaneous, and unused files are deleted daily.
 
-    def copy_files(self, files: Sequence[tuple[str, str, tuple[str, ...]]]) -> None:
-        keepers = ReplicaPlacement.from_state(self.state, self.away())
-        self.copy(
+    def repair_replicas(self, files: Sequence[tuple[str, str, tuple[str, ...]]]) -> None:
+        placement = ReplicaPlacement.from_state(self.state, self.offline_nodes())
+        self.replicate(
             [
                 (sha256, list(holders))
                 for sha256, _, holders in files
-                if keepers.count_missing(holders)
+                if placement.count_missing(holders)
             ],
-            keepers,
+            placement,
         )
 
-    def copy(self, files: list[tuple[str, list[str]]], keepers: ReplicaPlacement) -> None:
-        told: dict[str, list[str]] = defaultdict(list)
+    def replicate(self, files: list[tuple[str, list[str]]], placement: ReplicaPlacement) -> None:
+        received: dict[str, list[str]] = defaultdict(list)
         for sha256, holders in files:
             original = next(
                 (self.machines[h].files.get(sha256) for h in holders if h in self.machines), None
@@ -272,38 +297,40 @@ class Year:
             if original is None:
                 self.lost += 1
                 continue
-            for taker in keepers.choose_targets(sha256, holders):
-                self.machines[taker].files[sha256] = original._replace(at_s=self.now)
-                told[taker].append(sha256)
-        for taker, names in told.items():
-            for begin in range(0, len(names), 512):
-                has = tuple(names[begin : begin + 512])
-                self.do(taker, c.ReportFiles(node=taker, has=has))
+            for target in placement.choose_targets(sha256, holders):
+                self.machines[target].files[sha256] = original._replace(at_s=self.now)
+                received[target].append(sha256)
+        for target, names in received.items():
+            for offset in range(0, len(names), 512):
+                hashes = tuple(names[offset : offset + 512])
+                self.propose(target, c.ReportFiles(node=target, has=hashes))
 
     def clean_up(self) -> int:
-        """Delete as nodes do; returns the bytes on the fullest disk."""
+        """Apply the retention policy and return the bytes used on the fullest disk."""
         needed = {file.sha256 for file in self.state.needed_files()}
-        spare = NodeSettings().spare_file_bytes
+        policy = RetentionPolicy(
+            needed=needed, obsolete=set(), spare_bytes=NodeSettings().spare_file_bytes
+        )
         for machine in self.machines.values():
-            for gone in select_for_deletion(machine.files.values(), needed, set(), spare, self.now):
-                del machine.files[gone]
+            for sha256 in select_for_deletion(machine.files.values(), policy, self.now):
+                del machine.files[sha256]
         return max(sum(f.bytes for f in m.files.values()) for m in self.machines.values())
 
     # The leader.
 
     def controllers(self) -> list[tuple[str, Callable[[], Sequence[c.Command]]]]:
-        state, settings, away, now = self.state, self.settings, self.away(), self.now
+        state, settings, offline, now = self.state, self.settings, self.offline_nodes(), self.now
         leases, term = self.leases, self.state.term
         wall_ms = START_MS + int(now * 1000)
         return [
-            ("format", lambda: plan_format_upgrade(state, away)),
-            ("populator", lambda: self.populate(count_active_slots(state, away), wall_ms)),
-            ("training-trigger", lambda: schedule_training(state, settings, away)),
+            ("format", lambda: plan_format_upgrade(state, offline)),
+            ("populator", lambda: self.populate(count_active_slots(state, offline), wall_ms)),
+            ("training-trigger", lambda: schedule_training(state, settings, offline)),
             ("retirement", lambda: retire(state, settings, next(self.turns), wall_ms)),
             ("evaluation", lambda: schedule_evaluations(state, settings)),
             ("promotion", lambda: decide_promotions(state, PromotionSettings())),
-            ("generator", lambda: choose_selfplay_models(state, away)),
-            ("lost-champions", lambda: leases.replace_lost_champions(term, state, away, now)),
+            ("generator", lambda: choose_selfplay_models(state, offline)),
+            ("lost-champions", lambda: leases.replace_lost_champions(term, state, offline, now)),
             ("claim-expiry", lambda: leases.expire_claims(term, state, now)),
             ("reaper", lambda: leases.reap_claims(term, state, now)),
             ("releaser", lambda: leases.relax_constraints(term, state, now)),
@@ -319,56 +346,62 @@ class Year:
         shares = self.allocation.compute(self.state, self.settings, None, wall_ms)
         return self.populator.decide(self.state, self.settings, slots, shares)
 
-    def lead(self) -> None:
-        """One round of every controller, each timed without collections of garbage: they go through
-        all that this simulation has beside the state."""
+    def run_controllers(self) -> None:
+        """Run and time one iteration of every controller.
+
+        Garbage collection is disabled while timing, since it would also scan simulator objects.
+        """
         leader = self.state.voters[0]
-        for name in sorted(self.machines.keys() - self.away()):
+        for name in sorted(self.machines.keys() - self.offline_nodes()):
             claims = [
-                (it.id, it.claim.index) for it in self.state.work.claimed_by(name) if it.claim
+                (item.id, item.claim.index)
+                for item in self.state.work.claimed_by(name)
+                if item.claim
             ]
             self.leases.renew(self.state.term, self.state, name, claims, self.now)
         for name, choose in self.controllers():
             gc.disable()
-            begin = time.thread_time()
+            started = time.thread_time()
             commands = choose()
-            self.rounds[name] = max(self.rounds[name], time.thread_time() - begin)
+            self.max_iteration_s[name] = max(
+                self.max_iteration_s[name], time.thread_time() - started
+            )
             gc.enable()
             for command in commands:
-                self.do(leader, command)
+                self.propose(leader, command)
 
     def step(self) -> None:
         self.now += STEP_S
-        self.hand_in()
-        self.lead()
+        self.submit_results()
+        self.run_controllers()
         self.claim()
 
-    def tell(self, day: int, fullest: int) -> None:
+    def report(self, day: int, fullest: int) -> None:
         games = sum(self.state.shards.totals_for(config).games for config in CONFIGS)
         print(
             f"day {day:3}: {games:13,} games, {len(self.state.shards.rows):6,} shards and "
-            f"{len(self.state.models.rows):5,} networks known, "
+            f"{len(self.state.models.rows):5,} models, "
             f"state {self.state.size_bytes / 2**20:4.1f} MiB, "
             f"fullest disk {fullest / 2**30:4.1f} GiB",
             flush=True,
         )
 
 
-def start_s(state: ClusterState) -> float:
-    """How long a real node takes from its start to its first answer, with this state."""
+def measure_startup(state: ClusterState) -> float:
+    """Return the seconds until a real node restored from `state` serves its first request."""
     with tempfile.TemporaryDirectory(prefix="year-") as directory:
         folder = Path(directory)
-        chunks = state.snapshot(INCARNATION)
-        backup.save((len(it).to_bytes(4, "big") + it for it in chunks), folder / "state")
+        chunks = state.snapshot(CLUSTER_ID)
+        backup.save((len(chunk).to_bytes(4, "big") + chunk for chunk in chunks), folder / "state")
         ringrift = [sys.executable, "-c", "from ringrift.cli.main import main; main()"]
         profile = folder / "p.toml"
-        profile.write_text("[worker]\nkinds = ['evaluation']\n[node]\ndisk_floor_bytes = 0\n")
+        profile.write_text(PROFILE)
         subprocess.run(
             [*ringrift, "operator", "snapshot", "restore", folder / "state", "--name", "after",
-             "--confirm", INCARNATION[:8], "--profile", profile, "--data", folder / "d"],
+             "--confirm", CLUSTER_ID[:8], "--profile", profile, "--data", folder / "d"],
             check=True, stdout=subprocess.DEVNULL,
         )  # fmt: skip
-        begin = time.monotonic()
+        started = time.monotonic()
         node = subprocess.Popen(
             [sys.executable, "-m", "ringrift.node", "--profile", profile, "--data", folder / "d",
              "--port-offset", "800"]
@@ -377,10 +410,10 @@ def start_s(state: ClusterState) -> float:
             while node.poll() is None:
                 try:
                     Client(folder / "d" / "node.sock").status()
-                    return time.monotonic() - begin
+                    return time.monotonic() - started
                 except ClientError:
                     time.sleep(0.05)
-            raise SystemExit(f"the node ended with {node.returncode}")
+            raise SystemExit(f"The node exited with status {node.returncode}")
         finally:
             node.terminate()
             node.wait()
@@ -393,35 +426,43 @@ def main() -> int:
     parser.add_argument("--nodes", type=int, default=50)
     parser.add_argument("--seed", type=int, default=1)
     options = parser.parse_args()
-    year = Year(options.games_per_s, options.nodes, options.seed)
+    simulation = Simulation(options.games_per_s, options.nodes, options.seed)
     gc.collect()
     gc.freeze()
     sizes, disks = list[int](), list[int]()
     for day in range(1, options.days + 1):
         for _ in range(DAY_S // STEP_S):
-            year.step()
-        year.churn()
-        sizes.append(year.state.size_bytes)
-        disks.append(year.clean_up())
+            simulation.step()
+        simulation.churn()
+        sizes.append(simulation.state.size_bytes)
+        disks.append(simulation.clean_up())
         if day % 30 == 0 or day == options.days:
-            year.tell(day, disks[-1])
-    slowest, *others = sorted(year.rounds, key=year.rounds.__getitem__, reverse=True)
-    longest = (f"{name}, {1e3 * year.rounds[name]:.0f} ms" for name in (slowest, *others[:3]))
-    print("longest rounds of controllers:", "; ".join(longest))
-    print(f"{year.lost} files were lost with the last machine that had them")
-    for reason, count in year.refused.most_common(5):
-        print(f"refused {count} times: {reason}")
-    took_s = start_s(year.state)
-    print(f"{year.state.index:,} entries; a node starts on this state in {took_s:.1f} s")
-    faults = {
-        "the state outgrew its bound": max(sizes) > MAX_STATE_BYTES,
-        "the state still grows": sizes[-1] > GROWTH * sizes[-len(sizes) // 4],
-        "a disk outgrew its bound": max(disks) > DISK * NodeSettings().spare_file_bytes,
-        "a controller took too long": year.rounds[slowest] > ROUND_S,
-        "the start took too long": took_s > START_S,
+            simulation.report(day, disks[-1])
+    slowest, *others = sorted(
+        simulation.max_iteration_s, key=simulation.max_iteration_s.__getitem__, reverse=True
+    )
+    longest = (
+        f"{name}, {1e3 * simulation.max_iteration_s[name]:.0f} ms"
+        for name in (slowest, *others[:3])
+    )
+    print("Slowest controller iterations:", "; ".join(longest))
+    print(f"{simulation.lost} files lost their last replica")
+    for reason, count in simulation.refused.most_common(5):
+        print(f"rejected {count} times: {reason}")
+    startup_s = measure_startup(simulation.state)
+    print(f"{simulation.state.index:,} entries; node startup took {startup_s:.1f} s")
+    failures = {
+        "the state exceeded its size limit": max(sizes) > MAX_STATE_BYTES,
+        "the state is still growing": sizes[-1] > MAX_STATE_GROWTH * sizes[-len(sizes) // 4],
+        "a disk exceeded its size limit": max(disks)
+        > MAX_DISK_FACTOR * NodeSettings().spare_file_bytes,
+        "a controller took too long": simulation.max_iteration_s[slowest] > MAX_ITERATION_S,
+        "startup took too long": startup_s > MAX_STARTUP_S,
     }
-    print("; ".join(fault for fault, is_so in faults.items() if is_so) or "all bounds held")
-    return int(any(faults.values()))
+    print(
+        "; ".join(message for message, failed in failures.items() if failed) or "All checks passed."
+    )
+    return int(any(failures.values()))
 
 
 if __name__ == "__main__":

@@ -1,7 +1,8 @@
-"""How long a command takes before it says its first word, beside what it is built on.
+"""Measure CLI startup time and the import times of its dependencies.
 
-Run: python benchmarks/startup.py. Prints the median and the worst of some cold processes;
-`ringrift --help` is wanted below 0.25 s.
+    python benchmarks/startup.py
+
+Prints the median and maximum over fresh processes. The target for `ringrift --help` is 0.25 s.
 """
 
 import statistics
@@ -12,7 +13,7 @@ import time
 ROUNDS = 11
 MAIN = "import sys; sys.argv[1:] = {arguments}; from ringrift.cli.main import main; main()"
 CASES = {
-    "python, nothing": "pass",
+    "empty script": "pass",
     "import argparse": "import argparse",
     "import cyclopts": "import cyclopts",
     "ringrift --help": MAIN.format(arguments=["--help"]),
@@ -25,19 +26,18 @@ CASES = {
 }
 
 
-def seconds(script: str) -> float:
-    """Wall clock of one fresh process that runs `script`."""
+def time_script(script: str) -> float:
+    """Return the wall-clock seconds to run `script` in a new interpreter."""
     started = time.perf_counter()
     subprocess.run([sys.executable, "-c", script], capture_output=True, check=False)
     return time.perf_counter() - started
 
 
 def main() -> None:
-    """Print one line a case."""
     print(f"{'case':<28}{'median':>9}{'worst':>9}   seconds, {ROUNDS} processes each")
     for name, script in CASES.items():
-        seconds(script)  # the first fills the disk cache
-        times = [seconds(script) for _ in range(ROUNDS)]
+        time_script(script)  # warm the page cache
+        times = [time_script(script) for _ in range(ROUNDS)]
         print(f"{name:<28}{statistics.median(times):>9.3f}{max(times):>9.3f}")
 
 

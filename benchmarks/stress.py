@@ -1,4 +1,4 @@
-"""What the endurance trial of `quorum.py` does to its voters: busy cores, and stops."""
+"""CPU load and process pauses for the soak test in `quorum.py`."""
 
 import random
 import secrets
@@ -18,10 +18,10 @@ from ringrift.wire.job import SelfplayJob
 
 
 @contextmanager
-def busy(cores: int) -> Iterator[list[subprocess.Popen[bytes]]]:
-    """Children that play for as long as it takes, as a node starts them."""
+def saturate_cpus(cores: int) -> Iterator[list[subprocess.Popen[bytes]]]:
+    """Run one self-play job per core until the context exits."""
     with tempfile.TemporaryDirectory(prefix="busy-") as directory:
-        children: list[subprocess.Popen[bytes]] = []
+        processes: list[subprocess.Popen[bytes]] = []
         try:
             for _ in range(cores):
                 job = SelfplayJob(
@@ -30,59 +30,61 @@ def busy(cores: int) -> Iterator[list[subprocess.Popen[bytes]]]:
                     games=10_000_000,
                     out_dir=directory,
                 )
-                child = subprocess.Popen(
+                process = subprocess.Popen(
                     [sys.executable, "-m", "ringrift.train.job"],
                     stdin=subprocess.PIPE,
                     stdout=subprocess.DEVNULL,
                     process_group=0,
                 )
-                children.append(child)
-                assert child.stdin is not None
-                child.stdin.write(msgspec.json.encode(job) + b"\n")
-                child.stdin.flush()
-            yield children
+                processes.append(process)
+                assert process.stdin is not None
+                process.stdin.write(msgspec.json.encode(job) + b"\n")
+                process.stdin.flush()
+            yield processes
         finally:
-            for child in children:
-                child.kill()
-                child.wait()
+            for process in processes:
+                process.kill()
+                process.wait()
 
 
-class Pulses:
-    """Stops voters for a while, never so many that no majority runs."""
+class PauseInjector:
+    """Random SIGSTOP pauses that always leave a majority of voters running."""
 
-    def __init__(self, made: Cluster, rng: random.Random) -> None:
-        self._made, self._rng = made, rng
-        self._stopped: set[str] = set()
-        self.of_leader: list[float] = []
-        self.of_followers: list[float] = []
+    def __init__(self, cluster: Cluster, rng: random.Random) -> None:
+        self._cluster, self._rng = cluster, rng
+        self._paused: set[str] = set()
+        self.leader_pauses: list[float] = []
+        self.follower_pauses: list[float] = []
 
     async def run(self, seconds: float) -> None:
-        """Go on for a time, and return when all run again."""
-        rng, until = self._rng, trio.current_time() + seconds
+        """Inject pauses for `seconds`, then wait for all voters to resume."""
+        rng, deadline = self._rng, trio.current_time() + seconds
         async with trio.open_nursery() as nursery:
-            while trio.current_time() < until:
+            while trio.current_time() < deadline:
                 await trio.sleep(rng.uniform(0.1, 1.5))
-                leader = await self._made.leader()
-                if len(self._stopped) >= (len(self._made.names) - 1) // 2:
+                leader = await self._cluster.leader()
+                if len(self._paused) >= (len(self._cluster.names) - 1) // 2:
                     continue
                 if rng.random() < 0.3:
-                    if leader not in self._stopped:
-                        nursery.start_soon(self._stop, leader, rng.uniform(0.05, 0.45), True)
+                    if leader not in self._paused:
+                        nursery.start_soon(self._pause, leader, rng.uniform(0.05, 0.45), True)
                     continue
-                running = {*self._made.names} - self._stopped - {leader}
-                length = 0.05 * 400 ** rng.random()
-                nursery.start_soon(self._stop, rng.choice(sorted(running)), length, False)
+                followers = {*self._cluster.names} - self._paused - {leader}
+                duration_s = 0.05 * 400 ** rng.random()
+                nursery.start_soon(self._pause, rng.choice(sorted(followers)), duration_s, False)
 
-    async def _stop(self, name: str, seconds: float, leads: bool) -> None:
-        self._stopped.add(name)
-        child, began = self._made.children[name], time.perf_counter()
-        child.signal(signal.SIGSTOP)
-        if leads:
-            # Not through the loop of this process: it may be late, and half a second is the most.
+    async def _pause(self, name: str, seconds: float, is_leader: bool) -> None:
+        self._paused.add(name)
+        process, started = self._cluster.processes[name], time.perf_counter()
+        process.signal(signal.SIGSTOP)
+        if is_leader:
+            # Sleep in a thread: event loop lag could extend the pause beyond its 0.5 s limit.
             await trio.to_thread.run_sync(time.sleep, seconds)
         else:
             await trio.sleep(seconds)
-        child.signal(signal.SIGCONT)
-        (self.of_leader if leads else self.of_followers).append(time.perf_counter() - began)
+        process.signal(signal.SIGCONT)
+        (self.leader_pauses if is_leader else self.follower_pauses).append(
+            time.perf_counter() - started
+        )
         await trio.sleep(0.5)
-        self._stopped.discard(name)
+        self._paused.discard(name)

@@ -1,12 +1,12 @@
-"""Voters in processes of their own, and this process as a follower that asks them.
+"""A cluster of voter subprocesses for `quorum.py`, with the calling process as an observer.
 
-What `quorum.py` measures with; not a benchmark by itself. A voter is this file run with a `Seat`.
-It takes orders on stdin, one a line, and answers each with a line of JSON:
+Each voter runs this file with a `VoterConfig`. It reads one command per line from stdin and replies
+with a line of JSON:
 
-    stats      what it counted: syncs of its disk, entries, leaders it saw, how late its loop was
-    reset      forget how late the loop was
-    read       a read barrier at this very node: the index, or null when it cannot prove any
-    hand over  give leadership to any other voter: whether, and after how many ms
+    stats     Report fsyncs, log indexes, observed leaders and event loop lag.
+    reset     Clear the event loop lag samples.
+    read      Run a local read barrier. The index is null if leadership cannot be confirmed.
+    transfer  Transfer leadership to a random voter, and report success and duration in ms.
 """
 
 import datetime as dt
@@ -31,8 +31,7 @@ import structlog
 import trio
 from starlette.applications import Starlette
 
-from ringrift.node.net import certificates
-from ringrift.node.net import credentials as own
+from ringrift.node.net import certificates, credentials
 from ringrift.node.net.leader_api import LeaderApi
 from ringrift.node.net.mesh import ConnectionPolicy
 from ringrift.node.net.peers import PeerRouter
@@ -48,21 +47,24 @@ from ringrift.node.runtime.disk import RealDisk
 from ringrift.node.state import commands as c
 from ringrift.wire import peer as p
 
-INCARNATION = "7" * 32
+CLUSTER_ID = "7" * 32
 PORT = 18_775
-RELAY_PORT = 18_800
-LOAD = "load"
-RELAY = Path(__file__).with_name("relay.py")
+PROXY_PORT = 18_800
+CLIENT_NAME = "load"
+PROXY_SCRIPT = Path(__file__).with_name("lossy_proxy.py")
 
 
-def names(count: int) -> tuple[str, ...]:
+def voter_names(count: int) -> tuple[str, ...]:
     return tuple(f"v{number}" for number in range(1, count + 1))
 
 
-class Seat(msgspec.Struct):
-    """What a voter's process is told: who it is, how slow its disk is, where it dials the others.
+class VoterConfig(msgspec.Struct):
+    """Configuration of a voter process.
 
-    `ticks`: measure how late the loop is, every millisecond.
+    Attributes:
+        links: The port to dial for each peer.
+        sync_ms: Delay added to every fsync.
+        monitor_lag: Whether to sample event loop lag every millisecond.
     """
 
     name: str
@@ -70,11 +72,11 @@ class Seat(msgspec.Struct):
     links: dict[str, int]
     timing: Profile = "local"
     sync_ms: float = 0.0
-    ticks: bool = False
+    monitor_lag: bool = False
 
 
 class CountingDisk(RealDisk):
-    """Counts what is made durable, which takes `sync_s` longer than it does."""
+    """A disk that counts fsyncs and delays each by `sync_s` seconds."""
 
     def __init__(self, root: Path, sync_s: float) -> None:
         super().__init__(root)
@@ -87,126 +89,128 @@ class CountingDisk(RealDisk):
         super().fsync(name)
 
 
-class Ticker:
-    """How much later than a millisecond the loop comes round, and why.
+class LagMonitor:
+    """Event loop lag, sampled with a 1 ms timer. All samples are in milliseconds.
 
-    `late`: in all. `stalled`: less what its thread waited for a core (Linux tells that), so what no
-    other process is to blame for. `computed`: the thread's own time on a core meanwhile, of which
-    `collected` went into collections of garbage.
+    Attributes:
+        lag: Total timer delay.
+        stalled: Delay excluding time on the Linux run queue, which other processes cause.
+        cpu_bursts: CPU time used by this thread between samples.
+        gc_pauses: CPU time of each garbage collection.
     """
 
     def __init__(self) -> None:
-        self.late: list[float] = []
+        self.lag: list[float] = []
         self.stalled: list[float] = []
-        self.computed: list[float] = []
-        self.collected: list[float] = []
-        self._collecting = 0.0
-        self._schedule = os.open("/proc/thread-self/schedstat", os.O_RDONLY)
-        gc.callbacks.append(self._collect)
+        self.cpu_bursts: list[float] = []
+        self.gc_pauses: list[float] = []
+        self._gc_started = 0.0
+        self._schedstat = os.open("/proc/thread-self/schedstat", os.O_RDONLY)
+        gc.callbacks.append(self._on_gc)
 
-    def _collect(self, phase: str, info: dict[str, int]) -> None:
+    def _on_gc(self, phase: str, info: dict[str, int]) -> None:
         if phase == "start":
-            self._collecting = time.thread_time()
+            self._gc_started = time.thread_time()
         else:
-            self.collected.append(1000 * (time.thread_time() - self._collecting))
+            self.gc_pauses.append(1000 * (time.thread_time() - self._gc_started))
 
-    def _waited_s(self) -> float:
-        return int(os.pread(self._schedule, 100, 0).split()[1]) / 1e9
+    def _read_cpu_wait_s(self) -> float:
+        return int(os.pread(self._schedstat, 100, 0).split()[1]) / 1e9
 
     async def run(self) -> None:
         while True:
-            began, cpu, waited = time.perf_counter(), time.thread_time(), self._waited_s()
+            started, cpu, waited = time.perf_counter(), time.thread_time(), self._read_cpu_wait_s()
             await trio.sleep(0.001)
-            late = time.perf_counter() - began - 0.001
-            self.late.append(1000 * late)
-            self.stalled.append(1000 * max(0.0, late - self._waited_s() + waited))
-            self.computed.append(1000 * (time.thread_time() - cpu))
+            lag = time.perf_counter() - started - 0.001
+            self.lag.append(1000 * lag)
+            self.stalled.append(1000 * max(0.0, lag - self._read_cpu_wait_s() + waited))
+            self.cpu_bursts.append(1000 * (time.thread_time() - cpu))
 
     def stats(self) -> dict[str, float]:
-        if not self.late:
+        if not self.lag:
             return {}
         return {
-            "late_p99": quantile(self.late, 0.99),
-            "late_max": max(self.late),
+            "lag_p99": quantile(self.lag, 0.99),
+            "lag_max": max(self.lag),
             "stalled_p99": quantile(self.stalled, 0.99),
             "stalled_max": max(self.stalled),
-            "computed_max": max(self.computed),
-            "collected_max": max(self.collected, default=0.0),
+            "cpu_max": max(self.cpu_bursts),
+            "gc_max": max(self.gc_pauses, default=0.0),
         }
 
     def reset(self) -> None:
-        self.late, self.stalled, self.computed, self.collected = [], [], [], []
+        self.lag, self.stalled, self.cpu_bursts, self.gc_pauses = [], [], [], []
 
 
-class Api(LeaderApi):
-    """Lets anybody propose anything; nobody renews claims here."""
+class PermissiveLeaderApi(LeaderApi):
+    """A leader API that authorizes every proposal."""
 
-    def refusal(self, peer: str, session: int, command: c.Command) -> str | None:
+    def authorize(self, peer: str, session: int, command: c.Command) -> str | None:
         return None
 
 
-def board_of(seat: Seat) -> tuple[PeerRouter, own.Credentials]:
-    mine = own.read(Path(seat.directory) / seat.name)
-    assert mine is not None
-    contexts = mine.contexts()
-    places = {name: [("127.0.0.1", port)] for name, port in seat.links.items()}
-    board = PeerRouter(
-        p.Hello(seat.name, int(time.time() * 1000), "0", 1),
-        bytes.fromhex(INCARNATION),
+def build_router(config: VoterConfig) -> tuple[PeerRouter, credentials.Credentials]:
+    identity = credentials.read(Path(config.directory) / config.name)
+    assert identity is not None
+    contexts = identity.contexts()
+    addresses = {name: [("127.0.0.1", port)] for name, port in config.links.items()}
+    router = PeerRouter(
+        p.Hello(config.name, int(time.time() * 1000), "0", 1),
+        bytes.fromhex(CLUSTER_ID),
         SystemClock(),
-        TIMINGS[seat.timing],
+        TIMINGS[config.timing],
         ConnectionPolicy(
             TlsDialer(lambda: contexts, lambda subject: True),
-            dial_targets=lambda: places,
+            dial_targets=lambda: addresses,
             check_peer=lambda peer: None,
         ),
     )
-    return board, mine
+    return router, identity
 
 
-class Office:
-    """One voter at its seat, and its answers."""
+class ControlServer:
+    """The stdin command interface of a voter process."""
 
-    def __init__(self, seat: Seat, voter: Voter, disk: CountingDisk) -> None:
-        self._seat, self._voter, self._disk = seat, voter, disk
+    def __init__(self, config: VoterConfig, voter: Voter, disk: CountingDisk) -> None:
+        self._config, self._voter, self._disk = config, voter, disk
         self._state = id(voter.state)
         self._restored = 0
-        self._led: dict[tuple[int, str], None] = {}
-        self.ticker = Ticker()
+        self._leaders: dict[tuple[int, str], None] = {}
+        self.monitor = LagMonitor()
 
     async def watch(self) -> None:
-        """Note who leads, and how often a snapshot took the state's place."""
+        """Record leaders and count snapshot installations."""
         while True:
             if (leader := self._voter.leader_id) is not None:
-                self._led[self._voter.term, leader] = None
+                self._leaders[self._voter.term, leader] = None
             self._restored += id(self._voter.state) != self._state
             self._state = id(self._voter.state)
             await trio.sleep(0.01)
 
-    async def obey(self) -> None:
+    async def serve_commands(self) -> None:
         async with trio.lowlevel.FdStream(os.dup(0)) as stdin:
-            rest = b""
+            buffer = b""
             while data := await stdin.receive_some(4096):
-                *orders, rest = (rest + data).split(b"\n")
-                for order in orders:
-                    answer = await self._answer(order)
-                    sys.stdout.write(msgspec.json.encode(answer).decode() + "\n")
+                *commands, buffer = (buffer + data).split(b"\n")
+                for command in commands:
+                    response = await self._handle(command)
+                    sys.stdout.write(msgspec.json.encode(response).decode() + "\n")
                     sys.stdout.flush()
 
-    async def _answer(self, order: bytes) -> object:
+    async def _handle(self, command: bytes) -> object:
         voter = self._voter
-        match order:
+        match command:
             case b"stats":
                 return {
                     "syncs": self._disk.syncs,
                     "commit": voter.commit_index,
                     "applied": voter.applied_index,
                     "restored": self._restored,
-                    "led": list(self._led),
-                    **self.ticker.stats(),
+                    "leaders": list(self._leaders),
+                    **self.monitor.stats(),
                 }
             case b"reset":
-                self.ticker.reset()
+                self.monitor.reset()
                 return {}
             case b"read":
                 try:
@@ -214,72 +218,72 @@ class Office:
                 except NotLeaderError:
                     return {"index": None}
             case _:
-                began = time.perf_counter()
-                heirs = [other for other in voter.voters if other != self._seat.name]
+                started = time.perf_counter()
+                targets = [other for other in voter.voters if other != self._config.name]
                 try:
-                    done = await voter.transfer_leadership(random.choice(heirs))
+                    done = await voter.transfer_leadership(random.choice(targets))
                 except (NotLeaderError, ChangeRefusedError):
                     done = False
-                return {"done": done, "ms": 1000 * (time.perf_counter() - began)}
+                return {"done": done, "ms": 1000 * (time.perf_counter() - started)}
 
 
-async def serve(seat: Seat) -> None:
-    """Be one voter until killed."""
-    board, mine = board_of(seat)
-    contexts = mine.contexts()
-    disk = CountingDisk(Path(seat.directory) / seat.name / "log", seat.sync_ms / 1000)
+async def serve(config: VoterConfig) -> None:
+    """Run a voter until stdin closes."""
+    router, identity = build_router(config)
+    contexts = identity.contexts()
+    disk = CountingDisk(Path(config.directory) / config.name / "log", config.sync_ms / 1000)
     voter = await Voter.open(
         disk,
         SystemClock(),
         ThreadRunner(1),
         random.Random(secrets.randbits(64)),
-        board,
-        TIMINGS[seat.timing],
-        node_id=seat.name,
-        cluster_id=INCARNATION,
-        initial_voters=tuple(sorted({seat.name, *seat.links})),
+        router,
+        TIMINGS[config.timing],
+        node_id=config.name,
+        cluster_id=CLUSTER_ID,
+        initial_voters=tuple(sorted({config.name, *config.links})),
     )
     leases = LeaseTable(LeaseTimeouts(claim_s=30, session_s=600, overrun_s=60, unclaimed_s=300))
-    board.connect(voter, Api(voter, leases, SystemClock()))
-    listener = socket.create_server(("127.0.0.1", port_of(seat.name)))
-    door = PeerPort(
+    router.connect(voter, PermissiveLeaderApi(voter, leases, SystemClock()))
+    listener = socket.create_server(("127.0.0.1", voter_port(config.name)))
+    peer_port = PeerPort(
         listener,
         lambda: contexts,
         SystemClock(),
         is_trusted=lambda subject: True,
-        accept=board.mesh.accept,
+        accept=router.mesh.accept,
         app=Starlette(),
     )
-    office = Office(seat, voter, disk)
+    control = ControlServer(config, voter, disk)
     async with trio.open_nursery() as nursery:
-        for task in (voter.run, board.run, door.run, office.watch):
+        for task in (voter.run, router.run, peer_port.run, control.watch):
             nursery.start_soon(task)
-        if seat.ticks:
-            nursery.start_soon(office.ticker.run)
-        await office.obey()
+        if config.monitor_lag:
+            nursery.start_soon(control.monitor.run)
+        await control.serve_commands()
         nursery.cancel_scope.cancel()
 
 
-async def stand_by() -> None:
-    """Only tick, and answer "stats" and "reset": what the machine does to whoever is idle."""
-    ticker = Ticker()
+async def run_idle_control() -> None:
+    """Measure event loop lag in an idle process. Supports only `stats` and `reset`."""
+    monitor = LagMonitor()
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(ticker.run)
+        nursery.start_soon(monitor.run)
         async with trio.lowlevel.FdStream(os.dup(0)) as stdin:
-            while order := await stdin.receive_some(100):
-                answer = ticker.stats() if order == b"stats\n" else {}
-                if order == b"reset\n":
-                    ticker.reset()
-                print(msgspec.json.encode(answer).decode(), flush=True)
+            while command := await stdin.receive_some(100):
+                response = monitor.stats() if command == b"stats\n" else {}
+                if command == b"reset\n":
+                    monitor.reset()
+                print(msgspec.json.encode(response).decode(), flush=True)
         nursery.cancel_scope.cancel()
 
 
-def port_of(name: str) -> int:
+def voter_port(name: str) -> int:
     return PORT + int(name[1:])
 
 
 class Process:
-    """A child that takes orders."""
+    """A subprocess controlled through stdin and stdout."""
 
     def __init__(self, *arguments: str, file: Path = Path(__file__)) -> None:
         self._child = subprocess.Popen(
@@ -287,23 +291,23 @@ class Process:
         )
         self.pid = self._child.pid
 
-    def say(self, text: str) -> None:
+    def send(self, text: str) -> None:
         assert self._child.stdin is not None
         self._child.stdin.write(text.encode())
         self._child.stdin.flush()
 
-    async def hear(self) -> str:
+    async def read_line(self) -> str:
         assert self._child.stdout is not None
         return (await trio.to_thread.run_sync(self._child.stdout.readline)).decode()
 
-    async def ask(self, order: str) -> dict[str, object]:
-        self.say(order + "\n")
-        return msgspec.json.decode(await self.hear())
+    async def request(self, command: str) -> dict[str, object]:
+        self.send(command + "\n")
+        return msgspec.json.decode(await self.read_line())
 
     def signal(self, number: signal.Signals) -> None:
         os.kill(self.pid, number)
 
-    def end(self) -> None:
+    def kill(self) -> None:
         self._child.kill()
         self._child.wait()
 
@@ -313,7 +317,7 @@ class Process:
 
 
 class Cluster:
-    """Voters as children, and this process as a follower that asks them."""
+    """Voter subprocesses and an in-process observer that acts as their client."""
 
     def __init__(
         self,
@@ -321,106 +325,112 @@ class Cluster:
         count: int,
         timing: Profile = "local",
         sync_ms: float = 0.0,
-        ticks: bool = False,
+        monitor_lag: bool = False,
         loss: float | None = None,
     ) -> None:
-        self.directory, self.names = directory, names(count)
-        self._timing, self._sync_ms, self._ticks = timing, sync_ms, ticks
+        self.directory, self.names = directory, voter_names(count)
+        self._timing, self._sync_ms, self._monitor_lag = timing, sync_ms, monitor_lag
         self.loss = loss
-        self.children: dict[str, Process] = {}
+        self.processes: dict[str, Process] = {}
         now = dt.datetime.now(dt.UTC)
-        first, _ = own.create_cluster_credentials("v1", now)
+        first, _ = credentials.create_cluster_credentials("v1", now)
         assert first.signer is not None
-        for name in (*self.names, LOAD):
+        for name in (*self.names, CLIENT_NAME):
             key = certificates.new_key()
             certificate = certificates.issue_certificate(first.signer, name, key.public_key(), now)
             chain = [certificate, first.signer.certificate]
-            own.write(directory / name, own.Credentials(first.root, key, chain))
-        self.board, _ = board_of(self.seat(LOAD))
+            credentials.write(directory / name, credentials.Credentials(first.root, key, chain))
+        self.router, _ = build_router(self.build_config(CLIENT_NAME))
         clock = SystemClock()
-        patience = TIMINGS[timing].leader_timeout
-        self.follower = Observer(INCARNATION, clock, patience)
-        self.board.connect(self.follower, None)
+        leader_timeout = TIMINGS[timing].leader_timeout
+        self.observer = Observer(CLUSTER_ID, clock, leader_timeout)
+        self.router.connect(self.observer, None)
 
-    def seat(self, name: str) -> Seat:
+    def build_config(self, name: str) -> VoterConfig:
         links = {
-            other: port_of(other) if self.loss is None else self._relay_port(name, other)
+            other: voter_port(other) if self.loss is None else self._proxy_port(name, other)
             for other in self.names
             if other != name
         }
-        return Seat(name, str(self.directory), links, self._timing, self._sync_ms, self._ticks)
+        return VoterConfig(
+            name, str(self.directory), links, self._timing, self._sync_ms, self._monitor_lag
+        )
 
-    def _relay_port(self, dials: str, other: str) -> int:
-        everybody = [*self.names, LOAD]
-        return RELAY_PORT + 10 * everybody.index(dials) + everybody.index(other)
+    def _proxy_port(self, source: str, other: str) -> int:
+        nodes = [*self.names, CLIENT_NAME]
+        return PROXY_PORT + 10 * nodes.index(source) + nodes.index(other)
 
-    def relayed(self) -> str:
-        """What the relay is told."""
-        pairs = [(d, o) for d in (*self.names, LOAD) for o in self.names if d != o]
-        links = [(self._relay_port(d, o), port_of(o)) for d, o in pairs]
+    def build_proxy_config(self) -> str:
+        """Return the JSON configuration for `lossy_proxy.py`."""
+        pairs = [(d, o) for d in (*self.names, CLIENT_NAME) for o in self.names if d != o]
+        links = [(self._proxy_port(d, o), voter_port(o)) for d, o in pairs]
         return msgspec.json.encode({"loss": self.loss, "links": links}).decode()
 
     def start(self, name: str) -> None:
-        self.children[name] = Process("serve", msgspec.json.encode(self.seat(name)).decode())
+        self.processes[name] = Process(
+            "serve", msgspec.json.encode(self.build_config(name)).decode()
+        )
 
     async def leader(self) -> str:
-        while (name := self.follower.leader_id) is None:
+        while (name := self.observer.leader_id) is None:
             await trio.sleep(0.01)
         return name
 
     async def stats(self) -> dict[str, dict[str, object]]:
-        return {name: await child.ask("stats") for name, child in self.children.items()}
+        return {name: await process.request("stats") for name, process in self.processes.items()}
 
-    async def led(self) -> set[tuple[int, str]]:
-        """Who led, in which term, by what any voter saw."""
-        told = await self.stats()
-        return {(term, leader) for stats in told.values() for term, leader in stats["led"]}
+    async def observed_leaders(self) -> set[tuple[int, str]]:
+        """Return every (term, leader) pair that any voter has observed."""
+        voter_stats = await self.stats()
+        return {
+            (term, leader) for stats in voter_stats.values() for term, leader in stats["leaders"]
+        }
 
     def cpu_s(self) -> dict[str, float]:
-        """Of the voters, and of this process."""
-        spent = {name: child.cpu_s() for name, child in self.children.items()}
+        """Return the CPU seconds used by each voter and by this process."""
+        spent = {name: process.cpu_s() for name, process in self.processes.items()}
         return {**spent, "client": time.process_time()}
 
 
 @asynccontextmanager
-async def running(made: Cluster) -> AsyncIterator[Cluster]:
-    """Have all voters run, and know their leader."""
-    relay: Process | None = None
+async def run_cluster(cluster: Cluster) -> AsyncIterator[Cluster]:
+    """Start all voters and wait for a leader. Kill them on exit."""
+    proxy: Process | None = None
     try:
-        if made.loss is not None:
-            relay = Process(file=RELAY)
-            relay.say(made.relayed())
-            assert await relay.hear() == "ready\n"
-        for name in made.names:
-            made.start(name)
+        if cluster.loss is not None:
+            proxy = Process(file=PROXY_SCRIPT)
+            proxy.send(cluster.build_proxy_config())
+            assert await proxy.read_line() == "ready\n"
+        for name in cluster.names:
+            cluster.start(name)
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(made.board.run)
-            nursery.start_soon(made.follower.run)
+            nursery.start_soon(cluster.router.run)
+            nursery.start_soon(cluster.observer.run)
             with trio.fail_after(60):
-                await made.leader()
-            yield made
+                await cluster.leader()
+            yield cluster
             nursery.cancel_scope.cancel()
     finally:
-        for child in made.children.values():
-            child.end()
-        if relay is not None:
-            relay.end()
+        for process in cluster.processes.values():
+            process.kill()
+        if proxy is not None:
+            proxy.kill()
 
 
 @asynccontextmanager
-async def cluster(count: int, **options: object) -> AsyncIterator[Cluster]:
-    """Found a cluster and have it run; see `Cluster` for the options."""
+async def start_cluster(count: int, **options: object) -> AsyncIterator[Cluster]:
+    """Run a `Cluster` with the given options in a temporary directory."""
     with tempfile.TemporaryDirectory(prefix="quorum-") as directory:
-        async with running(Cluster(Path(directory), count, **options)) as made:  # type: ignore[arg-type]
-            yield made
+        async with run_cluster(Cluster(Path(directory), count, **options)) as cluster:  # type: ignore[arg-type]
+            yield cluster
 
 
-def quantile(values: Sequence[float], share: float) -> float:
+def quantile(values: Sequence[float], fraction: float) -> float:
     ordered = sorted(values)
-    return ordered[min(len(ordered) - 1, int(share * len(ordered)))]
+    return ordered[min(len(ordered) - 1, int(fraction * len(ordered)))]
 
 
-def spread(label: str, values: list[float], unit: str) -> None:
+def print_percentiles(label: str, values: list[float], unit: str) -> None:
     print(
         f"{label}: p50 {statistics.median(values):.1f}, p99 {quantile(values, 0.99):.1f}, "
         f"max {max(values):.1f} {unit} over {len(values)}",
@@ -428,16 +438,16 @@ def spread(label: str, values: list[float], unit: str) -> None:
     )
 
 
-def quiet() -> None:
-    """Let only errors be told."""
+def silence_logs() -> None:
+    """Suppress log messages below the error level."""
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(40))
 
 
 if __name__ == "__main__":
-    quiet()
+    silence_logs()
     gc.collect()
     gc.freeze()  # as a node does
     if sys.argv[1] == "serve":
-        trio.run(serve, msgspec.json.decode(sys.argv[2], type=Seat))
+        trio.run(serve, msgspec.json.decode(sys.argv[2], type=VoterConfig))
     else:
-        trio.run(stand_by)
+        trio.run(run_idle_control)

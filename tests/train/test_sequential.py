@@ -7,13 +7,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from promotion import (
-    block_law,
-    challenge,
-    fooled_in_a_row,
-    hostile_laws,
-    law_with_score,
+    adversarial_distributions,
+    block_distribution,
+    distribution_with_score,
+    familywise_error_rate,
     log_likelihood_ratios,
-    mean_of,
+    mean_score,
+    simulate_tests,
     variance_ratio,
 )
 from replacing import ObjectPatcher
@@ -128,20 +128,20 @@ def test_error_budgets_sum_to_total():
 
 
 def test_simulated_correlations_have_expected_variance():
-    assert variance_ratio(block_law(2, 0)) == pytest.approx(1)
-    assert variance_ratio(block_law(3, 0, bias=200)) < 0.8
-    assert variance_ratio(block_law(2, 0, taste=200)) > 1.15
-    assert variance_ratio(block_law(4, 0, alike=1)) == pytest.approx(4)
-    assert mean_of(law_with_score(2, 0.5715, bias=200)) == pytest.approx(0.5715)
+    assert variance_ratio(block_distribution(2, 0)) == pytest.approx(1)
+    assert variance_ratio(block_distribution(3, 0, bias=200)) < 0.8
+    assert variance_ratio(block_distribution(2, 0, affinity=200)) > 1.15
+    assert variance_ratio(block_distribution(4, 0, correlation=1)) == pytest.approx(4)
+    assert mean_score(distribution_with_score(2, 0.5715, bias=200)) == pytest.approx(0.5715)
 
 
 EQUAL: list[tuple[int, dict[str, float]]] = [
     (2, {}),
     (2, {"bias": 200.0}),
-    (2, {"taste": 200.0}),
-    (2, {"alike": 1.0}),
+    (2, {"affinity": 200.0}),
+    (2, {"correlation": 1.0}),
     (3, {}),
-    (3, {"alike": 0.5}),
+    (3, {"correlation": 0.5}),
     (4, {}),
     (4, {"bias": 400.0}),
 ]
@@ -168,36 +168,38 @@ def test_simulated_ratio_matches_implementation(histogram: tuple[int, ...]):
 
 
 def test_simulated_acceptance_matches_implementation():
-    distribution = block_law(2, 40, bias=100)
-    (simulated,) = challenge(np.random.default_rng(1), distribution, [promotion_test(1)], 2000)
+    distribution = block_distribution(2, 40, bias=100)
+    (simulated,) = simulate_tests(np.random.default_rng(1), distribution, [promotion_test(1)], 2000)
     assert abs(acceptance_rate(distribution, 200, seed=2) - simulated.accepted) < 0.09
 
 
 @pytest.mark.parametrize(("seats", "model"), EQUAL)
 def test_few_equal_challengers_are_accepted(seats: int, model: dict[str, float]):
-    distribution = law_with_score(seats, 1 / seats, **model)
-    (outcome,) = challenge(np.random.default_rng(seats), distribution, [promotion_test(1)], 1000)
+    distribution = distribution_with_score(seats, 1 / seats, **model)
+    (outcome,) = simulate_tests(
+        np.random.default_rng(seats), distribution, [promotion_test(1)], 1000
+    )
     assert outcome.accepted <= 0.05
 
 
 def test_error_rate_holds_for_adversarial_distributions():
     rng = np.random.default_rng(3)
     for seats in (2, 3, 4):
-        for distribution in hostile_laws(seats, 3):
-            assert challenge(rng, distribution, [promotion_test(1)], 1000)[0].accepted <= 0.05
+        for distribution in adversarial_distributions(seats, 3):
+            assert simulate_tests(rng, distribution, [promotion_test(1)], 1000)[0].accepted <= 0.05
 
 
-@pytest.mark.parametrize("model", [{}, {"bias": 200.0}, {"taste": 200.0}, {"alike": 1.0}])
+@pytest.mark.parametrize("model", [{}, {"bias": 200.0}, {"affinity": 200.0}, {"correlation": 1.0}])
 def test_error_rate_holds_over_twenty_equal_candidates(model: dict[str, float]):
-    distribution = law_with_score(2, 0.5, **model)
+    distribution = distribution_with_score(2, 0.5, **model)
     assert (
-        fooled_in_a_row(np.random.default_rng(4), distribution, 2000) <= 0.055
+        familywise_error_rate(np.random.default_rng(4), distribution, 2000) <= 0.055
     )  # .05 and its noise
 
 
 def test_a_challenger_50_elo_better_is_accepted_within_300_games():
-    distribution = law_with_score(2, expected_win_rate(50, 2))
-    (outcome,) = challenge(np.random.default_rng(5), distribution, [promotion_test(1)], 2000)
+    distribution = distribution_with_score(2, expected_win_rate(50, 2))
+    (outcome,) = simulate_tests(np.random.default_rng(5), distribution, [promotion_test(1)], 2000)
     assert outcome.accepted >= 0.9
     assert outcome.games <= 300
 

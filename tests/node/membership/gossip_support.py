@@ -103,13 +103,13 @@ def start_fleet(seed: int, table: Mapping[str, Peer], lost: float = 0.0) -> Flee
     )
     for name in table:
         fleet.start(name)
-    fleet.agenda.run(30.0)
+    fleet.events.run(30.0)
     return fleet
 
 
 def collect_statuses(fleet: Fleet, member: str) -> dict[str, str]:
     """Return each running node's view of the status of one member."""
-    now = fleet.agenda.now
+    now = fleet.events.now
     return {
         name: node.core.member_statuses(now)[member].status
         for name, node in fleet.nodes.items()
