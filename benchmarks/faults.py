@@ -471,6 +471,8 @@ def start_cluster(offset: int) -> Iterator[Cluster]:
                     role = "node" if name == "node" else "voter"
                     result = cluster.leader().client.act(CreateToken(role=role, lifetime_s=600))
                     run_cli("join", result.token, "--name", name, *args)
+                    if role == "voter":  # a cluster with only one signer is reported as unhealthy
+                        run_cli("operator", "authority", "--root", root / "root.pem", *args)
                 machine.start()
                 cluster.machines[name] = machine
             yield cluster

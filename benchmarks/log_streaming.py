@@ -221,7 +221,8 @@ async def measure(
         streaming = await measure_cpu_usage(proposer, options.rate, options.seconds)
         lag = max(replica.applied_index - index for index in log_stream.observers.values())
         print(
-            f"{options.observers} observers, {options.rate} entries/s: {streaming - baseline:.3f} cores "
+            f"{options.observers} observers, {options.rate} entries/s: "
+            f"{streaming - baseline:.3f} cores "
             f"for streaming, {baseline:.3f} for committing; maximum final lag {lag} entries"
         )
         nursery.cancel_scope.cancel()

@@ -373,7 +373,8 @@ async def benchmark_stall(count: int, times: int, timing: Profile) -> dict[str, 
                 changes.append(len(await cluster.observed_leaders() - before))
                 print(
                     f"{old} paused for 10 s: {changes[-1]} new leaders, slowest write "
-                    f"{max(client.writes[first_write:]):.0f} ms, {index_after - index_before} entries "
+                    f"{max(client.writes[first_write:]):.0f} ms, "
+                    f"{index_after - index_before} entries "
                     f"committed; it served {len(served)} of 50 queued reads on resuming",
                     flush=True,
                 )

@@ -161,7 +161,8 @@ def main(names: list[str]) -> None:
         plain, symmetric = measure_overhead(tables)
         evals_per_sim, raw, selfplay = measure_throughput(config, tables)
         print(
-            f"{config.name:14} {plain:6.1f} {symmetric:6.1f} {evals_per_sim:>10} {raw:7.0f} {selfplay:9.0f}"
+            f"{config.name:14} {plain:6.1f} {symmetric:6.1f} {evals_per_sim:>10} "
+            f"{raw:7.0f} {selfplay:9.0f}"
             f" {selfplay / raw:6.1%}",
             flush=True,
         )
