@@ -15,7 +15,7 @@ from importlib.abc import Loader
 from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from types import CodeType, ModuleType
 
-from ringrift.old_names import MODULES, NAMES, SHADOWED_NAMES
+from .old_names import MODULES, NAMES, SHADOWED_NAMES
 
 PREFIX = "ringrift."
 
