@@ -125,7 +125,9 @@ class LearningRun:
     async def _run_node(self, stack: ExitStack) -> None:
         settings = node_settings(self.progress, self.cores, self.command)
         options = Options(settings, NodePaths(self.directory), embedded=True)
-        configure_worker = partial(replace, heard=self._on_job_line, run_id=self._derive_run_id)
+        configure_worker = partial(
+            replace, on_job_line=self._on_job_line, run_id=self._derive_run_id
+        )
         node = self._node = Node(await bootstrap(options, stack, self.clock), configure_worker)
         try:
             await node.run(partial(self._journal_loop, node))
