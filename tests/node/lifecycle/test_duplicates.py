@@ -13,7 +13,7 @@ from ringrift.node.lifecycle.duplicates import COPIED, DUPLICATE, DuplicateCheck
 from ringrift.node.runtime.directory import NodePaths, start_next_boot, write_identity
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter
 from ringrift.wire.views import Advice
-from tests.node.api.test_view_cache import in_line
+from tests.node.driver_support import run_inline
 from tests.node.health.monitor import Monitor
 from tests.node.virtual_clock import VirtualClock
 
@@ -31,7 +31,7 @@ async def diagnose(
 
     contacts = {"a": 0.0} if heard else {}
     check = DuplicateCheck(
-        "n", boot, data, lambda: state, lambda: contacts, find_witness, clock, in_line
+        "n", boot, data, lambda: state, lambda: contacts, find_witness, clock, run_inline
     )
     with trio.move_on_after(3):
         await check.run(LoopReporter(record, clock, lambda: None))
