@@ -27,7 +27,7 @@ from tests.node.health.monitor import HEALTHY, NODES, Monitor
 def exit_code(status: StatusView) -> object:
     client = SimpleNamespace(status=lambda: status)
     with pytest.MonkeyPatch.context() as patch, pytest.raises(SystemExit) as ended:
-        patch.setattr(command, "client_of", lambda target: nullcontext(client))
+        patch.setattr(command, "open_client", lambda target: nullcontext(client))
         command.health()
     return ended.value.code
 
