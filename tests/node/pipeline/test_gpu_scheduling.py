@@ -32,7 +32,7 @@ from ringrift.node.state.formats import NEWEST
 from ringrift.node.state.results import Claimed
 from ringrift.node.state.work import EvaluationWork, Item, Kind, Outcome, SelfplayWork, TrainingWork
 from ringrift.node.worker.admission import choose_kinds
-from tests.node.health.test_problems import observed
+from tests.node.health.health_support import observed
 
 KINDS: tuple[Kind, ...] = ("selfplay", "training", "evaluation")
 CONFIGS = ("hex8_2p", "square8_2p", "square19_2p")
