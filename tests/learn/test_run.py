@@ -122,7 +122,7 @@ async def test_time_limit_stops_run_and_saves_games(tmp_path: Path) -> None:
     [
         ("refuse selfplay", "games must be positive"),
         ("refuse training", "training failed: .*games must be positive"),
-        ("garbage training", "no line of a job"),
+        ("garbage training", "training failed: .*(invalid|malformed)"),
     ],
 )
 async def test_repeated_job_failures_stop_run(tmp_path: Path, behaviour: str, message: str) -> None:
