@@ -102,7 +102,9 @@ def unset(*settings: SettingName, target: Target = LOCAL_NODE) -> None:
     require_upgraded_node(target)
     with open_client(target) as client:
         view = client.settings()
-    _submit_settings(target, {_find_setting(view, name).name: FROM_PROFILE for name in settings})
+    for name in settings:
+        _find_setting(view, name)  # exits if the setting is unknown
+    _submit_settings(target, {name.lower(): FROM_PROFILE for name in settings})
 
 
 @app.command
