@@ -1,0 +1,20 @@
+"""Generate the reference pages in docs/reference/ from the code. Run it with `make docs`.
+
+Each page has a module that inspects the code and a Markdown template that holds its prose.
+"""
+
+from collections.abc import Callable
+from pathlib import Path
+
+from ringrift.node.runtime.settings_page import render_settings_page
+from tools.docgen import cli, events, http_api, metrics, python_api
+
+OUTPUT_DIRECTORY = Path(__file__).parents[2] / "docs/reference"
+RENDERERS: dict[str, Callable[[], str]] = {
+    "cli.md": cli.render_page,
+    "events.md": events.render_page,
+    "http-api.md": http_api.render_page,
+    "metrics.md": metrics.render_page,
+    "python-api.md": python_api.render_page,
+    "settings.md": render_settings_page,
+}

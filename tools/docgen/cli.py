@@ -1,0 +1,101 @@
+"""Generate the command reference from the argument parser and cli_examples.txt."""
+
+import inspect
+import re
+import shlex
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
+
+from cyclopts import App, Argument
+
+from ringrift.cli.commands import COMMAND_GROUPS
+from ringrift.cli.main import build_parser
+from tools.docgen.markdown import (
+    fill_template,
+    format_names,
+    format_table,
+    join_blocks,
+    link_to_heading,
+)
+
+EXAMPLES = Path(__file__).with_name("cli_examples.txt")
+COMMON_OPTIONS = ("`--profile`", "`--data`", "`--url`")
+HEADER = ("Argument", "Description")
+Row = tuple[str, str]
+
+
+def render_page() -> str:
+    """Return the contents of cli.md."""
+    parser = build_parser()
+    examples = _read_examples(parser)
+    status_options = map(_describe_argument, _list_arguments(parser["status"]))
+    common = [row for row in status_options if row[0] in COMMON_OPTIONS]
+    index: list[Row] = []
+    sections: list[str] = []
+    for task, commands in COMMAND_GROUPS.items():
+        index.append((task, ", ".join(link_to_heading(command.name) for command in commands)))
+        sections.append(f"## {task}")
+        for command in commands:
+            sections += _render_command(parser[command.name], command.name, examples, common)
+    return fill_template(
+        "cli.md",
+        index=format_table(("Task", "Commands"), index),
+        common=format_table(HEADER, common),
+        commands=join_blocks(*sections),
+    )
+
+
+def _read_examples(parser: App) -> dict[str, list[str]]:
+    examples: dict[str, list[str]] = defaultdict(list)
+    for line in EXAMPLES.read_text(encoding="utf-8").splitlines():
+        if words := shlex.split(line, comments=True):
+            path, _, _ = parser.parse_commands(words[1:])
+            examples[" ".join(path)].append(line)
+    return examples
+
+
+def _render_command(
+    app: App, name: str, examples: Mapping[str, list[str]], common: Sequence[Row]
+) -> Iterator[str]:
+    """Yield the Markdown blocks for a command and its subcommands."""
+    yield f"{'####' if ' ' in name else '###'} `{name}`"
+    yield _format_help(app.help)
+    if app.default_command is not None:
+        if name not in examples:
+            raise ValueError(f"`ringrift {name}` has no example; add one to {EXAMPLES}")
+        yield "\n".join(["```sh", *examples[name], "```"])
+        rows = list(map(_describe_argument, _list_arguments(app)))
+        yield format_table(HEADER, (row for row in rows if row not in common))
+        if shared := [row[0] for row in rows if row in common]:
+            yield f"[Common options](#common-options): {', '.join(shared)}."
+    for child in app:
+        if not child.startswith("-") and app[child].show:
+            yield from _render_command(app[child], f"{name} {child}", examples, common)
+
+
+def _list_arguments(app: App) -> list[Argument]:
+    arguments = app.assemble_argument_collection(parse_docstring=True)
+    return [argument for argument in arguments if argument.show]
+
+
+def _describe_argument(argument: Argument) -> Row:
+    names, default = list(argument.names), argument.field_info.default
+    if argument.is_var_positional():
+        names[0] += "..."
+    elif argument.index is not None and names[0].startswith("--"):
+        names.insert(0, names[0].removeprefix("--").upper())
+    notes = [_format_help(argument.parameter.help or "")]
+    if choices := argument.get_choices():
+        notes.append(f"Choices: {format_names(choices)}.")
+    if argument.required:
+        notes.append("Required.")
+    elif default is not False and default not in (None, "", (), inspect.Parameter.empty):
+        notes.append(f"Default: `{default}`.")
+    return format_names(names), " ".join(notes)
+
+
+def _format_help(text: str) -> str:
+    """Convert plain help text to Markdown, with flags, variables, paths and URLs as code."""
+    code = r"`[^`]*`|(?:--|\$?RINGRIFT_|~/|\w+://)[\w./:-]*\w"
+    return re.sub(code, lambda match: f"`{match[0].strip('`')}`", inspect.cleandoc(text))
