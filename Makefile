@@ -5,7 +5,7 @@ VENV := .venv
 BIN := $(VENV)/bin
 ARGS ?=
 
-.PHONY: up test integration check lint nightly wheel clean
+.PHONY: up test integration check lint docs nightly wheel clean
 
 # The tests start hundreds of Python processes, which load faster from cached bytecode.
 test: export PYTHONDONTWRITEBYTECODE =
@@ -25,6 +25,9 @@ lint: $(VENV)/.dev  ## check formatting, lint rules, types and import layers
 	$(BIN)/ruff check .
 	$(BIN)/basedpyright
 	$(BIN)/lint-imports
+
+docs: $(VENV)/.dev  ## regenerate the reference pages in docs/reference
+	@$(BIN)/python -m tools.docgen
 
 nightly: $(VENV)/.dev  ## run the long cluster simulations and randomized engine tests
 	$(BIN)/ringrift sim --seeds 2000 --nodes 5

@@ -135,7 +135,11 @@ class Remote:
         return self.data / "tls"
 
     def context(self) -> ssl.SSLContext:
-        """Create a TLS context that trusts only this cluster. Raises `CredentialsError`."""
+        """Create a TLS context that trusts only this cluster.
+
+        Raises:
+            CredentialsError: The credentials are missing or unreadable.
+        """
         context = tls_context()
         try:
             context.load_verify_locations(self.tls / "root.pem")
@@ -153,7 +157,14 @@ class Remote:
         return context
 
     def explain_tls_error(self, error: BaseException) -> str | None:
-        """Describe a certificate verification failure, or return None for any other error."""
+        """Describe a certificate verification failure.
+
+        Args:
+            error: The exception raised while connecting. Its causes are searched too.
+
+        Returns:
+            The error message, or None for any other kind of failure.
+        """
         chain: BaseException | None = error
         while chain is not None:
             if isinstance(chain, ssl.SSLCertVerificationError):
@@ -172,7 +183,14 @@ class Remote:
         )
 
     def check_certificate(self, tls: Any) -> None:
-        """Raise `CredentialsError` unless the server's verified certificate has a node ID."""
+        """Check that the server is a node, rather than an operator or viewer.
+
+        Args:
+            tls: The connection's SSL object after the handshake.
+
+        Raises:
+            CredentialsError: The server's certificate has no node ID.
+        """
         names = tls.getpeercert().get("subjectAltName", ()) if tls is not None else ()
         if not any(kind == "URI" and name.startswith(NODE_SCHEME) for kind, name in names):
             raise CredentialsError(

@@ -72,7 +72,12 @@ Port = Annotated[int, msgspec.Meta(ge=1, le=65_535)]
 
 
 class Place(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A host and port where a node may be listening. Only TLS verifies its identity."""
+    """A host and port where a node may be listening. Only TLS verifies its identity.
+
+    Attributes:
+        host: A host name or IP address.
+        port: The peer port.
+    """
 
     host: Host
     port: Port
