@@ -37,6 +37,8 @@ def steps_in(source: str) -> Iterator[FixStep]:
             words = variables.get(ast.unparse(keywords["command"]), keywords["command"]).elts
         else:
             continue
+        if words and isinstance(words[0], ast.Starred):
+            words = [*variables[ast.unparse(words[0].value)].elts, *words[1:]]
         command = tuple(word.value if isinstance(word, ast.Constant) else "7" for word in words)
         yield FixStep(
             text="", command=command, node="a" if is_advice or "node" in keywords else None
