@@ -12,14 +12,14 @@ from tests.node.process_support import NodeProcess
 
 
 class DocumentedNode(NodeProcess):
-    """A voter with fake jobs and every listener enabled on loopback."""
+    """A voter that runs no jobs and has every listener enabled on loopback."""
 
     def __init__(self, directory: Path) -> None:
         super().__init__(directory)
         with socket.create_server(("127.0.0.1", 0)) as unused:
             self.probe_port: int = unused.getsockname()[1]
         probes = f'probe_listen = "127.0.0.1"\nprobe_port = {self.probe_port - self.offset}\n'
-        settings = SETTINGS.replace("slots = 2", "slots = 1")
+        settings = SETTINGS.replace("slots = 2", "kinds = []")
         self.profile.write_text(f"{settings}[http]\n{probes}")
 
 
