@@ -29,7 +29,9 @@ def place(status: StatusView, problem: ProblemView) -> tuple[ScreenName, str, st
             return "learning", "ages", about
         case "node":
             for loop in status.loops if about == status.node_id else ():
-                if problem.because.startswith(f"{loop.name}: "):
+                # Earlier releases do not send `loops`.
+                failing = loop.name in problem.loops if problem.loops else loop.healthy is False
+                if problem.kind == "loop_fails" and failing:
                     return "overview", "loops", loop.name
             if any(node.id == about and node.alive for node in status.nodes):
                 return "overview", "nodes", about

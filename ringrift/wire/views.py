@@ -562,6 +562,7 @@ class ProblemView(View, frozen=True):
         since_s: The problem's duration in seconds.
         remedy: An action that resolves it, if there is one.
         fix: The steps that resolve it.
+        loops: The failing background loops of a `loop_fails` problem. Empty on earlier releases.
     """
 
     kind: str
@@ -575,6 +576,7 @@ class ProblemView(View, frozen=True):
     since_s: float | None = None
     remedy: ActionRequest | None = None
     fix: tuple[FixStep, ...] = ()
+    loops: tuple[str, ...] = ()
 
 
 class ScoreComponentView(View, frozen=True):

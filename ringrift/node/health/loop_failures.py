@@ -116,4 +116,5 @@ def _build_loop_problem(
         fix=(fix,),
         subject="node",
         about=node,
+        loops=tuple(failing),
     )

@@ -292,6 +292,7 @@ def test_loop_failure_details_are_available_only_locally() -> None:
     (there,) = list_problems(ledger, observed(soft={"x": soft}, loops=(loop,)))
     assert here.because == "backup: the bucket refuses the key"
     assert there.because == "backup failed"
+    assert here.loops == there.loops == ("backup",)
 
 
 def test_replication_failure_is_ignored_while_a_node_is_down() -> None:
