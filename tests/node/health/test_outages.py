@@ -201,5 +201,5 @@ def test_cpu_usage_is_unknown_until_time_has_passed() -> None:
 def test_truncated_audit_line_ends_at_a_whole_setting() -> None:
     values = [(f"pipeline.setting_{number}", "128") for number in range(20)]
     assert "128, …" in mark_truncation(
-        result_message(Monitor().ledger.state.settings.update(values, "n", 1).result)
+        result_message(Monitor().ledger.state.settings.update(values, "n", 1, 0).result)
     )
