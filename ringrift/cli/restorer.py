@@ -37,6 +37,7 @@ from ringrift.cli.target import (
     warn,
 )
 from ringrift.node.data.backup.catalog import Catalog, SelectionError
+from ringrift.node.data.backup.contents import required_files
 from ringrift.node.data.backup.location import find_backup
 from ringrift.node.data.backup.snapshots import Snapshot, SnapshotId, count_games
 from ringrift.node.data.backup.store import ObjectLostError
@@ -231,8 +232,9 @@ class _Restore:
         """Restore the files or exit. A snapshot outside a backup promises only the state."""
         repository = None if self._catalog is None else self._catalog.repository
         failures = restore_files(self._paths, state, repository, show_progress)
-        needed = list(state.needed_files())
-        print(f"{len(needed) - len(failures)} of {len(needed)} files are present and verified.")
+        present, required = len(list(state.needed_files())) - len(failures), required_files(state)
+        failures = {sha256: reason for sha256, reason in failures.items() if sha256 in required}
+        print(f"{present} of {present + len(failures)} files are present and verified.")
         if not failures:
             return
         if repository is None:

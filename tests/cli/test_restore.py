@@ -11,7 +11,7 @@ from itertools import count
 from pathlib import Path
 
 import pytest
-from cluster_support import Ledger, make_boot, sha
+from cluster_support import CONFIG, Ledger, make_boot, sha
 from msgspec.structs import replace
 
 from ringrift.node.data.backup.snapshots import count_games
@@ -20,6 +20,7 @@ from ringrift.node.lifecycle import intent
 from ringrift.node.lifecycle.recovery import finish_cluster_switch, inspect_log
 from ringrift.node.net import certificates
 from ringrift.node.runtime.directory import Identity, NodePaths, write_identity
+from ringrift.node.state import commands as c
 from ringrift.node.state.formats import NEWEST
 from tests.node.backup_site import Site, cli, damage
 
@@ -249,3 +250,31 @@ def test_restore_resumes_after_every_failed_sync(site: Site, monkeypatch) -> Non
         assert restored_games() == 64 and intent.pending(NEW) is None
         shutil.rmtree(NEW.data)
     assert failing > 20
+
+
+def delete_from_cluster(site: Site, files: set[str]) -> None:
+    for sha256 in files:
+        site.blobs.path(sha256).unlink()
+    site.ledger.do(c.ReportFiles(node=site.node, has=(), lacks=tuple(sorted(files))))
+
+
+def test_backup_after_rollback_is_complete_without_deleted_spare_files(site: Site) -> None:
+    models = [site.promote() for _ in range(5)]
+    deleted = site.blobs.hashes() - {file.sha256 for file in site.state.needed_files()}
+    site.ledger.do(c.RollBack(config=CONFIG, champion=models[-1], reason="test", by=site.node))
+    delete_from_cluster(site, deleted)
+    kinds = {file.kind for file in site.state.needed_files() if file.sha256 in deleted}
+    assert kinds == {"network", "optimiser"}
+    site.clock.seconds += 600
+    progress = site.back_up()
+    assert progress.stored == progress.needed
+    run(0, "backup", "verify", "nas")
+    run(0, "restore", "nas", *TARGET)
+
+
+def test_backup_is_incomplete_without_a_lost_champion(site: Site) -> None:
+    delete_from_cluster(site, {site.promote()})
+    site.clock.seconds += 600
+    progress = site.back_up()
+    assert progress.stored == progress.needed - 1
+    run(1, "restore", "nas", *TARGET)

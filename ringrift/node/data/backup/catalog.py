@@ -6,6 +6,7 @@ from typing import Literal
 
 import msgspec
 
+from ringrift.node.data.backup.contents import required_files
 from ringrift.node.data.backup.repository import Repository, file_name
 from ringrift.node.data.backup.snapshots import SnapshotId, count_games
 from ringrift.node.data.backup.store import (
@@ -121,7 +122,7 @@ class Catalog:
                 state = self.repository.read_snapshot(older).state
             except BackupError:
                 continue
-            if all(file.sha256 in available for file in state.needed_files()):
+            if required_files(state) <= available:
                 return self._summarize(older)
         return None
 
@@ -140,7 +141,9 @@ class Catalog:
                 status = self._record(key.name, error)
             else:
                 games = count_games(state)
-                missing = self._count_missing({file.sha256 for file in state.needed_files()})
+                needed = {file.sha256 for file in state.needed_files()}
+                stored = needed & self._stored_files().keys()
+                missing = self._count_missing(required_files(state) | stored)
                 status = "incomplete" if missing else "ok" if self._verify else "present"
         return SnapshotSummary(
             id=str(key),

@@ -11,6 +11,7 @@ from functools import partial
 from pathlib import Path
 
 from ringrift.node.api.routes import frame_chunks
+from ringrift.node.data.backup.contents import required_files
 from ringrift.node.data.backup.policy import expired_snapshots
 from ringrift.node.data.backup.receipt import (
     MAX_SAMPLE,
@@ -190,12 +191,14 @@ class BackupWriter:
         """
         attempts = 0
         while True:
+            available = intact | await self.blocking(self.blobs.hashes)
             state, attempts = self.state(), attempts + 1
+            included = required_files(state) | available
             capture = _Capture(
                 SnapshotId(self.cluster, state.index),
                 self.clock.wall_ms() / 1000,
                 count_games(state),
-                self._needed(),
+                [sha256 for sha256 in self._needed() if sha256 in included],
                 state.snapshot(self.cluster),
             )
             await self._upload(repository, capture.needed, intact, progress)

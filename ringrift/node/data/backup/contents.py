@@ -1,0 +1,21 @@
+"""Decide which files a complete backup must contain."""
+
+from ringrift.node.state.state import ClusterState
+
+
+def required_files(state: ClusterState) -> set[str]:
+    """Return the needed files, except spare models and optimizer states that no member holds.
+
+    A rollback or manual promotion makes older models needed again, but retention may already have
+    deleted their files. The cluster runs without them, so they are copied only if they exist.
+    """
+    active = {
+        sha256 for row in state.configs.rows.values() for sha256 in (row.champion, row.generator)
+    }
+    return {
+        file.sha256
+        for file in state.needed_files()
+        if file.kind == "shard"
+        or file.sha256 in active
+        or state.has_reachable_holder(file.holders, frozenset())
+    }
