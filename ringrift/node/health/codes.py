@@ -7,6 +7,8 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 _LINK_CIRCUIT_PREFIX = "link to "
+RESTART_LOOP = "restart"
+"""The background loop that is unhealthy while a fault postpones a restart."""
 
 
 class BlockCode(StrEnum):

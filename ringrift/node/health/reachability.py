@@ -8,6 +8,7 @@ heartbeats that every node exchanges with the voters. Nothing here affects sched
 import math
 from dataclasses import dataclass, replace
 
+from ringrift.node.health.codes import RESTART_LOOP
 from ringrift.node.health.observed import Observation
 from ringrift.node.state.members import Member
 from ringrift.node.state.state import ClusterState
@@ -59,8 +60,11 @@ class Reachability:
         )
         if observed.joined:  # Until then, the state may be replaying old requests.
             self._start_restarts(state, observed, now)
+        postponed = {node for node in self._restarts if _is_postponed(observed, node)}
+        for node in postponed:
+            self._restarts[node].deadline = now + MAX_RESTART_S
         self._finish_restarts(observed, now)
-        return replace(observed, restarting=frozenset(self._restarts))
+        return replace(observed, restarting=frozenset(self._restarts.keys() - postponed))
 
     def _start_restarts(self, state: ClusterState, observed: Observation, now: float) -> None:
         # A timing change restarts this node too, so its time comes from the recorded history.
@@ -88,6 +92,12 @@ class Reachability:
                 restart.deadline = min(restart.deadline, now + MAX_RESTART_DOWNTIME_S)
             if row is None or now >= restart.deadline or (is_up and row.boot > restart.boot):
                 del self._restarts[node]
+
+
+def _is_postponed(observed: Observation, node: str) -> bool:
+    """Return whether a running node reports that a fault prevents its restart."""
+    is_up = observed.is_alive(node) is True and node not in observed.silent
+    return is_up and RESTART_LOOP in (observed.get_soft_state(node).sick_loops or ())
 
 
 def _awaits_timing(row: Member, changed_ms: int) -> bool:

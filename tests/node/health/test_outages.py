@@ -100,6 +100,16 @@ def test_planned_restarts_raise_no_alarm_and_are_not_flapping() -> None:
     assert [problem.kind for problem in monitor.run(dead="a").problems] == ["node_away"]
 
 
+def test_postponed_restart_is_not_shown_as_in_progress() -> None:
+    monitor = Monitor()
+    monitor.run()
+    monitor.ledger.do(c.RestartNode(node="a", by="n"))
+    status = monitor.run(20, soft={"a": replace(HEALTHY, sick_loops=("restart",))})
+    assert not any(node.restarting for node in status.nodes)
+    assert [problem.about for problem in status.problems] == ["a"]
+    assert [node.id for node in monitor.run(5, dead="a").nodes if node.restarting] == ["a"]
+
+
 def test_timing_change_is_a_planned_restart() -> None:
     monitor, at_ms = Monitor(), 2**42
     history = SimpleNamespace(last_at_ms=lambda *_: at_ms, games_per_s=lambda _: None)

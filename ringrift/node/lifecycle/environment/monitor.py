@@ -5,6 +5,7 @@ from collections.abc import Callable
 from collections.abc import Set as AbstractSet
 
 from ringrift.node.api.routes import ActionCallback
+from ringrift.node.health.codes import RESTART_LOOP
 from ringrift.node.lifecycle.bootstrap import Bootstrap
 from ringrift.node.lifecycle.environment import installation, profile, storage
 from ringrift.node.lifecycle.environment.turns import reason_to_wait
@@ -14,6 +15,7 @@ from ringrift.node.runtime.faults import EnvironmentFault
 from ringrift.node.runtime.loops import Loop, LoopReporter, Wakeup
 from ringrift.node.runtime.profile import absolute_profile
 from ringrift.wire.actions import ActionReply, ActionRequest, RestartNode
+from ringrift.wire.views import Advice, FixStep
 
 POLL_INTERVAL_S = 1.0
 
@@ -52,7 +54,7 @@ class EnvironmentMonitor:
 
     def loops(self) -> list[Loop]:
         """Return the background loops to supervise."""
-        restarts = Loop("restart", self._run_restarts, POLL_INTERVAL_S)
+        restarts = Loop(RESTART_LOOP, self._run_restarts, POLL_INTERVAL_S)
         if self._embedded:
             return [restarts]
         return [
@@ -104,22 +106,30 @@ class EnvironmentMonitor:
     async def _run_restarts(self, reporter: LoopReporter) -> None:
         while True:
             if self._restart_requested:
-                status = await self._try_restart("an operator asked for a restart")
-            elif self._installation.upgrade_ready:
-                status = self._reason_to_wait() or await self._try_restart("new code is installed")
+                await self._try_restart("an operator asked for a restart", reporter)
+            elif not self._installation.upgrade_ready:
+                reporter.report(reason="no restart pending")
+            elif waiting := self._reason_to_wait():
+                reporter.report(reason=waiting)
             else:
-                status = "no restart pending"
-            reporter.report(reason=status)
+                await self._try_restart("new code is installed", reporter)
             await self._wakeup.wait(POLL_INTERVAL_S)
 
-    async def _try_restart(self, reason: str) -> str:
-        """Restart unless the node could not start again. Returns the loop's status."""
+    async def _try_restart(self, reason: str, reporter: LoopReporter) -> None:
+        """Restart unless the node could not start again."""
         if (fault := await self._restart_blocker()) is not None:
-            return f"restart postponed: {fault.summary}"
-        if self._installation.fault is not None and not self._installation.upgrade_ready:
-            return "restart postponed: testing the new installation"
-        self._restart(reason)
-        return "restarting"
+            advice = Advice(
+                kind="restart_postponed",
+                what="restart is postponed",
+                so="the node restarts as soon as the fault is fixed",
+                fix=(FixStep(text=fault.fix, command=fault.command),),
+            )
+            reporter.report(reason=fault.summary, healthy=False, advice=advice)
+        elif self._installation.fault is not None and not self._installation.upgrade_ready:
+            reporter.report(reason="restart postponed: testing the new installation")
+        else:
+            self._restart(reason)
+            reporter.report(reason="restarting")
 
     def _reason_to_wait(self) -> str | None:
         base = self._base
