@@ -5,6 +5,7 @@ from collections.abc import Set as AbstractSet
 
 from msgspec.structs import replace
 
+from ringrift.node.health.codes import RESTART_LOOP
 from ringrift.node.health.names import join_names
 from ringrift.node.health.observed import Observation
 from ringrift.node.state.state import ClusterState
@@ -13,6 +14,14 @@ from ringrift.wire.views import FixStep, ProblemView
 TRANSFER_LOOPS = frozenset({"copies", "fetch", "push"})
 CONSENSUS_LOOPS = frozenset({"replica", "credentials", "door", "standing"})
 """Loops whose failure can be the reason that a node has no leader."""
+REMOTE_CAUSES = {
+    "host": "a GPU is missing or unhealthy, or too many files are open",
+    "profile": "its profile was edited or is invalid",
+    "installation": "its installed code changed",
+    "settings-check": "its settings conflict",
+    RESTART_LOOP: "a fault postpones its restart",
+}
+"""What an unhealthy monitoring loop means. Gossip carries only the loop's name."""
 
 
 def ignored_loops(state: ClusterState, observed: Observation) -> frozenset[str]:
@@ -105,7 +114,10 @@ def _build_loop_problem(
         because = "; ".join(reasons)
         fix = FixStep(text="Correct the cause, then retry", command=("circuits", "reset", name))
     else:
-        because = f"{join_names(failing)} failed"
+        causes = [REMOTE_CAUSES[loop] for loop in failing if loop in REMOTE_CAUSES]
+        if others := [loop for loop in failing if loop not in REMOTE_CAUSES]:
+            causes.append(f"{join_names(others)} failed")
+        because = "; ".join(causes)
         fix = FixStep(text="Show the cause and its fix", command=("health",), node=node)
     return ProblemView(
         kind="loop_fails",
