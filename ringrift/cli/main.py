@@ -8,6 +8,7 @@ import io
 import os
 import sys
 from itertools import takewhile
+from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from ringrift.cli.commands import COMMAND_GROUPS, COMMANDS
@@ -18,6 +19,8 @@ if TYPE_CHECKING:
 DESCRIPTION: Final = (
     "AlphaZero-style training for the RingRift board game. Get started with `ringrift up`."
 )
+PYTORCH_COMMANDS: Final = ("import", "learn", "match", "play", "selfplay")
+"""Commands that may load PyTorch, whose MKL library aborts without a working directory."""
 
 
 def format_help() -> str:
@@ -89,6 +92,16 @@ def configure_streams() -> None:
             stream.reconfigure(errors="ringrift")
 
 
+def require_working_directory() -> None:
+    """Exit with code 2 if the working directory was deleted."""
+    try:
+        Path.cwd()
+    except FileNotFoundError:
+        from ringrift.cli.target import fail
+
+        fail("The working directory was deleted. Change to an existing directory and retry.", 2)
+
+
 def main() -> None:
     """Run the command given in `sys.argv`."""
     configure_streams()
@@ -103,6 +116,8 @@ def main() -> None:
             from ringrift.cli.output import filter_echoed_input
 
             filter_echoed_input()
+            if sys.argv[1] in PYTORCH_COMMANDS:
+                require_working_directory()
             build_parser()(sys.argv[1:])
     except KeyboardInterrupt:
         raise SystemExit(130) from None
