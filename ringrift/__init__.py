@@ -12,9 +12,12 @@ from ringrift.moved import find_moved_modules
 
 if TYPE_CHECKING:
     from ringrift.client import (
+        AddressError,
         AsyncClient,
         Client,
         ClientError,
+        CredentialsError,
+        InvalidResponseError,
         NotRunningError,
         OutcomeUnknownError,
         RefusedError,
@@ -31,14 +34,17 @@ if TYPE_CHECKING:
 __version__ = "0.2.0"
 
 __all__ = [
+    "AddressError",
     "AsyncClient",
     "Client",
     "ClientError",
     "Config",
+    "CredentialsError",
     "EngineError",
     "Evaluator",
     "Game",
     "GameRecord",
+    "InvalidResponseError",
     "Match",
     "Network",
     "NotRunningError",
@@ -60,6 +66,9 @@ __all__ = [
 
 _EXPORTS = {
     "client": (
+        "AddressError",
+        "CredentialsError",
+        "InvalidResponseError",
         "AsyncClient",
         "Client",
         "ClientError",

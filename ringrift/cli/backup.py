@@ -85,7 +85,7 @@ def status(*, as_json: AsJson = False, target: Target = LOCAL_NODE) -> None:
 
 @app.command(name="list")
 def list_snapshots(
-    place: Location = None,
+    location: Location = None,
     /,
     *,
     cluster: Cluster = None,
@@ -98,7 +98,7 @@ def list_snapshots(
     from ringrift.node.data.backup.catalog import Catalog
 
     with backup_errors():
-        repository, named = _open(place, machine_role, profile, data)
+        repository, named = _open(location, machine_role, profile, data)
         catalog = Catalog(repository)
         rows = catalog.summaries(catalog.matching(cluster, named))
     if as_json:
@@ -109,7 +109,7 @@ def list_snapshots(
 
 @app.command
 def verify(
-    place: Location = None,
+    location: Location = None,
     /,
     *,
     cluster: Cluster = None,
@@ -126,7 +126,7 @@ def verify(
     from ringrift.node.data.backup.catalog import Catalog
 
     with backup_errors():
-        repository, named = _open(place, machine_role, profile, data)
+        repository, named = _open(location, machine_role, profile, data)
         catalog = Catalog(repository, verify=True, on_progress=show_progress)
         rows = catalog.summaries(catalog.matching(cluster, named if snapshot is None else snapshot))
     damage, files = list(catalog.damage.values()), len(catalog.checked_files)
@@ -200,7 +200,7 @@ def _backup_client(target: Target) -> Generator["Client"]:
 
 
 def _open(
-    place: str | None, machine_role: bool, profile: str, data: Path | None
+    location: str | None, machine_role: bool, profile: str, data: Path | None
 ) -> tuple["Repository", str | None]:
     from ringrift.node.data.backup.location import find_backup
     from ringrift.node.data.backup.receipt import last_location
@@ -208,7 +208,7 @@ def _open(
     from ringrift.node.runtime.profile import load_settings
     from ringrift.node.runtime.settings import SettingsError
 
-    if place is None:
+    if location is None:
         directory = resolve_directory(profile, data)
         if profile == DEFAULT_PROFILE:
             profile = read_profile_name(NodePaths(directory)) or profile
@@ -216,11 +216,13 @@ def _open(
             settings = load_settings(profile, os.environ).backup
         except SettingsError as error:
             fail(str(error), 2)
-        place = settings.to or last_location(directory)
+        location = settings.to or last_location(directory)
         machine_role = machine_role or settings.machine_role
-        if place is None:
+        if location is None:
             fail("No backup is configured. Pass a backup directory or s3://BUCKET/PREFIX.", 2)
-    return find_backup(place, os.environ, machine_role=machine_role, proxy=resolve_proxy(profile))
+    return find_backup(
+        location, os.environ, machine_role=machine_role, proxy=resolve_proxy(profile)
+    )
 
 
 def _report(view: BackupView, as_json: bool) -> None:

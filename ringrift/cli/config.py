@@ -146,7 +146,7 @@ def _parse_assignment(assignment: str) -> tuple[str, str]:
     """Parse `section.field=value` into a name and JSON, using environment variable syntax."""
     from ringrift.node.pipeline.shared import shared_values
     from ringrift.node.runtime.profile import parse_setting_value
-    from ringrift.node.runtime.settings import Settings, SettingsError
+    from ringrift.node.runtime.settings import InvalidValueError, Settings
 
     name, equals, value = assignment.partition("=")
     name = name.strip().lower()
@@ -158,8 +158,8 @@ def _parse_assignment(assignment: str) -> tuple[str, str]:
     try:
         section, _, field = name.partition(".")
         return name, msgspec.json.encode(parse_setting_value(section, field, value)).decode()
-    except SettingsError as error:
-        fail(f"{name}: {str(error).partition('] ')[2].partition(': ')[2]}", 2)
+    except InvalidValueError as error:
+        fail(f"{name}: {error.reason}", 2)
 
 
 def _suggest_name(name: str, known: list[str]) -> str:

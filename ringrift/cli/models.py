@@ -16,7 +16,7 @@ from ringrift.wire import actions
 
 def promote(
     config: ConfigName,
-    network: Annotated[str, Parameter(help="Model hash, or a prefix of at least 4 digits.")],
+    model: Annotated[str, Parameter(help="Model hash, or a prefix of at least 4 digits.")],
     /,
     *,
     target: Target = LOCAL_NODE,
@@ -24,7 +24,7 @@ def promote(
     """Make a model the champion without evaluating it."""
     _change_champion(
         target,
-        actions.SetChampion(config=parse_config_name(config), model=parse_hash_prefix(network)),
+        actions.SetChampion(config=parse_config_name(config), model=parse_hash_prefix(model)),
     )
 
 

@@ -22,7 +22,7 @@ DEFAULT_FLAGS = RestoreFlags()
 
 
 def restore_backup(
-    place: Annotated[str, Parameter(help="Backup directory or s3://BUCKET/PREFIX.")],
+    location: Annotated[str, Parameter(help="Backup directory or s3://BUCKET/PREFIX.")],
     /,
     *,
     cluster: Cluster = None,
@@ -33,11 +33,11 @@ def restore_backup(
 ) -> None:
     """Restore cluster state, games and models from a backup."""
     if list_only:
-        list_snapshots(place, cluster=cluster, machine_role=machine_role, profile=flags.profile)
+        list_snapshots(location, cluster=cluster, machine_role=machine_role, profile=flags.profile)
         return
     from ringrift.cli.restorer import run_backup_restore
 
-    run_backup_restore(place, cluster, snapshot, flags, machine_role=machine_role)
+    run_backup_restore(location, cluster, snapshot, flags, machine_role=machine_role)
 
 
 def restore_snapshot(file: File, /, *, flags: RestoreFlags = DEFAULT_FLAGS) -> None:

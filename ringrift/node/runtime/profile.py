@@ -22,6 +22,7 @@ from ringrift.engine.config import CONFIGS
 from ringrift.engine.terminal.textfile import normalize_input, open_text
 from ringrift.node.runtime.settings import (
     SECTIONS,
+    InvalidValueError,
     Section,
     Settings,
     SettingsError,
@@ -135,7 +136,7 @@ def read_profile_description(path: Path) -> str:
 
 
 def parse_setting_value(section: str, field: str, text: str) -> object:
-    """Parse a value with the syntax of an environment variable. Raises `SettingsError`."""
+    """Parse a value with the syntax of an environment variable. Raises `InvalidValueError`."""
     field = stored_field(section, field)
     built = _build_section(SECTIONS[section], section, {field: (text, f"{section}.{field}")})
     return getattr(built, field)
@@ -309,7 +310,7 @@ def _build_section(kind: type[Section], section: str, given: _RawFields) -> Sect
                     f"{value!r} may contain only ASCII letters, digits, '.', '_' and '-', as in "
                     f"{sanitize_name(str(value))!r}"
                 )
-            raise SettingsError(f"{where}: [{section}] {label}: {reason}") from error
+            raise InvalidValueError(f"{where}: [{section}] {label}", reason) from error
     return kind(**values)
 
 

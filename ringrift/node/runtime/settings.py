@@ -32,6 +32,14 @@ class SettingsError(ValueError):
     """A profile or override is invalid. The message gives the location and the fix."""
 
 
+class InvalidValueError(SettingsError):
+    """A setting has an invalid value. `reason` is the message without the location."""
+
+    def __init__(self, location: str, reason: str) -> None:
+        super().__init__(f"{location}: {reason}")
+        self.reason = reason
+
+
 class Section(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """The base class of profile sections, which are immutable and reject unknown fields."""
 
