@@ -27,7 +27,7 @@ from ringrift.node.state.commands import Command, ReportFiles
 from ringrift.node.state.files import NeededFile
 from ringrift.node.state.formats import REPLICA_TRACKING
 from ringrift.node.state.state import ClusterState
-from ringrift.wire.views import MetricValue
+from ringrift.wire.views import Advice, FixStep, MetricValue
 
 MIN_SCAN_INTERVAL_S, MAX_SCAN_INTERVAL_S = 5.0, 30.0
 FILES_PER_CHECKPOINT = 250
@@ -41,6 +41,12 @@ FETCH_OVERDUE_S = 20.0
 """A sole copy that no peer has fetched within this time is uploaded instead."""
 CONTACT_TIMEOUT_S = 30.0
 """A node without any contact for this long after startup no longer counts as a replica."""
+FILES_MISSING = Advice(
+    kind="files_missing",
+    what="most game and model files are missing",
+    so=f"after {REMOUNT_TIMEOUT_S / 60:.0f} min, files without another copy are treated as lost",
+    fix=(FixStep(text="Mount the disk, or copy the files back"),),
+)
 
 
 @dataclass(slots=True)
@@ -98,7 +104,10 @@ class Replication:
             else:
                 healthy = not scan.unavailable and self._missing_since is None
                 reporter.report(
-                    self._collect_metrics(scan), self._describe_status(scan), healthy=healthy
+                    self._collect_metrics(scan),
+                    self._describe_status(scan),
+                    healthy=healthy,
+                    advice=None if self._missing_since is None else FILES_MISSING,
                 )
                 await self._report_files(scan.has, await self._confirm_missing(scan))
                 self._error = ""
