@@ -131,7 +131,7 @@ def recover(
 
 
 def rejoin(
-    word: Annotated[str, Parameter(help="Rejoin token printed by `recover` or `restore`.")],
+    rejoin_token: Annotated[str, Parameter(help="Rejoin token printed by `recover` or `restore`.")],
     /,
     *,
     lose_newer: Annotated[
@@ -145,7 +145,7 @@ def rejoin(
     from ringrift.node.lifecycle.recovery import check_rejoin, rejoin_cluster
 
     with recovery_errors(), _lock_stopped_node(profile, data) as paths:
-        token = read_rejoin(word)
+        token = read_rejoin(rejoin_token)
         identity = check_rejoin(paths, token, lose_newer=lose_newer)
         if identity is None:
             print(f"The node in {paths.data} already belongs to cluster {token.new}.")
