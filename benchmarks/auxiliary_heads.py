@@ -18,7 +18,7 @@ from unittest.mock import patch
 from ringrift.learn.journal import read_events
 from ringrift.learn.progress import Progress, replay_events
 from ringrift.node.data.blobs import BlobStore
-from ringrift.train.base.process import give_way
+from ringrift.train.base.process import limit_cpu_usage
 from ringrift.wire.job import Head, TrainingJob, Weights
 
 VARIANTS: tuple[tuple[Head, ...], ...] = (
@@ -73,7 +73,7 @@ def main() -> None:
     options = parser.parse_args()
     seeds = range(1, options.seeds + 1)
     with ProcessPoolExecutor(
-        options.cores, get_context("spawn"), initializer=give_way, initargs=(1,)
+        options.cores, get_context("spawn"), initializer=limit_cpu_usage, initargs=(1,)
     ) as pool:
         pending = {
             heads: [

@@ -22,7 +22,7 @@ from ringrift.engine.config import Config
 from ringrift.engine.jit import kernel
 from ringrift.engine.kernels.encoding import write_batch
 from ringrift.engine.state import new_scratch, new_state, tables_for
-from ringrift.train.base.process import keep_memory
+from ringrift.train.base.process import retain_freed_memory
 from ringrift.train.data.replay import Referee
 from ringrift.train.inference.evaluator import Evaluator
 from ringrift.train.network import PRESETS, initial_network
@@ -82,7 +82,7 @@ def sample_positions(config: Config) -> np.ndarray:
 
 def main(names: list[str]) -> None:
     torch.set_num_threads(1)
-    keep_memory()
+    retain_freed_memory()
     peak_flops = measure_peak_flops()
     print(f"matrix kernel peak: {peak_flops / 1e9:.0f} GFLOP/s")
     print("config         preset            M parameters  precision    evals/s   speedup  of peak")

@@ -123,10 +123,10 @@ def main() -> int:
         f"{kills} kills in {progress.at_s / 60:.1f} min: {progress.games} games acknowledged, "
         f"{games} read back, {distinct} distinct; "
         f"{progress.duplicate_shards} duplicate shards rejected, "
-        f"{progress.lost_shards} games lost, {mismatches} journal mismatches"
+        f"{progress.lost_games} games lost, {mismatches} journal mismatches"
     )
     intact = 0 < progress.games == games == distinct  # a run with no games proves nothing
-    return int(bool(mismatches) or bool(progress.lost_shards) or not intact)
+    return int(bool(mismatches) or bool(progress.lost_games) or not intact)
 
 
 if __name__ == "__main__":

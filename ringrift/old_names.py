@@ -437,8 +437,8 @@ NAMES: Final[dict[str, dict[str, str]]] = {
         "Lines": "JobLineWriter",
         "NICENESS": "train.base.process:NICENESS",
         "SHARED_GAMES": "MIN_SERVER_PARALLEL_GAMES",
-        "give_way": "train.base.process:give_way",
-        "keep_memory": "train.base.process:keep_memory",
+        "give_way": "train.base.process:limit_cpu_usage",
+        "keep_memory": "train.base.process:retain_freed_memory",
     },
     "train.network": {
         "board_of": "build_board",
@@ -593,6 +593,7 @@ NAMES: Final[dict[str, dict[str, str]]] = {
     "train.stats.window": {
         "LESSON_ROWS": "WARM_START_SAMPLES",
         "fit_cores": "training_core_count",
+        "rows_due": "training_threshold",
     },
     "train.training.distributed": {
         "ProcessGroup.add": "all_reduce",

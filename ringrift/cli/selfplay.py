@@ -63,13 +63,13 @@ def selfplay(
     as_json: AsJson = False,
 ) -> None:
     """Generate games, showing progress on stderr, and print a summary."""
-    from ringrift.train.base.process import give_way
+    from ringrift.train.base.process import limit_cpu_usage
 
     if (games is None) == (minutes is None):
         fail("Specify either --games N or --minutes M.", 2)
     if minutes is not None and not 0 < minutes <= 1_000_000:
         fail(f"--minutes must be above 0 and at most 1,000,000, got {minutes:g}.", 2)
-    give_way(threads=1)
+    limit_cpu_usage(threads=1)
     seed = secrets.randbits(31) if seed is None else seed
     options: dict[str, object] = {
         "games": ENDLESS_GAMES if games is None else games,

@@ -21,7 +21,7 @@ from ringrift.learn.events import (
     TrainingStarted,
 )
 from ringrift.train.stats.rating import Histogram, Score, build_histogram
-from ringrift.train.stats.window import WARM_START_SAMPLES, rows_due
+from ringrift.train.stats.window import WARM_START_SAMPLES, training_threshold
 
 
 def is_model(player: str) -> bool:
@@ -73,7 +73,7 @@ class Progress:
         seen_rows: Full-search samples available to the last finished training job.
         training_rows: Full-search samples available to the running training job, if any.
         duplicate_shards: Shards ignored because they overlap with earlier games.
-        lost_shards: Games in missing or damaged shards.
+        lost_games: Games in missing or damaged shards.
         shards: Shards by hash, oldest first.
     """
 
@@ -87,7 +87,7 @@ class Progress:
     seen_rows: int = 0
     training_rows: int | None = None
     duplicate_shards: int = 0
-    lost_shards: int = 0
+    lost_games: int = 0
     training_failures: int = 0
     shards: dict[str, ShardAdded] = field(default_factory=dict[str, ShardAdded])
     candidates: list[Candidate] = field(default_factory=list[Candidate])
@@ -110,7 +110,7 @@ class Progress:
         settings = self.settings
         if settings.warm_start and not self.candidates and self.full_rows < WARM_START_SAMPLES:
             return WARM_START_SAMPLES
-        return rows_due(
+        return training_threshold(
             self.full_rows,
             share=settings.rows_share,
             first=settings.first_rows,
@@ -189,7 +189,7 @@ class Progress:
                     if self.training_rows <= self.seen_rows:
                         self.training_rows = None
                 self.games -= shard.games
-                self.lost_shards += shard.games
+                self.lost_games += shard.games
                 self.decisions -= shard.decisions
                 self.full_rows -= shard.full_rows
                 del self.shards[sha256]

@@ -105,7 +105,7 @@ def format_event(progress: Progress, event: Event) -> list[str]:
         case ShardLost():
             text = (
                 f"shard {event.sha256} is missing or damaged "
-                f"({progress.lost_shards} games lost so far)"
+                f"({progress.lost_games} games lost so far)"
             )
         case RolledBack():
             number = progress.candidate(event.champion).number
@@ -183,7 +183,7 @@ def _format_totals(progress: Progress) -> list[str]:
                 if progress.duplicate_shards
                 else ""
             )
-            + (f"; {progress.lost_shards} games lost" if progress.lost_shards else "")
+            + (f"; {progress.lost_games} games lost" if progress.lost_games else "")
         ),
         f"  next model {progress.new_rows:,} of {progress.required_samples:,} new samples",
         f"  CPU time   {shares or 'unknown'}",

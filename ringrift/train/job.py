@@ -22,7 +22,7 @@ from msgspec.structs import replace
 
 from ringrift.train.base.context import JobContext, StopFlag, derive_seed
 from ringrift.train.base.gpus import GpuOutOfMemoryError, GpuUnavailableError, assigned_gpus
-from ringrift.train.base.process import give_way, keep_memory
+from ringrift.train.base.process import limit_cpu_usage, retain_freed_memory
 from ringrift.train.training.multi_gpu import (
     is_group_member,
     open_process_group,
@@ -155,8 +155,8 @@ def main() -> int:
     except SpecError as error:
         lines.send(Failed(reason=str(error)))
         return 2
-    give_way(spec.threads)
-    keep_memory()
+    limit_cpu_usage(spec.threads)
+    retain_freed_memory()
     # A rank cannot stop gracefully, because it would wait for ranks that may have exited.
     on_parent_exit = _kill_self if is_group_member() else stop.set
     threading.Thread(target=_watch_parent, args=(0, on_parent_exit), daemon=True).start()

@@ -27,6 +27,9 @@ FailureCode = Literal["other", "gpu_unavailable", "gpu_out_of_memory"]
 
 # Other processes compare progress units, so these values must not change.
 GAMES_UNIT: Final = "games"
+SAMPLES_UNIT: Final = "rows"
+EXPORT_UNIT, SHARDS_UNIT = "rows replayed", "shards replayed"
+"""Progress units that a training job reports while it builds its dataset."""
 COMPILING = "kernel groups compiled"
 """The progress unit while a job compiles kernels before starting its work."""
 

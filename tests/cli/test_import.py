@@ -217,7 +217,7 @@ def test_games_that_cannot_be_compared_are_rejected(node, data, ledger, tmp_path
 
 
 def test_selfplay_run_id_depends_on_settings(node, data, ledger, tmp_path, monkeypatch):
-    monkeypatch.setattr("ringrift.train.base.process.give_way", lambda threads: None)
+    monkeypatch.setattr("ringrift.train.base.process.limit_cpu_usage", lambda threads: None)
     for name, games, simulations in (("a", 1, 2), ("b", 1, 8), ("c", 2, 2)):
         selfplay(out=tmp_path / name, games=games, parallel=1, simulations=simulations, seed=1)
     a, b, c = (read_shard(path)[0].run_id for path in sorted(tmp_path.glob("*/*.shard")))

@@ -15,7 +15,7 @@ from replacing import ObjectPatcher
 
 from ringrift.cli.selfplay import ProgressDisplay, selfplay
 from ringrift.engine.config import Config
-from ringrift.train.base.process import give_way
+from ringrift.train.base.process import limit_cpu_usage
 from ringrift.train.data.shards import read_shard
 from ringrift.train.network import initial_network
 from ringrift.train.network.weights import WeightsInfo, save_weights
@@ -27,7 +27,7 @@ SMALL = {"simulations": 4, "parallel": 3, "seed": 1}
 
 @pytest.fixture(autouse=True)
 def preserve_process_priority(instead: ObjectPatcher) -> None:
-    instead(give_way, lambda threads: None)
+    instead(limit_cpu_usage, lambda threads: None)
 
 
 def expect_error(capsys: pytest.CaptureFixture[str], **options: Any) -> str:

@@ -29,12 +29,12 @@ def test_lost_shard_is_subtracted_from_sample_counts() -> None:
     events = [shard_added(n) for n in range(4)]
     run = make_progress(*events, training_finished(1, seen_rows=1250))
     run.apply(ShardLost(events[0].sha256, 0.0))
-    assert (run.full_rows, run.seen_rows, run.lost_shards) == (1500, 750, 32)
+    assert (run.full_rows, run.seen_rows, run.lost_games) == (1500, 750, 32)
     run.apply(ShardLost(events[2].sha256, 0.0))  # half of its samples were trained on
     assert (run.full_rows, run.seen_rows, run.new_rows) == (1000, 500, 500)
     run.apply(ShardLost(events[3].sha256, 0.0))
     run.apply(ShardLost(events[3].sha256, 0.0))
-    assert (run.full_rows, run.new_rows, run.games, run.lost_shards) == (500, 0, 32, 96)
+    assert (run.full_rows, run.new_rows, run.games, run.lost_games) == (500, 0, 32, 96)
 
 
 def test_lost_shards_shrink_or_cancel_pending_training() -> None:

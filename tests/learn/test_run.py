@@ -214,7 +214,7 @@ async def test_missing_shards_are_recorded_as_lost(tmp_path: Path) -> None:
     await run_to_completion(resumed)
     lost = {event.sha256 for event in resumed.journal.events if isinstance(event, ShardLost)}
     assert lost == {shard.sha256 for shard in shards[:2]}
-    assert resumed.progress.lost_shards == sum(shard.games for shard in shards[:2])
+    assert resumed.progress.lost_games == sum(shard.games for shard in shards[:2])
     assert len(resumed.progress.candidates) == 2
 
 
@@ -288,7 +288,7 @@ def test_sigkill_loses_no_committed_games(tmp_path: Path) -> None:
         journal.close()
         assert journal.events[: len(acknowledged)] == acknowledged
         assert progress is not None
-        assert (progress.duplicate_shards, progress.lost_shards) == (0, 0)
+        assert (progress.duplicate_shards, progress.lost_games) == (0, 0)
         blobs = BlobStore(tmp_path / "blobs")
         assert all(blobs.verify(sha256) for sha256 in progress.shards)
         acknowledged = journal.events

@@ -7,6 +7,7 @@ from types import SimpleNamespace
 import numpy as np
 import pytest
 import torch
+from network_support import ALL_LAYER_TYPES, random_planes, randomized_network
 from replacing import ObjectPatcher
 
 from ringrift.engine.config import Config
@@ -27,38 +28,14 @@ from ringrift.train.network.weights import WeightsError, WeightsInfo, save_weigh
 HEX8 = Config.parse("hex8_2p")
 
 
-# Includes every layer type that batch norm folding must handle.
-RICH = {"squeeze": 4, "pooling_every": 2, "attention": 1, "attention_heads": 2}
-
-
-def lively_network(config: Config = HEX8, **changes: int) -> Network:
-    """Return a network with random batch norm statistics, so that folding has an effect."""
-    network = initial_network(config, 3, "tiny", **{"blocks": 2, "channels": 16} | changes)
-    generator = torch.Generator().manual_seed(1)
-    for module in network.modules():
-        if isinstance(module, torch.nn.BatchNorm2d):
-            assert module.running_mean is not None and module.running_var is not None
-            module.running_mean.normal_(0, 0.3, generator=generator)
-            module.running_var.uniform_(0.5, 2, generator=generator)
-            module.weight.data.uniform_(0.5, 1.5, generator=generator)
-            module.bias.data.normal_(0, 0.3, generator=generator)
-    return network.eval()
-
-
-def planes(network: Network, batch: int) -> np.ndarray:
-    a = network.architecture
-    rng = np.random.default_rng(0)
-    return (rng.random((batch, a.planes, a.height, a.width)) < 0.3).astype(np.float32)
-
-
-@pytest.mark.parametrize("changes", [{}, RICH], ids=["plain", "rich"])
+@pytest.mark.parametrize("changes", [{}, ALL_LAYER_TYPES], ids=["plain", "rich"])
 @pytest.mark.parametrize("config", ["hex8_2p", "square8_3p"])
 @pytest.mark.parametrize(("precision", "error"), [("float32", 1e-4), ("bfloat16", 0.1)])
 def test_outputs_match_original_network(
     config: str, precision: str, error: float, changes: dict[str, int]
 ):
-    network = lively_network(Config.parse(config), **changes)
-    batch = planes(network, 7)
+    network = randomized_network(Config.parse(config), **changes)
+    batch = random_planes(network, 7)
     with torch.no_grad():
         outputs = network(torch.as_tensor(batch))
     evaluator = Evaluator(network, precision, "cpu")  # pyright: ignore[reportArgumentType]
@@ -71,15 +48,15 @@ def test_outputs_match_original_network(
 
 @pytest.mark.skipif(not can_pack(), reason="packed operators are unavailable")
 @pytest.mark.parametrize("config", ["hex8_2p", "square8_3p"])
-@pytest.mark.parametrize("changes", [{}, RICH], ids=["plain", "rich"])
+@pytest.mark.parametrize("changes", [{}, ALL_LAYER_TYPES], ids=["plain", "rich"])
 def test_weight_packing_preserves_outputs(config: str, changes: dict[str, int]):
-    network = lively_network(Config.parse(config), **changes)
+    network = randomized_network(Config.parse(config), **changes)
     plain, quick = (
         fold_batch_norm(network, torch.bfloat16),
         pack_weights(fold_batch_norm(network, torch.bfloat16)),
     )
     for batch in (1, 7, 64, 65):
-        x = torch.as_tensor(planes(network, batch)).bfloat16()
+        x = torch.as_tensor(random_planes(network, batch)).bfloat16()
         x = x.contiguous(memory_format=torch.channels_last)
         with torch.inference_mode():
             one, other = plain(x), quick(x)
@@ -93,8 +70,8 @@ def test_packing_is_skipped_when_unsupported(instead: ObjectPatcher):
 
     instead(can_pack, lambda: False)
     instead(pack_weights, refuse)
-    network = lively_network()
-    batch = planes(network, 3)
+    network = randomized_network()
+    batch = random_planes(network, 3)
     logits, _ = Evaluator(network, "bfloat16", "cpu").evaluate(batch)
     with torch.no_grad():
         expected = network(torch.as_tensor(batch)).policy.numpy()
@@ -117,7 +94,7 @@ def test_multiplayer_utility_includes_rank(n: int):
 
 
 def test_original_network_is_not_modified():
-    network = lively_network()
+    network = randomized_network()
     before = {name: tensor.clone() for name, tensor in network.state_dict().items()}
     Evaluator(network)
     after = network.state_dict()
@@ -127,7 +104,7 @@ def test_original_network_is_not_modified():
 
 def test_inaccurate_bfloat16_falls_back_to_float32():
     """The value depends on a small difference of large numbers, which bfloat16 loses."""
-    network = lively_network()
+    network = randomized_network()
     with torch.no_grad():
         network.value.wins.weight[0] = 300
         network.value.wins.weight[1] = 300.3
@@ -145,7 +122,7 @@ def test_evaluator_loads_from_seed_or_file(tmp_path: Path):
         ),
     )
     loaded = load_evaluator(HEX8, file.path, seed=9, sha256=file.sha256, precision="float32")
-    batch = planes(network, 3)
+    batch = random_planes(network, 3)
     np.testing.assert_array_equal(untrained.evaluate(batch)[0], loaded.evaluate(batch)[0])
     with pytest.raises(WeightsError, match="expected SHA-256"):
         load_evaluator(HEX8, file.path, seed=9, sha256="0" * 64)
@@ -153,7 +130,7 @@ def test_evaluator_loads_from_seed_or_file(tmp_path: Path):
 
 def test_model_with_scalar_inputs_is_rejected():
     with pytest.raises(EvaluatorError, match=r"3 scalar inputs.* scalars=0\.$"):
-        Evaluator(lively_network(scalars=3))
+        Evaluator(randomized_network(scalars=3))
 
 
 def test_unavailable_device_is_rejected(monkeypatch: pytest.MonkeyPatch):
@@ -199,8 +176,8 @@ def test_out_of_memory_halves_batch_until_it_fits(
 def test_sparse_logits_survive_batch_splitting(
     instead: ObjectPatcher, caplog: pytest.LogCaptureFixture
 ):
-    network = lively_network()
-    batch, evaluator = planes(network, 7), Evaluator(network, "float32", "cpu")
+    network = randomized_network()
+    batch, evaluator = random_planes(network, 7), Evaluator(network, "float32", "cpu")
     logits, values = evaluator.evaluate(batch)
     wanted = np.random.default_rng(0).integers(0, logits[0].size, (7, 5))
     indices = torch.as_tensor((wanted + logits[0].size * np.arange(7)[:, None]).reshape(-1))

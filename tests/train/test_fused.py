@@ -3,8 +3,8 @@
 import numpy as np
 import pytest
 import torch
+from network_support import ALL_LAYER_TYPES, random_planes, randomized_network
 from replacing import ObjectPatcher
-from test_evaluator import RICH, lively_network, planes
 
 from ringrift.engine.config import BOARDS, Config
 from ringrift.engine.state import tables_for
@@ -22,18 +22,21 @@ from ringrift.train.network.winograd import build_patches
     "changes", [{}, {"squeeze": 0, "stem": 1, "channels": 20}, {"channels": 48}]
 )
 def test_fused_outputs_match_pytorch(config, changes):
-    assert_outputs_match(lively_network(Config.parse(config), **changes))
+    assert_outputs_match(randomized_network(Config.parse(config), **changes))
 
 
 @pytest.mark.parametrize("size", [(4, 3, 8), (6, 2, 8), (8, 3, 16), (6, 4, 16), (8, 2, 16)])
 def test_every_tile_shape_matches_pytorch(instead, size):
     instead(select_tile, lambda _channels: make_tile(*size))
-    assert_outputs_match(lively_network(Config.parse("square8_2p"), channels=40))
+    assert_outputs_match(randomized_network(Config.parse("square8_2p"), channels=40))
 
 
 def test_outputs_are_independent_of_other_batch_entries():
-    network = lively_network()
-    fused, inputs = FusedNetwork(fold_batch_norm(network)), torch.as_tensor(planes(network, 9))
+    network = randomized_network()
+    fused, inputs = (
+        FusedNetwork(fold_batch_norm(network)),
+        torch.as_tensor(random_planes(network, 9)),
+    )
     inputs[3] = torch.nan
     together = fused(inputs).policy
     assert together[3].isnan().any()
@@ -51,7 +54,7 @@ def test_patches_cover_every_cell_once(board):
 def assert_outputs_match(network):
     fused = FusedNetwork(fold_batch_norm(network))
     for batch in (1, 7):
-        inputs = torch.as_tensor(planes(network, batch))
+        inputs = torch.as_tensor(random_planes(network, batch))
         with torch.inference_mode():
             expected = network(inputs)
         found = fused(inputs)
@@ -74,8 +77,8 @@ def test_single_threaded_evaluator_uses_the_fused_network(
 
     instead(FusedNetwork, RecordingNetwork)
     monkeypatch.setattr(torch, "get_num_threads", lambda: 1)
-    network = lively_network(channels=48)
-    batch = planes(network, 3)
+    network = randomized_network(channels=48)
+    batch = random_planes(network, 3)
     logits, values = Evaluator(network, "float32", "cpu").evaluate(batch)
     with torch.inference_mode():
         expected = network(torch.as_tensor(batch))
@@ -85,7 +88,7 @@ def test_single_threaded_evaluator_uses_the_fused_network(
 
 
 def test_unsupported_architectures_are_not_fused() -> None:
-    assert can_fuse(lively_network().architecture)
-    assert not can_fuse(lively_network(**RICH).architecture)
-    assert not can_fuse(lively_network(scalars=3).architecture)
+    assert can_fuse(randomized_network().architecture)
+    assert not can_fuse(randomized_network(**ALL_LAYER_TYPES).architecture)
+    assert not can_fuse(randomized_network(scalars=3).architecture)
     assert not can_fuse(architecture_for(Config.parse("hex8_2p"), blocks=20, channels=256))

@@ -7,7 +7,7 @@ from functools import cache
 import numpy as np
 import pytest
 import torch
-from test_evaluator import lively_network
+from network_support import randomized_network
 
 from ringrift.engine import moves
 from ringrift.engine import state as s
@@ -183,7 +183,7 @@ def test_logits_are_distinct_and_sum_origin_and_destination(config):
 
 @pytest.mark.parametrize("config", SMALL[::5], ids=lambda config: config.name)
 def test_inference_matches_the_training_forward_pass(config):
-    network = lively_network(config, outlook=True, stem=1, channels=32)
+    network = randomized_network(config, outlook=True, stem=1, channels=32)
     torch.nn.init.normal_(network.value.wins.weight, 0, 0.02, torch.Generator().manual_seed(0))
     planes, evaluator = encode_batch(config, sample_decisions(config)[:40]), Evaluator(network)
     with torch.inference_mode():

@@ -14,7 +14,6 @@ import torch
 from replacing import ConstantPatcher
 
 from ringrift.engine.config import Config
-from ringrift.node.health.stages import EXPORT_UNIT, SHARDS_UNIT
 from ringrift.train.data.batches import Batch
 from ringrift.train.data.dataset import DatasetError
 from ringrift.train.data.shards import ShardFile
@@ -28,7 +27,7 @@ from ringrift.train.network.weights import (
 )
 from ringrift.train.training.learner import WARM_UP_ROWS, Learner, StepLosses
 from ringrift.train.training.trainer import TrainingContext, TrainingError, train_model
-from ringrift.wire.job import Progress, TrainingDone, TrainingJob, Weights
+from ringrift.wire.job import EXPORT_UNIT, SHARDS_UNIT, Progress, TrainingDone, TrainingJob, Weights
 
 MakeShard = Callable[..., ShardFile]
 HEX8 = Config.parse("hex8_2p")

@@ -44,7 +44,7 @@ def test_finite_weights_with_unusable_outputs_are_rejected(tmp_path, value, suff
 
 
 def test_selfplay_and_match_reject_a_diverged_model_before_playing(tmp_path, capsys, monkeypatch):
-    monkeypatch.setattr("ringrift.train.base.process.give_way", lambda threads: None)
+    monkeypatch.setattr("ringrift.train.base.process.limit_cpu_usage", lambda threads: None)
     bad = model_filled_with(1e30, "weight", tmp_path)
     for command in (
         lambda: selfplay(out=tmp_path / "out", games=1, model=bad),

@@ -4,12 +4,12 @@ from itertools import pairwise
 
 import pytest
 
-from ringrift.train.stats.window import LAPTOP_START_ROWS, rows_due, window_rows
+from ringrift.train.stats.window import LAPTOP_START_ROWS, training_threshold, window_rows
 
 
 @pytest.mark.parametrize(("played", "due"), [(0, 100), (500, 100), (2000, 200), (90_000, 900)])
 def test_required_samples_is_a_clamped_fraction(played: int, due: int):
-    assert rows_due(played, share=0.1, first=100, most=900) == due
+    assert training_threshold(played, share=0.1, first=100, most=900) == due
 
 
 def test_window_covers_all_samples_until_start_size():

@@ -15,10 +15,9 @@ from ringrift.node.pipeline.deadlines import (
 )
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import Item, Kind
+from ringrift.wire.job import EXPORT_UNIT, SHARDS_UNIT
 from ringrift.wire.views import StageAgeView
 
-EXPORT_UNIT, SHARDS_UNIT = "rows replayed", "shards replayed"
-"""Progress units that a training job reports while it builds its dataset."""
 FETCH_UNIT = "files fetched"
 """The progress unit reported while a job's inputs are fetched from other nodes."""
 COMPLETION_EVENTS: Mapping[str, tuple[str, ...]] = {

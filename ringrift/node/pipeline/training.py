@@ -27,8 +27,8 @@ from ringrift.node.state.work import TRAINING_PRIORITY, Kind, Needs, TrainingWor
 from ringrift.train.feedback.regression import rollback_reason
 from ringrift.train.stats.window import (
     WARM_START_SAMPLES,
-    rows_due,
     training_core_count,
+    training_threshold,
     window_rows,
 )
 from ringrift.wire.job import Preset
@@ -105,7 +105,7 @@ def required_new_samples(state: ClusterState, config: str, settings: PipelineSet
     played = state.shards.totals_for(config).full_rows
     if played < WARM_START_SAMPLES and needs_warm_start(state, config, settings):
         return WARM_START_SAMPLES
-    return rows_due(
+    return training_threshold(
         played,
         share=settings.fit_rows_share,
         first=settings.fit_first_rows,

@@ -16,14 +16,14 @@ _MMAP_THRESHOLD_BYTES = 32 << 20
 _TRIM_THRESHOLD_BYTES = 512 << 20
 
 
-def give_way(threads: int, niceness: int = NICENESS) -> None:
+def limit_cpu_usage(threads: int, niceness: int = NICENESS) -> None:
     """Lower this process's priority and set the thread count of libraries imported later."""
     os.nice(max(0, niceness - os.nice(0)))
     for variable in _THREAD_VARIABLES:
         os.environ[variable] = str(threads)
 
 
-def keep_memory() -> None:
+def retain_freed_memory() -> None:
     """Configure glibc to reuse freed memory. This has no effect with other C libraries.
 
     By default, large tensors are returned to the OS and then faulted back in. That costs at least

@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import NoReturn
 
 from ringrift.train import job
-from ringrift.train.base.process import give_way, keep_memory
+from ringrift.train.base.process import limit_cpu_usage, retain_freed_memory
 from ringrift.train.runner.launch import NUMBER_BYTES, encode_message
 
 PASSED_FD_COUNT = 5
@@ -37,8 +37,8 @@ READY = b"ready\n"
 
 def main(path: str) -> int:
     """Fork jobs until stdin closes. Return the exit status."""
-    give_way(threads=1)
-    keep_memory()
+    limit_cpu_usage(threads=1)
+    retain_freed_memory()
     _preload()
     Path(path).unlink(missing_ok=True)
     with socket.socket(socket.AF_UNIX) as listener:

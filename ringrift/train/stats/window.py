@@ -13,7 +13,7 @@ WARM_START_SAMPLES = 20_000
 """Number of teacher samples required for the first training job of a warm start."""
 
 
-def rows_due(played: int, *, share: float, first: int, most: int) -> int:
+def training_threshold(played: int, *, share: float, first: int, most: int) -> int:
     """Return the number of new full-search samples required for the next training job.
 
     This is `share * played`, clamped to [`first`, `most`]. Early jobs are small and frequent

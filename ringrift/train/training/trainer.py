@@ -47,7 +47,14 @@ from ringrift.train.network.weights import (
 from ringrift.train.training.distributed import ProcessGroup, single_process_group
 from ringrift.train.training.learner import TERMS, Learner, LossMonitor, StepLosses
 from ringrift.train.training.validation import ModelCheckError, check_model
-from ringrift.wire.job import Progress, TrainingDone, TrainingJob
+from ringrift.wire.job import (
+    EXPORT_UNIT,
+    SAMPLES_UNIT,
+    SHARDS_UNIT,
+    Progress,
+    TrainingDone,
+    TrainingJob,
+)
 
 # Weight of the n-step search value in the value target. The rest is the game's outcome.
 ROOT_VALUE_SHARE = 0.3
@@ -270,7 +277,7 @@ class _TrainingLoop:
             if count:
                 metrics["value_loss" if name == "wins" else f"{name}_loss"] = total / count
         rate = (done - first * job.batch_size) / seconds if seconds > 0 else None
-        return Progress(done, drawn, "rows", rate, metrics)
+        return Progress(done, drawn, SAMPLES_UNIT, rate, metrics)
 
     def _save_checkpoint(self) -> None:
         if self._checkpoint is None or not self._context.team.is_main:
@@ -365,10 +372,10 @@ def _load_window(
     directory = Path(job.export_dir or job.out_dir)
 
     def progress(rows: int, window: int) -> None:
-        context.report(Progress(rows, window, "rows replayed", None))
+        context.report(Progress(rows, window, EXPORT_UNIT, None))
 
     def report_exports(done: int, missing: int) -> None:
-        context.report(Progress(done, missing, "shards replayed", None))
+        context.report(Progress(done, missing, SHARDS_UNIT, None))
 
     if context.team.is_main:
         export_missing(directory, config, job.shards, job.threads, report_exports, context.stop)

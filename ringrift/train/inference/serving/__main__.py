@@ -12,7 +12,7 @@ import time
 from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
-from ringrift.train.base.process import NICENESS, give_way, keep_memory
+from ringrift.train.base.process import NICENESS, limit_cpu_usage, retain_freed_memory
 
 if TYPE_CHECKING:
     from ringrift.train.inference.evaluator import Device, Evaluator
@@ -23,8 +23,8 @@ IDLE_TIMEOUT_S = 60.0
 
 def main(device: "Device", fd: int) -> int:
     """Serve until the parent exits or the idle timeout expires. Return the exit status."""
-    give_way(threads=1, niceness=NICENESS // 2)  # higher priority than the jobs it serves
-    keep_memory()
+    limit_cpu_usage(threads=1, niceness=NICENESS // 2)  # higher priority than the jobs it serves
+    retain_freed_memory()
 
     import torch
 
