@@ -4,8 +4,8 @@ An import hook applies the tables in `old_names.py`. It creates old modules on d
 `python -m` and `import *`, and adds aliases to current modules and their classes. ringrift itself
 uses only current names, and type checkers do not see the aliases.
 
-A method alias supports callers, but not subclasses that override the old name. Do not rename
-methods that users implement.
+Subclasses can override a renamed method under either name. Classes that implement a protocol
+without inheriting from it cannot, so do not rename the methods of protocols.
 """
 
 import importlib
@@ -14,6 +14,7 @@ from collections.abc import Sequence
 from importlib.abc import Loader
 from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from types import CodeType, ModuleType
+from typing import Any, cast
 
 from .old_names import MODULES, NAMES, SHADOWED_NAMES
 
@@ -53,26 +54,38 @@ class _AliasingLoader(SourceFileLoader):
     def exec_module(self, module: ModuleType) -> None:
         super().exec_module(module)
         relocated: dict[str, str] = {}
+        methods: dict[str, dict[str, str]] = {}
         for old, new in NAMES[self.name.removeprefix(PREFIX)].items():
             class_name, _, attribute = old.rpartition(".")
             if ":" in new:
                 relocated[old] = new
             elif class_name:
-                setattr(getattr(module, class_name), attribute, _MethodAlias(new))
+                methods.setdefault(class_name, {})[attribute] = new
             else:
                 setattr(module, old, getattr(module, new))
+        for class_name, renames in methods.items():
+            _alias_methods(getattr(module, class_name), renames)
         if relocated:
             _forward_lazily(module, relocated)
 
 
-class _MethodAlias:
-    """Forwards to another method or property, including its overrides in subclasses."""
+def _alias_methods(base: Any, renames: dict[str, str]) -> None:
+    """Give methods both names in a class and its subclasses, so either name can be overridden."""
 
-    def __init__(self, name: str) -> None:
-        self._name = name
+    def mirror(cls: type) -> None:
+        for old, new in renames.items():
+            for defined, missing in ((new, old), (old, new)):
+                if defined in vars(cls) and missing not in vars(cls):
+                    setattr(cls, missing, vars(cls)[defined])
+        for subclass in cls.__subclasses__():
+            mirror(subclass)
 
-    def __get__(self, instance: object, owner: type | None = None) -> object:
-        return getattr(owner if instance is None else instance, self._name)
+    def init_subclass(cls: Any, **options: object) -> None:
+        cast("Any", super(base, cls)).__init_subclass__(**options)
+        mirror(cls)
+
+    mirror(base)
+    base.__init_subclass__ = classmethod(init_subclass)
 
 
 def _forward_lazily(module: ModuleType, relocated: dict[str, str]) -> None:

@@ -47,3 +47,13 @@ def test_old_module_name_runs_with_python_m():
         "runpy.run_module('ringrift.former', run_name='__main__')"
     )
     assert b"RINGRIFT_" in subprocess.check_output([sys.executable, "-c", script])
+
+
+def test_subclass_can_override_a_method_under_its_old_name():
+    from ringrift.train.training.learner import Learner
+
+    class Custom(Learner):
+        def judge(self):
+            return super().judge
+
+    assert Custom.__new__(Custom).validate().__func__ is Learner.validate
