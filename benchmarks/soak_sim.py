@@ -42,7 +42,7 @@ from ringrift.node.pipeline.evaluation import (
 )
 from ringrift.node.pipeline.expiry import LeaseTable, LeaseTimeouts, evict_finished_work
 from ringrift.node.pipeline.retirement import retire
-from ringrift.node.pipeline.selfplay import Populator, count_active_slots
+from ringrift.node.pipeline.selfplay import SelfplayScheduler, count_active_slots
 from ringrift.node.pipeline.training import schedule_training, slots_required
 from ringrift.node.raft.autopilot import plan_format_upgrade
 from ringrift.node.runtime.settings import NodeSettings, PipelineSettings, PromotionSettings
@@ -123,7 +123,7 @@ class Simulation:
         self.completions: list[tuple[float, int, int, str]] = []
         self.strength: dict[str, float] = {}
         self.leases = LeaseTable(LeaseTimeouts(2.5 * STEP_S, 10 * DAY_S, 3_600, 3_600))
-        self.populator, self.turns = Populator(), itertools.count()
+        self.populator, self.turns = SelfplayScheduler(), itertools.count()
         self.allocation = ShareAllocator()
         self.max_iteration_s: dict[str, float] = defaultdict(float)
         self.refused, self.lost = Counter[str](), 0

@@ -54,7 +54,7 @@ def open_bounded(path: Path, max_bytes: int | None, *, pipes: bool = False) -> i
             if not path.samefile(os.devnull):  # the conventional empty file
                 raise UnsuitableFileError("expected a regular file, found a device", path)
         elif max_bytes is not None and status.st_size > max_bytes:
-            raise too_large(max_bytes, path)
+            raise too_large_error(max_bytes, path)
     except BaseException:
         file.close()
         raise
@@ -69,11 +69,11 @@ def read_bounded(path: Path, max_bytes: int, *, pipes: bool = False) -> bytes:
         while chunk := file.read(64 * KIB):
             content.write(chunk)
             if content.tell() > max_bytes:
-                raise too_large(max_bytes, path)
+                raise too_large_error(max_bytes, path)
     return content.getvalue()
 
 
-def too_large(max_bytes: int, path: Path | None = None) -> UnsuitableFileError:
+def too_large_error(max_bytes: int, path: Path | None = None) -> UnsuitableFileError:
     """Return the error for a file that exceeds `max_bytes`."""
     return UnsuitableFileError(f"file is too large; the limit is {format_size(max_bytes)}", path)
 

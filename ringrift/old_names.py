@@ -581,6 +581,7 @@ NAMES: Final[dict[str, dict[str, str]]] = {
         "bounds": "confidence_interval",
         "headline_difference": "head_to_head_difference",
         "histogram_of": "build_histogram",
+        "student_95": "t_critical_95",
         "too_uniform": "check_diversity",
     },
     "train.stats.results": {
@@ -588,6 +589,7 @@ NAMES: Final[dict[str, dict[str, str]]] = {
         "HeadlineFigures": "HeadToHeadSummary",
         "MatchFigures": "MatchSummary",
         "RatingFigures": "RatingSummary",
+        "raw_match": "build_raw_match",
         "require_whole": "prepare_for_append",
     },
     "train.stats.window": {

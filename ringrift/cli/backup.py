@@ -73,14 +73,14 @@ def now(
                 fail("The node restarted during the backup. Run the command again.", 1)
             show_progress(view.files_stored or 0, view.files_needed or 0)
     show_progress(0, 0)
-    _report(view, as_json)
+    _print_status(view, as_json)
 
 
 @app.command
 def status(*, as_json: AsJson = False, target: Target = LOCAL_NODE) -> None:
     """Show a running node's backup status. Exits 1 unless its last backup was complete."""
     with _backup_client(target) as client:
-        _report(client.backup(), as_json)
+        _print_status(client.backup(), as_json)
 
 
 @app.command(name="list")
@@ -97,8 +97,8 @@ def list_snapshots(
     """List the snapshots in a backup. Does not need a running node."""
     from ringrift.node.data.backup.catalog import Catalog
 
-    with backup_errors():
-        repository, named = _open(location, machine_role, profile, data)
+    with exit_on_backup_error():
+        repository, named = _open_repository(location, machine_role, profile, data)
         catalog = Catalog(repository)
         rows = catalog.summaries(catalog.matching(cluster, named))
     if as_json:
@@ -125,8 +125,8 @@ def verify(
     """
     from ringrift.node.data.backup.catalog import Catalog
 
-    with backup_errors():
-        repository, named = _open(location, machine_role, profile, data)
+    with exit_on_backup_error():
+        repository, named = _open_repository(location, machine_role, profile, data)
         catalog = Catalog(repository, verify=True, on_progress=show_progress)
         rows = catalog.summaries(catalog.matching(cluster, named if snapshot is None else snapshot))
     damage, files = list(catalog.damage.values()), len(catalog.checked_files)
@@ -176,7 +176,7 @@ def show_progress(done: int, total: int) -> None:
 
 
 @contextmanager
-def backup_errors() -> Generator[None]:
+def exit_on_backup_error() -> Generator[None]:
     """Exit with code 2 for invalid input, or 1 if the backup cannot be read."""
     from ringrift.node.data.backup.store import BackupError, BackupUsageError
 
@@ -199,7 +199,7 @@ def _backup_client(target: Target) -> Generator["Client"]:
             raise
 
 
-def _open(
+def _open_repository(
     location: str | None, machine_role: bool, profile: str, data: Path | None
 ) -> tuple["Repository", str | None]:
     from ringrift.node.data.backup.location import find_backup
@@ -225,7 +225,7 @@ def _open(
     )
 
 
-def _report(view: BackupView, as_json: bool) -> None:
+def _print_status(view: BackupView, as_json: bool) -> None:
     if as_json:
         print_json(view)
     elif view.state == "disabled":

@@ -9,7 +9,7 @@ from functools import partial
 from http import HTTPStatus
 
 from ringrift.cli.join_token import TokenSource
-from ringrift.cli.target import fail, require_settings, resolve_node_name, setup_errors, warn
+from ringrift.cli.target import exit_on_setup_error, fail, require_settings, resolve_node_name, warn
 from ringrift.client import ClientError, NotRunningError, RefusedError, request_join
 from ringrift.node.lifecycle import intent
 from ringrift.node.lifecycle.create import build_join_request, complete_join, prepare_to_join
@@ -76,7 +76,7 @@ def enroll(
     """Obtain and store credentials. Exit with code 2 on a permanent failure, otherwise 1."""
     proxy = parse_proxy(require_settings(profile).peers.proxy)
     name = resolve_node_name(profile, name)
-    with setup_errors(), lock_data_directory(paths):
+    with exit_on_setup_error(), lock_data_directory(paths):
         prepare_to_join(paths)
         request = partial(request_join, token, build_join_request(paths, token, name), proxy)
         try:

@@ -109,7 +109,7 @@ class Importer:
         header, games = read_shard(path, sha256)
         selected = self._deduplicator.select(header, games)
         if known is not None or selected is None:
-            raise self._duplicate(header)
+            raise self._duplicate_error(header)
         with tempfile.TemporaryDirectory() as scratch:
             if selected[0] != header:
                 rewritten = write_shard(Path(scratch), *selected)
@@ -126,7 +126,7 @@ class Importer:
             result += f"; skipped {header.games - facts.games} that the cluster already has"
         return result
 
-    def _duplicate(self, header: ShardHeader) -> NotImportedError:
+    def _duplicate_error(self, header: ShardHeader) -> NotImportedError:
         dropped = {row.facts.run_id for row in self._state.shards.dropped(header.config)}
         for run_id in (derive_run_id(header), header.run_id):
             if run_id in dropped:

@@ -140,7 +140,7 @@ class _Batch:
             except UnfinishedWorkError as error:
                 self.skip(path, str(error))
             except ImportFileError as error:
-                self._error(str(error))
+                self._report_error(str(error))
             else:
                 if seen.setdefault(found.sha256, path) == path:
                     yield found
@@ -160,7 +160,7 @@ class _Batch:
                 check_optimizer(found)
                 files = 2
             except ImportFileError as error:
-                self._error(f"{error} Importing the model without it.")
+                self._report_error(f"{error} Importing the model without it.")
                 found = replace(found, optimiser=None)
         label = _normalize_label(source or self._origins[found.path].source)[:MAX_SOURCE_CHARS]
         try:
@@ -169,12 +169,12 @@ class _Batch:
         except DuplicateError as error:
             self.skip(found.path, f"{found.path}: {error}", files)
         except NotImportedError as error:
-            self._error(f"{found.path}: {error}", error.code)
+            self._report_error(f"{found.path}: {error}", error.code)
 
     def skip(self, path: Path, reason: str, files: int = 1) -> None:
         """Leave out an intact file. This is an error only if the user named the file."""
         if self._origins[path].explicit:
-            self._error(reason)
+            self._report_error(reason)
         else:
             print(printable(f"Skipped: {reason}"))
             self._skipped += files
@@ -191,7 +191,7 @@ class _Batch:
         from ringrift.train.runner.scan import find_artifacts
 
         def report_unreadable(error: OSError) -> None:
-            self._error(f"{error.filename} cannot be read ({error.strerror}).")
+            self._report_error(f"{error.filename} cannot be read ({error.strerror}).")
 
         # Importing the node's own files would bring back models and games that it has removed.
         node = NodePaths(node_directory)
@@ -199,19 +199,19 @@ class _Batch:
         found = list(find_artifacts(directory, report_unreadable))
         foreign = [path for path in found if own.isdisjoint(path.parent.resolve().parents)]
         if not found:
-            self._error(
+            self._report_error(
                 f"{directory} contains nothing to import: expected .shard, .safetensors or .state "
                 "files, or the blobs of a data directory."
             )
         elif not foreign:
-            self._error(f"{directory} contains only this node's own files.")
+            self._report_error(f"{directory} contains only this node's own files.")
         origin = _Origin(
             _normalize_label(str(directory.resolve()))[-MAX_SOURCE_CHARS:], explicit=False
         )
         for path in foreign:
             self._origins.setdefault(path, origin)
 
-    def _error(self, message: str, code: int = 2) -> None:
+    def _report_error(self, message: str, code: int = 2) -> None:
         ending = "" if message.endswith((".", "`")) else "."
         print(printable(message + ending), file=sys.stderr)
         self._exit_code = max(self._exit_code, code)

@@ -15,12 +15,12 @@ from ringrift.cli.target import (
     DEFAULT_PROFILE,
     DataDirectory,
     Profile,
+    exit_on_setup_error,
     fail,
     format_target_options,
     require_settings,
     resolve_node_name,
     resolve_profile_directory,
-    setup_errors,
     warn,
 )
 from ringrift.wire.join import Timing
@@ -51,7 +51,7 @@ def init(
 
     paths = NodePaths(resolve_profile_directory(profile, data))
     require_settings(profile)
-    with setup_errors(), lock_data_directory(paths):
+    with exit_on_setup_error(), lock_data_directory(paths):
         print(
             _initialize(
                 paths, resolve_node_name(profile, name), timing, root, renames=name is not None
@@ -138,15 +138,18 @@ def join(
     from ringrift.cli.enroll import begin_join, enroll, existing_member
     from ringrift.client import peer_url
     from ringrift.node.lifecycle import intent
-    from ringrift.node.lifecycle.create import joined_with
+    from ringrift.node.lifecycle.create import has_joined_with_token
     from ringrift.node.lifecycle.locate import sibling_directories
     from ringrift.node.runtime.directory import NodePaths
 
     paths = NodePaths(resolve_profile_directory(profile, data))
-    with setup_errors():
+    with exit_on_setup_error():
         parsed = begin_join(paths, TokenSource.take(join_file, " ".join(token) if token else None))
         siblings = sibling_directories(paths.data) if data is None else []
-        for candidate in [paths, *(other for other in siblings if joined_with(other, parsed))]:
+        for candidate in [
+            paths,
+            *(other for other in siblings if has_joined_with_token(other, parsed)),
+        ]:
             if member := existing_member(candidate, parsed):
                 intent.clear(paths)
                 print(

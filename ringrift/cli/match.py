@@ -184,7 +184,7 @@ def _print_result(plan: "MatchPlan", name: str, result: EvaluationDone) -> None:
 def save_result(out: Path, plan: "MatchPlan", result: EvaluationDone) -> None:
     """Append the raw result to `out`/matches.jsonl; raises ResultsError or OSError."""
     from ringrift.train.games.player import match_settings
-    from ringrift.train.stats.results import RatedPlayer, append_raw, raw_match, search_hash
+    from ringrift.train.stats.results import RatedPlayer, append_raw, build_raw_match, search_hash
 
     search = match_settings(plan.simulations)
     key = search_hash(search)
@@ -196,7 +196,7 @@ def save_result(out: Path, plan: "MatchPlan", result: EvaluationDone) -> None:
     if plan.reverse:
         lone, others = others, lone
     judge = None if plan.judge is None else plan.judge.sha256
-    raw = raw_match(
+    raw = build_raw_match(
         result, lone, others, {key: search}, seed=plan.seed, judge=judge, commit=_get_commit()
     )
     append_raw(out / "matches.jsonl", raw)

@@ -32,11 +32,11 @@ def validate_model_file(option: str, path: Path, config: str) -> Weights:
 
     # Imported only now, so that a wrong file is rejected without waiting for PyTorch.
     from ringrift.train.network.weights import WeightsError
-    from ringrift.train.training.validation import load_checked
+    from ringrift.train.training.validation import load_validated_model
 
     announce_compilation()
     try:
-        load_checked(path, game, sha256)
+        load_validated_model(path, game, sha256)
     except WeightsError as error:
         fail(f"{option}: {error}", 2)
     return Weights(sha256, str(path.resolve()))

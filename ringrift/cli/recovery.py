@@ -17,10 +17,10 @@ from ringrift.cli.recovery_options import (
     File,
     Root,
     confirm_cluster,
+    exit_on_recovery_error,
     load_root,
     parse_addresses,
     print_next_steps,
-    recovery_errors,
 )
 from ringrift.cli.target import (
     DEFAULT_PROFILE,
@@ -57,7 +57,7 @@ def save(file: File, /, *, target: Target = LOCAL_NODE) -> None:
     """Save a running node's state to a new file that only you can read."""
     from ringrift.node.lifecycle import backup
 
-    with recovery_errors(), open_client(target) as client:
+    with exit_on_recovery_error(), open_client(target) as client:
         saved = backup.save(client.snapshot(), file)
     print(f"{file}: cluster {saved.incarnation}, log index {saved.state.index}")
 
@@ -67,7 +67,7 @@ def inspect(file: File, /, *, as_json: AsJson = False) -> None:
     """Verify a snapshot file and summarize its contents."""
     from ringrift.node.lifecycle import backup
 
-    with recovery_errors():
+    with exit_on_recovery_error():
         summary = backup.summarize_snapshot(backup.load(file))
     if as_json:
         print_json(summary)
@@ -109,7 +109,7 @@ def recover(
     from ringrift.node.runtime.directory import NodePaths, PathError, lock_data_directory
 
     addresses = parse_addresses(at)
-    with recovery_errors(), _lock_stopped_node(profile, data) as paths:
+    with exit_on_recovery_error(), _lock_stopped_node(profile, data) as paths:
         local, others = inspect_log(paths), list["LogInspection"]()
         for other in compare:
             if not NodePaths(other).identity.exists():
@@ -144,7 +144,7 @@ def rejoin(
     """Move a stopped node to a recovered or restored cluster."""
     from ringrift.node.lifecycle.recovery import check_rejoin, rejoin_cluster
 
-    with recovery_errors(), _lock_stopped_node(profile, data) as paths:
+    with exit_on_recovery_error(), _lock_stopped_node(profile, data) as paths:
         token = read_rejoin(rejoin_token)
         identity = check_rejoin(paths, token, lose_newer=lose_newer)
         if identity is None:
@@ -172,7 +172,7 @@ def authority(
     from ringrift.node.runtime.directory import NodePaths
 
     paths, now = NodePaths(resolve_directory(profile, data)), dt.datetime.now(dt.UTC)
-    with recovery_errors():
+    with exit_on_recovery_error():
         key = load_root(root)
         if renew_expired_certificate(paths, key, now):
             print(f"Renewed the certificate in {paths.data}. Restart the node to use it.")

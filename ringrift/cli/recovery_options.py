@@ -60,7 +60,7 @@ class RestoreFlags:
 
 
 @contextmanager
-def recovery_errors() -> Generator[None]:
+def exit_on_recovery_error() -> Generator[None]:
     """Exit with code 2 for a refused request, or 1 for a disk failure."""
     from ringrift.node.data.blobs import BlobError
     from ringrift.node.lifecycle.recovery import RecoveryError

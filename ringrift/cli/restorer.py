@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import NoReturn
 
 from ringrift.cli.backup import (
-    backup_errors,
+    exit_on_backup_error,
     format_snapshots,
     format_time,
     print_errors,
@@ -22,11 +22,11 @@ from ringrift.cli.proxy import resolve_proxy
 from ringrift.cli.recovery_options import (
     RestoreFlags,
     confirm_cluster,
+    exit_on_recovery_error,
     expand_home,
     load_root,
     parse_addresses,
     print_next_steps,
-    recovery_errors,
 )
 from ringrift.cli.target import (
     fail,
@@ -47,10 +47,10 @@ from ringrift.node.lifecycle.restore import (
     RestoreOptions,
     check_root,
     commit,
-    committed_restore,
+    find_committed_restore,
     plan_restore,
+    require_state_contains_snapshot,
     restore_files,
-    state_containing,
 )
 from ringrift.node.lifecycle.restore_target import Journal, TargetInUseError
 from ringrift.node.runtime.directory import NodePaths, PathError, lock_data_directory
@@ -68,7 +68,7 @@ def run_backup_restore(
 ) -> None:
     """Restore a snapshot and its files from the backup at `place`, or exit."""
     paths = NodePaths(resolve_profile_directory(flags.profile, flags.data))
-    with _restoring(paths, flags):
+    with _lock_for_restore(paths, flags):
         repository, named = find_backup(
             place, os.environ, machine_role=machine_role, proxy=resolve_proxy(flags.profile)
         )
@@ -83,7 +83,7 @@ def run_backup_restore(
 def run_snapshot_restore(file: Path, flags: RestoreFlags) -> None:
     """Restore a local snapshot file, or exit."""
     paths = NodePaths(resolve_directory(flags.profile, flags.data))
-    with _restoring(paths, flags):
+    with _lock_for_restore(paths, flags):
         file = expand_home(file)
         if file.is_dir() or file.parts[0] == "s3:":
             fail("Expected a local snapshot file. To restore a backup, use `ringrift restore`", 2)
@@ -95,9 +95,9 @@ def run_snapshot_restore(file: Path, flags: RestoreFlags) -> None:
 
 
 @contextmanager
-def _restoring(paths: NodePaths, flags: RestoreFlags) -> Generator[None]:
+def _lock_for_restore(paths: NodePaths, flags: RestoreFlags) -> Generator[None]:
     """Lock the data directory, and block cluster creation in it until the restore succeeds."""
-    with recovery_errors(), backup_errors(), lock_data_directory(paths):
+    with exit_on_recovery_error(), exit_on_backup_error(), lock_data_directory(paths):
         if not paths.identity.exists():
             intent.record(paths, "restore")
         try:
@@ -143,13 +143,13 @@ class _Restore:
         key = self._select(self._catalog, cluster, selector)
         snapshot = self.read(key)
         check_root(snapshot, self._options.root)
-        print(f"Snapshot {key} was taken at {format_time(self._catalog.time_of(key))}.")
+        print(f"Snapshot {key} was taken at {format_time(self._catalog.snapshot_time(key))}.")
         if self._resume(key):
             return
         if self._flags.replace or not self._paths.identity.exists():
             self._create(snapshot)
             return
-        state = state_containing(self._paths, snapshot, exact=selector is not None)
+        state = require_state_contains_snapshot(self._paths, snapshot, exact=selector is not None)
         print("The node already has this state or a later one, so only files are restored.")
         self._fetch(state, None)
 
@@ -165,7 +165,7 @@ class _Restore:
         try:
             return self._catalog.repository.read_snapshot(key)
         except ObjectLostError as error:
-            self._fail_with_offer(f"Cannot restore: {error}.", key, [], 2)
+            self._fail_with_suggestion(f"Cannot restore: {error}.", key, [], 2)
 
     def _select(self, catalog: Catalog, cluster: str | None, selector: str | None) -> SnapshotId:
         if cluster is None and selector is None:
@@ -176,7 +176,7 @@ class _Restore:
             print(format_snapshots(catalog.summaries(catalog.snapshots)), flush=True)
             raise
         # A live cluster may have written a newer snapshot since this restore was interrupted.
-        journal = self._unstarted_restore() if intent.pending(self._paths) else None
+        journal = self._find_resumable_restore() if intent.pending(self._paths) else None
         if journal and selector is None and journal.source in catalog.matching(key.cluster, None):
             return journal.source
         if self._flags.confirm is None and selector is None:
@@ -184,16 +184,16 @@ class _Restore:
             print("Using the latest snapshot. Choose another with --snapshot.")
         return key
 
-    def _unstarted_restore(self) -> Journal | None:
+    def _find_resumable_restore(self) -> Journal | None:
         with suppress(PathError):  # a damaged identity is replaced
-            journal = committed_restore(self._paths)
+            journal = find_committed_restore(self._paths)
             if journal is not None and journal.boot == require_identity(self._paths).boot:
                 return journal
         return None
 
     def _resume(self, key: SnapshotId) -> bool:
         """Finish an earlier restore of this snapshot if it has already committed."""
-        journal = self._unstarted_restore()
+        journal = self._find_resumable_restore()
         if journal is None or journal.source != key:
             return False
         if self._flags.replace and not intent.pending(self._paths):
@@ -248,7 +248,7 @@ class _Restore:
         if self._flags.allow_missing:
             warn(f"continuing without {len(failures)} file(s).")
             return
-        self._fail_with_offer(
+        self._fail_with_suggestion(
             f"The restore is incomplete: {len(failures)} file(s) are unavailable. Copy another "
             f"node's blobs/ to {self._paths.blobs} and run the command again, or add "
             "--allow-missing to continue without them.",
@@ -257,14 +257,14 @@ class _Restore:
             1,
         )
 
-    def _fail_with_offer(
+    def _fail_with_suggestion(
         self, message: str, key: SnapshotId | None, lost: list[str], code: int
     ) -> NoReturn:
         sys.stdout.flush()
         catalog, flags = self._catalog, self._flags
         if catalog is None or key is None:
             fail(message, code)
-        older = catalog.usable_before(key, lost)
+        older = catalog.latest_usable_before(key, lost)
         if older is None:
             fail(f"{message} The backup has no older complete snapshot of this cluster.", code)
         command = ["ringrift", "restore", catalog.repository.location, "--snapshot", older.id]

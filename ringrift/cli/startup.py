@@ -5,7 +5,7 @@ import shlex
 from pathlib import Path
 
 from ringrift.cli.join_token import TokenSource
-from ringrift.cli.target import fail, setup_errors, warn
+from ringrift.cli.target import exit_on_setup_error, fail, warn
 from ringrift.node.lifecycle import intent
 from ringrift.node.lifecycle.locate import sibling_directories
 from ringrift.node.runtime.directory import NodePaths
@@ -17,7 +17,7 @@ def join_if_needed(directory: Path, source: TokenSource, profile: str) -> None:
     from ringrift.cli.enroll import begin_join, enroll, existing_member, has_joined
 
     paths = NodePaths(directory)
-    with setup_errors():
+    with exit_on_setup_error():
         try:
             token = begin_join(paths, source)
         except TokenFormatError as error:
@@ -42,7 +42,7 @@ def check_start(directory: Path, *, is_default: bool) -> str | None:
         The announcement to print if the node will create a cluster.
     """
     paths = NodePaths(directory)
-    with setup_errors():
+    with exit_on_setup_error():
         if os.path.lexists(paths.identity):
             if operation := intent.pending(paths):
                 warn(
@@ -54,7 +54,7 @@ def check_start(directory: Path, *, is_default: bool) -> str | None:
 
         check_identity(paths, restarted=False)
         for other in sibling_directories(directory) if is_default else ():
-            intent.require_none(other)
+            intent.require_none_pending(other)
     for name, value in os.environ.items():
         if name.startswith("RINGRIFT_") and "TOKEN" in name and PREFIX in value:
             fail(f"{name} holds a join token. Rename it to {TOKEN_VARIABLE}, or unset it", 2)

@@ -202,7 +202,7 @@ def resolve_node_name(profile: str, name: str | None) -> str:
 
 
 @contextmanager
-def setup_errors() -> Generator[None]:
+def exit_on_setup_error() -> Generator[None]:
     """Report an unusable token, data directory or credentials, and exit with code 2."""
     try:
         yield

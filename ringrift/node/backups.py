@@ -70,7 +70,7 @@ class Backups:
             disk_is_full=lambda: identity.node_id in full_disks(),
             propose=propose,
             clock=base.clock,
-            blocking=self._in_thread,
+            blocking=self._run_in_thread,
         )
         writer = BackupWriter(
             open=open_repository,
@@ -81,7 +81,7 @@ class Backups:
             blobs=base.blobs,
             fetch=recovery.fetch,
             clock=base.clock,
-            blocking=self._in_thread,
+            blocking=self._run_in_thread,
         )
         service = BackupService(
             writer, identity.boot, lambda: cluster.divergence, lambda: recovery.recovered
@@ -93,7 +93,7 @@ class Backups:
         ]
         return service
 
-    async def _in_thread(self, function: Callable[[], T], /) -> T:
+    async def _run_in_thread(self, function: Callable[[], T], /) -> T:
         # A slow or hung destination must not delay shutdown or peer transfers. All writes are
         # atomic, so abandoning the thread is safe.
         return await trio.to_thread.run_sync(

@@ -17,7 +17,7 @@ from ringrift.node.pipeline.evaluation import (
 )
 from ringrift.node.pipeline.expiry import LeaseTable, LeaseTimeouts, evict_finished_work
 from ringrift.node.pipeline.retirement import retire
-from ringrift.node.pipeline.selfplay import Populator, count_active_slots
+from ringrift.node.pipeline.selfplay import SelfplayScheduler, count_active_slots
 from ringrift.node.pipeline.shared import effective_section
 from ringrift.node.pipeline.training import schedule_training
 from ringrift.node.raft import autopilot
@@ -85,7 +85,11 @@ def create_lease_table(settings: Settings) -> LeaseTable:
 def build_controllers(settings: Settings, leases: LeaseTable) -> list[Controller]:
     """Return every controller, in start order."""
     fast, slow = settings.node.control_interval_s, settings.node.eviction_interval_s
-    populator, member_expiry, turns = Populator(), departures.MemberExpiry(), itertools.count()
+    populator, member_expiry, turns = (
+        SelfplayScheduler(),
+        departures.MemberExpiry(),
+        itertools.count(),
+    )
 
     def queue_selfplay(ctx: ControlContext) -> Sequence[Command]:
         slots = count_active_slots(ctx.state, ctx.unreachable())

@@ -26,10 +26,10 @@ from ringrift.node.controllers import Controller, build_controllers, create_leas
 from ringrift.node.data import replication
 from ringrift.node.data.history import Recorder
 from ringrift.node.data.replication import Replication, Retention
-from ringrift.node.data.stranded import Stranded
+from ringrift.node.data.stranded import StrandedData
 from ringrift.node.data.timeseries import SAMPLE_INTERVAL_S, TimeSeries
 from ringrift.node.health.machine import HostMonitor
-from ringrift.node.health.settings_check import settings_check
+from ringrift.node.health.settings_check import build_settings_check_loop
 from ringrift.node.leader import ControllerDriver
 from ringrift.node.lifecycle.bootstrap import Bootstrap
 from ringrift.node.lifecycle.duplicates import DuplicateCheck
@@ -204,7 +204,7 @@ class Node:
             await self.requests.drain()
             nursery.cancel_scope.cancel()
 
-    async def _stop_work(self) -> Stranded:
+    async def _stop_work(self) -> StrandedData:
         """Stop all jobs. Unless the node restarts, upload sole copies and return what is left."""
 
         async def stop_jobs() -> None:
@@ -214,7 +214,7 @@ class Node:
         if self.exit.code == EXIT_STOPPED:
             return await self.cluster.evacuate(stop_jobs, self.propose)
         await stop_jobs()
-        return Stranded()
+        return StrandedData()
 
     def _build_loops(self) -> list[Loop]:
         node, worker = self.base.settings.node, self.base.settings.worker
@@ -265,7 +265,7 @@ class Node:
             Loop("retention", self._build_retention().run, node.eviction_interval_s),
             *self.backups.loops,
             *map(self._build_controller_loop, build_controllers(self.base.settings, self.leases)),
-            settings_check(
+            build_settings_check_loop(
                 lambda: shared.effective_settings(self._state(), self.base.settings),
                 self.local.is_leader,
                 self.clock,

@@ -22,7 +22,7 @@ from ringrift.node.data.placement import is_ephemeral
 from ringrift.node.data.push import Pusher, Target, upload_targets
 from ringrift.node.data.receipts import UploadReceipts
 from ringrift.node.data.server import BlobServer, UploadHandler, blob_route, with_uploads
-from ringrift.node.data.stranded import Stranded, StrandedReporter
+from ringrift.node.data.stranded import StrandedData, StrandedReporter
 from ringrift.node.data.transfer import SourceSelector
 from ringrift.node.leader import build_autopilot_loop
 from ringrift.node.lifecycle.bootstrap import Bootstrap
@@ -91,9 +91,9 @@ class StandaloneServices:
 
     async def evacuate(
         self, stop_jobs: Callable[[], Awaitable[None]], propose: Propose
-    ) -> Stranded:
+    ) -> StrandedData:
         await stop_jobs()
-        return Stranded()
+        return StrandedData()
 
     def can_sign(self) -> bool:
         return False
@@ -176,7 +176,7 @@ class ClusterServices:
 
     async def evacuate(
         self, stop_jobs: Callable[[], Awaitable[None]], propose: Propose
-    ) -> Stranded:
+    ) -> StrandedData:
         """Run `stop_jobs` and upload sole copies, then report and return what is stranded."""
         base, peers = self._base, self._peers
         await peers.router.announce_shutdown()

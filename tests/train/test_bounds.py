@@ -11,7 +11,7 @@ from ringrift.train.stats.rating import (
     check_diversity,
     confidence_interval,
     effective_games,
-    student_95,
+    t_critical_95,
 )
 
 histograms = st.lists(st.integers(0, 60), min_size=3, max_size=5).filter(any).map(tuple)
@@ -80,7 +80,7 @@ def test_correlated_games_widen_interval():
 def test_students_quantile_agrees_with_tables():
     tabled = {2: 4.3027, 3: 3.1824, 5: 2.5706, 10: 2.2281, 30: 2.0423, 1000: 1.9623}
     for freedom, value in tabled.items():
-        assert student_95(freedom) == pytest.approx(value, rel=0.01)
+        assert t_critical_95(freedom) == pytest.approx(value, rel=0.01)
 
 
 @pytest.mark.parametrize("rotations", [2, 3, 4])

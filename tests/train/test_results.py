@@ -13,8 +13,8 @@ from ringrift.train.stats.results import (
     RawMatch,
     ResultsError,
     append_raw,
+    build_raw_match,
     compare,
-    raw_match,
     read_folder,
     read_raw,
     read_summary,
@@ -189,7 +189,7 @@ def test_job_result_converts_to_raw_match():
         early=True,
         verdict="accepted",
     )
-    match = raw_match(
+    match = build_raw_match(
         done, MODEL, ANCHOR, {search_hash(SEARCH): SEARCH}, seed="s", judge=None, commit="c"
     )
     assert (match.blocks, match.first_opening, match.early) == ((1, 2), 40, True)

@@ -13,7 +13,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import BinaryIO, Final, TextIO, cast
 
-from ringrift.bounded import MIB, UnsuitableFileError, format_size, open_bounded, too_large
+from ringrift.bounded import MIB, UnsuitableFileError, format_size, open_bounded, too_large_error
 
 MAX_RECORD_BYTES = 16 * MIB
 """Limit for one line or record. A long game on the largest board takes less than 1 MiB."""
@@ -47,7 +47,7 @@ def open_text(path: Path, max_bytes: int | None = None) -> Generator[TextIO]:
         if max_bytes is not None:
             content = source.read(max_bytes + 1)
             if len(content) > max_bytes:
-                raise too_large(max_bytes, path)
+                raise too_large_error(max_bytes, path)
             source = io.BufferedReader(io.BytesIO(content))
         yield decode_stream(source)
 

@@ -11,7 +11,7 @@ from typing import Any
 
 import msgspec
 
-from ringrift.node.api.game_selection import describe_selection, drop_commands, select_shards
+from ringrift.node.api.game_selection import build_drop_commands, describe_selection, select_shards
 from ringrift.node.api.manual_work import build_manual_work
 from ringrift.node.api.references import (
     resolve_config,
@@ -19,7 +19,7 @@ from ringrift.node.api.references import (
     resolve_model,
     resolve_prefix,
 )
-from ringrift.node.api.setting_changes import setting_commands
+from ringrift.node.api.setting_changes import build_setting_commands
 from ringrift.node.net.access import RequestError
 from ringrift.node.pipeline.shared import effective_section
 from ringrift.node.raft.proposer import SessionLostError
@@ -175,7 +175,9 @@ class ActionHandler:
         return ActionReply(reply.index, f"revoked token {digest[:TOKEN_ID_LENGTH]}")
 
     async def _change_settings(self, request: ShareSettings, by: str) -> ActionReply:
-        *before, change = setting_commands(self.state(), self.settings, dict(request.values), by)
+        *before, change = build_setting_commands(
+            self.state(), self.settings, dict(request.values), by
+        )
         for command in before:
             await self._submit(command)
         reply = await self._submit(change)
@@ -233,7 +235,7 @@ class ActionHandler:
         matched = f"{games} games in {len(shards)} shards ({describe_selection(request)})"
         if request.dry_run:
             return ActionReply(index, f"would {'restore' if request.undo else 'drop'} {matched}")
-        for command in drop_commands(request, shards, by):
+        for command in build_drop_commands(request, shards, by):
             index = (await self._submit(command)).index
         if request.undo:
             return ActionReply(index, f"restored {matched}")

@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable
 
 from ringrift.node.api.references import resolve_config
 from ringrift.node.net.access import RequestError
-from ringrift.node.pipeline.retirement import batches
+from ringrift.node.pipeline.retirement import batch_hashes
 from ringrift.node.state import commands
 from ringrift.node.state.shards import Shard
 from ringrift.node.state.state import ClusterState
@@ -63,7 +63,9 @@ def describe_selection(request: DropGames) -> str:
     return ", ".join(f"{name} {value}" for name, value in filters.items() if value)
 
 
-def drop_commands(request: DropGames, shards: Iterable[Shard], by: str) -> list[commands.Command]:
+def build_drop_commands(
+    request: DropGames, shards: Iterable[Shard], by: str
+) -> list[commands.Command]:
     """Return the commands that drop or undrop `shards`."""
     command = commands.UndropGames if request.undo else commands.DropGames
     by_config: dict[str, list[str]] = {}
@@ -72,5 +74,5 @@ def drop_commands(request: DropGames, shards: Iterable[Shard], by: str) -> list[
     return [
         command(config=config, selection=describe_selection(request), shards=batch, by=by)
         for config, hashes in by_config.items()
-        for batch in batches(hashes)
+        for batch in batch_hashes(hashes)
     ]

@@ -18,7 +18,7 @@ from ringrift.wire.setting_names import DuplicateSettingError, display_name, wit
 from ringrift.wire.views import ADOPTED, FROM_PROFILE
 
 
-def setting_commands(
+def build_setting_commands(
     state: ClusterState, profile: Settings, values: dict[str, str], by: str
 ) -> list[commands.ShareSettings]:
     """Return the commands that apply `values`. The last command is the operator's change.

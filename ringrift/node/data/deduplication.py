@@ -70,19 +70,21 @@ class Deduplicator:
         for facts in relatives:
             if (summary := self._summarize(facts)) is not None:
                 known |= summary.games
-            elif _may_repeat(facts, header, games):
-                raise _unavailable(facts)
+            elif _may_be_duplicate(facts, header, games):
+                raise _missing_shard_error(facts)
         new = [game for game in games if _fingerprint(game) not in known]
         if not new:
             return None
         header = replace(header, first_game=new[0].number, games=len(new))
         run_ids = chain([header.run_id], (derive_run_id(header, variant) for variant in count()))
         candidates = (replace(header, run_id=run_id) for run_id in run_ids)
-        free = next(candidate for candidate in candidates if self._is_free(candidate, relatives))
+        free = next(
+            candidate for candidate in candidates if self._can_add_to_run(candidate, relatives)
+        )
         numbered = enumerate(new, free.first_game)
         return free, [dataclasses.replace(game, number=number) for number, game in numbered]
 
-    def _is_free(self, header: ShardHeader, relatives: Sequence[ShardFacts]) -> bool:
+    def _can_add_to_run(self, header: ShardHeader, relatives: Sequence[ShardFacts]) -> bool:
         """Return whether the run has the same settings and does not use these game numbers."""
         if self._was_retired(header.run_id, header.first_game):
             raise UnverifiableError(
@@ -95,7 +97,7 @@ class Deduplicator:
             if summary is not None:
                 free = free and summary.settings == settings and not _overlaps(facts, header)
             elif _overlaps(facts, header):
-                raise _unavailable(facts)
+                raise _missing_shard_error(facts)
         return free
 
     def _summarize(self, facts: ShardFacts) -> _Summary | None:
@@ -115,14 +117,14 @@ def _overlaps(facts: ShardFacts, header: ShardHeader) -> bool:
     return -facts.games < facts.first_game - header.first_game < header.games
 
 
-def _may_repeat(facts: ShardFacts, header: ShardHeader, games: Sequence[GameRecord]) -> bool:
+def _may_be_duplicate(facts: ShardFacts, header: ShardHeader, games: Sequence[GameRecord]) -> bool:
     """Estimate from the index alone whether a shard holds these games under another run ID."""
     totals = sum(len(game.moves) for game in games), sum(len(game.rows) for game in games)
     similar = facts.run_id == derive_run_id(header) or totals == (facts.steps, facts.decisions)
     return similar and _overlaps(facts, header)
 
 
-def _unavailable(facts: ShardFacts) -> UnverifiableError:
+def _missing_shard_error(facts: ShardFacts) -> UnverifiableError:
     return UnverifiableError(
         f"These games may repeat those of shard {facts.sha256[:12]} (run {facts.run_id[:12]}), "
         "which this node does not store. Import the file on the node that imported that run."

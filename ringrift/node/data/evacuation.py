@@ -11,7 +11,7 @@ import trio
 
 from ringrift.node.data.placement import is_ephemeral
 from ringrift.node.data.push import Pusher
-from ringrift.node.data.stranded import Stranded
+from ringrift.node.data.stranded import StrandedData
 from ringrift.node.data.transfer import locate_blob
 from ringrift.node.raft.replica import ReplicaError
 from ringrift.node.runtime.clock import BlockingRunner, Clock
@@ -61,12 +61,12 @@ class Evacuation:
     voter_stopped: Callable[[], bool]
     has_leader: Callable[[], bool]
     unregistered: Callable[[], tuple[Path, ...]]
-    report: Callable[[Stranded], None]
+    report: Callable[[StrandedData], None]
     clock: Clock
     blocking: BlockingRunner
     _uploaded: set[str] = field(default_factory=set[str])
 
-    async def run(self, stop_jobs: Callable[[], Awaitable[None]], grace_s: float) -> Stranded:
+    async def run(self, stop_jobs: Callable[[], Awaitable[None]], grace_s: float) -> StrandedData:
         """Upload while `stop_jobs` runs and afterwards, then report and return what is left."""
         deadline = self.clock.now() + grace_s
         jobs_stopped, finished = trio.Event(), trio.Event()
@@ -88,18 +88,20 @@ class Evacuation:
             if failing or deadline - self.clock.now() <= EARLY_REPORT_INTERVAL_S:
                 await self._report()
 
-    async def _report(self) -> Stranded:
+    async def _report(self) -> StrandedData:
         durable = durable_peers(self.state(), self.me)
         if not durable and not self.may_vanish:
-            return Stranded()  # This is the cluster's only storage, so sole copies are expected.
+            return (
+                StrandedData()
+            )  # This is the cluster's only storage, so sole copies are expected.
         if not self.pusher.targets():
             reason = "no running peer is available to receive uploads"
         else:
             reason = self.pusher.last_error or "uploads need longer than worker.stop_grace_s"
-        stranded = Stranded(
+        stranded = StrandedData(
             files=tuple(await self._files_missing_from(durable)),
             unregistered=await self.blocking(self.unregistered),
-            unrecorded=self._unrecorded(),
+            unrecorded=self._list_unrecorded_uploads(),
             reason=reason,
         )
         await self.blocking(lambda: self.report(stranded))
@@ -157,7 +159,7 @@ class Evacuation:
                 await trio.lowlevel.checkpoint()
         return files
 
-    def _unrecorded(self) -> tuple[str, ...]:
+    def _list_unrecorded_uploads(self) -> tuple[str, ...]:
         state = self.state()
         others = {row.id for row in state.members.nodes()} - {self.me}
         return tuple(
@@ -167,11 +169,13 @@ class Evacuation:
         )
 
     async def _wait_until_recorded(self) -> None:
-        if not self._unrecorded() or not self.state().all_nodes_support(REPLICA_TRACKING):
+        if not self._list_unrecorded_uploads() or not self.state().all_nodes_support(
+            REPLICA_TRACKING
+        ):
             return
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._wake_receivers)
-            while self._unrecorded() and self.has_leader() and self.pusher.targets():
+            while self._list_unrecorded_uploads() and self.has_leader() and self.pusher.targets():
                 await self.clock.sleep(POLL_INTERVAL_S)
             nursery.cancel_scope.cancel()
 

@@ -21,7 +21,7 @@ log: structlog.stdlib.BoundLogger = structlog.get_logger("blobs")
 
 
 @dataclass(frozen=True, slots=True)
-class Stranded:
+class StrandedData:
     """What a shutdown left behind. False if the cluster no longer depends on this node.
 
     Attributes:
@@ -48,7 +48,7 @@ class StrandedReporter:
     data: Path
     _reported: tuple[tuple[str, Path], ...] = ()
 
-    def report(self, stranded: Stranded) -> None:
+    def report(self, stranded: StrandedData) -> None:
         """Report `stranded`, unless the previous report listed the same files. Blocks."""
         if stranded.unrecorded:
             log.warning("uploads are not yet recorded as replicas", files=len(stranded.unrecorded))

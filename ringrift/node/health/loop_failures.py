@@ -36,7 +36,7 @@ def ignored_loops(state: ClusterState, observed: Observation) -> frozenset[str]:
     return frozenset(ignored - crashed)
 
 
-def advised_problems(observed: Observation, name: str) -> Iterator[ProblemView]:
+def self_reported_problems(observed: Observation, name: str) -> Iterator[ProblemView]:
     """Report the loops of this node, called `name`, that supply their own cause and fix."""
     for loop in observed.loops:
         if loop.healthy is False and (advice := loop.advice) is not None:
@@ -58,7 +58,7 @@ def advised_problems(observed: Observation, name: str) -> Iterator[ProblemView]:
 
 def leaderless_problems(observed: Observation, name: str) -> Iterator[ProblemView]:
     """Report the local failures that remain meaningful without a leader."""
-    yield from advised_problems(observed, name)
+    yield from self_reported_problems(observed, name)
     failing = [
         loop.name
         for loop in observed.loops
@@ -75,7 +75,7 @@ def loop_problems(
     explained: AbstractSet[tuple[str, str]],
 ) -> Iterator[ProblemView]:
     """Report failing loops on all nodes, except the (node, loop) pairs in `explained`."""
-    yield from advised_problems(observed, names.get(observed.me, observed.me))
+    yield from self_reported_problems(observed, names.get(observed.me, observed.me))
     explained = {*explained, *((observed.me, view.name) for view in observed.loops if view.advice)}
     ignored = ignored_loops(state, observed)
     for row in state.members.nodes():

@@ -24,7 +24,7 @@ from ringrift.node.health.quorum import (
     consensus_problem,
     has_quorum,
     signer_problems,
-    unreachable_node,
+    unreachable_node_problem,
 )
 from ringrift.node.health.readiness import DUPLICATE_NODE, readiness
 from ringrift.node.health.stalls import (
@@ -286,7 +286,7 @@ def find_problems(
     names = member_names(state)
     unreachable = missing_nodes(state, observed)
     for row in unreachable:
-        yield unreachable_node(state, observed, row, names)
+        yield unreachable_node_problem(state, observed, row, names)
     if not unreachable:
         yield from find_stranded_files(state, observed, names)
     yield from _find_resource_problems(state, observed, names)

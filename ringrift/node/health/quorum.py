@@ -16,7 +16,7 @@ SET_SEEDS = FixStep(
 )
 
 
-def spare_voters(state: ClusterState, observed: Observation) -> int:
+def failure_tolerance(state: ClusterState, observed: Observation) -> int:
     """Return how many more voters may fail. The result is negative if the quorum is lost."""
     voters = observed.current_voters(state)
     return sum(not observed.is_down(voter) for voter in voters) - (len(voters) // 2 + 1)
@@ -26,7 +26,7 @@ def has_quorum(state: ClusterState, observed: Observation) -> bool:
     """Return whether there is a leader and a majority of voters is reachable."""
     if observed.leader_id is None:
         return False
-    return not observed.current_voters(state) or spare_voters(state, observed) >= 0
+    return not observed.current_voters(state) or failure_tolerance(state, observed) >= 0
 
 
 def is_planned_outage(state: ClusterState, observed: Observation) -> bool:
@@ -34,7 +34,9 @@ def is_planned_outage(state: ClusterState, observed: Observation) -> bool:
     if observed.planned_boot and not observed.joined and observed.uptime_s < FIRST_CONTACT_S:
         return True
     voters = observed.current_voters(state)
-    if spare_voters(state, observed) < 0 and any(observed.is_alive(v) is False for v in voters):
+    if failure_tolerance(state, observed) < 0 and any(
+        observed.is_alive(v) is False for v in voters
+    ):
         return False
     return not observed.restarting.isdisjoint((*voters, observed.me))
 
@@ -44,7 +46,7 @@ def consensus_problem(state: ClusterState, observed: Observation) -> ProblemView
     if has_quorum(state, observed) or is_planned_outage(state, observed):
         return None
     voters = observed.current_voters(state)
-    if voters and spare_voters(state, observed) < 0:
+    if voters and failure_tolerance(state, observed) < 0:
         return _explain_quorum_loss(state, observed, voters)
     if voters:
         because = "a majority of voters is reachable, but this node has not heard from a leader"
@@ -118,7 +120,7 @@ def _suggest_recovery(observed: Observation, node: str, name: str) -> FixStep:
     return FixStep(text=f"Start {name} if it is stopped", command=("node",), node=node)
 
 
-def unreachable_node(
+def unreachable_node_problem(
     state: ClusterState, observed: Observation, row: Member, names: Mapping[str, str]
 ) -> ProblemView:
     """Report a node that is down while the cluster has a quorum."""
@@ -126,7 +128,7 @@ def unreachable_node(
     revoke = ("operator", "revoke", name)
     removal = [FixStep(text="If it is permanently lost, revoke it", command=revoke, voter=True)]
     if row.id in state.voters:
-        total, spare = len(state.voters), spare_voters(state, observed)
+        total, spare = len(state.voters), failure_tolerance(state, observed)
         effect = (
             f"{spare + total // 2 + 1} of {total} voters are up, which tolerates "
             f"{spare or 'no'} more failure{'' if spare == 1 else 's'}"

@@ -13,7 +13,7 @@ from ringrift.wire.views import Advice, FixStep
 CHECK_INTERVAL_S = 2.0
 
 
-def settings_check(
+def build_settings_check_loop(
     effective: Callable[[], Settings], leads: Callable[[], bool], clock: Clock
 ) -> Loop:
     """Return the background loop. Only the leader reports conflicts in cluster settings."""

@@ -150,7 +150,7 @@ async def bootstrap(options: Options, stack: ExitStack, clock: Clock) -> Bootstr
     disk = GuardedDisk(paths.log) if peers is None or identity.votes else None
     replica, log_error = await _open_replica(disk, identity, peers, clock, log_thread)
     if standalone and not replica.state.members.is_open:
-        raise creation_guard.missing_credentials(paths)
+        raise creation_guard.missing_credentials_error(paths)
     if is_new:
         log.warning("created a new cluster", cluster=identity.incarnation, data=str(paths.data))
     history = await log_thread(partial(open_history, paths.history))

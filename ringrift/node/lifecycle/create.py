@@ -52,7 +52,7 @@ def _missing_identity_error(paths: NodePaths) -> PathError:
     )
 
 
-def joined_with(paths: NodePaths, token: Token) -> bool:
+def has_joined_with_token(paths: NodePaths, token: Token) -> bool:
     """Return whether the directory's member was admitted with this token."""
     try:
         return paths.token_hash.read_bytes() == _hash_token(token)

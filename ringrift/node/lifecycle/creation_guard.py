@@ -30,8 +30,8 @@ def check_identity(paths: NodePaths, *, restarted: bool) -> None:
             f"Not creating a new cluster on an automatic restart: {paths.identity} is missing. "
             f"{_FIX}"
         )
-    intent.require_none(paths)
-    remains = node_data(paths) + membership_data(paths)
+    intent.require_none_pending(paths)
+    remains = list_node_data(paths) + list_membership_files(paths)
     if remains:
         raise PathError(
             f"Not creating a new cluster: {paths.identity} is missing, but the directory holds a "
@@ -49,31 +49,31 @@ def check_standalone(paths: NodePaths, *, restarted: bool) -> bool:
     """
     check_identity(paths, restarted=restarted)
     identity = read_identity(paths)
-    if identity is not None and (not identity.votes or membership_data(paths)):
-        raise missing_credentials(paths)
+    if identity is not None and (not identity.votes or list_membership_files(paths)):
+        raise missing_credentials_error(paths)
     if storage.is_bootstrapped(OverlayDisk(paths.log)):
         return False
     # An interrupted first start leaves an identity and part of a log, but nothing else.
-    if restarted or set(node_data(paths)) - {paths.log.name}:
+    if restarted or set(list_node_data(paths)) - {paths.log.name}:
         raise PathError(f"Not creating a new cluster: the Raft log {paths.log} is missing. {_FIX}")
     return True
 
 
-def missing_credentials(paths: NodePaths) -> PathError:
+def missing_credentials_error(paths: NodePaths) -> PathError:
     """Build the error for a cluster member that has lost its certificate."""
     return PathError(
         f"This node belongs to a cluster, but its credentials in {paths.tls} are missing. {_FIX}"
     )
 
 
-def node_data(paths: NodePaths) -> list[str]:
+def list_node_data(paths: NodePaths) -> list[str]:
     """List the entries that hold a node's Raft log, games, models or history."""
     stores = (paths.log, paths.blobs)
     names = [store.name for store in stores if any(files for _, _, files in os.walk(store))]
     return [*names, paths.history.name] if os.path.lexists(paths.history) else names
 
 
-def membership_data(paths: NodePaths) -> list[str]:
+def list_membership_files(paths: NodePaths) -> list[str]:
     """List the files that only a member of a joinable cluster has."""
     files = filter(os.path.lexists, (paths.seeds, paths.tls / "node.pem"))
     return [str(file.relative_to(paths.data)) for file in files]

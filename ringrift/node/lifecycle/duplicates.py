@@ -130,7 +130,7 @@ class DuplicateCheck:
     async def run(self, reporter: LoopReporter) -> None:
         """Check until cancelled."""
         started_at = self.clock.now()
-        here, saved = await self.blocking(self._locations)
+        here, saved = await self.blocking(self._read_locations)
         source = saved if saved is not None and here.is_copy_of(saved) else None
         if source is not None:
             log.warning("the data directory is a copy", host=source.host, path=source.path)
@@ -163,7 +163,7 @@ class DuplicateCheck:
                 return reason, COPIED
         return "no duplicate of this node found", None
 
-    def _locations(self) -> tuple[Location, Location | None]:
+    def _read_locations(self) -> tuple[Location, Location | None]:
         """Return the current location of the data directory and the recorded one."""
         path = self.data.resolve()
         here = Location(self.node, socket.gethostname(), str(path), path.stat().st_ino)

@@ -44,7 +44,7 @@ def clear(paths: NodePaths) -> None:
 
 def pending(paths: NodePaths) -> str | None:
     """Return the name of the unfinished operation, or None if there is none."""
-    if not _markers(paths):
+    if not _find_marker_files(paths):
         return None
     try:
         with paths.intent.open("rb") as file:
@@ -56,17 +56,17 @@ def pending(paths: NodePaths) -> str | None:
     return operation if operation in ("join", "restore") else "join or restore"
 
 
-def require_none(paths: NodePaths) -> None:
+def require_none_pending(paths: NodePaths) -> None:
     """Raise `PathError`, with the fix, if a join or restore is unfinished in this directory."""
     if operation := pending(paths):
-        remove = shlex.join(["rm", *map(str, _markers(paths))])
+        remove = shlex.join(["rm", *map(str, _find_marker_files(paths))])
         raise PathError(
             f"Not creating a new cluster: a {operation} in {paths.data} did not finish. Run the "
             f"{operation} again, or abandon it with `{remove}`"
         )
 
 
-def _markers(paths: NodePaths) -> list[Path]:
+def _find_marker_files(paths: NodePaths) -> list[Path]:
     candidates = [paths.intent]
     if not any(map(os.path.exists, (paths.identity, paths.tls / "node.pem"))):
         # An uncertified key is the only trace of a failed join by an earlier release.

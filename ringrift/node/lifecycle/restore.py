@@ -30,9 +30,9 @@ from ringrift.node.lifecycle.recovery import (
 from ringrift.node.lifecycle.restore_target import (
     Journal,
     TargetInUseError,
-    check_vacant,
+    archive_node_files,
+    check_restore_target,
     read_journal,
-    set_aside,
     write_journal,
 )
 from ringrift.node.net import certificates
@@ -77,7 +77,7 @@ class Plan:
     def root_is_unverified(self) -> bool:
         """Whether a root key is used although the snapshot does not identify its root."""
         is_used = self.target.is_new and self.options.root is not None
-        return is_used and not _root_pins(self.source.state)
+        return is_used and not _root_fingerprints(self.source.state)
 
 
 def plan_restore(
@@ -93,9 +93,9 @@ def plan_restore(
     check_root(snapshot, options.root)
     identity = None if options.replace else read_identity(paths)
     if identity is None:
-        target = _new_node(paths, snapshot, options, now)
+        target = _plan_new_node(paths, snapshot, options, now)
     else:
-        target = _existing_node(paths, identity, snapshot, options.root)
+        target = _plan_existing_node(paths, identity, snapshot, options.root)
     source = RecoverySource("operator snapshot restore", snapshot.incarnation, state, state.term)
     rejoin = build_rejoin(source, target, options.addresses, cluster)
     return Plan(source, target, options, cluster, None if rejoin is None else write_rejoin(rejoin))
@@ -105,7 +105,7 @@ def check_root(snapshot: Snapshot, root: certificates.Authority | None) -> None:
     """Raise `RecoveryError` if the snapshot shows that `root` is not its cluster's root key."""
     if root is None:
         return
-    cluster, pins = snapshot.incarnation[:8], _root_pins(snapshot.state)
+    cluster, pins = snapshot.incarnation[:8], _root_fingerprints(snapshot.state)
     if snapshot.state.members.is_open:
         raise RecoveryError(
             f"This snapshot of cluster {cluster} is from a standalone node, which has no root "
@@ -118,14 +118,16 @@ def check_root(snapshot: Snapshot, root: certificates.Authority | None) -> None:
         )
 
 
-def committed_restore(paths: NodePaths) -> Journal | None:
+def find_committed_restore(paths: NodePaths) -> Journal | None:
     """Return the restore that created the directory's current cluster, if any."""
     journal = read_journal(paths)
     identity = None if journal is None else read_identity(paths)
     return journal if journal and identity and journal.cluster == identity.incarnation else None
 
 
-def state_containing(paths: NodePaths, snapshot: Snapshot, *, exact: bool) -> ClusterState:
+def require_state_contains_snapshot(
+    paths: NodePaths, snapshot: Snapshot, *, exact: bool
+) -> ClusterState:
     """Return an existing node's state if it already contains the snapshot.
 
     Args:
@@ -140,7 +142,7 @@ def state_containing(paths: NodePaths, snapshot: Snapshot, *, exact: bool) -> Cl
         found = inspect_log(paths)
     except (RecoveryError, LogCorruptError) as error:
         raise TargetInUseError(f"{paths.data} holds a node without a usable Raft log.") from error
-    state, wanted, journal = found.state, snapshot.state, committed_restore(paths)
+    state, wanted, journal = found.state, snapshot.state, find_committed_restore(paths)
     key = SnapshotId(snapshot.incarnation, wanted.index)
     if found.identity.incarnation == key.cluster:
         contains = state.index == key.entry if exact else state.index >= key.entry
@@ -201,7 +203,7 @@ def commit(plan: Plan, now_ms: int) -> tuple[Journal, Path | None]:
     needed = {file.sha256 for file in state.needed_files()}
     moved = None
     if plan.target.is_new:
-        moved = set_aside(paths, needed if plan.options.replace else None)
+        moved = archive_node_files(paths, needed if plan.options.replace else None)
     _reset_holders(state, me.node_id, needed & BlobStore(paths.blobs).hashes())
     row = state.members.rows.get(me.node_id)
     boot = max(me.boot, 0 if row is None else row.boot)
@@ -211,12 +213,12 @@ def commit(plan: Plan, now_ms: int) -> tuple[Journal, Path | None]:
     return journal, moved
 
 
-def _new_node(
+def _plan_new_node(
     paths: NodePaths, snapshot: Snapshot, options: RestoreOptions, now: dt.datetime
 ) -> RecoveryTarget:
     state, root = snapshot.state, options.root
     if not (options.replace and (paths.identity.exists() or paths.log.exists())):
-        check_vacant(paths, options.inputs)
+        check_restore_target(paths, options.inputs)
     if root is None and not state.members.is_open:
         raise RecoveryError(
             f"Restoring cluster {snapshot.incarnation[:8]} on a new node requires its root key. "
@@ -227,17 +229,18 @@ def _new_node(
     return RecoveryTarget(paths, identity, credentials, has_root_key=root is not None, is_new=True)
 
 
-def _existing_node(
+def _plan_existing_node(
     paths: NodePaths, identity: Identity, snapshot: Snapshot, root: certificates.Authority | None
 ) -> RecoveryTarget:
-    credentials, journal = own.read(paths.tls), committed_restore(paths)
+    credentials, journal = own.read(paths.tls), find_committed_restore(paths)
     belongs = (
         identity.incarnation == snapshot.incarnation
         or identity.node_id in snapshot.state.members.rows
         or (journal is not None and journal.source.cluster == snapshot.incarnation)
         or (
             credentials
-            and certificates.root_fingerprint(credentials.root) in _root_pins(snapshot.state)
+            and certificates.root_fingerprint(credentials.root)
+            in _root_fingerprints(snapshot.state)
         )
     )
     if not belongs:
@@ -250,7 +253,7 @@ def _existing_node(
     return RecoveryTarget(paths, identity, credentials, has_root_key=root is not None)
 
 
-def _root_pins(state: ClusterState) -> set[str]:
+def _root_fingerprints(state: ClusterState) -> set[str]:
     return {row.life.root for row in state.members.rows.values() if row.life and row.life.root}
 
 

@@ -55,7 +55,7 @@ def write_journal(paths: NodePaths, journal: Journal) -> None:
     write_atomically(RealDisk(paths.data), JOURNAL_FILE, [msgspec.json.encode(journal)])
 
 
-def check_vacant(paths: NodePaths, inputs: Sequence[Path]) -> None:
+def check_restore_target(paths: NodePaths, inputs: Sequence[Path]) -> None:
     """Raise `RecoveryError` unless a directory without an identity is safe to restore into.
 
     It may hold the remains of a failed start, join or restore, and the restore's own `inputs`.
@@ -72,7 +72,7 @@ def check_vacant(paths: NodePaths, inputs: Sequence[Path]) -> None:
             )
 
 
-def set_aside(paths: NodePaths, keep_blobs: set[str] | None) -> Path | None:
+def archive_node_files(paths: NodePaths, keep_blobs: set[str] | None) -> Path | None:
     """Move a previous node's files to a new subdirectory and return it, if there are any.
 
     Args:
@@ -83,7 +83,7 @@ def set_aside(paths: NodePaths, keep_blobs: set[str] | None) -> Path | None:
     files = [path for path in _node_files(paths) if os.path.lexists(path)]
     if not files:
         return None
-    folder = _aside_folder(paths, files)
+    folder = _choose_archive_directory(paths, files)
     create_directory(folder, 0o700)
     *first, last = files
     for path in first:
@@ -97,7 +97,7 @@ def set_aside(paths: NodePaths, keep_blobs: set[str] | None) -> Path | None:
     return folder
 
 
-def _aside_folder(paths: NodePaths, files: Sequence[Path]) -> Path:
+def _choose_archive_directory(paths: NodePaths, files: Sequence[Path]) -> Path:
     """Return the directory of an interrupted move, or else an unused name."""
     folders = (paths.data / f"{REPLACED_PREFIX}{number}" for number in count(1))
     used = list(takewhile(Path.exists, folders))

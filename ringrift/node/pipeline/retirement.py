@@ -48,13 +48,13 @@ def retire(
         if (shard.dropped_at_ms or 0) <= cutoff_ms
     ]
     return [
-        *(RetireModels(models=batch) for batch in batches(_surplus_models(state, config))),
-        *(ForgetShards(shards=batch, only_dropped=True) for batch in batches(expired)),
+        *(RetireModels(models=batch) for batch in batch_hashes(_surplus_models(state, config))),
+        *(ForgetShards(shards=batch, only_dropped=True) for batch in batch_hashes(expired)),
         *_retire_shards(state, config, settings, cutoff_ms),
     ]
 
 
-def batches(hashes: Sequence[str]) -> Iterator[tuple[str, ...]]:
+def batch_hashes(hashes: Sequence[str]) -> Iterator[tuple[str, ...]]:
     """Split hashes into groups that fit into one command."""
     for start in range(0, len(hashes), MAX_SHARDS_PER_COMMAND):
         yield tuple(hashes[start : start + MAX_SHARDS_PER_COMMAND])
@@ -93,7 +93,7 @@ def _retire_shards(
         for sha256 in item.payload.shards
     }
     unused = [sha256 for sha256 in due if sha256 not in in_use]
-    return [RetireShards(config=config, shards=batch) for batch in batches(unused)]
+    return [RetireShards(config=config, shards=batch) for batch in batch_hashes(unused)]
 
 
 def _surplus_models(state: ClusterState, config: str) -> list[str]:

@@ -28,7 +28,7 @@ def count_active_slots(state: ClusterState, dead: AbstractSet[str]) -> int:
     return sum(boot.abilities.slots for boot in boots if boot and boot.abilities.kinds)
 
 
-class Populator:
+class SelfplayScheduler:
     """The self-play controller. Its only state is whether backpressure is active."""
 
     def __init__(self) -> None:

@@ -53,12 +53,12 @@ def _expected_entries(paths: NodePaths, *, nested: bool) -> Iterator[tuple[Path,
         yield directory, "directory", READ_WRITE | os.X_OK
     yield paths.tls, "directory", os.R_OK | os.X_OK
     if nested:
-        shards = _children(paths.blobs, "[0-9a-f][0-9a-f]")
+        shards = _list_children(paths.blobs, "[0-9a-f][0-9a-f]")
         for directory in (paths.blobs / "incoming", paths.work / "kept", *shards):
             yield directory, "directory", READ_WRITE | os.X_OK
-        for file in (paths.log / "vote", *_children(paths.log, "[0-9]*")):
+        for file in (paths.log / "vote", *_list_children(paths.log, "[0-9]*")):
             yield file, "regular file", READ_WRITE
-    credentials = (*_children(paths.tls, "*.pem"), *_children(paths.tls, "*.key"))
+    credentials = (*_list_children(paths.tls, "*.pem"), *_list_children(paths.tls, "*.key"))
     for file in (paths.identity, paths.seeds, *credentials):
         yield file, "regular file", os.R_OK
     for file in (paths.profile, paths.history):
@@ -69,7 +69,7 @@ def _expected_entries(paths: NodePaths, *, nested: bool) -> Iterator[tuple[Path,
     yield paths.socket, "socket", os.F_OK
 
 
-def _children(directory: Path, pattern: str) -> list[Path]:
+def _list_children(directory: Path, pattern: str) -> list[Path]:
     with suppress(OSError):  # The check of the directory itself reports the error.
         return sorted(directory.glob(pattern))
     return []

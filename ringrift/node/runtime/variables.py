@@ -46,8 +46,10 @@ def setting_variables(env: Mapping[str, str]) -> dict[str, tuple[str, str]]:
         SettingsError: A variable is a likely misspelling, or a setting is set under both names.
     """
     for name in _unknown_names(env):
-        closest = min(PUBLIC, key=lambda known, name=name: _distance(name, known))
-        if _distance(name, closest) <= (2 if len(_letters(closest)) >= LONG_NAME_LETTERS else 1):
+        closest = min(PUBLIC, key=lambda known, name=name: _name_distance(name, known))
+        if _name_distance(name, closest) <= (
+            2 if len(_normalize_name(closest)) >= LONG_NAME_LETTERS else 1
+        ):
             raise SettingsError(f"unknown variable {printable(name)}; did you mean {closest}?")
     names: dict[tuple[str, str], str] = {}
     for name in sorted(env):
@@ -60,7 +62,9 @@ def setting_variables(env: Mapping[str, str]) -> dict[str, tuple[str, str]]:
 
 def variable_warnings(env: Mapping[str, str]) -> list[str]:
     """Return warnings that name the ``RINGRIFT_*`` variables that have no effect."""
-    warnings = [f"Ignoring unknown variable {name}; {_hint(name)}" for name in _unknown_names(env)]
+    warnings = [
+        f"Ignoring unknown variable {name}; {_suggest_fix(name)}" for name in _unknown_names(env)
+    ]
     if links := [name for name in sorted(env) if _is_service_link(name, env[name])]:
         warnings.append(f"Ignoring Kubernetes service variables: {', '.join(links)}.")
     return [printable(warning) for warning in warnings]
@@ -83,18 +87,18 @@ def _is_service_link(name: str, value: str) -> bool:
     return bool(is_url or _SERVICE_NAME.fullmatch(name))
 
 
-def _hint(name: str) -> str:
+def _suggest_fix(name: str) -> str:
     matches = [known for known in PUBLIC if known.endswith(f"_{name.removeprefix(ENV_PREFIX)}")]
     matches = matches or difflib.get_close_matches(name, PUBLIC, n=1, cutoff=0.85)
     return f"did you mean {' or '.join(matches)}?" if matches else "see docs/reference/settings.md."
 
 
-def _letters(name: str) -> str:
+def _normalize_name(name: str) -> str:
     return name.removeprefix(ENV_PREFIX).replace("_", "").upper()
 
 
-def _distance(first: str, second: str) -> int:
+def _name_distance(first: str, second: str) -> int:
     """Count the unmatched letters of the longer name, ignoring case and underscores."""
-    first, second = _letters(first), _letters(second)
+    first, second = _normalize_name(first), _normalize_name(second)
     blocks = difflib.SequenceMatcher(None, first, second).get_matching_blocks()
     return max(len(first), len(second)) - sum(block.size for block in blocks)

@@ -11,7 +11,7 @@ from typing import Any
 
 import numpy as np
 
-from ringrift.bounded import open_bounded, too_large
+from ringrift.bounded import open_bounded, too_large_error
 from ringrift.engine.config import Config, EngineError
 from ringrift.train.base.artifacts import MAX_ARTIFACT_BYTES, MAX_SEALED_BYTES, hash_in_name
 from ringrift.train.base.header import MAX_HEADER_BYTES, HeaderError, read_header
@@ -79,7 +79,7 @@ def inspect_file(path: Path) -> ImportedFile:
                 )
             header = None if magic == b"RRSHARD\n" else read_header(file)
             if header is None and status.st_size > MAX_SEALED_BYTES:
-                raise too_large(MAX_SEALED_BYTES)
+                raise too_large_error(MAX_SEALED_BYTES)
             file.seek(0)
             sha256 = hashlib.file_digest(file, "sha256").hexdigest()
     except OSError as error:
@@ -177,10 +177,10 @@ def _inspect_model(
         raise _unrecognized_file_error(path, "no ringrift metadata") from error
 
     from ringrift.train.network.weights import WeightsError
-    from ringrift.train.training.validation import load_checked  # loads PyTorch
+    from ringrift.train.training.validation import load_validated_model  # loads PyTorch
 
     try:
-        info, _ = load_checked(path, config, sha256)
+        info, _ = load_validated_model(path, config, sha256)
     except WeightsError as error:
         raise ImportFileError(str(error)) from error
     if info.parent is not None and not re.fullmatch("[0-9a-f]{64}", info.parent):

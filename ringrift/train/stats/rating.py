@@ -156,7 +156,7 @@ def effective_games(histogram: Histogram) -> float:
     return blocks * rotations / min(max(design_effect, 1.0), float(rotations))
 
 
-def student_95(freedom: int) -> float:
+def t_critical_95(freedom: int) -> float:
     """Return the two-sided 95% quantile of Student's t within 1%, for `freedom` >= 2.
 
     This is the third-order expansion in Abramowitz and Stegun 26.7.5. It is 5% off at two degrees
@@ -193,7 +193,7 @@ def confidence_interval(histogram: Histogram) -> tuple[float, float, float]:
     if share is None:
         raise ValueError("Cannot compute a confidence interval: the histogram has no games.")
     n = effective_games(histogram)
-    t = student_95(summary.openings + 1)
+    t = t_critical_95(summary.openings + 1)
     centre = (share + t * t / (2 * n)) / (1 + t * t / n)
     half = t / (1 + t * t / n) * math.sqrt(share * (1 - share) / n + t * t / (4 * n * n))
     # At 0 and 100% rounding would put the bound on the wrong side of the score.

@@ -220,7 +220,7 @@ class MetricComparison:
         return a == b
 
 
-def raw_match(
+def build_raw_match(
     done: EvaluationDone,
     lone: RatedPlayer,
     others: RatedPlayer,

@@ -39,7 +39,7 @@ class ModelCheckError(ValueError):
     """A model or its optimizer state is unusable. The caller adds the file name and the fix."""
 
 
-def load_checked(path: Path, config: Config, sha256: str) -> tuple[WeightsInfo, Network]:
+def load_validated_model(path: Path, config: Config, sha256: str) -> tuple[WeightsInfo, Network]:
     """Load a user-supplied model and run it on sample positions.
 
     Raises:

@@ -19,7 +19,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule, run_state_machine_as_test
 from trio.testing import MockClock
 
-from ringrift.node.api.setting_changes import setting_commands
+from ringrift.node.api.setting_changes import build_setting_commands
 from ringrift.node.api.settings import build_settings_view
 from ringrift.node.data.backup.catalog import Catalog
 from ringrift.node.data.backup.receipt import DestinationLostError
@@ -175,7 +175,7 @@ class BackupMachine(RuleBasedStateMachine):
             self.narrow_since = None
         elif self.narrow_since is None:
             self.narrow_since = self.site.clock.seconds
-        self.decide(*setting_commands(self.site.state, PROFILE, {WINDOW: value}, "operator"))
+        self.decide(*build_setting_commands(self.site.state, PROFILE, {WINDOW: value}, "operator"))
 
     @rule()
     def undo_setting(self) -> None:

@@ -14,7 +14,7 @@ from ringrift.node.data.evacuation import Evacuation
 from ringrift.node.data.push import upload_targets
 from ringrift.node.data.receipts import UploadReceipts
 from ringrift.node.data.replication import Replication
-from ringrift.node.data.stranded import Stranded, StrandedReporter
+from ringrift.node.data.stranded import StrandedData, StrandedReporter
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter, Wakeup
 from ringrift.node.state import commands as c
 from ringrift.node.state.members import Reach
@@ -62,7 +62,7 @@ class Worker:
 
     async def stop(
         self, stop_jobs=trio.lowlevel.checkpoint, *, may_vanish=True, voter_stopped=False
-    ) -> Stranded:
+    ) -> StrandedData:
         return await Evacuation(
             me="w",
             state=self.state,

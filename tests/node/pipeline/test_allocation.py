@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from ringrift.engine.config import Config
 from ringrift.node.pipeline.allocation import HOUR_MS, ShareAllocator, Shares
 from ringrift.node.pipeline.ratings import build_models_view, snapshot_registry
-from ringrift.node.pipeline.selfplay import Populator, build_selfplay_item
+from ringrift.node.pipeline.selfplay import SelfplayScheduler, build_selfplay_item
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.work import SelfplayWork
@@ -42,7 +42,7 @@ class Slots:
     """Two slots that run queued self-play in virtual time."""
 
     def __init__(self, ledger: Ledger) -> None:
-        self.ledger, self.populator, self.now_s = ledger, Populator(), 0
+        self.ledger, self.populator, self.now_s = ledger, SelfplayScheduler(), 0
         self.running = dict[int, tuple[int, int]]()
         self.spent = Counter[str]()
         self.last_shard, self.allocation = 100, ShareAllocator()

@@ -24,7 +24,7 @@ from ringrift.node.pipeline import evaluation, training
 from ringrift.node.pipeline.allocation import ShareAllocator
 from ringrift.node.pipeline.devices import has_gpu_node
 from ringrift.node.pipeline.expiry import LeaseTable, LeaseTimeouts
-from ringrift.node.pipeline.selfplay import Populator, count_active_slots
+from ringrift.node.pipeline.selfplay import SelfplayScheduler, count_active_slots
 from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings
 from ringrift.node.sim.network import EventQueue
 from ringrift.node.state import commands as c
@@ -62,7 +62,7 @@ class Fleet:
         self.files = 1_000
         self.training_starts, self.matches = list[tuple[float, str]](), Counter[str]()
         self.problems = list[tuple[float, str]]()
-        self.populator, self.leases = Populator(), LeaseTable(TIMEOUTS)
+        self.populator, self.leases = SelfplayScheduler(), LeaseTable(TIMEOUTS)
         self.allocation = ShareAllocator()
         for node, slots in self.slots.items():
             abilities = replace(

@@ -12,7 +12,7 @@ from ringrift.node.pipeline import training
 from ringrift.node.pipeline.allocation import REFRESH_INTERVAL_MS, ShareAllocator, Shares
 from ringrift.node.pipeline.feedback import DAY_MS
 from ringrift.node.pipeline.ratings import build_models_view, snapshot_registry
-from ringrift.node.pipeline.selfplay import Populator
+from ringrift.node.pipeline.selfplay import SelfplayScheduler
 from ringrift.node.pipeline.shared import effective_section
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
@@ -67,7 +67,7 @@ class Leader:
         self.now_ms += later_ms
         found = shares(self.ledger, *elos, allocation=self.allocation, now_ms=self.now_ms)
         spent = Counter[str]()
-        for command in Populator().decide(self.ledger.state, PIPELINE, 60, found):
+        for command in SelfplayScheduler().decide(self.ledger.state, PIPELINE, 60, found):
             assert isinstance(command, c.AddWork) and isinstance(command.payload, SelfplayWork)
             # Both use the same board and game time estimate, so games are proportional to time.
             spent[command.config] += command.payload.games

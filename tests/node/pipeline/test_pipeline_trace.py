@@ -36,7 +36,7 @@ class StandaloneNode:
 
     def __init__(self) -> None:
         self.ledger = Ledger.bootstrap(state_format=2)
-        self.populator = selfplay.Populator()
+        self.populator = selfplay.SelfplayScheduler()
         self.shards = 0
         self.lines: list[str] = []
 

@@ -20,11 +20,14 @@ PIPELINE = PipelineSettings(selfplay_games_per_item=64)
 
 def populate(state: ClusterState, settings: PipelineSettings, slots: int) -> list[c.Command]:
     """Return the commands of a new populator."""
-    return run_populator(selfplay.Populator(), state, settings, slots)
+    return run_populator(selfplay.SelfplayScheduler(), state, settings, slots)
 
 
 def run_populator(
-    populator: selfplay.Populator, state: ClusterState, settings: PipelineSettings, slots: int
+    populator: selfplay.SelfplayScheduler,
+    state: ClusterState,
+    settings: PipelineSettings,
+    slots: int,
 ) -> list[c.Command]:
     return populator.decide(
         state, settings, slots, ShareAllocator().compute(state, settings, None, 5_000)
@@ -90,7 +93,7 @@ def test_backpressure_lasts_until_the_low_watermark(
 ) -> None:
     monkeypatch.setitem(work.MAX_PENDING, "selfplay", MAX_LIVE_ITEMS)
     ledger = Ledger.bootstrap()
-    subject = selfplay.Populator()
+    subject = selfplay.SelfplayScheduler()
     items = [ledger.add() for _ in range(selfplay.STOP_AT - 1)]
     assert len(run_populator(subject, ledger.state, PIPELINE, 500)) == 1
     items.append(ledger.add())
@@ -103,7 +106,7 @@ def test_backpressure_lasts_until_the_low_watermark(
 
 
 def test_three_thousand_slots_all_get_work() -> None:
-    ledger, populator, claimed = Ledger.bootstrap(state_format=4), selfplay.Populator(), 0
+    ledger, populator, claimed = Ledger.bootstrap(state_format=4), selfplay.SelfplayScheduler(), 0
     while claimed < 3_000:
         planned = run_populator(populator, ledger.state, PIPELINE, 3_000)
         assert planned

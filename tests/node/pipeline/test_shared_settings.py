@@ -4,7 +4,7 @@ import pytest
 from cluster_support import Ledger, join_command
 from msgspec.structs import replace
 
-from ringrift.node.api.setting_changes import setting_commands
+from ringrift.node.api.setting_changes import build_setting_commands
 from ringrift.node.net.access import RequestError
 from ringrift.node.pipeline import shared
 from ringrift.node.pipeline.shared import effective_section
@@ -83,7 +83,7 @@ def test_invalid_setting_is_rejected_with_a_reason(
     values: dict[str, str], status: int, message: str
 ) -> None:
     with pytest.raises(RequestError, match=message) as caught:
-        setting_commands(Ledger.bootstrap(state_format=3).state, FIRST, values, "n")
+        build_setting_commands(Ledger.bootstrap(state_format=3).state, FIRST, values, "n")
     assert caught.value.status == status
 
 
@@ -92,9 +92,9 @@ def test_related_settings_are_validated_together() -> None:
     ledger.do(join_command("m", supports=3))
     ledger.do(shared.share_leader_profile(ledger.state, FIRST)[0])
     together = {"pipeline.full_considered": "64", "pipeline.full_simulations": "128"}
-    setting_commands(ledger.state, SECOND, together, "n")
+    build_setting_commands(ledger.state, SECOND, together, "n")
     with pytest.raises(RequestError, match="must not exceed"):
-        setting_commands(ledger.state, SECOND, {"pipeline.full_simulations": "8"}, "n")
+        build_setting_commands(ledger.state, SECOND, {"pipeline.full_simulations": "8"}, "n")
 
 
 def test_leader_profile_fills_only_unset_settings() -> None:

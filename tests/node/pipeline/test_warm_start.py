@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from ringrift.node.pipeline.allocation import ShareAllocator
 from ringrift.node.pipeline.ratings import build_models_view, snapshot_registry
-from ringrift.node.pipeline.selfplay import Populator
+from ringrift.node.pipeline.selfplay import SelfplayScheduler
 from ringrift.node.pipeline.training import needs_more_samples, required_new_samples
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
@@ -24,7 +24,7 @@ WARM = PipelineSettings(warm_start="heuristic-3")
 def next_games(ledger: Ledger) -> SelfplayWork:
     """Return the self-play work queued for one free slot."""
     shares = ShareAllocator().compute(ledger.state, WARM, None, 5_000)
-    [command] = Populator().decide(ledger.state, WARM, 1, shares)
+    [command] = SelfplayScheduler().decide(ledger.state, WARM, 1, shares)
     assert isinstance(command, c.AddWork) and isinstance(command.payload, SelfplayWork)
     return command.payload
 
@@ -94,8 +94,8 @@ def test_warm_start_waits_for_a_pending_format_upgrade() -> None:
     for entry in ledger.entries[:-1]:  # Omit the format upgrade.
         fresh.state.apply(entry)
     shares = ShareAllocator().compute(fresh.state, WARM, None, 5_000)
-    assert Populator().decide(fresh.state, WARM, 1, shares) == []
-    assert Populator().decide(fresh.state, PipelineSettings(), 1, shares) != []
+    assert SelfplayScheduler().decide(fresh.state, WARM, 1, shares) == []
+    assert SelfplayScheduler().decide(fresh.state, PipelineSettings(), 1, shares) != []
 
 
 def test_warm_start_is_off_by_default() -> None:

@@ -33,7 +33,7 @@ from ringrift.node.pipeline import evaluation, training
 from ringrift.node.pipeline.allocation import ShareAllocator, Shares
 from ringrift.node.pipeline.expiry import evict_finished_work
 from ringrift.node.pipeline.ratings import build_models_view, snapshot_registry
-from ringrift.node.pipeline.selfplay import Populator
+from ringrift.node.pipeline.selfplay import SelfplayScheduler
 from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import LOOKAHEAD_MODELS, SHARD_QUALITY
@@ -143,7 +143,7 @@ class ToyLearner:
             self.ledger.do(c.SetConfigMode(config=config, mode="active", by="n"))
         self.models = dict[str, ToyModel]()
         self.completions: list[tuple[float, int, int]] = []
-        self.populator, self.allocation = Populator(), ShareAllocator()
+        self.populator, self.allocation = SelfplayScheduler(), ShareAllocator()
         self.rated: ModelsView | None = None
         self.last_refresh = -1
         self.wanted = dict[int, Mapping[str, float]]()

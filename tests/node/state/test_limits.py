@@ -146,7 +146,7 @@ def test_full_state_refuses_new_data_but_finishes_and_evicts_work(
         c.RetryWork(item=item, by="n"),
     ):
         assert_refused(ledger.do(command), "is the most")
-    assert selfplay.Populator().decide(ledger.state, PipelineSettings(), 2, NO_SHARES) == []
+    assert selfplay.SelfplayScheduler().decide(ledger.state, PipelineSettings(), 2, NO_SHARES) == []
     done = c.CompleteWork(item=item, claim=claim, outcome=SELFPLAY_DONE)
     assert isinstance(ledger.do(done), Done)
     assert ledger.claim().items == (other,)

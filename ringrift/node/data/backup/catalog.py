@@ -44,7 +44,7 @@ class SnapshotSummary(msgspec.Struct, frozen=True, kw_only=True):
     missing_files: int | None
 
 
-class Damage(msgspec.Struct, frozen=True):
+class DamagedObject(msgspec.Struct, frozen=True):
     """An object that failed verification."""
 
     name: str
@@ -64,7 +64,7 @@ class Catalog:
     ) -> None:
         self.repository = repository
         self.snapshots = repository.snapshots()
-        self.damage: dict[str, Damage] = {}
+        self.damage: dict[str, DamagedObject] = {}
         self.checked_files: set[str] = set()
         self._verify, self._on_progress = verify, on_progress
         self._files: dict[str, ObjectInfo] | None = None
@@ -102,7 +102,7 @@ class Catalog:
                     )
         return latest
 
-    def time_of(self, key: SnapshotId) -> float:
+    def snapshot_time(self, key: SnapshotId) -> float:
         """Return when a snapshot was taken, as Unix time."""
         manifest = self.repository.manifest(key)
         return self.snapshots[key].modified if manifest is None else manifest.at
@@ -112,7 +112,9 @@ class Catalog:
         rows = [row for row in map(self._summarize, keys) if row.status != "missing"]
         return sorted(rows, key=lambda row: (row.at, row.index))
 
-    def usable_before(self, key: SnapshotId, lost: Sequence[str] = ()) -> SnapshotSummary | None:
+    def latest_usable_before(
+        self, key: SnapshotId, lost: Sequence[str] = ()
+    ) -> SnapshotSummary | None:
         """Return the cluster's latest intact snapshot before `key` whose files all exist."""
         available = self._stored_files().keys() - set(lost)
         for older in reversed(self.snapshots):
@@ -138,7 +140,7 @@ class Catalog:
             except ObjectMissingError:
                 status = "missing"
             except BackupError as error:
-                status = self._record(key.name, error)
+                status = self._record_damage(key.name, error)
             else:
                 games = count_games(state)
                 needed = {file.sha256 for file in state.needed_files()}
@@ -164,7 +166,7 @@ class Catalog:
             try:
                 self.repository.verify_file(sha256)
             except BackupError as error:
-                self._record(file_name(sha256), error)
+                self._record_damage(file_name(sha256), error)
             self._on_progress(done, len(pending))
         self.checked_files |= needed
         return sum(file_name(sha256) in self.damage for sha256 in needed)
@@ -174,7 +176,7 @@ class Catalog:
             self._files = self.repository.files()
         return self._files
 
-    def _record(self, name: str, error: BackupError) -> Fault:
+    def _record_damage(self, name: str, error: BackupError) -> Fault:
         match error:
             case ObjectMissingError():
                 fault = "missing"
@@ -183,5 +185,5 @@ class Catalog:
             case _:
                 self.repository.snapshots()  # raises if the whole store is down
                 fault = "unreadable"
-        self.damage[name] = Damage(name, fault, str(error))
+        self.damage[name] = DamagedObject(name, fault, str(error))
         return fault

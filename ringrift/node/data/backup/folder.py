@@ -29,7 +29,7 @@ class FolderStore:
     def __init__(self, root: Path) -> None:
         self.location = str(root)
         self._root = root
-        with self._errors():
+        with self._map_errors():
             if not root.is_dir():
                 raise BackupUsageError(
                     f"Backup directory {root} does not exist or is not a directory. "
@@ -38,7 +38,11 @@ class FolderStore:
             self._opened = root.stat()
 
     def list(self, prefix: str) -> Iterator[ObjectInfo]:
-        with self._errors(), suppress(FileNotFoundError), os.scandir(self._root / prefix) as found:
+        with (
+            self._map_errors(),
+            suppress(FileNotFoundError),
+            os.scandir(self._root / prefix) as found,
+        ):
             for entry in found:
                 name = f"{prefix}/{entry.name}"
                 if entry.is_dir():
@@ -50,7 +54,7 @@ class FolderStore:
 
     def read(self, name: str) -> Iterator[bytes]:
         path = self._root / name
-        with self._errors():
+        with self._map_errors():
             try:
                 if not stat.S_ISREG(path.stat().st_mode):
                     raise ObjectCorruptError(f"{path} is not a regular file")
@@ -61,7 +65,7 @@ class FolderStore:
 
     def write(self, name: str, blocks: Iterable[bytes], size: int) -> None:
         target = self._root / name
-        with self._errors():
+        with self._map_errors():
             self._check_mounted()
             if shutil.disk_usage(self._root).free - size < MIN_FREE_BYTES:
                 raise BackupError(f"{self._root} has less than {MIN_FREE_BYTES / 1e9:.0f} GB free")
@@ -79,7 +83,7 @@ class FolderStore:
             _remove_abandoned_uploads(target.parent, now=target.stat().st_mtime)
 
     def delete(self, name: str) -> None:
-        with self._errors():
+        with self._map_errors():
             (self._root / name).unlink(missing_ok=True)
 
     def _create_directory(self, directory: Path) -> None:
@@ -93,7 +97,7 @@ class FolderStore:
             raise BackupError(f"{self._root} was unmounted or replaced while in use")
 
     @contextmanager
-    def _errors(self) -> Generator[None]:
+    def _map_errors(self) -> Generator[None]:
         try:
             yield
         except OSError as error:

@@ -91,10 +91,10 @@ def find_backup(
         repository = open_at(root)
         if repository.snapshots():
             return repository, None
-    raise BackupUsageError(f"No snapshots found in {location}. {_hint(location)}")
+    raise BackupUsageError(f"No snapshots found in {location}. {_suggest_fix(location)}")
 
 
-def _hint(location: str) -> str:
+def _suggest_fix(location: str) -> str:
     if location.startswith(S3):
         return "Use the same bucket and prefix as in backup.to."
     nested = {str(path.parents[1]) for path in Path(location).glob("*/snapshots/*.snap")}

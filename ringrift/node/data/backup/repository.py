@@ -70,14 +70,14 @@ class Repository:
                 incoming.write(block)
             incoming.finish()
         except ContentMismatchError as error:
-            raise self._corrupt(file_name(sha256)) from error
+            raise self._corruption_error(file_name(sha256)) from error
         finally:
             incoming.discard()
 
     def verify_file(self, sha256: str) -> None:
         """Read a stored file. Raises `ObjectLostError` if it is missing or corrupt."""
         if self._hash(file_name(sha256)) != sha256:
-            raise self._corrupt(file_name(sha256))
+            raise self._corruption_error(file_name(sha256))
 
     def snapshots(self) -> dict[SnapshotId, ObjectInfo]:
         """List the snapshots, ordered by cluster and log index."""
@@ -95,7 +95,7 @@ class Repository:
         """Store a snapshot, read it back, then store its manifest."""
         self.store.write(key.name, [data], len(data))
         if self._hash(key.name) != manifest.sha256:
-            raise self._corrupt(key.name)
+            raise self._corruption_error(key.name)
         encoded = encode_manifest(manifest)
         self.store.write(key.manifest_name, [encoded], len(encoded))
 
@@ -104,11 +104,11 @@ class Repository:
         try:
             snapshot = decode_snapshot(self.store.read(key.name))
         except SnapshotError as error:
-            raise self._corrupt(key.name) from error
+            raise self._corruption_error(key.name) from error
         except FormatError as error:
             raise BackupUsageError(f"Cannot read {self.location}/{key.name}: {error}") from error
         if (snapshot.incarnation, snapshot.state.index) != key:
-            raise self._corrupt(key.name)
+            raise self._corruption_error(key.name)
         return snapshot
 
     def verify_snapshot(self, key: SnapshotId) -> None:
@@ -128,7 +128,7 @@ class Repository:
             digest.update(block)
         return digest.hexdigest()
 
-    def _corrupt(self, name: str) -> ObjectCorruptError:
+    def _corruption_error(self, name: str) -> ObjectCorruptError:
         return ObjectCorruptError(f"{self.location}/{name} is corrupt")
 
 

@@ -77,11 +77,11 @@ class BucketStore:
                 retry_config={"max_retries": MAX_RETRIES, "retry_timeout": RETRY_TIMEOUT},
             )
 
-        with self._errors():
+        with self._map_errors():
             self._client, self._uploader = connect(READ_TIMEOUT), connect(PART_TIMEOUT)
 
     def list(self, prefix: str) -> Iterator[ObjectInfo]:
-        with self._errors():
+        with self._map_errors():
             pages = cast(Any, obstore).list(self._client, prefix, chunk_size=1_000)
             for meta in cast("Iterator[ObjectMeta]", chain.from_iterable(pages)):
                 yield ObjectInfo(meta["path"], meta["size"], meta["last_modified"].timestamp())
@@ -102,7 +102,7 @@ class BucketStore:
 
     def write(self, name: str, blocks: Iterable[bytes], size: int) -> None:
         content = b"".join(blocks) if size <= PART_BYTES else blocks
-        with self._errors():
+        with self._map_errors():
             obstore.put(
                 self._uploader,
                 name,
@@ -112,12 +112,12 @@ class BucketStore:
             )
 
     def delete(self, name: str) -> None:
-        with self._errors(), suppress(FileNotFoundError):
+        with self._map_errors(), suppress(FileNotFoundError):
             obstore.delete(self._client, name)
 
     def _read_from(self, name: str, offset: int) -> Iterator[bytes]:
         options: GetOptions = {"range": {"offset": offset}} if offset else {}
-        with self._errors():
+        with self._map_errors():
             try:
                 response = obstore.get(self._client, name, options=options)
             except FileNotFoundError as error:
@@ -126,7 +126,7 @@ class BucketStore:
                 yield bytes(block)
 
     @contextmanager
-    def _errors(self) -> Generator[None]:
+    def _map_errors(self) -> Generator[None]:
         try:
             yield
         except (BaseError, OSError, ValueError, RuntimeError) as error:

@@ -85,7 +85,7 @@ def decode_manifest(data: bytes) -> Manifest | None:
 def decode_snapshot(blocks: Iterable[bytes]) -> Snapshot:
     """Decode a snapshot file from blocks of any size. Raises `SnapshotError` or `FormatError`."""
     loader = Loader(None)
-    for chunk in _chunks(blocks):
+    for chunk in _iter_chunks(blocks):
         loader.feed(chunk)
     return Snapshot(loader.finish()[0].incarnation, ClusterState.from_snapshot(loader))
 
@@ -95,7 +95,7 @@ def count_games(state: ClusterState) -> int:
     return sum(state.shards.totals_for(config).games for config in state.configs.rows)
 
 
-def _chunks(blocks: Iterable[bytes]) -> Iterator[bytes]:
+def _iter_chunks(blocks: Iterable[bytes]) -> Iterator[bytes]:
     buffer = bytearray()
     for block in blocks:
         buffer += block

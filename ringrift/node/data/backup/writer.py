@@ -106,7 +106,7 @@ class BackupWriter:
         options = request or BackupRequest()
         destination = await self.blocking(partial(self._open, options.accept_destination))
         repository, previous = destination.repository, destination.receipt
-        needed = set(self._needed())
+        needed = set(self._list_needed_files())
         findings = await self.blocking(
             partial(self._verify, destination, needed, options.verify, progress)
         )
@@ -143,7 +143,7 @@ class BackupWriter:
             progress.warnings.append(f"Old snapshots were not deleted. {error}")
         return receipt
 
-    def _needed(self) -> list[str]:
+    def _list_needed_files(self) -> list[str]:
         return list(dict.fromkeys(file.sha256 for file in self.state().needed_files()))
 
     def _open(self, accept: bool) -> _Destination:
@@ -198,12 +198,16 @@ class BackupWriter:
                 SnapshotId(self.cluster, state.index),
                 self.clock.wall_ms() / 1000,
                 count_games(state),
-                [sha256 for sha256 in self._needed() if sha256 in included],
+                [sha256 for sha256 in self._list_needed_files() if sha256 in included],
                 state.snapshot(self.cluster),
             )
             await self._upload(repository, capture.needed, intact, progress)
             missing = set(capture.needed) - intact
-            if not missing or attempts == MAX_CAPTURES or missing.issubset(self._needed()):
+            if (
+                not missing
+                or attempts == MAX_CAPTURES
+                or missing.issubset(self._list_needed_files())
+            ):
                 return capture
 
     async def _upload(

@@ -37,7 +37,7 @@ class Fingerprint:
         self._hashes: dict[Path, tuple[tuple[int, ...], bytes]] = {}
 
     @staticmethod
-    def of_this_process() -> "Fingerprint":
+    def from_current_process() -> "Fingerprint":
         """Use unresolved paths, so that switching a symbolic link counts as a change."""
         return Fingerprint(Path(ringrift.__file__).parent, Path(sysconfig.get_path("platlib")))
 

@@ -43,7 +43,7 @@ class EnvironmentMonitor:
         self.storage = storage.StorageMonitor(base.paths, base.lock, base.log_disk, base.clock)
         self._profile = profile.ProfileMonitor(name, base.settings, os.environ, base.clock)
         self._installation = installation.InstallationMonitor(
-            installation.Fingerprint.of_this_process(),
+            installation.Fingerprint.from_current_process(),
             lambda: installation.run_self_test(name, base.replica.state.charter.current.format),
             lambda: self._reason_to_wait() or "the node is about to restart",
             ThreadRunner(1),

@@ -60,7 +60,7 @@ class StorageMonitor:
         if self.fault is not None and self.fault.is_fatal:
             return
         try:
-            lost = self._lost_directory() or self._lost_log() or self._repair_lock()
+            lost = self._detect_lost_directory() or self._detect_lost_log() or self._repair_lock()
         except (OSError, LockError) as error:
             self.fault = find_unusable(self._paths, nested=True) or EnvironmentFault(
                 "file_unusable", "the data directory cannot be used", str(error), "Check the disk."
@@ -72,7 +72,7 @@ class StorageMonitor:
             self._log_disk.fence(lost.cause)
         self.fault = lost or find_unusable(self._paths, nested=nested) or self._identity.check()
 
-    def _lost_directory(self) -> EnvironmentFault | None:
+    def _detect_lost_directory(self) -> EnvironmentFault | None:
         if self._lock.directory_is_in_place():
             return None
         return EnvironmentFault(
@@ -83,7 +83,7 @@ class StorageMonitor:
             "If it was deleted, restore a backup or join the cluster again.",
         )
 
-    def _lost_log(self) -> EnvironmentFault | None:
+    def _detect_lost_log(self) -> EnvironmentFault | None:
         try:
             if self._log_disk is not None:
                 self._log_disk.verify()
