@@ -183,7 +183,7 @@ def authority(
         print(
             f"The voter in {paths.data} can sign until {until:%Y-%m-%d} after its next start. "
             f"If it is running, run `ringrift restart{format_target_options(profile, data)}`.\n"
-            f"Move {root} off this machine again."
+            f"Move {root} to a safe place off this machine."
         )
     else:
         print(

@@ -229,7 +229,7 @@ class _Restore:
         self._finish(journal)
 
     def _fetch(self, state: ClusterState, key: SnapshotId | None) -> None:
-        """Restore the files or exit. A snapshot outside a backup promises only the state."""
+        """Restore the files or exit. Missing files are allowed for a snapshot outside a backup."""
         repository = None if self._catalog is None else self._catalog.repository
         failures = restore_files(self._paths, state, repository, show_progress)
         present, required = len(list(state.needed_files())) - len(failures), required_files(state)

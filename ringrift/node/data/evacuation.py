@@ -41,7 +41,7 @@ def durable_peers(state: ClusterState, me: str) -> set[str]:
 
 @dataclass(slots=True)
 class Evacuation:
-    """The uploads of one shutdown.
+    """Uploads this node's files to its peers during shutdown.
 
     Attributes:
         may_vanish: Whether this node may never return. Such a node also uploads files whose other
@@ -49,7 +49,7 @@ class Evacuation:
         running: Returns the peers that are alive and not shutting down.
         voter_stopped: Returns whether a voter announced its own shutdown.
         unregistered: Returns finished shards that have not been submitted. May block.
-        report: Shows the operator what is stranded. May block.
+        report: Reports stranded data to the operator. May block.
     """
 
     me: str
@@ -67,7 +67,7 @@ class Evacuation:
     _uploaded: set[str] = field(default_factory=set[str])
 
     async def run(self, stop_jobs: Callable[[], Awaitable[None]], grace_s: float) -> StrandedData:
-        """Upload while `stop_jobs` runs and afterwards, then report and return what is left."""
+        """Upload during and after `stop_jobs`, then report and return any stranded data."""
         deadline = self.clock.now() + grace_s
         jobs_stopped, finished = trio.Event(), trio.Event()
         async with trio.open_nursery() as nursery:

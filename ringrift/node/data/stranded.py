@@ -22,7 +22,7 @@ log: structlog.stdlib.BoundLogger = structlog.get_logger("blobs")
 
 @dataclass(frozen=True, slots=True)
 class StrandedData:
-    """What a shutdown left behind. False if the cluster no longer depends on this node.
+    """Data left unreplicated at shutdown. Falsy if the cluster no longer depends on this node.
 
     Attributes:
         files: Registered files without a durable replica on another node.

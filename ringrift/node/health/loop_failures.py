@@ -19,13 +19,13 @@ REMOTE_CAUSES = {
     "profile": "its profile was edited or is invalid",
     "installation": "its installed code changed",
     "settings-check": "its settings conflict",
-    RESTART_LOOP: "a fault postpones its restart",
+    RESTART_LOOP: "its restart is blocked by a fault",
 }
-"""What an unhealthy monitoring loop means. Gossip carries only the loop's name."""
+"""The cause to report for each unhealthy monitoring loop. Gossip carries only the loop's name."""
 
 
 def ignored_loops(state: ClusterState, observed: Observation) -> frozenset[str]:
-    """Return the loops whose failure currently says nothing about the node that runs them."""
+    """Return the loops whose failure does not currently indicate a fault on their node."""
     # Gossip reports unreachable peers, which have their own problems.
     ignored = {"gossip"}
     if any(observed.is_down(row.id) for row in state.members.nodes()):
@@ -112,7 +112,7 @@ def _build_loop_problem(
     reasons = [f"{loop.name}: {loop.reason}" for loop in observed.loops if loop.name in failing]
     if node == observed.me and reasons:
         because = "; ".join(reasons)
-        fix = FixStep(text="Correct the cause, then retry", command=("circuits", "reset", name))
+        fix = FixStep(text="Fix the cause, then retry", command=("circuits", "reset", name))
     else:
         causes = [REMOTE_CAUSES[loop] for loop in failing if loop in REMOTE_CAUSES]
         if others := [loop for loop in failing if loop not in REMOTE_CAUSES]:

@@ -115,7 +115,7 @@ def _describe_symptom(observed: Observation, node: str) -> str:
 
 def _suggest_recovery(observed: Observation, node: str, name: str) -> FixStep:
     if node in observed.linked:
-        text = f"Check whether {name} is suspended, overloaded or cut off"
+        text = f"Check whether {name} is suspended, overloaded or disconnected"
         return FixStep(text=text, command=("doctor",), node=node)
     return FixStep(text=f"Start {name} if it is stopped", command=("node",), node=node)
 
@@ -136,7 +136,7 @@ def unreachable_node_problem(
         critical = spare == 0 and total > 1
         demote = ("operator", "role", name, "node")
         removal = [
-            FixStep(text="If it is permanently lost, remove its vote", command=demote, voter=True),
+            FixStep(text="If it is permanently lost, demote it", command=demote, voter=True),
             FixStep(text="Then revoke it", command=revoke, voter=True),
         ]
     standing = observed.standings.get(row.id)

@@ -34,7 +34,7 @@ FORMULA = (
     " + 0.30·coordinator (a leader is known 1, none .3)"
     " + 0.25·quorum (held 1, lost 0)"
     " + 0.15·daemons (healthy loops / loops that should run)"
-    "; at most .44 (CRITICAL) while the quorum is lost; unknown while a term is unknown"
+    "; at most .44 (CRITICAL) while the quorum is lost; unknown if any component is unknown"
 )
 
 

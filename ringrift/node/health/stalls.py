@@ -200,7 +200,7 @@ def _suggest_capacity_fix(
     if item.target is not None or "excluded" in reasons:
         return (FixStep(text="Cancel the item", command=("work", "cancel", str(item.id))),)
     if reasons.keys() - INELIGIBILITY_TEXT.keys():
-        return (FixStep(text="Correct the cause on those nodes; work then resumes automatically"),)
+        return (FixStep(text="Fix the cause on those nodes; work then resumes automatically"),)
     if "gpu" in reasons or "memory" in reasons:
         text = f"Add a worker with {'a GPU' if 'gpu' in reasons else 'more memory'}"
     else:
@@ -261,7 +261,7 @@ def _detect_failure(
         node = failed_on[-1] if failed_on else observed.me
         fix = (
             FixStep(text="Find the cause", command=("doctor",), node=node),
-            FixStep(text="Once it is corrected", command=("circuits", "reset", node)),
+            FixStep(text="Fix it, then retry", command=("circuits", "reset", node)),
             _command_step("work", "retry", str(last.id)),
         )
     else:

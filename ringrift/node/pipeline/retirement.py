@@ -31,7 +31,7 @@ MIN_RETIRED_SHARDS = 32
 MAX_INDEXED_SHARDS = 24_000
 """Above this, the oldest shards are retired early to leave room in the state for new games."""
 MAX_KEPT_MODELS = 3_600
-"""Models in the registry, shared by all configurations, before the older half is thinned out."""
+"""Model limit, shared by all configurations, above which the older half is thinned out."""
 
 
 def retire(

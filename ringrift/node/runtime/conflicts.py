@@ -13,7 +13,7 @@ from ringrift.wire.setting_names import display_name
 
 MIN_TRAINING_SAMPLES = 2
 MIN_TIMEOUT_FACTOR = 0.01
-"""Gives the shortest job timeout 36 seconds, about what a job needs to start."""
+"""At this factor the shortest job timeout is 36 seconds, roughly a job's startup time."""
 JOB_HEARTBEAT_S = 5.0
 
 

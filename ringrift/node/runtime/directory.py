@@ -79,7 +79,7 @@ def resolve_directory(profile: str, given: Path | None) -> Path:
         return absolute_path(data)
     except FileNotFoundError as error:
         raise PathError(
-            "The working directory was deleted. Change to another one, or give an absolute --data."
+            "The working directory was deleted. Change directory, or pass an absolute --data."
         ) from error
     except RuntimeError as error:
         location = f"in {given}" if given else "of this user"

@@ -20,7 +20,7 @@ def choose_default_profile(paths: NodePaths) -> ProfileChoice:
     """Return the directory's previous profile, or select a profile from the hardware."""
     previous = read_profile_name(paths)
     if previous is not None:
-        return ProfileChoice(previous, "this data directory used it before")
+        return ProfileChoice(previous, "last used with this data directory")
     return select_profile(_detect_machine(paths.data))
 
 

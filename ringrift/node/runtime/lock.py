@@ -95,7 +95,7 @@ class DirectoryLock:
             with suppress(OSError, ValueError), self._path.open("rb") as file:
                 pid = int(file.read(32))
         return LockHeldError(
-            f"a node is running in {self._path.parent} already (pid {pid or 'unknown'}); "
+            f"a node is running in {self._path.parent} (pid {pid or 'unknown'}); "
             "stop it, or choose another directory with --data"
         )
 

@@ -106,7 +106,7 @@ def test_data_directory_remembers_profile(tmp_path: Path, monkeypatch: pytest.Mo
     assert choose_default_profile(paths).profile == "laptop"
     save_profile_name(paths, "ephemeral")
     chosen = choose_default_profile(paths)
-    assert (chosen.profile, "used it before" in chosen.reason) == ("ephemeral", True)
+    assert (chosen.profile, "last used" in chosen.reason) == ("ephemeral", True)
     monkeypatch.chdir(tmp_path)
     save_profile_name(paths, "own.toml")
     assert choose_default_profile(paths).profile == str(tmp_path / "own.toml")

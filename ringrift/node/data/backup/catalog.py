@@ -18,7 +18,7 @@ from ringrift.node.data.backup.store import (
 )
 
 MAX_LISTED_READ_BYTES = 1 << 20
-"""A listing describes larger snapshots from their manifests instead of downloading them."""
+"""Size above which a listing reads a snapshot's manifest instead of downloading the snapshot."""
 MAX_CLOCK_SKEW_S = 60.0
 MAX_COMPARED = 50
 _SELECTOR = re.compile(r"(?:.*/)?([0-9]{1,16})(?:-([0-9a-f]{1,32}))?(?:\.snap)?")

@@ -35,7 +35,7 @@ DESTINATION_LOST = Advice(
     fix=(
         FixStep(text="Mount the original disk; backups then resume automatically."),
         FixStep(
-            text="If it is gone, start a new backup",
+            text="If the disk is lost, start a new backup",
             command=("backup", "now", "--accept-destination"),
         ),
     ),

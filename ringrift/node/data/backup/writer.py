@@ -187,7 +187,8 @@ class BackupWriter:
     ) -> _Capture:
         """Upload the files of the current state, adding them to `intact`; return that state.
 
-        On a slow link, retention can delete a file before its turn. A newer state is used then.
+        On a slow link, retention can delete a file before it is uploaded. In that case, retry
+        with a newer state.
         """
         attempts = 0
         while True:

@@ -26,7 +26,7 @@ RETEST_INTERVAL_S = 30.0
 TEST_TIMEOUT_S = 300.0
 SELF_TEST = "ringrift.node.lifecycle.self_test"
 LIBRARIES = ("torch-", "numba-", "llvmlite-", "numpy-")
-"""Libraries that the fork server has loaded in part, and that jobs import further modules from."""
+"""Libraries that the fork server preloads, but whose submodules jobs may import later."""
 
 
 class Fingerprint:
@@ -38,7 +38,7 @@ class Fingerprint:
 
     @staticmethod
     def from_current_process() -> "Fingerprint":
-        """Use unresolved paths, so that switching a symbolic link counts as a change."""
+        """Track this process's installation by unresolved paths, to detect retargeted symlinks."""
         return Fingerprint(Path(ringrift.__file__).parent, Path(sysconfig.get_path("platlib")))
 
     def __call__(self) -> str:

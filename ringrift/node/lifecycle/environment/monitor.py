@@ -106,7 +106,7 @@ class EnvironmentMonitor:
     async def _run_restarts(self, reporter: LoopReporter) -> None:
         while True:
             if self._restart_requested:
-                await self._try_restart("an operator asked for a restart", reporter)
+                await self._try_restart("an operator requested a restart", reporter)
             elif not self._installation.upgrade_ready:
                 reporter.report(reason="no restart pending")
             elif waiting := self._reason_to_wait():

@@ -18,7 +18,7 @@ def rescue_state(base: Bootstrap, fault: EnvironmentFault) -> tuple[int, str]:
     forgotten entries that it acknowledged.
 
     Returns:
-        The exit code and message. A voter with peers restarts without its vote.
+        The exit code and message. A voter with peers restarts as an observer.
     """
     paths, identity = base.paths, base.identity
     snapshot = paths.data / f"rescue-{identity.boot}.snap"
@@ -31,7 +31,7 @@ def rescue_state(base: Bootstrap, fault: EnvironmentFault) -> tuple[int, str]:
     except (OSError, RecoveryError) as error:
         return EXIT_REFUSED, f"{fault} Saving the state from memory failed: {error}"
     if base.replica.state.voters != (identity.node_id,):
-        fix = f"The state was saved to {snapshot}. The node will restart without its vote."
+        fix = f"The state was saved to {snapshot}. The node will restart as an observer."
         return EXIT_FAILED, str(replace(fault, fix=fix))
     options = ("--data", str(paths.data), "--confirm", identity.incarnation[:8])
     command = ("operator", "snapshot", "restore", str(snapshot), *options)

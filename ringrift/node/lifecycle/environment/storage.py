@@ -15,7 +15,7 @@ from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.runtime.preflight import find_unusable
 
 POLL_INTERVAL_S = 0.5
-"""Shorter than the startup of a node, so a deleted lock file is back before another node checks."""
+"""Shorter than node startup, so a deleted lock file is restored before another node checks it."""
 
 log: structlog.stdlib.BoundLogger = structlog.get_logger("environment")
 
@@ -77,7 +77,7 @@ class StorageMonitor:
             return None
         return EnvironmentFault(
             "directory_lost",
-            "the data directory is gone",
+            "the data directory is missing",
             f"{self._paths.data} was deleted, moved, replaced or unmounted while the node ran",
             "Put it back, or pass its new location as --data, and start the node again. "
             "If it was deleted, restore a backup or join the cluster again.",
