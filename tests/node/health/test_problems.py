@@ -301,12 +301,6 @@ def test_remote_monitoring_loop_is_reported_by_what_it_checks() -> None:
     assert "GPU" in problem.because and "backup" in problem.because
 
 
-def test_remote_monitoring_loop_is_reported_by_what_it_checks() -> None:
-    soft = {"x": SoftState(sick_loops=("host", "backup"))}
-    (problem,) = list_problems(cluster("a", "b"), observed(soft=soft))
-    assert "GPU" in problem.because and "backup" in problem.because
-
-
 def test_replication_failure_is_ignored_while_a_node_is_down() -> None:
     soft = {"x": SoftState(sick_loops=("copies", "backup"))}
     alone = problems_by_kind(cluster("a", "b"), observed(soft=soft))
