@@ -1,4 +1,4 @@
-"""A machine at work, made up but consistent: the views that the dashboard's tests look at."""
+"""Synthetic but consistent views of a busy node, used by the dashboard tests."""
 
 import msgspec
 
@@ -93,7 +93,7 @@ STAGES = (
 
 
 def ages(*minutes: float | None, busy: str = "") -> tuple[StageAgeView, ...]:
-    """So many minutes ago each stage ended last; its limit is the same for every configuration."""
+    """Build stage ages from minutes since last completion. All configurations share the limits."""
     return tuple(
         StageAgeView(
             name=stage.name,
@@ -386,7 +386,7 @@ CLUSTER = change(
     ),
     work=(*WORK, work(65, "training", "fit generation 7", None, state="claimed", node="n-22c4")),
 )  # fmt: skip
-"""Four machines: one leads and is asked, one is alive, one away, one unknown. And a person."""
+"""Four nodes (the connected leader, one alive, one unreachable, one unknown) and one user."""
 
 
 def match(opponent: str, wins: int, low: float, high: float, games: int = 40) -> MatchView:

@@ -1,4 +1,4 @@
-"""A node that answers from the dashboard's fixture without a socket, for Textual's tests."""
+"""An in-memory node that serves the sample dashboard data to Textual tests."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -22,8 +22,10 @@ from ringrift.wire.views import DayView, EventView, ModelsView, SettingsView, St
 
 
 class FakeSource:
-    """Does what is asked of it at once; `problem` makes it silent, `refusal` has it refuse what is
-    about settings."""
+    """A data source that applies actions immediately.
+
+    Set `problem` to simulate an unreachable node, or `refusal` to reject settings requests.
+    """
 
     def __init__(self) -> None:
         self.now = dashboard.STATUS

@@ -194,7 +194,7 @@ def test_runs_with_one_id_add_each_distinct_game_once(node, data, ledger, tmp_pa
     assert stored_hashes(data) == set(ledger.state.shards.rows)
 
 
-def test_colliding_run_gets_one_new_id_that_is_printed(node, data, tmp_path, capsys):
+def test_colliding_run_id_is_reassigned_once_and_printed(node, data, tmp_path, capsys):
     others = [write_subset(tmp_path, [n + 1], first=n, full_simulations=99) for n in range(2)]
     assert run_import(write_subset(tmp_path, [0]), data=data) == 0
     assert run_import(*others, data=data, source="attic") == 0

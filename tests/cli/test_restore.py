@@ -92,7 +92,7 @@ def add_credentials(site: Site) -> None:
 @pytest.mark.parametrize(
     "place", ["./nas/", "~/nas", "{url}", "link", "nas/snapshots", "nas/files/", "nas/{name}"]
 )
-def test_location_forms(site: Site, place: str) -> None:
+def test_backup_location_formats(site: Site, place: str) -> None:
     Path("link").symlink_to("nas")
     Path("disk/lost+found").mkdir(parents=True)
     NEW.data.symlink_to("disk")
@@ -203,7 +203,7 @@ def test_second_run_repairs_local_files(site: Site) -> None:
     assert restored_games() == 64
 
 
-def test_foreign_node_needs_replace_and_keeps_its_data(site: Site) -> None:
+def test_foreign_node_needs_replace_flag_and_keeps_its_data(site: Site) -> None:
     other = other_cluster()
     run(0, "restore", other.nas, "--data", "new", "--confirm", "cdcdcdcd")
     assert "--replace" in run(2, "restore", "nas", *TARGET)

@@ -40,7 +40,7 @@ def site(monkeypatch: pytest.MonkeyPatch) -> Iterator[NodeProcess]:
         site.client.close()
 
 
-def test_node_survives_changes_and_rescues_its_state(
+def test_node_survives_environment_changes_and_preserves_its_state(
     site: NodeProcess, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """One scenario, because every node start costs seconds."""

@@ -345,7 +345,7 @@ async def raise_format(data: Path) -> None:
         nursery.cancel_scope.cancel()
 
 
-def test_a_directory_from_before_the_first_release_opens(tmp_path: Path) -> None:
+def test_prerelease_data_directory_opens(tmp_path: Path) -> None:
     recovered = recover_fixture("before", tmp_path)
     for entry in recovered.entries:
         recovered.state.apply(entry)

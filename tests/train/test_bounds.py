@@ -77,7 +77,7 @@ def test_correlated_games_widen_interval():
     assert correlated[2] - correlated[1] > 1.3 * (split[2] - split[1])
 
 
-def test_students_quantile_agrees_with_tables():
+def test_student_t_quantile_matches_reference_tables():
     tabled = {2: 4.3027, 3: 3.1824, 5: 2.5706, 10: 2.2281, 30: 2.0423, 1000: 1.9623}
     for freedom, value in tabled.items():
         assert t_critical_95(freedom) == pytest.approx(value, rel=0.01)

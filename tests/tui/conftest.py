@@ -1,4 +1,4 @@
-"""A dashboard on fixed data: no clock, no time zone and no terminal of this machine gets in."""
+"""Dashboard fixtures that are independent of the local clock, time zone and terminal."""
 
 import time
 from collections.abc import Iterator
@@ -28,7 +28,7 @@ def source() -> FakeSource:
 
 @pytest.fixture
 def make_dashboard(source: FakeSource):
-    """A dashboard that looks once and then only when a test says so."""
+    """Return a factory for dashboards that poll once at startup and then only on request."""
 
     def make(
         *, readonly: bool = False, owns_node: bool = False, first_screen: ScreenName = "overview"

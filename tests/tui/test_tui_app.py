@@ -1,4 +1,4 @@
-"""The dashboard driven by keys against a fake node."""
+"""Keyboard interaction with the dashboard, using a fake node."""
 
 import dashboard
 import msgspec
@@ -55,7 +55,7 @@ def line(app: Dashboard, listing: str, key: str) -> str:
         ("n", ChangeRole(member="n-6f3a", role="node"), "done as asked (log #1900)"),
     ],
 )
-async def test_an_action_is_confirmed_sent_and_seen(
+async def test_action_is_confirmed_submitted_and_reported(
     make_dashboard, source: FakeSource, key: str, request_: object, effect: str
 ) -> None:
     app = make_dashboard()
@@ -72,7 +72,7 @@ async def test_an_action_is_confirmed_sent_and_seen(
         assert any("log #1900" in message for message in said(app))
 
 
-async def test_undrain_and_resume_bring_back(make_dashboard, source: FakeSource) -> None:
+async def test_undrain_and_resume_restore_active_mode(make_dashboard, source: FakeSource) -> None:
     source.now = msgspec.structs.replace(
         source.now,
         nodes=(msgspec.structs.replace(dashboard.NODE, mode="drained"),),
@@ -94,14 +94,14 @@ async def test_undrain_and_resume_bring_back(make_dashboard, source: FakeSource)
     ("screen", "listing", "downs", "to"),
     [
         ("members", "roster", 0, None),  # the leader itself
-        ("members", "roster", 1, None),  # without a vote
+        ("members", "roster", 1, None),  # a non-voter
         ("members", "roster", 2, "n-22c4"),
         ("overview", "nodes", 2, "n-22c4"),
         ("overview", "work", 0, None),
         ("events", "log", 0, None),
     ],
 )
-async def test_an_election_goes_to_the_voter_under_the_cursor_or_to_any(
+async def test_leadership_transfers_to_selected_voter_or_any_voter(
     make_dashboard, source: FakeSource, screen, listing: str, downs: int, to: str | None
 ) -> None:
     source.now = dashboard.CLUSTER
@@ -125,7 +125,7 @@ async def test_an_election_goes_to_the_voter_under_the_cursor_or_to_any(
         (["escape"], []),
     ],
 )
-async def test_a_member_is_turned_away_only_by_its_typed_name(
+async def test_revoke_requires_typing_the_member_name(
     make_dashboard, source: FakeSource, typed: list[str], asked: list[object]
 ) -> None:
     source.now = dashboard.CLUSTER
@@ -140,7 +140,9 @@ async def test_a_member_is_turned_away_only_by_its_typed_name(
 
 
 @pytest.mark.parametrize("answer", ["n", "escape", "enter"])
-async def test_not_acting_is_the_default(make_dashboard, source: FakeSource, answer: str) -> None:
+async def test_confirmation_defaults_to_cancel(
+    make_dashboard, source: FakeSource, answer: str
+) -> None:
     app = make_dashboard(first_screen="events")
     async with app.run_test(size=SIZE) as pilot:
         await settle(app, pilot)
@@ -150,9 +152,7 @@ async def test_not_acting_is_the_default(make_dashboard, source: FakeSource, ans
         assert source.asked == []
 
 
-async def test_the_selected_configuration_is_the_one_that_is_paused(
-    make_dashboard, source: FakeSource
-) -> None:
+async def test_pause_applies_to_selected_configuration(make_dashboard, source: FakeSource) -> None:
     app = make_dashboard()
     async with app.run_test(size=SIZE) as pilot:
         await settle(app, pilot)
@@ -162,7 +162,7 @@ async def test_the_selected_configuration_is_the_one_that_is_paused(
         assert source.asked == [SetConfigMode(config="square8_3p", mode="active")]
 
 
-async def test_a_refusal_is_shown_as_the_node_said_it(make_dashboard, source: FakeSource) -> None:
+async def test_rejection_message_is_shown_verbatim(make_dashboard, source: FakeSource) -> None:
     app = make_dashboard(first_screen="events")
     async with app.run_test(size=SIZE) as pilot:
         await settle(app, pilot)
@@ -173,7 +173,7 @@ async def test_a_refusal_is_shown_as_the_node_said_it(make_dashboard, source: Fa
         assert app.is_running
 
 
-async def test_read_only_changes_nothing(make_dashboard, source: FakeSource) -> None:
+async def test_read_only_mode_submits_no_actions(make_dashboard, source: FakeSource) -> None:
     app = make_dashboard(readonly=True)
     async with app.run_test(size=SIZE) as pilot:
         await settle(app, pilot)
@@ -183,7 +183,7 @@ async def test_read_only_changes_nothing(make_dashboard, source: FakeSource) -> 
         assert source.asked == []
 
 
-async def test_silence_is_visible_and_so_is_the_return(make_dashboard, source: FakeSource) -> None:
+async def test_disconnect_and_reconnect_are_shown(make_dashboard, source: FakeSource) -> None:
     app = make_dashboard(first_screen="events")
     async with app.run_test(size=SIZE) as pilot:
         await settle(app, pilot)
@@ -199,7 +199,7 @@ async def test_silence_is_visible_and_so_is_the_return(make_dashboard, source: F
         assert "node anvil is back: process 9" in said(app)
 
 
-async def test_a_key_and_a_problem_end_its_rest_at_once(source: FakeSource) -> None:
+async def test_key_press_or_problem_ends_idle_mode_immediately(source: FakeSource) -> None:
     now = [0.0]
     app = Dashboard(source, look_interval_s=3600.0, now=lambda: now[0])
     async with app.run_test(size=SIZE) as pilot:
@@ -220,7 +220,7 @@ async def test_a_key_and_a_problem_end_its_rest_at_once(source: FakeSource) -> N
             await pilot.pause()
 
 
-async def test_while_it_rests_events_are_drawn_with_the_next_look(source: FakeSource) -> None:
+async def test_idle_dashboard_defers_events_until_next_poll(source: FakeSource) -> None:
     now = [0.0]
     app = Dashboard(source, look_interval_s=3600.0, first_screen="events", now=lambda: now[0])
     async with app.run_test(size=SIZE) as pilot:
@@ -235,7 +235,7 @@ async def test_while_it_rests_events_are_drawn_with_the_next_look(source: FakeSo
         assert "item 313 queued" in line(app, "log", "313")
 
 
-async def test_it_starts_before_its_node(make_dashboard, source: FakeSource) -> None:
+async def test_dashboard_can_start_before_its_node(make_dashboard, source: FakeSource) -> None:
     source.problem = NotRunningError("No node answers at node.sock.")
     app = make_dashboard()
     async with app.run_test(size=SIZE) as pilot:
@@ -265,7 +265,7 @@ async def test_streamed_events_appear_and_gaps_are_fetched(
         assert "item 315 queued" in line(app, "log", "315")
 
 
-async def test_faults_only_and_all_again(make_dashboard) -> None:
+async def test_fault_filter_can_be_toggled(make_dashboard) -> None:
     app = make_dashboard()
     async with app.run_test(size=SIZE) as pilot:
         await settle(app, pilot)
@@ -276,7 +276,7 @@ async def test_faults_only_and_all_again(make_dashboard) -> None:
         assert len(loops._listing.rows) == len(dashboard.LOOPS)
 
 
-async def test_help_also_executes(make_dashboard) -> None:
+async def test_help_menu_runs_selected_action(make_dashboard) -> None:
     app = make_dashboard(first_screen="events")
     async with app.run_test(size=SIZE) as pilot:
         await settle(app, pilot)
@@ -287,7 +287,7 @@ async def test_help_also_executes(make_dashboard) -> None:
         assert app.query_one("ContentSwitcher").current == "models"
 
 
-async def test_the_palette_runs_what_is_typed(make_dashboard, source: FakeSource) -> None:
+async def test_palette_runs_typed_command(make_dashboard, source: FakeSource) -> None:
     app = make_dashboard(first_screen="events")
     async with app.run_test(size=SIZE) as pilot:
         await settle(app, pilot)
@@ -309,11 +309,11 @@ async def test_the_palette_runs_what_is_typed(make_dashboard, source: FakeSource
         ("cancel work #61", CancelWork(item=61)),
         ("pause square8_3p", SetConfigMode(config="square8_3p", mode="paused")),
         ("drain delta", None),
-        ("drain anvil", None),  # two are called so
+        ("drain anvil", None),  # ambiguous name
         ("models 5", None),
     ],
 )
-async def test_an_action_is_about_what_was_named(
+async def test_action_applies_to_named_target(
     make_dashboard, source: FakeSource, typed: str, request_: object
 ) -> None:
     source.now = dashboard.CLUSTER
@@ -338,7 +338,7 @@ async def test_an_action_is_about_what_was_named(
         *("ages", "factors", "feedback"),
     ],
 )
-async def test_every_list_describes_its_lines(make_dashboard, listing: str) -> None:
+async def test_every_list_can_show_row_details(make_dashboard, listing: str) -> None:
     screen = {"networks": "models", "log": "events", "roster": "members"}.get(listing, "overview")
     screen = "learning" if listing in ("ages", "factors", "feedback") else screen
     app = make_dashboard(first_screen=screen)
@@ -352,7 +352,7 @@ async def test_every_list_describes_its_lines(make_dashboard, listing: str) -> N
         assert not isinstance(app.screen, Describe)
 
 
-async def test_the_detail_follows_the_selected_network(make_dashboard) -> None:
+async def test_detail_pane_follows_selected_model(make_dashboard) -> None:
     app = make_dashboard(first_screen="models")
     async with app.run_test(size=SIZE) as pilot:
         await settle(app, pilot)
@@ -364,7 +364,7 @@ async def test_the_detail_follows_the_selected_network(make_dashboard) -> None:
         assert "26 of 40" in line(app, "matches", "random-1")
 
 
-async def test_the_cursor_stays_on_its_row_when_rows_come(make_dashboard, source) -> None:
+async def test_cursor_keeps_its_row_when_rows_are_added(make_dashboard, source) -> None:
     app = make_dashboard()
     async with app.run_test(size=SIZE) as pilot:
         await settle(app, pilot)
@@ -376,7 +376,7 @@ async def test_the_cursor_stays_on_its_row_when_rows_come(make_dashboard, source
         assert work.selected is not None and work.selected.key == "62"
 
 
-async def test_a_cursor_that_nobody_moved_stays_on_the_first_row(make_dashboard, source) -> None:
+async def test_unmoved_cursor_stays_on_first_row(make_dashboard, source) -> None:
     app = make_dashboard()
     async with app.run_test(size=(80, 24)) as pilot:
         await settle(app, pilot)
@@ -391,7 +391,7 @@ async def test_a_cursor_that_nobody_moved_stays_on_the_first_row(make_dashboard,
         assert work.scroll_offset.y == 0
 
 
-async def test_leaving_asks_only_when_the_node_ends_too(make_dashboard) -> None:
+async def test_quit_needs_confirmation_only_if_it_stops_the_node(make_dashboard) -> None:
     app = make_dashboard(owns_node=True, first_screen="events")
     async with app.run_test(size=SIZE) as pilot:
         await settle(app, pilot)
@@ -415,7 +415,9 @@ async def test_charts_can_be_drawn_without_colours(
 ) -> None:
     monkeypatch.setenv("NO_COLOR", "1")
     app = make_dashboard(first_screen=screen)
-    async with app.run_test(size=(160, 50)) as pilot:  # raises what ended the app
+    async with app.run_test(
+        size=(160, 50)
+    ) as pilot:  # re-raises any exception that crashed the app
         await settle(app, pilot)
         await pilot.resize_terminal(200, 60)
         curve = app.query_one(f"#{screen} PlotView")

@@ -1,4 +1,4 @@
-"""From a problem to the line that shows its cause, and back; and what its cure touches."""
+"""Navigation between problems and their causes, and the impact of suggested fixes."""
 
 import dashboard
 import pytest
@@ -24,7 +24,7 @@ def problem(subject: str, about: str, kind: str = "some", because: str = "of som
     ("found", "place"),
     [
         (problem("work", "61"), ("overview", "work", "61")),
-        (problem("work", "57"), ("events", "log", "#57")),  # too old for the list of work
+        (problem("work", "57"), ("events", "log", "#57")),  # too old to appear in the work list
         (problem("config", "hex8_2p"), ("learning", "ages", "hex8_2p")),
         (LOOP_FAILS, ("overview", "loops", "history")),
         (
@@ -35,13 +35,13 @@ def problem(subject: str, about: str, kind: str = "some", because: str = "of som
             problem("node", "n-22c4", because="history: as elsewhere"),
             ("overview", "nodes", "n-22c4"),
         ),
-        (problem("node", "n-91c0"), ("members", "roster", "n-91c0")),  # it is away
+        (problem("node", "n-91c0"), ("members", "roster", "n-91c0")),  # unreachable
         (problem("cluster", "", "no_leader"), ("members", "cluster", "leader")),
         (problem("cluster", "", "quorum_lost"), ("members", "cluster", "quorum")),
     ],
 )
 @pytest.mark.asyncio
-async def test_enter_goes_to_the_cause_and_escape_back(
+async def test_enter_jumps_to_cause_and_escape_returns(
     make_dashboard, source: FakeSource, found, place: tuple[str, str, str]
 ) -> None:
     source.now = change(dashboard.CLUSTER, problems=(found,))
@@ -68,7 +68,7 @@ async def test_enter_goes_to_the_cause_and_escape_back(
 
 
 @pytest.mark.asyncio
-async def test_at_a_cause_the_keys_are_about_its_problem(make_dashboard, source) -> None:
+async def test_keys_apply_to_problem_while_viewing_its_cause(make_dashboard, source) -> None:
     source.now = change(dashboard.STATUS, problems=(LOOP_FAILS, NOT_TRAINED))
     app = make_dashboard()
     async with app.run_test(size=SIZE) as pilot:
@@ -79,11 +79,15 @@ async def test_at_a_cause_the_keys_are_about_its_problem(make_dashboard, source)
         assert "ringrift work retry 57" in question and "nothing that runs is ended" in question
         await pilot.press("n", "exclamation_mark")
         await pilot.pause()
-        assert app.query_one("#causes", ListingView).view == LOOP_FAILS  # the next, round again
+        assert (
+            app.query_one("#causes", ListingView).view == LOOP_FAILS
+        )  # wraps around to the next problem
 
 
 @pytest.mark.asyncio
-async def test_a_problem_that_ends_meanwhile_is_said_to_have(make_dashboard, source) -> None:
+async def test_problem_that_clears_while_viewed_is_reported_as_resolved(
+    make_dashboard, source
+) -> None:
     app = make_dashboard()
     async with app.run_test(size=SIZE) as pilot:
         await settle(app, pilot)
@@ -98,7 +102,7 @@ async def test_a_problem_that_ends_meanwhile_is_said_to_have(make_dashboard, sou
         assert app.focused is not None and app.focused.display
 
 
-def test_what_a_cure_touches_is_said_by_what_is_known() -> None:
+def test_fix_impact_is_described_from_available_data() -> None:
     status = change(dashboard.CLUSTER, work=(*dashboard.WORK, FAILED))
     retry, undrain = RetryWork(item=57), SetNodeMode(node="n-91c0", mode="active")
     assert causes.touched(status, retry).startswith("One training item of hex8_2p is queued")

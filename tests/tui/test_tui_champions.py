@@ -1,4 +1,4 @@
-"""Networks become champions, are measured and trained by keys and names; the question says how."""
+"""Model promotion, rollback, evaluation and training from the dashboard."""
 
 import dashboard
 import pytest
@@ -34,7 +34,7 @@ def match(generation: int, opponent: int) -> AddEvaluation:
         ("models", ["p"], "hex8_2p", SetConfigMode(config="hex8_2p", mode="paused")),
     ],
 )
-async def test_a_champion_is_chosen_by_a_key_and_a_yes(
+async def test_champion_is_set_by_key_after_confirmation(
     make_dashboard, source: FakeSource, screen, keys: list[str], words: str, request_: object
 ) -> None:
     app = make_dashboard(first_screen=screen)
@@ -68,7 +68,7 @@ async def test_a_champion_is_chosen_by_a_key_and_a_yes(
         ("rollback hex9", "there is no config 'hex9'"),
     ],
 )
-async def test_a_champion_is_chosen_by_name(
+async def test_champion_is_set_by_name(
     make_dashboard, source: FakeSource, typed: str, answer: object
 ) -> None:
     app = make_dashboard(first_screen="events")
@@ -87,9 +87,7 @@ async def test_a_champion_is_chosen_by_name(
 
 
 @pytest.mark.asyncio
-async def test_without_networks_there_is_nothing_to_promote(
-    make_dashboard, source: FakeSource
-) -> None:
+async def test_promotion_is_unavailable_without_models(make_dashboard, source: FakeSource) -> None:
     source.networks = change(dashboard.MODELS, models=())
     app = make_dashboard(first_screen="models")
     async with app.run_test(size=SIZE) as pilot:

@@ -1,4 +1,4 @@
-"""What a person sees of the cluster."""
+"""Cluster summary, member list and node list."""
 
 import dashboard
 import msgspec
@@ -16,14 +16,14 @@ def cells(listing: Listing, key: str) -> list[str]:
     return [cell.text for cell in row.cells]
 
 
-def test_those_that_share_a_name_are_told_apart_by_their_ids() -> None:
+def test_duplicate_names_are_disambiguated_by_id() -> None:
     called = cluster.names(dashboard.CLUSTER)
     assert called["n-6f3a"] == "anvil-6f3a"
     assert called["n-b7d2"] == "anvil-b7d2"
     assert called["n-22c4"] == "bellows"
 
 
-def test_no_two_members_are_ever_called_the_same() -> None:
+def test_member_display_names_are_unique() -> None:
     given = (("a-1", "x"), ("b-1", "x"), ("c", "x-1"), ("d", "y"))
     members = tuple(change(dashboard.MEMBER, id=id_, name=name) for id_, name in given)
     called = cluster.names(change(dashboard.STATUS, nodes=(), members=members))
@@ -39,11 +39,11 @@ def test_no_two_members_are_ever_called_the_same() -> None:
         ({"leader_id": None}, ["▲ no leader, term 3", "2/3 voters, tolerates no failure"]),
     ],
 )
-def test_whom_a_node_follows(changes: dict[str, object], words: list[str]) -> None:
+def test_node_shows_its_leader(changes: dict[str, object], words: list[str]) -> None:
     assert [c.text for c in cluster.leadership(change(dashboard.CLUSTER, **changes))] == words
 
 
-def test_the_summary_of_a_cluster() -> None:
+def test_cluster_summary() -> None:
     shown = cluster.summary(dashboard.CLUSTER)
     assert cells(shown, "leader") == ["leader", "★ anvil-6f3a", "term 3, this node"]
     assert cells(shown, "members")[1:] == [
@@ -62,7 +62,7 @@ def test_an_even_number_of_voters_gets_a_hint() -> None:
     assert cells(shown, "")[1:] == ["△ even", "2 voters tolerate no more failures than 1"]
 
 
-def test_a_copy_says_how_far_behind_it_is_and_when_it_cannot_know() -> None:
+def test_replica_lag_is_shown_or_marked_unknown() -> None:
     behind = cluster.summary(change(dashboard.CLUSTER, commit_index=1900))
     assert cells(behind, "this copy")[1] == "◌ 27 behind"
     alone = cluster.summary(change(dashboard.CLUSTER, leader_id=None, applied_age_s=95.0))
@@ -73,7 +73,7 @@ def test_a_copy_says_how_far_behind_it_is_and_when_it_cannot_know() -> None:
     assert cells(alone, "leader")[1] == "▲ none"
 
 
-def test_members_are_machines_then_people_then_the_revoked() -> None:
+def test_members_are_ordered_nodes_then_users_then_revoked() -> None:
     shown = cluster.members(dashboard.CLUSTER)
     assert [cells(shown, row.key)[:6] for row in shown.rows] == [
         ["anvil-6f3a", "voter", "★ leads", "● here", "▶ active", "2"],
@@ -85,13 +85,13 @@ def test_members_are_machines_then_people_then_the_revoked() -> None:
     ]
 
 
-def test_who_may_vote_and_does_not_yet_is_told() -> None:
+def test_pending_voter_is_marked() -> None:
     status = change(dashboard.CLUSTER, voters=("n-6f3a",))
     assert cluster.vote("n-22c4", status).text == "◌ may vote"
     assert cluster.vote("n-b7d2", status).text == "–"
 
 
-def test_nodes_say_which_one_is_asked_and_what_is_not_known_of_the_others() -> None:
+def test_node_list_marks_connected_node_and_unknown_values() -> None:
     shown = cluster.nodes(dashboard.CLUSTER)
     assert cells(shown, "n-6f3a")[:5] == [
         "anvil-6f3a (here)",
@@ -104,7 +104,7 @@ def test_nodes_say_which_one_is_asked_and_what_is_not_known_of_the_others() -> N
     assert cells(shown, "n-91c0")[-1] == "–"
 
 
-def test_graphics_cards_have_a_column_where_there_are_any() -> None:
+def test_gpu_column_appears_only_with_gpus() -> None:
     assert "GPU" not in [column.title for column in cluster.nodes(dashboard.CLUSTER).columns]
     first, *others = dashboard.CLUSTER.nodes
     rented = change(first, gpus_busy_percent=(90.0, 100.0))
@@ -127,13 +127,13 @@ def test_graphics_cards_have_a_column_where_there_are_any() -> None:
         ({"alive": None, "mode": "draining"}, "? draining"),
     ],
 )
-def test_a_nodes_mode_is_what_is_wanted_and_how_far_it_is(
+def test_node_mode_shows_requested_state_and_progress(
     changes: dict[str, object], words: str
 ) -> None:
     assert cluster.node_mode(change(dashboard.NODE, **changes)).text == words
 
 
-def test_changes_are_those_of_the_cluster_and_their_absence_says_among_how_many() -> None:
+def test_change_list_shows_cluster_events_or_number_searched() -> None:
     assert [row.key for row in cluster.changes(dashboard.EVENTS, faults_only=False).rows] == ["294"]
     none = cluster.changes(dashboard.EVENTS[1:], faults_only=False)
     assert none.empty == f"none among the {len(dashboard.EVENTS) - 1} newest events"

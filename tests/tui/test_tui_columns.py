@@ -1,4 +1,4 @@
-"""Rows share a line without leaving it."""
+"""Column layout and truncation within the available width."""
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -19,19 +19,19 @@ def listings(draw: st.DrawFn) -> Listing:
 
 
 @given(listing=listings(), width=st.integers(1, 200))
-def test_no_line_is_wider_than_it_may_be(listing: Listing, width: int) -> None:
+def test_lines_fit_available_width(listing: Listing, width: int) -> None:
     shown = lines(listing, width)
     assert all(len(line) <= width for line in shown)
     assert len(shown) == 1 + max(1, len(listing.rows))
 
 
 @given(listing=listings(), width=st.integers(1, 200))
-def test_columns_that_may_not_be_dropped_stay(listing: Listing, width: int) -> None:
+def test_required_columns_are_never_dropped(listing: Listing, width: int) -> None:
     kept = {index for index, _ in fit(listing, width)}
     assert kept >= {i for i, column in enumerate(listing.columns) if not column.drop}
 
 
-def test_the_highest_drop_goes_first_and_flex_takes_the_rest() -> None:
+def test_columns_drop_by_priority_and_flex_column_fills_remainder() -> None:
     heads = (Column("A"), Column("B", drop=1), Column("C", drop=2), Column("D", flex=True, least=9))
     cells = tuple(Cell("x" * 10) for _ in heads)
     listing = Listing(heads, (Row("k", cells),), "")
@@ -40,13 +40,13 @@ def test_the_highest_drop_goes_first_and_flex_takes_the_rest() -> None:
     assert fit(listing, 25) == ((0, 10), (3, 13))
 
 
-def test_cut_text_says_that_it_is_cut() -> None:
+def test_truncated_text_has_an_ellipsis() -> None:
     assert clip("abcdef", 4) == "abc…"
     assert clip("ab", 4, right=True) == "  ab"
     assert clip("abc", 1) == "a"
 
 
-def test_a_sentence_is_cut_behind_a_word_and_a_name_where_it_must_be() -> None:
+def test_prose_is_truncated_at_word_boundary_and_names_anywhere() -> None:
     assert clip("whether the next fit goes on", 23) == "whether the next fit…  "
     assert clip("whether the next fit goes on", 21) == "whether the next fit…"
     assert clip("a workstation-of-dana", 12) == "a workstati…"

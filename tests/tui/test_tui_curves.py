@@ -1,4 +1,4 @@
-"""Curves show what is known of networks and fits, within their room, and nothing else."""
+"""Rating and training loss charts."""
 
 import dashboard
 import pytest
@@ -16,7 +16,7 @@ def lines(plot: Plot, width: int = 60, height: int = 16) -> list[str]:
 
 @pytest.mark.parametrize("size", [(60, 16), (18, 5), (200, 50)])
 @pytest.mark.parametrize("many", [1, 2, 300])
-def test_a_curve_stays_within_its_room(size: tuple[int, int], many: int) -> None:
+def test_chart_fits_available_space(size: tuple[int, int], many: int) -> None:
     marks = tuple(Mark(at, 1200.0 + at, error=20.0) for at in range(1, many + 1))
     shown = lines(Plot("", marks, levels=(1000.0,)), *size)
     assert len(shown) == size[1] and max(map(len, shown)) <= size[0]
@@ -24,11 +24,11 @@ def test_a_curve_stays_within_its_room(size: tuple[int, int], many: int) -> None
 
 
 @pytest.mark.parametrize("size", [(0, 0), (17, 20), (80, 4)])
-def test_without_room_there_is_no_curve(size: tuple[int, int]) -> None:
+def test_chart_is_omitted_when_space_is_too_small(size: tuple[int, int]) -> None:
     assert lines(Plot("", (Mark(1, 1.0),)), *size) == []
 
 
-def test_stronger_networks_are_drawn_higher_and_champions_marked() -> None:
+def test_stronger_models_are_drawn_higher_and_champions_are_marked() -> None:
     plot = curves.elo(dashboard.MODELS, dashboard.CONFIG)
     shown = lines(plot, height=40)
     stars = [y for y, line in enumerate(shown) for sign in line if sign == "★"]
@@ -37,19 +37,19 @@ def test_stronger_networks_are_drawn_higher_and_champions_marked() -> None:
     assert next(y for y, line in enumerate(shown) if "▶" in line) < min(stars)
 
 
-def test_a_network_that_is_not_rated_has_no_place_on_the_curve() -> None:
+def test_unrated_model_is_not_plotted() -> None:
     assert curves.elo(dashboard.MODELS, "square8_3p").marks == ()
     assert "no network is rated yet" in curves.elo(dashboard.MODELS, "square8_3p").about
 
 
 def built(*names: str | None) -> ModelsView:
-    """The networks of the fixture, the first of which have these architectures."""
+    """Return the sample models with these architectures assigned to the first entries."""
     made = zip(dashboard.MODELS.models, names, strict=False)
     models = (change(m, training=change(m.training, architecture=name)) for m, name in made)
     return change(dashboard.MODELS, models=tuple(models))
 
 
-def test_letters_tell_architectures_apart_where_there_are_several() -> None:
+def test_multiple_architectures_are_marked_with_letters() -> None:
     plot = curves.elo(built(None, "conv-8x64", "conv-8x64", "conv-9x80"), dashboard.CONFIG)
     assert "a conv-8x64  b conv-9x80" in plot.about
     shown = lines(plot)
@@ -63,14 +63,16 @@ def test_letters_tell_architectures_apart_where_there_are_several() -> None:
     ("low", "high", "most", "found"),
     [(0, 10, 5, [0, 2, 4, 6, 8, 10]), (1290, 1410, 2, [1300, 1400]), (3, 3, 4, [3])],
 )
-def test_a_scale_has_round_numbers(low: float, high: float, most: int, found: list[float]) -> None:
+def test_axis_labels_are_round_numbers(
+    low: float, high: float, most: int, found: list[float]
+) -> None:
     assert ticks(low, high, most) == found
 
 
 @pytest.mark.parametrize(
     ("low", "high"), [(0.6712, 0.6718), (0.671, 0.679), (0.66, 0.69), (1200, 1206)]
 )
-def test_a_scale_names_no_number_twice(low, high):
+def test_axis_labels_are_unique(low, high):
     shown = lines(Plot("", (Mark(1, low), Mark(2, high))), height=50)
     numbers = [word for line in shown for word in line[: curves.SCALE_WIDTH].split()]
     assert len(numbers) == len(set(numbers)) > 1
@@ -84,7 +86,7 @@ def at(done: int, loss: float | None, claim: int = 1) -> StatusView:
     return change(dashboard.STATUS, work=(dashboard.work(9, "training", "", told, claim=claim),))
 
 
-def test_the_losses_of_a_running_fit_become_curves() -> None:
+def test_running_training_job_plots_its_losses() -> None:
     seen = Seen()
     for done, loss in ((100, 3.0), (100, 3.0), (200, 2.5), (300, 2.0)):
         seen = seen.with_status(at(done, loss), 0.0)
@@ -98,7 +100,7 @@ def test_the_losses_of_a_running_fit_become_curves() -> None:
     assert again.with_status(at(60, None, claim=2), 0.0).losses == {}
 
 
-def test_until_a_fit_tells_its_loss_those_before_are_shown() -> None:
+def test_earlier_losses_are_shown_until_training_reports_a_loss() -> None:
     for plot in curves.losses(dashboard.MODELS, dashboard.CONFIG, ()):
         assert len(plot.marks) == 2 * len(dashboard.MODELS.models) and "held out" in plot.about
     for plot in curves.losses(None, dashboard.CONFIG, ()):

@@ -1,4 +1,4 @@
-"""A problem is on every screen, is gone to by one key, and mended by another."""
+"""Health status display and the shortcuts for viewing and fixing problems."""
 
 import dashboard
 import pytest
@@ -24,24 +24,24 @@ from ringrift.wire.actions import ActionReply, ResetCircuits, RetryWork
             ["● all is well", "health 99"],
         ),
         ({"problems": (), "health": None}, ["○ unknown", "health –"]),
-        ({"problems": None}, ["▲ unhealthy"]),  # a node of an earlier version
+        ({"problems": None}, ["▲ unhealthy"]),  # a node running an older version
     ],
 )
-def test_the_verdict_is_of_the_cluster_where_it_is_known(
+def test_status_uses_cluster_health_when_available(
     changes: dict[str, object], words: list[str]
 ) -> None:
     status = change(dashboard.STATUS, **changes)
     assert [cell.text for cell in health.verdict(status)] == words
 
 
-def test_what_a_node_does_not_tell_is_said() -> None:
+def test_missing_health_data_is_reported() -> None:
     for listing in (health.problems(None), health.parts("CLUSTER", None), health.circuits(None)):
         assert listing.rows == () and listing.empty == health.NOT_TOLD
     assert "0 of 1 open" in health.circuits(dashboard.CIRCUITS[1:]).empty
 
 
 @pytest.mark.asyncio
-async def test_the_worst_problem_is_one_key_away_and_its_remedy_another(
+async def test_shortcuts_open_worst_problem_and_apply_its_fix(
     make_dashboard, source: FakeSource
 ) -> None:
     app = make_dashboard()
@@ -65,7 +65,7 @@ async def test_the_worst_problem_is_one_key_away_and_its_remedy_another(
 
 
 @pytest.mark.asyncio
-async def test_the_circuits_of_a_node_are_reset_by_a_key(
+async def test_shortcut_resets_circuit_breakers_on_one_node(
     make_dashboard, source: FakeSource
 ) -> None:
     app = make_dashboard(first_screen="health")
@@ -82,7 +82,7 @@ async def test_the_circuits_of_a_node_are_reset_by_a_key(
 
 
 @pytest.mark.asyncio
-async def test_what_mends_a_problem_is_written_out_below_the_list(make_dashboard) -> None:
+async def test_full_fix_is_shown_below_problem_list(make_dashboard) -> None:
     app = make_dashboard(first_screen="health")
     async with app.run_test(size=(80, 24)) as pilot:
         await settle(app, pilot)
@@ -93,7 +93,7 @@ async def test_what_mends_a_problem_is_written_out_below_the_list(make_dashboard
 
 
 @pytest.mark.asyncio
-async def test_the_circuits_of_all_nodes_are_reset_by_a_key(
+async def test_shortcut_resets_circuit_breakers_on_all_nodes(
     make_dashboard, source: FakeSource, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     source.now = dashboard.CLUSTER

@@ -1,4 +1,4 @@
-"""What is old, who plays, what feedback does and what a fit waits for can be seen at a glance."""
+"""The learning screen: stage ages, self-play shares, feedback loops and training status."""
 
 import dashboard
 import pytest
@@ -39,7 +39,7 @@ def words(listing: Listing, key: str) -> str:
         ({"age_s": 12_000.0, "busy": True}, "▶ now", "good"),
     ],
 )
-def test_a_stage_is_shown_by_its_age_against_its_limit(
+def test_stage_age_is_shown_relative_to_its_limit(
     changes: dict[str, object], shown: str, tone: str
 ) -> None:
     stage = change(dashboard.LEARNS.stages[4], **changes)
@@ -47,43 +47,43 @@ def test_a_stage_is_shown_by_its_age_against_its_limit(
     assert (row.cells[1].text, row.cells[1].tone) == (shown, tone)
 
 
-def test_a_paused_configuration_alarms_nobody() -> None:
+def test_paused_configuration_shows_no_warning() -> None:
     (row,) = learning.ages([change(twelve.CONFIGS[0], mode="paused")]).rows
     assert row.cells[5].text == "‖  3 h"
     assert learning.shares([dashboard.NEW]).empty == learning.NOT_PLAYED
 
 
-def test_what_an_earlier_node_does_not_tell_is_said() -> None:
+def test_data_missing_from_older_node_is_reported() -> None:
     assert words(learning.ages(OLDER.configs), "hex8_2p") == f"hex8_2p {NOT_TOLD}"
     assert learning.shares(OLDER.configs).empty == NOT_TOLD
     assert learning.feedback(None, {}).empty == NOT_TOLD
     assert "active" in words(learning.fit(OLDER, OLDER.configs[0]), "configuration")
 
 
-def test_a_second_changes_no_line() -> None:
+def test_rows_are_unchanged_after_one_second() -> None:
     now = twelve.CONFIGS[0]
     older = tuple(change(stage, age_s=stage.age_s + 1) for stage in now.stages)
     assert learning.ages([change(now, stages=older)]) == learning.ages([now])
 
 
-def test_only_factors_that_change_a_share_are_shown_and_the_weakest_gives_way() -> None:
+def test_neutral_share_factors_are_hidden_and_weakest_is_dropped_first() -> None:
     shown = {column.title: column.drop for column in learning.shares([dashboard.LEARNS]).columns}
     assert "OLD GAMES" not in shown and "BOUNDS" not in shown
     assert shown["GAMES TO GO"] > shown["STRENGTH"] > shown["FEW GAMES"] > 0
 
 
-def test_a_loop_is_shown_where_it_changes_most() -> None:
+def test_feedback_loop_shows_its_largest_effect() -> None:
     weak, strong = dashboard.VELOCITY, change(dashboard.VELOCITY, config="hex8_3p", factor=0.5)
     told = words(learning.feedback([weak, strong], {}), "velocity")
     assert "hex8_3p" in told and "0.50" in told and "2 of 2" in told
 
 
-def test_a_loop_that_is_off_says_who_did_it_and_what_it_would_do() -> None:
+def test_disabled_loop_shows_who_disabled_it_and_potential_effect() -> None:
     told = words(learning.feedback(dashboard.FEEDBACK, {"p-0d11": "dana"}), "promotion")
     assert told.startswith("‖") and "would be 1.50" in told and told.endswith("off, dana")
 
 
-def test_a_running_fit_tells_how_far_it_is() -> None:
+def test_running_training_job_shows_progress() -> None:
     told = learning.fit(twelve.STATUS, twelve.CONFIGS[4])
     assert "12,400 of 40,000 rows" in words(told, "how far")
     assert "1 min left" in words(told, "speed")
@@ -104,14 +104,14 @@ def test_a_running_fit_tells_how_far_it_is() -> None:
         ({}, {}, "last fit", "○ last fit 3 h ago within 3 h"),
     ],
 )
-def test_what_stands_before_the_next_fit(
+def test_next_training_job_shows_what_blocks_it(
     changes: dict[str, object], config: dict[str, object], check: str, found: str
 ) -> None:
     status = change(twelve.STATUS, **changes)
     assert words(learning.fit(status, change(twelve.CONFIGS[0], **config)), check) == found
 
 
-def test_every_configuration_has_a_line_on_its_fit() -> None:
+def test_every_configuration_has_a_training_status() -> None:
     waits = dashboard.work(70, "training", "", None, config="hex8_3p")
     told = learning.fits(change(twelve.STATUS, work=(*twelve.STATUS.work, waits)))
     assert "✗ training #57 failed for good" in words(told, "hex8_2p")
@@ -121,7 +121,7 @@ def test_every_configuration_has_a_line_on_its_fit() -> None:
 
 
 @pytest.mark.parametrize("status", [dashboard.STATUS, dashboard.CLUSTER, twelve.STATUS, OLDER])
-def test_every_sign_has_one_in_ascii(status) -> None:
+def test_learning_symbols_have_ascii_fallbacks(status) -> None:
     beyond = {letter for letter in frame.learning(status, 200) if not letter.isascii()}
     plain = {
         sign: replace_with_ascii(UnicodeEncodeError("ascii", sign, 0, 1, ""))[0] for sign in beyond
@@ -130,7 +130,7 @@ def test_every_sign_has_one_in_ascii(status) -> None:
 
 
 @pytest.mark.asyncio
-async def test_the_fit_and_the_actions_follow_the_cursor(
+async def test_training_pane_and_actions_follow_the_cursor(
     make_dashboard, source: FakeSource
 ) -> None:
     source.now = twelve.STATUS
@@ -150,7 +150,7 @@ async def test_the_fit_and_the_actions_follow_the_cursor(
 @pytest.mark.parametrize(
     ("loop", "turned", "value"), [("velocity", "off", "false"), ("promotion", "on", "true")]
 )
-async def test_a_loop_is_switched_by_a_key_or_by_name(
+async def test_feedback_loop_is_toggled_by_key_or_name(
     make_dashboard, source: FakeSource, loop: str, turned: str, value: str
 ) -> None:
     app = make_dashboard(first_screen="learning")
@@ -170,7 +170,7 @@ async def test_a_loop_is_switched_by_a_key_or_by_name(
 
 
 @pytest.mark.asyncio
-async def test_tabs_give_way_to_the_name_of_the_node(make_dashboard, source: FakeSource) -> None:
+async def test_tabs_shrink_to_fit_node_name(make_dashboard, source: FakeSource) -> None:
     app = make_dashboard()
     async with app.run_test(size=(80, 24)) as pilot:
         await settle(app, pilot)

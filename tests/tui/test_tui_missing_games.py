@@ -1,4 +1,4 @@
-"""What the next fit waits for is told by a node that knows, and only by such."""
+"""The games needed for the next training job are shown only if the node reports them."""
 
 from cluster_support import Ledger
 
@@ -32,7 +32,7 @@ def page(ledger: Ledger, shares: Shares = NO_SHARES) -> StatusView:
     )
 
 
-def test_missing_games_are_told_by_the_settings_that_hold() -> None:
+def test_missing_game_count_uses_effective_settings() -> None:
     ledger = Ledger.bootstrap(state_format=NEWEST)
     ledger.add()
     ledger.claim()

@@ -1,4 +1,4 @@
-"""The networks of one configuration at a time, and what is said of each."""
+"""The models screen: configuration selection and promotion verdicts."""
 
 import dashboard
 import pytest
@@ -18,7 +18,7 @@ TWO = change(dashboard.MODELS, models=(*dashboard.MODELS.models, OTHER))
 
 @pytest.fixture
 def many(source: FakeSource) -> FakeSource:
-    """Twelve configurations, of which two have networks."""
+    """Set up twelve configurations, two of which have models."""
     source.now, source.networks = twelve.STATUS, TWO
     return source
 
@@ -32,7 +32,7 @@ def networks(app) -> list[str]:
 
 
 @pytest.mark.asyncio
-async def test_networks_and_curve_are_of_one_configuration(make_dashboard, many) -> None:
+async def test_model_list_and_chart_show_selected_configuration(make_dashboard, many) -> None:
     app = make_dashboard(first_screen="models")
     async with app.run_test(size=SIZE) as pilot:
         await settle(app, pilot)
@@ -42,13 +42,15 @@ async def test_networks_and_curve_are_of_one_configuration(make_dashboard, many)
         await pilot.pause()
         assert "[hex8_3p]" in strip(app) and networks(app) == [OTHER.sha256]
         assert app.query_one("#curve")._plot.about.startswith("hex8_3p")
-        await pilot.press("l", "p", "y")  # one without a network can be paused, too
+        await pilot.press("l", "p", "y")  # a configuration without models can be paused
         await pilot.pause()
         assert many.asked == [SetConfigMode(config="hex8_4p", mode="paused")]
         assert networks(app) == [] and not app.query_one("#network").display
         await pilot.press("h", "h")
         await pilot.pause()
-        assert app.query_one("#networks", ListingView).selected.key == sha(6)  # the newest again
+        assert app.query_one("#networks", ListingView).selected.key == sha(
+            6
+        )  # back to the newest model
         await pilot.press("h")
         await pilot.pause()
         assert "[hexagonal_4p]" in strip(app)
@@ -56,7 +58,7 @@ async def test_networks_and_curve_are_of_one_configuration(make_dashboard, many)
 
 @pytest.mark.asyncio
 @pytest.mark.parametrize("width", [40, 80, 120, 200])
-async def test_the_strip_shows_the_selected_configuration_at_any_width(
+async def test_selector_shows_current_configuration_at_any_width(
     make_dashboard, many, width: int
 ) -> None:
     app = make_dashboard(first_screen="models")
@@ -68,7 +70,9 @@ async def test_the_strip_shows_the_selected_configuration_at_any_width(
 
 
 @pytest.mark.asyncio
-async def test_a_single_configuration_needs_no_strip(make_dashboard, source: FakeSource) -> None:
+async def test_selector_is_hidden_for_single_configuration(
+    make_dashboard, source: FakeSource
+) -> None:
     source.now = change(source.now, configs=(dashboard.LEARNS,))
     app = make_dashboard(first_screen="models")
     async with app.run_test(size=SIZE) as pilot:
@@ -95,7 +99,7 @@ async def test_the_selected_configuration_is_the_same_on_every_screen(make_dashb
 
 @pytest.mark.asyncio
 @pytest.mark.parametrize(("subject", "about"), [("config", "square8_3p"), ("work", "66")])
-async def test_from_a_problem_one_comes_to_the_networks_of_its_configuration(
+async def test_problem_links_to_models_of_its_configuration(
     make_dashboard, many, subject: str, about: str
 ) -> None:
     problem = change(dashboard.PROBLEMS[0], subject=subject, about=about)
@@ -133,9 +137,9 @@ UNDECIDED = VerdictView("undecided", sha(5), (), "generation 8 came before it wa
         ),
     ],
 )
-def test_one_sentence_says_why_a_network_is_champion_or_not(model, told: str) -> None:
+def test_verdict_summary_explains_promotion_decision(model, told: str) -> None:
     assert standing(model, MODELS) == told
 
 
-def test_a_network_of_another_configuration_took_nobodys_place() -> None:
+def test_model_from_another_configuration_is_not_a_successor() -> None:
     assert standing(OTHER, TWO.models) == "Not champion any more: nobody is now"

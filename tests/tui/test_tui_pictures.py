@@ -1,6 +1,6 @@
-"""Pictures of every screen at three sizes, compared with the approved ones in __snapshots__.
+"""Snapshot tests of every screen at three sizes, compared with the files in __snapshots__.
 
-After a wanted change: `pytest tests/tui --snapshot-update`, and look at what changed.
+After an intended change, run `pytest tests/tui --snapshot-update` and review the differences.
 """
 
 from collections.abc import Callable
@@ -27,7 +27,7 @@ async def _settle(pilot: Pilot[None]) -> None:
 
 
 def _hold_cursor(pilot: Pilot[None]) -> None:
-    """A cursor that blinks would make the picture depend on the moment."""
+    """Disable cursor blinking so that snapshots are deterministic."""
     for field in pilot.app.screen.query(Input):
         field.cursor_blink = False
 

@@ -1,4 +1,4 @@
-"""How many failures the voters still tolerate, in words."""
+"""Descriptions of quorum status and failure tolerance."""
 
 import dashboard
 import msgspec
@@ -24,7 +24,7 @@ change = msgspec.structs.replace
         (Quorum(0, 0), -1, "? unknown", "warn"),
     ],
 )
-def test_a_quorum_has_a_word(quorum: Quorum, tolerance: int, words: str, tone: str) -> None:
+def test_quorum_status_label(quorum: Quorum, tolerance: int, words: str, tone: str) -> None:
     assert quorum.tolerance == tolerance
     assert (quorum.cell.text, quorum.cell.tone) == (words, tone)
 
@@ -48,12 +48,14 @@ def test_a_quorum_has_a_word(quorum: Quorum, tolerance: int, words: str, tone: s
         (Quorum(0, 0), "0/0 voters, unknown", "no voter is known here yet"),
     ],
 )
-def test_the_count_and_what_it_means(quorum: Quorum, count: str, meaning: str) -> None:
+def test_summary_shows_voter_count_and_failure_tolerance(
+    quorum: Quorum, count: str, meaning: str
+) -> None:
     assert quorum.count.text == count
     assert quorum.meaning == meaning
 
 
-def test_an_even_number_tolerates_no_more_than_one_fewer() -> None:
+def test_even_voter_count_adds_no_failure_tolerance() -> None:
     for even in (2, 4, 6):
         assert Quorum(even, even).is_even
         assert Quorum(even, even).tolerance == Quorum(even - 1, even - 1).tolerance
@@ -61,7 +63,7 @@ def test_an_even_number_tolerates_no_more_than_one_fewer() -> None:
     assert not Quorum(0, 0).is_even
 
 
-def test_voters_are_counted_as_they_are_seen_from_here() -> None:
+def test_voter_count_uses_local_view_of_liveness() -> None:
     assert quorum_of(dashboard.STATUS) == Quorum(1, 1)
     assert quorum_of(dashboard.CLUSTER) == Quorum(3, 2)
     hidden = tuple(change(m, alive=m.alive or None) for m in dashboard.CLUSTER.members)

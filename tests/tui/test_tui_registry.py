@@ -1,4 +1,4 @@
-"""The registry is whole: every action is reachable, explained, confirmed where it acts."""
+"""Every action is reachable and documented, and requires confirmation if it changes state."""
 
 from pathlib import Path
 
@@ -29,13 +29,13 @@ EXAMPLE = {
 VALUES = dict.fromkeys(("problem", "measured"), '{"action":"retry_work","item":57}')
 
 
-def test_verbs_and_keys_are_unique() -> None:
+def test_commands_and_keys_are_unique() -> None:
     assert len({action.verb for action in ACTIONS}) == len(ACTIONS)
     assert len({action.key for action in ACTIONS}) == len(ACTIONS)
 
 
 @pytest.mark.parametrize("action", ACTIONS, ids=lambda action: action.verb)
-def test_each_action_is_whole(action: Action) -> None:
+def test_every_action_is_fully_defined(action: Action) -> None:
     assert action.description.endswith(".")
     if action.request is None:
         assert callable(getattr(Dashboard, f"do_{action.verb}"))
@@ -50,7 +50,7 @@ def test_each_action_is_whole(action: Action) -> None:
 
 
 @pytest.mark.parametrize("action", ACTIONS, ids=lambda action: action.verb)
-def test_each_action_has_its_key_in_the_app(action: Action) -> None:
+def test_every_action_has_a_key_binding(action: Action) -> None:
     bound = {binding.action for binding in Dashboard.BINDINGS if hasattr(binding, "action")}
     assert f"run('{action.verb}')" in bound
 
@@ -62,13 +62,13 @@ def test_each_action_is_in_the_manual(action: Action) -> None:
     assert line in manual.read_text(encoding="utf-8").splitlines()
 
 
-def test_read_only_leaves_only_looking() -> None:
+def test_read_only_mode_hides_mutating_actions() -> None:
     kept = [action.verb for action in ACTIONS if allowed(action, readonly=True)]
     assert "drain" not in kept and "models" in kept
     assert all(BY_VERB[verb].request is None for verb in kept)
 
 
-def test_the_palette_prefers_the_exact_verb() -> None:
+def test_palette_prefers_exact_command_match() -> None:
     assert found("drain", readonly=False)[0].verb == "drain"
     assert [a.verb for a in found("re", readonly=False)][:2] == ["restart", "resume"]
     assert found("reset anvil", readonly=False)[0].verb == "reset"
@@ -77,19 +77,19 @@ def test_the_palette_prefers_the_exact_verb() -> None:
     assert found("zzz", readonly=False) == []
 
 
-def test_no_key_of_an_action_moves_in_a_list() -> None:
+def test_action_keys_do_not_conflict_with_list_navigation() -> None:
     moving = {key for binding in ListingView.BINDINGS for key in binding.key.split(",")}
     assert moving.isdisjoint(action.key for action in ACTIONS)
 
 
-def test_an_election_without_a_chosen_voter_takes_any() -> None:
+def test_leadership_transfer_defaults_to_any_voter() -> None:
     elect = BY_VERB["elect"].request
     assert elect is not None
     assert elect(Subject("", "")) == TransferLeadership(to=None)
     assert elect(Subject("n-22c4", "bellows")) == TransferLeadership(to="n-22c4")
 
 
-def test_the_members_screen_offers_what_is_done_to_members() -> None:
+def test_members_screen_offers_member_actions() -> None:
     offered = {action.verb for action in shown(80, readonly=False, screen="members")}
     assert offered >= {"help", "elect", "voter", "node", "revoke", "quit"}
     assert "elect" not in {a.verb for a in shown(200, readonly=True, screen="members")}

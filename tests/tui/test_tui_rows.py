@@ -1,4 +1,4 @@
-"""What a person sees of each view."""
+"""Row ordering, filtering and details for each view."""
 
 import dashboard
 import msgspec
@@ -13,19 +13,19 @@ from ringrift.tui.screens import summary
 change = msgspec.structs.replace
 
 
-def test_the_unhealthy_come_first_and_unknown_before_healthy() -> None:
+def test_rows_are_ordered_unhealthy_then_unknown_then_healthy() -> None:
     shown = rows.loops(dashboard.LOOPS)
     assert [row.key for row in shown.rows][:3] == ["history", "watchdog", "replica"]
     only = rows.loops(dashboard.LOOPS, faults_only=True)
     assert [row.key for row in only.rows] == ["history"]
 
 
-def test_running_work_comes_before_waiting_work() -> None:
+def test_running_work_precedes_pending_work() -> None:
     shown = rows.work(tuple(reversed(dashboard.WORK)))
     assert [row.key for row in shown.rows] == ["61", "62", "63", "64"]
 
 
-def test_ended_work_comes_last_newest_first() -> None:
+def test_finished_work_is_listed_last_newest_first() -> None:
     ended = [
         dashboard.work(number, "training", "", None, state="completed") for number in (7, 9, 8)
     ]
@@ -48,7 +48,7 @@ def test_failed_checks_come_first() -> None:
     assert rows.checks(verdict).rows[0].cells[0].text == "✗ against champion"
 
 
-def test_how_far_a_child_is_that_runs_elsewhere_is_not_guessed() -> None:
+def test_remote_job_progress_is_not_guessed() -> None:
     mine, theirs = (
         dashboard.work(number, "training", "", None, state="claimed", node=node)
         for number, node in ((1, "n-6f3a"), (2, "n-22c4"))
@@ -65,11 +65,11 @@ def test_how_far_a_child_is_that_runs_elsewhere_is_not_guessed() -> None:
         ("nothing of this", []),
     ],
 )
-def test_a_filter_wants_every_word(wanted: str, seqs: list[int]) -> None:
+def test_filter_requires_every_word_to_match(wanted: str, seqs: list[int]) -> None:
     assert [event.seq for event in dashboard.EVENTS if rows.matching(event, wanted)] == seqs
 
 
-def test_faults_only_shows_faults_only() -> None:
+def test_fault_filter_hides_healthy_rows() -> None:
     shown = rows.events(dashboard.EVENTS, faults_only=True)
     assert [row.key for row in shown.rows] == ["304", "306", "312"]
 
@@ -88,14 +88,14 @@ def test_frames_keep_their_width(width: int) -> None:
     assert all(len(line) <= width for page in pages for line in page.splitlines())
 
 
-def test_an_empty_node_has_words_for_it() -> None:
+def test_empty_node_shows_placeholders() -> None:
     empty = change(dashboard.STATUS, work=(), loops=(), nodes=(), configs=(), stages=())
     assert "no work in progress" in frame.overview(empty, 80)
     assert "no network yet" in frame.models(change(dashboard.MODELS, models=(), baselines={}), 80)
     assert "nothing happened yet" in frame.events((), 80)
 
 
-def test_an_imported_network_is_shown_with_its_origin() -> None:
+def test_imported_model_shows_its_origin() -> None:
     origin = "imported from gpu-3, last winter by ada"
     came = change(dashboard.MODELS.models[0], origin=origin, training=None)
     shown = frame.models(change(dashboard.MODELS, models=(came,)), 100)
@@ -108,21 +108,21 @@ def described(view: msgspec.Struct) -> dict[str, str]:
     return {row.cells[0].text: row.cells[1].text for row in description(view).rows}
 
 
-def test_a_description_holds_every_field() -> None:
+def test_details_include_every_field() -> None:
     shown = described(dashboard.MODELS.models[5])
     assert shown["training.steps"] == "40"
     assert shown["matches.1.opponent"] == "random-1"
     assert shown["verdict"] == "–"
 
 
-def test_a_description_tells_moments_as_people_do() -> None:
+def test_details_show_human_readable_timestamps() -> None:
     shown = described(dashboard.EVENTS[0])
     assert shown["at"] == text.moment(dashboard.EVENTS[0].at)
     assert shown["at"].endswith(text.clock(dashboard.EVENTS[0].at))
     assert len(shown["at"]) == len("2026-11-24 22:19:37")
 
 
-def test_what_a_check_found_is_legible_beside_the_curve_of_a_small_terminal() -> None:
+def test_check_results_fit_beside_chart_on_small_terminal() -> None:
     verdict = next(m.verdict for m in dashboard.MODELS.models if m.verdict is not None)
     longest = "distinct openings against random"
     check = change(verdict.checks[0], name=longest, actual="100.0% [82.4%, 100.0%] in 40 games")

@@ -1,4 +1,4 @@
-"""Pictures that every renderer shows alike, and terminals that are closed."""
+"""Portable screenshots, JSON output, and limited or closed terminals."""
 
 import codecs
 import json
@@ -34,14 +34,14 @@ main()
 """
 
 
-def test_a_text_begins_with_its_first_letter() -> None:
+def test_svg_text_has_no_leading_spaces() -> None:
     svg = '<text class="a" x="24.4" y="20" textLength="61" clip-path="u">&#160;&#160;1.9</text>'
     assert without_leading_blanks(svg) == (
         '<text class="a" x="48.8" y="20" textLength="36.6" clip-path="u">1.9</text>'
     )
 
 
-def test_other_texts_stay_as_they_are() -> None:
+def test_other_svg_text_is_unchanged() -> None:
     svg = '<text class="a" x="24.4" y="20" textLength="36.6" clip-path="u">a&#160;b</text>'
     assert without_leading_blanks(svg) == svg
 
@@ -57,7 +57,7 @@ def data() -> Iterator[str]:
 
 
 @pytest.mark.parametrize("screen", get_args(ScreenName))
-def test_what_a_screen_shows_can_be_had_as_json(
+def test_screen_data_is_available_as_json(
     data: str, screen: ScreenName, capsys: pytest.CaptureFixture[str]
 ) -> None:
     tui(target=Target(data=Path(data)), once=True, as_json=True, screen=screen)
@@ -69,20 +69,20 @@ def test_what_a_screen_shows_can_be_had_as_json(
         assert ratings == [model.rating.elo for model in dashboard.MODELS.models]
 
 
-def test_json_is_of_one_look(data: str) -> None:
+def test_json_output_is_a_single_snapshot(data: str) -> None:
     with pytest.raises(SystemExit, match="2"):
         tui(target=Target(data=Path(data)), as_json=True)
 
 
 def drawn(data: str, **environment: str) -> str:
-    """What the dashboard writes to a terminal until no new sign has come for a while."""
+    """Capture the dashboard's terminal output until no new characters appear for a while."""
     terminal, inside = pty.openpty()
     words = [sys.executable, "-c", IN_A_LARGE_TERMINAL, "tui", "--data", data]
     ours = {key: value for key, value in os.environ.items() if key not in ("NO_COLOR", "COLORTERM")}
     with subprocess.Popen(
         words, stdin=inside, stdout=inside, stderr=inside, env=ours | environment
     ) as program:
-        os.close(inside)  # so that reading ends with the program
+        os.close(inside)  # so that reading stops when the process exits
         seen, known, grew_at = "", 0, time.monotonic()
         decoder = codecs.getincrementaldecoder("utf-8")()
         while known < FEWEST_SIGNS or time.monotonic() - grew_at < QUIET_S:
@@ -101,18 +101,18 @@ def beyond_ascii(text: str) -> list[str]:
 
 @pytest.fixture(scope="module")
 def sixteen(data: str) -> str:
-    """What a terminal of sixteen colours gets."""
+    """Return the output written to a 16-colour terminal."""
     return drawn(data, TERM="xterm")
 
 
-def test_every_sign_has_one_for_terminals_without_it(sixteen: str) -> None:
+def test_every_symbol_has_a_fallback_for_limited_terminals(sixteen: str) -> None:
     beyond = beyond_ascii(sixteen)
     plain = [replace_with_ascii(UnicodeEncodeError("ascii", sign, 0, 1, ""))[0] for sign in beyond]
     assert [sign for sign, other in zip(beyond, plain, strict=True) if other == "?"] == []
 
 
 def assert_colours(text: str, colours: str) -> None:
-    """Of the sixteen colours, only these were asked for, and no others at all."""
+    """Assert that the output uses only the given subset of the 16 ANSI colours."""
     codes = {
         code
         for sequence in re.findall(r"\x1b\[([\d;]*)m", text)
@@ -124,15 +124,15 @@ def assert_colours(text: str, colours: str) -> None:
     assert {code[:-1] for code in codes} <= {"3", "4", "9", "10"}
 
 
-def test_a_terminal_of_sixteen_colours_gets_no_others(sixteen: str) -> None:
+def test_16_colour_terminal_receives_only_ansi_colours(sixteen: str) -> None:
     assert_colours(sixteen, "01234567")
 
 
-def test_without_colour_it_gets_greys(data: str) -> None:
+def test_no_colour_mode_uses_only_greys(data: str) -> None:
     assert_colours(drawn(data, TERM="xterm", NO_COLOR="1"), "07")
 
 
-def test_a_terminal_that_closes_while_it_is_drawn_on_ends_the_dashboard() -> None:
+def test_dashboard_exits_if_terminal_closes_during_rendering() -> None:
     terminal, inside = pty.openpty()
     with tempfile.TemporaryDirectory(prefix="rr-") as data, fake_node(Path(data, "node.sock")):
         words = [sys.executable, "-c", IN_A_LARGE_TERMINAL, "tui", "--data", data]
@@ -141,7 +141,7 @@ def test_a_terminal_that_closes_while_it_is_drawn_on_ends_the_dashboard() -> Non
         ) as program:
             os.close(inside)
             seen = 0
-            while seen < 10_000:  # it is in the middle of its first picture
+            while seen < 10_000:  # the first frame is partly drawn
                 seen += len(os.read(terminal, 1 << 16))
             os.write(terminal, b"4321234")
             os.read(terminal, 1 << 16)

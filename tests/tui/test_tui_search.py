@@ -1,4 +1,4 @@
-"""The filter of events: over all that the node keeps, and what is said until it has answered."""
+"""Event search over the node's full history, and the status shown while it is pending."""
 
 import asyncio
 
@@ -17,7 +17,7 @@ OLD = dashboard.event(7, "MODEL_PROMOTED", "generation 1 promoted: the first cha
 
 
 class Slow(FakeSource):
-    """Keeps one event more than the dashboard has at hand, and looks for events until let go."""
+    """A source with one event that the dashboard has not loaded. Searches block until released."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -54,7 +54,7 @@ async def until(pilot, condition) -> None:
 
 
 @pytest.mark.asyncio
-async def test_the_filter_narrows_and_escape_widens(make_dashboard, source: Slow) -> None:
+async def test_filter_narrows_events_and_escape_clears_it(make_dashboard, source: Slow) -> None:
     app = make_dashboard()
     async with app.run_test(size=SIZE) as pilot:
         await settle(app, pilot)
@@ -77,7 +77,7 @@ async def test_the_filter_narrows_and_escape_widens(make_dashboard, source: Slow
 
 
 @pytest.mark.asyncio
-async def test_a_word_is_asked_for_once_it_is_typed(make_dashboard, source: Slow) -> None:
+async def test_search_is_debounced(make_dashboard, source: Slow) -> None:
     app = make_dashboard(first_screen="events")
     async with app.run_test(size=SIZE) as pilot:
         await settle(app, pilot)
@@ -90,7 +90,7 @@ async def test_a_word_is_asked_for_once_it_is_typed(make_dashboard, source: Slow
 
 
 @pytest.mark.asyncio
-async def test_a_node_that_does_not_answer_is_asked_again(make_dashboard, source: Slow) -> None:
+async def test_failed_search_is_retried(make_dashboard, source: Slow) -> None:
     app = make_dashboard(first_screen="events")
     async with app.run_test(size=SIZE) as pilot:
         await settle(app, pilot)
@@ -106,7 +106,7 @@ async def test_a_node_that_does_not_answer_is_asked_again(make_dashboard, source
         assert shown(app) == ["7"] and told(app) == ALL_SEARCHED
 
 
-def test_what_was_not_searched_is_said() -> None:
+def test_incomplete_search_is_reported() -> None:
     search = application.Seen().with_events(dashboard.EVENTS).searching("promoted").search
     assert search.answered((OLD,), 500).told == ALL_SEARCHED
     assert "the newest 1 that match" in search.answered((OLD,), 1).told

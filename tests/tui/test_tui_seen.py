@@ -1,4 +1,4 @@
-"""What the dashboard remembers, and what it says has changed."""
+"""Cached dashboard state and change notifications."""
 
 import dashboard
 import msgspec
@@ -11,7 +11,7 @@ change = msgspec.structs.replace
 
 
 @given(st.lists(st.lists(st.integers(294, 312), max_size=6).map(sorted), max_size=6))
-def test_events_come_once_and_in_order(batches: list[list[int]]) -> None:
+def test_events_are_deduplicated_and_ordered(batches: list[list[int]]) -> None:
     known = {event.seq: event for event in dashboard.EVENTS}
     seen = Seen()
     for batch in batches:
@@ -28,12 +28,12 @@ def test_memory_is_bounded() -> None:
     assert seen.last_seq == MAX_EVENTS + 49
 
 
-def test_how_long_a_node_has_been_silent() -> None:
+def test_time_since_last_response_is_tracked() -> None:
     assert Seen().silent_for(75.0) == "–"
     assert Seen(answered_at=10.0).silent_for(75.0) == "1 min"
 
 
-def test_effects_are_told_as_they_become_visible() -> None:
+def test_action_effects_are_reported_when_observed() -> None:
     before = dashboard.STATUS
     assert changes(before, before) == []
     drained = change(before, nodes=(change(dashboard.NODE, mode="drained"),))
@@ -45,7 +45,7 @@ def test_effects_are_told_as_they_become_visible() -> None:
     ]
 
 
-def test_who_leads_and_who_votes_is_told_when_it_changes() -> None:
+def test_leader_and_voter_changes_are_reported() -> None:
     before = dashboard.CLUSTER
     moved = change(before, leader_id="n-22c4", term=4)
     assert [n.text for n in changes(before, moved)] == ["bellows leads, term 4"]

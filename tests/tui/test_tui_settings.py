@@ -1,4 +1,4 @@
-"""Settings of the cluster in the dashboard: read, changed, taken back; old nodes tell none."""
+"""Viewing, changing and reverting cluster settings, and older nodes that report none."""
 
 import dashboard
 import pytest
@@ -35,17 +35,17 @@ def words(app: Dashboard) -> str:
         ("[" * 5000, "64", f'"{"[" * 5000}"'),
     ],
 )
-def test_what_is_typed_becomes_what_nodes_take(typed: str, now: str, value: str) -> None:
+def test_typed_input_is_converted_to_setting_value(typed: str, now: str, value: str) -> None:
     assert settings.as_json(typed, now) == value
 
 
-def test_what_was_changed_comes_first() -> None:
+def test_changed_settings_are_listed_first() -> None:
     by_profile = change(CONFIGS, name="pipeline.max_reuse", value="2.0", default="4.0")
     shown = settings.options([CONFIGS, by_profile, SIZE_64]).rows
     assert [row.key for row in shown] == [by_profile.name, SIZE_64.name, CONFIGS.name]
 
 
-def test_what_is_not_known_is_shown_as_such() -> None:
+def test_unknown_values_are_marked() -> None:
     hidden = change(SIZE_64, history=(dashboard.changed(7, "settings", None),))
     (row,) = settings.changes([hidden]).rows
     assert [cell.text for cell in row.cells][-2:] == ["–", "profile"]
@@ -54,10 +54,10 @@ def test_what_is_not_known_is_shown_as_such() -> None:
     assert "–" in [cell.text for cell in settings.options([OLDER]).rows[0].cells]
 
 
-def test_one_frame_has_settings_and_changes() -> None:
+def test_frame_includes_settings_and_change_history() -> None:
     page = frame.settings(dashboard.SETTINGS, dashboard.CLUSTER, 160)
     assert "rows of one training step" in page
-    assert "dana" in page  # who changed it first, by name
+    assert "dana" in page  # name of the first change's author
 
 
 @pytest.mark.asyncio
@@ -76,7 +76,7 @@ async def test_the_selected_setting_is_explained(make_dashboard) -> None:
 
 
 @pytest.mark.asyncio
-async def test_a_wrong_value_is_refused_in_the_nodes_words_and_asked_for_again(
+async def test_invalid_value_shows_node_error_and_prompts_again(
     make_dashboard, source: FakeSource
 ) -> None:
     app = make_dashboard(first_screen="settings")
@@ -125,7 +125,9 @@ async def test_settings_are_changed_by_name_from_anywhere(
 
 
 @pytest.mark.asyncio
-async def test_keys_for_settings_need_one_that_is_seen(make_dashboard, source: FakeSource) -> None:
+async def test_setting_shortcuts_require_a_visible_setting(
+    make_dashboard, source: FakeSource
+) -> None:
     app = make_dashboard()
     async with app.run_test(size=SIZE) as pilot:
         await settle(app, pilot)
@@ -143,7 +145,9 @@ async def test_keys_for_settings_need_one_that_is_seen(make_dashboard, source: F
 
 
 @pytest.mark.asyncio
-async def test_a_node_that_tells_no_settings_is_said_to(make_dashboard, source: FakeSource) -> None:
+async def test_node_without_settings_support_is_reported(
+    make_dashboard, source: FakeSource
+) -> None:
     source.refusal = RefusedError("GET /settings does not exist; there are /status /health")
     app = make_dashboard(first_screen="settings")
     async with app.run_test(size=SIZE) as pilot:

@@ -1,4 +1,4 @@
-"""Figures in words."""
+"""Formatting of numbers, durations and names."""
 
 import dashboard
 import pytest
@@ -19,11 +19,11 @@ from ringrift.wire.views import RatingView
         (90_000, "1 d 1 h"),
     ],
 )
-def test_age(seconds: float | None, words: str) -> None:
+def test_age_formatting(seconds: float | None, words: str) -> None:
     assert text.age(seconds) == words
 
 
-def test_unknown_is_never_zero() -> None:
+def test_unknown_value_is_not_shown_as_zero() -> None:
     unknown = RatingView(elo=None, standard_error=None, games=0)
     shown = [
         text.count(None),
@@ -39,7 +39,7 @@ def test_unknown_is_never_zero() -> None:
     assert set(shown) == {"–"}
 
 
-def test_a_rating_without_error_says_so() -> None:
+def test_rating_without_standard_error_is_marked() -> None:
     assert text.elo(RatingView(elo=1400.0, standard_error=None, games=1)) == "1400 ±–"
 
 
@@ -53,20 +53,20 @@ def test_a_rating_without_error_says_so() -> None:
         (10**16, "10000 TB"),
     ],
 )
-def test_size(number: int, words: str) -> None:
+def test_size_formatting(number: int, words: str) -> None:
     assert text.size(number) == words
 
 
-def test_speeds_keep_three_figures() -> None:
+def test_rates_have_three_significant_digits() -> None:
     assert [text.rate(x) for x in (1.944, 19.44, 1944.4)] == ["1.94/s", "19.4/s", "1,944/s"]
 
 
-def test_players_are_short_or_named() -> None:
+def test_players_are_shown_by_short_hash_or_name() -> None:
     assert text.player("heuristic-1") == "heuristic-1"
     assert text.player(dashboard.sha(6)) == dashboard.sha(6)[:8]
 
 
-def test_a_bar_never_leaves_its_width() -> None:
+def test_bar_fits_its_width() -> None:
     assert text.bar(0, 0, 4) == "╌╌╌╌"
     assert text.bar(1, 2, 4) == "━━╌╌"
     assert text.bar(9, 2, 4) == "━━━━"

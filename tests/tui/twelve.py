@@ -1,4 +1,4 @@
-"""A cluster that learns all twelve configurations: one fit runs, one failed for good."""
+"""Sample data for all twelve configurations, with one running and one failed training job."""
 
 import dashboard
 from dashboard import change

@@ -105,7 +105,7 @@ def test_incomplete_snapshots_never_displace_the_last_complete_one(site: Site) -
     assert complete in kept and len(kept) == 7 and not site.open().files()
 
 
-def test_file_retired_during_a_slow_run_does_not_spoil_it(site: Site, monkeypatch) -> None:
+def test_file_retired_during_backup_does_not_make_it_incomplete(site: Site, monkeypatch) -> None:
     _, retired, upload = site.play(), site.play(), Repository.upload
 
     def slow_upload(*arguments) -> None:
@@ -183,7 +183,7 @@ def test_node_recovers_a_file_that_another_node_lost(site: Site) -> None:
     assert is_intact(site.blobs.path(champion))
 
 
-def test_leader_without_a_backup_waits_for_a_live_nodes_recovery(site: Site) -> None:
+def test_leader_without_backup_waits_for_peer_to_recover_file(site: Site) -> None:
     dead, gossip = set(), {"m": SimpleNamespace(state=SoftState(sick_loops=(LOOP_NAME,)))}
     cluster = SimpleNamespace(fetch=None, dead_nodes=lambda: dead, soft_states=lambda: gossip)
     leader = Backups(SimpleNamespace(settings=Settings("test")), cluster, site.propose, set)

@@ -71,7 +71,7 @@ def test_unready_node_is_never_healthy(fields: dict[str, object], readiness: str
     assert "HEALTHY" not in (status.health.level, status.resilience.level)
 
 
-def test_suspended_node_does_not_blame_the_voters() -> None:
+def test_suspended_node_does_not_report_voters_as_down() -> None:
     monitor = Monitor()
     monitor.run(5)
     monitor.now += 10
@@ -184,7 +184,7 @@ def test_restarting_a_standalone_node_needs_no_warning() -> None:
     assert action_warnings(status, actions.RestartNode(node=status.node_id)) == ()
 
 
-def test_nodes_without_kinds_are_not_workers() -> None:
+def test_nodes_without_work_kinds_are_not_workers() -> None:
     monitor, drain = Monitor(), actions.SetNodeMode(node="x", mode="draining")
     assert action_warnings(monitor.run(), drain) == ()
     idle = replace(monitor.ledger.state.members.rows["n"].life.abilities, kinds=())

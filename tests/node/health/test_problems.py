@@ -201,7 +201,7 @@ def test_selfplay_deadline_follows_the_usual_interval() -> None:
     assert problems_by_kind(ledger, observed(), 9_999.0) == {}
 
 
-def test_no_games_timer_runs_only_while_selfplay_is_possible() -> None:
+def test_stall_timer_runs_only_while_selfplay_is_possible() -> None:
     ledger, tracker = cluster("a", "b"), ProblemTracker()
     down, here = observed(("a", "b", "x")), observed()
     ledger.register(1)

@@ -71,7 +71,7 @@ def test_self_test_checks_profile_and_state_format() -> None:
 
 
 @pytest.mark.parametrize("voters", ["abc", "abcde"])
-def test_voters_take_separate_turns(voters: str) -> None:
+def test_voter_restarts_are_staggered(voters: str) -> None:
     turns = [
         (second, node)
         for second, node in itertools.product(range(120), voters)

@@ -1,4 +1,4 @@
-"""A node that runs from a copied data directory says so."""
+"""Detection of nodes that run from a copied data directory."""
 
 import shutil
 from pathlib import Path
@@ -61,7 +61,7 @@ async def test_cloned_disk_is_detected_through_the_cluster(
     assert await diagnose(tmp_path, superseded=True) is DUPLICATE
 
 
-def test_copy_does_not_blame_the_voters_that_refuse_it() -> None:
+def test_duplicate_node_does_not_report_rejecting_voters_as_down() -> None:
     monitor, loop = Monitor(), replace(dashboard.loop("identity", healthy=False), advice=DUPLICATE)
     status = monitor.run(10, silent="abx", leader_id=None, loops=(loop,))
     assert (monitor.kinds, status.readiness) == ({"duplicate_node"}, "duplicate")

@@ -78,7 +78,7 @@ def test_recovery_requires_newest_voter_log(tmp_path: Path) -> None:
         inspect_log(NodePaths(tmp_path / "nowhere"))
 
 
-def test_rejoin_with_newer_log_requires_lose_newer(tmp_path: Path) -> None:
+def test_rejoin_with_newer_log_requires_lose_newer_flag(tmp_path: Path) -> None:
     cluster = StoppedCluster(tmp_path)
     paths, index = cluster.write_directory("c"), cluster.ledger.state.index
     assert check_rejoin(paths, make_token(cluster, 1, index), lose_newer=False) is not None

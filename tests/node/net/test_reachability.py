@@ -62,7 +62,7 @@ def test_invalid_advertised_address_is_rejected(value: str) -> None:
     ("value", "listens", "auto"),
     [("auto", True, True), ("True", True, False), ("false", False, False), ("0", False, False)],
 )
-def test_inbound_values(value: str, listens: bool, auto: bool) -> None:
+def test_inbound_setting_values(value: str, listens: bool, auto: bool) -> None:
     address = NodeAddress.from_settings(
         load_settings("cpu", {"RINGRIFT_PEERS_INBOUND": value}).peers, 8775
     )

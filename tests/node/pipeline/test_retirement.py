@@ -59,7 +59,7 @@ def test_undo_restarts_the_grace_period(ledger):
     assert shards_after(ledger, SMALL_WINDOW, hour=50) == 100
 
 
-def test_new_mistake_does_not_inherit_an_earlier_grace_period(ledger):
+def test_grace_period_is_not_inherited_from_an_earlier_change(ledger):
     shards_after(ledger, SMALL_WINDOW, hour=0)
     assert shards_after(ledger, replace(SETTINGS, window_start_rows=1), hour=25) == 44
 

@@ -131,7 +131,7 @@ def test_training_restarts_only_if_no_member_holds_a_model() -> None:
     assert controller.schedule_training(ledger.state, PIPELINE) == []  # No shards are available.
 
 
-def test_the_window_takes_the_newest_shards_oldest_first() -> None:
+def test_window_lists_newest_shards_in_chronological_order() -> None:
     ledger = Ledger.bootstrap()
     for number in (5, 3, 8, 1):
         ledger.register(number)

@@ -424,7 +424,7 @@ def test_promotion_requires_a_verdict_against_the_current_champion() -> None:
     assert rows[first].verdict == verdict()
 
 
-def test_a_dethroned_champion_is_retired_not_rejected() -> None:
+def test_replaced_champion_is_retired_not_rejected() -> None:
     ledger = Ledger.bootstrap()
     first, second = ledger.publish(5), ledger.publish(6)
     ledger.do(c.Promote(config=CONFIG, model=first, verdict=verdict()))
@@ -448,7 +448,7 @@ def test_invalid_rejection_and_unknown_model_are_refused() -> None:
 # Encoding
 
 
-def test_a_command_out_of_bounds_is_refused_before_it_is_logged() -> None:
+def test_out_of_range_command_is_refused_before_logging() -> None:
     with pytest.raises(c.CommandError, match=r"\$\.slots"):
         c.encode_command(c.ClaimWork(node="n", boot=1, kinds=("selfplay",), slots=0))
     huge = join_command("n", 1, name="n" * MAX_COMMAND_BYTES)

@@ -24,9 +24,7 @@ def ledger() -> Ledger:
     return ledger
 
 
-def test_the_log_alone_gives_the_same_digest_under_any_hash_seed(
-    ledger: Ledger, tmp_path: Path
-) -> None:
+def test_replay_digest_is_independent_of_hash_seed(ledger: Ledger, tmp_path: Path) -> None:
     disk = RealDisk(tmp_path / "log")
     log = Log(disk, bytes.fromhex(CLUSTER_ID))
     log.append(ledger.entries)

@@ -202,7 +202,7 @@ def test_node_runs_one_evaluation_per_configuration_at_a_time() -> None:
 # Timeouts and retries
 
 
-def test_a_claim_that_ran_too_long_is_reaped_like_a_failure() -> None:
+def test_timed_out_claim_counts_as_a_failure() -> None:
     ledger = Ledger.bootstrap()
     item = ledger.add()
     claim = ledger.claim().claim

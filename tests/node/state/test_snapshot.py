@@ -187,7 +187,7 @@ def test_malformed_chunk_is_refused_with_a_reason(body: bytes, about: str) -> No
         restore([good[0], with_checksum(body)])
 
 
-def test_a_snapshot_of_a_later_format_is_refused() -> None:
+def test_newer_snapshot_format_is_refused() -> None:
     head = Head(format=NEWEST + 1, incarnation=CLUSTER_ID, index=1, term=1, voters=())
     with pytest.raises(FormatError, match=f"uses state format {NEWEST + 1}"):
         restore([with_checksum(msgspec.msgpack.encode(head))])

@@ -19,7 +19,9 @@ from tests.node.worker.worker_harness import open_node
 @pytest.mark.parametrize(
     ("change", "attempts"), [("none", 1), ("work", 0), ("deleted", 0), ("corrupted", 0)]
 )
-async def test_only_own_failures_count(tmp_path: Path, change: str, attempts: int) -> None:
+async def test_external_failures_do_not_count_as_job_failures(
+    tmp_path: Path, change: str, attempts: int
+) -> None:
     async with open_node(tmp_path) as node:
         blobs = BlobStore(tmp_path / "blobs")
         games = put_blob(blobs, random_content(1, 1_000))
