@@ -4,8 +4,8 @@ import dashboard
 import msgspec
 import pytest
 from fake_source import FakeSource
-from textual.pilot import Pilot
 from textual.widgets import Input
+from tui_support import SIZE, get_notifications, get_row_text, settle
 
 from ringrift.client import NotRunningError
 from ringrift.tui.app import UNTOUCHED_S, Dashboard
@@ -25,21 +25,6 @@ from ringrift.wire.actions import (
 )
 
 pytestmark = pytest.mark.asyncio
-SIZE = (80, 24)
-
-
-async def settle(app: Dashboard, pilot: Pilot[None]) -> None:
-    await app.settled.wait()
-    await pilot.pause()
-
-
-def said(app: Dashboard) -> list[str]:
-    return [notification.message for notification in app._notifications]
-
-
-def line(app: Dashboard, listing: str, key: str) -> str:
-    rows = app.query_one(f"#{listing}", ListingView)._listing.rows
-    return " ".join(cell.text for row in rows if row.key == key for cell in row.cells)
 
 
 @pytest.mark.parametrize(
@@ -68,8 +53,8 @@ async def test_action_is_confirmed_submitted_and_reported(
         await pilot.press("y")
         await pilot.pause()
         assert source.asked == [request_]
-        assert effect in said(app)
-        assert any("log #1900" in message for message in said(app))
+        assert effect in get_notifications(app)
+        assert any("log #1900" in message for message in get_notifications(app))
 
 
 async def test_undrain_and_resume_restore_active_mode(make_dashboard, source: FakeSource) -> None:
@@ -81,13 +66,13 @@ async def test_undrain_and_resume_restore_active_mode(make_dashboard, source: Fa
     app = make_dashboard()
     async with app.run_test(size=SIZE) as pilot:
         await settle(app, pilot)
-        assert "drained" in line(app, "nodes", "n-6f3a")
+        assert "drained" in get_row_text(app, "nodes", "n-6f3a")
         await pilot.press("u", "y")
         await pilot.pause()
-        assert "active" in line(app, "nodes", "n-6f3a")
+        assert "active" in get_row_text(app, "nodes", "n-6f3a")
         await pilot.press("c", "y")
         await pilot.pause()
-        assert "active" in line(app, "configs", "hex8_2p")
+        assert "active" in get_row_text(app, "configs", "hex8_2p")
 
 
 @pytest.mark.parametrize(
@@ -112,7 +97,7 @@ async def test_leadership_transfers_to_selected_voter_or_any_voter(
         await pilot.press(*["down"] * downs, "e", "y")
         await pilot.pause()
         assert source.asked == [TransferLeadership(to=to)]
-        assert f"{'bellows' if to else 'forge'} leads, term 4" in said(app)
+        assert f"{'bellows' if to else 'forge'} leads, term 4" in get_notifications(app)
 
 
 @pytest.mark.parametrize(
@@ -169,7 +154,7 @@ async def test_rejection_message_is_shown_verbatim(make_dashboard, source: FakeS
         source.problem = NotRunningError("No node answers here.")
         await pilot.press("d", "y")
         await pilot.pause()
-        assert "No node answers here." in said(app)
+        assert "No node answers here." in get_notifications(app)
         assert app.is_running
 
 
@@ -196,7 +181,7 @@ async def test_disconnect_and_reconnect_are_shown(make_dashboard, source: FakeSo
         await app.look()
         await pilot.pause()
         assert not app.query_one(Header).has_class("-silent")
-        assert "node anvil is back: process 9" in said(app)
+        assert "node anvil is back: process 9" in get_notifications(app)
 
 
 async def test_key_press_or_problem_ends_idle_mode_immediately(source: FakeSource) -> None:
@@ -229,10 +214,10 @@ async def test_idle_dashboard_defers_events_until_next_poll(source: FakeSource) 
         source.fresh.put_nowait(dashboard.event(313, "WORK_QUEUED", "item 313 queued"))
         while app.seen.last_seq != 313:
             await pilot.pause()
-        assert line(app, "log", "313") == ""
+        assert get_row_text(app, "log", "313") == ""
         await app.look()
         await pilot.pause()
-        assert "item 313 queued" in line(app, "log", "313")
+        assert "item 313 queued" in get_row_text(app, "log", "313")
 
 
 async def test_dashboard_can_start_before_its_node(make_dashboard, source: FakeSource) -> None:
@@ -247,7 +232,7 @@ async def test_dashboard_can_start_before_its_node(make_dashboard, source: FakeS
         source.problem = None
         await app.look()
         await pilot.pause()
-        assert "40/64" in line(app, "work", "61")
+        assert "40/64" in get_row_text(app, "work", "61")
 
 
 async def test_streamed_events_appear_and_gaps_are_fetched(
@@ -262,7 +247,7 @@ async def test_streamed_events_appear_and_gaps_are_fetched(
         await pilot.pause()
         await pilot.pause()
         assert [event.seq for event in app.seen.events[-3:]] == [313, 314, 315]
-        assert "item 315 queued" in line(app, "log", "315")
+        assert "item 315 queued" in get_row_text(app, "log", "315")
 
 
 async def test_fault_filter_can_be_toggled(make_dashboard) -> None:
@@ -328,7 +313,7 @@ async def test_action_applies_to_named_target(
         await pilot.press("y")
         await pilot.pause()
         assert source.asked == ([] if request_ is None else [request_])
-        assert said(app)
+        assert get_notifications(app)
 
 
 @pytest.mark.parametrize(
@@ -358,10 +343,10 @@ async def test_detail_pane_follows_selected_model(make_dashboard) -> None:
         await settle(app, pilot)
         await pilot.press("down")
         await pilot.pause()
-        assert "28 of 40" in line(app, "checks", "against champion")
+        assert "28 of 40" in get_row_text(app, "checks", "against champion")
         await pilot.press("end")
         await pilot.pause()
-        assert "26 of 40" in line(app, "matches", "random-1")
+        assert "26 of 40" in get_row_text(app, "matches", "random-1")
 
 
 async def test_cursor_keeps_its_row_when_rows_are_added(make_dashboard, source) -> None:

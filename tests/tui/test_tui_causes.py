@@ -4,8 +4,8 @@ import dashboard
 import pytest
 from dashboard import change
 from fake_source import FakeSource
-from test_tui_app import SIZE, settle
 from textual.widgets import Label
+from tui_support import SIZE, settle
 
 from ringrift.tui import causes
 from ringrift.tui.bars import Followed

@@ -4,15 +4,15 @@ import dashboard
 import pytest
 from dashboard import change, sha
 from fake_source import FakeSource
-from test_tui_app import SIZE, said, settle
 from textual.events import Key
 from textual.widgets import Input, Label
+from tui_support import SIZE, get_notifications, settle
 
 from ringrift.tui.dialogs import Confirm
 from ringrift.wire.actions import AddEvaluation, AddTraining, SetChampion, SetConfigMode
 
 
-def chosen(generation: int) -> SetChampion:
+def make_promotion(generation: int) -> SetChampion:
     return SetChampion(config="hex8_2p", model=sha(generation))
 
 
@@ -24,8 +24,8 @@ def match(generation: int, opponent: int) -> AddEvaluation:
 @pytest.mark.parametrize(
     ("screen", "keys", "words", "request_"),
     [
-        ("models", ["P"], "generation 6", chosen(6)),
-        ("models", ["down", "down", "P"], "replaces generation 5", chosen(4)),
+        ("models", ["P"], "generation 6", make_promotion(6)),
+        ("models", ["down", "down", "P"], "replaces generation 5", make_promotion(4)),
         ("models", ["B"], "Generation 3", SetChampion(config="hex8_2p")),
         ("overview", ["B"], "Generation 3", SetChampion(config="hex8_2p")),
         ("models", ["down", "V"], "It meets generation 4", match(5, 4)),
@@ -54,8 +54,8 @@ async def test_champion_is_set_by_key_after_confirmation(
 @pytest.mark.parametrize(
     ("typed", "answer"),
     [
-        (f"promote hex8_2p {sha(4)[:6].upper()}", chosen(4)),
-        (f"promote {sha(4)[:6]}", chosen(4)),
+        (f"promote hex8_2p {sha(4)[:6].upper()}", make_promotion(4)),
+        (f"promote {sha(4)[:6]}", make_promotion(4)),
         ("rollback hex8_2p", SetChampion(config="hex8_2p")),
         ("roll back HEX8_2P", SetChampion(config="hex8_2p")),
         (f"promote {sha(5)[:8]}", "is champion of hex8_2p already"),
@@ -81,7 +81,7 @@ async def test_champion_is_set_by_name(
         await pilot.press("y")
         await pilot.pause()
         if isinstance(answer, str):
-            assert source.asked == [] and answer in said(app)[0]
+            assert source.asked == [] and answer in get_notifications(app)[0]
         else:
             assert source.asked == [answer]
 
@@ -94,7 +94,7 @@ async def test_promotion_is_unavailable_without_models(make_dashboard, source: F
         await settle(app, pilot)
         await pilot.press("P")
         await pilot.pause()
-        assert said(app) == ["select a network first; key 2 lists them"]
+        assert get_notifications(app) == ["select a network first; key 2 lists them"]
 
 
 @pytest.mark.asyncio

@@ -42,7 +42,7 @@ def test_unrated_model_is_not_plotted() -> None:
     assert "no network is rated yet" in curves.elo(dashboard.MODELS, "square8_3p").about
 
 
-def built(*names: str | None) -> ModelsView:
+def make_models(*names: str | None) -> ModelsView:
     """Return the sample models with these architectures assigned to the first entries."""
     made = zip(dashboard.MODELS.models, names, strict=False)
     models = (change(m, training=change(m.training, architecture=name)) for m, name in made)
@@ -50,11 +50,15 @@ def built(*names: str | None) -> ModelsView:
 
 
 def test_multiple_architectures_are_marked_with_letters() -> None:
-    plot = curves.elo(built(None, "conv-8x64", "conv-8x64", "conv-9x80"), dashboard.CONFIG)
+    plot = curves.elo(make_models(None, "conv-8x64", "conv-8x64", "conv-9x80"), dashboard.CONFIG)
     assert "a conv-8x64  b conv-9x80" in plot.about
     shown = lines(plot)
     assert len(shown) == 16 and shown[-2].split() == ["a", "a", "b"]
-    for one in (built("conv-8x64", "conv-8x64"), built(None, "conv-8x64"), built(None, None)):
+    for one in (
+        make_models("conv-8x64", "conv-8x64"),
+        make_models(None, "conv-8x64"),
+        make_models(None, None),
+    ):
         plot = curves.elo(one, dashboard.CONFIG)
         assert "conv" not in plot.about and not any(mark.kind for mark in plot.marks)
 
@@ -78,7 +82,7 @@ def test_axis_labels_are_unique(low, high):
     assert len(numbers) == len(set(numbers)) > 1
 
 
-def at(done: int, loss: float | None, claim: int = 1) -> StatusView:
+def make_training_status(done: int, loss: float | None, claim: int = 1) -> StatusView:
     figures = {} if loss is None else {"policy_loss": loss, "value_loss": loss / 4}
     told = dashboard.ProgressView(
         done=done, total=9_000, unit="rows", rate=None, age_s=0.1, figures=figures
@@ -89,15 +93,15 @@ def at(done: int, loss: float | None, claim: int = 1) -> StatusView:
 def test_running_training_job_plots_its_losses() -> None:
     seen = Seen()
     for done, loss in ((100, 3.0), (100, 3.0), (200, 2.5), (300, 2.0)):
-        seen = seen.with_status(at(done, loss), 0.0)
+        seen = seen.with_status(make_training_status(done, loss), 0.0)
     told = ((100, 3.0, 0.75), (200, 2.5, 0.625), (300, 2.0, 0.5))
     assert seen.losses == {dashboard.CONFIG: Losses(1, told)}
     policy, value = curves.losses(dashboard.MODELS, dashboard.CONFIG, told)
     assert "2.00 now" in policy.about and "0.50 now" in value.about
     assert [mark.value for mark in value.marks] == [0.75, 0.625, 0.5]
-    again = seen.with_status(at(50, 2.8, claim=2), 0.0)
+    again = seen.with_status(make_training_status(50, 2.8, claim=2), 0.0)
     assert again.losses[dashboard.CONFIG].points == ((50, 2.8, 0.7),)
-    assert again.with_status(at(60, None, claim=2), 0.0).losses == {}
+    assert again.with_status(make_training_status(60, None, claim=2), 0.0).losses == {}
 
 
 def test_earlier_losses_are_shown_until_training_reports_a_loss() -> None:

@@ -4,8 +4,8 @@ import dashboard
 import pytest
 from dashboard import change
 from fake_source import FakeSource
-from test_tui_app import SIZE, said, settle
 from textual.widgets import Label, Static
+from tui_support import SIZE, get_notifications, settle
 
 from ringrift.client import RefusedError
 from ringrift.tui import health
@@ -54,7 +54,10 @@ async def test_shortcuts_open_worst_problem_and_apply_its_fix(
         )
         await pilot.press("exclamation_mark", "a")
         await pilot.pause()
-        assert source.asked == [] and "no key mends it: on anvil: ringrift doctor" in said(app)[0]
+        assert (
+            source.asked == []
+            and "no key mends it: on anvil: ringrift doctor" in get_notifications(app)[0]
+        )
         await pilot.press("exclamation_mark", "a")
         await pilot.pause()
         assert isinstance(app.screen, Confirm)
@@ -108,7 +111,7 @@ async def test_shortcut_resets_circuit_breakers_on_all_nodes(
         await pilot.press("y")
         await pilot.pause()
         assert source.asked == [ResetCircuits(node=node) for node in nodes]
-        assert "reset all: 4 of 4 nodes (log #1900)" in said(app)
+        assert "reset all: 4 of 4 nodes (log #1900)" in get_notifications(app)
 
         async def refuse_the_third(request):
             if request.node == nodes[2]:
@@ -118,4 +121,6 @@ async def test_shortcut_resets_circuit_breakers_on_all_nodes(
         monkeypatch.setattr(source, "act", refuse_the_third)
         await pilot.press("O", "y")
         await pilot.pause()
-        assert {"reset all: 2 of 4 nodes (log #1901)", "Nobody leads."} <= set(said(app))
+        assert {"reset all: 2 of 4 nodes (log #1901)", "Nobody leads."} <= set(
+            get_notifications(app)
+        )

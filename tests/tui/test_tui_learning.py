@@ -5,8 +5,8 @@ import pytest
 import twelve
 from dashboard import change
 from fake_source import FakeSource
-from test_tui_app import SIZE, line, settle
 from textual.widgets import Label
+from tui_support import SIZE, get_row_text, settle
 
 from ringrift.cli.main import replace_with_ascii
 from ringrift.tui import frame, learning
@@ -23,7 +23,7 @@ OLDER = change(
 )
 
 
-def words(listing: Listing, key: str) -> str:
+def format_row(listing: Listing, key: str) -> str:
     return " ".join(cell.text for row in listing.rows if row.key == key for cell in row.cells)
 
 
@@ -54,10 +54,10 @@ def test_paused_configuration_shows_no_warning() -> None:
 
 
 def test_data_missing_from_older_node_is_reported() -> None:
-    assert words(learning.ages(OLDER.configs), "hex8_2p") == f"hex8_2p {NOT_TOLD}"
+    assert format_row(learning.ages(OLDER.configs), "hex8_2p") == f"hex8_2p {NOT_TOLD}"
     assert learning.shares(OLDER.configs).empty == NOT_TOLD
     assert learning.feedback(None, {}).empty == NOT_TOLD
-    assert "active" in words(learning.fit(OLDER, OLDER.configs[0]), "configuration")
+    assert "active" in format_row(learning.fit(OLDER, OLDER.configs[0]), "configuration")
 
 
 def test_rows_are_unchanged_after_one_second() -> None:
@@ -74,21 +74,23 @@ def test_neutral_share_factors_are_hidden_and_weakest_is_dropped_first() -> None
 
 def test_feedback_loop_shows_its_largest_effect() -> None:
     weak, strong = dashboard.VELOCITY, change(dashboard.VELOCITY, config="hex8_3p", factor=0.5)
-    told = words(learning.feedback([weak, strong], {}), "velocity")
+    told = format_row(learning.feedback([weak, strong], {}), "velocity")
     assert "hex8_3p" in told and "0.50" in told and "2 of 2" in told
 
 
 def test_disabled_loop_shows_who_disabled_it_and_potential_effect() -> None:
-    told = words(learning.feedback(dashboard.FEEDBACK, {"p-0d11": "dana"}), "promotion")
+    told = format_row(learning.feedback(dashboard.FEEDBACK, {"p-0d11": "dana"}), "promotion")
     assert told.startswith("‖") and "would be 1.50" in told and told.endswith("off, dana")
 
 
 def test_running_training_job_shows_progress() -> None:
     told = learning.fit(twelve.STATUS, twelve.CONFIGS[4])
-    assert "12,400 of 40,000 rows" in words(told, "how far")
-    assert "1 min left" in words(told, "speed")
+    assert "12,400 of 40,000 rows" in format_row(told, "how far")
+    assert "1 min left" in format_row(told, "speed")
     elsewhere = learning.fit(dashboard.CLUSTER, dashboard.LEARNS)
-    assert "at work" in words(elsewhere, "how far") and "bellows" in words(elsewhere, "where")
+    assert "at work" in format_row(elsewhere, "how far") and "bellows" in format_row(
+        elsewhere, "where"
+    )
 
 
 @pytest.mark.parametrize(
@@ -108,16 +110,18 @@ def test_next_training_job_shows_what_blocks_it(
     changes: dict[str, object], config: dict[str, object], check: str, found: str
 ) -> None:
     status = change(twelve.STATUS, **changes)
-    assert words(learning.fit(status, change(twelve.CONFIGS[0], **config)), check) == found
+    assert format_row(learning.fit(status, change(twelve.CONFIGS[0], **config)), check) == found
 
 
 def test_every_configuration_has_a_training_status() -> None:
     waits = dashboard.work(70, "training", "", None, config="hex8_3p")
     told = learning.fits(change(twelve.STATUS, work=(*twelve.STATUS.work, waits)))
-    assert "✗ training #57 failed for good" in words(told, "hex8_2p")
-    assert words(told, "hex8_3p") == "hex8_3p ◌ #70 waits for a free slot"
-    assert words(told, "hex8_4p") == "hex8_4p ○ 128 new games since the last, about 65 more to go"
-    assert "▶ #66 on anvil-6f3a" in words(told, "square8_3p")
+    assert "✗ training #57 failed for good" in format_row(told, "hex8_2p")
+    assert format_row(told, "hex8_3p") == "hex8_3p ◌ #70 waits for a free slot"
+    assert (
+        format_row(told, "hex8_4p") == "hex8_4p ○ 128 new games since the last, about 65 more to go"
+    )
+    assert "▶ #66 on anvil-6f3a" in format_row(told, "square8_3p")
 
 
 @pytest.mark.parametrize("status", [dashboard.STATUS, dashboard.CLUSTER, twelve.STATUS, OLDER])
@@ -139,7 +143,7 @@ async def test_training_pane_and_actions_follow_the_cursor(
         await settle(app, pilot)
         await pilot.press("7", *["down"] * 4)
         await pilot.pause()
-        assert "12,400 of 40,000 rows" in line(app, "fit", "how far")
+        assert "12,400 of 40,000 rows" in get_row_text(app, "fit", "how far")
         assert app.query_one("#factors", ListingView).selected.key == "square8_3p"
         await pilot.press("p", "y")
         await pilot.pause()

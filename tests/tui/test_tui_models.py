@@ -5,7 +5,7 @@ import pytest
 import twelve
 from dashboard import change, sha
 from fake_source import FakeSource
-from test_tui_app import SIZE, settle
+from tui_support import SIZE, settle
 
 from ringrift.tui.listing import ListingView
 from ringrift.tui.screens import ConfigStrip, standing
@@ -23,7 +23,7 @@ def many(source: FakeSource) -> FakeSource:
     return source
 
 
-def strip(app) -> str:
+def get_selector_text(app) -> str:
     return app.query_one(ConfigStrip).render().plain
 
 
@@ -37,10 +37,10 @@ async def test_model_list_and_chart_show_selected_configuration(make_dashboard, 
     async with app.run_test(size=SIZE) as pilot:
         await settle(app, pilot)
         await pilot.press("down")
-        assert "[hex8_2p]" in strip(app) and len(networks(app)) == 6
+        assert "[hex8_2p]" in get_selector_text(app) and len(networks(app)) == 6
         await pilot.press("l")
         await pilot.pause()
-        assert "[hex8_3p]" in strip(app) and networks(app) == [OTHER.sha256]
+        assert "[hex8_3p]" in get_selector_text(app) and networks(app) == [OTHER.sha256]
         assert app.query_one("#curve")._plot.about.startswith("hex8_3p")
         await pilot.press("l", "p", "y")  # a configuration without models can be paused
         await pilot.pause()
@@ -53,7 +53,7 @@ async def test_model_list_and_chart_show_selected_configuration(make_dashboard, 
         )  # back to the newest model
         await pilot.press("h")
         await pilot.pause()
-        assert "[hexagonal_4p]" in strip(app)
+        assert "[hexagonal_4p]" in get_selector_text(app)
 
 
 @pytest.mark.asyncio
@@ -65,7 +65,10 @@ async def test_selector_shows_current_configuration_at_any_width(
     async with app.run_test(size=(width, 24)) as pilot:
         await settle(app, pilot)
         for config in twelve.CONFIGS:
-            assert f"[{config.name}]" in strip(app) and len(strip(app)) <= width
+            assert (
+                f"[{config.name}]" in get_selector_text(app)
+                and len(get_selector_text(app)) <= width
+            )
             await pilot.press("l")
 
 
@@ -109,7 +112,7 @@ async def test_problem_links_to_models_of_its_configuration(
         await settle(app, pilot)
         await pilot.press("exclamation_mark", "enter", "2")
         await pilot.pause()
-        assert "[square8_3p]" in strip(app)
+        assert "[square8_3p]" in get_selector_text(app)
 
 
 MODELS = dashboard.MODELS.models

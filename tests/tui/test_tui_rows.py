@@ -104,19 +104,19 @@ def test_imported_model_shows_its_origin() -> None:
     assert "not trained here" not in frame.models(dashboard.MODELS, 100)
 
 
-def described(view: msgspec.Struct) -> dict[str, str]:
+def get_details(view: msgspec.Struct) -> dict[str, str]:
     return {row.cells[0].text: row.cells[1].text for row in description(view).rows}
 
 
 def test_details_include_every_field() -> None:
-    shown = described(dashboard.MODELS.models[5])
+    shown = get_details(dashboard.MODELS.models[5])
     assert shown["training.steps"] == "40"
     assert shown["matches.1.opponent"] == "random-1"
     assert shown["verdict"] == "–"
 
 
 def test_details_show_human_readable_timestamps() -> None:
-    shown = described(dashboard.EVENTS[0])
+    shown = get_details(dashboard.EVENTS[0])
     assert shown["at"] == text.moment(dashboard.EVENTS[0].at)
     assert shown["at"].endswith(text.clock(dashboard.EVENTS[0].at))
     assert len(shown["at"]) == len("2026-11-24 22:19:37")

@@ -69,12 +69,12 @@ def test_screen_data_is_available_as_json(
         assert ratings == [model.rating.elo for model in dashboard.MODELS.models]
 
 
-def test_json_output_is_a_single_snapshot(data: str) -> None:
+def test_json_is_rejected_in_interactive_mode(data: str) -> None:
     with pytest.raises(SystemExit, match="2"):
         tui(target=Target(data=Path(data)), as_json=True)
 
 
-def drawn(data: str, **environment: str) -> str:
+def capture_output(data: str, **environment: str) -> str:
     """Capture the dashboard's terminal output until no new characters appear for a while."""
     terminal, inside = pty.openpty()
     words = [sys.executable, "-c", IN_A_LARGE_TERMINAL, "tui", "--data", data]
@@ -102,7 +102,7 @@ def beyond_ascii(text: str) -> list[str]:
 @pytest.fixture(scope="module")
 def sixteen(data: str) -> str:
     """Return the output written to a 16-colour terminal."""
-    return drawn(data, TERM="xterm")
+    return capture_output(data, TERM="xterm")
 
 
 def test_every_symbol_has_a_fallback_for_limited_terminals(sixteen: str) -> None:
@@ -129,7 +129,7 @@ def test_16_colour_terminal_receives_only_ansi_colours(sixteen: str) -> None:
 
 
 def test_no_colour_mode_uses_only_greys(data: str) -> None:
-    assert_colours(drawn(data, TERM="xterm", NO_COLOR="1"), "07")
+    assert_colours(capture_output(data, TERM="xterm", NO_COLOR="1"), "07")
 
 
 def test_dashboard_exits_if_terminal_closes_during_rendering() -> None:

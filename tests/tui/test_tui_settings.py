@@ -4,8 +4,8 @@ import dashboard
 import pytest
 from dashboard import change
 from fake_source import FakeSource
-from test_tui_app import SIZE, line, said, settle
 from textual.widgets import Input, Static
+from tui_support import SIZE, get_notifications, get_row_text, settle
 
 from ringrift.client import RefusedError
 from ringrift.tui import frame, settings
@@ -18,7 +18,7 @@ SIZE_64, CONFIGS = dashboard.SETTINGS.settings
 OLDER = change(SIZE_64, default=None, bounds=None, meaning=None, history=None)
 
 
-def words(app: Dashboard) -> str:
+def get_description(app: Dashboard) -> str:
     return str(app.query_one("#meaning", Static).render())
 
 
@@ -67,11 +67,13 @@ async def test_the_selected_setting_is_explained(make_dashboard) -> None:
         await settle(app, pilot)
         await pilot.press("5")
         await pilot.pause()
-        assert words(app) == ("rows of one training step · now 64 · default 64 · ≥ 1, ≤ 10,000,000")
+        assert get_description(app) == (
+            "rows of one training step · now 64 · default 64 · ≥ 1, ≤ 10,000,000"
+        )
         assert len(app.query_one("#history", ListingView)._listing.rows) == 2
         await pilot.press("down")
         await pilot.pause()
-        assert "configurations to train" in words(app)
+        assert "configurations to train" in get_description(app)
         assert "nobody has changed it" in app.query_one("#history", ListingView)._listing.empty
 
 
@@ -92,7 +94,7 @@ async def test_invalid_value_shows_node_error_and_prompts_again(
         await pilot.press(*"128", "enter")
         await pilot.pause()
         assert source.asked == [ShareSettings(values=(("pipeline.batch_size", "128"),))]
-        assert any("log #1900" in message for message in said(app))
+        assert any("log #1900" in message for message in get_notifications(app))
 
 
 @pytest.mark.asyncio
@@ -133,7 +135,7 @@ async def test_setting_shortcuts_require_a_visible_setting(
         await settle(app, pilot)
         await pilot.press("z")
         await pilot.pause()
-        assert said(app) == ["select a setting first; key 5 lists them"]
+        assert get_notifications(app) == ["select a setting first; key 5 lists them"]
         await pilot.press("5")
         await pilot.pause()
         await pilot.press("z")
@@ -152,14 +154,14 @@ async def test_node_without_settings_support_is_reported(
     app = make_dashboard(first_screen="settings")
     async with app.run_test(size=SIZE) as pilot:
         await settle(app, pilot)
-        assert "does not tell the settings" in words(app)
+        assert "does not tell the settings" in get_description(app)
         await pilot.press("s", "z")
         await pilot.pause()
         assert source.asked == [] and app.is_running
         source.refusal = None
         await app.look()
         await pilot.pause()
-        assert "64" in line(app, "options", "pipeline.batch_size")
+        assert "64" in get_row_text(app, "options", "pipeline.batch_size")
 
 
 @pytest.mark.asyncio

@@ -9,7 +9,7 @@ from starlette.types import Message
 from trio.testing import MockClock
 
 from ringrift.node.lifecycle.shutdown import REQUEST_TIMEOUT_S, RequestTracker, step_down
-from tests.node.raft.test_voters import ADD, cluster, open_session
+from tests.node.raft.voter_support import ADD, cluster, open_session
 from tests.node.virtual_clock import VirtualClock
 
 
