@@ -24,7 +24,8 @@ class FakeHistory:
 def page(ledger: Ledger, shares: Shares = NO_SHARES) -> StatusView:
     seen = Observation(
         me="n", now_ms=10_000, uptime_s=5.0, leader_id="n", term=1, commit_index=9, applied_index=9,
-        applied_age_s=None, loops=(), local=SoftState(), progress={}, history=FakeHistory(), shares=shares,
+        applied_age_s=None, loops=(), local=SoftState(), progress={}, history=FakeHistory(),
+        shares=shares,
     )  # fmt: skip
     who = ProcessInfo("c" * 32, "n", "tester", "1", "laptop", 42)
     return build_status_view(
