@@ -48,12 +48,6 @@ def is_connected(status: StatusView) -> bool:
     return len(status.voters) == 3 and status.alive_peers == 2 and status.leader_id is not None
 
 
-def has_restarted(status: StatusView) -> bool:
-    """Return whether the node has completed a requested restart."""
-    (node,) = [node for node in status.nodes if node.id == status.node_id]
-    return node.restart_generation > 0 and not node.restarting
-
-
 def has_new_leader(status: StatusView) -> bool:
     return any(node.id == status.leader_id and node.name != "a" for node in status.nodes)
 
@@ -62,7 +56,6 @@ CONDITIONS: dict[str, tuple[str, Callable[[StatusView], bool]]] = {
     "champion": ("a", has_champion),
     "leader": ("a", lambda status: status.leader_id == status.node_id and has_champion(status)),
     "three voters": ("abc", is_connected),
-    "restart": ("b", lambda status: is_connected(status) and has_restarted(status)),
     "new leader": ("bc", lambda status: has_new_leader(status) and has_champion(status)),
 }
 """The nodes to poll and the status that each must report, by the name of the wait comment."""
@@ -77,12 +70,13 @@ class Shell:
         self._offset = free_offset()
         environment = os.environ | {
             "HOME": str(home),
+            "PYTHONDONTWRITEBYTECODE": "",  # Cached bytecode speeds up each command's startup.
             "XDG_CACHE_HOME": str(cache_directory()),
             "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}",
             "RINGRIFT_NODE_DISK_FLOOR_BYTES": "0",
             "RINGRIFT_NODE_MEMORY_TIERS": "96,97,98,99",
             "RINGRIFT_PIPELINE_MIN_NEW_SAMPLES": "320",
-            "RINGRIFT_WORKER_COMMAND": f"{sys.executable},{FAKE},good,2",
+            "RINGRIFT_WORKER_COMMAND": f"{sys.executable},{FAKE},good,3",
         }
         self._bash = subprocess.Popen(
             ["bash", "-o", "pipefail"],
@@ -116,13 +110,13 @@ class Shell:
     def wait_for(self, condition: str) -> None:
         nodes, is_met = CONDITIONS[condition]
         deadline = time.monotonic() + DEADLINE_S
-        while not all((status := self._fetch_status(node)) and is_met(status) for node in nodes):
+        while not all((status := self.fetch_status(node)) and is_met(status) for node in nodes):
             if time.monotonic() > deadline:
                 logs = "\n".join(log.read_text()[-2000:] for log in self.directory.glob("*.log"))
                 pytest.fail(f"Timed out waiting for {condition}:\n{logs}")
             time.sleep(POLL_INTERVAL_S)
 
-    def _fetch_status(self, node: str) -> StatusView | None:
+    def fetch_status(self, node: str) -> StatusView | None:
         path = self.directory / node / "node.sock"
         try:
             # Probe first: httpcore leaks its socket on a failed connect, which fails the test.
@@ -169,6 +163,10 @@ def test_tutorial_commands_succeed(shell: Shell) -> None:
         elif command.startswith("ringrift match"):
             replace_with_untrained_model(shell.directory / "champion.safetensors")
             shell.run(f"{command} --simulations 0")
+        elif command.startswith("ringrift restart"):
+            old_process = psutil.Process(shell.fetch_status(command.split()[2]).pid)
+            shell.run(command)
+            old_process.wait(DEADLINE_S)
         else:
             shell.run(command)
 
