@@ -130,7 +130,7 @@ def _find_setting(view: SettingsView, name: str) -> SettingView:
     """Look up a setting by its display name or stored name, or exit with code 2."""
     settings, key = {setting.name: setting for setting in view.settings}, stored_name(name.lower())
     if key not in settings:
-        fail(f"Unknown setting {name!r}{_suggest_name(name, list(settings))}", 2)
+        fail(f"Unknown cluster setting {name!r}{_suggest_name(name, list(settings))}", 2)
     return settings[key]
 
 

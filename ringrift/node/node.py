@@ -235,7 +235,7 @@ class Node:
             tokens_route(self._state, self.clock),
         ]
         self.requests.track(member_routes)
-        restart = partial(self.exit.request, EXIT_RESTART)
+        restart = self.environment.request_restart
         ttl_s = self.leases.timeouts.claim_s
         leases = make_renewal_loop(self.worker, self.cluster.gateway.renew, self.awake_clock, ttl_s)
         return [
@@ -436,7 +436,7 @@ class Node:
 
         async def restart(new_identity: Identity) -> None:
             await base.blocking(partial(prepare_next_boot, base.paths, new_identity))
-            self.exit.request(EXIT_RESTART, "the node's role or the timing profile changed")
+            self.environment.request_restart("the node's role or the timing profile changed")
             await trio.sleep_forever()
 
         return RoleChange(

@@ -81,7 +81,7 @@ class SetChampion(_Action, frozen=True, tag="set_champion"):
 
     config: ConfigName
     model: HashPrefix | None = None
-    reason: Annotated[str, msgspec.Meta(min_length=1, max_length=200)] = "an operator chose it"
+    reason: Annotated[str, msgspec.Meta(min_length=1, max_length=200)] = "requested by an operator"
 
 
 class CancelWork(_Action, frozen=True, tag="cancel_work"):

@@ -14,7 +14,7 @@ import pytest
 
 from ringrift.client import RefusedError
 from ringrift.node.lifecycle import backup
-from ringrift.wire.actions import RestartNode
+from ringrift.wire.actions import RestartNode, SetTiming
 from tests.node.process_support import DEADLINE_S, NodeProcess
 
 RINGRIFT = str(Path(sys.executable).with_name("ringrift"))
@@ -56,6 +56,8 @@ def test_node_survives_environment_changes_and_preserves_its_state(
         site.profile.write_text("[worker]\nslotz = 1\n")
         with pytest.raises(RefusedError, match="slotz"):
             site.act(RestartNode(node=first.node_id))
+        site.act(SetTiming(timing="lan"))
+        site.until(lambda status: "restart_postponed" in {it.kind for it in status.problems})
         psutil.Process(first.pid).kill()
         deadline = time.monotonic() + DEADLINE_S
         while "slotz" not in (site.data / "sentinel.jsonl").read_text():

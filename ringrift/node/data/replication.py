@@ -267,7 +267,7 @@ class Retention:
         while True:
             policy = self.policy()
             if policy is None:
-                reporter.report(reason="paused: this node's cluster state may be out of date")
+                reporter.report(reason="paused until the needed files are known")
             else:
                 removed += await self.blocking(partial(self._delete_unneeded, policy))
                 reporter.report({"removed": removed})

@@ -406,7 +406,7 @@ def _check_sequential_result(match: Score | None, result: SequentialResult) -> P
 def _check_heuristic(match: Score | None, seats: int, *, required: bool) -> PromotionCheck:
     name, actual = "not worse than heuristic", _format_score(match)
     if not required:
-        rule = "not required until the champion beats the heuristic"
+        rule = "only after the champion beats the heuristic"
         return PromotionCheck(
             name, rule, actual, None, kind="non_inferiority", opponent="heuristic"
         )

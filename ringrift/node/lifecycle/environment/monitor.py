@@ -49,7 +49,7 @@ class EnvironmentMonitor:
             ThreadRunner(1),
             base.clock,
         )
-        self._restart_requested = False
+        self._restart_reason: str | None = None
         self._wakeup = Wakeup()
 
     def loops(self) -> list[Loop]:
@@ -77,10 +77,10 @@ class EnvironmentMonitor:
             await self._installation.check()
         return self.work_blocker
 
-    def request_restart(self) -> None:
+    def request_restart(self, reason: str = "an operator requested a restart") -> None:
         """Restart as soon as the node can start again."""
-        if not self._restart_requested:
-            self._restart_requested = True
+        if self._restart_reason is None:
+            self._restart_reason = reason
             self._wakeup.notify()
 
     def guard(self, act: ActionCallback) -> ActionCallback:
@@ -105,8 +105,8 @@ class EnvironmentMonitor:
 
     async def _run_restarts(self, reporter: LoopReporter) -> None:
         while True:
-            if self._restart_requested:
-                await self._try_restart("an operator requested a restart", reporter)
+            if self._restart_reason is not None:
+                await self._try_restart(self._restart_reason, reporter)
             elif not self._installation.upgrade_ready:
                 reporter.report(reason="no restart pending")
             elif waiting := self._reason_to_wait():
