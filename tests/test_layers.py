@@ -41,7 +41,7 @@ def test_import_contracts_hold() -> None:
     assert done.returncode == 0, done.stdout
 
 
-def test_planted_violations_are_reported(tmp_path: Path) -> None:
+def test_injected_import_violations_are_reported(tmp_path: Path) -> None:
     shutil.copytree(
         ROOT / "ringrift", tmp_path / "ringrift", ignore=shutil.ignore_patterns("__pycache__")
     )
@@ -58,7 +58,7 @@ def test_planted_violations_are_reported(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("module", ["ringrift.cli.main", "ringrift.node.node"])
-def test_no_heavy_import(module: str) -> None:
+def test_module_does_not_import_heavy_packages(module: str) -> None:
     heavy = ["torch", "numba"] + (["textual", "numpy"] if "cli" in module else [])
     code = f"import sys, {module}; print([m for m in {heavy!r} if m in sys.modules])"
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)

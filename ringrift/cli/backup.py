@@ -160,7 +160,7 @@ def format_snapshots(snapshots: Sequence["SnapshotSummary"]) -> str:
 
 
 def print_errors(messages: Sequence[str]) -> None:
-    """Print the first few of many errors."""
+    """Print up to `MAX_LISTED_ERRORS` errors, followed by the number omitted."""
     sys.stdout.flush()
     for message in messages[:MAX_LISTED_ERRORS]:
         print(printable(message), file=sys.stderr)

@@ -203,7 +203,7 @@ def play(
 
 
 def announce_compilation() -> None:
-    """Explain the delay if the kernels have not been compiled yet."""
+    """Print a compilation notice if the game engine's kernels are not cached yet."""
     from ringrift.engine.jit import has_cached_kernels
 
     if not has_cached_kernels():

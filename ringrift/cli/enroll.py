@@ -1,4 +1,4 @@
-"""Make a data directory a member of a token's cluster, for `join` and `node --join-file`."""
+"""Enroll in a cluster with a join token. Shared by `join`, `node` and `up`."""
 
 import random
 import shlex
@@ -35,7 +35,12 @@ def has_joined(paths: NodePaths) -> bool:
 
 
 def begin_join(paths: NodePaths, source: TokenSource) -> Token:
-    """Record the attempt, then read the token. Raises `PathError` or `TokenFormatError`."""
+    """Record a pending join in the data directory, then read the join token.
+
+    Raises:
+        PathError: The pending join cannot be recorded.
+        TokenFormatError: The token is missing or invalid.
+    """
     if not has_joined(paths):
         intent.record(paths, "join")
     return source.read()
@@ -73,7 +78,11 @@ def existing_member(paths: NodePaths, token: Token) -> Identity | None:
 def enroll(
     paths: NodePaths, token: Token, profile: str, name: str | None, *, retry: bool
 ) -> JoinReply:
-    """Obtain and store credentials. Exit with code 2 on a permanent failure, otherwise 1."""
+    """Join the token's cluster and store the issued credentials.
+
+    Exits with code 2 on a permanent failure. A transient failure is retried if `retry` is set,
+    and exits with code 1 otherwise.
+    """
     proxy = parse_proxy(require_settings(profile).peers.proxy)
     name = resolve_node_name(profile, name)
     with exit_on_setup_error(), lock_data_directory(paths):

@@ -1,4 +1,4 @@
-"""`ringrift games`: exclude games from training, and undo that."""
+"""`ringrift games`: exclude games from training, or restore excluded games."""
 
 from dataclasses import dataclass
 from typing import Annotated
@@ -44,7 +44,7 @@ def drop(
 
     The games are kept for pipeline.undo_grace_s (one day by default), then removed permanently.
     """
-    request = _request(selection, undo=False, dry_run=dry_run)
+    request = _build_drop_request(selection, undo=False, dry_run=dry_run)
     require_upgraded_node(target)
     submit_action(target, request)
 
@@ -54,12 +54,12 @@ def undrop(
     *, selection: Selection = NO_FILTERS, dry_run: DryRun = False, target: Target = LOCAL_NODE
 ) -> None:
     """Return dropped games to training, if their grace period has not ended."""
-    request = _request(selection, undo=True, dry_run=dry_run)
+    request = _build_drop_request(selection, undo=True, dry_run=dry_run)
     require_upgraded_node(target)
     submit_action(target, request)
 
 
-def _request(selection: Selection, *, undo: bool, dry_run: bool) -> DropGames:
+def _build_drop_request(selection: Selection, *, undo: bool, dry_run: bool) -> DropGames:
     run, model, config = selection.run, selection.model, selection.config
     if not (selection.node or run or selection.source or model):
         fail("Select games with --node, --run, --import or --model", 2)

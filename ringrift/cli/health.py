@@ -51,7 +51,7 @@ def health(
 
 
 def format_health_score(health: HealthView) -> str:
-    """Format a score and its level."""
+    """Format a health score out of 100, followed by its health level."""
     if health.score is None or health.level is None:
         return "not known yet"
     return f"{100 * health.score:.0f} of 100: {health.level.lower()}"

@@ -57,7 +57,9 @@ class Importer:
         self._client, self._state, self._options = client, state, options
         self._store, self._floor_bytes = store, floor_bytes
         registered = (row.facts for row in state.shards.rows.values())
-        self._deduplicator = Deduplicator(registered, state.shards.was_retired, self._read)
+        self._deduplicator = Deduplicator(
+            registered, state.shards.was_retired, self._read_stored_shard
+        )
 
     def add(self, found: ImportedShard | ImportedModel, source: str) -> str:
         """Import a shard, or a model with its optimizer state, and describe the result.
@@ -100,7 +102,7 @@ class Importer:
             reply = self._client.act(
                 ImportNetwork(model.config, model.sha256, source, model.parent, state, lookahead)
             )
-        return _describe(reply, f"model {model.sha256[:12]}", source)
+        return _format_import_result(reply, f"model {model.sha256[:12]}", source)
 
     def _add_games(self, found: ImportedShard, source: str) -> str:
         path, sha256 = found.path, found.sha256
@@ -109,7 +111,7 @@ class Importer:
         header, games = read_shard(path, sha256)
         selected = self._deduplicator.select(header, games)
         if known is not None or selected is None:
-            raise self._duplicate_error(header)
+            raise self._build_duplicate_error(header)
         with tempfile.TemporaryDirectory() as scratch:
             if selected[0] != header:
                 rewritten = write_shard(Path(scratch), *selected)
@@ -119,14 +121,14 @@ class Importer:
                 shard = convert(facts, Shard, from_attributes=True)
                 reply = self._client.act(ImportGames(shard, found.written_ms, source))
         self._deduplicator.add(facts)
-        result = _describe(reply, f"run {facts.run_id}", source)
+        result = _format_import_result(reply, f"run {facts.run_id}", source)
         if facts.run_id != header.run_id:
             result += f"; its original run ID {header.run_id[:12]} belongs to different games"
         if facts.games < header.games:
             result += f"; skipped {header.games - facts.games} that the cluster already has"
         return result
 
-    def _duplicate_error(self, header: ShardHeader) -> NotImportedError:
+    def _build_duplicate_error(self, header: ShardHeader) -> NotImportedError:
         dropped = {row.facts.run_id for row in self._state.shards.dropped(header.config)}
         for run_id in (derive_run_id(header), header.run_id):
             if run_id in dropped:
@@ -137,7 +139,7 @@ class Importer:
         return DuplicateError("The cluster already has these games.")
 
     def _repair(self, files: dict[str, Path], contents: str) -> str:
-        """Store registered files that this node lacks, or raise DuplicateError if it has them."""
+        """Restore missing or corrupt local files. Raises DuplicateError if all are intact."""
         with self._stage(files) as copied:
             if not copied:
                 raise DuplicateError(f"The cluster already has {contents}.")
@@ -177,7 +179,7 @@ class Importer:
                 RETRYABLE,
             )
 
-    def _read(self, sha256: str) -> ShardContents | None:
+    def _read_stored_shard(self, sha256: str) -> ShardContents | None:
         try:
             return read_shard(self._store.path(sha256), sha256)
         except RecordError:
@@ -190,5 +192,5 @@ def _may_be_applied(error: Exception) -> bool:
     return isinstance(error, ClientError)
 
 
-def _describe(reply: ActionReply, identity: str, source: str) -> str:
+def _format_import_result(reply: ActionReply, identity: str, source: str) -> str:
     return f"{reply.text} (log #{reply.index}), {identity}, source {source!r}"

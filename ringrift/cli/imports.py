@@ -56,7 +56,9 @@ def import_files(
         fail("--from is empty. Provide a label or omit the option", 2)
     directory = resolve_directory(profile, data)
     with open_client(Target(profile, directory)) as client:
-        importer = _connect(client, directory, profile, format_target_options(profile, data))
+        importer = _create_importer(
+            client, directory, profile, format_target_options(profile, data)
+        )
         batch = _Batch(files, directory)
         ordered, orphans = order_for_import(batch.validate())
         for state in orphans:
@@ -70,7 +72,7 @@ def import_files(
     batch.finish()
 
 
-def _connect(client: "Client", directory: Path, profile: str, options: str) -> "Importer":
+def _create_importer(client: "Client", directory: Path, profile: str, options: str) -> "Importer":
     from ringrift.cli.importer import Importer, fetch_state
     from ringrift.node.data.blobs import BlobStore
     from ringrift.node.lifecycle.recovery import RecoveryError
@@ -119,7 +121,7 @@ class _Batch:
                 )
 
     def validate(self) -> "Iterator[ImportedFile]":
-        """Yield each distinct usable file and report the others."""
+        """Yield each valid file once, and report invalid, unfinished and duplicate files."""
         from ringrift.train.runner.importer import (
             ImportFileError,
             UnfinishedWorkError,
@@ -172,7 +174,7 @@ class _Batch:
             self._report_error(f"{found.path}: {error}", error.code)
 
     def skip(self, path: Path, reason: str, files: int = 1) -> None:
-        """Leave out an intact file. This is an error only if the user named the file."""
+        """Skip a valid file. Report an error if the file was named on the command line."""
         if self._origins[path].explicit:
             self._report_error(reason)
         else:

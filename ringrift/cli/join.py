@@ -53,7 +53,7 @@ def init(
     require_settings(profile)
     with exit_on_setup_error(), lock_data_directory(paths):
         print(
-            _initialize(
+            _initialize_cluster(
                 paths, resolve_node_name(profile, name), timing, root, renames=name is not None
             )
         )
@@ -68,7 +68,9 @@ def init(
     )
 
 
-def _initialize(paths: "NodePaths", name: str, timing: Timing, root: Path, *, renames: bool) -> str:
+def _initialize_cluster(
+    paths: "NodePaths", name: str, timing: Timing, root: Path, *, renames: bool
+) -> str:
     """Create a cluster or convert a standalone node in a locked directory; return a summary."""
     from ringrift.cli.enroll import has_joined
     from ringrift.node.lifecycle.convert import convert_standalone, finish_conversion
@@ -109,7 +111,7 @@ def _write_root_key(path: Path, pem: bytes) -> None:
 
 
 def _finish_setup(paths: "NodePaths", profile: str, data: Path | None) -> None:
-    """Remember an explicitly chosen profile, and warn if the machine now has several members."""
+    """Save a non-default profile name, and warn if this machine has other cluster memberships."""
     from ringrift.node.lifecycle.locate import is_member, sibling_directories
     from ringrift.node.runtime.directory import save_profile_name
 

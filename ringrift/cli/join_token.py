@@ -31,7 +31,7 @@ JoinFile = Annotated[
 
 @dataclass(frozen=True, slots=True)
 class TokenSource:
-    """The places where a token may have been given. The command line overrides the variable."""
+    """The possible sources of a join token. The command line overrides the environment."""
 
     argument: str | None = field(default=None, repr=False)
     file: str | None = field(default=None, repr=False)
@@ -39,12 +39,12 @@ class TokenSource:
 
     @classmethod
     def take(cls, file: str | None, argument: str | None = None) -> "TokenSource":
-        """Collect the sources, removing the variable so that no subprocess inherits it."""
+        """Collect the token sources, and unset the token variable to hide it from subprocesses."""
         return cls(argument, file, os.environ.pop(TOKEN_VARIABLE, None))
 
     @property
     def is_given(self) -> bool:
-        """Whether a join was requested. An empty value counts: its script meant to join."""
+        """Whether any token source was set. Even an empty value is treated as a request to join."""
         return self != TokenSource()
 
     def read(self) -> Token:
@@ -54,22 +54,24 @@ class TokenSource:
         if self.argument is not None and self.file is not None:
             raise TokenFormatError("Pass either a token or --join-file, not both.")
         if self.file is not None:
-            return _read_file(self.file)
+            return _read_token_file(self.file)
         if self.argument is not None:
             if self.argument == "-" or os.access(self.argument, os.F_OK):
-                return _read_file(self.argument)
-            return _parse(self.argument, "the argument (which is not an existing file either)")
+                return _read_token_file(self.argument)
+            return _parse_token(
+                self.argument, "the argument (which is not an existing file either)"
+            )
         if self.variable is not None:
-            return _parse(self.variable, TOKEN_VARIABLE)
+            return _parse_token(self.variable, TOKEN_VARIABLE)
         if sys.stdin.isatty():
             raise TokenFormatError(
                 f"No join token given. Pass it as an argument, with --join-file or in "
                 f"{TOKEN_VARIABLE}."
             )
-        return _read_file("-")
+        return _read_token_file("-")
 
 
-def _read_file(name: str) -> Token:
+def _read_token_file(name: str) -> Token:
     if not name:
         raise TokenFormatError(
             "--join-file is empty: expected the path of a file that holds a token."
@@ -88,13 +90,13 @@ def _read_file(name: str) -> Token:
         raise TokenFormatError(
             f"Cannot read the join token from {source}: {error.strerror}."
         ) from error
-    return _parse(data.decode(json.detect_encoding(data), errors="replace"), source)
+    return _parse_token(data.decode(json.detect_encoding(data), errors="replace"), source)
 
 
-def _parse(text: str, source: str) -> Token:
+def _parse_token(text: str, source: str) -> Token:
     from ringrift.node.net.certificates import CertificateError, read_certificates
 
-    # A commented-out token is usually the one that was replaced.
+    # Ignore comment lines, which may contain an old token.
     text = "\n".join(line for line in text.splitlines() if not line.lstrip().startswith("#"))
     fix = f"Copy the whole output of `ringrift token create`, which begins with {PREFIX}"
     if not text.strip():

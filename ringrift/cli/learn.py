@@ -98,7 +98,7 @@ def learn(
 
 
 async def run_with_signals(learning: "LearningRun") -> None:
-    """Run until done, stopping gracefully on SIGINT or SIGTERM and suspending on SIGTSTP."""
+    """Run the training pipeline. SIGINT and SIGTERM stop it gracefully; SIGTSTP suspends it."""
     import trio
 
     async with trio.open_nursery() as nursery:

@@ -104,7 +104,7 @@ def _resolve_opponent(name: str, candidate: Weights, config: str) -> Weights | s
 
 
 def _run_matches(matches: "MatchRunner", plans: "list[MatchPlan]") -> None:
-    """Run all matches, or exit with code 1."""
+    """Run all matches. Exit with code 1 if a match fails or is interrupted."""
     import trio
 
     from ringrift.learn.match import MatchError
@@ -143,8 +143,8 @@ def _validate_options(openings: int, simulations: int, seed: str, against: list[
 def expand_seatings(plan: "MatchPlan") -> "list[MatchPlan]":
     """Return the matches needed to compare a model with its opponent.
 
-    With more than two players, two models play in both directions: one seat against copies of the
-    opponent is a different game from the reverse.
+    With more than two players, one model takes a single seat and the other fills the remaining
+    seats. These roles are not symmetric, so two models play a second match with the roles swapped.
     """
     from ringrift.engine.config import Config
 

@@ -9,7 +9,10 @@ from ringrift.wire.job import Weights
 
 
 def validate_model_file(option: str, path: Path, config: str) -> Weights:
-    """Return the weights at `path` after a test run, or exit with code 2."""
+    """Check that a model file loads and runs, and return its hash and absolute path.
+
+    Exits with code 2 if the file is invalid.
+    """
     from ringrift.bounded import open_bounded
     from ringrift.engine.config import Config, EngineError
     from ringrift.train.base.artifacts import MAX_ARTIFACT_BYTES
@@ -30,7 +33,7 @@ def validate_model_file(option: str, path: Path, config: str) -> Weights:
     except HeaderError as error:
         fail(f"{option}: {path} is not a ringrift weights file ({error}).", 2)
 
-    # Imported only now, so that a wrong file is rejected without waiting for PyTorch.
+    # Import PyTorch after the header check, so that an invalid file is rejected quickly.
     from ringrift.train.network.weights import WeightsError
     from ringrift.train.training.validation import load_validated_model
 

@@ -1,4 +1,4 @@
-"""`ringrift promote` and `rollback`."""
+"""`ringrift promote` and `ringrift rollback`: change the champion manually."""
 
 from typing import Annotated
 

@@ -14,7 +14,7 @@ from ringrift.wire.text import CONTROL_SEQUENCE, printable
 
 
 class _FilteredStream:
-    """A text stream without the given control sequences. Others, such as colours, pass through."""
+    """A stream wrapper that filters only the given control sequences, so colours still work."""
 
     def __init__(self, stream: TextIO, unwanted: set[str]) -> None:
         self._stream, self._unwanted = stream, unwanted
@@ -31,7 +31,7 @@ class _FilteredStream:
 
 
 def filter_echoed_input() -> None:
-    """Filter stdout and stderr if this process's own inputs contain control characters."""
+    """Filter stdout and stderr if arguments, variables or the cwd contain control characters."""
     inputs = sys.argv[1:] + [
         f"{name}={value}"
         for name, value in os.environ.items()

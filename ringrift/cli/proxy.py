@@ -16,7 +16,7 @@ def resolve_proxy(profile: str) -> Proxy | None:
     try:
         if VARIABLE in os.environ:
             return parse_proxy(os.environ[VARIABLE])
-        # Shipped profiles set no proxy.
+        # Built-in profiles never set a proxy, so only profile files need to be loaded.
         return parse_proxy(load_settings(profile, {}).peers.proxy) if is_path(profile) else None
     except SettingsError as error:
         fail(str(error), 2)

@@ -45,7 +45,7 @@ Root = Annotated[Path, Parameter(help="Root key file written by `ringrift init`.
 @Parameter(name="*")
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RestoreFlags:
-    """Options of both restore commands."""
+    """Options shared by `ringrift restore` and `ringrift operator snapshot restore`."""
 
     root: Root | None = None
     name: Annotated[str | None, Parameter(help="Name of the restored node, if it is new.")] = None
@@ -95,7 +95,7 @@ def load_root(path: Path) -> "Authority":
 
 
 def expand_home(path: Path) -> Path:
-    """Expand a `~` that the shell left alone, as in `--root=~/root.pem`."""
+    """Expand a leading `~`, which the shell does not do in options such as `--root=~/root.pem`."""
     try:
         return path.expanduser()
     except RuntimeError:

@@ -1,4 +1,4 @@
-"""Carry out a restore. Separate from `restore` so that showing help does not import the node."""
+"""Implementation of the restore commands, imported lazily so that `--help` loads no node code."""
 
 import datetime as dt
 import os
@@ -66,7 +66,7 @@ def run_backup_restore(
     *,
     machine_role: bool,
 ) -> None:
-    """Restore a snapshot and its files from the backup at `place`, or exit."""
+    """Restore a snapshot and its files from the backup at `place`. Exit on failure."""
     paths = NodePaths(resolve_profile_directory(flags.profile, flags.data))
     with _lock_for_restore(paths, flags):
         repository, named = find_backup(
@@ -81,7 +81,7 @@ def run_backup_restore(
 
 
 def run_snapshot_restore(file: Path, flags: RestoreFlags) -> None:
-    """Restore a local snapshot file, or exit."""
+    """Restore cluster state from a local snapshot file. Exit on failure."""
     paths = NodePaths(resolve_directory(flags.profile, flags.data))
     with _lock_for_restore(paths, flags):
         file = expand_home(file)
@@ -140,34 +140,36 @@ class _Restore:
     def from_backup(self, cluster: str | None, selector: str | None) -> None:
         """Restore the selected snapshot, or only its files if the node already has its state."""
         assert self._catalog is not None
-        key = self._select(self._catalog, cluster, selector)
+        key = self._select_snapshot(self._catalog, cluster, selector)
         snapshot = self.read(key)
         check_root(snapshot, self._options.root)
         print(f"Snapshot {key} was taken at {format_time(self._catalog.snapshot_time(key))}.")
         if self._resume(key):
             return
         if self._flags.replace or not self._paths.identity.exists():
-            self._create(snapshot)
+            self._create_cluster(snapshot)
             return
         state = require_state_contains_snapshot(self._paths, snapshot, exact=selector is not None)
         print("The node already has this state or a later one, so only files are restored.")
-        self._fetch(state, None)
+        self._fetch_files(state, None)
 
     def from_snapshot(self, snapshot: Snapshot) -> None:
         """Replace the node's state with a snapshot."""
         check_root(snapshot, self._options.root)
         if not self._resume(SnapshotId(snapshot.incarnation, snapshot.state.index)):
-            self._create(snapshot)
+            self._create_cluster(snapshot)
 
     def read(self, key: SnapshotId) -> Snapshot:
-        """Read a snapshot from the backup, or exit and offer an older snapshot."""
+        """Read a snapshot from the backup. If it is lost, suggest an older snapshot and exit."""
         assert self._catalog is not None
         try:
             return self._catalog.repository.read_snapshot(key)
         except ObjectLostError as error:
             self._fail_with_suggestion(f"Cannot restore: {error}.", key, [], 2)
 
-    def _select(self, catalog: Catalog, cluster: str | None, selector: str | None) -> SnapshotId:
+    def _select_snapshot(
+        self, catalog: Catalog, cluster: str | None, selector: str | None
+    ) -> SnapshotId:
         if cluster is None and selector is None:
             cluster = self._flags.confirm
         try:
@@ -185,7 +187,7 @@ class _Restore:
         return key
 
     def _find_resumable_restore(self) -> Journal | None:
-        with suppress(PathError):  # a damaged identity is replaced
+        with suppress(PathError):  # The restore replaces a damaged identity file.
             journal = find_committed_restore(self._paths)
             if journal is not None and journal.boot == require_identity(self._paths).boot:
                 return journal
@@ -199,11 +201,11 @@ class _Restore:
         if self._flags.replace and not intent.pending(self._paths):
             return False
         print("This snapshot is already restored here; verifying its files.")
-        self._fetch(inspect_log(self._paths).state, None)
-        self._finish(journal)
+        self._fetch_files(inspect_log(self._paths).state, None)
+        self._print_completion(journal)
         return True
 
-    def _create(self, snapshot: Snapshot) -> None:
+    def _create_cluster(self, snapshot: Snapshot) -> None:
         paths, state = self._paths, snapshot.state
         now = dt.datetime.now(dt.UTC)
         plan = plan_restore(paths, snapshot, self._options, secrets.token_hex(16), now)
@@ -222,14 +224,18 @@ class _Restore:
         confirm_cluster(self._flags.confirm, previous)
         intent.record(paths, "restore")
         key = SnapshotId(snapshot.incarnation, state.index)
-        self._fetch(state, key)
+        self._fetch_files(state, key)
         journal, moved = commit(plan, int(time.time() * 1000))
         if moved is not None:
             print(printable(f"Moved the previous node's files to {moved}."))
-        self._finish(journal)
+        self._print_completion(journal)
 
-    def _fetch(self, state: ClusterState, key: SnapshotId | None) -> None:
-        """Restore the files or exit. Missing files are allowed for a snapshot outside a backup."""
+    def _fetch_files(self, state: ClusterState, key: SnapshotId | None) -> None:
+        """Restore the game and model files that `state` references.
+
+        Exits if required files are missing, unless `--allow-missing` is set or the snapshot file
+        is not part of a backup.
+        """
         repository = None if self._catalog is None else self._catalog.repository
         failures = restore_files(self._paths, state, repository, show_progress)
         present, required = len(list(state.needed_files())) - len(failures), required_files(state)
@@ -280,7 +286,7 @@ class _Restore:
             code,
         )
 
-    def _finish(self, journal: Journal) -> None:
+    def _print_completion(self, journal: Journal) -> None:
         print(
             "Backup settings are not restored: this node makes no backups unless backup.to is "
             "set in its profile."

@@ -86,7 +86,7 @@ def selfplay(
     job = _build_job(config, out, weights, seed, options)
     view = ProgressDisplay(job, sys.stderr, time.monotonic, live=sys.stderr.isatty())
     with _stop_on_signals() as stop:
-        end = _run(job, view, stop, None if minutes is None else 60 * minutes)
+        end = _run_selfplay_job(job, view, stop, None if minutes is None else 60 * minutes)
     view.close()
     summary = view.summary(end, seed)
     if as_json:
@@ -252,7 +252,7 @@ def _derive_seed(out: Path, config: str, seed: int) -> str:
     return hashlib.sha256("\0".join([str(seed), config, *contents]).encode()).hexdigest()[:32]
 
 
-def _run(
+def _run_selfplay_job(
     job: SelfplayJob, view: ProgressDisplay, stop: StopFlag, seconds: float | None
 ) -> Finished:
     from ringrift.train.job import run_job

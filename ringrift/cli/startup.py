@@ -1,4 +1,4 @@
-"""Determine which cluster `node` and `up` run in: an existing one, a token's, or a new one."""
+"""Decide whether `node` and `up` resume an existing node, join a cluster or create a cluster."""
 
 import os
 import shlex
@@ -13,7 +13,7 @@ from ringrift.wire.join import PREFIX, TOKEN_VARIABLE, TokenFormatError
 
 
 def join_if_needed(directory: Path, source: TokenSource, profile: str) -> None:
-    """Return once the directory belongs to the token's cluster, or exit with code 2."""
+    """Join the token's cluster unless already a member. Exit with code 2 on permanent failure."""
     from ringrift.cli.enroll import begin_join, enroll, existing_member, has_joined
 
     paths = NodePaths(directory)
@@ -32,11 +32,12 @@ def join_if_needed(directory: Path, source: TokenSource, profile: str) -> None:
 
 
 def check_start(directory: Path, *, is_default: bool) -> str | None:
-    """Exit with code 2 if a start would wrongly create a cluster.
+    """Exit with code 2 if starting the node would create a cluster unintentionally.
 
     Args:
         directory: The data directory.
-        is_default: `--data` was not given, so failed attempts with other profiles count too.
+        is_default: Whether `--data` was omitted. If so, also check the directories of other
+            profiles for an unfinished join or restore.
 
     Returns:
         The announcement to print if the node will create a cluster.

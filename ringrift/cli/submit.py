@@ -51,7 +51,10 @@ def require_upgraded_node(target: Target) -> None:
 def submit_with_warnings(
     client: "Client", request: actions.ActionRequest, *, yes: bool = False
 ) -> int:
-    """Print an action's warnings and submit it. On a terminal, confirm a loss of quorum first."""
+    """Print an action's warnings, submit the action and return its log index.
+
+    On a terminal, an action that risks losing quorum requires confirmation unless `yes` is set.
+    """
     warnings = action_warnings(client.status(), request)
     for warning in warnings:
         warn(warning.message)

@@ -139,7 +139,7 @@ def fail(message: str, code: int) -> NoReturn:
 def require_confirmation(
     answer: str | None, accepted: Sequence[str], prompt: str, hint: str
 ) -> None:
-    """Exit with code 2 unless `answer` is in `accepted`. Prompt for it if it is None."""
+    """Exit with code 2 unless `answer` is in `accepted`. Prompt if `answer` is None."""
     if answer is None:
         try:
             answer = input(prompt)
@@ -150,7 +150,7 @@ def require_confirmation(
 
 
 def resolve_directory(profile: str, data: Path | None, *, remote: bool = False) -> Path:
-    """Find this machine's node (see `locate`), or exit with code 2."""
+    """Return the local node's data directory (see `locate`). Exit with code 2 on failure."""
     from ringrift.node.lifecycle.locate import locate
     from ringrift.node.runtime.directory import PathError
 
@@ -236,7 +236,7 @@ def resolve_address(target: Target) -> "Address":
 
 
 def _reject_user_directory(directory: Path) -> None:
-    """Exit with advice if the directory holds credentials that only work with `--url`."""
+    """Exit and suggest `--url` if the directory holds operator or viewer credentials."""
     from ringrift.node.lifecycle.locate import holds_user_credentials
     from ringrift.node.runtime.directory import NodePaths, PathError
 
@@ -302,13 +302,13 @@ def renew_if_due(remote: "Remote") -> None:
             1,
         )
     if certificates.is_renewal_due(certificate, now):
-        failure = _renew(remote)
+        failure = _renew_certificate(remote)
         days = (certificate.not_valid_after_utc - now).days
         if failure and days < EXPIRY_WARNING_DAYS:
             warn(f"the certificate expires in {days} days and could not be renewed: {failure}")
 
 
-def _renew(remote: "Remote") -> str:
+def _renew_certificate(remote: "Remote") -> str:
     """Renew the client certificate. Return an error message, or an empty string on success."""
     from ringrift.client import ClientError, request_renewal
     from ringrift.node.lifecycle.create import load_seeds

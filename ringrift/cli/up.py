@@ -117,7 +117,7 @@ class LiveView:
     _last_status_at: float | None = None
     _unreachable: bool = False
     last_seq: int | None = None
-    """Sequence number of the last event seen, or None before the first."""
+    """Sequence number of the last event seen, or None if no event has been received."""
 
     def update(
         self, status: StatusView, models: ModelsView, events: Iterable[EventView], now: float
@@ -337,14 +337,14 @@ def up(
                 notes = [f"Profile {profile}: {reason}."] if reason else []
                 if announcement := check_start(directory, is_default=data is None):
                     notes.append(announcement)
-                sentinel = _start(profile, directory, port_offset, notes)
+                sentinel = _start_sentinel(profile, directory, port_offset, notes)
                 _wait_for_startup(client, sentinel)
-            _watch(client, sentinel)
+            _watch_node(client, sentinel)
     except KeyboardInterrupt:
         pass  # Ctrl-C is the normal way to exit.
     finally:
         if sentinel is not None:
-            _stop(sentinel.process)
+            _stop_sentinel(sentinel.process)
 
 
 def _print_line(line: str) -> None:
@@ -364,7 +364,7 @@ def _install_signal_handlers() -> None:
             stopping = True
             raise KeyboardInterrupt
 
-    # SIGINT too: a shell without job control starts its background jobs with it ignored.
+    # Set a SIGINT handler because shells without job control make background jobs ignore SIGINT.
     signal.signal(signal.SIGINT, interrupt)
     signal.signal(signal.SIGTERM, interrupt)
     if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:  # Respect nohup.
@@ -395,7 +395,9 @@ def _is_running(client: "Client") -> bool:
     return True
 
 
-def _start(profile: str, directory: Path, port_offset: int, notes: list[str]) -> _SentinelProcess:
+def _start_sentinel(
+    profile: str, directory: Path, port_offset: int, notes: list[str]
+) -> _SentinelProcess:
     from ringrift.doctor.node import check_directory
 
     try:
@@ -451,7 +453,7 @@ def _require_alive(sentinel: _SentinelProcess | None) -> None:
         fail(f"The node exited with code {code}: {last}", 2 if code == 2 else 1)
 
 
-def _watch(client: "Client", sentinel: _SentinelProcess | None) -> None:
+def _watch_node(client: "Client", sentinel: _SentinelProcess | None) -> None:
     if sys.stdin.isatty() and sys.stdout.isatty():
         import asyncio
 
@@ -476,7 +478,7 @@ def _watch(client: "Client", sentinel: _SentinelProcess | None) -> None:
         time.sleep(POLL_INTERVAL_S)
 
 
-def _stop(sentinel: "subprocess.Popen[bytes]") -> None:
+def _stop_sentinel(sentinel: "subprocess.Popen[bytes]") -> None:
     if sentinel.poll() is not None:
         return
     sentinel.send_signal(signal.SIGTERM)  # Signal first, because printing may fail.

@@ -73,7 +73,7 @@ def check_socket_path(data: Path) -> Finding:
 
 
 def _find_inaccessible_file(data: Path) -> Path | None:
-    """Return a file that this user cannot read or write, as left behind by running with sudo."""
+    """Find a file that this user cannot read or write, such as a file created with sudo."""
     directories = (data, data / "log", data / "tls")
     files = (path for directory in directories for path in sorted(directory.glob("*")))
     usable = os.R_OK | os.W_OK
@@ -84,14 +84,16 @@ def check_directory(data: Path) -> Finding:
     """Check that this user can write to the data directory and that other users cannot."""
     value = str(data)
     if not can_write(data) and not os.access(data, os.F_OK):
-        cause = "this user cannot create it"
-        return failed(value, cause=cause, fix="choose another with --data, or set HOME")
+        cause = "this user cannot create the directory"
+        return failed(value, cause=cause, fix="choose another directory with --data, or set HOME")
     if not data.exists():
         return not_applicable(
             f"{value} does not exist yet; `{_format_command(data, 'up')}` creates it"
         )
     if not data.is_dir():
-        return failed(value, cause="it is not a directory", fix="choose another with --data")
+        return failed(
+            value, cause="the path is not a directory", fix="choose another directory with --data"
+        )
     if not os.access(data, os.R_OK | os.W_OK | os.X_OK):
         fix = f"chown it to the user who runs the node, or chmod u+rwx {shlex.quote(value)}"
         return failed(value, cause="this user lacks read or write permission", fix=fix)
@@ -101,7 +103,7 @@ def check_directory(data: Path) -> Finding:
         return failed(value, cause=cause, fix=f"sudo chown -R {os.getuid()} {shlex.quote(value)}")
     mode = stat.S_IMODE(data.stat().st_mode)
     if mode & (stat.S_IWGRP | stat.S_IWOTH):
-        cause = f"it is writable by other users (mode {mode:04o})"
+        cause = f"the directory is writable by other users (mode {mode:04o})"
         return warning(value, cause=cause, fix=f"chmod go-w {shlex.quote(value)}")
     return ok(f"{value}, mode {mode:04o}")
 
@@ -114,7 +116,7 @@ def check_raft_log(data: Path) -> Finding:
     try:
         result = run_script(LOG_SCRIPT, str(log), timeout_s=LOG_TIMEOUT_S)
     except ScriptError as error:
-        fix = "check the permissions of its files"
+        fix = "check the permissions of the Raft log files"
         return failed(f"{log} cannot be read", cause=str(error), fix=fix)
     if "damage" in result:
         fix = "keep a copy, then join again or restore a backup: see docs/guides/recovery.md"
@@ -141,7 +143,9 @@ def check_profile(
         else "runs no jobs"
     )
     if unknown := variable_warnings(environment()):
-        return warning(f"{profile}: {work}", cause=" ".join(unknown), fix="unset or rename it")
+        return warning(
+            f"{profile}: {work}", cause=" ".join(unknown), fix="unset or rename the variable"
+        )
     return ok(f"{profile}: {work}")
 
 
@@ -163,16 +167,16 @@ def _find_listener(port: int) -> psutil.Process | None:
     return None
 
 
-def _is_ours(command: list[str], data: Path) -> bool:
+def _is_own_node_command(command: list[str], data: Path) -> bool:
     """Return whether a command line belongs to the node or sentinel of this data directory."""
     return any(word.startswith("ringrift.node") for word in command) and str(data) in command
 
 
-def _is_foreign(port: int, data: Path) -> bool:
+def _is_foreign_port(port: int, data: Path) -> bool:
     """Return whether the port is known to belong to a process for another data directory."""
     try:
         process = _find_listener(port)
-        return process is not None and not _is_ours(process.cmdline(), data)
+        return process is not None and not _is_own_node_command(process.cmdline(), data)
     except psutil.Error:
         return False
 
@@ -193,11 +197,11 @@ def check_port(
     except psutil.AccessDenied:
         process, command = None, []
     if process is None:
-        cause = "it is held by another user's process"
+        cause = "the port is held by another user's process"
         return failed(f"{port} is in use", cause=cause, fix=fix)
-    if _is_ours(command, data):
+    if _is_own_node_command(command, data):
         return ok(f"{port} is held by this node, process {process.pid}")
-    cause = f"it is held by process {process.pid}: {' '.join(command)[:80]}"
+    cause = f"the port is held by process {process.pid}: {' '.join(command)[:80]}"
     return failed(f"{port} is in use", cause=cause, fix=fix)
 
 
@@ -214,7 +218,7 @@ def check_health(data: Path, fetch: Callable[[Path], StatusView] = fetch_status)
     except NotRunningError:
         return not_applicable(f"no node is running; `{_format_command(data, 'up')}` starts one")
     except ClientError as error:
-        fix = f"check the end of {data / 'node.jsonl'}; its sentinel restarts a hung node"
+        fix = f"check the end of {data / 'node.jsonl'}; the sentinel restarts a hung node"
         return failed("the status request failed", cause=str(error), fix=fix)
     value = f"{status.name}, process {status.pid}, entry {status.applied_index:,}"
     fix = _format_command(data, "health")
@@ -226,7 +230,7 @@ def check_health(data: Path, fetch: Callable[[Path], StatusView] = fetch_status)
         return warning(value, cause=f"after {status.uptime_s:.0f} s: {status.reason}", fix=fix)
     lags = [n.loop_lag_ms for n in status.nodes if n.id == status.node_id and n.loop_lag_ms]
     if lags and lags[0] > MAX_LAG_MS:
-        cause = f"its event loop was blocked for {lags[0]:.0f} ms"
+        cause = f"the node's event loop was blocked for {lags[0]:.0f} ms"
         return warning(value, cause=cause, fix="reduce the CPU load; see `top`")
     return ok(value)
 
@@ -299,7 +303,7 @@ def check_sentinel(
     port: int,
     data: Path,
     fetch: Callable[[int], SentinelView] = _fetch_sentinel_status,
-    is_foreign: Callable[[int, Path], bool] = _is_foreign,
+    is_foreign: Callable[[int, Path], bool] = _is_foreign_port,
 ) -> Finding:
     """Check that the sentinel, if running, has a responsive node that did not crash recently."""
     from ringrift.node.lifecycle.restarts import is_planned_restart  # Imports trio.
@@ -318,11 +322,11 @@ def check_sentinel(
     fix = f"check the end of {data / 'node.jsonl'}"
     if not view.node_answers:
         ended = f"; last exit: {view.last_exit}" if view.last_exit else ""
-        return failed(value, cause=f"its node is not responding{ended}", fix=fix)
+        return failed(value, cause=f"the node is not responding{ended}", fix=fix)
     age_s, was_planned = view.last_restart_age_s, is_planned_restart(view.last_exit)
     if age_s is not None and age_s < RECENT_RESTART_S and not was_planned:
-        cause = f"its node restarted {age_s:.0f} s ago"
+        cause = f"the node restarted {age_s:.0f} s ago"
         return warning(value, cause=f"{cause} ({view.last_exit})", fix=fix)
     if view.resilience_score is None or view.resilience_level == "CRITICAL":
-        return warning(value, cause="its node is not ready", fix=_format_command(data, "health"))
+        return warning(value, cause="the node is not ready", fix=_format_command(data, "health"))
     return ok(value)

@@ -64,8 +64,8 @@ def _load_http_settings(profile: str) -> HttpSettings:
 
 
 def resolve_installation(data: Path, profile: str | None, port_offset: int) -> Installation:
-    """Default to the profile and ports that the node in `data` uses."""
-    # The checks report an unusable directory and a node that does not respond.
+    """Return the installation to check, defaulting to the node's own profile and port offset."""
+    # Ignore errors here: the checks report an unusable directory or an unresponsive node.
     with suppress(OSError, PathError):
         profile = profile or read_profile_name(NodePaths(data))
     with suppress(ClientError):

@@ -322,7 +322,9 @@ def test_revoke_does_not_prompt_without_a_terminal(node: FakeNode, data: Path) -
     assert node.actions == [RevokeMember(member="n-22c4")]
 
 
-def test_config_show_and_import(node: FakeNode, data: Path, tmp_path: Path) -> None:
+def test_config_show_lists_settings_and_import_applies_a_profile(
+    node: FakeNode, data: Path, tmp_path: Path
+) -> None:
     shown = ringrift("config", "show", "--data", data).stdout.splitlines()
     assert shown == [
         "pipeline.batch_size  64  (anvil changed it from 32)",

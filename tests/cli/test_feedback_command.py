@@ -66,7 +66,7 @@ def test_config_set_parses_priorities(node: FakeNode, data: Path) -> None:
 
 
 @pytest.mark.parametrize(("command", "value"), [("on", "true"), ("off", "false")])
-def test_on_and_off_change_a_cluster_setting(
+def test_feedback_on_and_off_update_the_cluster_setting(
     node: FakeNode, data: Path, command: str, value: str
 ) -> None:
     assert ringrift("feedback", command, "velocity", "--data", data).returncode == 0

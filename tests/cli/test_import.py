@@ -147,7 +147,7 @@ def test_corrupt_stored_file_is_replaced(node: FakeNode, data: Path) -> None:
     assert store.verify(SHARD.stem).stat().st_size == SHARD.stat().st_size
 
 
-def test_import_respects_the_disk_floor(
+def test_import_preserves_minimum_free_disk_space(
     node: FakeNode,
     data: Path,
     capsys: pytest.CaptureFixture[str],
@@ -178,7 +178,9 @@ def write_subset(folder: Path, picks: list[int], first: int = 0, **settings: int
 
 
 @pytest.mark.parametrize("together", [True, False])
-def test_runs_with_one_id_add_each_distinct_game_once(node, data, ledger, tmp_path, together):
+def test_games_are_deduplicated_across_runs_with_the_same_id(
+    node, data, ledger, tmp_path, together
+):
     shards = [
         write_subset(tmp_path, [0, 1]),
         write_subset(tmp_path, [2, 3], full_simulations=99),
@@ -205,7 +207,9 @@ def test_colliding_run_id_is_reassigned_once_and_printed(node, data, tmp_path, c
 
 
 @pytest.mark.parametrize("retired", [True, False])
-def test_games_that_cannot_be_compared_are_rejected(node, data, ledger, tmp_path, retired):
+def test_games_are_rejected_if_they_cannot_be_checked_for_duplicates(
+    node, data, ledger, tmp_path, retired
+):
     first = write_subset(tmp_path, [0, 1])
     assert run_import(first, data=data) == 0
     BlobStore(data / "blobs").remove([first.stem])

@@ -98,7 +98,7 @@ def test_member_is_found_with_any_profile(cluster, root, started, setup, profile
     assert resolve_address(Target(profile="cpu")) == data / "node.sock"
 
 
-def test_standalone_directory_wins_with_a_warning(cluster, root, started):
+def test_standalone_node_takes_precedence_over_membership_with_a_warning(cluster, root, started):
     make_standalone(root / "h100")
     ringrift("join", cluster.text)
     assert str(root / "laptop") in ringrift("node", "--profile", "h100").stderr
@@ -114,7 +114,7 @@ def test_several_memberships_are_ambiguous(cluster, root, started):
 
 
 @pytest.mark.parametrize("failure", ["missing", "malformed", "option", "refused", "unreachable"])
-def test_failed_join_blocks_creation_until_abandoned(cluster, started, failure):
+def test_failed_join_blocks_cluster_creation_until_its_marker_is_removed(cluster, started, failure):
     cluster.failures = [RefusedError("used", 403) if failure == "refused" else NotRunningError("")]
     arguments = {"missing": [], "malformed": ["rr1.x"], "option": [cluster.text, "--nmae", "x"]}
     done = ringrift("join", *arguments.get(failure, [cluster.text]))
@@ -190,7 +190,7 @@ def test_interrupted_join_can_be_repeated(cluster, root):
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "cp1252"])
-def test_token_file_formats(cluster, encoding, monkeypatch):
+def test_token_is_read_despite_encoding_comments_and_line_wrapping(cluster, encoding, monkeypatch):
     lines = ["# expiré: rr1.old", *textwrap.wrap(f'"{cluster.text}"', 72), "# end", ""]
     data = "\r\n".join(lines).encode(encoding)
     Path("token").write_bytes(data)

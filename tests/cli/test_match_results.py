@@ -38,7 +38,7 @@ def test_multiplayer_models_play_in_both_directions() -> None:
     assert all(job.reverse for job in backward.split_into_jobs())
 
 
-def test_result_records_which_model_had_one_seat(tmp_path: Path) -> None:
+def test_multiplayer_result_records_which_model_played_alone(tmp_path: Path) -> None:
     for each in expand_seatings(plan("hex8_3p", OTHER)):
         save_result(tmp_path, each, make_result(each, 3))
     forward, backward = read_raw(tmp_path / "matches.jsonl")

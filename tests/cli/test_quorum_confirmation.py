@@ -30,7 +30,9 @@ class Terminal(io.StringIO):
         (io.StringIO, "", False, True),
     ],
 )
-def test_quorum_warning(monkeypatch, capsys, command, arguments, stdin, typed, yes, submitted):
+def test_quorum_loss_warns_and_requires_confirmation_on_a_terminal(
+    monkeypatch, capsys, command, arguments, stdin, typed, yes, submitted
+):
     client = Mock(act=Mock(return_value=ActionReply(1, "done")))
     monkeypatch.setattr(f"{command.__module__}.open_client", lambda _: nullcontext(client))
     monkeypatch.setattr(submit, "action_warnings", lambda *_: (ActionWarning("quorum", "at risk"),))

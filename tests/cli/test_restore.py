@@ -92,7 +92,7 @@ def add_credentials(site: Site) -> None:
 @pytest.mark.parametrize(
     "place", ["./nas/", "~/nas", "{url}", "link", "nas/snapshots", "nas/files/", "nas/{name}"]
 )
-def test_backup_location_formats(site: Site, place: str) -> None:
+def test_restore_accepts_each_backup_location_format(site: Site, place: str) -> None:
     Path("link").symlink_to("nas")
     Path("disk/lost+found").mkdir(parents=True)
     NEW.data.symlink_to("disk")
@@ -132,7 +132,7 @@ def test_any_listed_snapshot_can_be_restored(site: Site, manifests: str) -> None
     assert restored_games() == 32
 
 
-def test_cluster_is_never_guessed(site: Site) -> None:
+def test_backup_with_several_clusters_requires_a_cluster_id(site: Site) -> None:
     other = other_cluster(to=str(site.nas))
     output = run(2, "restore", "nas", "--data", "new")
     assert str(site.latest) in output and str(other.latest) in output and "--cluster" in output
@@ -149,7 +149,9 @@ def test_later_snapshot_with_a_lower_index_is_ambiguous(site: Site) -> None:
 
 
 @pytest.mark.parametrize(("victim", "code"), [("snapshot", 2), ("file", 1)])
-def test_older_snapshot_is_offered(site: Site, victim: str, code: int) -> None:
+def test_older_snapshot_is_suggested_if_the_latest_is_damaged(
+    site: Site, victim: str, code: int
+) -> None:
     sha256 = site.play()
     site.back_up()
     run(0, "backup", "verify", "nas")
@@ -170,7 +172,7 @@ def test_snapshot_without_files_warns(site: Site) -> None:
     assert BlobStore(NEW.blobs).hashes() == site.blobs.hashes()
 
 
-def test_missing_files_must_be_accepted(site: Site) -> None:
+def test_restore_with_missing_files_requires_allow_missing(site: Site) -> None:
     shutil.rmtree(site.nas / "files")
     run(1, "restore", "nas", *TARGET)
     assert_unfinished()
@@ -196,7 +198,7 @@ def test_snapshot_restores_a_node_that_lost_its_log(site: Site) -> None:
     assert restored_games() == 64 and inspect_log(NEW).identity.node_id == "n"
 
 
-def test_second_run_repairs_local_files(site: Site) -> None:
+def test_repeated_restore_repairs_local_files(site: Site) -> None:
     run(0, *SNAPSHOT_RESTORE, site.nas / site.latest.name, *TARGET)
     damage(next(NEW.blobs.glob("??/*")), "rot")
     run(0, "restore", "nas", *TARGET)
@@ -221,7 +223,7 @@ def test_unrelated_directory_is_refused(extra: tuple[str, ...]) -> None:
     run(2, "restore", "nas", *TARGET, *extra)
 
 
-def test_root_key_must_match(site: Site) -> None:
+def test_restore_requires_the_matching_root_key(site: Site) -> None:
     root_key("wrong.pem")
     command = ("restore", "nas", "--at", "127.0.0.1:1", *TARGET)
     run(2, *command, "--root", "wrong.pem")

@@ -158,7 +158,7 @@ def test_node_stops_when_the_terminal_closes(data: Path) -> None:
     assert (data / "stopped-cleanly").exists()
 
 
-def test_startup_error_shortens_the_wait(data: Path) -> None:
+def test_startup_error_shortens_the_startup_timeout(data: Path) -> None:
     script = UP.replace("\nmain()", "\nup.START_ERROR_GRACE_S = 0.0\nmain()")
     with start(data, RETRYING_SENTINEL, script=script) as process:
         _, errors = process.communicate(timeout=TIMEOUT_S)

@@ -35,7 +35,7 @@ def test_links_resolve(page):
 
 
 @pytest.mark.parametrize("page", PAGES, ids=format_page_id)
-def test_named_files_exist(page):
+def test_files_mentioned_in_docs_exist(page):
     top_level = "benchmarks|docs|profiles|tests|tools"
     packages = "ringrift|cli|doctor|engine|learn|node|train|tui|wire"
     pattern = rf"(?:`|python3? |pytest )((?:{top_level}|{packages})/[\w./*-]*)"

@@ -343,7 +343,7 @@ def test_directory_check_validates_type_and_permissions(tmp_path: Path) -> None:
     tmp_path.chmod(0o700)
     (tmp_path / "file").touch()
     assert check_directory(tmp_path / "file").state == "failed"
-    assert "cannot create it" in check_directory(tmp_path / "file" / "below").cause
+    assert "cannot create the directory" in check_directory(tmp_path / "file" / "below").cause
 
 
 def test_raft_log_check_detects_corruption(tmp_path: Path) -> None:

@@ -68,7 +68,7 @@ async def test_enter_jumps_to_cause_and_escape_returns(
 
 
 @pytest.mark.asyncio
-async def test_keys_apply_to_problem_while_viewing_its_cause(make_dashboard, source) -> None:
+async def test_problem_shortcuts_work_in_the_cause_view(make_dashboard, source) -> None:
     source.now = change(dashboard.STATUS, problems=(LOOP_FAILS, NOT_TRAINED))
     app = make_dashboard()
     async with app.run_test(size=SIZE) as pilot:
@@ -102,7 +102,7 @@ async def test_problem_that_clears_while_viewed_is_reported_as_resolved(
         assert app.focused is not None and app.focused.display
 
 
-def test_fix_impact_is_described_from_available_data() -> None:
+def test_fix_description_names_the_affected_work_or_node() -> None:
     status = change(dashboard.CLUSTER, work=(*dashboard.WORK, FAILED))
     retry, undrain = RetryWork(item=57), SetNodeMode(node="n-91c0", mode="active")
     assert causes.touched(status, retry).startswith("One training item of hex8_2p is queued")

@@ -43,7 +43,7 @@ def test_node_shows_its_leader(changes: dict[str, object], words: list[str]) -> 
     assert [c.text for c in cluster.leadership(change(dashboard.CLUSTER, **changes))] == words
 
 
-def test_cluster_summary() -> None:
+def test_cluster_summary_shows_leader_members_and_replica_status() -> None:
     shown = cluster.summary(dashboard.CLUSTER)
     assert cells(shown, "leader") == ["leader", "★ anvil-6f3a", "term 3, this node"]
     assert cells(shown, "members")[1:] == [
@@ -133,7 +133,7 @@ def test_node_mode_shows_requested_state_and_progress(
     assert cluster.node_mode(change(dashboard.NODE, **changes)).text == words
 
 
-def test_change_list_shows_cluster_events_or_number_searched() -> None:
+def test_change_list_shows_cluster_events_or_an_empty_message() -> None:
     assert [row.key for row in cluster.changes(dashboard.EVENTS, faults_only=False).rows] == ["294"]
     none = cluster.changes(dashboard.EVENTS[1:], faults_only=False)
     assert none.empty == f"none among the {len(dashboard.EVENTS) - 1} newest events"

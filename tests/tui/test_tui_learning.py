@@ -60,7 +60,7 @@ def test_data_missing_from_older_node_is_reported() -> None:
     assert "active" in format_row(learning.fit(OLDER, OLDER.configs[0]), "configuration")
 
 
-def test_rows_are_unchanged_after_one_second() -> None:
+def test_stage_age_table_does_not_change_every_second() -> None:
     now = twelve.CONFIGS[0]
     older = tuple(change(stage, age_s=stage.age_s + 1) for stage in now.stages)
     assert learning.ages([change(now, stages=older)]) == learning.ages([now])
@@ -78,7 +78,7 @@ def test_feedback_loop_shows_its_largest_effect() -> None:
     assert "hex8_3p" in told and "0.50" in told and "2 of 2" in told
 
 
-def test_disabled_loop_shows_who_disabled_it_and_potential_effect() -> None:
+def test_disabled_feedback_loop_shows_operator_and_potential_effect() -> None:
     told = format_row(learning.feedback(dashboard.FEEDBACK, {"p-0d11": "dana"}), "promotion")
     assert told.startswith("‖") and "would be 1.50" in told and told.endswith("off, dana")
 

@@ -24,7 +24,9 @@ change = msgspec.structs.replace
         (Quorum(0, 0), -1, "? unknown", "warn"),
     ],
 )
-def test_quorum_status_label(quorum: Quorum, tolerance: int, words: str, tone: str) -> None:
+def test_quorum_label_reflects_failure_tolerance(
+    quorum: Quorum, tolerance: int, words: str, tone: str
+) -> None:
     assert quorum.tolerance == tolerance
     assert (quorum.cell.text, quorum.cell.tone) == (words, tone)
 

@@ -48,7 +48,7 @@ def test_failed_checks_come_first() -> None:
     assert rows.checks(verdict).rows[0].cells[0].text == "✗ against champion"
 
 
-def test_remote_job_progress_is_not_guessed() -> None:
+def test_remote_job_without_progress_is_not_shown_as_starting() -> None:
     mine, theirs = (
         dashboard.work(number, "training", "", None, state="claimed", node=node)
         for number, node in ((1, "n-6f3a"), (2, "n-22c4"))

@@ -21,7 +21,7 @@ def test_events_are_deduplicated_and_ordered(batches: list[list[int]]) -> None:
     assert not any(batches) or seen.last_seq == max(max(b) for b in batches if b)
 
 
-def test_memory_is_bounded() -> None:
+def test_event_history_size_is_limited() -> None:
     many = (change(dashboard.EVENTS[0], seq=seq) for seq in range(MAX_EVENTS + 50))
     seen = Seen().with_events(many)
     assert len(seen.events) == MAX_EVENTS

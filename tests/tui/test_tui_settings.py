@@ -165,7 +165,7 @@ async def test_node_without_settings_support_is_reported(
 
 
 @pytest.mark.asyncio
-async def test_read_only_shows_settings_and_changes_none(
+async def test_read_only_mode_shows_settings_but_blocks_changes(
     make_dashboard, source: FakeSource
 ) -> None:
     app = make_dashboard(readonly=True, first_screen="settings")

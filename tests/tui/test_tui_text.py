@@ -19,7 +19,7 @@ from ringrift.wire.views import RatingView
         (90_000, "1 d 1 h"),
     ],
 )
-def test_age_formatting(seconds: float | None, words: str) -> None:
+def test_age_is_formatted_in_readable_units(seconds: float | None, words: str) -> None:
     assert text.age(seconds) == words
 
 
@@ -53,7 +53,7 @@ def test_rating_without_standard_error_is_marked() -> None:
         (10**16, "10000 TB"),
     ],
 )
-def test_size_formatting(number: int, words: str) -> None:
+def test_byte_size_is_formatted_in_readable_units(number: int, words: str) -> None:
     assert text.size(number) == words
 
 
