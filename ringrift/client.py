@@ -393,7 +393,7 @@ def _is_url(text: str) -> bool:
 # Helpers shared by `Client` and `AsyncClient`.
 
 
-def _client_options(address: Address) -> dict[str, Any]:
+def _build_client_options(address: Address) -> dict[str, Any]:
     url = "http://localhost" if isinstance(address, Path) else str(address)
     return {"base_url": url, "timeout": _TIMEOUT, "headers": _HEADERS, "trust_env": False}
 
@@ -403,7 +403,7 @@ def _create_transport(address: Address) -> httpx.HTTPTransport:
 
     if isinstance(address, Remote):
         return Transport(address.context(), address.proxy)
-    return httpx.HTTPTransport(**_transport_options(address))
+    return httpx.HTTPTransport(**_build_transport_options(address))
 
 
 def _create_async_transport(address: Address) -> httpx.AsyncHTTPTransport:
@@ -411,10 +411,10 @@ def _create_async_transport(address: Address) -> httpx.AsyncHTTPTransport:
 
     if isinstance(address, Remote):
         return AsyncTransport(address.context(), address.proxy)
-    return httpx.AsyncHTTPTransport(**_transport_options(address))
+    return httpx.AsyncHTTPTransport(**_build_transport_options(address))
 
 
-def _transport_options(address: Address) -> dict[str, Any]:
+def _build_transport_options(address: Address) -> dict[str, Any]:
     uds = str(address) if isinstance(address, Path) else None
     # Ignore the environment, so that a stale SSL_CERT_FILE cannot break local connections.
     return {"uds": uds, "trust_env": False}
@@ -435,14 +435,14 @@ def _append_limited(body: bytearray, chunk: bytes) -> None:
         )
 
 
-def _paging_params(limit: int, after: int | None) -> dict[str, int | str]:
+def _build_paging_params(limit: int, after: int | None) -> dict[str, int | str]:
     return {"limit": limit} if after is None else {"limit": limit, "after": after}
 
 
 _STREAM_ENDS = (httpx.ReadTimeout, httpx.RemoteProtocolError, httpx.ReadError)
 
 
-def _with_fixes(status: StatusView, address: Address) -> StatusView:
+def _resolve_remote_fixes(status: StatusView, address: Address) -> StatusView:
     """Adapt suggested commands, which a node writes for its own machine, to a remote operator."""
     if isinstance(address, Remote):
         return resolve_fixes(status, RemoteAccess(address.url, str(address.data)))
@@ -467,7 +467,7 @@ class Client:
     def __init__(self, address: Address) -> None:
         self.address = _validate_address(address)
         transport = _create_transport(address)
-        self._http = httpx.Client(transport=transport, **_client_options(address))
+        self._http = httpx.Client(transport=transport, **_build_client_options(address))
 
     def __enter__(self) -> "Client":
         return self
@@ -485,7 +485,7 @@ class Client:
         Raises:
             RefusedError: The node is still starting (status 503).
         """
-        return _with_fixes(self._call("GET", "/status", StatusView), self.address)
+        return _resolve_remote_fixes(self._call("GET", "/status", StatusView), self.address)
 
     def models(self) -> ModelsView:
         """Return all models with their ratings and promotion verdicts."""
@@ -504,7 +504,7 @@ class Client:
         Returns:
             The matching events, oldest first.
         """
-        params = _paging_params(limit, after) | ({"match": match} if match else {})
+        params = _build_paging_params(limit, after) | ({"match": match} if match else {})
         return self._call("GET", "/events/recent", EventsView, params=params).events
 
     def audit(self, limit: int = 100) -> tuple[AuditLineView, ...]:
@@ -631,7 +631,7 @@ class AsyncClient:
         self.address = _validate_address(address)
         self._models: tuple[str, ModelsView] | None = None
         transport = _create_async_transport(address)
-        self._http = httpx.AsyncClient(transport=transport, **_client_options(address))
+        self._http = httpx.AsyncClient(transport=transport, **_build_client_options(address))
 
     async def __aenter__(self) -> "AsyncClient":
         return self
@@ -649,7 +649,7 @@ class AsyncClient:
         Raises:
             RefusedError: The node is still starting (status 503).
         """
-        return _with_fixes(await self._call("GET", "/status", StatusView), self.address)
+        return _resolve_remote_fixes(await self._call("GET", "/status", StatusView), self.address)
 
     async def models(self) -> ModelsView:
         """Return all models, reusing the previous response if they have not changed."""
@@ -673,7 +673,7 @@ class AsyncClient:
         Returns:
             The matching events, oldest first.
         """
-        params = _paging_params(limit, after) | ({"match": match} if match else {})
+        params = _build_paging_params(limit, after) | ({"match": match} if match else {})
         return (await self._call("GET", "/events/recent", EventsView, params=params)).events
 
     async def settings(self) -> SettingsView:

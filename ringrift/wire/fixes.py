@@ -44,7 +44,7 @@ def fix_lines(problem: ProblemView) -> list[str]:
         return [problem.cure] if problem.cure else []
     lines: list[str] = []
     for step in problem.fix:
-        if instruction := _instruction(step):
+        if instruction := _format_instruction(step):
             lines.append(instruction)
         if step.shell:
             lines.append(f"  {step.shell}" if lines else step.shell)
@@ -52,15 +52,17 @@ def fix_lines(problem: ProblemView) -> list[str]:
 
 
 def _summarize(steps: Sequence[FixStep]) -> str:
-    if len(steps) == 1 and not _instruction(steps[0]):
+    if len(steps) == 1 and not _format_instruction(steps[0]):
         return steps[0].shell
     return " ".join(
-        f"{_instruction(step)} `{step.shell}`.".lstrip() if step.shell else _instruction(step)
+        f"{_format_instruction(step)} `{step.shell}`.".lstrip()
+        if step.shell
+        else _format_instruction(step)
         for step in steps
     )
 
 
-def _instruction(step: FixStep) -> str:
+def _format_instruction(step: FixStep) -> str:
     text = step.text.rstrip(".:")
     if step.host:
         text = f"{text} (on {step.host})" if text else f"On {step.host}"

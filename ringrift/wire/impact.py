@@ -1,4 +1,4 @@
-"""Predict whether an operator action would cost the quorum or stop work."""
+"""Predict whether an operator action would cause a loss of quorum or stop work."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -29,7 +29,7 @@ def action_warnings(status: StatusView, action: ActionRequest) -> tuple[ActionWa
 
     An action on an unknown or ambiguous node has no warnings, because the node rejects it.
     """
-    return (*_quorum_warnings(status, action), *_worker_warnings(status, action))
+    return (*_check_quorum_loss(status, action), *_check_last_worker(status, action))
 
 
 def _find_node(status: StatusView, given: str) -> NodeView | None:
@@ -38,7 +38,7 @@ def _find_node(status: StatusView, given: str) -> NodeView | None:
     return matches[0] if len(matches) == 1 else None
 
 
-def _quorum_warnings(status: StatusView, action: ActionRequest) -> Iterator[ActionWarning]:
+def _check_quorum_loss(status: StatusView, action: ActionRequest) -> Iterator[ActionWarning]:
     if len(status.nodes) <= 1:
         return
     voters = [node for node in status.nodes if node.id in status.voters]
@@ -68,7 +68,7 @@ def _quorum_warnings(status: StatusView, action: ActionRequest) -> Iterator[Acti
         yield ActionWarning("quorum", message)
 
 
-def _worker_warnings(status: StatusView, action: ActionRequest) -> Iterator[ActionWarning]:
+def _check_last_worker(status: StatusView, action: ActionRequest) -> Iterator[ActionWarning]:
     match action:
         case SetNodeMode(node=given, mode="draining") | RevokeMember(member=given):
             node = _find_node(status, given)

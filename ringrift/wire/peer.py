@@ -115,7 +115,7 @@ class Ping(_GossipStruct, frozen=True, gc=False, tag="ping"):
 
 
 class Ack(_GossipStruct, frozen=True, gc=False, tag="ack"):
-    """A successful direct or indirect probe."""
+    """Acknowledges a direct or indirect ping."""
 
     probe: Number
 
@@ -259,7 +259,7 @@ class Barrier(_Peer, frozen=True, gc=False, tag="barrier"):
 
 
 class BarrierReply(_Peer, frozen=True, gc=False, tag="decided"):
-    """Every entry committed before the `Barrier` request is at or below `index`."""
+    """The response to `Barrier`. `index` covers every entry committed before the request."""
 
     request: Number
     index: Number

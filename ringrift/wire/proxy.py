@@ -53,7 +53,7 @@ class Proxy:
     def handshake(self, host: str, port: int) -> Handshake:
         """Request a tunnel. The proxy resolves host names. Raises `ProxyError`."""
         try:
-            target = Place(_ascii_host(host), port)
+            target = Place(_encode_idna_host(host), port)
         except ValueError as error:
             raise ProxyError(f"invalid host name {host!r}") from error
         connect = _http_connect if self.scheme == "http" else _socks_connect
@@ -75,7 +75,7 @@ def parse_proxy(url: str) -> Proxy | None:
     )
     try:
         parts = urlsplit(url.strip())
-        host, port = _ascii_host(parts.hostname or ""), parts.port
+        host, port = _encode_idna_host(parts.hostname or ""), parts.port
         user = unquote_to_bytes(parts.username or "")
         password = unquote_to_bytes(parts.password or "")
     except ValueError:
@@ -89,7 +89,7 @@ def parse_proxy(url: str) -> Proxy | None:
     return Proxy(parts.scheme, address, (user, password) if user or password else None)
 
 
-def _ascii_host(host: str) -> str:
+def _encode_idna_host(host: str) -> str:
     encoded = host.encode("idna").decode()
     if not _HOST.fullmatch(encoded):
         raise ValueError("invalid host name")
@@ -117,17 +117,20 @@ def _http_connect(target: Place, credentials: tuple[bytes, bytes] | None) -> Han
 
 def _socks_connect(target: Place, credentials: tuple[bytes, bytes] | None) -> Handshake:
     methods = bytes([_NO_AUTH] if credentials is None else [_NO_AUTH, _PASSWORD_AUTH])
-    version, method = yield bytes([_SOCKS_VERSION]) + _with_length(methods), 2
+    version, method = yield bytes([_SOCKS_VERSION]) + _prefix_length(methods), 2
     if version != _SOCKS_VERSION:
         raise ProxyError("not a SOCKS5 proxy; check the scheme and port in peers.proxy")
     if method == _PASSWORD_AUTH and credentials is not None:
-        _, status = yield bytes([_SOCKS_AUTH_VERSION]) + b"".join(map(_with_length, credentials)), 2
+        _, status = yield (
+            bytes([_SOCKS_AUTH_VERSION]) + b"".join(map(_prefix_length, credentials)),
+            2,
+        )
         if status != 0:
             raise ProxyError(_AUTH_FAILED)
     elif method != _NO_AUTH:
         raise ProxyError(_AUTH_FAILED)
 
-    request = bytes([_SOCKS_VERSION, _SOCKS_CONNECT, 0]) + _socks_host(target.host)
+    request = bytes([_SOCKS_VERSION, _SOCKS_CONNECT, 0]) + _encode_socks_host(target.host)
     _, status, _, address_type = yield request + target.port.to_bytes(2, "big"), 4
     if status != 0:
         reason = _SOCKS_ERRORS.get(status, f"SOCKS5 error {status}")
@@ -139,13 +142,13 @@ def _socks_connect(target: Place, credentials: tuple[bytes, bytes] | None) -> Ha
     yield b"", length + 2  # Discard the bound address and port.
 
 
-def _socks_host(host: str) -> bytes:
+def _encode_socks_host(host: str) -> bytes:
     try:
         address = ipaddress.ip_address(host)
     except ValueError:
-        return bytes([_DOMAIN]) + _with_length(host.encode())
+        return bytes([_DOMAIN]) + _prefix_length(host.encode())
     return bytes([_IPV4 if address.version == 4 else _IPV6]) + address.packed
 
 
-def _with_length(data: bytes) -> bytes:
+def _prefix_length(data: bytes) -> bytes:
     return bytes([len(data)]) + data

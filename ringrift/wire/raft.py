@@ -49,7 +49,7 @@ NodeId = Annotated[str, msgspec.Meta(min_length=1, max_length=64)]
 MAX_APPEND_ENTRIES = 256
 """The maximum number of entries in one `Append`."""
 MAX_APPEND_BYTES = 512 * 1024
-"""An `Append` ends with the entry that brings its commands to this total size."""
+"""No more entries are added to an `Append` once its commands reach this total size."""
 MAX_SNAPSHOT_CHUNK_BYTES = 256 * 1024
 
 

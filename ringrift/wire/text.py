@@ -31,10 +31,10 @@ def printable_json(document: bytes | bytearray) -> bytes | bytearray:
     """Apply `printable` to every string in a JSON document. Invalid JSON stays invalid."""
     if not _JSON_CONTROL.search(document):
         return document
-    return _JSON_STRING.sub(_printable_string, bytes(document))
+    return _JSON_STRING.sub(_sanitize_json_string, bytes(document))
 
 
-def _printable_string(match: re.Match[bytes]) -> bytes:
+def _sanitize_json_string(match: re.Match[bytes]) -> bytes:
     if not _JSON_CONTROL.search(match[0]):
         return match[0]
     try:

@@ -37,7 +37,7 @@ async def open_stream(host: str, port: int, proxy: Proxy | None) -> trio.SocketS
 
 
 class Transport(httpx.HTTPTransport):
-    """Connect directly or through `proxy`. Proxy failures raise `httpx.ProxyError`."""
+    """An httpx transport with an optional proxy. Proxy failures raise `httpx.ProxyError`."""
 
     def __init__(self, context: ssl.SSLContext, proxy: Proxy | None) -> None:
         super().__init__(verify=context, trust_env=False)
@@ -48,7 +48,7 @@ class Transport(httpx.HTTPTransport):
 
 
 class AsyncTransport(httpx.AsyncHTTPTransport):
-    """`Transport` for trio and asyncio."""
+    """The asynchronous version of `Transport`, for trio and asyncio."""
 
     def __init__(self, context: ssl.SSLContext, proxy: Proxy | None) -> None:
         super().__init__(verify=context, trust_env=False)

@@ -18,7 +18,9 @@ from ringrift.wire.actions import RestartNode
         (httpx.ProxyError, NotRunningError),
     ],
 )
-def test_action_failure(monkeypatch: pytest.MonkeyPatch, failure: type, expected: type) -> None:
+def test_outcome_is_unknown_only_if_action_was_sent(
+    monkeypatch: pytest.MonkeyPatch, failure: type, expected: type
+) -> None:
     def fail(*_: object) -> None:
         raise failure("injected")
 

@@ -121,7 +121,7 @@ class ActionHandler:
     async def act(self, request: ActionRequest, member: str | None = None) -> ActionReply:
         """Commit an action for a remote `member`, or for the user of this node's socket.
 
-        Raises `RequestError` if it is refused or times out.
+        Raises `RequestError` if the action is refused or times out.
         """
         by = self.node if member is None else member
         await self._await_format()
@@ -185,7 +185,7 @@ class ActionHandler:
         return ActionReply(reply.index, f"{summary} for the whole cluster")
 
     async def _change_champion(self, request: SetChampion, by: str) -> ActionReply:
-        """Promote the requested model, or roll back if there is none."""
+        """Promote the requested model, or roll back the champion if no model was specified."""
         state, config, reason = self.state(), request.config, request.reason
         row = resolve_config(state, config)
         supported = state.charter.current.format >= formats.SAFE_OPERATIONS
@@ -270,7 +270,7 @@ class ActionHandler:
         )
 
     async def _wait_for_leader(self, term: int, target: str | None) -> str:
-        """Return the leader once a later term has one, or once `target` leads."""
+        """Wait until a leader is elected after `term` or `target` is leader, and return its ID."""
         while True:
             current_term, leader = self.leadership()
             if leader is not None and (current_term > term or leader == target):

@@ -1,4 +1,4 @@
-"""Build views in the background, so that requests compute nothing."""
+"""Build and cache the status and model views in the background, outside request handlers."""
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -20,7 +20,7 @@ from ringrift.wire.views import ModelsView, StatusView
 POLL_INTERVAL_S = 0.1
 """The polling interval for leader changes, which trigger an immediate rebuild."""
 MAX_AGE_S = 30.0
-"""The status is stale once its update is this late."""
+"""Seconds that an update may be overdue before the cached status is considered stale."""
 
 
 @dataclass(slots=True)

@@ -29,7 +29,7 @@ def build_manual_work(
     unreachable: AbstractSet[str],
     by: str,
 ) -> AddWork:
-    """Return the item that the leader would queue, with the request's overrides applied."""
+    """Build a work item from the pipeline's defaults and the request's overrides."""
     config, row = request.config, resolve_config(state, request.config)
     match request:
         case AddSelfplay(games=games):

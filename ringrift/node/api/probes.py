@@ -13,7 +13,7 @@ from ringrift.node.net.access import RequestGuard, json_response
 
 
 def probe_routes(views: ViewCache) -> list[Route]:
-    """Return the two routes, which respond with 200 or 503."""
+    """Build the `/live` and `/ready` routes, which respond with 200 or 503."""
 
     async def live(request: Request) -> Response:
         """Liveness probe: respond with 200, or 503 if the node's status has stopped updating.

@@ -11,7 +11,7 @@ from ringrift.node.state.state import ClusterState
 
 
 def resolve_config(state: ClusterState, config: str) -> ConfigRow:
-    """Return a game configuration of this cluster."""
+    """Look up one of the cluster's game configurations by name."""
     if config not in state.configs.rows:
         known = ", ".join(state.configs.rows)
         raise RequestError(
@@ -21,7 +21,7 @@ def resolve_config(state: ClusterState, config: str) -> ConfigRow:
 
 
 def resolve_model(state: ClusterState, config: str, prefix: str) -> str:
-    """Return the full hash of a configuration's model."""
+    """Resolve a hash prefix to the full hash of one of the configuration's models."""
     hashes = (model.sha256 for model in state.models.for_config(config))
     return resolve_prefix(prefix, hashes, f"{config} model")
 

@@ -96,7 +96,7 @@ def monitoring_routes(
 
 
 def mark_truncation(result: str) -> str:
-    """End an audit result that the state truncated at a whole setting or word, with an ellipsis.
+    """Trim a truncated audit result to its last complete setting or word, and add an ellipsis.
 
     The stored text is part of the state digest, so it can only be corrected for display.
     """

@@ -45,7 +45,7 @@ def build_setting_commands(
         # Every leader must use the same value, so unsetting stores this node's profile value.
         return [commands.ShareSettings(values=tuple(resolved.items()), by=by)]
     change = commands.ShareSettings(values=tuple(values.items()), by=by)
-    # Record that the profile applied, so that the first change can be undone too.
+    # First record that the settings were unset, so that their first change can also be undone.
     unset = tuple((name, FROM_PROFILE) for name in values if name not in state.settings.rows)
     return [commands.ShareSettings(values=unset, by=ADOPTED), change] if unset else [change]
 

@@ -141,7 +141,7 @@ def _describe_work_stage(
 
 
 def _describe_paused_configs(state: ClusterState, items: list[Item]) -> str | None:
-    """Describe the paused configurations, or return None if any item's is active."""
+    """Describe the items' paused configurations. Return None unless all of them are paused."""
     configs = {item.config for item in items}
     if not configs or any(state.configs.is_active(config) for config in configs):
         return None

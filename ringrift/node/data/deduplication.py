@@ -21,12 +21,12 @@ ShardContents = tuple[ShardHeader, Sequence[GameRecord]]
 
 
 class UnverifiableError(Exception):
-    """The games may repeat registered games that are not available for comparison."""
+    """Duplicates cannot be ruled out, because registered games are unavailable for comparison."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Summary:
-    """A shard's settings, as the run ID derived from them, and the fingerprints of its games."""
+    """The run ID derived from a shard's settings, and the fingerprints of the shard's games."""
 
     settings: str
     games: frozenset[bytes]
@@ -71,7 +71,7 @@ class Deduplicator:
             if (summary := self._summarize(facts)) is not None:
                 known |= summary.games
             elif _may_be_duplicate(facts, header, games):
-                raise _missing_shard_error(facts)
+                raise _build_missing_shard_error(facts)
         new = [game for game in games if _fingerprint(game) not in known]
         if not new:
             return None
@@ -97,7 +97,7 @@ class Deduplicator:
             if summary is not None:
                 free = free and summary.settings == settings and not _overlaps(facts, header)
             elif _overlaps(facts, header):
-                raise _missing_shard_error(facts)
+                raise _build_missing_shard_error(facts)
         return free
 
     def _summarize(self, facts: ShardFacts) -> _Summary | None:
@@ -124,7 +124,7 @@ def _may_be_duplicate(facts: ShardFacts, header: ShardHeader, games: Sequence[Ga
     return similar and _overlaps(facts, header)
 
 
-def _missing_shard_error(facts: ShardFacts) -> UnverifiableError:
+def _build_missing_shard_error(facts: ShardFacts) -> UnverifiableError:
     return UnverifiableError(
         f"These games may repeat those of shard {facts.sha256[:12]} (run {facts.run_id[:12]}), "
         "which this node does not store. Import the file on the node that imported that run."

@@ -27,14 +27,17 @@ EARLY_REPORT_INTERVAL_S = 5.0
 MIN_UPLOAD_TIME_S = 5.0
 """Time allowed for uploads even if jobs used the whole grace period."""
 RECORD_TIMEOUT_S = 8.0
-"""Longer than the pause between two replication rounds, in which older nodes report uploads."""
+"""Time to wait for uploads to be recorded as replicas.
+
+This exceeds the pause between replication rounds, because older nodes report only during a round.
+"""
 FILES_PER_CHECKPOINT = 250
 
 log: structlog.stdlib.BoundLogger = structlog.get_logger("blobs")
 
 
 def durable_peers(state: ClusterState, me: str) -> set[str]:
-    """Return the other nodes that keep their disks and can serve files."""
+    """Return peers that accept connections, excluding ephemeral nodes unless all are ephemeral."""
     others = [row for row in state.members.nodes() if row.id != me and row.reach.inbound]
     return {row.id for row in others if not is_ephemeral(row)} or {row.id for row in others}
 
@@ -67,7 +70,7 @@ class Evacuation:
     _uploaded: set[str] = field(default_factory=set[str])
 
     async def run(self, stop_jobs: Callable[[], Awaitable[None]], grace_s: float) -> StrandedData:
-        """Upload during and after `stop_jobs`, then report and return any stranded data."""
+        """Upload files during and after `stop_jobs`, then report and return any stranded data."""
         deadline = self.clock.now() + grace_s
         jobs_stopped, finished = trio.Event(), trio.Event()
         async with trio.open_nursery() as nursery:
@@ -81,7 +84,10 @@ class Evacuation:
         return await self._report()
 
     async def _report_early(self, deadline: float) -> None:
-        """Report while uploads fail or run late, because SIGKILL may prevent the final report."""
+        """Report stranded data early if uploads are failing or the deadline is near.
+
+        The process may receive SIGKILL before it can write the final report.
+        """
         while True:
             await self.clock.sleep(EARLY_REPORT_INTERVAL_S)
             failing = self.pusher.last_error or not self.pusher.targets()
@@ -99,7 +105,7 @@ class Evacuation:
         else:
             reason = self.pusher.last_error or "uploads need longer than worker.stop_grace_s"
         stranded = StrandedData(
-            files=tuple(await self._files_missing_from(durable)),
+            files=tuple(await self._list_files_missing_from(durable)),
             unregistered=await self.blocking(self.unregistered),
             unrecorded=self._list_unrecorded_uploads(),
             reason=reason,
@@ -123,14 +129,14 @@ class Evacuation:
         cluster_stopped = self.voter_stopped() and not self.pusher.targets()
         if not self.may_vanish or not durable or cluster_stopped:
             return False
-        return bool(await self._files_missing_from(durable))
+        return bool(await self._list_files_missing_from(durable))
 
     async def _upload_round(self) -> None:
         if not self.pusher.targets():
             return
         durable = durable_peers(self.state(), self.me)
         safe = durable & self.running() if self.may_vanish else durable
-        files = await self._files_missing_from(safe)
+        files = await self._list_files_missing_from(safe)
         if not files:
             return
         log.info("uploading files before shutdown", files=len(files))
@@ -147,7 +153,7 @@ class Evacuation:
             elif not self.pusher.targets():
                 return
 
-    async def _files_missing_from(self, nodes: AbstractSet[str]) -> list[NeededFile]:
+    async def _list_files_missing_from(self, nodes: AbstractSet[str]) -> list[NeededFile]:
         """List needed local files that none of `nodes` holds and that were not uploaded."""
         local = await self.blocking(self.pusher.store.hashes)
         files: list[NeededFile] = []

@@ -91,7 +91,7 @@ class Fetcher:
         return {"under_way": len(self._transfers), **self._counts}
 
     async def run(self, reporter: LoopReporter) -> None:
-        """Report status until cancelled."""
+        """Report download metrics and the latest error until cancelled."""
         while True:
             reporter.report(self.metrics(), self._last_error or "fetching files on demand")
             await self._clock.sleep(REPORT_INTERVAL_S)
@@ -179,7 +179,10 @@ class Fetcher:
 
     @asynccontextmanager
     async def _open_client(self) -> AsyncGenerator[httpx.AsyncClient, None]:
-        """Share one client among concurrent fetches. The next client uses renewed certificates."""
+        """Yield the HTTP client shared by concurrent fetches.
+
+        The client closes after the last fetch, so that its replacement uses renewed certificates.
+        """
         if self._client is None:
             timeout = httpx.Timeout(READ_TIMEOUT_S, connect=CONNECT_TIMEOUT_S, pool=None)
             self._client = httpx.AsyncClient(

@@ -281,7 +281,7 @@ class History:
             self._db.execute("DELETE FROM games WHERE at_ms < ?", (first * step_ms,))
 
     def last_at_ms(self) -> dict[tuple[str, str | None], int]:
-        """Return the latest time of each (event name, config). A config of None covers them all."""
+        """Return the latest time of each (event name, config) pair. None means any config."""
         query = "SELECT name, config, max(at_ms) FROM events GROUP BY name, config"
         found: dict[tuple[str, str | None], int] = {}
         for name, config, at_ms in self._db.execute(query):

@@ -20,7 +20,10 @@ MIN_REPLICAS = 2
 LARGE_CLUSTER_REPLICAS = 3
 LARGE_CLUSTER_NODES = 5
 MAX_HOLDERS = 5
-"""The number of holders worth recording per file. Every training node ends up with most files."""
+"""The number of recorded holders at which nodes stop reporting surplus copies of a file.
+
+A limit is needed because every training node eventually stores most files.
+"""
 MIN_RETENTION_S = 3600.0
 """Minimum age for deletion. A newer file may be needed by work that is not yet in the state."""
 
@@ -150,7 +153,7 @@ class ReplicaScan:
                 self.fetch.append((len(holders), sha256))
 
     def _should_report(self, holders: tuple[str, ...]) -> bool:
-        # Departed and unreachable holders must not crowd out a replica that counts.
+        # Report a required replica even if departed or unreachable holders fill the limit.
         return len(holders) < MAX_HOLDERS or (
             self.me in self.placement.eligible and self.placement.count_missing(holders) > 0
         )

@@ -32,7 +32,7 @@ TIMEOUT = httpx.Timeout(40.0, connect=5.0)
 RETRY_INTERVAL_S = 2.0
 REPORT_INTERVAL_S = 1.0
 FAILURE_TTL_S = 60.0
-"""How long a failure is reported, and its target is tried last."""
+"""Seconds for which a failed upload is reported and its target is deprioritized."""
 MAX_TARGET_NODES = 8
 
 Target = tuple[str, Address]
@@ -85,7 +85,7 @@ class Pusher:
         return {"pushed": self._pushed, "refused": self._refused}
 
     async def run(self, reporter: LoopReporter) -> None:
-        """Report status and expire old failures until cancelled."""
+        """Report upload status and expire old failures until cancelled."""
         while True:
             cutoff = self.clock.now() - FAILURE_TTL_S
             self._failed_at = {key: at for key, at in self._failed_at.items() if at > cutoff}
@@ -101,7 +101,7 @@ class Pusher:
             await self.clock.sleep(RETRY_INTERVAL_S)
 
     async def try_push(self, sha256: str) -> bool:
-        """Try each target once, and return whether one of them has the file."""
+        """Try to upload a file to each target in turn. Return whether any target stored it."""
         while (running := self._running.get(sha256)) is not None:
             await running.wait()
         self._running[sha256] = trio.Event()

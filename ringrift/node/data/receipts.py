@@ -18,7 +18,10 @@ MAX_PENDING = 512
 
 @dataclass(slots=True)
 class UploadReceipts:
-    """Report each received file once it is registered, which usually follows the upload."""
+    """Reports each uploaded file as a local replica once it is registered in the cluster state.
+
+    Registration usually happens after the upload.
+    """
 
     me: str
     state: Callable[[], ClusterState]
@@ -28,13 +31,13 @@ class UploadReceipts:
     _wakeup: Wakeup = field(default_factory=Wakeup)
 
     def add(self, sha256: str) -> None:
-        """Queue a file that was verified and stored."""
+        """Queue a verified upload to be reported as a replica."""
         if len(self._deadlines) < MAX_PENDING:
             self._deadlines[sha256] = self.clock.now() + REGISTRATION_TIMEOUT_S
             self._wakeup.notify()
 
     async def run(self, reporter: LoopReporter) -> None:
-        """Report files until cancelled."""
+        """Record received files as replicas in the cluster state until cancelled."""
         recorded = 0
         while True:
             reporter.report({"recorded": recorded}, f"uploads recorded as replicas: {recorded}")

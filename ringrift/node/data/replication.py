@@ -91,11 +91,11 @@ class Replication:
     _missing_since: float | None = None
 
     def retention_policy(self, in_use: Iterable[str], spare_bytes: int) -> RetentionPolicy:
-        """Return a policy that keeps needed files, those `in_use`, and `spare_bytes` of others."""
+        """Return a policy that keeps needed and `in_use` files, plus `spare_bytes` of extras."""
         return RetentionPolicy(self.needed.union(in_use), self.obsolete, spare_bytes)
 
     async def run(self, reporter: LoopReporter) -> None:
-        """Scan, report and transfer files until cancelled."""
+        """Scan for missing replicas, transfer files and report local changes until cancelled."""
         while True:
             scan = await self._scan()
             unconfirmed = self._list_unconfirmed_nodes(scan)
@@ -125,7 +125,7 @@ class Replication:
             for row in state.members.nodes()
             if row.mode == "draining" and not any(True for _ in state.work.claimed_by(row.id))
         ]
-        # Read these together with the needed files: a state added during the scan is not obsolete.
+        # Read optimizer states before the scan, so that any added during it are not obsolete.
         optimizer_states = {model.provenance.state for model in state.models.rows.values()}
         # List files after finding the idle nodes, so that their last results are included.
         files: list[NeededFile] = []
@@ -148,10 +148,10 @@ class Replication:
                 for node in idle
                 if not scan.sole_copies[node] or not placement.eligible.keys() - {node}
             )
-        await self._verify_one([file.sha256 for file in files if file.sha256 in local])
+        await self._verify_next_file([file.sha256 for file in files if file.sha256 in local])
         return scan
 
-    async def _verify_one(self, files: list[str]) -> None:
+    async def _verify_next_file(self, files: list[str]) -> None:
         """Verify one file per scan, round-robin. A corrupt file is deleted and replicated again."""
         self._scans += 1
         if files:
@@ -274,6 +274,6 @@ class Retention:
             await self.clock.sleep(self.interval_s)
 
     def _delete_unneeded(self, policy: RetentionPolicy) -> int:
-        """Delete the files that the policy does not keep and return their number. Blocks."""
+        """Delete unneeded files and return how many were deleted. Performs blocking I/O."""
         now_s = self.clock.wall_ms() / 1000
         return self.store.remove(select_for_deletion(self.store.files(), policy, now_s))

@@ -238,7 +238,7 @@ class UploadHandler:
 
 
 def with_uploads(app: ASGIApp, handler: UploadHandler) -> ASGIApp:
-    """Route blob uploads around `app`, whose size and time limits are too strict for them."""
+    """Send blob uploads to `handler`, bypassing the stricter size and time limits of `app`."""
     uploads = Starlette(routes=[Route("/blobs/{sha256:path}", handler.put, methods=["PUT"])])
 
     async def dispatch(scope: Scope, receive: Receive, send: Send) -> None:

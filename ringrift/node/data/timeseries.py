@@ -28,7 +28,12 @@ class StepAverager:
         self._readings: dict[str, list[float]] = {}
 
     def add(self, step: int, readings: Mapping[str, float]) -> tuple[int, dict[str, float]]:
-        """Add readings. Return the previous step and its means, which are empty until it ends."""
+        """Add readings for `step`.
+
+        Returns:
+            The step of the previous call and its means. The means are empty if the step has not
+            changed.
+        """
         completed: tuple[int, dict[str, float]] = (self._current_step, {})
         if step != self._current_step:
             completed = (

@@ -274,7 +274,7 @@ class CredentialHolder(Protocol):
 
 @dataclass(slots=True)
 class CertificateRenewer:
-    """Renews the credentials of `holder`, in memory and in `directory`."""
+    """Renews this node's certificate, and stores the result in `holder` and `directory`."""
 
     holder: CredentialHolder
     directory: Path

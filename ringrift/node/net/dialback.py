@@ -17,7 +17,7 @@ RESPONSE_TIMEOUT_S = 10.0
 
 
 class DialBacks:
-    """Both sides of the dial-back exchange on peer links."""
+    """Sends and serves dial-back requests, which test whether a node accepts connections."""
 
     def __init__(self, dial: Dial, clock: Clock) -> None:
         self._dial, self._clock = dial, clock

@@ -43,7 +43,7 @@ from ringrift.wire.join import (
 
 MAX_CONCURRENT_JOINS = 4
 MAX_JOINS_PER_MINUTE = 60
-"""Applies separately to usable and unusable tokens, so that the latter cannot block a join."""
+"""The join rate limit, counted separately for unusable tokens so they cannot block valid joins."""
 
 _join_decoder = json_decoder(JoinRequest)
 log: structlog.stdlib.BoundLogger = structlog.get_logger("join")
@@ -51,9 +51,10 @@ log: structlog.stdlib.BoundLogger = structlog.get_logger("join")
 
 @dataclass(frozen=True, slots=True)
 class JoinHandler:
-    """Admits members. `barrier` returns the leader's commit index.
+    """Handles join requests.
 
-    Without a barrier, an unknown token is rejected through the Raft log.
+    `barrier` returns the leader's commit index. If it is None, requests with unknown tokens are
+    proposed to the Raft log and rejected by the state machine.
     """
 
     issuer: CertificateIssuer
@@ -93,7 +94,7 @@ class JoinHandler:
 
     async def _check_token(self, command: AdmitMember) -> Refused | None:
         """Reject a bad token without writing a log entry. Raises `ReplicaError`."""
-        # A token may be in an entry that this voter has not applied yet. Then the log decides.
+        # The token may be in an entry that is not applied yet. If so, defer to the state machine.
         if command.token not in self.state().tokens.rows and (
             self.barrier is None or await self.barrier() > self.state().index
         ):

@@ -253,7 +253,7 @@ class LeaderClient:
                 raise CommandError(response.text)
 
     def _choose_link(self) -> Link:
-        """Return the link to the leader, or else to the hinted leader or the next peer."""
+        """Return the link to the known or hinted leader. Otherwise, pick a peer round-robin."""
         leader = self.leader_id
         if leader is None:
             leader, self._hint = self._hint, None

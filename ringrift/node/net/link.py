@@ -34,7 +34,7 @@ KEEPALIVE_INTERVAL_S = 5.0
 RESPONSIVE_WINDOW_S = 6.0
 """A running peer sends at least one message within this time."""
 IDLE_TIMEOUT_S = 20.0
-"""Close a link after this much silence, even if the TCP connection is still open."""
+"""Seconds without incoming data before a link is closed, even if TCP is still connected."""
 HELLO_TIMEOUT_S = 10.0
 
 

@@ -176,7 +176,11 @@ class Mesh:
             self._policy.circuits.forget(circuit)
 
     async def _try_dial(self, peer: str, address: Address) -> tuple[trio.abc.Stream | None, str]:
-        """Return a stream or None, and the reason to report if no stable link results."""
+        """Dial a peer.
+
+        Returns:
+            The stream, or None on failure, and the error to report if no stable link results.
+        """
         reason = f"connection timed out after {DIAL_TIMEOUT_S:g} s"
         try:
             with self._clock.move_on_after(DIAL_TIMEOUT_S):

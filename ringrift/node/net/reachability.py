@@ -79,12 +79,12 @@ class ReachabilityMonitor:
         self._detector = ReachabilityDetector()
 
     async def run(self, pulse: LoopReporter) -> None:
-        """Test periodically until cancelled."""
+        """Periodically refresh this node's addresses and test its reachability until cancelled."""
         pulse.ready(self._describe())
         while True:
             await self._clock.sleep(RETRY_INTERVAL_S)
             await self._refresh_addresses()
-            conclusive = self._settings.inbound != "auto" or await self._test()
+            conclusive = self._settings.inbound != "auto" or await self._test_reachability()
             pulse.report({"status": self._peers.reachability}, self._describe())
             if conclusive:
                 members = sum(1 for _ in self._state().members.nodes())
@@ -98,8 +98,8 @@ class ReachabilityMonitor:
         if address.reach.addresses:  # Keep the previous addresses while the network is down.
             self._peers.address = address
 
-    async def _test(self) -> bool:
-        """Run one test. Return False if it should be repeated soon."""
+    async def _test_reachability(self) -> bool:
+        """Run one dial-back test. Return False if it was inconclusive and needs a retry."""
         peers, detector = self._peers, self._detector
         results: list[bool] = []
 

@@ -39,7 +39,7 @@ def training_shards(ledger):
         (DropGames(node="n", model=sha(77), config=CONFIG), [1, 3]),
     ],
 )
-def test_dropped_games_leave_training_and_can_be_restored(ledger, action, remaining):
+def test_dropped_games_are_excluded_from_training_and_can_be_restored(ledger, action, remaining):
     add_games(ledger)
     perform(ledger, replace(action, dry_run=True))
     assert training_shards(ledger) == [1, 2, 3]

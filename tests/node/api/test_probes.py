@@ -18,7 +18,7 @@ from ringrift.node.api.probes import probe_app
         ("ready", True, 503, 503),
     ],
 )
-async def test_probe_status_codes(
+async def test_probe_status_codes_reflect_liveness_and_readiness(
     readiness: str | None, stale: bool, live: int, ready: int
 ) -> None:
     views = SimpleNamespace(

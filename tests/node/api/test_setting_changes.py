@@ -82,7 +82,7 @@ def test_conflict_is_rejected_and_its_suggested_fix_works(ledger, name, value):
     assert not find_conflicts(effective_settings(ledger.state, PROFILE))
 
 
-def test_unset_cannot_create_a_conflict(ledger):
+def test_unsetting_a_value_cannot_create_a_settings_conflict(ledger):
     change(ledger, {"promotion.minimum_games": 100, "pipeline.evaluation_openings": 50})
     with pytest.raises(RequestError):
         change(ledger, {"pipeline.evaluation_openings": FROM_PROFILE})

@@ -41,7 +41,7 @@ def test_new_node_reports_unknown_values_as_none() -> None:
     assert set(status.work_counts.values()) == {0}
 
 
-def test_member_warns_about_sole_signer_and_sole_replicas() -> None:
+def test_member_view_warns_about_sole_signer_and_sole_replicas() -> None:
     ledger = Ledger.bootstrap(state_format=3)
     for node, signs in (("n", True), ("m", False)):
         report = replace(make_boot(supports=3), signs=signs)
@@ -247,7 +247,7 @@ def test_model_without_matches_is_unrated() -> None:
         ),
     ],
 )
-def test_node_health_follows_its_worst_loop(
+def test_node_health_reflects_least_healthy_background_loop(
     loops: tuple[LoopView, ...], healthy: bool | None, fragment: str
 ) -> None:
     actual, reason = node_health(loops)

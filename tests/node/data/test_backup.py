@@ -42,7 +42,9 @@ def unmount(site: Site) -> Path:
 
 @pytest.mark.parametrize("how", ["rot", "truncate", "delete"])
 @pytest.mark.parametrize("local", [True, False])
-def test_either_copy_repairs_the_other(site: Site, how: str, local: bool) -> None:
+def test_local_and_backup_copies_are_repaired_from_each_other(
+    site: Site, how: str, local: bool
+) -> None:
     champion = site.promote()
     assert [site.back_up().uploaded for _ in range(2)] == [3, 0]
     damage(site.blobs.path(champion) if local else site.stored(champion), how)
@@ -119,7 +121,9 @@ def test_file_retired_during_backup_does_not_make_it_incomplete(site: Site, monk
 
 
 @pytest.mark.parametrize("case", ["empty", "swapped", "corrupt receipt"])
-def test_lost_destination_must_be_accepted(site: Site, tmp_path: Path, case: str) -> None:
+def test_backup_to_lost_destination_requires_accept_destination(
+    site: Site, tmp_path: Path, case: str
+) -> None:
     sha256 = site.play()
     site.back_up()
     unmount(site)

@@ -63,7 +63,7 @@ def site(bucket: FaultyS3, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> S
     return Site(tmp_path, environment, verify_bytes=1, to=f"s3://ours/{tmp_path.name}/my backup")
 
 
-def test_repair_and_restore(site: Site, tmp_path: Path) -> None:
+def test_s3_backup_can_be_repaired_and_restored(site: Site, tmp_path: Path) -> None:
     sha256 = site.play()
     site.back_up()
     site.open().store.write(file_name(sha256), [b"x" * 1_000], 1_000)

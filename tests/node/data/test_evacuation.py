@@ -148,7 +148,7 @@ async def test_replicated_files_do_not_delay_shutdown(
 
 
 @pytest.mark.parametrize("options", [{"voter_stopped": True}, {"may_vanish": False}])
-async def test_cluster_shutdown_reports_without_waiting(
+async def test_cluster_shutdown_reports_stranded_files_without_waiting(
     worker: Worker, autojump_clock: MockClock, options: dict, capsys: pytest.CaptureFixture[str]
 ) -> None:
     worker.running.clear()
@@ -167,7 +167,7 @@ async def test_slow_upload_ends_with_the_grace_period(
     assert trio.current_time() == GRACE_S and worker.reported() == [worker.shard]
 
 
-async def test_outage_is_reported_early_and_retried(
+async def test_failed_uploads_are_reported_early_and_retried(
     worker: Worker, autojump_clock: MockClock
 ) -> None:
     worker.running.clear()

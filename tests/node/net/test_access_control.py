@@ -58,7 +58,7 @@ def state() -> ClusterState:
         (subject("stranger"), "GET", "/status", 403),
     ],
 )
-def test_request_authorization(
+def test_requests_are_authorized_by_role_method_and_path(
     state: ClusterState, caller: Subject | None, method: str, path: str, status: int | None
 ) -> None:
     refused = authorize_request(state, caller, method, path)

@@ -61,7 +61,7 @@ async def test_lost_link_is_redialed_with_backoff(
     assert network.linked() == {"a-b", "b-a"}
 
 
-async def test_new_boot_replaces_unresponsive_boot(
+async def test_restarted_peer_replaces_its_unresponsive_link(
     network: MeshNetwork, autojump_clock: MockClock
 ) -> None:
     network.add("b")

@@ -30,7 +30,7 @@ from tests.node.process_support import DEADLINE_S, games
         ('["2001:db8::1", "[::1]"]', ["[2001:db8::1]:8875", "[::1]:8875"]),
     ],
 )
-def test_advertised_addresses(tmp_path: Path, value: str, expected: list[str]) -> None:
+def test_advertised_addresses_are_parsed(tmp_path: Path, value: str, expected: list[str]) -> None:
     (tmp_path / "p.toml").write_text(f"[peers]\nadvertise = {value}")
     address = NodeAddress.from_settings(load_settings(tmp_path / "p.toml", {}).peers, 8875)
     assert list(map(str, address.reach.addresses)) == expected
@@ -62,7 +62,7 @@ def test_invalid_advertised_address_is_rejected(value: str) -> None:
     ("value", "listens", "auto"),
     [("auto", True, True), ("True", True, False), ("false", False, False), ("0", False, False)],
 )
-def test_inbound_setting_values(value: str, listens: bool, auto: bool) -> None:
+def test_inbound_setting_accepts_booleans_and_auto(value: str, listens: bool, auto: bool) -> None:
     address = NodeAddress.from_settings(
         load_settings("cpu", {"RINGRIFT_PEERS_INBOUND": value}).peers, 8775
     )
@@ -91,7 +91,9 @@ def test_only_voters_with_the_new_protocol_dial_back() -> None:
     assert choose_probers(state, "me", {"n": new}) == [new]
 
 
-def test_tailscale_userspace_mode(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_tailscale_userspace_mode_advertises_its_ip_and_needs_a_proxy(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     status = json.dumps(
         {"BackendState": "Running", "TUN": False, "Self": {"TailscaleIPs": ["100.64.0.7"]}}
     )

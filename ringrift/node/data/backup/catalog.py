@@ -53,7 +53,7 @@ class DamagedObject(msgspec.Struct, frozen=True):
 
 
 class Catalog:
-    """The snapshots of a backup. With `verify`, every file that they need is hashed once."""
+    """An index of a backup's snapshots. If `verify` is set, each needed file is hashed once."""
 
     def __init__(
         self,
@@ -108,7 +108,7 @@ class Catalog:
         return self.snapshots[key].modified if manifest is None else manifest.at
 
     def summaries(self, keys: Iterable[SnapshotId]) -> list[SnapshotSummary]:
-        """Describe snapshots, oldest first, omitting those that a node has pruned meanwhile."""
+        """Summarize snapshots, oldest first, omitting any that were pruned since the listing."""
         rows = [row for row in map(self._summarize, keys) if row.status != "missing"]
         return sorted(rows, key=lambda row: (row.at, row.index))
 
@@ -116,7 +116,7 @@ class Catalog:
         self, key: SnapshotId, lost: Sequence[str] = ()
     ) -> SnapshotSummary | None:
         """Return the cluster's latest intact snapshot before `key` whose files all exist."""
-        available = self._stored_files().keys() - set(lost)
+        available = self._list_stored_files().keys() - set(lost)
         for older in reversed(self.snapshots):
             if older.cluster != key.cluster or older >= key:
                 continue
@@ -144,7 +144,7 @@ class Catalog:
             else:
                 games = count_games(state)
                 needed = {file.sha256 for file in state.needed_files()}
-                stored = needed & self._stored_files().keys()
+                stored = needed & self._list_stored_files().keys()
                 missing = self._count_missing(required_files(state) | stored)
                 status = "incomplete" if missing else "ok" if self._verify else "present"
         return SnapshotSummary(
@@ -160,7 +160,7 @@ class Catalog:
 
     def _count_missing(self, needed: set[str]) -> int:
         if not self._verify:
-            return len(needed - self._stored_files().keys())
+            return len(needed - self._list_stored_files().keys())
         pending = sorted(needed - self.checked_files)
         for done, sha256 in enumerate(pending, start=1):
             try:
@@ -171,7 +171,7 @@ class Catalog:
         self.checked_files |= needed
         return sum(file_name(sha256) in self.damage for sha256 in needed)
 
-    def _stored_files(self) -> dict[str, ObjectInfo]:
+    def _list_stored_files(self) -> dict[str, ObjectInfo]:
         if self._files is None:
             self._files = self.repository.files()
         return self._files

@@ -22,7 +22,10 @@ from ringrift.node.state.state import ClusterState
 from ringrift.wire.views import Advice, FixStep
 
 LOOP_NAME = "backup-recovery"
-"""Unhealthy while a recovery is pending. The leader sees this through gossip and waits."""
+"""This loop reports itself as unhealthy while a recovery is pending.
+
+The leader receives that status through gossip and waits for the recovery.
+"""
 POLL_INTERVAL_S = 5.0
 RETRY_ABSENT_S = 300.0
 REPORT_TIMEOUT_S = 10.0
@@ -40,7 +43,7 @@ log: structlog.stdlib.BoundLogger = structlog.get_logger("backup")
 
 @dataclass(slots=True, kw_only=True)
 class BackupFallback:
-    """Uses the backup as the last source of a file, for this node and for the whole cluster."""
+    """Restores files from the backup as a last resort, for this node and the whole cluster."""
 
     open: Callable[[], Repository]
     data: Path
@@ -79,7 +82,7 @@ class BackupFallback:
 
     async def recover_lost_files(self, reporter: LoopReporter) -> None:
         """Download the needed files that no reachable node holds, and report the new replicas."""
-        lost, now, error = await self._lost_files(), self.clock.now(), ""
+        lost, now, error = await self._find_lost_files(), self.clock.now(), ""
         self._retry_at = {sha256: at for sha256, at in self._retry_at.items() if at > now}
         due = [file for file in lost if file.sha256 not in self._retry_at]
         self.pending = bool(due)
@@ -110,7 +113,7 @@ class BackupFallback:
             {"recovered": self.recovered}, error or summary, healthy=not error, advice=advice
         )
 
-    async def _lost_files(self) -> list[NeededFile]:
+    async def _find_lost_files(self) -> list[NeededFile]:
         state, excluded = self.state(), {self.node, *self.unreachable()}
         candidates: list[NeededFile] = []
         for number, file in enumerate(state.needed_files()):

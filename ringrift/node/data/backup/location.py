@@ -39,7 +39,7 @@ def normalize(location: str) -> str:
 def open_destination(
     settings: BackupSettings, environment: Mapping[str, str], proxy: Proxy | None = None
 ) -> Repository:
-    """Open exactly the configured location. It must not depend on the working directory."""
+    """Open the repository at `backup.to`, which must be an absolute path or an S3 URL."""
     location = normalize(settings.to)
     if location.startswith(S3):
         # Imported on demand, because most nodes never use S3.

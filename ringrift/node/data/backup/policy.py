@@ -1,4 +1,4 @@
-"""Decide which snapshots to delete and which objects to verify next. Pure."""
+"""Pure functions that select the snapshots to delete and the objects to verify next."""
 
 from bisect import bisect_right
 from collections.abc import Mapping
@@ -12,7 +12,11 @@ MAX_VERIFIED_OBJECTS = 256
 
 
 def expired_snapshots(times: Mapping[SnapshotId, float]) -> list[SnapshotId]:
-    """Return one cluster's snapshots except the latest six and the last of each of 30 days."""
+    """Return one cluster's expired snapshots.
+
+    The six latest snapshots are kept, as is the last snapshot from each of the 30 most recent days
+    that have a snapshot.
+    """
     ordered = sorted(times)
     daily = {times[key] // DAY_S: key for key in ordered}
     kept = {*ordered[-KEEP_LATEST:], *(daily[day] for day in sorted(daily)[-KEEP_DAYS:])}

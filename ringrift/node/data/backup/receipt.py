@@ -73,7 +73,8 @@ def check_destination(
 ) -> None:
     """Raise `DestinationLostError` if the destination was unmounted, emptied or swapped.
 
-    A partial loss passes: the right disk is evidently mounted, so repairing it is safe.
+    A partial loss does not raise: the remaining objects show that the correct disk is mounted, so
+    the backup can be repaired safely.
     """
     last = receipt.snapshot
     if last is None or any(key.cluster == last.cluster for key in snapshots):

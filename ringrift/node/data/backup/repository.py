@@ -44,7 +44,7 @@ def file_name(sha256: str) -> str:
 
 
 class Repository:
-    """A backup. Every method blocks and raises `BackupError` if the store fails."""
+    """The files and snapshots of a backup. Methods block and raise `BackupError` on failure."""
 
     def __init__(self, store: Store) -> None:
         self.store = store
@@ -60,7 +60,9 @@ class Repository:
 
     def upload(self, sha256: str, path: Path) -> None:
         """Store a file. If it does not match `sha256`, raise and keep the stored copy."""
-        self.store.write(file_name(sha256), _verified_blocks(path, sha256), path.stat().st_size)
+        self.store.write(
+            file_name(sha256), _read_verified_blocks(path, sha256), path.stat().st_size
+        )
 
     def download(self, sha256: str, blobs: BlobStore) -> None:
         """Copy a file to a blob store. Raises `ObjectLostError`, or OSError for the local disk."""
@@ -70,14 +72,14 @@ class Repository:
                 incoming.write(block)
             incoming.finish()
         except ContentMismatchError as error:
-            raise self._corruption_error(file_name(sha256)) from error
+            raise self._build_corruption_error(file_name(sha256)) from error
         finally:
             incoming.discard()
 
     def verify_file(self, sha256: str) -> None:
-        """Read a stored file. Raises `ObjectLostError` if it is missing or corrupt."""
+        """Verify a stored file's hash. Raises `ObjectLostError` if it is missing or corrupt."""
         if self._hash(file_name(sha256)) != sha256:
-            raise self._corruption_error(file_name(sha256))
+            raise self._build_corruption_error(file_name(sha256))
 
     def snapshots(self) -> dict[SnapshotId, ObjectInfo]:
         """List the snapshots, ordered by cluster and log index."""
@@ -95,7 +97,7 @@ class Repository:
         """Store a snapshot, read it back, then store its manifest."""
         self.store.write(key.name, [data], len(data))
         if self._hash(key.name) != manifest.sha256:
-            raise self._corruption_error(key.name)
+            raise self._build_corruption_error(key.name)
         encoded = encode_manifest(manifest)
         self.store.write(key.manifest_name, [encoded], len(encoded))
 
@@ -104,11 +106,11 @@ class Repository:
         try:
             snapshot = decode_snapshot(self.store.read(key.name))
         except SnapshotError as error:
-            raise self._corruption_error(key.name) from error
+            raise self._build_corruption_error(key.name) from error
         except FormatError as error:
             raise BackupUsageError(f"Cannot read {self.location}/{key.name}: {error}") from error
         if (snapshot.incarnation, snapshot.state.index) != key:
-            raise self._corruption_error(key.name)
+            raise self._build_corruption_error(key.name)
         return snapshot
 
     def verify_snapshot(self, key: SnapshotId) -> None:
@@ -128,11 +130,11 @@ class Repository:
             digest.update(block)
         return digest.hexdigest()
 
-    def _corruption_error(self, name: str) -> ObjectCorruptError:
+    def _build_corruption_error(self, name: str) -> ObjectCorruptError:
         return ObjectCorruptError(f"{self.location}/{name} is corrupt")
 
 
-def _verified_blocks(path: Path, sha256: str) -> Iterator[bytes]:
+def _read_verified_blocks(path: Path, sha256: str) -> Iterator[bytes]:
     digest = hashlib.sha256()
     for block in read_blocks(path):
         digest.update(block)

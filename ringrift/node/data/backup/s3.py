@@ -35,7 +35,7 @@ _VARIABLES = {
 MAX_RETRIES = 5
 RETRY_TIMEOUT = timedelta(minutes=3)
 READ_TIMEOUT = timedelta(seconds=60)
-"""A download may take any time, but fails after receiving nothing for this long."""
+"""Downloads may take any time, but fail if they receive no data for this long."""
 PART_TIMEOUT = timedelta(minutes=15)
 """An upload receives nothing until a whole part is sent, so it needs a longer timeout."""
 PART_BYTES = 5 << 20
@@ -87,7 +87,7 @@ class BucketStore:
                 yield ObjectInfo(meta["path"], meta["size"], meta["last_modified"].timestamp())
 
     def read(self, name: str) -> Iterator[bytes]:
-        """Resume a broken download for as long as each attempt makes progress."""
+        """Yield an object's blocks, resuming after errors while each attempt makes progress."""
         received = 0
         while True:
             offset = received

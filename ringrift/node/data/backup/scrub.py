@@ -24,9 +24,9 @@ class Findings:
 
 
 class Scrubber:
-    """Verifies objects in rotation, and immediately when their metadata looks wrong.
+    """Verifies backup objects round-robin, and immediately if their metadata is unexpected.
 
-    Sizes and modification times only decide what to read; the hash decides what is intact.
+    Sizes and modification times only select the objects to read. Integrity is determined by hash.
     """
 
     def __init__(self, blobs: BlobStore, budget_bytes: int) -> None:

@@ -102,7 +102,7 @@ class BackupService:
         return self.view()
 
     async def run(self, reporter: LoopReporter) -> None:
-        """Back up until cancelled, retrying failures with backoff."""
+        """Run periodic backups until cancelled, retrying failures with backoff."""
         reporter.ready(self._view.message)
         writer, retry_s = self._writer, FIRST_RETRY_S
         with suppress(BackupError, OSError):  # the first run reports these

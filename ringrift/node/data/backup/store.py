@@ -33,7 +33,7 @@ class ObjectInfo(NamedTuple):
 
 
 class Store(Protocol):
-    """Named objects. Every method blocks and raises `BackupError` on failure."""
+    """An object storage backend. Every method blocks and raises `BackupError` on failure."""
 
     location: str
 

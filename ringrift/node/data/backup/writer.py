@@ -1,6 +1,7 @@
 """Run one backup: check the destination, verify, upload files, write a snapshot, prune.
 
-The snapshot follows its files, so an interrupted run never leaves a snapshot without them.
+The snapshot is written after the uploads, so an interrupted run never leaves a snapshot whose files
+are still waiting to be uploaded.
 """
 
 import hashlib
@@ -64,7 +65,7 @@ class _Capture:
 
 @dataclass(frozen=True, slots=True)
 class _Destination:
-    """An open repository and its listing. `snapshots` are those of this cluster."""
+    """An open repository, its stored files and the snapshots that belong to this cluster."""
 
     repository: Repository
     receipt: Receipt
@@ -95,7 +96,7 @@ class BackupWriter:
         self._scrubber = Scrubber(self.blobs, self.settings.verify_bytes)
 
     async def run(self, request: BackupRequest | None, progress: Progress) -> Receipt:
-        """Back up once; `request` is None for a scheduled run.
+        """Run one backup; `request` is None for a scheduled run.
 
         Files that could not be stored are reported in `progress`.
 
@@ -121,7 +122,11 @@ class BackupWriter:
                 intact.add(sha256)
 
         complete = progress.stored == progress.needed
-        key = None if request else await self.blocking(partial(self._shared_snapshot, destination))
+        key = (
+            None
+            if request
+            else await self.blocking(partial(self._find_reusable_snapshot, destination))
+        )
         if key is None:
             key = capture.key
             chunks = [chunk async for chunk in frame_chunks(capture.chunks)]
@@ -235,7 +240,7 @@ class BackupWriter:
                 progress.uploaded += 1
                 failures = 0
 
-    def _shared_snapshot(self, destination: _Destination) -> SnapshotId | None:
+    def _find_reusable_snapshot(self, destination: _Destination) -> SnapshotId | None:
         """Return a recent, complete snapshot by another node that makes a new one redundant."""
         key = max(destination.snapshots.keys() - self._corrupt_snapshots, default=None)
         if key is None or self._previous is None or key <= self._previous:
