@@ -23,8 +23,8 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
         warm_start: Baseline whose games train the first model, if any.
         preset: Architecture of the first model. If empty, it is chosen for the board.
         first_rows: Lower limit on the new full-search samples required per training job.
-        most_rows: Upper limit on that requirement.
-        rows_share: That requirement as a fraction of all full-search samples so far.
+        most_rows: Upper limit on the new full-search samples required per training job.
+        rows_share: Required new samples as a fraction of all full-search samples so far.
     """
 
     config: ConfigName
@@ -60,7 +60,7 @@ class RunCreated(msgspec.Struct, frozen=True, tag="founded"):
 
 
 class JobStarted(msgspec.Struct, frozen=True, tag="started"):
-    """A job process is about to start. `number` counts the starts within this run."""
+    """A job process is about to start. `number` counts the job starts in this run."""
 
     number: int
     stage: Stage
@@ -83,8 +83,9 @@ class ShardAdded(msgspec.Struct, frozen=True, tag="kept"):
 
 
 class TrainingStarted(msgspec.Struct, frozen=True, tag="fitting"):
-    """Training started on the first `seen_rows` full-search samples. A restart uses the same
-    set.
+    """A training job started on the run's first `seen_rows` full-search samples.
+
+    If the job is restarted, it uses the same samples.
     """
 
     seen_rows: int
@@ -148,7 +149,7 @@ class MatchFailed(msgspec.Struct, frozen=True, tag="unplayed"):
 
 
 class TrainingFailed(msgspec.Struct, frozen=True, tag="unfit"):
-    """A training job failed. The next start retries it with a different sample order."""
+    """A training job failed. Resuming the run retries the job with a different sample order."""
 
     reason: str
     at_s: float

@@ -22,7 +22,7 @@ MAX_JOURNAL_BYTES = GIB
 _LOCK_ATTEMPTS = 10
 _LOCK_RETRY_INTERVAL_S = 0.1
 
-# A torn first line starts with checksum digits. Any other file is not ours to truncate.
+# A partly written first line starts with checksum digits. Other files must not be truncated.
 _CHECKSUM_DIGITS = 8
 _TORN = re.compile(rb"[0-9a-f]{1,8}")
 

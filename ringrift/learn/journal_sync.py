@@ -33,7 +33,10 @@ def missing_events(state: ClusterState, progress: Progress, at_s: float) -> list
 
 
 def _shard_events(state: ClusterState, progress: Progress, at_s: float) -> list[tuple[int, Event]]:
-    """Return events for new and lost shards. Unlike the node, the journal subtracts lost games."""
+    """Return (Raft index, event) pairs for new and lost shards. Lost shards have index 0.
+
+    The journal subtracts lost games from its totals, whereas the node does not.
+    """
     shards, recorded = state.shards, progress.shards
     unreadable = {sha256 for sha256, shard in shards.rows.items() if not shard.holders}
     counted = shards.totals_for(progress.settings.config).shards - len(unreadable)

@@ -38,7 +38,7 @@ from ringrift.node.worker.workspace import CACHE_DIRECTORY
 from ringrift.train.base.artifacts import create_directory
 
 UNKNOWN_DATASET = "0" * 64
-"""Placeholder, because the journal does not record dataset hashes."""
+"""Placeholder dataset hash for migrated models. The journal does not record the real hash."""
 
 
 def migrate_legacy_run(

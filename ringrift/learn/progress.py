@@ -31,7 +31,7 @@ def is_model(player: str) -> bool:
 
 @dataclass(slots=True)
 class Pairing:
-    """A candidate's blocks against one opponent, in opening order."""
+    """A candidate's results against one opponent, as blocks of games in opening order."""
 
     rotations: int
     seconds: float = 0.0
@@ -119,7 +119,7 @@ class Progress:
 
     @property
     def generator(self) -> str | None:
-        """The hash of the latest self-play model, or None if it is untrained."""
+        """The hash of the latest self-play model, or None if that model is untrained."""
         return next((shard.generator for shard in reversed(self.shards.values())), None)
 
     def candidate(self, sha256: str) -> Candidate:
@@ -182,7 +182,7 @@ class Progress:
         before = 0
         for shard in self.shards.values():
             if shard.sha256 == sha256:
-                # Both counters cover a prefix of the shards, so subtract only the overlap.
+                # Subtract only those samples of this shard that each counter includes.
                 self.seen_rows -= min(shard.full_rows, max(0, self.seen_rows - before))
                 if self.training_rows is not None:
                     self.training_rows -= min(shard.full_rows, max(0, self.training_rows - before))

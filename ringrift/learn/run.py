@@ -67,7 +67,10 @@ class LearnError(Exception):
 
 @dataclass(slots=True)
 class LearningRun:
-    """A run in `directory`. `on_change` receives each event, and None after each poll."""
+    """A learning run stored in `directory`.
+
+    `on_change` is called with each new journal event, and with None after each poll of the node.
+    """
 
     directory: Path
     journal: Journal
@@ -136,7 +139,7 @@ class LearningRun:
         await self._sync_journal(node, last=True)
 
     def _derive_run_id(self, item: Item | None) -> str:
-        """Derive a job's run ID from the seed. Claim indices keep self-play IDs unique."""
+        """Derive a job's run ID from the seed. Self-play IDs also hash the unique claim index."""
         settings, progress = self.progress.settings, self.progress
         if item is not None and item.kind != "selfplay":
             return _hash_run_id(item.kind, settings.seed, len(progress.candidates), item.attempts)

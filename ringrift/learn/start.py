@@ -67,7 +67,10 @@ def create_or_resume_run(
 
 
 GAMES_PER_ITEM = 10_000
-"""Large enough to last until the model changes, since starting a job costs dozens of games."""
+"""Games per self-play work item, chosen so that a job runs until the model changes.
+
+Starting a new job takes as long as playing dozens of games.
+"""
 
 
 def node_settings(progress: Progress, cores: int, command: tuple[str, ...]) -> node.Settings:

@@ -46,9 +46,9 @@ if TYPE_CHECKING:
 
 HEARTBEAT_INTERVAL_S = 2.0
 MAX_FUSED_PARALLEL_GAMES = 16
-"""The fused CPU kernels gain nothing from large batches, so more games would only add latency."""
+"""Maximum concurrent games with the fused CPU kernels. Larger batches would only add latency."""
 MIN_SERVER_PARALLEL_GAMES = 128
-"""Concurrent games per job when an inference server is used.
+"""Minimum concurrent games per job when an inference server is used.
 
 A GPU needs batches of at least 512 positions. This is estimated from FLOP counts, not measured.
 """
@@ -62,7 +62,7 @@ class SpecError(ValueError):
 
 
 class JobLineWriter:
-    """Thread-safe writer of job lines to a file descriptor.
+    """Thread-safe writer that sends job messages as JSON lines to a file descriptor.
 
     If the pipe is broken, the line is dropped and the `unheard` callback runs. An orphaned job can
     therefore still save its games.
@@ -227,7 +227,7 @@ def _tune_parallel_games(
 def _build_failure(spec: JobSpec, error: Exception) -> Failed:
     message = " ".join(str(error).split()) or "no error message"
     kind = type(spec).__name__.removesuffix("Job").lower()
-    if not isinstance(error, ValueError):  # only our own errors are clear without their type
+    if not isinstance(error, ValueError):  # unexpected errors need their type for context
         message = f"{type(error).__name__}: {message}"
     reason = f"{kind} of {spec.config} failed: {message}"
     if isinstance(error, GpuUnavailableError):

@@ -1,7 +1,7 @@
 """Entry point for distributed training: `torchrun -m ringrift.train.together job.json`.
 
 The file contains a `TrainingJob` as JSON. Every rank reads the shards and builds its own sample
-cache. Rank 0 saves the candidate and writes job lines to stdout, like `ringrift.train.job`.
+cache. Rank 0 saves the candidate and writes JSON messages to stdout, like `ringrift.train.job`.
 """
 
 import signal

@@ -51,7 +51,7 @@ def test_interval_contains_score_and_has_positive_width(histogram: tuple[int, ..
 
 
 @given(histograms)
-def test_opponent_interval_is_mirrored(histogram: tuple[int, ...]):
+def test_opponent_confidence_interval_mirrors_candidate_interval(histogram: tuple[int, ...]):
     score, low, high = confidence_interval(histogram)
     other = confidence_interval(histogram[::-1])
     assert other == pytest.approx((1 - score, 1 - high, 1 - low))

@@ -85,7 +85,7 @@ def job(make_shard: MakeShard, tmp_path: Path) -> TrainingJob:
     )
 
 
-def test_two_ranks_match_one_after_twenty_steps(
+def test_two_rank_training_matches_single_process_after_twenty_steps(
     job: TrainingJob, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ):
     file = tmp_path / "2.json"

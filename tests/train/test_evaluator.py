@@ -209,8 +209,8 @@ def test_other_device_errors_are_not_retried():
     assert sizes == [10]
 
 
-def test_bfloat16_must_be_native(monkeypatch: pytest.MonkeyPatch):
-    """A T4 or V100 emulates it, many times slower than float32."""
+def test_emulated_bfloat16_is_not_reported_as_native(monkeypatch: pytest.MonkeyPatch):
+    """A T4 or V100 emulates bfloat16, which is many times slower than float32."""
     monkeypatch.setattr(torch.version, "hip", None)
     monkeypatch.setattr(torch.cuda, "is_available", lambda: True)
     monkeypatch.setattr(torch.cuda, "current_device", lambda: 0)

@@ -58,7 +58,9 @@ def test_only_missing_or_unreadable_exports_are_built(shards: list[Weights], tmp
     assert all(has_export(tmp_path, HEX8, shard) for shard in shards)
 
 
-def test_single_process_or_single_shard_is_skipped(shards: list[Weights], tmp_path: Path):
+def test_parallel_export_is_skipped_with_one_process_or_one_shard(
+    shards: list[Weights], tmp_path: Path
+):
     assert run_export(tmp_path, shards, 1) == run_export(tmp_path, shards[:1], 8) == []
     assert list(tmp_path.iterdir()) == []
 

@@ -137,7 +137,7 @@ def test_one_missing_measurement_makes_quality_unknown(m: DataMetrics, name: str
     assert select_intensity(found.score, gate) is None
 
 
-def test_stale_data_closes_gate():
+def test_stale_data_fails_quality_gate():
     assert quality_with() > 0.95
     assert quality_with(age_h=24) < 0.02
     assert quality_gate(HEX8, quality_with(age_h=24), 100, None) == "closed"
@@ -223,7 +223,7 @@ def test_training_plans_are_bounded(level: Intensity, base: float, v: float | No
 
 
 @given(share, share, st.sampled_from(CONFIGS))
-def test_better_data_never_lowers_reuse(a: float, b: float, config: Config):
+def test_higher_data_quality_never_lowers_sample_reuse(a: float, b: float, config: Config):
     reuse = [
         training_plan(level, base_reuse=2.0).reuse
         for level in (select_intensity(q, quality_gate(config, q, 0, None)) for q in sorted((a, b)))
@@ -240,7 +240,9 @@ def test_unknown_velocity_does_not_change_plan():
 
 
 @given(st.integers(0, 10**6), st.integers(0, 10**6), st.floats(1, 2), maybe_velocity)
-def test_boosts_stay_between_one_and_two(n: int, stalled: int, boost: float, v: float | None):
+def test_exploration_boost_stays_between_one_and_two(
+    n: int, stalled: int, boost: float, v: float | None
+):
     required = required_exploration_boost(n, stalled)
     assert 1 <= required <= 2
     assert required_exploration_boost(n + 1, stalled) >= required
@@ -273,7 +275,9 @@ def test_severity_is_unknown_without_games_or_measurements():
 
 
 @given(st.sampled_from(Severity), st.integers(1, 100), maybe_elo)
-def test_responses_are_bounded_and_monotonic(level: Severity, n: int, drop: float | None):
+def test_regression_responses_are_bounded_and_monotonic(
+    level: Severity, n: int, drop: float | None
+):
     response = plan_response(level, n, drop)
     assert 1 <= response.exploration <= 2
     assert 0 <= response.extra_games <= 2000
@@ -319,7 +323,9 @@ def test_shares_sum_to_one_and_respect_minimums(
 
 
 @given(needs, st.integers(0, 10**6), st.sampled_from(CONFIGS))
-def test_fewer_games_never_lower_score(need: AllocationInputs, games: int, config: Config):
+def test_fewer_games_never_lower_selfplay_allocation_score(
+    need: AllocationInputs, games: int, config: Config
+):
     assume(games <= need.games)
     assert 0 < score(config, need) <= 50
     assert score(config, dataclasses.replace(need, games=games)) >= score(config, need)

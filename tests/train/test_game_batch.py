@@ -212,5 +212,5 @@ def test_games_finish_when_every_move_is_sampled():
     assert len(games) == 40
 
 
-def test_first_moves_vary(five_games):
+def test_first_move_varies_between_games(five_games):
     assert len({game.moves[0] for game in five_games.values()}) >= 4

@@ -30,7 +30,7 @@ def find_released_file(pattern: str) -> Path:
     return path
 
 
-def test_released_files_are_identified() -> None:
+def test_files_from_released_version_are_identified() -> None:
     games, network = inspect_file(SHARDS[0]), inspect_file(find_released_file(f"models/{SECOND}*"))
     assert isinstance(games, ImportedShard) and games.sha256 == SHARDS[0].stem
     assert isinstance(network, ImportedModel)

@@ -100,7 +100,7 @@ def group_deep_choices(t, row, scratch):
 
 
 @pytest.mark.parametrize("config", SMALL, ids=lambda config: config.name)
-def test_gains_match_exhaustive_search(config):
+def test_lookahead_features_match_exhaustive_search(config):
     t, rows = s.tables_for(config), sample_decisions(config)
     below_caps = rows[:, t.at_height : t.at_cap] - rows[:, t.at_cap : t.at_top]
     rows = rows[(below_caps.max(axis=1) <= 2) & (rows[:, s.REC] == 0)][::2]  # lossless planes

@@ -37,5 +37,5 @@ def test_three_consecutive_spikes_stop_training():
     assert reports[-1].endswith("for 3 steps in a row")
 
 
-def test_early_spikes_are_ignored():
+def test_loss_spikes_during_warmup_are_ignored():
     assert not any(detect_anomalies([1.0] * 10 + [50.0] * 10))

@@ -127,7 +127,7 @@ class InvertedSeat(int):
 
 @pytest.mark.parametrize("config", ["hex8_2p", "hex8_3p"])
 @pytest.mark.parametrize("bug", ["players swapped", "winner off by one", "sign of the result"])
-def test_wrong_seat_or_sign_is_detected(config, bug, instead: ObjectPatcher):
+def test_strength_check_detects_wins_credited_to_wrong_player(config, bug, instead: ObjectPatcher):
     players = tables(config).players
     names = (HEURISTIC_NAME, RANDOM_NAME)
     if bug == "players swapped":
@@ -167,7 +167,7 @@ def test_unknown_baseline_is_rejected():
 
 
 @pytest.mark.parametrize(("simulations", "considered"), [(2, 2), (32, 8), (64, 16), (800, 16)])
-def test_root_considers_a_quarter_of_simulations(simulations, considered):
+def test_root_move_count_is_a_quarter_of_simulation_count(simulations, considered):
     assert match_budget(simulations) == Budget(simulations, considered)
 
 

@@ -59,7 +59,7 @@ def job(tmp_path: Path) -> TrainingJob:
 
 
 class Parent:
-    """A fake parent that records job lines and requests a stop after `stops_after` of them."""
+    """A fake parent that records messages and requests a stop after `stops_after` of them."""
 
     def __init__(self, stops_after: int = 1000) -> None:
         self.lines: list[JobLine] = []

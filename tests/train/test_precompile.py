@@ -33,7 +33,7 @@ def progress_counts(lines: list[JobLine]) -> list[tuple[int, int | None]]:
     return [(line.done, line.total) for line in lines if isinstance(line, Progress)]
 
 
-def test_only_first_job_compiles(cache: Path) -> None:
+def test_only_first_job_compiles_kernels(cache: Path) -> None:
     lines: list[JobLine] = []
     precompile.compile_kernels(make_context(lines, []), lambda _: None, precompile.ALL)
     assert progress_counts(lines) == [

@@ -187,7 +187,7 @@ def test_baseline_names_match_engine():
 
 @pytest.mark.parametrize("seats", [2, 3, 4])
 @pytest.mark.parametrize("correlated", [0.0, 0.5, 1.0])
-def test_equal_challengers_are_rarely_misclassified(seats: int, correlated: float):
+def test_candidates_equal_to_champion_are_rarely_misclassified(seats: int, correlated: float):
     """`correlated` is the fraction of openings that one player wins from every seat."""
     rng = np.random.default_rng(seats)
     challengers, blocks = 3000, 20
@@ -207,7 +207,7 @@ def test_equal_challengers_are_rarely_misclassified(seats: int, correlated: floa
     assert worse / challengers <= 0.04
 
 
-def test_most_clearly_stronger_challengers_are_promoted():
+def test_clearly_stronger_candidates_are_usually_promoted():
     """A 40-game match has over 80% power at +200 Elo (a 76% win rate)."""
     rng = np.random.default_rng(3)
     promoted = 0

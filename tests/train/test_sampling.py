@@ -33,7 +33,7 @@ def weights(full: list[bool], validation: list[bool]) -> list[float]:
     return row_weights(make_dataset(full, validation), np.ones(len(full), np.float32)).tolist()
 
 
-def test_cheap_samples_are_downweighted_and_validation_is_excluded():
+def test_sampling_downweights_cheap_searches_and_excludes_validation_games():
     found = weights([True, False, True], [False, False, True])
     assert found == pytest.approx([1, CHEAP_ROW_WEIGHT, 0])
     assert CHEAP_ROW_WEIGHT <= 0.25
@@ -45,7 +45,7 @@ def test_strategy_weights_are_normalized():
     assert found.tolist() == pytest.approx([0.5, 1.5])
 
 
-def test_full_search_sample_is_required():
+def test_training_set_without_full_search_samples_is_rejected():
     with pytest.raises(DatasetError, match="no full-search samples"):
         weights([True, False], [True, False])
 

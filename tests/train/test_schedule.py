@@ -14,7 +14,7 @@ def test_single_choice_gets_all_simulations():
 
 
 @given(st.integers(1, 64), st.integers(1, 400))
-def test_schedule_is_feasible(considered, simulations):
+def test_some_edge_always_has_the_scheduled_visit_count(considered, simulations):
     """At every step, some edge has the scheduled visit count."""
     visits = [0] * considered
     sequence = considered_visits(considered, simulations)

@@ -94,7 +94,7 @@ def test_terminal_utilities_combine_win_and_rank(ranks, utilities):
 
 
 @pytest.mark.parametrize(("config", "seed", "turns"), POSITIONS)
-def test_golden_trees(config, seed, turns):
+def test_search_results_match_golden_file(config, seed, turns):
     """After an intentional change to the rules, encoding or search, run `write_golden`."""
     wanted = json.loads(GOLDEN.read_text())[f"{config} {seed} {turns}"]
     assert summarize(search_position(config, seed, turns, Budget(64, 8), noisy=True)) == wanted

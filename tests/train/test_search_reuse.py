@@ -45,7 +45,7 @@ def test_reuse_gives_identical_games_with_fewer_evaluations(config, symmetric):
     assert reused_count < 0.95 * fresh_count
 
 
-def test_deep_descendant_is_reused():
+def test_subtree_several_moves_below_root_is_reused():
     """In a match, each player searches only the positions where it is to move."""
     tables, state = random_position("hex8_2p", 3, 14)
     evaluator, referee = HashEvaluator(tables), Referee(tables)

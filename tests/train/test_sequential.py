@@ -38,7 +38,7 @@ def test_expected_win_rate_depends_on_elo_and_seats():
     assert expected_win_rate(0, 4) == 0.25
 
 
-def test_ratio_matches_normal_likelihoods():
+def test_log_likelihood_ratio_matches_gaussian_formula():
     """The variance includes half a virtual block at each extreme, but the mean does not."""
     histogram = (4, 14, 10)
     s0, s1, mean = 0.5, expected_win_rate(50, 2), 17 / 28
@@ -49,7 +49,7 @@ def test_ratio_matches_normal_likelihoods():
 
 
 @given(histograms)
-def test_ratio_sign_favours_nearer_hypothesis(histogram: tuple[int, ...]):
+def test_log_likelihood_ratio_favours_nearer_hypothesis(histogram: tuple[int, ...]):
     seats = len(histogram) - 1
     score = sum(k * n for k, n in enumerate(histogram)) / sum(histogram) / seats
     nearer_to_better = score - (1 / seats + expected_win_rate(50, seats)) / 2
@@ -80,7 +80,7 @@ def test_verdict_changes_only_at_scheduled_analyses():
     assert SequentialTest(maximum_games=100).next_analysis(30, 3) == 32
 
 
-def test_inconclusive_challenger_is_rejected_at_game_limit():
+def test_inconclusive_test_rejects_candidate_at_game_limit():
     test = SequentialTest(maximum_games=80)
     midway = (5, 24, 11)
     assert run_sequential_test(midway, SequentialTest()).verdict == "continue"
@@ -148,7 +148,7 @@ EQUAL: list[tuple[int, dict[str, float]]] = [
 
 
 def acceptance_rate(distribution, challengers: int, seed: int) -> float:
-    """Return the fraction of simulated challengers that `run_sequential_test` accepts."""
+    """Return the fraction of simulated candidates that `run_sequential_test` accepts."""
     rng, seats, test = np.random.default_rng(seed), len(distribution) - 1, promotion_test(1)
     accepted = 0
     for _ in range(challengers):
@@ -174,7 +174,7 @@ def test_simulated_acceptance_matches_implementation():
 
 
 @pytest.mark.parametrize(("seats", "model"), EQUAL)
-def test_few_equal_challengers_are_accepted(seats: int, model: dict[str, float]):
+def test_candidates_equal_to_champion_are_rarely_accepted(seats: int, model: dict[str, float]):
     distribution = distribution_with_score(seats, 1 / seats, **model)
     (outcome,) = simulate_tests(
         np.random.default_rng(seats), distribution, [promotion_test(1)], 1000
@@ -197,14 +197,14 @@ def test_error_rate_holds_over_twenty_equal_candidates(model: dict[str, float]):
     )  # .05 and its noise
 
 
-def test_a_challenger_50_elo_better_is_accepted_within_300_games():
+def test_candidate_50_elo_stronger_is_accepted_within_300_games():
     distribution = distribution_with_score(2, expected_win_rate(50, 2))
     (outcome,) = simulate_tests(np.random.default_rng(5), distribution, [promotion_test(1)], 2000)
     assert outcome.accepted >= 0.9
     assert outcome.games <= 300
 
 
-def test_flipped_sign_is_detected(instead: ObjectPatcher):
+def test_negated_log_likelihood_ratio_is_detected(instead: ObjectPatcher):
     instead(log_likelihood_ratio, lambda h, elo: -log_likelihood_ratio(h, elo))
     with pytest.raises(AssertionError):
         test_only_clear_results_stop_the_test()

@@ -119,7 +119,7 @@ def solve_rate(kind: str, make: MakeEvaluator, search_type: type[Search] = Searc
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_cases_are_numerous_and_hard_to_guess(kind: str):
+def test_tactics_suite_has_enough_cases_and_low_random_success_rate(kind: str):
     cases = select_cases(kind)
     assert len(cases) >= 25
     assert len({(case.config, case.game) for case in cases}) == len(cases)
@@ -127,7 +127,7 @@ def test_cases_are_numerous_and_hard_to_guess(kind: str):
 
 
 @pytest.mark.parametrize("case", select_cases("turn"), ids=str)
-def test_turn_cases_match_the_solver(case: Case):
+def test_one_turn_tactics_solutions_match_the_solver(case: Case):
     tables, state = case.load()
     solver = Solver(tables)
     choices, seat, turn = solver.choices(state), int(state[SEAT]), int(state[TURN])
@@ -142,7 +142,7 @@ def test_turn_cases_match_the_solver(case: Case):
 
 
 @pytest.mark.parametrize("case", select_cases("reply"), ids=str)
-def test_reply_cases_match_the_solver(case: Case):
+def test_two_turn_tactics_solutions_match_the_solver(case: Case):
     tables, state = case.load()
     solver = Solver(tables)
     choices, values = solver.choices(state), solver.values(state, 2)

@@ -49,7 +49,7 @@ def test_value_target_looks_two_turns_per_player_ahead():
     np.testing.assert_array_equal(later[4:], np.tile(outcome, (3, 1)))
 
 
-def test_half_of_policy_weight_follows_surprise():
+def test_half_of_policy_loss_weight_is_proportional_to_kl_divergence():
     assert surprise_weights(np.array([0, 0, 1, 3], np.float32)).tolist() == [0.5, 0.5, 1.0, 2.0]
 
 

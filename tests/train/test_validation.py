@@ -59,7 +59,7 @@ def test_selfplay_and_match_reject_a_diverged_model_before_playing(tmp_path, cap
 
 
 @pytest.mark.parametrize(("name", "preset"), [("square8_3p", "scout"), ("hexagonal_4p", "tiny")])
-def test_working_models_pass(name, preset):
+def test_newly_initialized_models_pass_validation(name, preset):
     config = Config.parse(name)
     check_model(initial_network(config, 0, preset), config, fused=True)
 

@@ -18,7 +18,7 @@ def test_slope_is_weighted_by_precision():
     assert with_outlier.elo_per_hour == pytest.approx(30, abs=0.1)
 
 
-def test_excess_scatter_increases_error():
+def test_overdispersed_ratings_increase_velocity_standard_error():
     tight = velocity([Snapshot(h, e, 10) for h, e in enumerate((0, 10, 0, 10, 0))])
     loose = velocity([Snapshot(h, e, 10) for h, e in enumerate((0, 100, 0, 100, 0))])
     assert tight is not None and loose is not None

@@ -54,7 +54,7 @@ def test_every_strategy_has_expected_weights():
 
 
 @pytest.mark.parametrize("strategy", EXPECTED)
-def test_weights_follow_the_formula(strategy: str):
+def test_weighting_strategy_returns_expected_sample_weights(strategy: str):
     np.testing.assert_allclose(strategy_weights(strategy, FEATURES), EXPECTED[strategy], rtol=1e-6)
 
 

@@ -22,9 +22,9 @@ import zstandard
 from ringrift.bounded import GIB, MIB, read_bounded
 
 MAX_ARTIFACT_BYTES = GIB
-"""Nodes do not transfer larger files."""
+"""Maximum size of an artifact. Nodes do not transfer larger files."""
 MAX_SEALED_BYTES = 256 * MIB
-"""Limit for an imported shard or a file of unfinished games."""
+"""Maximum size of an imported shard or a file of unfinished games."""
 
 
 class ArtifactError(ValueError):
@@ -158,7 +158,7 @@ _MAGICS: Final[dict[Kind, bytes]] = {"shard": b"RRSHARD\n", "carry": b"RRCARRY\n
 _PREFIX = struct.Struct("<8sH32s")
 _COMPRESSION_LEVEL = 10
 _MAX_BODY_BYTES = 1 << 30
-# A body may always expand to _SMALL_BODY. Beyond that, a higher ratio means a decompression bomb.
+# To stop decompression bombs, limit the compression ratio of bodies larger than _SMALL_BODY.
 _SMALL_BODY = 32 * MIB
 _MAX_COMPRESSION_RATIO = 100
 

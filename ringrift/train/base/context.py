@@ -13,7 +13,7 @@ class JobContext:
 
     Attributes:
         clock: Returns monotonic time in seconds.
-        emit: Sends a job line to the parent process.
+        emit: Sends a message to the parent process.
         stopping: Returns True once the job should stop.
     """
 
@@ -44,7 +44,7 @@ PROGRESS_INTERVAL_S = 1.0
 
 
 class ProgressReporter:
-    """Rate-limited reporter that converts monotonic counters into `Progress` lines.
+    """Rate-limited reporter that converts monotonic counters into `Progress` messages.
 
     Rates are measured from the first report, which excludes the time spent compiling kernels.
     """
@@ -59,7 +59,7 @@ class ProgressReporter:
         self._first_done = 0
 
     def report(self, done: int, counters: dict[str, int]) -> None:
-        """Emit a progress line if one is due, with each counter's rate as `<name>_per_s`.
+        """Emit a progress message if one is due, with each counter's rate as `<name>_per_s`.
 
         Rates are omitted until they can be computed.
         """

@@ -17,7 +17,10 @@ from numpy.typing import NDArray
 from torch import Tensor
 
 GRAPH_BATCH_SIZES = (64, 128, 256, 512, 768, 1024, 1536, 2048)
-"""Captured sizes. Above 64, padding is at most half a batch. Larger batches run eagerly."""
+"""Batch sizes for which CUDA graphs are captured. Larger batches run in eager mode.
+
+For batches of more than 64 positions, padding makes up at most half of the padded batch.
+"""
 _WARMUP_RUNS = 3
 _LOG = logging.getLogger(__name__)
 

@@ -44,19 +44,20 @@ from ringrift.wire.job import Weights as LocalFile
 # Horizon of the n-step value target, in turns per player.
 HORIZON_TURNS = 2
 
-# Fraction of the policy loss weight that is distributed in proportion to surprise.
+# Fraction of the policy loss weight distributed in proportion to surprise, KL(policy || prior).
 SURPRISE_SHARE = 0.5
-# Surprise is clipped at this multiple of its mean.
+# Each sample's surprise is clipped at this multiple of the mean surprise.
 MAX_SURPRISE_RATIO = 8.0
 
 
 def win_probabilities(utilities: NDArray[np.float32]) -> NDArray[np.float32]:
     """Convert utilities [..., players] in [0, 1] to win probabilities that sum to 1.
 
-    They are identical for two players. For n >= 3, a utility u includes a rank term 0.2 r, where r
-    = (n - E[rank]) / (n - 1). Assume that r is linear in the win probability p, equals 1 at p = 1
-    and sums to n/2 over the seats. Then u = 0.8 p + 0.2 (a + (1 - a) p) with a = (n/2 - 1) / (n -
-    1). A seat that is certain to finish last falls below this line and is clipped to 0.
+    With two players, a utility equals the win probability. With n >= 3 players, a utility u
+    includes a rank term 0.2 r, where r = (n - E[rank]) / (n - 1). Assume that r is linear in the
+    win probability p, equals 1 at p = 1 and sums to n/2 over the seats. Then
+    u = 0.8 p + 0.2 (a + (1 - a) p) with a = (n/2 - 1) / (n - 1). A seat that is certain to finish
+    last gets a negative p, which is clipped to 0.
     """
     players = utilities.shape[-1]
     base = (players / 2 - 1) / (players - 1)
@@ -69,7 +70,7 @@ def win_probabilities(utilities: NDArray[np.float32]) -> NDArray[np.float32]:
 def n_step_value_targets(
     turns: NDArray[np.int64], chances: NDArray[np.float32], outcome: NDArray[np.float32]
 ) -> NDArray[np.float32]:
-    """Return for each decision the search value `HORIZON_TURNS` turns per player later.
+    """Return each decision's value target: the search value `HORIZON_TURNS` rounds later.
 
     Args:
         turns: [samples], non-decreasing turn numbers, counting all players' turns.
@@ -521,7 +522,10 @@ def prune_exports(directory: Path, shards: Sequence[LocalFile]) -> None:
 
 
 def _count_games_that_fit(data: Dataset, capacity: int, at_least: int) -> int:
-    """Count the newest games that fit in `capacity` full-search samples, with a lower limit."""
+    """Count the newest games that together have at most `capacity` full-search samples.
+
+    The result is no smaller than `at_least`, provided that the dataset has that many games.
+    """
     before = np.concatenate([[0], np.cumsum(data.full)])
     full = np.diff(before[data.starts])
     within = int((np.cumsum(full[::-1]) <= capacity).sum())

@@ -68,7 +68,7 @@ def _export_shards(
     done: MutableSequence[int],
     index: int,
 ) -> None:
-    """Export `shards`, counting them in `done[index]`.
+    """Build the cache file for each shard, incrementing `done[index]` after each shard.
 
     On SIGTERM or parent exit, finish the current shard first to avoid leaving a partial file.
     """

@@ -177,8 +177,8 @@ class GameRecord:
         winner: The winner's 0-based seat.
         ranking: Each seat's 1-based rank.
         rows: The recorded decisions. Moves by a baseline opponent have none.
-        opened: Index in order of starting, within the run that started the game. That is an earlier
-            run if the game was carried over.
+        opened: Index of the game in start order, within the run that started it. A resumed game
+            keeps the index from its original run.
         models: Players in order of first use: a model hash, "untrained" or a baseline name.
         opening_turns: Number of initial random turns, or None if unknown.
     """
@@ -280,7 +280,7 @@ def measure_quality(games: Sequence[GameRecord]) -> ShardQuality:
 
 
 def _count_repeated_decisions(games: Sequence[GameRecord]) -> int:
-    # After sorting, a game's longest prefix shared with an earlier game is with its predecessor.
+    # In sorted order, the earlier game that shares the longest move prefix is the previous game.
     count, last = 0, tuple[str, ...]()
     for game in sorted(games, key=lambda game: game.moves):
         pairs = zip(game.moves, last, strict=False)

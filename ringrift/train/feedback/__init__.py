@@ -7,7 +7,7 @@ All modules follow four rules:
     - A missing measurement is None and propagates to results instead of becoming a default.
     - Products are clamped to a documented range.
     - Velocity is measured in Elo per hour.
-    - Stale scores decay to 0, so they cannot keep a gate open.
+    - Stale scores decay to 0, so old data eventually fails the quality gate.
 """
 
 import math

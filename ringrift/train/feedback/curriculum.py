@@ -46,7 +46,7 @@ class CurriculumState:
 
 
 def after_regression(standing: CurriculumState, elo_drop: float) -> CurriculumState:
-    """Return the state after a statistically significant drop of `elo_drop` >= 0.
+    """Return the curriculum state after a statistically significant drop of `elo_drop` >= 0.
 
     Deprecated: unused, and kept only for compatibility.
     """
@@ -58,12 +58,12 @@ def after_regression(standing: CurriculumState, elo_drop: float) -> CurriculumSt
 
 
 def after_promotion(standing: CurriculumState) -> CurriculumState:
-    """Return the state after a candidate is promoted."""
+    """Return the curriculum state after a candidate is promoted."""
     return CurriculumState(clamp(standing.weight + 0.1, MIN_WEIGHT, MAX_WEIGHT), 0)
 
 
 def after_failure(standing: CurriculumState) -> CurriculumState:
-    """Return the state after a candidate is rejected. Undecided candidates do not count."""
+    """Return the curriculum state after a candidate is rejected (not merely undecided)."""
     return CurriculumState(standing.weight, standing.failures + 1)
 
 
@@ -96,7 +96,7 @@ def transfer_share(source: Config, target: Config, elo_lead: float | None) -> fl
 
 
 def after_propagation(standing: CurriculumState, share: float) -> CurriculumState:
-    """Return the state after a related configuration improves; see `transfer_share`."""
+    """Return the curriculum state after a related configuration improves (`transfer_share`)."""
     require_in_range("share", share, 0, 1)
     return CurriculumState(
         clamp(standing.weight * (1 + 0.2 * share), MIN_WEIGHT, MAX_WEIGHT), standing.failures
@@ -108,7 +108,7 @@ _MAX_STALL_BOOST = 1.5
 
 
 def required_exploration_boost(anomalies: int, stalled_fits: int) -> float:
-    """Return the boost for the given numbers of consecutive anomalies and stalled jobs.
+    """Return the exploration boost after consecutive loss anomalies and stalled training jobs.
 
     Deprecated: unused, and kept only for compatibility.
     """
@@ -120,7 +120,7 @@ def required_exploration_boost(anomalies: int, stalled_fits: int) -> float:
 
 
 def next_boost(boost: float, asked: float, velocity: float | None) -> float:
-    """Adjust the boost by `velocity`, if known, keeping it at or above `asked`.
+    """Adjust the exploration boost for the Elo `velocity`, if known, with `asked` as the minimum.
 
     Deprecated: unused, and kept only for compatibility.
     """
@@ -181,7 +181,7 @@ def training_plan(
     velocity: float | None = None,
     trend: Trend | None = None,
 ) -> TrainingPlan:
-    """Return the plan for `intensity`, where `base_reuse` is the reuse at "normal".
+    """Return the training plan for `intensity`, where `base_reuse` is the reuse at "normal".
 
     `velocity` (Elo per hour) and `trend` adjust the plan only if they are known.
     """

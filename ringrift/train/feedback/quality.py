@@ -69,7 +69,7 @@ Gate = Literal["open", "relaxed", "closed", "unknown"]
 def data_quality(measures: DataMetrics, wanted_simulations: int) -> Quality:
     """Score data against a target of `wanted_simulations` per full search.
 
-    Budgets that contain no samples count as missing.
+    `measures.budgets` is treated as missing if its sample counts sum to 0.
     """
     require_in_range("wanted_simulations", wanted_simulations, 1)
     m = measures

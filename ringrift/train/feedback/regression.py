@@ -49,7 +49,10 @@ class Drop:
 
 
 def classify_regression(elo: Drop | None, win_rate: Drop | None, games: int) -> Severity | None:
-    """Return the severity before escalation, or None with under 50 games or no measurement."""
+    """Return the severity of a single regression, before escalation.
+
+    Return None if there are fewer than 50 games or neither drop was measured.
+    """
     require_in_range("games", games, 0)
     if games < _MIN_GAMES or (elo is None and win_rate is None):
         return None
@@ -71,7 +74,7 @@ class Escalation:
 
 
 def escalate_severity(severity: Severity, consecutive: int) -> Escalation:
-    """Escalate a repeated regression. `consecutive` includes the current one."""
+    """Increase the severity if regressions repeat. `consecutive` includes this regression."""
     require_in_range("consecutive", consecutive, 0)
     if severity == Severity.NONE:
         return Escalation(severity, act=False)

@@ -95,9 +95,9 @@ def information_value(elo: float | None, error: float | None) -> float | None:
 
 
 def weakness_factor(elo: float | None, error: float | None) -> float:
-    """Return a factor from 0.25 to 4 that doubles for every 200 Elo below 1500.
+    """Return a self-play weight from 0.25 to 4 that doubles for every 200 Elo below 1500.
 
-    The factor approaches 1 as the rating's error grows, and is 1 if the rating is unknown.
+    The weight approaches 1 as the rating's error grows, and is 1 if the rating is unknown.
     """
     if elo is None or error is None:
         return 1.0
@@ -106,7 +106,7 @@ def weakness_factor(elo: float | None, error: float | None) -> float:
 
 
 def starvation_factor(games: int) -> float:
-    """Return a factor that falls from 20 with no games to 1 at 5,000 games."""
+    """Return a self-play weight that falls from 20 with no games to 1 at 5,000 games."""
     return next((factor for below, factor in _TIERS if games < below), 1.0)
 
 

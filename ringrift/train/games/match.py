@@ -39,7 +39,7 @@ ValueFunction = Callable[[Sequence[Row]], NDArray[np.float32]]
 """Function from B states to utilities [B, players], relative to the player to move."""
 
 MAX_OPENING_IMBALANCE = 0.3
-"""An opening is discarded if any seat's utility is further than this from even."""
+"""Maximum difference between any seat's utility and `even_utility` in an accepted opening."""
 
 _MAX_OPENING_TURNS = 3
 _ATTEMPTS_PER_OPENING = 50
@@ -48,8 +48,8 @@ _ATTEMPTS_PER_OPENING = 50
 _OPENING_BATCH_SIZE = 64
 # Larger inference batches use more memory and are no faster on a CPU.
 _MAX_SLOTS = 128
-# Games between checks of the sequential test. Fewer would make inference batches small, and more
-# would waste games after the test has stopped.
+# Number of games between checks of the sequential test. A lower value shrinks inference batches,
+# and a higher value wastes games after the test has stopped.
 _GAMES_PER_CHUNK = 64
 
 

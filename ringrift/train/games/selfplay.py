@@ -59,7 +59,7 @@ class ShardBuffer:
 
 
 def run_selfplay(job: SelfplayJob, evaluator: SearchEvaluator, world: JobContext) -> Finished:
-    """Play the job's games, emitting a `ShardWritten` line for each shard.
+    """Play the job's games, emitting a `ShardWritten` message for each shard.
 
     A game is determined by the run that started it, its start index, the job's settings and the
     evaluator.
@@ -115,7 +115,10 @@ class _GameSource(Protocol):
 def _play_and_write(
     job: SelfplayJob, batch: _GameSource, context: JobContext, save_unfinished: Callable[[], int]
 ) -> Finished:
-    """Write games as they finish, then call `save_unfinished`, which returns the number saved."""
+    """Play games and write them to shards until the job completes or is stopped.
+
+    `save_unfinished` is called at the end and returns the number of unfinished games it saved.
+    """
     started = context.clock()
     buffer = ShardBuffer(job.games_per_shard)
     reporter = ProgressReporter(context, unit=GAMES_UNIT, total=job.games)
@@ -172,7 +175,7 @@ def _save_unfinished(job: SelfplayJob, batch: GameBatch) -> int:
         except CarryError as error:
             if not job.ongoing:
                 raise
-            # The job's finished games are already submitted, so do not fail it over the extra ones.
+            # The finished games are already submitted, so losing unfinished games is not fatal.
             _LOG.warning("%s", error)
             return 0
     return len(games)

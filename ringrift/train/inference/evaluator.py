@@ -35,7 +35,10 @@ _USUAL_CHOICES = 45
 _CHECK_ROUNDS = 20
 _CHECK_SECONDS = 0.5
 _MIN_TORCH_SPEEDUP = 1.25
-"""Speedup needed to prefer PyTorch. The margin keeps the choice, and thus seeded games, stable."""
+"""Minimum speedup at which PyTorch is preferred to the fused kernels.
+
+The margin prevents timing noise from changing the backend, so seeded games stay reproducible.
+"""
 
 
 class EvaluatorError(ValueError):
@@ -424,7 +427,10 @@ def _should_use_bfloat16(network: Network, exact: _TorchBackend, rounded: _Torch
 def _is_faster(
     one: _TorchBackend, other: Forward, planes: Tensor, min_speedup: float = 1.0
 ) -> bool:
-    """Compare the best times of interleaved runs, which is robust to load spikes."""
+    """Return whether backend `one` is more than `min_speedup` times as fast as `other`.
+
+    Runs are interleaved and only the best times are compared, which is robust to load spikes.
+    """
     # Use CPU time, because wall time on a busy machine includes other processes.
     clock = time.thread_time if one.device.type == "cpu" else time.perf_counter
     for backend in (one, other):

@@ -17,7 +17,7 @@ from ringrift.train.base.artifacts import MAX_ARTIFACT_BYTES, MAX_SEALED_BYTES, 
 from ringrift.train.base.header import MAX_HEADER_BYTES, HeaderError, read_header
 from ringrift.train.data.shards import RecordError, read_shard
 
-MOST_HEADER_BYTES = MAX_HEADER_BYTES  # released name
+MOST_HEADER_BYTES = MAX_HEADER_BYTES  # alias kept for backward compatibility
 
 
 class ImportFileError(ValueError):
@@ -62,7 +62,7 @@ ImportedFile = ImportedShard | ImportedModel | ImportedOptimizer
 
 
 def inspect_file(path: Path) -> ImportedFile:
-    """Identify a file, replay its games or run its model, and describe it.
+    """Detect a file's type, validate it by replay or inference, and return its metadata.
 
     Optimizer state can only be checked together with its model; see `check_optimizer`.
 
@@ -129,7 +129,10 @@ def _unrecognized_file_error(path: Path, reason: str) -> ImportFileError:
 
 
 def _validate_shard(path: Path, sha256: str) -> None:
-    """Build the shard's training samples. One invalid sample would fail every training job."""
+    """Validate a shard by building its training samples.
+
+    A single invalid sample would make every training job fail.
+    """
     try:
         header, games = read_shard(path, sha256)
     except RecordError as error:

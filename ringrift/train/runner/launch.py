@@ -1,12 +1,12 @@
 """Start a job through the fork server, or directly if the server is unavailable.
 
 `python -I -S launch.py SOCKET` has the same protocol and exit status as `python -m
-ringrift.train.job`. One launcher runs per job, so its imports are minimal. Killing it kills the
-job, and signals to its process group reach the job too.
+ringrift.train.job`. One launcher runs per job, so its imports are minimal. Killing the launcher
+kills the job, and signals sent to the launcher's process group also reach the job.
 
-It receives messages consisting of a letter and a number: the job's PID (`p`), the exit status
-reported by the job (`s`), and the wait status reported by the server (`w`). The connection closes
-once the job has exited.
+The launcher receives messages consisting of a letter and a number: the job's PID (`p`), the exit
+status reported by the job (`s`), and the wait status reported by the server (`w`). The connection
+closes once the job has exited.
 """
 
 import os

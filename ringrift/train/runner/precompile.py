@@ -63,7 +63,7 @@ _CONFIG = Config("hex8", 2)
 _POLL_INTERVAL_S = 0.5
 
 _in_memory: set[Path] = set()
-"""Markers of the parts that this process has loaded. They stay usable if the cache is lost."""
+"""Marker paths of the loaded kernel groups, which stay usable even if the disk cache is lost."""
 
 
 def marker_path(part: str = "rows") -> Path:
@@ -75,7 +75,7 @@ def marker_path(part: str = "rows") -> Path:
 
 
 def is_compiled(parts: Collection[str]) -> bool:
-    """Return whether all `parts` are in memory, in the cache or included in the wheel."""
+    """Return whether all given kernel groups are loaded, cached or included in the wheel."""
     read_only = cache_roots()[1:]
     return all(
         path in _in_memory
@@ -87,7 +87,7 @@ def is_compiled(parts: Collection[str]) -> bool:
 def compile_kernels(
     world: JobContext, wait: Callable[[float], None], parts: Collection[str] | None = None
 ) -> None:
-    """Compile `parts` (default: all), waiting for any that another process is compiling.
+    """Compile kernel groups (default: all), waiting for those that another process is compiling.
 
     If the job is stopped, return after the current group.
     """
@@ -113,7 +113,7 @@ def _load(name: str) -> None:
 
 
 def _compile(name: str) -> bool:
-    """Compile a part. Return False if another process is compiling it or has just finished."""
+    """Compile a kernel group. Return False if another process has locked or just compiled it."""
     path = marker_path(name)
     try:
         path.parent.mkdir(parents=True, exist_ok=True)

@@ -84,7 +84,7 @@ class SequentialTest:
         return min(self.first_look + analyses * self.every, self.max_blocks(seats))
 
     def chunk_end(self, played: int, openings: int, seats: int) -> int:
-        """Return the end of a chunk of at least `openings` blocks that starts after `played`.
+        """Return the total block count after `played` blocks and a chunk of at least `openings`.
 
         The chunk is extended to the next analysis, or to the final one if less than a full chunk
         would remain.
@@ -93,7 +93,7 @@ class SequentialTest:
         return end if end + openings <= last else max(last, played + openings)
 
     def max_blocks(self, seats: int) -> int:
-        """Return the block count of the final analysis.
+        """Return the maximum match length in blocks, at which the final analysis runs.
 
         Raises:
             ValueError: `maximum_games` is reached before the first analysis.
@@ -129,17 +129,17 @@ class SequentialResult:
 
 
 def promotion_test(attempt: int) -> SequentialTest:
-    """Return the test for the current champion's `attempt`-th challenger, counting from 1."""
+    """Return the sequential test for the `attempt`-th candidate (from 1) to play the champion."""
     return SequentialTest(error=error_budget(attempt))
 
 
 def error_budget(attempt: int, total: float = 0.05) -> float:
-    """Return the type I error allowed for a champion's `attempt`-th challenger.
+    """Return the type I error allowed for the `attempt`-th candidate to play a champion.
 
-    The first challenger gets 0.7 of `total` and the k-th gets 0.3 / (k (k - 1)). These fractions
-    sum to 1, so the chance of promoting any of an unlimited series of equal challengers stays below
-    `total`. Later challengers need less of the budget because they keep getting stronger. The count
-    restarts with each champion.
+    The first candidate gets 0.7 of `total` and the k-th gets 0.3 / (k (k - 1)). These fractions
+    sum to 1, so the chance of promoting a candidate that merely equals the champion stays below
+    `total`, however many are tested. Later candidates need less of the budget because they keep
+    getting stronger. The count restarts with each champion.
 
     Raises:
         ValueError: `attempt` is less than 1.
@@ -259,7 +259,7 @@ class PromotionSettings:
 
 
 DEFAULT_SETTINGS = PromotionSettings()
-Check = CheckView  # released name
+Check = CheckView  # alias kept for backward compatibility
 
 
 class PromotionCheck(CheckView, frozen=True):

@@ -309,7 +309,7 @@ class _Likelihood:
         return float(np.sum(self.wins * edge - self.games * np.logaddexp(0.0, edge)))
 
     def derivatives(self, strength: Vector) -> tuple[Vector, Vector]:
-        """Return the gradient by player and the Fisher information of each pairing."""
+        """Return the gradient for each player and the Fisher information of each pairing."""
         edge = strength[self.a] - strength[self.b] - self.log_opponents
         expected = np.exp(-np.logaddexp(0.0, -edge))
         surplus = self.wins - self.games * expected

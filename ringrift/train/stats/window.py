@@ -25,8 +25,8 @@ def training_threshold(played: int, *, share: float, first: int, most: int) -> i
 def training_core_count(cores: int) -> int:
     """Return how many cores a training job takes from self-play.
 
-    CPU training scales poorly (one core reached at least 75% of the speed of two), so it gets just
-    enough cores to keep up.
+    CPU training scales poorly (one core reached at least 75% of the speed of two), so training gets
+    just enough cores to keep up with self-play.
     """
     return max(1, cores // 4)
 

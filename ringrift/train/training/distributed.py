@@ -24,7 +24,7 @@ processes = cast(Any, torch.distributed)
 differentiable = cast(Any, functional)
 
 _COLLECTIVE_TIMEOUT = timedelta(days=7)
-"""Effectively unlimited, because the job process stops all local ranks if one fails."""
+"""Collectives effectively never time out: the job process stops all local ranks if one fails."""
 
 
 @dataclass(frozen=True, slots=True)

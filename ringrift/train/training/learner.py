@@ -27,7 +27,7 @@ from ringrift.train.network import Network, Outputs
 from ringrift.train.training.distributed import ProcessGroup, synchronize_batch_norms
 
 _LOSS_WEIGHTS = {
-    # As in Silver et al. 2018. These are the two main heads used for play.
+    # The policy and value heads, which are used for play, have equal weight (Silver et al. 2018).
     "policy": 1.0,
     "wins": 1.0,
     "ranks": 0.3,  # one distribution per seat; 20% of the utility with three or more players
@@ -144,7 +144,8 @@ EARLY_HALF_LIFE_FRACTION = 0.05  # fraction of the samples trained on so far
 WARM_UP_ROWS, WARM_UP_STEPS = 2_048, 32
 _WEIGHT_DECAY = 1e-4
 _MAX_GRADIENT_NORM = 4.0
-# Large enough to suppress gradients that are only rounding noise, such as a shared policy bias's.
+# Adam's epsilon is large enough to suppress gradients that consist only of rounding noise, such as
+# the gradient of a bias shared by all policy logits.
 _ADAM_EPSILON = 1e-5
 
 Precision = Literal["float32", "bfloat16"]
@@ -185,9 +186,9 @@ class Learner:
         self._precision = precision
 
     def learning_rate(self, peak: float, rows: int, batch_size: int = 0) -> float:
-        """Return the rate for the next step of `rows` samples: linear warm-up, then `peak`.
+        """Return the learning rate for a step of `rows` samples, with linear warm-up to `peak`.
 
-        `batch_size` is the job's regular batch size. Only its last step may be smaller.
+        `batch_size` is the job's regular batch size. Only the last batch may be smaller.
         """
         return peak * min(1.0, (self.rows + rows) / max(WARM_UP_ROWS, WARM_UP_STEPS * batch_size))
 

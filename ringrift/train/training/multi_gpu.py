@@ -126,7 +126,7 @@ def _write_stdin(process: subprocess.Popen[bytes], data: bytes) -> None:
 def _read_messages(
     ranks: Sequence[subprocess.Popen[bytes]], context: JobContext
 ) -> Iterator[tuple[int, object]]:
-    """Yield (rank, job line) for each line of output, and (rank, exit status) on each exit."""
+    """Yield (rank, message) for each line of output, and (rank, exit status) on each exit."""
     terminated = False
     with selectors.DefaultSelector() as selector:
         for rank, process in enumerate(ranks):
@@ -140,7 +140,7 @@ def _read_messages(
             ready: list[int] = [key.data for key, _ in selector.select(POLL_INTERVAL_S)]
             if not ready:
                 continue
-            # Read a killed rank first, because it is the reason that the other ranks fail.
+            # Read from a killed rank first, because its exit causes the other ranks to fail.
             rank = min(ready, key=lambda each: (ranks[each].poll() or 0) >= 0)
             out = ranks[rank].stdout
             assert out is not None

@@ -155,7 +155,10 @@ def train_model(job: TrainingJob, around: TrainingContext) -> TrainingDone | Non
 def compute_validation_losses(
     learner: Learner, batches: BatchBuilder, rows: NDArray[np.int64], batch_size: int
 ) -> tuple[float | None, ...]:
-    """Return the averaged model's loss on `rows` for each head, or None if it has no targets."""
+    """Return the averaged model's loss per head on the samples indexed by `rows`.
+
+    The loss is None for a head that has no targets.
+    """
     total = np.zeros((2, len(TERMS)))
     for start in range(0, len(rows), batch_size):
         part = batches.build(rows[start : start + batch_size], ROOT_VALUE_SHARE)
@@ -215,7 +218,7 @@ class _TrainingLoop:
             if now - saved >= CHECKPOINT_INTERVAL_S:
                 saved = now
                 self._save_checkpoint()
-        # The node will rerun this job if it is killed before it records the candidate.
+        # Save a final checkpoint, because a crash before the candidate is recorded reruns the job.
         self._save_checkpoint()
         return True
 
@@ -448,7 +451,10 @@ def _publish(job: TrainingJob, learner: Learner, budget: str) -> tuple[Artifact,
 
 
 def _checkpoint_path(job: TrainingJob, window: TrainingWindow) -> Path | None:
-    """Return a path derived from all training inputs, so only the same job can resume from it."""
+    """Return the job's checkpoint path, or None if checkpointing is disabled.
+
+    The file name includes a hash of all training inputs, so no other job can resume from the file.
+    """
     if job.checkpoint_dir is None:
         return None
     parents = [part.sha256 for part in (job.parent, job.parent_state) if part is not None]

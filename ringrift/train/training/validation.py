@@ -23,11 +23,14 @@ from ringrift.train.network.fused import FusedNetwork, can_fuse
 from ringrift.train.network.weights import WeightsError, WeightsInfo, load_weights
 
 MAX_OUTPUT = 1e5
-"""Outputs are logits. Those of a working model are smaller by orders of magnitude."""
+"""Maximum absolute model output. A healthy model's logits are orders of magnitude smaller."""
 MAX_SECOND_MOMENT = 1e4
-"""Gradient clipping keeps Adam's mean squared gradient at or below 16."""
+"""Maximum accepted value of Adam's second moment. Gradient clipping keeps it at or below 16."""
 MAX_UPDATE = 100.0
-"""With Adam's default betas, the first moment stays below 7.3 times the root of the second."""
+"""Maximum accepted ratio of Adam's first moment to the square root of its second moment.
+
+With the default betas, the ratio stays below 7.3.
+"""
 
 _POSITIONS = 12
 _TURNS_BETWEEN_POSITIONS = 5
@@ -61,7 +64,7 @@ def load_validated_model(path: Path, config: Config, sha256: str) -> tuple[Weigh
 
 
 def check_model(network: Network, config: Config, *, fused: bool = False) -> None:
-    """Run a copy of the model on the CPU, both as training and as self-play would.
+    """Run a copy of the model on the CPU, using both the training and self-play code paths.
 
     Args:
         network: The model to check.

@@ -23,7 +23,7 @@ from ringrift.train.search.search import InputBuffer
 from ringrift.wire.decoding import json_decoder
 
 STARTUP_TIMEOUT_S = 180.0
-"""Long enough for the server to load PyTorch and the GPU driver on a busy machine."""
+"""Time allowed for the server to load PyTorch and the GPU driver, even on a busy machine."""
 RESPONSE_TIMEOUT_S = 60.0
 
 
@@ -53,7 +53,7 @@ class SharedEvaluator:
         self._ready = [False] * GROUPS
 
     def ask(self, group: int, rows: int, wanted: int) -> None:
-        """Submit a group's positions. Raise ServerLostError if the server is gone."""
+        """Submit a group's positions. Raise ServerLostError if the server has exited."""
         self._groups[group].asked[:] = rows, wanted
         try:
             self._connection.sendall(bytes([group]))

@@ -19,7 +19,7 @@ from ringrift.engine.state import Tables
 from ringrift.wire.job import ConfigName, Weights
 
 GROUPS = 2
-"""Double buffering: one half of the games is searched while the other half is evaluated."""
+"""Number of game groups per client. One group is searched while the other is evaluated."""
 MAX_HANDSHAKE_BYTES = 16_384
 _PAGE_BYTES = 4096
 """Buffers are page-aligned because memory is pinned in whole pages."""

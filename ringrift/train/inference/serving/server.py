@@ -171,7 +171,7 @@ class InferenceServer:
             self._pending = [r for r in self._pending if r.client is not client]
 
     def _read_request(self, client: _Client, group: int) -> _Request:
-        """Read and validate a request, so that a bad one cannot affect other clients."""
+        """Read and validate a request, so that an invalid request cannot affect other clients."""
         if group >= len(client.groups) or group in client.in_flight:
             raise ValueError(f"Group {group} is invalid or already has a pending request.")
         shared = client.groups[group]
