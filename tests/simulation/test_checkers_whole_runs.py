@@ -65,7 +65,7 @@ def test_voters_must_agree_on_leader_within_10_s() -> None:
         _finish(late)
 
 
-def test_leader_known_before_healing_counts_until_restart() -> None:
+def test_leader_agreement_survives_healing_but_not_restart() -> None:
     cluster = Cluster()
     _agree_on_leader(cluster)
     cluster.monitor.on_heal(VOTERS)

@@ -250,7 +250,7 @@ def test_adjacent_shards_pass_and_duplicate_is_detected() -> None:
     harness.expect_violation_from("games count once", command, ShardKept(part.sha256, False), event)
 
 
-def test_late_flag_must_match_claim() -> None:
+def test_shard_must_be_marked_late_only_if_its_claim_is_stale() -> None:
     event = ShardRegistered(config=CONFIG, shard=SHARD.sha256, games=8, total=8)
     for stale in (0, 1):
         harness = WorkHarness()
@@ -277,7 +277,7 @@ def _prepare_training_completion(harness: WorkHarness) -> tuple[int, c.CompleteW
     return item, command
 
 
-def test_model_is_published_once_by_a_completion() -> None:
+def test_model_must_be_published_once_when_its_work_completes() -> None:
     harness = WorkHarness()
     item, command = _prepare_training_completion(harness)
     event = ModelPublished(config=CONFIG, model="7" * 64, generation=1, rows=5)

@@ -16,13 +16,13 @@ BUSY = CoverageCounts(
 IDLE = CoverageCounts()
 
 
-def test_busy_run_has_no_gaps() -> None:
+def test_busy_run_has_no_coverage_gaps() -> None:
     assert find_coverage_gaps([BUSY] * 2_000) == []
     assert find_coverage_gaps([BUSY] * 150) == []
     assert find_coverage_gaps([BUSY]) == []
 
 
-def test_idle_run_reports_every_gap() -> None:
+def test_idle_run_reports_every_coverage_gap() -> None:
     missing = find_coverage_gaps([IDLE] * 2_000)
     assert len(missing) == 9
     assert "acknowledged commands: 0 in the median seed, expected at least 200." in missing
@@ -50,7 +50,7 @@ def test_minimum_totals_scale_with_seeds_but_medians_do_not() -> None:
     ]
 
 
-def test_zero_seeds_report_every_gap() -> None:
+def test_run_without_seeds_reports_every_coverage_gap() -> None:
     assert len(find_coverage_gaps([])) == 9
 
 

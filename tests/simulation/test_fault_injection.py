@@ -87,7 +87,7 @@ def test_every_fault_kind_is_reverted() -> None:
         assert (machine.disk.capacity, machine.disk.fsync_fails) == (None, False)
 
 
-def test_fault_plans_are_subsets_covering_every_kind() -> None:
+def test_fault_plans_vary_by_seed_and_together_cover_every_kind() -> None:
     plans = [generate_fault_plan(random.Random(seed), 38.0) for seed in range(100)]
     kinds = [{fault.kind for fault in plan} for plan in plans]
     assert set().union(*kinds) == set(FAULT_PROBABILITIES)

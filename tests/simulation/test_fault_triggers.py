@@ -15,7 +15,7 @@ def make_triggered_fault(trigger: Trigger) -> Fault:
     )
 
 
-def test_triggers_are_found_in_a_step() -> None:
+def test_fault_triggers_are_detected_in_a_voter_step() -> None:
     entry = Entry(1, 1, 0, 0, 0, b"", ("a",))
     step = Step(
         send=[Envelope("b", VoteReply(2, True)), Envelope("b", VoteReply(2, False))],
@@ -41,7 +41,7 @@ def test_new_leaders_crash_until_fault_ends() -> None:
     assert sum(machine.is_leader for machine in harness.machines.values()) == 1
 
 
-def test_unfired_trigger_crashes_nothing() -> None:
+def test_no_node_crashes_unless_the_trigger_fires() -> None:
     harness = FaultHarness(make_triggered_fault("snapshot"))
     harness.events.run(19.9)
     assert all(machine.boot == 1 for machine in harness.machines.values())

@@ -85,7 +85,7 @@ class _Entry:
         return (self.last_success > -math.inf, self.trust, self.known_at)
 
     def dial_key(self) -> tuple[float, int, int]:
-        """Return the dial order: latest success, then fewest failures, then most trusted source."""
+        """Return the sort key for dialing: latest success, fewest failures, most trusted source."""
         return (-self.last_success, self.failures, -self.trust)
 
 
@@ -149,9 +149,9 @@ class AddressBook:
         return self._select_addresses(node, lambda entry: entry.is_fresh(now))
 
     def unidentified_addresses(self, now: float) -> tuple[Address, ...]:
-        """Return the addresses that are due for an identification attempt.
+        """Return the addresses that should be dialed now to find out which node is listening.
 
-        Addresses with a verified node are excluded. An unverified hint does not exclude an address.
+        An address is excluded only if a connection has verified its node; a hint is not enough.
         """
         verified = {
             address

@@ -96,7 +96,7 @@ class Discovery:
                 backoff_s = min(2 * backoff_s, MAX_BACKOFF_S)
 
     async def _announce_and_browse(self, pulse: LoopReporter) -> None:
-        """Announce and browse until this node's addresses change."""
+        """Announce this node and browse for peers over mDNS until a local address changes."""
         addresses = await self._list_addresses()
         if not addresses:
             raise MdnsError("this machine has no network address; connect it to a network")

@@ -20,7 +20,7 @@ from ringrift.wire.views import MetricValue
 
 REFRESH_INTERVAL_S = 1.0
 HEARTBEAT = GossipPacket(Ping(0), (), ())
-"""Sent to each voter every second. SWIM numbers its probes from 1, so it ignores the reply."""
+"""A ping sent to each voter every second. SWIM probe numbers start at 1, so 0 never collides."""
 HEARTBEAT_REPLY = GossipPacket(Ack(0), (), ())
 
 
@@ -54,7 +54,7 @@ class GossipDriver:
         self._last_contact: dict[str, float] = {}
 
     def receive(self, peer: str, message: GossipMessage) -> None:
-        """Process a message from a connected peer."""
+        """Process a gossip message from a connected peer."""
         now = self._last_contact[peer] = self._clock.now()
         if message == HEARTBEAT:
             self._send(peer, HEARTBEAT_REPLY)
@@ -113,7 +113,7 @@ class GossipDriver:
 
     def _send_heartbeats(self) -> None:
         for peer in sorted(self._links):
-            # After a restart the table can be empty until there is a leader.
+            # After a restart, the member table can be empty until there is a leader.
             if peer not in self._table or self._table[peer].is_voter:
                 self._send(peer, HEARTBEAT)
 

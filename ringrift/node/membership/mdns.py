@@ -1,8 +1,8 @@
 """Multicast DNS: announce this node on the local network and browse for other nodes.
 
 Announcements are untrusted, so they are bounded and validated; invalid ones are only counted. The
-zeroconf library runs its own threads. `Mdns` methods block and must be called through a `Blocking`.
-Only the `changed` callback runs on a zeroconf thread.
+zeroconf library runs its own threads. `Mdns` methods block and must be called through a
+`BlockingRunner`. Only the `changed` callback runs on a zeroconf thread.
 """
 
 import ipaddress
@@ -38,7 +38,10 @@ class Announcement:
     port: int
 
     def txt(self) -> dict[str, str]:
-        """Return the TXT record, in which `incarnation` is the cluster ID. SRV has the port."""
+        """Return the fields of the DNS TXT record.
+
+        The `incarnation` field holds the cluster ID. The port is announced in the SRV record.
+        """
         return {"incarnation": self.cluster_id, "node": self.node, "version": self.version}
 
 
@@ -115,7 +118,10 @@ class ServiceCache:
         return names
 
     def record_response(self, name: str, records: ServiceRecords | None) -> None:
-        """Cache a name's records, unless the query failed (None) or the name has been removed."""
+        """Cache the DNS records of a service.
+
+        Does nothing if the query failed (`records` is None) or the service has been removed.
+        """
         if name in self._services and records is not None:
             announcement, addresses = parse_records(records) or (None, ())
             self._services[name] = _Service(
@@ -134,7 +140,7 @@ class ServiceCache:
         return bool(self._pending)
 
     def retry_unresolved(self) -> None:
-        """Queue all unresolved names again."""
+        """Queue another query for each unresolved service name."""
         self._pending |= {
             name: None for name, service in self._services.items() if not service.resolved
         }
@@ -149,7 +155,7 @@ class ServiceCache:
         ]
 
     def metrics(self) -> dict[str, int]:
-        """Count peers, foreign nodes, foreign clusters and invalid announcements."""
+        """Count peers, other clusters and their nodes, and invalid announcements."""
         services = self._services.values()
         others = {
             (s.announcement.cluster_id, s.announcement.node)
@@ -290,7 +296,10 @@ def select_multicast_interfaces(
 
 
 def _is_routable_ipv6(text: str) -> bool:
-    """Return whether this is a routable IPv6 address. Container interfaces have link-local ones."""
+    """Return whether `text` is an IPv6 address that is neither link-local nor loopback.
+
+    This excludes container interfaces, which have only link-local IPv6 addresses.
+    """
     address = ipaddress.ip_address(text)
     return address.version == 6 and not address.is_link_local and not address.is_loopback
 

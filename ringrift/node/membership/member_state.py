@@ -1,9 +1,9 @@
 """Member states, broadcast queues and the probe topology.
 
-`MemberStates` keeps the highest-precedence statement about each member, ordered by (boot,
+`MemberStates` keeps the highest-precedence status update for each member, ordered by (boot,
 incarnation, alive < suspect < dead). A later boot overrides earlier boots, a refutation overrides a
 suspicion, and death is final within an incarnation. The merge is commutative, associative and
-idempotent, so nodes that receive the same statements converge.
+idempotent, so nodes that receive the same updates converge.
 
 `Topology` determines which nodes may probe and suspect a member: those that can have a connection
 to it. Nodes that accept inbound connections form a full mesh; the rest connect only to their
@@ -19,24 +19,24 @@ from ringrift.wire.peer import MemberUpdate, SoftState, SoftStateUpdate, Status
 
 _RANK: dict[Status, int] = {"alive": 0, "suspect": 1, "dead": 2}
 MAX_ACCUSERS = 4
-"""Maximum accusers recorded per suspicion. At this count the timeout is already at its minimum."""
+"""Maximum number of reporting nodes recorded per suspicion. More would not shorten the timeout."""
 
 Precedence = tuple[int, int, int]
 
 
 def precedence(statement: MemberUpdate) -> Precedence:
-    """Return the sort key of a statement. A higher key overrides a lower one."""
+    """Return the sort key of a member update. A higher key overrides a lower one."""
     return statement.boot, statement.incarnation, _RANK[statement.status]
 
 
 @dataclass(slots=True)
 class MemberState:
-    """The current statement about one member.
+    """The most recently accepted status update for one member.
 
     Attributes:
-        since: When the statement was accepted, on the caller's clock.
+        since: When the update was accepted, on the caller's clock.
         since_active: The same instant in `Timers.active_time`.
-        accusers: The nodes that made the statement, in order of arrival.
+        accusers: The nodes that reported this status, in order of arrival.
         disconnected: The connection broke, redialing failed, and responsive peers could not reach
             the member either.
     """
@@ -61,7 +61,7 @@ class MemberStates:
     def merge(
         self, statement: MemberUpdate, now: float, active_time: float
     ) -> Literal["new", "confirmed", "known"]:
-        """Merge a statement and return whether it was new, a confirmation or already known."""
+        """Merge a member update and return whether it was new, a confirmation or already known."""
         state = self.by_node.get(statement.about)
         if state is None or precedence(statement) > precedence(state.statement):
             self.by_node[statement.about] = MemberState(statement, now, active_time, [statement.by])
@@ -80,7 +80,7 @@ class MemberStates:
 T = TypeVar("T")
 
 BroadcastKey = tuple[str, str]
-"""The subject and the originator of a broadcast."""
+"""The IDs of the node that a broadcast describes and of the node that created the broadcast."""
 
 
 @dataclass(slots=True)
@@ -93,7 +93,7 @@ class _Broadcast(Generic[T]):
 class BroadcastQueue(Generic[T]):
     """A queue of gossip broadcasts with limited retransmission.
 
-    Each broadcast is sent once each to a bounded number of peers. It is also sent `repeats` times
+    Each broadcast is sent once to a bounded number of peers. It is also sent `repeats` times
     to every peer in `dependents`, because those peers have few other sources.
     """
 
@@ -110,7 +110,7 @@ class BroadcastQueue(Generic[T]):
         self._broadcasts.pop(key, None)
 
     def mark_known(self, peer: str, key: BroadcastKey) -> None:
-        """Record that a peer already has a broadcast, so that it is not sent there."""
+        """Record that a peer already has a broadcast, to avoid sending a duplicate."""
         broadcast = self._broadcasts.get(key)
         if broadcast is not None:
             broadcast.sent[peer] = self._repeats
@@ -168,7 +168,7 @@ class SoftStateRecord:
 
 
 class SoftStates:
-    """Soft state by node ID. Each node writes only its own, and the latest version wins."""
+    """The latest version of each node's soft state. Only the owning node creates new versions."""
 
     def __init__(self) -> None:
         self.by_node: dict[str, SoftStateRecord] = {}
@@ -189,7 +189,10 @@ class SoftStates:
 
 @dataclass(frozen=True, slots=True)
 class Peer:
-    """A member's role and reachability. `relays` applies if it accepts no inbound connections."""
+    """A member's role and reachability.
+
+    `relays` is used only if the member does not accept inbound connections.
+    """
 
     is_voter: bool = False
     inbound: bool = True

@@ -24,7 +24,7 @@ INDIRECT_PROBES = 3
 MAX_FORWARDED_PINGS = 256
 """Maximum concurrent pings on behalf of other nodes. Further requests get an immediate `Nack`."""
 NACK_TIMEOUT_FRACTION = 0.5
-"""Fraction of the requester's timeout after which a helper sends a `Nack`."""
+"""Fraction of the requester's timeout after which an unanswered indirect ping gets a `Nack`."""
 
 
 @dataclass(slots=True)
@@ -91,7 +91,7 @@ class FailureDetector:
             self._schedule_probe(target, self._rng.random() * self._next_probe_delay(target))
 
     def probe_soon(self, target: str) -> None:
-        """Schedule an extra probe of a suspect, so enough confirmations arrive in one interval.
+        """Schedule an extra probe of a suspect member to confirm the suspicion within one interval.
 
         Regular probes keep their schedule, because resetting it would synchronize the probers.
         """

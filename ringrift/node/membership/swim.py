@@ -48,9 +48,9 @@ OutgoingMessages = list[tuple[str, GossipMessage]]
 FANOUT = 3
 """Number of peers contacted per gossip round."""
 RETRANSMIT_MULTIPLIER = 3
-"""Each node retransmits a statement this many times log2 of the cluster size."""
+"""Each node sends a member update about `RETRANSMIT_MULTIPLIER * log2(cluster size)` times."""
 SOFT_STATE_TRANSMITS = 3
-"""Transmissions of a soft state per node. Anti-entropy reaches the few nodes that miss it."""
+"""Number of times each node sends a soft state update. Anti-entropy repairs missed updates."""
 NEW_MEMBER_SYNC_S = 10.0
 """How long to sync at a faster rate while a new member's status is unknown."""
 MAX_INCARNATION = 2**53
@@ -58,9 +58,10 @@ MAX_INCARNATION = 2**53
 
 @dataclass(frozen=True, slots=True)
 class MemberStatus:
-    """This node's view of a member, unchanged for `since_s` seconds.
+    """A member's status as seen by this node. `since_s` is the age of the status in seconds.
 
-    The status is unknown if there is no statement about the member or all its probers are dead.
+    The status is unknown if no update about the member has arrived, or if every node that can probe
+    the member is dead.
     """
 
     status: Status | Literal["unknown"]
@@ -173,10 +174,10 @@ class Gossip:
         return self._drain_outbox()
 
     def receive(self, peer: str, message: GossipMessage, now: float) -> OutgoingMessages:
-        """Process a message from a peer."""
+        """Process a gossip message from a peer and return the messages to send."""
         self._advance_time(now)
         for statement in message.statements:
-            self._merge_statement(statement, peer)
+            self._merge_member_update(statement, peer)
         if not isinstance(message, SyncRequest):
             for soft in message.soft:
                 if soft.node != self.me and soft.node in self._topology.table:
@@ -189,7 +190,7 @@ class Gossip:
                 self._reply_to_sync(peer, message)
             case SyncReply(wants=wants):
                 if wants:
-                    self._send(peer, SyncReply((self._own,), self._build_soft_messages(wants)))
+                    self._send(peer, SyncReply((self._own,), self._build_soft_state_updates(wants)))
         return self._drain_outbox()
 
     def tick(self, now: float) -> OutgoingMessages:
@@ -260,7 +261,9 @@ class Gossip:
         soft = (
             ()
             if probe is None
-            else self._build_soft_messages(self._soft_broadcasts.take(peer, MAX_GOSSIP_SOFT_STATES))
+            else self._build_soft_state_updates(
+                self._soft_broadcasts.take(peer, MAX_GOSSIP_SOFT_STATES)
+            )
         )
         self._send(peer, GossipPacket(probe, tuple(statements), soft))
 
@@ -275,7 +278,7 @@ class Gossip:
         self._soft.by_node.pop(member, None)
         self._soft_broadcasts.drop((member, ""))
 
-    def _merge_statement(self, statement: MemberUpdate, source: str) -> None:
+    def _merge_member_update(self, statement: MemberUpdate, source: str) -> None:
         if statement.about == self.me:
             self._maybe_refute(statement)
             return
@@ -356,7 +359,7 @@ class Gossip:
             return
         statement = member_state.statement
         self.counters.accused += self.me not in member_state.accusers
-        self._merge_statement(
+        self._merge_member_update(
             MemberUpdate(target, statement.boot, statement.incarnation, "suspect", self.me), self.me
         )
         member_state = self._members.by_node[target]
@@ -391,7 +394,7 @@ class Gossip:
             return
         statement = member_state.statement
         self.counters.declared += 1
-        self._merge_statement(
+        self._merge_member_update(
             MemberUpdate(about, statement.boot, statement.incarnation, "dead", self.me), self.me
         )
 
@@ -417,7 +420,10 @@ class Gossip:
         self._schedule_sync(interval_s * (1.0 + 0.2 * self._rng.random()))
 
     def _has_unknown_new_member(self) -> bool:
-        """Return whether a new member has no status. Statements before it joined were ignored."""
+        """Return whether the status of any recently added member is still unknown.
+
+        Updates that arrive before a member is added to the member table are ignored.
+        """
         recent = self._now - NEW_MEMBER_SYNC_S
         return any(
             at > recent and name not in self._members.by_node for name, at in self._added_at.items()
@@ -428,9 +434,9 @@ class Gossip:
         versions = tuple(
             (node, record.boot, record.version) for node, record in self._soft.by_node.items()
         )
-        self._send(peer, SyncRequest(self._list_statements(), versions))
+        self._send(peer, SyncRequest(self._list_member_updates(), versions))
 
-    def _list_statements(self) -> tuple[MemberUpdate, ...]:
+    def _list_member_updates(self) -> tuple[MemberUpdate, ...]:
         return self._own, *(
             member_state.statement for member_state in self._members.by_node.values()
         )
@@ -440,7 +446,7 @@ class Gossip:
         remote = {statement.about: precedence(statement) for statement in request.statements}
         statements = tuple(
             statement
-            for statement in self._list_statements()
+            for statement in self._list_member_updates()
             if statement.about not in remote or precedence(statement) > remote[statement.about]
         )
         versions = {node: (boot, version) for node, boot, version in request.versions}
@@ -451,7 +457,7 @@ class Gossip:
             peer,
             SyncReply(
                 statements,
-                self._build_soft_messages(self._sample_nodes(newer)),
+                self._build_soft_state_updates(self._sample_nodes(newer)),
                 self._sample_nodes(wanted),
             ),
         )
@@ -459,7 +465,7 @@ class Gossip:
     def _sample_nodes(self, nodes: list[str]) -> tuple[str, ...]:
         return tuple(self._rng.sample(nodes, min(MAX_SYNC_SOFT_STATES, len(nodes))))
 
-    def _build_soft_messages(self, nodes: Iterable[str]) -> tuple[SoftStateUpdate, ...]:
+    def _build_soft_state_updates(self, nodes: Iterable[str]) -> tuple[SoftStateUpdate, ...]:
         records = ((node, self._soft.by_node.get(node)) for node in nodes)
         return tuple(
             state.to_message(node, self._now) for node, state in records if state is not None

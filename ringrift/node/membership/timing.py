@@ -38,7 +38,7 @@ class GossipTiming:
         ping_timeout: Timeout of a direct ping. Indirect pings get the rest of `probe_interval`.
         gossip_interval: Maximum delay between transmissions of a broadcast.
         disconnect_timeout: Suspicion timeout after a connection closes and redialing fails.
-        pause_threshold: A timer that is later than this means that the process was paused.
+        pause_threshold: Timer delay above which the process is assumed to have been paused.
         max_health_score: Limit of the local health score. `probe_interval` and `ping_timeout` are
             multiplied by 1 + the score.
     """
@@ -131,7 +131,10 @@ class Timers:
 
 
 Partition = Literal["none", "minority", "isolated"]
-"""Partition severity: over half of the members are alive, over a fifth, or at most a fifth."""
+"""Partition severity, based on the fraction of members that are alive.
+
+The value is "none" above one half, "minority" above one fifth, and "isolated" otherwise.
+"""
 
 RETIRE_AFTER_S = 300.0
 """Time after which a member that is not alive is excluded from partition detection."""
@@ -139,9 +142,10 @@ HEALTHY_ROUNDS = 5
 
 
 def classify_partition(others: Iterable[tuple[bool, float]]) -> Partition:
-    """Classify this node's partition from each other member's (alive, seconds in that state).
+    """Return the severity of the network partition that this node is in, if any.
 
-    This node counts as alive. If it has peers but all are retired, it is isolated.
+    `others` has an (alive, seconds in that state) pair for each other member. This node counts as
+    alive. It is isolated if it has peers and all have been down for longer than `RETIRE_AFTER_S`.
     """
     members = list(others)
     relevant = [alive for alive, since in members if alive or since <= RETIRE_AFTER_S]
@@ -154,7 +158,10 @@ def classify_partition(others: Iterable[tuple[bool, float]]) -> Partition:
 
 
 class SyncSchedule:
-    """The anti-entropy rate: partitioned, recovering, or stable after five healthy rounds."""
+    """The schedule for anti-entropy syncs, which are most frequent during a partition.
+
+    When a partition heals, the mode becomes "recovering", then "stable" after five healthy rounds.
+    """
 
     def __init__(self) -> None:
         self.mode: SyncMode = "partitioned"
@@ -212,10 +219,10 @@ class Counters:
         failed: Probes that received no ack.
         accused: Suspicions that this node started or confirmed.
         declared: Members that this node declared dead.
-        denied: Suspect or dead statements about this node that it refuted.
+        denied: Refutations of updates that marked this node as suspect or dead.
         compared: Full state syncs started.
         stopped: Process pauses detected.
-        ignored: Statements about unknown members or from unauthorized nodes.
+        ignored: Updates about unknown members or from unauthorized nodes.
         dropped: Messages dropped because a send queue was full.
     """
 

@@ -5,8 +5,8 @@ removed. Raft enforces one change at a time. An even number of voters adds no fa
 nodes are never held back to keep the count odd: a node running as a voter receives no entries until
 it is in the configuration.
 
-The format is upgraded once every replica supports the next one. A dead non-voter does not block the
-upgrade; when it returns, it reports that it must be upgraded.
+The state format is upgraded once every replica supports the next version. A dead non-voter does not
+block the upgrade; if it returns with outdated software, it reports that it must be upgraded.
 """
 
 from collections.abc import Set as AbstractSet
@@ -90,7 +90,7 @@ NAME = "format"
 
 
 def plan_format_upgrade(state: ClusterState, dead: AbstractSet[str]) -> list[RaiseFormat]:
-    """Return the command to upgrade the format by one, if all voters and live nodes support it."""
+    """Plan an upgrade to the next state format, if all voters and live nodes support it."""
     target = state.charter.current.format + 1
     if target > formats.NEWEST:
         return []

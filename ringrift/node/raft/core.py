@@ -272,7 +272,7 @@ class Raft:
             self._outbox.send(sender, SnapshotAck(self.term, chunk.index, number))
 
     def report_snapshot(self, peer: str, index: int | None, now: float) -> None:
-        """Record that a follower installed the snapshot at `index`, or failed to if it is None."""
+        """Record that a follower installed the snapshot at `index`. None indicates a failure."""
         if self.leader_state is not None:
             self.leader_state.report_snapshot(peer, index)
             self._advance_commit(now)
@@ -284,7 +284,7 @@ class Raft:
     # Outputs.
 
     def ready(self, now: float) -> Ready | None:
-        """Return the work accumulated since the last call, or None if there is none."""
+        """Return the next batch of writes, messages and committed entries, or None if idle."""
         log = self.log
         apply: tuple[Entry, ...] = ()
         if log.commit > log.applied:
@@ -307,7 +307,10 @@ class Raft:
         return now + self._timing.election * (1.0 + self._rng.random())
 
     def _is_disk_stalled(self, now: float) -> bool:
-        """Return whether a stalled disk rules out leading. A single voter has to wait instead."""
+        """Return whether a disk write has been pending too long for this node to be the leader.
+
+        Always False in a single-voter cluster, because no other node could take over.
+        """
         others = self.log.voters != (self.node,)
         return others and self._outbox.is_stalled(now, self._timing.leader_timeout)
 
@@ -426,7 +429,7 @@ class Raft:
             self._outbox.send(sender, reply)
 
     def _merge_entries(self, entries: Sequence[Entry]) -> bool:
-        """Append the leader's entries, overwriting conflicts. Return whether any were new."""
+        """Append the leader's entries, overwriting conflicts. Return whether the log changed."""
         log = self.log
         for offset, entry in enumerate(entries):
             local_term = log.term_at(entry.index)

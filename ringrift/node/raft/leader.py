@@ -74,14 +74,14 @@ class Progress:
             self.in_flight.popleft()
 
     def update_match(self, index: int, current_round: int) -> None:
-        """Advance `match` to `index` if that is higher."""
+        """Advance the follower's match index to `index`. The match index never decreases."""
         if index > self.match:
             self.match, self.match_round = index, current_round
 
     def has_lost_entries(self, prev_index: int, round_number: int) -> bool:
         """Return whether a rejection shows that the follower lost acknowledged entries.
 
-        Replies can be delayed, so only a round sent after `match` was recorded is evidence.
+        Replies can be delayed, so only heartbeat rounds started after `match` advanced count.
         """
         sent_after_match = round_number > self.match_round
         return self.state != "snapshot" and prev_index <= self.match and sent_after_match
@@ -123,14 +123,14 @@ class ReadIndexQueue:
 
     @property
     def in_flight(self) -> bool:
-        """Whether a round is awaiting acknowledgement."""
+        """Whether a heartbeat round for pending reads is awaiting acknowledgement."""
         return bool(self._in_flight)
 
     def add(self, token: int) -> None:
         self._queued.append(token)
 
     def start_round(self, round_number: int, commit: int) -> None:
-        """Assign all queued reads to the round that starts now."""
+        """Assign all queued reads to the heartbeat round that starts now."""
         assert not self._in_flight
         self._in_flight, self._queued = self._queued, []
         self._round, self._index = round_number, commit
@@ -166,7 +166,7 @@ class SnapshotSender:
         return self._acknowledged == self.chunk_count
 
     def has_timed_out(self, now: float) -> bool:
-        """Return whether the transfer has stalled for longer than an installation may take."""
+        """Return whether the transfer has stalled for longer than the snapshot install timeout."""
         return now - self._last_progress > 10 * self._timing.election
 
     def take_due_chunks(self, now: float) -> range:
@@ -224,9 +224,10 @@ class SnapshotReceiver:
         self._installed: tuple[str, int, int] | None = None
 
     def is_busy(self, commit_index: int) -> bool:
-        """Return whether a snapshot is being installed, or received and ahead of `commit_index`.
+        """Return whether a snapshot is being received or installed.
 
-        A transfer that appends have overtaken does not count: the leader may never finish it.
+        A partly received snapshot at or below `commit_index` is ignored, because the follower has
+        already caught up and the leader may never send the remaining chunks.
         """
         return self._installing or (self._transfer is not None and self._transfer[2] > commit_index)
 
@@ -250,7 +251,10 @@ class SnapshotReceiver:
         return ChunkAction(first, store=True, last=chunk.final, acknowledge=acknowledge)
 
     def mark_installed(self) -> int:
-        """Finish the transfer, even if it was redundant, and return the number to acknowledge."""
+        """Finish the snapshot transfer and return the chunk number to acknowledge.
+
+        Call this even if the log already covered the snapshot.
+        """
         self._installed, self._transfer, self._installing = self._transfer, None, False
         return self._expected
 
@@ -365,7 +369,7 @@ class LeaderState:
             self._send_append(peer, progress.next - 1, prev_term)
             return
         if progress.state != "snapshot":
-            # The entries it needs were compacted while it was slow or unreachable.
+            # The follower was slow or unreachable, and its missing entries have been compacted.
             self._send_snapshot(peer, progress)
         # No index is known to match, but all logs match at index 0.
         self._send_append(peer, 0, 0)
@@ -401,7 +405,7 @@ class LeaderState:
         self._replicate_to(peer)
 
     def report_snapshot(self, peer: str, index: int | None) -> None:
-        """Record that a follower installed the snapshot at `index`, or failed to if it is None."""
+        """Record that a follower installed the snapshot at `index`. None indicates a failure."""
         progress = self.peers.get(peer)
         if progress is None or progress.state != "snapshot":
             return
@@ -435,7 +439,10 @@ class LeaderState:
         self.maybe_start_read_round()
 
     def maybe_start_read_round(self) -> None:
-        """Start a round for queued reads, if none is in flight and this term has a commit."""
+        """Start a heartbeat round to confirm leadership for the queued reads.
+
+        Does nothing while another read round is in flight or before an entry of this term commits.
+        """
         if self.has_committed_in_term and self._reads.needs_round:
             self._round += 1
             for peer, progress in self.peers.items():
@@ -461,7 +468,10 @@ class LeaderState:
     # Leadership transfer.
 
     def transfer_leadership(self, to: str, now: float) -> None:
-        """Start a transfer. Proposals are blocked until the target campaigns or it times out."""
+        """Start transferring leadership to the voter `to`.
+
+        Proposals are blocked until that voter starts an election or the transfer times out.
+        """
         self.pending_transfer = PendingTransfer(to, now + self._timing.election)
         self._maybe_send_timeout_now()
 
@@ -473,6 +483,9 @@ class LeaderState:
             self._outbox.send(self.pending_transfer.to, TimeoutNow(self.term))
 
     def choose_successor(self) -> str:
-        """Return the most up-to-date other voter (one must exist). The lowest ID breaks ties."""
+        """Return the follower with the most up-to-date log, preferring the lowest ID on a tie.
+
+        The configuration must contain at least one voter other than this node.
+        """
         others = [voter for voter in self._log.voters if voter != self.node]
         return max(others, key=lambda peer: self.peers[peer].match)

@@ -58,7 +58,10 @@ class SegmentHeader:
 
 @dataclass(frozen=True, slots=True)
 class Record:
-    """A decoded record. `previous` is the preceding record's checksum; `end` is its end offset."""
+    """A decoded log record.
+
+    `previous` is the checksum of the preceding record. `end` is the offset just past this record.
+    """
 
     entry: Entry
     synced: int
@@ -147,7 +150,10 @@ class _Segment:
 
 @dataclass(slots=True)
 class Log:
-    """The on-disk entries `first_index` to `last_index`. Empty when first = last + 1."""
+    """The on-disk Raft log, holding the entries from `first_index` to `last_index`.
+
+    The log is empty when `first_index == last_index + 1`.
+    """
 
     disk: Disk
     cluster_id: bytes
@@ -270,9 +276,10 @@ class Log:
             self._terms.pop(0)
 
     def truncate(self, after_index: int) -> None:
-        """Durably delete the entries after `after_index`. A crash leaves a longer prefix.
+        """Durably delete the entries after `after_index`.
 
-        Truncation of durable entries must first be recorded in the vote file; see `recover`.
+        A crash can leave the log only partly truncated, but never with gaps. Truncation of durable
+        entries must first be recorded in the vote file; see `recover`.
         """
         assert self.first_index - 1 <= after_index <= self.last_index, after_index
         if after_index == self.last_index:

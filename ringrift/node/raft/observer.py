@@ -27,7 +27,7 @@ from ringrift.wire.peer import LogBatch, LogSnapshotChunk
 from ringrift.wire.raft import Entry, Voters
 
 APPLY_BATCH_ENTRIES = 32
-"""Maximum number of entries applied between checkpoints."""
+"""Maximum number of entries applied before yielding to the event loop."""
 
 
 class FeedError(ReplicaError):
@@ -71,7 +71,10 @@ class ObserverCore:
         return max(self._term, self.state.term)
 
     def reset_stream(self) -> None:
-        """Prepare for a new stream after `state.index`, ignoring messages until it opens."""
+        """Prepare for a new log stream that starts after `state.index`.
+
+        Messages are ignored until the opening batch of the new stream arrives.
+        """
         self._stream_open, self._loader = False, None
 
     def receive(self, message: LogBatch | LogSnapshotChunk, now: float) -> bool:
@@ -89,7 +92,7 @@ class ObserverCore:
         return self._stream_open
 
     def apply(self, message: LogBatch | LogSnapshotChunk) -> Iterator[AppliedBatch]:
-        """Apply a message in batches. The state stays consistent even if this raises.
+        """Apply log entries or a snapshot chunk in batches. Errors leave the state consistent.
 
         Raises:
             FeedError, SnapshotError: The stream is invalid. Resubscribe to any source.
@@ -200,7 +203,10 @@ class Observer(Replica):
         return self._clock.now() - self._core.last_contact
 
     def feed(self, after_index: int) -> EntryCursor:
-        """See `Replica.feed`. After startup, the window begins where the first stream began."""
+        """Return a cursor over the entries applied after `after_index`; see `Replica.feed`.
+
+        After startup, the available entries begin where the first log stream began.
+        """
         return EntryCursor(self._window, after_index)
 
     def snapshot(self) -> Iterator[bytes]:
@@ -215,7 +221,11 @@ class Observer(Replica):
         return self._core.receive(message, self._clock.now())
 
     async def apply(self, message: LogBatch | LogSnapshotChunk) -> None:
-        """See `ObserverCore.apply`. Raises ReplicaStoppedError on an unsupported command."""
+        """Apply log entries or a snapshot chunk; see `ObserverCore.apply`.
+
+        Raises:
+            ReplicaStoppedError: This version does not support a committed command.
+        """
         try:
             for batch in self._core.apply(message):
                 if batch.restored:
@@ -230,7 +240,11 @@ class Observer(Replica):
             raise ReplicaStoppedError(f"Cannot apply the log stream: {error}") from error
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Run until cancelled. Raises CommandError if an unsupported command is committed."""
+        """Keep the observer open until cancelled.
+
+        Raises:
+            CommandError: This version does not support a committed command.
+        """
         try:
             task_status.started()
             await self._failed.wait()

@@ -18,7 +18,7 @@ from ringrift.node.state.results import SessionLost, SessionOpened
 from ringrift.wire.raft import NO_SESSION
 
 RETRY_INTERVAL_S = 0.05
-"""Delay between attempts: about a sixth of the shortest election timeout."""
+"""Delay between proposal attempts: about a sixth of the shortest election timeout."""
 
 
 class SessionLostError(ReplicaError):

@@ -374,4 +374,4 @@ class StoreFailed:
 
 
 DiskResult = WriteLog | StoreChunk | CompactLog | FetchedChunk | StoreFailed
-"""The result of a disk task. A successful task with no output is its own result."""
+"""The result of a disk task. A task that succeeds without output returns the task object."""

@@ -54,7 +54,7 @@ class ReplicaStoppedError(ReplicaError):
 
 
 class FeedBehindError(ReplicaError):
-    """The entries after `after_index` have left the window; restart from a snapshot.
+    """The entries after `after_index` are no longer buffered; restart from a snapshot.
 
     `oldest` is the lowest `after_index` that is still available.
     """
@@ -123,7 +123,7 @@ class Replica(Protocol):
     async def speculative_state(self) -> ClusterState:
         """Return the state that would result if the whole local log were committed.
 
-        Use it only where a wrong guess is harmless. A restarted voter cannot tell which entries
+        Use this only where uncommitted data is safe. A restarted voter does not know which entries
         after its snapshot are committed until a leader contacts it.
         """
         return self.state
@@ -147,11 +147,11 @@ class Replica(Protocol):
 
 
 FREE_BATCH_ROWS = 4_000
-"""Number of rows freed per batch, which takes about 2 ms."""
+"""Number of state table rows freed per batch. One batch takes about 2 ms."""
 
 
 class DiscardedRows:
-    """The rows of a replaced state, freed in batches. Falsy once all rows are freed.
+    """The table rows of a replaced cluster state, freed in batches. Falsy once empty.
 
     Freeing 94,000 rows together blocks the event loop for up to 60 ms. This object only holds extra
     references and does not modify the tables, so remaining readers of the old state are unaffected.
@@ -254,11 +254,14 @@ class EntryCursor:
         return self.read(1, 1)[0]
 
     async def wait_for_entries(self) -> None:
-        """Wait for an unread entry without advancing. Raises ReplicaStoppedError."""
+        """Wait for an unread entry without advancing the cursor. Raises ReplicaStoppedError."""
         await self._window.wait_for_entries(self.index)
 
     def read(self, entries: int, size: int) -> list[Applied]:
-        """Read a batch and advance; see `EntryWindow.read`. Raises the same errors as iteration."""
+        """Return the next batch of entries and advance the cursor; see `EntryWindow.read`.
+
+        Raises FeedBehindError or ReplicaStoppedError, as iteration does.
+        """
         batch = self._window.read(self.index, entries, size)
         self.index += len(batch)
         return batch

@@ -315,7 +315,10 @@ class Storage:
             self._writer = None
 
     def _persist_hard_state(self, ready: Ready) -> None:
-        """Persist the hard state and the index that will survive, before modifying the log."""
+        """Update the vote file before modifying the log.
+
+        Records the term, the vote and the highest durable index that the write will preserve.
+        """
         kept = self._log.synced_index
         if ready.reset_to is not None:
             kept = min(kept, ready.reset_to.index)
@@ -360,7 +363,7 @@ def delete_log_and_snapshots(disk: Disk) -> None:
 def recover_in_steps(
     disk: Disk, cluster_id: str, node_id: str, segment_bytes: int = SEGMENT_BYTES
 ) -> Iterator[tuple[Storage, RecoveredState] | None]:
-    """Recover a directory in bounded steps, so the caller can checkpoint between them.
+    """Recover Raft storage in bounded steps, so the caller can yield to the event loop.
 
     Yields None until the last step, which yields the result. Repairs operations that a crash
     interrupted.

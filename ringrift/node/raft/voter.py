@@ -79,7 +79,10 @@ class DiskWriter:
         self._done: list[DiskResult] = []
 
     def write(self, tasks: Sequence[DiskTask] = ()) -> None:
-        """Run unfinished tasks, then `tasks`. After a DiskFullError, call it again to resume."""
+        """Queue `tasks` and run all pending disk tasks.
+
+        After a DiskFullError, unfinished tasks stay queued and the next call resumes them.
+        """
         self._pending.extend(tasks)
         while self._pending:
             self._done.append(self._execute(self._pending[0]))
@@ -156,7 +159,10 @@ class Voter(Replica):
         limits: Limits,
         warn: Callable[[str], object] = log.warning,
     ) -> None:
-        """Wrap recovered state; normally called by `open`. `warn` receives operator warnings."""
+        """Create a voter from recovered state. Most callers should use `open` instead.
+
+        `warn` is called with each warning for the operator.
+        """
         self.node_id = core.raft.node
         self.dropped_messages = 0
         self.disk_is_full = False
@@ -322,7 +328,7 @@ class Voter(Replica):
     # Main loop and disk task.
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Run until cancelled. A disk error propagates and stops the voter permanently."""
+        """Run the Raft main loop until cancelled. Disk errors propagate and are fatal."""
         try:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._run_disk_tasks)
@@ -392,7 +398,7 @@ class Voter(Replica):
         self._queue_waiters.unpark_all()
 
     async def _run_steps(self) -> None:
-        """Execute the core's steps until there are none left, with a checkpoint after each."""
+        """Execute all pending `VoterCore` steps, yielding to the event loop after each step."""
         while (step := self._core.step(self._clock.now())) is not None:
             self._execute(step)
             await trio.lowlevel.checkpoint()
@@ -496,7 +502,10 @@ def _bootstrap_if_empty(disk: Disk, cluster_id: str, node_id: str, voters: Voter
 
 
 def _write_and_sync(writer: DiskWriter, tasks: list[DiskTask]) -> list[DiskResult] | None:
-    """Write and sync in one call that cancellation cannot split; return None on a full disk."""
+    """Run and sync disk tasks. Return their results, or None if the disk is full.
+
+    A single blocking call does both, so cancellation cannot separate the write from the sync.
+    """
     try:
         writer.write(tasks)
     except DiskFullError:

@@ -165,7 +165,7 @@ class VoterCore:
                 self._fetch_due_chunks(peer, outgoing, now)
 
     def propose(self, proposals: Sequence[tuple[int, Proposal]]) -> None:
-        """Propose (token, proposal) pairs. Each result carries its token; see `Raft.propose`."""
+        """Append proposals with `Raft.propose`. Each token identifies its proposal's result."""
         first = self.raft.propose([proposal for _, proposal in proposals])
         for offset, (token, _) in enumerate(proposals):
             self._proposed[first + offset] = (self.raft.term, token)
@@ -202,7 +202,7 @@ class VoterCore:
         if ready is not None:
             self._handle_ready(ready, now)
         if self.raft.leader_state is None and self._proposed:
-            # The next leader determines whether these commit. Callers can retry there.
+            # The next leader determines whether these proposals commit. Callers can retry.
             self._step.results += [ProposalUnknown(token) for _, token in self._proposed.values()]
             self._proposed.clear()
         self._maybe_start_snapshot(now)

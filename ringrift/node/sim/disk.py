@@ -20,7 +20,10 @@ SECTOR = 64
 
 @dataclass(slots=True)
 class _File:
-    """A file. Reads return `data`; its last synced contents are `data[:durable] + truncated`."""
+    """An in-memory file.
+
+    Reads return `data`. The contents as of the last fsync are `data[:durable] + truncated`.
+    """
 
     data: bytearray = field(default_factory=bytearray)
     durable: int = 0
@@ -121,7 +124,7 @@ class MemoryDisk:
         file.sync()
 
     def _choose_partial_write(self, data: bytes) -> bytes:
-        """Return a random prefix that fits, because a write to a full disk can stop anywhere."""
+        """Simulate a short write by returning a random prefix of `data` that fits on the disk."""
         assert self.capacity is not None
         free = max(0, min(len(data) - 1, self.capacity - self.used))
         return data[: self._rng.randint(0, free)]

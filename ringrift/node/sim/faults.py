@@ -52,7 +52,7 @@ FAULT_PROBABILITIES: Final[dict[Kind, tuple[float, float]]] = {
     "jump": (0.35, 0.0),
     "starved": (0.35, 0.0),
 }
-"""For each kind, the probability that a seed enables it and, if so, that it is continuous.
+"""The probabilities that each fault kind is enabled and, if enabled, is continuously active.
 
 Continuous faults make rare coincidences, such as two candidates in one term, likely enough to test.
 """
@@ -237,7 +237,7 @@ class FaultInjector:
             case "skew":
                 self._update_skew(victim)
             case "partition":
-                self._cut_links(fault, links_between_sides(self._choose_sides(victim)))
+                self._cut_links(fault, links_between_sides(self._choose_partition_sides(victim)))
             case "one_way":
                 self._cut_links(fault, self._choose_one_way_links(fault, victim))
             case "crash":
@@ -336,8 +336,8 @@ class FaultInjector:
         self._context.network.cut(fault, links)
         self._context.monitor.set_partitioned(self._context.network.is_partitioned)
 
-    def _choose_sides(self, victim: Machine) -> dict[str, int]:
-        """Assign a minority that includes the victim, plus some clients, to a separate side."""
+    def _choose_partition_sides(self, victim: Machine) -> dict[str, int]:
+        """Choose a partition that isolates some clients and a node minority including `victim`."""
         names = list(self._machines)
         others = [name for name in names if name != victim.name]
         size = self._rng.randint(1, (len(names) - 1) // 2)

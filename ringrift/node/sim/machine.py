@@ -37,11 +37,11 @@ WEIGHTED_TRIGGERS: tuple[Trigger, ...] = (
     *_FAVORED_TRIGGERS,
     *_FAVORED_TRIGGERS,
 )
-"""Triggers repeated by weight, favoring events that are rare or critical to persist."""
+"""Fault triggers to sample from. Rare and durability-critical events are listed three times."""
 
 
 def find_triggers(step: Step) -> Iterator[Trigger]:
-    """Yield the triggers in a step. Election wins are detected separately."""
+    """Yield the events in a step that can trigger a fault. Elections are detected separately."""
     if step.applied:
         yield "decision"
     if step.results:
@@ -206,7 +206,7 @@ class Machine:
             self.process.receive(sender, message)
 
     def _report_recovery(self, recovered: RecoveredState) -> None:
-        """Report the recovered state before the process uses it."""
+        """Report the recovered state to the invariant monitor before the process starts."""
         monitor, origin = self.context.monitor, recovered.origin
         monitor.on_start(self.name, origin, recovered.entries)
         if origin.index:
@@ -260,7 +260,7 @@ class Process(ABC):
         """Handle becoming the leader."""
 
     def report_step(self, step: Step) -> None:
-        """Report a step that is about to be executed."""
+        """Report a step to the invariant monitor and the trace before it is executed."""
         trace = self.context.trace
         for task in step.disk_tasks:
             self._report_disk_task(task)

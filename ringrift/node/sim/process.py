@@ -46,7 +46,7 @@ MIN_PROPOSAL_CAPACITY = 64
 
 
 class VoterProcess(Process):
-    """The process behavior shared by both tiers.
+    """Base class for simulated voter processes in the core and driver tiers.
 
     As leader, the process expires leases and sessions, and relaxes constraints on unclaimed work.
     """
@@ -74,7 +74,7 @@ class VoterProcess(Process):
             self._leases.renew(self.core.raft.term, self.core.state, node, claims, now)
 
     def _expire(self) -> None:
-        """Propose commands for everything that has expired, if this node is the leader."""
+        """Propose expiry of overdue claims, sessions and work constraints while leader."""
         if (
             self.core.raft.leader_state is None
             or self.core.raft.proposal_capacity < MIN_PROPOSAL_CAPACITY
@@ -242,7 +242,7 @@ class CoreProcess(VoterProcess):
         self.context.events.call_later(seconds, self._run_when_runnable, action)
 
     def _run_when_runnable(self, action: Callable[[], None]) -> None:
-        """Run `action`, deferring it while the process is starved and dropping it if stopped."""
+        """Run `action` once the process is no longer paused, unless the process has stopped."""
         if self.stopped:
             return
         if self.context.events.now < self.machine.starved_until:
@@ -394,7 +394,7 @@ class DriverProcess(VoterProcess):
             self.context.network.send(self.name, to, message)
 
     async def _run_blocking(self, function: Callable[[], T], /) -> T:
-        """Run a disk operation with simulated latency. Implements `Blocking`."""
+        """Run a disk operation with simulated latency. Implements `BlockingRunner`."""
         machine = self.machine
         latency = machine.rng.uniform(MIN_SYNC_S, MAX_SYNC_S) * machine.disk_slowdown
         await trio.sleep(latency / 2)

@@ -186,7 +186,7 @@ class Summary:
         return len(self.coverage) * RUN_DURATION_S / self.cpu_s if self.cpu_s else 0.0
 
     def coverage_gaps(self) -> list[str]:
-        """Return a message for each counter below its minimum, if enough seeds have run."""
+        """Return a message for each coverage counter below its minimum, given enough seeds."""
         return (
             find_coverage_gaps(self.coverage)
             if len(self.coverage) >= MIN_SEEDS_FOR_COVERAGE
@@ -194,11 +194,11 @@ class Summary:
         )
 
     def totals(self) -> dict[str, int]:
-        """Return the total of each counter."""
+        """Return the total of each coverage counter across all seeds."""
         return {
             f.name: sum(getattr(t, f.name) for t in self.coverage) for f in fields(CoverageCounts)
         }
 
     def format_counts(self) -> list[str]:
-        """Return one line of text per counter."""
+        """Return one line of text per coverage counter."""
         return format_coverage(self.coverage)

@@ -55,7 +55,7 @@ class SeedResult:
 
 
 class Simulation:
-    """A simulation of `size` machines for one seed. In most seeds they all start as voters."""
+    """A simulated cluster of `size` machines. For most seeds, every machine starts as a voter."""
 
     def __init__(
         self,
@@ -166,7 +166,7 @@ class Simulation:
 
 
 def _find_failing_machine(tb: TracebackType | None) -> str | None:
-    """Return the name of the machine in the innermost traceback frame that has one."""
+    """Return the name of the machine that raised an exception, by inspecting the traceback."""
     node: str | None = None
     while tb is not None:
         instance = tb.tb_frame.f_locals.get("self")

@@ -92,7 +92,7 @@ class Worker:
                 pass
 
     def _make_join_commands(self) -> list[c.Command]:
-        """Return the commands that join the cluster. On later boots most have no effect."""
+        """Return the commands that join the cluster. Most are no-ops after the first boot."""
         hashes = (sha256(f"{label} of {self.name}".encode()) for label in ("token", "key"))
         token, key = (hashed.hexdigest() for hashed in hashes)
         return [
@@ -170,7 +170,10 @@ class Worker:
 
 
 class Reader:
-    """A read-only workload. It stays with one node while that responds, even a stale leader."""
+    """A read-only workload.
+
+    The client keeps using the same node as long as it responds, even if it is a stale leader.
+    """
 
     def __init__(self, rng: random.Random, interval: float) -> None:
         self._rng, self._interval = rng, interval

@@ -89,7 +89,7 @@ def test_higher_incarnation_always_wins(statements: list[MemberUpdate], waits: l
 
 @settings(max_examples=40)
 @given(st.integers(0, 5), st.floats(0.0, 3.5), st.sets(st.sampled_from("cd"), max_size=2))
-def test_refuted_suspicion_never_becomes_death(
+def test_member_that_refutes_suspicion_is_not_declared_dead(
     incarnation: int, after: float, more: set[str]
 ) -> None:
     harness = GossipHarness(FOUR, "bcd")
@@ -147,7 +147,7 @@ def test_suspect_is_notified_in_every_message() -> None:
             assert accused in message.statements[:2]
 
 
-def test_accusation_is_refuted_once_in_the_reply() -> None:
+def test_suspected_node_refutes_once_in_its_reply() -> None:
     harness = GossipHarness(FOUR, "bcd")
     update = GossipPacket(
         Ping(9), (make_statement("b", "alive", "b"), make_statement("a", "dead", "b"))
@@ -183,7 +183,7 @@ def test_indirect_ping_always_gets_ack_or_nack() -> None:
     assert isinstance(passed, GossipPacket) and (to, passed.word) == ("b", Ack(6))
 
 
-def test_local_health_degrades_on_silence_but_not_on_nacks() -> None:
+def test_local_health_degrades_on_timeouts_but_not_on_nacks() -> None:
     harness = GossipHarness(FOUR, "bcd")
     harness.wait(20.0, answering="bc")
     assert harness.core.counters.failed >= 1

@@ -23,7 +23,7 @@ TABLE = {
 }
 
 
-def test_probers_are_the_nodes_that_can_connect() -> None:
+def test_member_is_probed_only_by_nodes_that_can_connect_to_it() -> None:
     topology = Topology("v1", TABLE)
     assert topology.probers("n3") == {"v1", "v2"}
     assert topology.probers("v1") == {"v2", "n3", "far"}
@@ -121,7 +121,7 @@ def test_forwarded_soft_state_keeps_its_age() -> None:
     assert states.by_node["b"].to_message("b", 12.0).age_ms == 3500
 
 
-def test_partition_detection_ignores_retired_members() -> None:
+def test_partition_detection_ignores_long_dead_members() -> None:
     alive, gone, retired = (True, 9.0), (False, 9.0), (False, 301.0)
     assert classify_partition([]) == "none"
     assert classify_partition([alive, gone]) == "none"

@@ -17,7 +17,7 @@ def disk(request: pytest.FixtureRequest, tmp_path: Path) -> Disk:
     return RealDisk(tmp_path / "made" / "here")
 
 
-def test_append_truncate_rename_and_remove(disk: Disk) -> None:
+def test_disk_supports_append_truncate_rename_and_remove(disk: Disk) -> None:
     disk.append("b", b"hello ")
     disk.append("b", b"world")
     disk.append("a", b"other")
@@ -168,7 +168,7 @@ def test_torn_writes_are_counted() -> None:
     assert torn and whole
 
 
-def test_unsynced_truncation_has_all_crash_outcomes() -> None:
+def test_crash_can_keep_lose_or_tear_an_unsynced_truncation() -> None:
     old = bytes(range(1, 201))
     outcomes: set[bytes] = set()
     for seed in range(100):

@@ -31,7 +31,7 @@ def test_synced_entries_round_trip_across_segments() -> None:
     assert recover(disk).last_term == 4
 
 
-def test_largest_command_fits() -> None:
+def test_maximum_size_command_fits_in_a_log_record() -> None:
     disk = write_log([])
     log = recover(disk)
     log.append([make_entry(1, size=MAX_COMMAND_BYTES)])

@@ -232,7 +232,7 @@ def generate_stream(
 
 
 @given(cuts=interrupted_streams())
-def test_source_can_disconnect_at_any_point(
+def test_observer_tolerates_stream_disconnect_at_any_point(
     cuts: list[tuple[int, int, bool, int, int]],
 ) -> None:
     _, digests, _ = build_history()

@@ -136,7 +136,7 @@ def test_second_leader_in_same_term_fails_assertion() -> None:
         raft.receive("b", Append(raft.term, 0, 0, 0, 1), 0.1)
 
 
-def test_candidate_waits_for_the_write_that_holds_its_vote() -> None:
+def test_candidate_counts_its_own_vote_only_once_durable() -> None:
     raft = make_raft(("a",))
     raft.receive("z", AppendReply(5, True, 0, 1, 0), 0.0)
     earlier = raft.ready(0.0)

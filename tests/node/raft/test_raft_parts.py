@@ -426,7 +426,7 @@ def test_chunks_are_ignored_during_installation() -> None:
     assert receiver.incoming.receive("b", SnapshotChunk(4, 9, 0, False, b"")).first
 
 
-def test_overtaken_snapshot_does_not_keep_receiver_busy() -> None:
+def test_obsolete_snapshot_does_not_keep_receiver_busy() -> None:
     receiver = Receiver()
     receiver.take(SnapshotChunk(3, 7, 0, False, b""))
     assert receiver.incoming.is_busy(6)

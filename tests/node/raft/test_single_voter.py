@@ -400,7 +400,7 @@ async def test_full_disk_is_reported_and_retried(autojump_clock: MockClock) -> N
         nursery.cancel_scope.cancel()
 
 
-async def test_command_requires_its_state_format(
+async def test_command_that_needs_a_newer_state_format_is_rejected(
     autojump_clock: MockClock, bounds: ConstantPatcher
 ) -> None:
     bounds(NEWEST=2)

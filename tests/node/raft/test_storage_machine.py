@@ -305,7 +305,7 @@ StorageMachine.TestCase.settings = settings(max_examples=60, stateful_step_count
 TestStorageMachine = StorageMachine.TestCase
 
 
-def test_long_random_runs_match_the_model() -> None:
+def test_storage_matches_reference_model_in_long_random_runs() -> None:
     """Choose rules uniformly, to reach deeper states than Hypothesis's small examples."""
     seen: Counter[str] = Counter()
     for seed in range(RUNS):

@@ -173,7 +173,7 @@ class SessionChecker:
         self._sessions[applied.index] = _Session(command.owner, command.boot, applied.index)
 
     def _check_rejection(self, committed: CommittedEntry) -> None:
-        """Check that a rejection was due to a closed session or a number outside the window."""
+        """Check that a rejected command had a closed session or an expired sequence number."""
         applied = committed.applied
         session = self._sessions.get(applied.entry.session)
         if applied.events or applied.first_index != applied.index:
@@ -234,7 +234,7 @@ CAUGHT_UP_WITHIN_S = 1.0
 
 
 class LivenessChecker:
-    """A checker that the cluster elects a leader and catches up after faults end."""
+    """A checker that verifies that the cluster elects a leader and converges after faults end."""
 
     def __init__(self, now: Now, voters: Voters) -> None:
         self._now = now

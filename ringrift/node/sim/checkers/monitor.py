@@ -32,11 +32,15 @@ from ringrift.node.state.state import ClusterState
 from ringrift.wire.raft import NO_SESSION, Entry, Voters
 
 FULL_RUN_SEEDS = 2_000
-"""The seed count that minimum totals assume. They scale down proportionally for fewer seeds."""
+"""Number of seeds in a full run. Required coverage totals scale down for shorter runs."""
 
 
 def _define_counter(name: str, floor: int, *, in_median: bool = False) -> Any:
-    """Declare a counter with a minimum for the median seed or the total over a full run."""
+    """Declare a coverage counter whose required minimum is `floor`.
+
+    The minimum applies to the median seed if `in_median` is set, and otherwise to the total over a
+    full run.
+    """
     return field(default=0, metadata={"name": name, "floor": floor, "in_median": in_median})
 
 

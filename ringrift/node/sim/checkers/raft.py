@@ -16,7 +16,7 @@ from ringrift.wire.raft import Entry, Voters
 
 @dataclass(frozen=True, slots=True)
 class CommitAdvance:
-    """A leader's advance of its commit index to `index`, an entry from `entry_term`.
+    """An event in which a leader commits the entry at `index`, whose term is `entry_term`.
 
     `voters` is the leader's configuration, and `durable` is the last index on its own disk.
     """
@@ -155,7 +155,10 @@ class MembershipChecker:
         self._logs[node].append((index, voters))
 
     def check_active_voters(self, node: str, voters: Voters) -> None:
-        """Check a node's active configuration. Report its appends and truncations first."""
+        """Check that a node uses the latest voter configuration in its log.
+
+        The node's appends and truncations must be reported before this call.
+        """
         log = self._logs[node]
         newest = log[-1][1] if log else self._bases[node]
         if voters != newest:
@@ -167,7 +170,7 @@ class MembershipChecker:
     def on_propose(
         self, node: str, term: int, index: int, voters: Voters, commit_index: int
     ) -> None:
-        """Check a change that a leader with the given `commit_index` is about to append."""
+        """Check a voter change that a leader with the given `commit_index` is about to append."""
         before, previous = self._find_previous_config(node, index)
         if before > commit_index:
             text = (

@@ -17,7 +17,7 @@ _NO_CLAIM = (0, "")
 
 
 class WorkChecker:
-    """A model of the work queue and of the games, models and matches recorded so far."""
+    """A checker that tracks the work queue and the games, models and matches recorded so far."""
 
     def __init__(self, now: Now) -> None:
         self._now = now
@@ -58,7 +58,7 @@ class WorkChecker:
                 pass
 
     def check_final_state(self, node: str, state: ClusterState) -> None:
-        """Check that a node's final claims and game counts match the model."""
+        """Check that a node's final claims and game counts match the expected values."""
         claims = {i.id: (i.claim.index, i.claim.node) for i in state.work.claimed() if i.claim}
         if claims != self._live:
             text = f"state has claims {claims}, expected {self._live}."

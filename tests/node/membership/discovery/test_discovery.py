@@ -112,7 +112,7 @@ async def test_peers_discover_each_other_on_loopback() -> None:
     assert {t for t in threading.enumerate() if "zeroconf" in t.name} <= before
 
 
-async def test_departed_peer_is_uncounted_but_keeps_its_hint() -> None:
+async def test_departed_peer_leaves_metrics_but_stays_in_address_book() -> None:
     ours, a, b = secrets.token_hex(16), new_id("a"), new_id("b")
     stays, leaves = Node(a, ours, 11), Node(b, ours, 22)
     async with trio.open_nursery() as running:
@@ -126,7 +126,7 @@ async def test_departed_peer_is_uncounted_but_keeps_its_hint() -> None:
         running.cancel_scope.cancel()
 
 
-async def test_malformed_announcements_are_only_counted() -> None:
+async def test_malformed_announcements_are_counted_and_ignored() -> None:
     import zeroconf
 
     names = [new_id("mangled") for _ in range(3)]
@@ -197,7 +197,7 @@ INTERFACES = {
         (("127.0.0.1",), "linux", ["127.0.0.1"]),
     ],
 )
-def test_multicast_interface_selection(
+def test_multicast_interfaces_depend_on_settings_and_platform(
     wanted: tuple[str, ...], platform: str, places: list[str | int]
 ) -> None:
     assert select_multicast_interfaces(wanted, INTERFACES, platform) == places
@@ -297,7 +297,7 @@ async def test_tailscale_loop_reports_hints_and_errors(
     assert "cannot parse" in again.record.reason
 
 
-def test_settings_select_loops_and_seeds() -> None:
+def test_settings_control_discovery_sources_and_seed_addresses() -> None:
     clock, book = SystemClock(), AddressBook()
     me = Announcement("a", "a" * 32, "0", 8775)
 

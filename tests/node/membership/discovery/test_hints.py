@@ -23,7 +23,7 @@ def hint(host: str, node: str | None = "n", source: Source = "mdns", port: int =
     return Hint(host, port, node, source)
 
 
-def test_address_is_new_once_across_sources() -> None:
+def test_address_from_several_sources_is_reported_as_new_only_once() -> None:
     book = AddressBook()
     assert book.add([hint("a")], 0)
     assert not book.add([hint("a"), hint("a", source="tailscale")], 1)
