@@ -63,7 +63,7 @@ def test_commands_accept_their_released_flags():
     assert set(lines) - current == set()
 
 
-def test_environment_variables_still_name_settings():
+def test_released_environment_variables_still_map_to_settings():
     current = {
         f"{section}_{field}".upper()
         for section, kind in SECTIONS.items()

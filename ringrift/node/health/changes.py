@@ -15,7 +15,7 @@ from ringrift.wire.events import (
 from ringrift.wire.views import ProblemView, StatusView
 
 MIN_REPORTED_FAILURES = 3
-"""Consecutive failures before an open circuit breaker is reported. Fewer are often transient."""
+"""Consecutive failures before an open circuit breaker is reported, to ignore transient errors."""
 
 
 class StatusChangeDetector:

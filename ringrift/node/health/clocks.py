@@ -6,9 +6,12 @@ A node with a wrong clock would sign certificates whose validity period other no
 from statistics import median_low
 
 SKEW_TOLERANCE_S = 60.0
-"""Smaller differences are ignored, because a message may have been delayed that long."""
+"""Smallest clock offset that counts as skew. Message delay can explain smaller offsets."""
 MAX_SIGNING_SKEW_S = 3600.0
-"""Skew at which a node stops signing. Less is safe because certificates are backdated by a day."""
+"""Clock skew at which a node stops signing certificates.
+
+A smaller skew is safe because certificates are backdated by a day.
+"""
 
 
 class ClockSkew:

@@ -41,7 +41,7 @@ class DivergenceDetector:
         self._peer_digests: dict[str, tuple[int, deque[IndexedDigest]]] = {}
 
     def record(self, node: str, boot: int, mark: IndexedDigest) -> None:
-        """Record a peer's digest. A reboot rebuilds its state, so earlier digests are dropped."""
+        """Record a peer's state digest. If the peer restarted, discard its earlier digests."""
         before = self._peer_digests.get(node)
         if before is None or before[0] != boot:
             before = self._peer_digests[node] = (boot, deque(maxlen=MAX_DIGESTS_PER_NODE))

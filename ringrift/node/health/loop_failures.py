@@ -26,7 +26,7 @@ REMOTE_CAUSES = {
 
 def ignored_loops(state: ClusterState, observed: Observation) -> frozenset[str]:
     """Return the loops whose failure does not currently indicate a fault on their node."""
-    # Gossip reports unreachable peers, which have their own problems.
+    # The gossip loop flags unreachable peers, which are already reported as separate problems.
     ignored = {"gossip"}
     if any(observed.is_down(row.id) for row in state.members.nodes()):
         ignored |= TRANSFER_LOOPS
@@ -37,7 +37,7 @@ def ignored_loops(state: ClusterState, observed: Observation) -> frozenset[str]:
 
 
 def self_reported_problems(observed: Observation, name: str) -> Iterator[ProblemView]:
-    """Report the loops of this node, called `name`, that supply their own cause and fix."""
+    """Report failing local loops that supply a cause and a fix. `name` is this node's name."""
     for loop in observed.loops:
         if loop.healthy is False and (advice := loop.advice) is not None:
             yield ProblemView(
@@ -91,7 +91,10 @@ def loop_problems(
 def find_stranded_files(
     state: ClusterState, observed: Observation, names: Mapping[str, str]
 ) -> Iterator[ProblemView]:
-    """Report files that vanished with ephemeral nodes, whose absence is not itself a problem."""
+    """Report files that are unavailable because the ephemeral nodes that store them are down.
+
+    An ephemeral node that is down is not otherwise reported as a problem.
+    """
     down = [row.id for row in state.members.nodes() if observed.is_alive(row.id) is False]
     for loop in observed.loops if down else ():
         if loop.name == "copies" and loop.healthy is False and loop.advice is None:

@@ -51,7 +51,7 @@ REPORT_AFTER_S: dict[str, float] = {
     "work_waits": 60.0,
     "work_late": 180.0,
 }
-"""Delay before each kind of problem is reported, so that transient ones are ignored."""
+"""Reporting delay for each kind of problem, which filters out transient conditions."""
 ESCALATE_AFTER_S: dict[str, float] = {
     "loop_lags": 600.0,
     "loop_fails": 1800.0,
@@ -59,7 +59,7 @@ ESCALATE_AFTER_S: dict[str, float] = {
     "nobody_can": 1800.0,
     "work_failed": 1800.0,
 }
-"""Age at which a warning becomes a problem. Until then it may be transient or intentional."""
+"""Age at which a warning is escalated. A recent warning may be transient or intentional."""
 CLEAR_AFTER_S: dict[str, float] = {"disk_full": 60.0, "loop_lags": 60.0, "single_signer": 3.0}
 """Delay before a resolved problem is cleared, so that values near a threshold do not flap."""
 ROOT_CAUSE_KINDS = ("node_away", "disk_full", "memory_short")
@@ -69,7 +69,7 @@ MERGED_INTO = {
     "disk_full": ("node_away",),
     "loop_lags": ("node_away", "memory_short"),
 }
-"""For each kind, the problems on the same node that it is reported under."""
+"""Map from a secondary problem kind to the root causes on the same node that absorb it."""
 DEFAULT_DISK_FLOOR_BYTES = 2_000_000_000
 """The default of `node.disk_floor_bytes`: with less free space, a node claims no work."""
 MAX_LAG_MS = 200.0
@@ -188,7 +188,7 @@ class ProblemTracker:
             entry for entry in self.active if entry.kind == "no_games" and entry.what in stuck
         )
         for key, (each, at) in list(self._pending_clear.items()):
-            if each.kind == "disk_full" and each.about in missing:  # Assume it is still full.
+            if each.kind == "disk_full" and each.about in missing:  # Assume the disk stays full.
                 self._pending_clear[key] = each, at = each, now
             if now - at >= CLEAR_AFTER_S[each.kind]:
                 del self._pending_clear[key]
@@ -281,7 +281,7 @@ def find_problems(
     if _is_cut_off(state, observed):
         yield from _find_cut_off_problems(state, observed)
         return
-    if not state.voters:  # The state has not arrived yet.
+    if not state.voters:  # This node has not received the cluster state yet.
         return
     names = member_names(state)
     unreachable = missing_nodes(state, observed)
@@ -306,7 +306,7 @@ def _is_cut_off(state: ClusterState, observed: Observation) -> bool:
 
 
 def _find_cut_off_problems(state: ClusterState, observed: Observation) -> list[ProblemView]:
-    """Return what a node can report while its view of the cluster may be out of date."""
+    """Return the problems that a node can report while its view of the cluster may be stale."""
     local = list(leaderless_problems(observed, member_names(state).get(observed.me, observed.me)))
     # Voters that reject this node only appear to be down.
     if rejected := [each for each in local if each.kind in REJECTION_KINDS]:

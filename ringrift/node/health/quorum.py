@@ -42,7 +42,7 @@ def is_planned_outage(state: ClusterState, observed: Observation) -> bool:
 
 
 def consensus_problem(state: ClusterState, observed: Observation) -> ProblemView | None:
-    """Explain why this node cannot commit changes, unless it can or the outage is planned."""
+    """Report a lost quorum or missing leader. Return None if there is no unplanned outage."""
     if has_quorum(state, observed) or is_planned_outage(state, observed):
         return None
     voters = observed.current_voters(state)

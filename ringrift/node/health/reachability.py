@@ -1,4 +1,4 @@
-"""Distinguish planned restarts from failures, and detect a silent majority of voters quickly.
+"""Distinguish planned restarts from failures, and detect quorum loss quickly.
 
 SWIM slows down when several peers fail together, because the local node could be at fault. That is
 right for reassigning work but too slow for reporting quorum loss, so health reports also use the
@@ -14,13 +14,13 @@ from ringrift.node.state.members import Member
 from ringrift.node.state.state import ClusterState
 
 SILENCE_S = 3.5
-"""A voter that sends nothing for this long is silent. Heartbeats are one second apart."""
+"""Time without a heartbeat (sent every second) after which a voter is considered silent."""
 STALE_LEADER_S = 20.0
-"""Raft notices quorum loss within this time. A leader that outlasts it still has a quorum."""
+"""Time for Raft to detect quorum loss. A leader that has not stepped down by then has a quorum."""
 FIRST_CONTACT_S = 15.0
 """Time for a voter to make contact before it is reported, if gossip has no record of it."""
 PAUSE_S = 2.0
-"""An update that is this late means that the local process was suspended."""
+"""Extra delay between updates that indicates that the local process was suspended."""
 MAX_RESTART_DOWNTIME_S = 45.0
 MAX_RESTART_S = 180.0
 """Limit on a whole planned restart, including the time for running jobs to stop."""
@@ -43,7 +43,7 @@ class Reachability:
         self._restarts: dict[str, _Restart] = {}
 
     def update(self, state: ClusterState, observed: Observation, now: float) -> Observation:
-        """Return `observed` with those fields set. `now` is a monotonic time in seconds."""
+        """Return `observed` with its reachability fields set. `now` is in monotonic seconds."""
         if now - self._updated_at > self._interval_s + PAUSE_S:
             self._awake_since = now
         self._updated_at = now
@@ -58,7 +58,7 @@ class Reachability:
             silent=frozenset(silent),
             unreachable=_find_unreachable_voters(state, observed, silent),
         )
-        if observed.joined:  # Until then, the state may be replaying old requests.
+        if observed.joined:  # Before joining, the node may be replaying old restart requests.
             self._start_restarts(state, observed, now)
         postponed = {node for node in self._restarts if _is_postponed(observed, node)}
         for node in postponed:
@@ -80,7 +80,7 @@ class Reachability:
                 row.restart_generation > before.restart_generation or row.role != before.role
             )
             retimed = is_new and _awaits_timing(row, changed_ms or 0)
-            # A request must not hide a node that had already failed.
+            # A restart request must not hide a node that had already failed.
             if (requested or retimed) and observed.is_alive(node) is not False:
                 self._restarts[node] = _Restart(row.boot, now + MAX_RESTART_S)
 

@@ -11,7 +11,7 @@ DUPLICATE_NODE = "duplicate_node"
 
 
 def readiness(state: ClusterState, observed: Observation) -> Readiness:
-    """Return "ready", or the reason why this node is not. Other nodes' problems do not count."""
+    """Return "ready" or the reason this node is not ready, ignoring problems on other nodes."""
     if any(loop.advice and loop.advice.kind == DUPLICATE_NODE for loop in observed.loops):
         return "duplicate"
     if observed.diverged:

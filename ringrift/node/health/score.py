@@ -19,11 +19,11 @@ from ringrift.node.state.state import ClusterState
 from ringrift.wire.views import HealthView, ProblemView, ScoreComponentView
 
 DEGRADED_QUORUM_SCORE, MINIMAL_QUORUM_SCORE = 0.7, 0.4
-"""The quorum component if a voter is down, and if no further failure can be tolerated."""
+"""Quorum scores while a voter is down, with and without tolerance for another failure."""
 MAX_SCORE_WITH_PROBLEM = 0.84
 """The cap on the score while there is a problem: just below the healthy level."""
 STALLED_WORK_KINDS = ("nobody_can", "work_failed", "work_late", "work_waits")
-"""Kinds that cap the score even as warnings, because some work is not being done."""
+"""Problem kinds that indicate stalled work. These cap the health score even as warnings."""
 
 
 def cluster_health(

@@ -16,7 +16,7 @@ CHECK_INTERVAL_S = 2.0
 def build_settings_check_loop(
     effective: Callable[[], Settings], leads: Callable[[], bool], clock: Clock
 ) -> Loop:
-    """Return the background loop. Only the leader reports conflicts in cluster settings."""
+    """Build the loop that reports conflicting settings. Only the leader checks shared settings."""
 
     async def run(reporter: LoopReporter) -> None:
         while True:

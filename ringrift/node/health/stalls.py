@@ -196,7 +196,7 @@ def _suggest_capacity_fix(
 ) -> tuple[FixStep, ...]:
     """Suggest how to get `item` running, given the `reasons` why no node claims it."""
     if draining:
-        return (_command_step("undrain", member_names(state)[draining[0]]),)
+        return (_build_command_step("undrain", member_names(state)[draining[0]]),)
     if item.target is not None or "excluded" in reasons:
         return (FixStep(text="Cancel the item", command=("work", "cancel", str(item.id))),)
     if reasons.keys() - INELIGIBILITY_TEXT.keys():
@@ -211,7 +211,7 @@ def _suggest_capacity_fix(
     return FixStep(text=text), FixStep(text="To add a machine", command=command, voter=True)
 
 
-def _command_step(*command: str) -> FixStep:
+def _build_command_step(*command: str) -> FixStep:
     return FixStep(text="", command=command)
 
 
@@ -262,10 +262,10 @@ def _detect_failure(
         fix = (
             FixStep(text="Find the cause", command=("doctor",), node=node),
             FixStep(text="Fix it, then retry", command=("circuits", "reset", node)),
-            _command_step("work", "retry", str(last.id)),
+            _build_command_step("work", "retry", str(last.id)),
         )
     else:
-        fix = (_command_step("work", "retry", str(last.id)),)
+        fix = (_build_command_step("work", "retry", str(last.id)),)
     games = state.shards.by_age(last.config)[-1:] if last.kind == "selfplay" else []
     if any(state.shards.rows[sha256].at_ms > (last.ended_at_ms or 0) for sha256 in games):
         return None
@@ -328,7 +328,7 @@ def _detect_overdue(
                 late,
                 because=f"{kind} #{item.id} on {node_name} has exceeded its "
                 f"{item.timeout_s / 60:.0f} min timeout",
-                fix=(_command_step("work", "cancel", str(item.id)),),
+                fix=(_build_command_step("work", "cancel", str(item.id)),),
                 subject="work",
                 about=str(item.id),
                 since_s=age_s,
@@ -383,7 +383,7 @@ def _check_training_overdue(
 
 
 def _has_training_inputs(state: ClusterState, config: str, unreachable: AbstractSet[str]) -> bool:
-    """Return whether games are reachable, and also a parent model if any model exists."""
+    """Return whether reachable nodes store training games and, if required, a parent model."""
     models, available = state.models.for_config(config), state.available_models(unreachable)
     games = state.shards.newest_first(config)
     return (not models or any(model.sha256 in available for model in models)) and any(

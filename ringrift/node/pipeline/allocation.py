@@ -242,7 +242,7 @@ def _build_share_views(
 def _compute_actual_shares(
     configs: Iterable[str], games: Counter[str], seconds: Mapping[str, float]
 ) -> dict[str, float]:
-    """Return each configuration's share of the last hour, or {} if a game time is unknown."""
+    """Return the last hour's slot time shares, or {} if any time per game is unknown."""
     if any(games[config] and config not in seconds for config in configs):
         return {}
     spent = {config: games[config] * seconds.get(config, 0.0) for config in configs}
@@ -273,7 +273,7 @@ class FairShareScheduler:
     """
 
     def __init__(self, state: ClusterState, shares: Shares, max_games: int) -> None:
-        """Start from the current usage. Items contain at most `max_games` games."""
+        """Initialize the scheduler from current usage, with at most `max_games` games per item."""
         self._max_games = max_games
         # A board with twice the cells has about twice the moves, and each takes twice as long.
         cells = {config: Config.parse(config).board_spec.cells for config in shares.views}
@@ -300,12 +300,12 @@ class FairShareScheduler:
 
     def next(self) -> tuple[str, int]:
         """Return the next configuration and its game count, and add the games to its usage."""
-        config = min(self._targets, key=self._relative_usage)
-        games = self._item_size(config)
+        config = min(self._targets, key=self._compute_relative_usage)
+        games = self._choose_item_size(config)
         self._usage[config] += games
         return config, games
 
-    def _item_size(self, config: str) -> int:
+    def _choose_item_size(self, config: str) -> int:
         if len(self._targets) == 1:
             return self._max_games
         return max(
@@ -314,7 +314,7 @@ class FairShareScheduler:
             min(self._max_games, int(TARGET_ITEM_S / self._seconds[config])),
         )
 
-    def _relative_usage(self, config: str) -> float:
+    def _compute_relative_usage(self, config: str) -> float:
         # Include half of the next item, or configurations with long items exceed their share.
-        usage = self._usage[config] + self._item_size(config) / 2
+        usage = self._usage[config] + self._choose_item_size(config) / 2
         return usage * self._seconds[config] / self._targets[config]

@@ -11,7 +11,7 @@ NAME = "member-expiry"
 
 
 class MemberExpiry:
-    """Tracks how long this leader has seen each ephemeral member absent during its term."""
+    """A controller that times the absence of each ephemeral member within the current term."""
 
     def __init__(self) -> None:
         self._absent = TimeoutTracker[tuple[int, str, int]]()

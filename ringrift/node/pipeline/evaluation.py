@@ -75,7 +75,7 @@ def _schedule_candidates(
     commands: list[Command] = []
     current: Model | None = None
     for model in older:
-        reason = _superseded_reason(state, model)
+        reason = _get_superseded_reason(state, model)
         if reason is None:
             current = current or model
         else:
@@ -85,7 +85,7 @@ def _schedule_candidates(
     return commands + _schedule_matches(state, current or newest, settings)
 
 
-def _superseded_reason(state: ClusterState, model: Model) -> str | None:
+def _get_superseded_reason(state: ClusterState, model: Model) -> str | None:
     """Return why a newer candidate supersedes `model`, or None if its evaluation continues."""
     states = {
         item.state
@@ -103,7 +103,7 @@ def _superseded_reason(state: ClusterState, model: Model) -> str | None:
 
 
 def _count_superseded(state: ClusterState, model: Model) -> int:
-    """Count the consecutive predecessors whose test against the champion was abandoned."""
+    """Count the consecutive earlier candidates whose test against the champion was abandoned."""
     champion = state.configs.rows[model.config].champion
     tested = [
         other.verdict is not None and other.verdict.decision == "undecided"
@@ -156,7 +156,7 @@ def remaining_opponents(state: ClusterState, model: Model) -> tuple[str, ...]:
 
 
 def build_champion_test(state: ClusterState, model: Model) -> SequentialTest:
-    """Return the candidate's sequential test. Later challengers face a stricter test."""
+    """Build the sequential test, which gets stricter with each candidate the champion plays."""
     champion = state.configs.rows[model.config].champion
     earlier = (m for m in state.models.for_config(model.config) if m.generation < model.generation)
     return promotion_test(1 + sum(champion in m.matches for m in earlier))
@@ -376,14 +376,14 @@ def choose_selfplay_models(
     for config in sorted(state.configs.rows):
         row = state.configs.rows[config]
         models = [model for model in state.models.for_config(config) if model.sha256 in available]
-        chosen = _newest_eligible_model(row, eligible_models(models, row))
+        chosen = _find_newest_eligible_model(row, eligible_models(models, row))
         if chosen is not None and chosen.sha256 != row.generator:
             reason = f"generation {chosen.generation} is the newest eligible model"
             commands.append(SetGenerator(config=config, model=chosen.sha256, reason=reason))
     return commands
 
 
-def _newest_eligible_model(row: ConfigRow, models: list[Model]) -> Model | None:
+def _find_newest_eligible_model(row: ConfigRow, models: list[Model]) -> Model | None:
     # The champion has no match against itself, so it is always eligible.
     reference = row.champion or RANDOM
     for model in reversed(models):

@@ -66,7 +66,7 @@ def group_by_config(models: tuple[ModelView, ...]) -> dict[str, list[ModelView]]
 def compute_feedback(
     state: ClusterState, settings: PipelineSettings, configs: list[str], inputs: FeedbackInputs
 ) -> tuple[FeedbackView, ...]:
-    """Return one row per feedback loop and configuration."""
+    """Return the signal and effect of each feedback loop for each game configuration."""
     rows: list[FeedbackView] = []
     for config in configs:
         rows += [
@@ -76,7 +76,7 @@ def compute_feedback(
             _measure_quality(state, settings, config, inputs),
             _measure_growth(state, settings, config, inputs),
         ]
-    return tuple(_apply_switch(state, settings, row) for row in rows)
+    return tuple(_apply_enabled_setting(state, settings, row) for row in rows)
 
 
 def share_factors(rows: tuple[FeedbackView, ...], config: str) -> dict[str, float]:
@@ -102,7 +102,7 @@ class EffectTracker:
     def add_durations(
         self, rows: tuple[FeedbackView, ...], now_ms: int
     ) -> tuple[FeedbackView, ...]:
-        """Set `since_s` on each row, or None if its effect predates this node's startup."""
+        """Set each view's `since_s` to the age of its effect, or None if it predates startup."""
         if self._started_ms is None:
             self._started_ms = now_ms
         new = None if now_ms - self._started_ms < STARTUP_GRACE_MS else now_ms
@@ -123,7 +123,7 @@ PARENT_EFFECT: Final = "training parent: newest model (1) or champion (0)"
 SIZE_EFFECT: Final = "network size: unchanged (1) or larger (0)"
 
 
-def _apply_switch(
+def _apply_enabled_setting(
     state: ClusterState, settings: PipelineSettings, row: FeedbackView
 ) -> FeedbackView:
     on = {
@@ -161,7 +161,10 @@ def _measure_quality(
 
 
 def _seconds_since_evaluation(state: ClusterState, model: Model, now_ms: int) -> float:
-    """Return the seconds since a model's last match, or its age if that item was evicted."""
+    """Return the seconds since a model's last match.
+
+    If the match's work item has been evicted, return the model's age instead.
+    """
     ended = (
         item.ended_at_ms or 0
         for item in state.work.matching(model.config, "evaluation")
@@ -183,7 +186,7 @@ def _measure_velocity(state: ClusterState, config: str, inputs: FeedbackInputs) 
     )
     rated = list(islice(known_elo, VELOCITY_MODELS))
     estimate = velocity([snapshot for _, snapshot in rated])
-    # It may have been retired since it was rated.
+    # The newest rated model may have been retired since it was rated.
     newest = state.models.rows.get(rated[0][0].sha256) if rated else None
     return FeedbackView(
         name="velocity",
@@ -215,7 +218,7 @@ def _recently_decided_models(state: ClusterState, config: str, now_ms: int) -> l
 
 
 def _measure_promotions(state: ClusterState, config: str, inputs: FeedbackInputs) -> FeedbackView:
-    """Raise the share after consecutive rejections, and slightly after promotions.
+    """Raise the self-play share after consecutive rejections, and slightly after promotions.
 
     Promotions also raise the share of similar configurations.
     """
@@ -227,7 +230,7 @@ def _measure_promotions(state: ClusterState, config: str, inputs: FeedbackInputs
             model.promoted for model in _recently_decided_models(state, other, inputs.now_ms)
         )
         if promotions:
-            lead = _champion_elo_lead(state, other, config, inputs)
+            lead = _compute_champion_elo_lead(state, other, config, inputs)
             share = transfer_share(Config.parse(other), Config.parse(config), lead) or 0.0
             for _ in range(promotions):
                 curriculum = after_propagation(curriculum, share)
@@ -246,7 +249,7 @@ def _measure_promotions(state: ClusterState, config: str, inputs: FeedbackInputs
     )
 
 
-def _champion_elo_lead(
+def _compute_champion_elo_lead(
     state: ClusterState, one: str, other: str, inputs: FeedbackInputs
 ) -> float | None:
     """Return the Elo lead of one configuration's champion over another's, if both are rated."""
@@ -262,7 +265,7 @@ def _champion_elo_lead(
 
 
 def _measure_regression(state: ClusterState, config: str, inputs: FeedbackInputs) -> FeedbackView:
-    """Measure how far the newest challenger's win rate against the champion is below even."""
+    """Measure how far the newest candidate's win rate against the champion is below parity."""
     champion = state.configs.rows[config].champion
     newest = next(state.models.newest_first(config), None)
     challengers, reason = list[Model](), None

@@ -35,7 +35,7 @@ class Plateau:
 
     Attributes:
         last_challenger: The newest model that failed to replace the champion.
-        games_ratio: Its game count divided by the champion's.
+        games_ratio: That model's game count divided by the champion's.
         larger: The preset to switch to, or None to keep the current architecture.
     """
 
@@ -65,7 +65,7 @@ def measure_plateau(
 ) -> Plateau | None:
     """Measure how long the champion has gone unbeaten.
 
-    Return None before the first failed challenge and while another architecture is being tried.
+    Return None if no candidate has failed yet, or if another architecture is being trained.
     """
     champion = state.models.rows.get(state.configs.rows[config].champion or "")
     if champion is None or not champion.games_seen:

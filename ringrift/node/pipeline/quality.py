@@ -22,7 +22,7 @@ from ringrift.train.feedback.quality import DataMetrics, Gate, data_quality, qua
 from ringrift.train.stats.rating import NORMAL_95, Score, confidence_interval
 
 MIN_SCORED_GAMES: Final = 500
-"""Minimum game count. Below it, the score reflects quantity more than quality."""
+"""Minimum number of games for a quality score. With fewer, the score mostly reflects quantity."""
 MAX_SCORED_SHARDS: Final = 100
 MIN_REUSE_FACTOR, MAX_REUSE_FACTOR = 0.5, 1.5
 """Bounds on the sample reuse multiplier."""
@@ -70,7 +70,7 @@ def estimate_quality(
     waited_h = None if last is None else max(0, newest[-1].at_ms - last.at_ms) / 3_600_000
     gate = quality_gate(Config.parse(config), conservative, games, waited_h)
     return QualityEstimate(
-        mean, error, newest[-1].at_ms, _reuse_factor(conservative, gate, settings.max_reuse)
+        mean, error, newest[-1].at_ms, _compute_reuse_factor(conservative, gate, settings.max_reuse)
     )
 
 
@@ -83,7 +83,7 @@ def _score_shard(state: ClusterState, shard: Shard, games: int, simulations: int
     metrics = DataMetrics(
         games=games,
         budgets=((round(measured.simulations), facts.full_rows),),
-        generator_gap=_significant_elo_gap(state, facts.config, facts.source),
+        generator_gap=_estimate_elo_gap(state, facts.config, facts.source),
         target_entropy=measured.entropy,
         duplicates=min(1.0, measured.repeated / facts.decisions),
         # Games are always played to the end, and training verifies this by replaying them.
@@ -95,10 +95,10 @@ def _score_shard(state: ClusterState, shard: Shard, games: int, simulations: int
     return data_quality(metrics, simulations).score
 
 
-def _significant_elo_gap(state: ClusterState, config: str, source: str) -> float:
+def _estimate_elo_gap(state: ClusterState, config: str, source: str) -> float:
     """Return the upper confidence bound of a model's Elo relative to the champion, capped at 0.
 
-    The gap is 0 if they have not played: a self-play model is presumed to be no weaker.
+    The gap is 0 if the two models have not played: a self-play model is presumed to be no weaker.
     """
     player, champion = state.models.rows.get(source), state.configs.rows[config].champion
     outcome = None if player is None or champion is None else player.matches.get(champion)
@@ -110,7 +110,7 @@ def _significant_elo_gap(state: ClusterState, config: str, source: str) -> float
     return 400 * math.log10(high * (1 - even) / (even * (1 - high)))
 
 
-def _reuse_factor(score: float, gate: Gate, max_reuse: float) -> float:
+def _compute_reuse_factor(score: float, gate: Gate, max_reuse: float) -> float:
     """Return the sample reuse multiplier for a quality score."""
     level = select_intensity(score, gate)
     base = min(MAX_REUSE, max_reuse)

@@ -27,9 +27,9 @@ from ringrift.node.state.work import TrainingWork
 RESERVE = 1.25
 """Multiple of the training window that is kept, in case shards inside it are lost."""
 MIN_RETIRED_SHARDS = 32
-"""Smallest number of shards that is worth a log entry."""
+"""Minimum batch size for retiring shards, which avoids many small Raft log entries."""
 MAX_INDEXED_SHARDS = 24_000
-"""Above this, the oldest shards are retired early to leave room in the state for new games."""
+"""Index size above which the oldest shards are retired early to leave room for new games."""
 MAX_KEPT_MODELS = 3_600
 """Model limit, shared by all configurations, above which the older half is thinned out."""
 
@@ -48,7 +48,10 @@ def retire(
         if (shard.dropped_at_ms or 0) <= cutoff_ms
     ]
     return [
-        *(RetireModels(models=batch) for batch in batch_hashes(_surplus_models(state, config))),
+        *(
+            RetireModels(models=batch)
+            for batch in batch_hashes(_select_surplus_models(state, config))
+        ),
         *(ForgetShards(shards=batch, only_dropped=True) for batch in batch_hashes(expired)),
         *_retire_shards(state, config, settings, cutoff_ms),
     ]
@@ -96,13 +99,13 @@ def _retire_shards(
     return [RetireShards(config=config, shards=batch) for batch in batch_hashes(unused)]
 
 
-def _surplus_models(state: ClusterState, config: str) -> list[str]:
-    """Return every second model of the older half, so that the rest still form an Elo curve.
+def _select_surplus_models(state: ClusterState, config: str) -> list[str]:
+    """Select every other model in the older half for removal, which preserves the Elo curve.
 
-    Former champions are included only if they alone exceed half of the configuration's share.
+    Former champions are included only if they alone exceed half of the configuration's quota.
     """
     models, share = state.models.for_config(config), MAX_KEPT_MODELS // len(state.configs.rows)
-    # Adding a configuration shrinks every share, which alone must not delete any history.
+    # Adding a configuration lowers every model quota, but that alone must not delete models.
     if len(models) <= share or len(state.models.rows) <= MAX_KEPT_MODELS:
         return []
     older = [model for model in models[: -(share // 2)] if model.verdict is not None]

@@ -37,9 +37,12 @@ from ringrift.wire.presets import TRUNKS
 MAX_WINDOW_SAMPLES = 10_000_000
 """Upper bound on the training window, which is the largest value that a job accepts."""
 MIN_GPU_STEPS = 64
-"""GPU jobs use a larger batch size only as far as it leaves this many optimizer steps."""
+"""Minimum number of optimizer steps to preserve when increasing a GPU job's batch size."""
 MAX_JOBS_PER_ROUND = 3
-"""Limit that keeps the event loop responsive, since each job lists up to 1,500 shards."""
+"""Maximum number of training jobs queued per scheduling round.
+
+Each job lists up to 1,500 shards, so the limit keeps the event loop responsive.
+"""
 
 
 def schedule_training(
@@ -77,7 +80,7 @@ def count_new_samples(state: ClusterState, config: str) -> int:
     tried = [row.rows_fitted]
     for item in state.work.matching(config, "training"):
         if item.id < (row.training_reset or 0):
-            continue  # That job had another parent or other games.
+            continue  # The parent model or training data changed after this job was queued.
         if item.state in ("failed", "cancelled") and isinstance(item.payload, TrainingWork):
             tried.append(item.payload.rows_seen)
     return state.shards.totals_for(config).full_rows - max(tried)
@@ -131,7 +134,7 @@ def _select_lineage(
         recent and architecture_name(recent[-1]) is None
     ):
         return models, UNSET
-    if wanted := _target_preset(state, config, settings, unreachable):
+    if wanted := _choose_target_preset(state, config, settings, unreachable):
         matching = [model for model in models if architecture_name(model) == TRUNKS[wanted]]
         if matching or can_start_preset(state, config, wanted, unreachable):
             return matching, wanted
@@ -141,7 +144,7 @@ def _select_lineage(
     return models, "scout" if can_start_preset(state, config, "scout", unreachable) else UNSET
 
 
-def _target_preset(
+def _choose_target_preset(
     state: ClusterState, config: str, settings: PipelineSettings, unreachable: AbstractSet[str]
 ) -> Preset | None:
     """Return the preset to train, or None to keep the current architecture."""
@@ -154,7 +157,7 @@ def _target_preset(
 def _can_start_training(
     state: ClusterState, models: list[Model], row: ConfigRow, unreachable: AbstractSet[str]
 ) -> bool:
-    """Return whether a parent is available or training may start from scratch.
+    """Return whether a parent model is available or training may start from scratch.
 
     Training restarts only if no member holds any of `models`, never just because the holders are
     unreachable.
@@ -184,7 +187,7 @@ def plan_training_job(
     )
     if not window:
         return []
-    failed = _last_failed_job(state, row.name)
+    failed = _find_last_failed_job(state, row.name)
     parent, rollback = _choose_parent(
         state, row, lineage, unreachable, may_revert=settings.feedback_regression and failed is None
     )
@@ -204,7 +207,7 @@ def plan_training_job(
         rows_seen=totals.full_rows,
         learning_rate=settings.learning_rate,
         batch_size=settings.batch_size,
-        max_reuse=_adjusted_reuse(state, row.name, settings),
+        max_reuse=_compute_max_reuse(state, row.name, settings),
         window_rows=samples,
         rollback=rollback,
         preset=preset if from_scratch else UNSET,
@@ -233,7 +236,7 @@ def plan_training_job(
     return [work]
 
 
-def _adjusted_reuse(state: ClusterState, config: str, settings: PipelineSettings) -> float:
+def _compute_max_reuse(state: ClusterState, config: str, settings: PipelineSettings) -> float:
     """Return the maximum number of samples drawn per new sample, adjusted for data quality."""
     if not settings.feedback_quality:
         return settings.max_reuse
@@ -249,7 +252,7 @@ def training_window(state: ClusterState, config: str, settings: PipelineSettings
     return min(window_rows(seen, settings.window_start_rows), MAX_WINDOW_SAMPLES)
 
 
-def _last_failed_job(state: ClusterState, config: str) -> TrainingWork | None:
+def _find_last_failed_job(state: ClusterState, config: str) -> TrainingWork | None:
     """Return the last finished training job if it failed permanently."""
     ended = [item for item in state.work.matching(config, "training") if not item.live]
     if not ended or ended[-1].state != "failed" or not isinstance(ended[-1].payload, TrainingWork):
@@ -289,7 +292,7 @@ def check_regression(
     Earlier reversions are recognized by a model whose parent is not its predecessor.
 
     Returns:
-        The challengers since the promotion or last reversion, newest first, and the reason to
+        The candidates tested since the promotion or last reversion, newest first, and the reason to
         revert, or None.
     """
     first = state.models.rows[champion]

@@ -138,7 +138,7 @@ def drop_games(tables: Tables, command: c.DropGames, position: LogPosition) -> E
     shards = _select_shards(tables, config, command.shards, dropped=False)
     if not shards:
         return Effect(Done.of("nothing_to_drop", config=config))
-    untrained = _untrained_shards(tables, config)
+    untrained = _find_untrained_shards(tables, config)
     trained = [shard.facts for sha256, shard in shards.items() if sha256 not in untrained]
     for shard in shards.values():
         tables.shards.drop(shard, position.at_ms)
@@ -183,7 +183,7 @@ def _select_shards(
     }
 
 
-def _untrained_shards(tables: Tables, config: str) -> set[str]:
+def _find_untrained_shards(tables: Tables, config: str) -> set[str]:
     """Return the shards that arrived after the last completed training job was queued."""
     games = tables.shards.totals_for(config).games - tables.configs.rows[config].games_fitted
     untrained: set[str] = set()
@@ -258,7 +258,7 @@ def _update_holders(
 ) -> tuple[str, ...]:
     others = {holder for holder in holders if holder != node}
     if has and tables.charter.current.format >= SAFE_OPERATIONS:
-        # Otherwise departed workers accumulate. A node that returns reports its files again.
+        # Prune departed nodes from the holders. A node that rejoins reports its files again.
         members = tables.members.rows
         others = {other for other in others if other in members and members[other].is_node}
     return tuple(sorted({*others, node} if has else others))

@@ -144,7 +144,7 @@ def leave_cluster(tables: Tables, command: c.LeaveCluster, position: LogPosition
 def _release_all_work(
     tables: Tables, node: str, reason: str, position: LogPosition
 ) -> tuple[AnyEvent, ...]:
-    """Requeue a node's claims, and open the work that targets it to all nodes."""
+    """Requeue a node's claimed work, and unpin pending work that targets the node."""
     returned = _requeue_claims(tables, node, None, reason, position)
     targeted = [item.id for item in tables.work.pending() if item.target == node]
     return (*returned, *(event for item in targeted for event in tables.work.relax(item).events))

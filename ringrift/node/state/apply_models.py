@@ -49,7 +49,7 @@ def promote(tables: Tables, command: c.Promote, position: LogPosition) -> Effect
         return Effect(Refused.of("verdict_outdated", model=command.model[:12]))
     model = tables.models.set_verdict(command.model, verdict)
     _replace_champion(tables, command.config, command.model)
-    # Newer models do not descend from an imported champion, so they would hide it from training.
+    # Restart the lineage at an imported champion, or training would use newer, unrelated models.
     restarts = model.imported is not UNSET and tables.charter.current.format >= SAFE_OPERATIONS
     restarted = _restart_lineage(tables, model, position) if restarts else ()
     event = ModelPromoted(config=command.config, model=command.model, reason=str(verdict.reason))
@@ -114,7 +114,7 @@ def roll_back(tables: Tables, command: c.RollBack, position: LogPosition) -> Eff
         Message.of("rollback_reason", model=champion[:12], reason=command.reason)
     )
     stored, reason = c.truncate_reason(stored) if isinstance(stored, str) else stored, str(stored)
-    rejected = _rejected_by_rollback(tables, tables.models.rows[champion], previous)
+    rejected = _find_models_to_reject(tables, tables.models.rows[champion], previous)
     for sha256 in sorted(rejected):
         tables.models.set_verdict(
             sha256, Verdict("rejected", restored, (), stored, rolled_back=True)
@@ -149,7 +149,7 @@ def roll_back(tables: Tables, command: c.RollBack, position: LogPosition) -> Eff
     return Effect(done, tuple(events))
 
 
-def _rejected_by_rollback(tables: Tables, champion: Model, previous: Model | None) -> set[str]:
+def _find_models_to_reject(tables: Tables, champion: Model, previous: Model | None) -> set[str]:
     """Return the champion and its descendants, except the lineage of the restored champion."""
     restored_generation = 0 if previous is None else previous.generation
     rejected = {champion.sha256}
@@ -165,7 +165,7 @@ def _rejected_by_rollback(tables: Tables, champion: Model, previous: Model | Non
 
 
 def _uses_any_model(item: Item, models: set[str]) -> bool:
-    """Whether a live item would produce results from one of the models."""
+    """Return whether an unfinished work item depends on any of `models`."""
     match item.payload:
         case SelfplayWork(weights=weights):
             # A pending item gets the current self-play model when it is claimed.

@@ -30,7 +30,7 @@ from ringrift.node.state.work import (
 from ringrift.wire.events import TrainingRolledBack, WorkClaimed
 
 EXCLUSIVE_KINDS: tuple[Kind, ...] = ("training", "evaluation")
-"""Kinds limited to one item per node and configuration, to spread them across nodes."""
+"""Work kinds limited to one item per node and configuration, to spread them across nodes."""
 
 Rejection = Literal[
     "kind", "unable", "gpu", "memory", "same", "excluded", "target", "paused", "waiting", "slots"
@@ -111,7 +111,7 @@ def find_rejection(tables: Tables, claimant: Claimant, item: Item) -> Rejection 
     """Return why a node cannot claim a pending item, or None if it can."""
     if item.kind not in claimant.kinds:
         return "kind"
-    missing = _missing_capability(claimant.member, item)
+    missing = _find_missing_capability(claimant.member, item)
     if missing is not None:
         return missing
     node = claimant.member.id
@@ -126,7 +126,9 @@ def find_rejection(tables: Tables, claimant: Claimant, item: Item) -> Rejection 
     return "waiting" if item.waits_for else None
 
 
-def _missing_capability(member: Member, item: Item) -> Literal["unable", "gpu", "memory"] | None:
+def _find_missing_capability(
+    member: Member, item: Item
+) -> Literal["unable", "gpu", "memory"] | None:
     assert member.life is not None, member
     abilities = member.life.abilities
     if item.kind not in abilities.kinds:
@@ -140,7 +142,7 @@ def _has_alternative_node(tables: Tables, item: Item) -> bool:
     return any(
         row.is_schedulable
         and row.id not in item.excluded
-        and _missing_capability(row, item) is None
+        and _find_missing_capability(row, item) is None
         for row in tables.members.rows.values()
     )
 

@@ -208,7 +208,7 @@ class Sessions:
             del self.rows[session]
 
     def lookup(self, session: int, seq: int) -> CachedResult | SessionLost | None:
-        """Return the cached result, `SessionLost` if it cannot run, or None for a new request."""
+        """Return a request's cached result, None if it is new, or `SessionLost` if it is stale."""
         row = self.rows.get(session)
         if row is None:
             return SessionLost(Message.of("session_unknown", session=session))

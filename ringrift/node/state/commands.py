@@ -238,7 +238,7 @@ class DropGames(Operation, frozen=True, tag="drop_games"):
 
 
 class UndropGames(Operation, frozen=True, tag="undrop_games"):
-    """Reverse `DropGames`."""
+    """Restore shards that `DropGames` excluded from training."""
 
     config: ConfigName
     selection: Reason
@@ -430,7 +430,7 @@ class RegisterShard(CommandBase, frozen=True, tag="register_shard"):
 
 
 class ForgetShards(CommandBase, frozen=True, tag="forget_shards"):
-    """Remove lost or dropped shards from the index. Their games no longer count.
+    """Remove lost or dropped shards from the index. Their games are excluded from the totals.
 
     `only_dropped` protects shards that were undropped while this command was in flight.
     """
@@ -546,7 +546,7 @@ Command = (
 )
 
 _decoder: msgspec.msgpack.Decoder[Command] = msgpack_decoder(Command)
-_struct_fields = cache(msgspec.structs.fields)  # Every voter describes every operator command.
+_struct_fields = cache(msgspec.structs.fields)  # Cached because every audit record needs it.
 
 
 def encode_command(command: Command) -> bytes:

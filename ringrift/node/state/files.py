@@ -53,7 +53,7 @@ def models_in_use(tables: Tables) -> tuple[list[Model], list[Model]]:
         resumable |= {} if row.champion is None else {row.champion: None}
         weights |= {} if row.generator is None else {row.generator: None}
         weights |= dict.fromkeys(model.sha256 for model in champions[-1 - FORMER_CHAMPIONS :])
-        # Keep what is needed to undo the latest promotions and rollbacks.
+        # Keep the models needed to undo the latest promotions and rollbacks.
         for undoable in (row.former_champions or (), row.rolled_back or ()):
             weights |= dict.fromkeys(undoable[-FORMER_CHAMPIONS:])
             resumable |= dict.fromkeys(undoable[-1:])

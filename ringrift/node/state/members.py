@@ -139,28 +139,28 @@ class Member(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=F
 
     @property
     def is_node(self) -> bool:
-        """Whether it is a node that belongs to the cluster."""
+        """Whether this member is a node that belongs to the cluster."""
         return self.may_connect and self.left is None
 
     @property
     def may_connect(self) -> bool:
-        """Whether it is a node with a valid key, even if it has left the cluster."""
+        """Whether this member is a node with a valid key, even if it has left the cluster."""
         return self.role in NODE_ROLES and self.revoked is None
 
     @property
     def expires(self) -> bool:
-        """Whether it is an ephemeral non-voter, which leaves when it stops or stays unreachable."""
+        """Whether this member is an ephemeral non-voter, removed once stopped or unreachable."""
         declared = self.life is not None and self.life.ephemeral is True
         return self.is_node and self.role == "node" and (self.ephemeral or declared)
 
     @property
     def is_schedulable(self) -> bool:
-        """Whether it is a started, active node that can claim work."""
+        """Whether this member is a started, active node that can claim work."""
         return self.is_node and self.life is not None and self.mode == "active"
 
 
 class Members:
-    """Members by id."""
+    """The table of cluster members, keyed by member ID."""
 
     def __init__(self) -> None:
         self.rows: Table[str, Member] = Table("members")
@@ -183,12 +183,12 @@ class Members:
         return [node for node in sorted({*supports, *voters}) if supports.get(node, 0) < target]
 
     def signers(self) -> list[str] | None:
-        """Return the nodes that can sign certificates, or None until all have reported it."""
+        """Return the nodes that can sign certificates, or None if any node has yet to report."""
         signs = {row.id: row.life.signs for row in self.nodes() if row.life is not None}
         return None if UNSET in signs.values() else [node for node in signs if signs[node]]
 
     def count_active(self, role: Role) -> int:
-        """Count the members with a role that have not been revoked."""
+        """Count the members that have `role`, excluding revoked members."""
         return sum(row.role == role and row.revoked is None for row in self.rows.values())
 
     def join(self, node: str, name: str, key: Sha256 | None, life: Boot, at_ms: int) -> Effect:
@@ -358,17 +358,17 @@ class Members:
         return row
 
     def _validate_capacity(self) -> Refused | None:
-        if len(self.rows) < MAX_MEMBERS or self._first_departed() is not None:
+        if len(self.rows) < MAX_MEMBERS or self._find_oldest_former_member() is not None:
             return None
         return Refused.of("too_many_members", limit=MAX_MEMBERS)
 
     def _evict_if_full(self) -> None:
         if len(self.rows) >= MAX_MEMBERS:
-            oldest = self._first_departed()
+            oldest = self._find_oldest_former_member()
             assert oldest is not None
             del self.rows[oldest]
 
-    def _first_departed(self) -> str | None:
+    def _find_oldest_former_member(self) -> str | None:
         departed = [
             (index, row.id) for row in self.rows.values() if (index := row.revoked or row.left)
         ]
@@ -384,7 +384,7 @@ class Members:
 
 
 def departed_refusal(node: str) -> Refused:
-    """Return the refusal of a command that needs a departed node."""
+    """Return the refusal for a command whose target node has left the cluster."""
     return Refused.of("node_departed", node=node)
 
 

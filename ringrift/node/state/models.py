@@ -112,12 +112,12 @@ class Model(msgspec.Struct, frozen=True, kw_only=True, gc=False, array_like=True
 
     @property
     def promoted(self) -> bool:
-        """Whether it is a current or former champion."""
+        """Whether this model is a current or former champion."""
         return self.verdict is not None and self.verdict.decision == "promoted"
 
     @property
     def rolled_back(self) -> bool:
-        """Whether a rollback rejected it. It is never used again unless an operator promotes it."""
+        """Whether a rollback rejected this model. Only manual promotion makes it usable again."""
         return self.verdict is not None and self.verdict.rolled_back is True
 
     @property
@@ -149,7 +149,7 @@ def is_trusted(model: Model, champion: str | None) -> bool:
 
 
 class Models:
-    """Models by sha256."""
+    """The model registry, keyed by the SHA-256 of each model's weights file."""
 
     def __init__(self) -> None:
         self.rows: Table[str, Model] = Table("models")
@@ -166,7 +166,7 @@ class Models:
         return (self.rows[sha256] for _, sha256 in reversed(self._by_config.get(config, [])))
 
     def with_verdict(self, config: str, decision: Decision | None) -> list[Model]:
-        """Return the models with a decision, oldest first. None selects those without one."""
+        """Return the models with the given verdict (None for no verdict yet), oldest first."""
         return [self.rows[sha256] for _, sha256 in self._by_verdict.get((config, decision), ())]
 
     def champion_before(self, row: "ConfigRow") -> Model | None:
@@ -313,13 +313,13 @@ class ConfigRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
 
 class Configs:
-    """Configurations by name."""
+    """The table of game configurations, keyed by name."""
 
     def __init__(self) -> None:
         self.rows: Table[str, ConfigRow] = Table("configs")
 
     def is_active(self, config: str) -> bool:
-        """Whether new work of this configuration may be started."""
+        """Whether new work for this configuration may be started."""
         row = self.rows.get(config)
         return row is not None and row.mode == "active"
 

@@ -58,19 +58,19 @@ class LiveIndex:
         return len(self._pending) + self._claims
 
     def pending(self) -> list[int]:
-        """Return the pending IDs, ordered by descending priority and then by age."""
+        """Return the IDs of pending items, ordered by descending priority and then by age."""
         return [item for _, item in self._pending]
 
     def claimed(self) -> list[int]:
-        """Return the claimed IDs, oldest first."""
+        """Return the IDs of claimed items, oldest first."""
         return sorted(item for items in self._claimed.values() for item in items)
 
     def claimed_by(self, node: str) -> list[int]:
-        """Return the IDs claimed by a node, oldest first."""
+        """Return the IDs of the items claimed by a node, oldest first."""
         return sorted(self._claimed.get(node, ()))
 
     def dependents(self, item: int) -> list[int]:
-        """Return the IDs that depend on `item`, oldest first."""
+        """Return the IDs of the items that depend on `item`, oldest first."""
         return sorted(self._dependents.get(item, ()))
 
     def add(self, item: Item) -> None:

@@ -139,7 +139,7 @@ def _unpack_runs(runs: bytes) -> Iterator[tuple[bytes, int]]:
 
 
 class Shards:
-    """Shards by sha256, and their totals by configuration."""
+    """The shard index, keyed by SHA-256, and the totals for each game configuration."""
 
     def __init__(self) -> None:
         self.rows: Table[str, Shard] = Table("shards")
@@ -251,7 +251,7 @@ class Shards:
         self.index_row(dropped)
 
     def undrop(self, shard: Shard) -> None:
-        """Return a dropped shard to its original position."""
+        """Restore a dropped shard to its original position in the index."""
         self._remove(shard)
         restored = self.rows[shard.facts.sha256] = replace(shard, dropped_at_ms=UNSET)
         self.index_row(restored)
@@ -292,7 +292,7 @@ class Shards:
         return removed
 
     def was_retired(self, run_id: str, game: int) -> bool:
-        """Return whether a game is in a remembered retired range."""
+        """Return whether a game is known to belong to a retired shard."""
         return game < self._first_unretired_game(_run_key(run_id))
 
     def index_retired_row(self, index: int, row: Retired) -> None:

@@ -46,7 +46,7 @@ class Token(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
 
 class Tokens:
-    """Tokens by the sha256 of their secret."""
+    """The table of join tokens, keyed by the SHA-256 of each token's secret."""
 
     def __init__(self) -> None:
         self.rows: Table[str, Token] = Table("tokens")

@@ -32,7 +32,7 @@ Opponent = Annotated[str, msgspec.Meta(min_length=1, max_length=64)]
 Count = Annotated[int, msgspec.Meta(ge=0, le=2**53)]
 
 MAX_LIVE_ITEMS, MAX_LIVE_ITEMS_V3 = 1_000, 5_000
-"""Limits on pending plus claimed items, before and from state format 3.
+"""Limits on pending plus claimed items, for state formats 1 to 2 and for later formats.
 
 Each busy slot holds an item, so this also limits the number of usable slots.
 """

@@ -29,7 +29,7 @@ def steps_in(source: str) -> Iterator[FixStep]:
     is_advice = any(ast.unparse(call.func) == "Advice" for call in calls)
     for call in calls:
         keywords = {keyword.arg: keyword.value for keyword in call.keywords}
-        if ast.unparse(call.func) == "_command_step":
+        if ast.unparse(call.func) == "_build_command_step":
             words = call.args
         elif ast.unparse(call.func) == "FixStep" and "command" in keywords:
             if ast.unparse(keywords["command"]) == "self.command":
@@ -75,7 +75,7 @@ def test_lost_voter_is_demoted_before_it_is_revoked_through_a_voter() -> None:
 
 
 @pytest.mark.parametrize("leader", ["n", None])
-def test_loop_supplies_its_own_cause_and_fix(leader: str | None) -> None:
+def test_problem_uses_the_cause_and_fix_reported_by_the_failing_loop(leader: str | None) -> None:
     fix = (FixStep(text="", command=("backup", "now")),)
     loop = dashboard.loop("backup", healthy=False, reason="not mounted")
     loop = replace(loop, advice=Advice(kind="backup_failed", what="no backup", fix=fix))

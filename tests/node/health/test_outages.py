@@ -129,7 +129,7 @@ def test_restart_does_not_hide_failures() -> None:
     assert (problem.kind, problem.about) == ("node_away", "a")
 
 
-def test_healthy_nodes_are_not_blamed_for_missing_ones() -> None:
+def test_unreachable_peers_raise_no_problems_on_healthy_nodes() -> None:
     names = ("gossip", "copies")
     loops = tuple(replace(dashboard.loop(name), healthy=False) for name in names)
     soft = dict.fromkeys("na", replace(HEALTHY, sick_loops=names))
@@ -171,7 +171,7 @@ def test_single_signer_is_only_a_warning() -> None:
         actions.SetTiming(timing="wan"),
     ],
 )
-def test_action_warns_only_if_it_costs_the_quorum(action: actions.ActionRequest) -> None:
+def test_action_warns_only_if_it_would_cause_quorum_loss(action: actions.ActionRequest) -> None:
     monitor = Monitor()
     assert action_warnings(monitor.run(), action) == ()
     degraded = monitor.run(4, silent="b")

@@ -295,7 +295,7 @@ def test_loop_failure_details_are_available_only_locally() -> None:
     assert here.loops == there.loops == ("backup",)
 
 
-def test_remote_monitoring_loop_is_reported_by_what_it_checks() -> None:
+def test_remote_monitoring_failure_describes_the_failed_check() -> None:
     soft = {"x": SoftState(sick_loops=("host", "backup"))}
     (problem,) = list_problems(cluster("a", "b"), observed(soft=soft))
     assert "GPU" in problem.because and "backup" in problem.because
@@ -439,7 +439,7 @@ def test_stall_keeps_its_age_when_another_configuration_stalls() -> None:
     assert found[0].since_s == 290.0
 
 
-def test_drained_and_stopped_node_is_one_problem() -> None:
+def test_drained_and_stopped_node_is_reported_as_one_problem() -> None:
     ledger = cluster("a", "b")
     selfplay_only = replace(make_boot(supports=3).abilities, kinds=("selfplay",))
     for node in ("n", "a", "b"):

@@ -92,7 +92,7 @@ def test_healthy_node_scores_one() -> None:
     assert sum(WEIGHTS.values()) == pytest.approx(1.0)
 
 
-def test_components_are_weighted() -> None:
+def test_resilience_score_is_a_weighted_sum_of_its_components() -> None:
     result = compute_resilience("WARNING", False, True, (True, False))
     assert result.score == pytest.approx(0.30 * 0.5 + 0.30 * 0.3 + 0.25 + 0.15 * 0.5)
 

@@ -135,7 +135,9 @@ def test_champion_test_runs_in_chunks_until_it_ends() -> None:
     ("config", "limit"), [("hex8_2p", 500), ("hex8_3p", 332), ("hex8_4p", 248)]
 )
 @pytest.mark.parametrize("openings", [20, 25, 130, 1000])
-def test_chunks_end_at_analysis_points(config: str, limit: int, openings: int) -> None:
+def test_match_chunks_end_at_sequential_test_analysis_points(
+    config: str, limit: int, openings: int
+) -> None:
     test, seats, end = promotion_test(1), int(config[-2]), 0
     while end < limit:
         begin, end = end, test.chunk_end(end, openings, seats)
@@ -229,7 +231,7 @@ def test_approaching_deadline_overrides_the_budget() -> None:
 
 
 @pytest.mark.parametrize(("slots", "share"), [(4, 2 / 4), (32, 4 / 36)])
-def test_budget_counts_core_time(slots: int, share: float) -> None:
+def test_evaluation_budget_is_measured_in_cpu_core_time(slots: int, share: float) -> None:
     ledger = Ledger()
     ledger.submit(0, 0, c.OpenSession(owner="n", boot=1))
     machine = msgspec.structs.replace(make_abilities(), slots=slots, cores=2 * slots)
@@ -318,7 +320,7 @@ def test_verdict_waits_for_all_matches_and_records_its_reasons() -> None:
     ("against_champion", "decision"),
     [(STRONG, "promoted"), ((125, 250, 125), "rejected"), (WEAK, "rejected")],
 )
-def test_challenger_must_be_significantly_better_than_the_champion(
+def test_candidate_must_be_significantly_better_than_the_champion(
     against_champion: tuple[int, ...], decision: str
 ) -> None:
     ledger = Ledger.bootstrap()

@@ -110,7 +110,7 @@ def test_velocity_loop_reduces_the_share_when_elo_stalls() -> None:
     assert shares(ledger, *flat).views[CONFIG].wanted == before.views[CONFIG].wanted
 
 
-def test_queue_follows_elo_velocity_after_one_refresh() -> None:
+def test_selfplay_allocation_reflects_elo_velocity_after_one_refresh() -> None:
     ledger = make_ledger()
     for number in range(50, 54):
         ledger.publish(number)
@@ -126,7 +126,7 @@ def test_queue_follows_elo_velocity_after_one_refresh() -> None:
     assert leader.queued_share() == pytest.approx(0.5, abs=0.02)
 
 
-def test_rejections_affect_the_queue_for_one_day() -> None:
+def test_rejected_candidates_affect_selfplay_allocation_for_one_day() -> None:
     ledger = make_ledger()
     ledger.do(c.RegisterShard(item=1, claim=1, shard=replace(shard(99), config=OTHER)))
     models = [ledger.publish(number) for number in range(50, 53)]
@@ -143,7 +143,7 @@ def test_rejections_affect_the_queue_for_one_day() -> None:
     assert leader.queued_share(later_ms=2 * NOW_MS) == pytest.approx(0.5, abs=0.02)
 
 
-def test_consecutive_rejections_raise_the_share() -> None:
+def test_consecutive_rejections_raise_the_selfplay_share() -> None:
     ledger = make_ledger()
     for number in range(50, 53):
         model = ledger.publish(number)
@@ -159,7 +159,7 @@ def test_consecutive_rejections_raise_the_share() -> None:
     assert find_loop(shares(ledger), "promotion").factor == 1.1
 
 
-def test_signal_age_is_the_age_of_its_match() -> None:
+def test_feedback_signal_age_is_measured_from_the_last_match() -> None:
     ledger = make_ledger()
     champion = ledger.publish(50)
     win_promotion(ledger, champion)

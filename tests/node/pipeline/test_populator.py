@@ -48,7 +48,7 @@ def test_new_configuration_is_activated_before_work_is_queued() -> None:
     assert (first.config, first.payload.games, first.payload.weights) == (CONFIG, 64, None)
 
 
-def test_only_missing_items_are_queued() -> None:
+def test_selfplay_queue_is_filled_only_to_its_target() -> None:
     ledger = Ledger.bootstrap()
     for command in populate(ledger.state, PIPELINE, 3):
         ledger.do(command)

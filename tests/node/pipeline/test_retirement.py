@@ -73,7 +73,7 @@ def test_shard_of_an_open_training_job_is_kept(ledger):
 
 
 @pytest.mark.parametrize("state_format", [SAFE_OPERATIONS - 1, SAFE_OPERATIONS])
-def test_only_the_excess_of_a_large_index_is_retired_early(state_format, bounds):
+def test_only_shards_over_the_index_limit_are_retired_early(state_format, bounds):
     ledger = with_shards(state_format)
     assert shards_after(ledger, SMALL_WINDOW, hour=0) == 100
     bounds(MAX_INDEXED_SHARDS=60)

@@ -81,7 +81,7 @@ def test_failed_job_is_retried_only_after_new_samples() -> None:
     assert again.payload.new_rows == 640
 
 
-def test_lost_shards_leave_the_totals_without_delaying_training() -> None:
+def test_lost_shards_are_subtracted_from_totals_without_delaying_training() -> None:
     ledger = Ledger.bootstrap()
     for number in range(1, 5):
         ledger.register(number)

@@ -29,7 +29,7 @@ def next_games(ledger: Ledger) -> SelfplayWork:
     return command.payload
 
 
-def test_teacher_plays_until_the_first_model() -> None:
+def test_warm_start_games_are_queued_until_the_first_model_exists() -> None:
     ledger = Ledger.bootstrap(state_format=WARM_STARTS)
     warm_games = next_games(ledger)
     assert warm_games.active_teacher == "heuristic-3"

@@ -363,7 +363,7 @@ def test_only_valid_match_results_are_recorded() -> None:
     assert ledger.state.models.rows[model].matches == {"random-1": match(1, 4, 15)}
 
 
-def test_chunks_accumulate_without_repeating_openings() -> None:
+def test_match_chunks_accumulate_without_repeating_openings() -> None:
     ledger = Ledger.bootstrap(state_format=2)
     work = EvaluationWork(ledger.publish(5), "random-1", 20, 32)
     for node in ("m", "o"):

@@ -114,7 +114,7 @@ def test_old_records_can_be_archived_before_eviction(
     assert copy.audit.after(0) == ledger.state.audit.after(0)
 
 
-def test_long_action_is_truncated() -> None:
+def test_long_audit_action_is_truncated() -> None:
     ledger = Ledger.bootstrap()
     many = c.AddWork(
         config=CONFIG,

@@ -76,7 +76,7 @@ def test_shard_without_replicas_still_counts_and_can_reappear() -> None:
     assert holders(ledger.state) == {sha(1): ("m",)}
 
 
-def test_availability_requires_a_reachable_member() -> None:
+def test_file_is_available_only_if_a_reachable_member_holds_it() -> None:
     ledger = make_ledger("m")
     state = ledger.state
     assert state.has_reachable_holder(("m",), NO_NODES)

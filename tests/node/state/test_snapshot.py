@@ -42,7 +42,7 @@ def restore(chunks: list[bytes], cluster_id: str = CLUSTER_ID) -> ClusterState:
 
 @settings(max_examples=15)
 @given(st.integers(0, 2**32), st.integers(0, 300))
-def test_snapshot_and_tail_equal_the_whole_log(seed: int, cut: int) -> None:
+def test_snapshot_plus_log_tail_matches_a_full_replay(seed: int, cut: int) -> None:
     whole = random_ledger(seed)
     state = ClusterState()
     for entry in whole.entries[:cut]:
