@@ -24,7 +24,7 @@ T = TypeVar("T")
 
 
 class Backups:
-    """A node's backup components. `fetch` asks peers first, then the backup if there is one."""
+    """A node's backup components. `fetch` downloads from peers, falling back to the backup."""
 
     def __init__(
         self,

@@ -1,7 +1,7 @@
 """The table of controllers that the leader runs.
 
 A controller is a function from a `ControlContext` to the commands that should be proposed. It does
-no I/O. To add one, write it in `pipeline/` and add a row to `build_controllers`.
+no I/O. To add one, write it in `pipeline/` and add it to `build_controllers`.
 """
 
 import itertools
@@ -27,7 +27,7 @@ from ringrift.node.state.state import ClusterState
 
 SESSION_TTL_S = 600.0
 REAP_GRACE_S = 60.0
-"""Time after a work item's timeout in which its worker can still stop it."""
+"""Time that a worker has to stop a timed-out job before the leader ends the claim."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -47,7 +47,7 @@ class ControllerDriver:
 
     @property
     def circuit(self) -> str:
-        """The circuit breaker's name. The prefix separates it from those of the work kinds."""
+        """The circuit breaker's name. The prefix avoids collisions with job circuit breakers."""
         return f"controller {self.name}"
 
     async def run(self, reporter: LoopReporter) -> None:

@@ -66,7 +66,7 @@ class Components(Protocol):
 
 
 class LocalNode:
-    """Answers the queries that span several components.
+    """Queries that combine the state of several node components.
 
     Components receive these methods as callbacks, and may call them once the node is running.
     """
@@ -183,7 +183,10 @@ class LocalNode:
         )
 
     def reset_circuits(self, circuit: str | None) -> None:
-        """Reset one circuit breaker. None resets all, and restarts loops that are backing off."""
+        """Reset the named circuit breaker.
+
+        If `circuit` is None, reset all breakers and restart background loops that are backing off.
+        """
         self._node.base.circuits.reset(circuit)
         if circuit is None:
             self._node.supervisor.retry()

@@ -205,7 +205,11 @@ class Node:
             nursery.cancel_scope.cancel()
 
     async def _stop_work(self) -> StrandedData:
-        """Stop all jobs. Unless the node restarts, upload sole copies and return what is left."""
+        """Stop all jobs and, on a requested stop, upload files that have no other replica.
+
+        Returns:
+            The data that could not be moved to another node.
+        """
 
         async def stop_jobs() -> None:
             with trio.move_on_after(self.base.settings.worker.stop_grace_s + SUBMIT_TIMEOUT_S):
@@ -275,7 +279,7 @@ class Node:
     def _build_api_loops(
         self, read_routes: Sequence[Route], member_routes: Sequence[Route]
     ) -> list[Loop]:
-        """Return the loops behind the local HTTP port and the Unix socket."""
+        """Return the background loops that serve the local HTTP port and the Unix socket."""
         options, settings = self.base.options, self.base.settings
         bind_http = partial(bind_loopback, settings.http.port + options.port_offset)
         bind_socket = partial(bind_unix, self.base.paths.socket)

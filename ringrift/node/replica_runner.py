@@ -16,7 +16,10 @@ REPORT_INTERVAL_S = 1.0
 
 
 class ReplicaRunner:
-    """Owns the `replica` and `feed` loops. `applied_at` is the time of the last state change."""
+    """Runs the Raft replica and notifies subscribers of state changes.
+
+    `applied_at` is the time of the last state change.
+    """
 
     def __init__(self, replica: Voter | Observer, clock: Clock, exit_request: ExitRequest) -> None:
         self._replica, self._clock, self._exit = replica, clock, exit_request

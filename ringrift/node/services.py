@@ -158,7 +158,7 @@ class ClusterServices:
         )
         self._pusher = Pusher(
             store=base.blobs,
-            targets=self._upload_targets,
+            targets=self._select_upload_targets,
             context=lambda: peers.contexts.https,
             clock=clock,
             blocking=bulk,
@@ -177,7 +177,10 @@ class ClusterServices:
     async def evacuate(
         self, stop_jobs: Callable[[], Awaitable[None]], propose: Propose
     ) -> StrandedData:
-        """Run `stop_jobs` and upload sole copies, then report and return what is stranded."""
+        """Stop jobs and upload files that have no other replica.
+
+        Report and return any data that remains only on this node.
+        """
         base, peers = self._base, self._peers
         await peers.router.announce_shutdown()
         evacuation = Evacuation(
@@ -189,14 +192,14 @@ class ClusterServices:
             running=self._running_peers,
             voter_stopped=lambda: not peers.router.stopped_peers.isdisjoint(base.replica.voters),
             has_leader=lambda: base.replica.leader_id is not None,
-            unregistered=self._unregistered_shards,
+            unregistered=self._list_unregistered_shards,
             report=StrandedReporter(base.blobs, base.paths.data).report,
             clock=base.clock,
             blocking=base.blocking,
         )
         return await evacuation.run(stop_jobs, base.settings.worker.stop_grace_s)
 
-    def _unregistered_shards(self) -> tuple[Path, ...]:
+    def _list_unregistered_shards(self) -> tuple[Path, ...]:
         claims = list_claim_directories(self._base.paths.work)
         return tuple(path for claim in claims for path in sorted(claim.out.glob("*.shard")))
 
@@ -208,13 +211,13 @@ class ClusterServices:
             }
         return running - self._peers.router.stopped_peers
 
-    def _upload_targets(self) -> list[Target]:
+    def _select_upload_targets(self) -> list[Target]:
         peers = self._peers
         available = peers.connected_peers() - peers.router.stopped_peers
         return upload_targets(self._state(), peers.me, available, peers.addresses)
 
     def unconfirmed_nodes(self) -> Mapping[str, float]:
-        """Return the nodes whose liveness is unknown, with the seconds for which it has been."""
+        """Map each node whose liveness is unknown to the seconds it has spent in that state."""
         standings = self.member_statuses().items()
         return {node: seen.since_s for node, seen in standings if seen.status == "unknown"}
 

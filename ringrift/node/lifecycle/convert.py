@@ -59,7 +59,7 @@ def convert_standalone(
     now_ms = int(now.timestamp() * 1000)
     own, root = credentials.create_cluster_credentials(identity.node_id, now)
     identity = replace(identity, timing=timing, boot=identity.boot + 1)
-    _admission_entries(paths, identity, own, now_ms)  # fail now if the state would refuse them
+    _build_admission_entries(paths, identity, own, now_ms)  # validate before changing the node
     keep_root(
         certificates.encode_certificates(root.certificate) + certificates.encode_key(root.key)
     )
@@ -69,27 +69,30 @@ def convert_standalone(
 
 
 def finish_conversion(paths: NodePaths, now_ms: int) -> bool:
-    """Run steps 2 and 3 if step 1 is complete; return whether it was."""
+    """Register and activate pending credentials. Return False if no conversion is pending."""
     own = credentials.read(paths.pending_tls)
     if own is None:
         return False
     identity = require_identity(paths)
-    entries = _admission_entries(paths, identity, own, now_ms)
+    entries = _build_admission_entries(paths, identity, own, now_ms)
     with closing(RealDisk(paths.log)) as disk:
         log, _ = storage.Storage.recover(disk, identity.incarnation, identity.node_id)
         log.write(Ready(1, HardState(entries[0].term, identity.node_id), entries=entries))
         log.sync()
         log.seal()
-    shutil.rmtree(paths.tls, ignore_errors=True)  # at most the unused key of a failed join
+    shutil.rmtree(paths.tls, ignore_errors=True)  # may hold an unused key from a failed join
     paths.pending_tls.rename(paths.tls)
     fsync_path(paths.data)
     return True
 
 
-def _admission_entries(
+def _build_admission_entries(
     paths: NodePaths, identity: Identity, own: credentials.Credentials, now_ms: int
 ) -> tuple[Entry, ...]:
-    """Build and check the entries still needed. A sole voter commits whatever is in its log."""
+    """Build and validate the Raft log entries that bind the node to its new key.
+
+    The entries can be appended offline, because a sole voter commits every entry in its log.
+    """
     found = inspect_log(paths)
     state, node, key = found.state, identity.node_id, own.subject.fingerprint
     needed: list[commands.Command] = [
@@ -97,8 +100,8 @@ def _admission_entries(
         commands.SetTiming(by=node, timing=identity.timing),
     ]
     row = state.members.rows.get(node)
-    if row is not None and row.key != key:  # without a row, the first start registers the key
-        token = secrets.token_hex(32)  # the hash of no known secret
+    if row is not None and row.key != key:  # a new member registers its key on first start
+        token = secrets.token_hex(32)  # a random hash, so no client can redeem this token
         needed += [
             commands.CreateToken(by=node, token=token, role=row.role, lifetime_s=1, member=node),
             commands.AdmitMember(by=node, token=token, member=node, name=row.name, key=key),

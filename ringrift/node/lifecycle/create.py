@@ -23,7 +23,7 @@ from ringrift.wire.join import JoinReply, JoinRequest, Place, Timing, Token
 
 
 def require_unused(paths: NodePaths) -> None:
-    """Raise `PathError` if the directory belongs to a member, or did until it lost its identity."""
+    """Raise `PathError` if the directory contains a member's identity or history database."""
     if paths.identity.exists():
         raise PathError(
             f"{paths.data} already belongs to a cluster. Choose another directory with --data."

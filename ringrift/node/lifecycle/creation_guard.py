@@ -1,7 +1,7 @@
 """Decide whether a starting node may create a cluster.
 
-Only a manual start in an unused data directory may. Anywhere else, a missing identity, Raft log or
-certificate means that data was lost, and a new cluster would hide the loss.
+A node creates a cluster only when started manually in an unused data directory. Otherwise, a
+missing identity, Raft log or certificate indicates data loss, which a new cluster would hide.
 """
 
 import os
@@ -19,9 +19,9 @@ _FIX = (
 
 
 def check_identity(paths: NodePaths, *, restarted: bool) -> None:
-    """Raise `PathError` if the directory has no identity and must not get a new one.
+    """Raise `PathError` if the identity is missing and creating a new identity is unsafe.
 
-    Writes nothing, so it can run before the directory is created or locked.
+    This check is read-only, so it can run before the directory is created or locked.
     """
     if os.path.lexists(paths.identity):
         return
@@ -67,7 +67,7 @@ def missing_credentials_error(paths: NodePaths) -> PathError:
 
 
 def list_node_data(paths: NodePaths) -> list[str]:
-    """List the entries that hold a node's Raft log, games, models or history."""
+    """List the files and directories that hold a node's Raft log, games, models or history."""
     stores = (paths.log, paths.blobs)
     names = [store.name for store in stores if any(files for _, _, files in os.walk(store))]
     return [*names, paths.history.name] if os.path.lexists(paths.history) else names

@@ -1,8 +1,8 @@
 """Detect that this node runs from a copy of another node's data directory.
 
-Peers refuse a second process with the same node ID, which looks like a network failure from the
-inside. Three kinds of evidence tell them apart: the directory's record of its last location, a
-different boot of this node in the cluster state, and a peer that is in contact with the original.
+Peers reject a second process with the same node ID. To that process, the rejection looks like a
+network failure. A duplicate is identified by the directory's recorded location, a different boot
+of this node in the cluster state, or a peer that is in contact with the original node.
 """
 
 import socket
@@ -63,7 +63,7 @@ log: structlog.stdlib.BoundLogger = structlog.get_logger("identity")
 
 
 class Location(msgspec.Struct, frozen=True):
-    """Where a data directory was when its node last joined the cluster."""
+    """The location of a data directory when its node last joined the cluster."""
 
     node: str
     host: str
@@ -97,7 +97,7 @@ async def find_witness(
     clock: Clock,
     within_s: float,
 ) -> str | None:
-    """Return a peer that has heard from this node's ID in the last `within_s` seconds."""
+    """Return a peer that received gossip from this node ID in the last `within_s` seconds."""
     for peer, addresses in list(islice(peers().items(), MAX_PEERS_ASKED)):
         # Older peers have no such route.
         with clock.move_on_after(REQUEST_TIMEOUT_S), suppress(RenewalError, msgspec.DecodeError):
@@ -109,14 +109,18 @@ async def find_witness(
 
 
 def has_joined(state: ClusterState, node: str, boot: Boot) -> bool:
-    """Return whether the cluster state records this boot as the node's current one."""
+    """Return whether the cluster state records this boot as the node's current boot."""
     row = state.members.rows.get(node)
     return row is not None and row.life is not None and row.life.nonce == boot.nonce
 
 
 @dataclass(slots=True)
 class DuplicateCheck:
-    """The background loop that reports a copy. `witness` is None on a standalone node."""
+    """The background loop that detects and reports a copied data directory.
+
+    `witness` finds a peer that is in contact with the original node. It is None on a standalone
+    node.
+    """
 
     node: str
     boot: Boot
@@ -128,7 +132,7 @@ class DuplicateCheck:
     blocking: BlockingRunner
 
     async def run(self, reporter: LoopReporter) -> None:
-        """Check until cancelled."""
+        """Check for duplicate node identities until cancelled."""
         started_at = self.clock.now()
         here, saved = await self.blocking(self._read_locations)
         source = saved if saved is not None and here.is_copy_of(saved) else None
@@ -164,7 +168,7 @@ class DuplicateCheck:
         return "no duplicate of this node found", None
 
     def _read_locations(self) -> tuple[Location, Location | None]:
-        """Return the current location of the data directory and the recorded one."""
+        """Return the current and recorded locations of the data directory."""
         path = self.data.resolve()
         here = Location(self.node, socket.gethostname(), str(path), path.stat().st_ino)
         try:
@@ -177,7 +181,7 @@ class DuplicateCheck:
             write_atomically(disk, LOCATION_FILE, [msgspec.json.encode(location)])
 
     def _inspect(self, original: Path) -> tuple[bool, bool]:
-        """Return whether the original is on this machine, and whether its node is running."""
+        """Return whether the original directory exists locally and whether its node is running."""
         paths = NodePaths(original)
         try:
             identity = read_identity(paths)

@@ -16,7 +16,10 @@ Operation = Literal["join", "restore"]
 
 
 def record(paths: NodePaths, operation: Operation) -> None:
-    """Durably mark an attempt, creating the directory if needed. Raises `PathError`."""
+    """Durably record that a join or restore has started, creating the directory if needed.
+
+    Raises `PathError` if the marker file cannot be written.
+    """
     make_directory(paths)
     try:
         # Written in place: on a full disk, an empty marker still prevents cluster creation.
@@ -31,14 +34,14 @@ def record(paths: NodePaths, operation: Operation) -> None:
 
 
 def complete(paths: NodePaths) -> None:
-    """Mark the attempt as successful, so that every profile finds this directory."""
+    """Mark the join or restore as successful, so that every profile finds this directory."""
     if paths.intent.exists():
         paths.intent.replace(paths.origin)
         fsync_path(paths.data)
 
 
 def clear(paths: NodePaths) -> None:
-    """Forget an attempt without marking it as successful."""
+    """Delete the marker file of an unfinished join or restore."""
     paths.intent.unlink(missing_ok=True)
 
 

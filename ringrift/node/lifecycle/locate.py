@@ -13,7 +13,11 @@ from ringrift.node.runtime.directory import NodePaths, PathError, resolve_direct
 
 
 class Location(NamedTuple):
-    """A data directory, and the memberships that a standalone node in it hides."""
+    """A resolved data directory.
+
+    If `data` holds a standalone node, `hidden` lists the cluster member directories that it
+    takes precedence over.
+    """
 
     data: Path
     hidden: tuple[Path, ...] = ()

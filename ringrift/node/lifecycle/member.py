@@ -179,7 +179,10 @@ class Membership:
             await self.wakeup.wait(POLL_INTERVAL_S)
 
     async def leave(self) -> None:
-        """Leave the cluster if this node is ephemeral. If no leader responds, it expires later."""
+        """Leave the cluster if this node is ephemeral.
+
+        If no leader responds, the membership expires later instead.
+        """
         state, node = self.replica.state, self.join.node
         row = state.members.rows.get(node)
         if row is None or not row.expires or state.charter.current.format < SAFE_OPERATIONS:

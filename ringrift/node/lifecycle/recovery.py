@@ -450,7 +450,7 @@ class RecoveryTarget:
 def build_rejoin(
     source: RecoverySource, target: RecoveryTarget, at: Sequence[Place], new: str
 ) -> RejoinToken | None:
-    """Return what other members need to join cluster `new`, or None if there are no others.
+    """Return the rejoin token for cluster `new`, or None if there are no other members.
 
     Raises `RecoveryError` if the new voter's address is needed but unknown.
     """

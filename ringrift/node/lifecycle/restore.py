@@ -46,7 +46,7 @@ from ringrift.wire.join import Place, write_rejoin
 
 @dataclass(frozen=True, slots=True)
 class RestoreOptions:
-    """The operator's choices.
+    """Options for restoring a snapshot.
 
     Attributes:
         node: The ID for a new node.
@@ -75,7 +75,7 @@ class Plan:
 
     @property
     def root_is_unverified(self) -> bool:
-        """Whether a root key is used although the snapshot does not identify its root."""
+        """Whether the restore uses a root key that cannot be verified against the snapshot."""
         is_used = self.target.is_new and self.options.root is not None
         return is_used and not _root_fingerprints(self.source.state)
 
@@ -174,7 +174,7 @@ def restore_files(
     """Verify the files that `state` needs, downloading those that are missing or corrupt.
 
     Returns:
-        The reason for each file that could not be restored, by hash.
+        An error message for each file that could not be restored, keyed by hash.
 
     Raises:
         BackupError: The backup became unreachable.
@@ -198,7 +198,11 @@ def restore_files(
 
 
 def commit(plan: Plan, now_ms: int) -> tuple[Journal, Path | None]:
-    """Create the new cluster. Returns its journal and where previous files were moved, if any."""
+    """Create the restored cluster.
+
+    Returns:
+        The restore journal, and the directory to which existing files were moved, if any.
+    """
     paths, state, me = plan.target.paths, plan.source.state, plan.target.identity
     needed = {file.sha256 for file in state.needed_files()}
     moved = None
@@ -258,7 +262,10 @@ def _root_fingerprints(state: ClusterState) -> set[str]:
 
 
 def _reset_holders(state: ClusterState, node: str, present: set[str]) -> None:
-    """Record `node` as the only holder of its files. Members report theirs when they rejoin."""
+    """Record `node` as the only holder of the `present` files.
+
+    Other members report their replicas when they rejoin.
+    """
     if state.charter.current.format < REPLICA_TRACKING:
         return
     shards, models = state.shards.rows, state.models.rows

@@ -31,7 +31,7 @@ class TargetInUseError(RecoveryError):
 
 
 class Journal(msgspec.Struct, frozen=True):
-    """Written just before a restore commits, so that running it again has the same result.
+    """A record that makes a restore idempotent. It is written just before the restore commits.
 
     The restore of `source` committed if the directory's identity has the ID `cluster`.
     """
@@ -73,12 +73,15 @@ def check_restore_target(paths: NodePaths, inputs: Sequence[Path]) -> None:
 
 
 def archive_node_files(paths: NodePaths, keep_blobs: set[str] | None) -> Path | None:
-    """Move a previous node's files to a new subdirectory and return it, if there are any.
+    """Move a previous node's files to an archive subdirectory.
 
     Args:
         paths: The data directory.
-        keep_blobs: Blobs that the restored node needs. The others move to a subdirectory of
-            `blobs/`, which may be on another disk, out of reach of retention. None keeps all.
+        keep_blobs: Blobs that the restored node needs, or None to keep all blobs. Other blobs are
+            archived under `blobs/`, which may be on another disk. Retention ignores the archive.
+
+    Returns:
+        The archive directory, or None if there were no files to move.
     """
     files = [path for path in _node_files(paths) if os.path.lexists(path)]
     if not files:
@@ -91,7 +94,7 @@ def archive_node_files(paths: NodePaths, keep_blobs: set[str] | None) -> Path | 
         fsync_path(paths.data)
     if keep_blobs is not None:
         _move_blobs(paths, folder, keep_blobs)
-    last.rename(folder / last.name)  # while it remains, the next run repeats the steps above
+    last.rename(folder / last.name)  # moved last, so that an interrupted run is repeated
     fsync_path(folder)
     fsync_path(paths.data)
     return folder

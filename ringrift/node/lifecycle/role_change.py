@@ -47,7 +47,7 @@ def desired_identity(identity: Identity, state: ClusterState) -> Identity:
 
 
 def prepare_next_boot(paths: NodePaths, desired: Identity) -> None:
-    """Durably save the identity, creating an empty Raft log for a new voter. Blocks."""
+    """Durably save the identity and create an empty Raft log for a new voter (blocking I/O)."""
     if desired.votes:
         disk = RealDisk(paths.log)
         if not storage.is_bootstrapped(disk):
@@ -102,7 +102,10 @@ class RoleChange:
             await self.wakeup.wait(POLL_INTERVAL_S)
 
     async def _await_turn(self, reporter: LoopReporter) -> None:
-        """Delay a restart for a new timing. Voters restart in ID order, which keeps the quorum."""
+        """Wait for this node's turn to restart after the timing preset changes.
+
+        Voters restart in ID order to preserve the quorum.
+        """
         me, state = self.identity.node_id, self.replica.state
         earlier = {
             row.id: row.boot

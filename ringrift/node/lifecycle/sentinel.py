@@ -53,7 +53,7 @@ MAX_RESPONSE_BYTES = 16 << 20
 PROBE_INTERVAL_S = 2.0
 PROBE_TIMEOUT_S = 5.0
 PROFILE_RETRY_S = 30.0
-"""Retry a start this often even with an invalid profile, which newer code may accept."""
+"""Interval between start attempts while the profile is invalid. Newer code may accept it."""
 STOP_SLACK_S = 30.0
 """The time, in addition to the jobs' grace period, before a stopping node is killed."""
 
@@ -179,7 +179,7 @@ class Sentinel:
         return EXIT_STOPPED
 
     async def _installation_is_broken(self) -> bool:
-        """Check whether the installed code explains why the first start failed, and report it."""
+        """Return whether a broken installation caused the startup failure, printing the error."""
         if self._tracker.has_responded or (error := await run_self_test(self._profile, 1)) is None:
             return False
         print_error(f"the installed code cannot run ({error}). Reinstall ringrift.")

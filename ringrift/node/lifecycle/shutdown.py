@@ -17,7 +17,10 @@ REQUEST_TIMEOUT_S = 5.0
 TRANSFER_TIMEOUT_S = 3.0
 POLL_INTERVAL_S = 0.02
 FLUSH_POLLS = 10
-"""Polls to wait for queued peer messages. A single sleep could elapse without sending any."""
+"""The number of short sleeps that let queued peer messages be sent before shutdown.
+
+A single longer sleep could elapse before any message is sent.
+"""
 ENDLESS_ROUTES = ("/events",)
 
 

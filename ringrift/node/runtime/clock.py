@@ -99,7 +99,7 @@ class EventLoopClock(trio.abc.Clock):
 class AwakeClock(SystemClock):
     """Event loop time, which excludes system sleep and, under `EventLoopClock`, frozen time.
 
-    Use it to decide that another process is late. Raft and gossip must notice sleep instead.
+    Use this clock for process timeouts. Raft and gossip need a clock that includes system sleep.
     """
 
     def now(self) -> float:

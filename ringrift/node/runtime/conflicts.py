@@ -1,4 +1,4 @@
-"""Find settings that are valid individually but defeat each other.
+"""Find settings that are valid individually but conflict with each other.
 
 A conflict does not prevent a node from starting, because its profile may be overridden by cluster
 settings. `config set` and `profile check` reject conflicts, and a running node reports them.

@@ -48,7 +48,7 @@ class Disk(Protocol):
         ...
 
     def fsync(self, name: str) -> None:
-        """Sync a file's contents. On failure they are unknown, so the process must exit."""
+        """Sync a file to disk. A failure leaves its contents unknown, so the process must exit."""
         ...
 
     def rename(self, old: str, new: str) -> None:
@@ -59,7 +59,7 @@ class Disk(Protocol):
         ...
 
     def remove(self, name: str) -> None:
-        """Remove a file; see `fsync_dir`."""
+        """Remove a file. The change is not durable until `fsync_dir`."""
         ...
 
     def fsync_dir(self) -> None:

@@ -45,7 +45,7 @@ class DirectoryLock:
                 raise self._held_error() from error
             except OSError:
                 pass  # Some network file systems can lock only regular files.
-            if _deleted_lock_holder(path) is not None:
+            if _find_deleted_lock_holder(path) is not None:
                 raise self._held_error()
             self._file = self._lock_file()
             on_failure.pop_all()
@@ -60,7 +60,7 @@ class DirectoryLock:
         return is_open_at(self._directory, self._path.parent)
 
     def repair(self) -> bool:
-        """Lock the file again if it was deleted or replaced, and return whether it was.
+        """Reacquire the lock file if it was deleted or replaced. Return True if reacquired.
 
         Raises the same errors as the constructor.
         """
@@ -90,7 +90,7 @@ class DirectoryLock:
         return descriptor
 
     def _held_error(self) -> LockHeldError:
-        pid = _deleted_lock_holder(self._path)
+        pid = _find_deleted_lock_holder(self._path)
         if pid is None and self._path.is_file():
             with suppress(OSError, ValueError), self._path.open("rb") as file:
                 pid = int(file.read(32))
@@ -100,7 +100,7 @@ class DirectoryLock:
         )
 
 
-def _deleted_lock_holder(path: Path) -> int | None:
+def _find_deleted_lock_holder(path: Path) -> int | None:
     """Return the PID of another process that locked `path` before it was deleted (Linux only)."""
     try:
         locks = [line.split() for line in Path("/proc/locks").read_text().splitlines()]

@@ -52,7 +52,7 @@ class OutputLog:
                     self._descriptors.append(descriptor)
 
     def reopen(self) -> None:
-        """Redirect this process to a new file if the file was deleted or renamed. Blocks."""
+        """Redirect output to a new log file if the file was deleted or renamed (blocking I/O)."""
         with suppress(OSError):  # The previous file remains usable.
             for descriptor in self._descriptors:
                 if not is_open_at(descriptor, self._path):
@@ -60,7 +60,10 @@ class OutputLog:
                         os.dup2(file.fileno(), descriptor)
 
     def rotate(self) -> None:
-        """Reopen the file, and move its newest content to `NAME.1` if it is too large. Blocks."""
+        """Reopen the log file and rotate it if it exceeds the size limit (blocking I/O).
+
+        Rotation moves the newest content to `NAME.1`.
+        """
         self.reopen()
         with suppress(OSError):
             if self._descriptors and self._path.stat().st_size > self._max_bytes:

@@ -215,7 +215,7 @@ class LagWatchdog:
         return sorted(self._lags)[int(0.99 * (len(self._lags) - 1))]
 
     async def run(self, reporter: LoopReporter) -> None:
-        """Measure until cancelled."""
+        """Measure event loop lag until cancelled."""
         while True:
             before = self._clock.now()
             await self._clock.sleep(self._interval_s)

@@ -24,7 +24,7 @@ def require_usable(paths: NodePaths) -> None:
 
 
 def find_unusable(paths: NodePaths, *, nested: bool) -> EnvironmentFault | None:
-    """Describe the first unusable entry. Missing entries are not faults.
+    """Return a fault for the first unusable path in the data directory, ignoring missing paths.
 
     Args:
         paths: The data directory.

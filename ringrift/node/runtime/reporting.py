@@ -171,5 +171,5 @@ def logging_to(path: Path | None, level: str, *, stderr: bool = True) -> Generat
         if handler.dropped:
             sys.stderr.write(f"{handler.dropped} log records were dropped: the queue was full\n")
         for sink in sinks:
-            with suppress(OSError):  # A full disk cannot take the buffered records.
+            with suppress(OSError):  # Flushing buffered records fails if the disk is full.
                 sink.close()

@@ -25,7 +25,7 @@ class SocketFile:
         """Cancel `scope` when the socket is unreachable and can be bound again."""
         while True:
             lost = await trio.to_thread.run_sync(self._needs_binding)
-            # Wait even then: if another node now owns the path, this node exits in the meantime.
+            # Delay rebinding so that this node has time to exit if another node owns the path.
             await self._clock.sleep(POLL_INTERVAL_S)
             if lost:
                 log.warning("the socket file was removed; binding it again", path=str(self._path))

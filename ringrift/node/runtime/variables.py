@@ -45,7 +45,7 @@ def setting_variables(env: Mapping[str, str]) -> dict[str, tuple[str, str]]:
     Raises:
         SettingsError: A variable is a likely misspelling, or a setting is set under both names.
     """
-    for name in _unknown_names(env):
+    for name in _find_unknown_names(env):
         closest = min(PUBLIC, key=lambda known, name=name: _name_distance(name, known))
         if _name_distance(name, closest) <= (
             2 if len(_normalize_name(closest)) >= LONG_NAME_LETTERS else 1
@@ -63,14 +63,15 @@ def setting_variables(env: Mapping[str, str]) -> dict[str, tuple[str, str]]:
 def variable_warnings(env: Mapping[str, str]) -> list[str]:
     """Return warnings that name the ``RINGRIFT_*`` variables that have no effect."""
     warnings = [
-        f"Ignoring unknown variable {name}; {_suggest_fix(name)}" for name in _unknown_names(env)
+        f"Ignoring unknown variable {name}; {_suggest_fix(name)}"
+        for name in _find_unknown_names(env)
     ]
     if links := [name for name in sorted(env) if _is_service_link(name, env[name])]:
         warnings.append(f"Ignoring Kubernetes service variables: {', '.join(links)}.")
     return [printable(warning) for warning in warnings]
 
 
-def _unknown_names(env: Mapping[str, str]) -> list[str]:
+def _find_unknown_names(env: Mapping[str, str]) -> list[str]:
     return [
         name
         for name in sorted(env.keys() - {*PUBLIC, *INTERNAL})

@@ -1,4 +1,4 @@
-"""Pure decisions about which work this node may claim and how many jobs it runs concurrently."""
+"""Pure functions that decide which work this node may claim and its number of job slots."""
 
 from collections.abc import Mapping
 from collections.abc import Set as AbstractSet
@@ -65,7 +65,7 @@ def decide_admission(
     disk_floor_bytes: int,
     quarantine: str = "",
 ) -> Admission:
-    """Decide which of the configured kinds may be claimed. Missing measurements block nothing.
+    """Decide which kinds of work may be claimed. Missing measurements block nothing.
 
     Args:
         kinds: The kinds that this node is configured to run.
@@ -95,7 +95,7 @@ def decide_admission(
 def choose_kinds(
     circuits: Mapping[Kind, CircuitState], recently_started: AbstractSet[Kind]
 ) -> tuple[tuple[Kind, ...], bool]:
-    """Choose which pending kinds to claim, given the states of their circuit breakers.
+    """Choose which kinds of pending work to claim, given the states of their circuit breakers.
 
     A half-open breaker allows one trial item, unless its kind is in `recently_started`. A trial of
     preemptible work waits until nothing else is pending, because it would be preempted immediately.
@@ -119,7 +119,10 @@ def choose_kinds(
 
 
 def blocked_kinds(kinds: tuple[Kind, ...], admitted: Admission) -> dict[str, str]:
-    """Map each kind that may not be claimed to the reason. `kinds` are the configured kinds."""
+    """Return the reason for each kind of work that this node cannot claim.
+
+    `kinds` lists the kinds of work that are enabled in the node's settings.
+    """
     return {
         kind: admitted.reason if kind in kinds else "not enabled in worker.kinds"
         for kind in HANDLERS

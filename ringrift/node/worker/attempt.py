@@ -97,7 +97,7 @@ class Attempt:
 
     Attributes:
         slots: The slots reserved for this attempt. They are freed when the job process exits.
-        started_at: The time of the claim on the awake clock.
+        started_at: The time at which the item was claimed, measured by `awake_clock`.
         progress: The latest progress report, received at `progress_at`.
         stop_reason: The reason for the first stop request, if there was one.
         environment_changed: Whether the item was released because of a change on this machine.

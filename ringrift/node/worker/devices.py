@@ -92,7 +92,7 @@ class GpuAllocator:
         )
 
     def record_result(self, gpus: str, result: Finished | Failed) -> None:
-        """Disable one of a job's `gpus` if the job reported that it could not use it."""
+        """Disable a GPU in `gpus` if the job's result reports that GPU as unavailable."""
         if isinstance(result, Failed) and result.code == "gpu_unavailable":
             self._failed.update(gpu for gpu in gpus.split(",") if gpu == result.gpu)
 

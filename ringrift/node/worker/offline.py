@@ -194,7 +194,7 @@ class OfflineSelfplay:
             await self._blocking(lambda: claim_dir.record_process(pid))
 
         async def on_line(_: JobLine) -> None:
-            """Ignore the line. Shards are collected from the output directory."""
+            """Ignore job messages. Shards are collected from the output directory."""
 
         try:
             context = BuildContext(

@@ -27,7 +27,7 @@ from ringrift.wire.decoding import json_decoder
 from ringrift.wire.job import Failed, Finished, JobLine, JobSpec
 
 MAX_LINE_BYTES = 2 << 20
-"""Twice the size of the result of the longest match (10,000 openings)."""
+"""Maximum size of a job message: twice the largest match result (10,000 openings)."""
 
 _decoder: msgspec.json.Decoder[JobLine] = json_decoder(JobLine)
 
@@ -62,7 +62,7 @@ STDERR_TAIL_BYTES = 4_096
 DRAIN_TIMEOUT_S = 2.0
 """Time to wait for EOF after the job exits. Only its subprocesses can hold the pipe open."""
 CLOCK_POLL_INTERVAL_S = 10.0
-"""Maximum time between clock readings, because `AwakeClock` treats long gaps as suspension."""
+"""Maximum time between clock readings, because a clock may treat long gaps as suspension."""
 
 
 @dataclass(frozen=True, slots=True)

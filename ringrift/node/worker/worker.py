@@ -145,7 +145,7 @@ class Worker:
             attempt.stop(reason)
 
     def record_result(self, kind: Kind, command: FinalCommand) -> None:
-        """Update the kind's circuit breaker, which keeps failing jobs out of a crash loop."""
+        """Record a job's result in the circuit breaker for `kind`, to prevent crash loops."""
         if isinstance(command, CompleteWork):
             self._circuits.record_success(kind, self._clock.now())
         elif isinstance(command, FailWork):
@@ -171,7 +171,10 @@ class Worker:
             await self._clock.sleep(POLL_INTERVAL_S)
 
     async def run(self, reporter: LoopReporter) -> None:
-        """Run until cancelled, which kills all jobs. Call `close` first to stop them gracefully."""
+        """Claim and run work until cancelled.
+
+        Cancellation kills all jobs. Call `close` first to stop them gracefully.
+        """
         while (blocker := await self._workspace.check_environment()) is not None:
             await self._release_orphaned_claims()
             reporter.report(self._collect_metrics(), blocker)
@@ -290,7 +293,7 @@ class Worker:
                 return
 
     def _reserve_slots(self, kind: Kind) -> int:
-        """Reserve slots for an item, preempting jobs if necessary, and return the number."""
+        """Reserve slots for an item, preempting jobs if necessary, and return the slot count."""
         total = self.slots.total
         running = [attempt for attempt in self._attempts.values() if attempt.slots]
         protected = sum(attempt.slots for attempt in running if not attempt.handler.preemptible)

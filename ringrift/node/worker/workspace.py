@@ -203,7 +203,7 @@ class Workspace:
 
 @dataclass(frozen=True, slots=True)
 class ClaimDirectory:
-    """The directory of one claim."""
+    """The working directory of a claimed work item."""
 
     item: int
     claim: int
@@ -299,7 +299,7 @@ log: structlog.stdlib.BoundLogger = structlog.get_logger("worker")
 
 
 class JobRecovery:
-    """Cleanup of the work directory at boot and after each job.
+    """Recovers unregistered shards from the work directory at boot and after each job.
 
     Shards written before `dedup_horizon_ms(config)` are discarded, because the cluster can no
     longer determine whether it has already counted them.

@@ -54,7 +54,7 @@ def test_automatic_restart_does_not_recreate_the_directory(tmp_path):
 
 
 @pytest.mark.parametrize("lost", [["identity.json"], ["log"], ["identity.json", "log"], ["tls"]])
-def test_partial_loss_is_refused_and_can_be_undone(paths, tmp_path, lost):
+def test_start_is_refused_until_missing_files_are_restored(paths, tmp_path, lost):
     cluster = read_identity(paths).incarnation
     if "tls" in lost:
         convert(paths)

@@ -143,7 +143,7 @@ def test_rejoin_is_atomic_at_every_crash_point(
     assert seen == sorted(seen) and set(seen) == {OLD, NEW}
 
 
-def test_switching_back_restores_log_and_vote(tmp_path: Path) -> None:
+def test_switching_to_previous_cluster_restores_log_and_vote(tmp_path: Path) -> None:
     """A directory that lost its vote file could vote twice."""
     paths = StoppedCluster(tmp_path).write_directory("c")
     before = read_files(paths.log)

@@ -16,7 +16,7 @@ from ringrift.node.state import formats
 from tests.node.virtual_clock import VirtualClock
 
 
-def test_fingerprint_follows_content_and_library_versions(tmp_path: Path) -> None:
+def test_fingerprint_changes_with_source_and_library_versions(tmp_path: Path) -> None:
     module = tmp_path / "package" / "module.py"
     module.parent.mkdir()
     module.write_text("A = 1")

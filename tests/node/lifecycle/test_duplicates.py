@@ -38,7 +38,7 @@ async def diagnose(
     return record.advice
 
 
-async def test_copy_is_reported_but_rename_is_not(
+async def test_copied_directory_is_reported_but_renamed_directory_is_not(
     tmp_path: Path, autojump_clock: MockClock
 ) -> None:
     paths = NodePaths(tmp_path / "original")

@@ -202,7 +202,7 @@ async def test_wrong_secret_is_rejected_and_rate_limited(
         assert (await server.client.get("/join")).status_code == 405
 
 
-async def test_expired_token_is_permanent_and_missing_signer_is_transient(
+async def test_join_is_retryable_for_missing_signer_but_not_expired_token(
     tmp_path: Path, autojump_clock: MockClock
 ) -> None:
     async with run_join_server(tmp_path) as server:

@@ -109,7 +109,7 @@ async def test_lost_log_is_never_synced_or_recreated(
     assert list(os.walk(tmp_path)) == before
 
 
-async def test_own_compaction_is_not_a_fault(storage: Storage) -> None:
+async def test_log_compaction_is_not_reported_as_data_loss(storage: Storage) -> None:
     storage.disk.remove("1.log")
     write_atomically(storage.disk, "vote", [b"newer"])
     assert await storage.fault() is None
@@ -152,7 +152,7 @@ async def test_unwritable_directory_blocks_work_until_fixed(
         "mkfifo seeds.json",
     ],
 )
-def test_wrong_file_type_is_refused_with_a_working_fix(tmp_path: Path, setup: str) -> None:
+def test_wrong_file_type_error_suggests_a_working_fix(tmp_path: Path, setup: str) -> None:
     paths = NodePaths(tmp_path / "it's data")
     paths.data.mkdir()
     shell(setup, paths.data)

@@ -20,7 +20,7 @@ def test_freeze_does_not_expire_timeouts() -> None:
     assert trio.run(freeze, clock=EventLoopClock(lambda: time.monotonic() + frozen_s)) < 60
 
 
-def test_idle_time_counts_in_full() -> None:
+def test_clock_advances_normally_while_event_loop_is_idle() -> None:
     now = 0.0
     clock = EventLoopClock(lambda: now)
     clock.start_clock()

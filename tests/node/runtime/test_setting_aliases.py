@@ -29,7 +29,7 @@ def to_variable(name: str) -> str:
 
 
 @each_alias
-def test_profile_and_variable_accept_either_name(tmp_path, old, new):
+def test_profile_and_environment_accept_setting_aliases(tmp_path, old, new):
     path, (section, field) = tmp_path / "own.toml", old.split(".")
     text, value = VALUES.get(old, ("7", 7))
     assert new.split(".")[1] not in SECTIONS[section].__struct_fields__
@@ -44,7 +44,7 @@ def test_profile_and_variable_accept_either_name(tmp_path, old, new):
 
 
 @each_alias
-def test_both_names_in_one_source_are_rejected(tmp_path, old, new):
+def test_setting_and_alias_in_same_source_are_rejected(tmp_path, old, new):
     path = tmp_path / "own.toml"
     path.write_text(f"{old} = 7\n{new} = 7")
     with pytest.raises(SettingsError, match="same setting"):
@@ -54,7 +54,7 @@ def test_both_names_in_one_source_are_rejected(tmp_path, old, new):
 
 
 @pytest.mark.parametrize(("base", "override"), [(OLD, NEW), (NEW, OLD)])
-def test_override_may_use_the_other_name(tmp_path, base, override):
+def test_setting_can_be_overridden_through_its_alias(tmp_path, base, override):
     (tmp_path / "base.toml").write_text(f"{base} = 1")
     path = tmp_path / "own.toml"
     path.write_text(f'extends = "base.toml"\n{override} = 2')
@@ -101,7 +101,7 @@ def get_stored_value(node) -> str:
 
 
 @pytest.mark.parametrize("name", [OLD, NEW])
-def test_config_commands_and_api_accept_either_name(node, tmp_path, name):
+def test_config_commands_and_api_accept_setting_aliases(node, tmp_path, name):
     assert NEW in node.act(ShareSettings(values=((name, "128"),))).text
     path = tmp_path / "import.toml"
     path.write_text(f"{name} = 512")
@@ -121,7 +121,7 @@ def test_config_commands_and_api_accept_either_name(node, tmp_path, name):
     assert OLD.encode() in log and NEW.encode() not in log
 
 
-def test_both_names_in_one_request_are_rejected(node):
+def test_setting_and_alias_in_same_request_are_rejected(node):
     before = get_stored_value(node)
     with pytest.raises(RefusedError, match="same setting") as caught:
         node.act(ShareSettings(values=((OLD, "8"), (NEW, "8"))))

@@ -39,7 +39,7 @@ def test_kubernetes_service_variables_do_not_change_settings(suffix: str) -> Non
         "",
     ],
 )
-def test_unrelated_variable_warns_without_its_value(name: str) -> None:
+def test_unknown_variable_warning_omits_value(name: str) -> None:
     env = {f"RINGRIFT_{name}": "secret"}
     assert load_settings("laptop", env) == load_settings("laptop", {})
     (warning,) = variable_warnings(env)
@@ -58,7 +58,7 @@ def test_unrelated_variable_warns_without_its_value(name: str) -> None:
         ("JOIN_TOKN", "JOIN_TOKEN"),
     ],
 )
-def test_misspelling_is_rejected(name: str, intended: str) -> None:
+def test_misspelled_variable_is_rejected(name: str, intended: str) -> None:
     with pytest.raises(SettingsError, match=f"RINGRIFT_{intended}") as raised:
         load_settings("laptop", {f"RINGRIFT_{name}": "secret"})
     assert "secret" not in str(raised.value)

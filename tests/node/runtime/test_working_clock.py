@@ -7,7 +7,7 @@ import pytest
 from ringrift.node.runtime.clock import WorkingClock
 
 
-def test_long_pause_counts_as_one_maximum_step(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_clock_advance_is_capped_after_long_pause(monkeypatch: pytest.MonkeyPatch) -> None:
     now = 100.0
     monkeypatch.setattr(time, "monotonic", lambda: now)
     clock = WorkingClock()

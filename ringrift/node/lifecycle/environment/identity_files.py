@@ -28,7 +28,10 @@ class IdentityFiles:
         self._valid: dict[Path, bytes] = {}
 
     def check(self) -> EnvironmentFault | None:
-        """Restore missing files and report invalid ones, which are never overwritten. Blocks."""
+        """Restore missing identity files and report invalid files without overwriting them.
+
+        This method performs blocking I/O.
+        """
         try:
             self._restore()
             current = self._read()

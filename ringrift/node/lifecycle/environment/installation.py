@@ -38,11 +38,14 @@ class Fingerprint:
 
     @staticmethod
     def from_current_process() -> "Fingerprint":
-        """Track this process's installation by unresolved paths, to detect retargeted symlinks."""
+        """Create a fingerprint of the installation that this process runs from.
+
+        Symlinks are left unresolved so that a changed link target is detected.
+        """
         return Fingerprint(Path(ringrift.__file__).parent, Path(sysconfig.get_path("platlib")))
 
     def __call__(self) -> str:
-        """Return the current hash. Unreadable files count as missing. Blocks."""
+        """Hash the installation using blocking I/O. Unreadable files count as missing."""
         digest = hashlib.sha256()
         for directory, subdirectories, names in os.walk(self._package):
             subdirectories[:] = sorted(set(subdirectories) - {"__pycache__"})
@@ -115,7 +118,7 @@ class InstallationMonitor:
 
     @property
     def fault(self) -> EnvironmentFault | None:
-        """The result of the latest check."""
+        """The fault found by the latest check, or None if the installed code is unchanged."""
         if self._installed == self._running:
             return None
         if self._installed == self._tested and self._error is not None:

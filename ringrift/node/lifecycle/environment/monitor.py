@@ -71,32 +71,32 @@ class EnvironmentMonitor:
         return next((fault.summary for fault in faults if fault and fault.blocks_work), None)
 
     async def check_work(self) -> str | None:
-        """Repeat the checks and return `work_blocker`."""
+        """Recheck the storage and installation. Return why jobs cannot run, or None."""
         if not self._embedded:
             await self.storage.check()
             await self._installation.check()
         return self.work_blocker
 
     def request_restart(self, reason: str = "an operator requested a restart") -> None:
-        """Restart as soon as the node can start again."""
+        """Request a restart, which is postponed while a fault would prevent startup."""
         if self._restart_reason is None:
             self._restart_reason = reason
             self._wakeup.notify()
 
     def guard(self, act: ActionCallback) -> ActionCallback:
-        """Wrap an action handler to refuse a restart that this node would not survive."""
+        """Wrap an action handler to reject restart requests while a fault would prevent startup."""
 
         async def guarded(request: ActionRequest, member: str | None) -> ActionReply:
             is_own = (
                 isinstance(request, RestartNode) and request.node == self._base.identity.node_id
             )
-            if is_own and (fault := await self._restart_blocker()) is not None:
+            if is_own and (fault := await self._find_restart_blocker()) is not None:
                 raise RequestError(409, f"Not restarting, because {fault}")
             return await act(request, member)
 
         return guarded
 
-    async def _restart_blocker(self) -> EnvironmentFault | None:
+    async def _find_restart_blocker(self) -> EnvironmentFault | None:
         faults = [await self.storage.check()]
         if not self._embedded:
             # New code may accept other settings, so its self-test checks the profile instead.
@@ -116,8 +116,8 @@ class EnvironmentMonitor:
             await self._wakeup.wait(POLL_INTERVAL_S)
 
     async def _try_restart(self, reason: str, reporter: LoopReporter) -> None:
-        """Restart unless the node could not start again."""
-        if (fault := await self._restart_blocker()) is not None:
+        """Restart the node, or report why the restart is postponed."""
+        if (fault := await self._find_restart_blocker()) is not None:
             advice = Advice(
                 kind="restart_postponed",
                 what="restart is postponed",

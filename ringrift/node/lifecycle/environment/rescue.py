@@ -12,7 +12,7 @@ from ringrift.train.base.artifacts import fsync_path
 
 
 def rescue_state(base: Bootstrap, fault: EnvironmentFault) -> tuple[int, str]:
-    """Snapshot the stopped replica and set the rest of its log aside. Blocks.
+    """Snapshot the stopped replica and archive its remaining Raft log, using blocking I/O.
 
     A log that lost only its newest file looks valid. A voter that used it again would have
     forgotten entries that it acknowledged.

@@ -52,7 +52,7 @@ class StorageMonitor:
             await self._clock.sleep(POLL_INTERVAL_S)
 
     async def check(self, *, nested: bool = True) -> EnvironmentFault | None:
-        """Update and return `fault`. A fatal fault is permanent."""
+        """Check the data directory and return any fault. Fatal faults are never cleared."""
         await self._thread(partial(self._update, nested=nested))
         return self.fault
 

@@ -1,4 +1,4 @@
-"""Decide when a node may restart on new code without costing the quorum. Pure.
+"""Decide when a node may restart on new code without breaking quorum. This module does no I/O.
 
 Voters that share an installation see it change at the same moment. They take turns by the wall
 clock, and a voter skips its turn until the previous voter has reconnected.
@@ -9,7 +9,7 @@ from collections.abc import Set as AbstractSet
 
 TURN_MS = 15_000
 WINDOW_MS = 3_000
-"""A restart begins only early in a turn. The rest allows for shutdown and clock skew."""
+"""The time in which a restart may begin. The rest of a turn allows for shutdown and clock skew."""
 MIN_REDUNDANT_VOTERS = 3
 
 
