@@ -41,7 +41,7 @@ REFERENCE_MOVES_PER_S = {
 }
 """Single-core throughput of the reference engine (TypeScript, Node 20) on the same workload.
 
-These figures were measured on the machine that ringrift was developed on.
+These results were measured on the machine that ringrift was developed on.
 """
 
 

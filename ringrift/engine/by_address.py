@@ -6,7 +6,7 @@ Python calls a kernel, and nested calls pass only its address. Tree traversal is
 fast as a result, and there is less code to compile.
 
 The arrays are borrowed, not reference-counted, so a kernel must not return one to Python.
-`jit.kernel` rejects kernels whose annotations indicate that they might.
+`jit.kernel` rejects kernels whose annotations indicate that they might return a borrowed array.
 """
 
 import zlib
@@ -26,7 +26,7 @@ extending = cast(Any, numba.extending)
 
 _ADDRESS = ir.IntType(8).as_pointer()
 _OWNERSHIP_MEMBERS = 2
-"""Leading members of numba's array struct that track ownership. The caller owns the memory here."""
+"""Number of leading ownership members in numba's array struct. Borrowed arrays leave them null."""
 
 
 class _TupleRefType(types.Type):

@@ -18,7 +18,9 @@ class CacheError(ValueError):
 
 
 def cache_directory(spare: Path | None = None) -> Path:
-    """Return the first writable of the user's cache, `spare` and a private temporary directory.
+    """Return a writable cache directory.
+
+    The user's cache directory is tried first, then `spare`, then a private temporary directory.
 
     Args:
         spare: Fallback directory. It need not exist yet, but its parent must.
@@ -35,7 +37,7 @@ def cache_directory(spare: Path | None = None) -> Path:
 
 
 def kernel_directories() -> tuple[Path, ...]:
-    """Return the writable kernel cache, followed by the usual one if that is read-only.
+    """Return the writable kernel cache, plus the default cache if the default is read-only.
 
     Running ringrift once with sudo can leave a cache that only root can write to.
     """

@@ -148,7 +148,7 @@ def heuristic_choice(t: Tables, s: Row, moves: Moves, n: int, scratch: Scratch, 
     best_value = -2.0 * WIN
     ties = 1.0
     for k in range(sample_size):
-        # Stratified sampling. With few moves, each stratum holds exactly one.
+        # Stratified sampling. With few moves, each stratum holds exactly one move.
         low, high = k * n // sample_size, (k + 1) * n // sample_size
         i = low + randbelow(rng, high - low)
         copy(s, trial)
@@ -225,7 +225,7 @@ def _score_stack(t: Tables, s: Row, cell: int, w: Weights) -> float:
     threat = w.threat + (w.strike if s[CELLS + cell] == STACK + s[SEAT] else 0.0)
     score = w.stack + (w.cap - w.buried) * int64(s[t.at_cap + cell])
     landings, threats = _count_landings_and_threats(t, s, cell)
-    for _ in range(threats):  # multiplying would round differently and change the play
+    for _ in range(threats):  # multiplying would round differently and change the chosen moves
         score += threat
     return score + w.mobility * landings
 
@@ -303,7 +303,7 @@ class TurnSearch(NamedTuple):
     rows: NDArray[np.int16]  # [nodes + 1, state_size] stack of unexpanded positions
     first: Moves  # [nodes + 1] first move on the path to each of those positions
     here: Row  # [state_size] the position being expanded
-    choices: Moves  # [max_moves] its choices
+    choices: Moves  # [max_moves] choices in the position being expanded
     values: Scores  # [3 x cells + 2] placement scores: three per cell, plus skip and swap
     seen: NDArray[np.uint64]  # [power of two >= 2 x nodes] visited hashes; 0 marks a free slot
     scores: Scores  # [players]
@@ -357,7 +357,10 @@ def _mark_visited(seen: NDArray[np.uint64], h: np.uint64) -> bool:
 
 @kernel
 def _select_best_placements(w: TurnSearch, n: int) -> int:
-    """Sort the best placements to the front, followed by skip if legal, and return the count."""
+    """Move the best placements to the front of `w.choices` and return the number of choices kept.
+
+    If skip_placement is legal, it is kept after the placements.
+    """
     choices, values = w.choices, w.values
     skips = 1 if move_kind(choices[n - 1]) == SKIP_PLACEMENT else 0
     places = n - skips

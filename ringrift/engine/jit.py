@@ -43,7 +43,8 @@ int64 = cast(Callable[[Any], int], np.int64)
 P = ParamSpec("P")
 R = TypeVar("R")
 
-# Never set this variable: a subprocess would treat it as a user override and recompile everything.
+# ringrift must never set NUMBA_CACHE_DIR itself: a subprocess would treat the value as a user
+# override and recompile every kernel.
 _USER_CACHE_DIR = os.environ.get("NUMBA_CACHE_DIR")
 
 

@@ -44,10 +44,10 @@ class KernelFiles:
 
     def load(self, key: Hashable) -> Any:
         """Return the code saved under `key`, or None if it is missing or damaged."""
-        keys = self._keys()
+        keys = self._read_index()
         if key not in keys:
             return None
-        entry = self._read(self._data(keys.index(key)), "data")
+        entry = self._read(self._data_path(keys.index(key)), "data")
         # File numbers are reused after an index is lost, so each data file repeats its key.
         return entry[1] if entry is not None and entry[0] == key else None
 
@@ -58,22 +58,22 @@ class KernelFiles:
             with (self._folder / "lock").open("w") as lock:
                 with suppress(OSError):  # some file systems do not support locks
                     fcntl.flock(lock, fcntl.LOCK_EX)
-                keys = self._keys()
+                keys = self._read_index()
                 if key not in keys:
                     keys.append(key)
-                self._write(self._data(keys.index(key)), "data", (key, code))
+                self._write(self._data_path(keys.index(key)), "data", (key, code))
                 self._write(self._index, "index", keys)
         except OSError as error:
             warn_unwritable(self._folder.parents[1], error)
 
     def flush(self) -> None:
-        """Discard all entries."""
+        """Discard all of this kernel's cache entries."""
         self._index.unlink(missing_ok=True)
 
-    def _keys(self) -> list[Hashable]:
+    def _read_index(self) -> list[Hashable]:
         return self._read(self._index, "index") or []
 
-    def _data(self, position: int) -> Path:
+    def _data_path(self, position: int) -> Path:
         return self._folder / f"{self._stem}.{position + 1}.nbc"
 
     def _read(self, path: Path, kind: str) -> Any:
@@ -82,7 +82,7 @@ class KernelFiles:
         except OSError:
             return None
         payload, checksum = content[:-_CHECKSUM_BYTES], content[-_CHECKSUM_BYTES:]
-        if checksum != _checksum(path, payload):
+        if checksum != _compute_checksum(path, payload):
             _warn_once(f"Found damaged kernels in {self._folder.parents[1]}; recompiling them.")
             return None
         self._trace("[cache] %s loaded from %r", kind, str(path))
@@ -92,7 +92,7 @@ class KernelFiles:
         payload = self._dumps(value)
         temporary = path.with_name(f"{path.name}.{os.getpid()}.tmp")
         try:
-            temporary.write_bytes(payload + _checksum(path, payload))
+            temporary.write_bytes(payload + _compute_checksum(path, payload))
             temporary.replace(path)
         finally:
             temporary.unlink(missing_ok=True)
@@ -107,8 +107,8 @@ def warn_unwritable(root: Path, error: OSError) -> None:
     )
 
 
-def _checksum(path: Path, payload: bytes) -> bytes:
-    """Hash the name as well, to reject a file that holds another file's intact contents."""
+def _compute_checksum(path: Path, payload: bytes) -> bytes:
+    """Hash the file name and payload, so that contents copied from another file are rejected."""
     return hashlib.sha256(path.name.encode() + b"\0" + payload).digest()
 
 

@@ -152,7 +152,7 @@ class Tables(NamedTuple):
     cells: int
     height: int
     width: int
-    state_size: int  # int16 slots of a row
+    state_size: int  # length of a position array
     max_moves: int  # proven bound on the number of legal choices of any state
     actions: int  # size of the policy index space, a multiple of height * width
     planes: int  # feature planes
@@ -206,7 +206,7 @@ def line_axes(config: Config) -> Offsets:
 
 
 def spread_offsets(config: Config) -> Offsets:
-    """Return the offsets along which a region's border spreads (rules, section 6)."""
+    """Return the offsets that region borders spread along (docs/reference/rules.md, section 6)."""
     return () if config.board == "hexagonal" else _SQUARE_DIRECTIONS
 
 

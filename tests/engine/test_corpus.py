@@ -16,7 +16,7 @@ def _ignore_progress(report: Report) -> None:
     """Discard a progress update."""
 
 
-def test_subset_covers_every_config_move_ending_and_start() -> None:
+def test_corpus_subset_covers_all_configs_move_kinds_endings_and_starts() -> None:
     games = subset_games()
     assert {f"{g['board']}_{g['players']}p" for g in games} == {c.name for c in CONFIGS}
     assert {g["result"]["reason"] for g in games} == {

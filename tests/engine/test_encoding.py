@@ -19,7 +19,7 @@ def _encode(t: Tables, s: Row) -> np.ndarray:
 
 
 @pytest.mark.parametrize("config", CONFIGS, ids=lambda c: c.name)
-def test_start_position_planes(config: Config) -> None:
+def test_start_position_encodes_the_board_mask_and_full_hands(config: Config) -> None:
     t = tables_for(config)
     s, _ = next(random_game(t, 1))
     planes = _encode(t, s)

@@ -37,7 +37,7 @@ def test_rejected_move_leaves_the_game_unchanged() -> None:
     assert repr(game) == "<Game hex8_2p: seat 1 in ring_placement, 183 choices>"
 
 
-def test_pie_rule() -> None:
+def test_pie_rule_allows_one_swap_in_two_player_games() -> None:
     game = Game.new("square8_2p", swap=True)
     while game.seat == 1:
         game.play(game.legal()[0])
@@ -71,7 +71,7 @@ def test_parsed_final_position_reports_only_the_winner() -> None:
     assert "unknown means" in repr(game)
 
 
-def test_config_parsing_and_validation() -> None:
+def test_valid_configs_are_parsed_and_invalid_configs_are_rejected() -> None:
     assert len(CONFIGS) == len({c.name for c in CONFIGS}) == 12
     assert all(Config.parse(c.name) is c for c in CONFIGS)
     assert BOARDS["hex8"].line_length(2) == 4

@@ -67,7 +67,7 @@ def test_advance_stops_when_its_log_is_full() -> None:
     assert (n, forced) == (1, 0)
 
 
-def test_start_position() -> None:
+def test_game_starts_with_the_first_seat_in_the_placement_phase() -> None:
     t = tables_for(Config.parse("square19_4p"))
     s = new_state(t)
     assert (s[PHASE], s[SEAT], s[WINNER], s[TURN]) == (0, 0, -1, 1)

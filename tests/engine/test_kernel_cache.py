@@ -17,7 +17,7 @@ def files_in(folder: Path, stem: str = "kernel") -> KernelFiles:
 
 
 @pytest.mark.parametrize("pattern", ["*.nbi", "*.nbc"])
-def test_any_truncation_or_flipped_bit_is_a_miss_and_is_repaired(tmp_path, pattern):
+def test_corrupt_cache_file_is_a_miss_and_is_repaired(tmp_path, pattern):
     files = files_in(tmp_path)
     files.save("int", b"code")
     (path,) = tmp_path.glob(pattern)
@@ -40,7 +40,7 @@ def test_stale_index_never_returns_code_for_another_signature(tmp_path):
     assert files.load("int") is None
 
 
-def test_file_of_another_kernel_is_rejected(tmp_path):
+def test_cache_file_from_another_kernel_is_rejected(tmp_path):
     for stem in "ab":
         files_in(tmp_path, stem).save("int", stem)
     shutil.copy(tmp_path / "a.1.nbc", tmp_path / "b.1.nbc")

@@ -29,7 +29,7 @@ MIDGAME = (
 )
 
 
-def test_initial_position_notation() -> None:
+def test_initial_position_has_the_expected_notation() -> None:
     t = tables_for(Config.parse("hex8_2p"))
     assert format_state(t, new_state(t)) == START
 

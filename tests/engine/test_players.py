@@ -65,7 +65,7 @@ def test_baselines_are_found_by_name_and_version() -> None:
         find_baseline("heuristic-9")
 
 
-def test_splitmix64_reference_values() -> None:
+def test_splitmix64_matches_reference_values() -> None:
     # First outputs of the reference implementation seeded with 1234567.
     rng = seed_rng(1234567)
     assert [int(next_u64(rng)) for _ in range(3)] == [

@@ -49,7 +49,7 @@ def test_every_move_kind_works_with_every_input_method() -> None:
 
 
 @pytest.mark.parametrize("config", BOARDS)
-def test_play_and_undo_on_every_board(config: str) -> None:
+def test_undo_restores_each_position_on_every_board(config: str) -> None:
     """A human cycles through the input methods against random players."""
     session = new_session(config, "human", *["random"] * (int(config[-2]) - 1))
     view, rng = View(session), random.Random(5)

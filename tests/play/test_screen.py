@@ -96,7 +96,7 @@ def test_spectator_mode_pauses_between_turns() -> None:
     assert view.session.waiting_for == "computer"
 
 
-def test_keys_edit_input_resign_and_quit() -> None:
+def test_user_can_edit_input_resign_and_quit_with_the_keyboard() -> None:
     view = View(new_session("square8_2p", "human", "human"))
     for key in (*"3,4 2", "backspace", "3", "enter", "r", "enter"):
         view.handle_key(key)

@@ -69,7 +69,7 @@ def list_cells(t: Tables, area: Bits, out: Row) -> int:
 
 @kernel
 def _fill_runs(seeds: np.uint64, inside: np.uint64) -> np.uint64:
-    """Return the runs of set bits in `inside` that contain a seed. `seeds` must be a subset."""
+    """Return the runs of set bits in `inside` that overlap `seeds`, a subset of `inside`."""
     # Adding a seed carries through the higher bits of its run and clears them. The lower bits need
     # a loop, which is usually short.
     found = seeds | (inside & ~(inside + seeds))
@@ -148,7 +148,7 @@ def _dilate_row(t: Tables, area: Bits, x: int) -> np.uint64:
 
 @kernel
 def write_border(t: Tables, bits: Bits, area: Bits, border: Bits) -> None:
-    """Fill `border` with a region's adjacent and connected markers (rules, section 6)."""
+    """Fill `border` with the markers that border a region (docs/reference/rules.md, section 6)."""
     for x in range(t.height):
         border[x] = _adjacent_mask(t, area, x) & _marker_mask(bits, x) & ~area[x]
     grew = t.spreads == 1

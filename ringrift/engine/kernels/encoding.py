@@ -225,7 +225,10 @@ def _write_turn(t: Tables, s: Row, first: int, flat: Planes) -> None:
 
 @kernel
 def write_planes(t: Tables, s: Row, out: Planes, scratch: Scratch) -> None:
-    """Encode a position into `out`, float32[planes, height, width]. Finished games are all 0."""
+    """Encode a position into `out`, a float32 array of shape [planes, height, width].
+
+    A finished game is encoded as all zeros.
+    """
     flat = out.reshape(t.planes, t.height * t.width)
     flat[:] = 0.0
     if s[PHASE] == GAME_OVER:

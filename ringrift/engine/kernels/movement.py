@@ -65,7 +65,7 @@ def can_capture(t: Tables, s: Row, cell: int, height: int, cap: int) -> bool:
 
 @kernel
 def longest_open_run(t: Tables, s: Row, cell: int, enough: int) -> int:
-    """Return the longest ray of empty or marker cells from `cell`, capped at `enough`."""
+    """Return the length of the longest unobstructed ray from `cell`, up to `enough`."""
     best = 0
     for d in range(t.directions):
         run = 0
@@ -131,7 +131,7 @@ def list_stack_moves(t: Tables, s: Row, cell: int, out: Moves, n: int) -> int:
 
 @kernel
 def list_movement(t: Tables, s: Row, out: Moves) -> int:
-    """Write the moves and initial captures of the mover's eligible stacks; return the count."""
+    """Write the mover's stack moves and initial captures to `out` and return the count."""
     if s[MUST] >= 0:
         return list_stack_moves(t, s, int64(s[MUST]), out, 0)
     n = 0
@@ -164,7 +164,7 @@ def _move_across_markers(t: Tables, s: Row, start: int, end: int, d: int) -> boo
 
 @kernel
 def apply_stack_move(t: Tables, s: Row, move: int) -> None:
-    """Apply MOVE, CAPTURE_FIRST or CAPTURE_NEXT to the board (rules, sections 2 and 3)."""
+    """Apply a stack move or capture to the board (docs/reference/rules.md, sections 2 and 3)."""
     start, end = field_a(move), field_b(move)
     captured = -1
     if move_kind(move) != moves.MOVE:
@@ -200,7 +200,11 @@ def _can_place_on_stack(t: Tables, s: Row, cell: int, seat: int) -> bool:
 
 @kernel
 def list_placements(t: Tables, s: Row, seat: int, out: Moves, limit: int) -> int:
-    """Write placements by cell, then ring count, until `limit` is reached; return the count."""
+    """Write the seat's legal placements to `out` and return the count.
+
+    Placements are ordered by cell, then by ring count. No further cells are examined once the
+    count reaches `limit`.
+    """
     max_rings = min(3, int64(s[HAND + seat]))
     n = 0
     if max_rings <= 0:
@@ -223,7 +227,10 @@ def list_placements(t: Tables, s: Row, seat: int, out: Moves, limit: int) -> int
 
 @kernel
 def list_placement_phase(t: Tables, s: Row, out: Moves) -> int:
-    """Write the legal moves in ring_placement and return the count (rules, section 1)."""
+    """Write the legal moves of the ring_placement phase to `out` and return the count.
+
+    See docs/reference/rules.md, section 1.
+    """
     seat = int64(s[SEAT])
     n = list_placements(t, s, seat, out, t.max_moves)
     if n > 0 and (has_move_or_capture(t, s, seat) or can_recover(s, seat)):
@@ -296,7 +303,10 @@ def slide_end(t: Tables, s: Row, start: int, d: int, lines: bool) -> int:
 
 @kernel
 def list_recovery(t: Tables, s: Row, out: Moves, scratch: Scratch) -> int:
-    """Write all recovery moves and skip_recovery; return the count (rules, section 5)."""
+    """Write all recovery moves and skip_recovery to `out` and return the count.
+
+    See docs/reference/rules.md, section 5.
+    """
     seat, payers = int64(s[SEAT]), scratch.payers
     payer_count = list_buried(t, s, seat, payers)
     n = 0

@@ -100,7 +100,8 @@ def _outranks(s: Row, a: int, b: int) -> bool:
 def ranking(t: Tables, s: Row, out: Moves) -> None:
     """Write each seat's final rank to `out`. The winner has rank 1 and ties share a rank.
 
-    The survival tie-break uses only the turns played on this row; state notation omits it.
+    State notation omits when each seat lost its last ring, so the survival tie-break considers only
+    the turns played since the position was created or parsed.
     """
     winner = int64(s[WINNER])
     for a in range(t.players):
@@ -251,7 +252,7 @@ def _update_lps_round(t: Tables, s: Row, seat: int) -> None:
 
 @kernel
 def start_turn(t: Tables, s: Row, scratch: Scratch) -> None:
-    """Update the last-player-standing counter and end the game if the mover has won by it."""
+    """Update the last-player-standing counter and end the game if the mover wins by that rule."""
     seat = int64(s[SEAT])
     _update_lps_round(t, s, seat)
     real = has_real_action(t, s, seat, scratch.moves)

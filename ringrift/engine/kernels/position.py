@@ -33,7 +33,7 @@ from ringrift.engine.state import (
 )
 
 INCOMPLETE = -1
-"""Returned in place of a move when a choice does not complete one."""
+"""Sentinel returned when a choice does not complete a move."""
 
 
 @kernel

@@ -103,7 +103,10 @@ def list_payments(t: Tables, s: Row, pend: int, out: Moves) -> int:
 
 @kernel
 def list_line_phase(t: Tables, s: Row, out: Moves) -> int:
-    """Write the legal moves in line_processing and return the count (rules, section 4)."""
+    """Write the legal moves of the line_processing phase to `out` and return the count.
+
+    See docs/reference/rules.md, section 4.
+    """
     if s[PEND] == PEND_LINE:
         return list_payments(t, s, PEND_LINE, out)
     marker = MARKER + int64(s[SEAT])
@@ -169,7 +172,11 @@ def _write_payers(t: Tables, s: Row, scratch: Scratch) -> bool:
 
 @kernel
 def _is_claimable(t: Tables, area: Bits, active: int, scratch: Scratch) -> bool:
-    """Return whether an active colour has no stack in `area` and a stack outside it can pay."""
+    """Return whether the mover can claim `area` as territory.
+
+    At least one seat in the `active` bitmask must have no stack in the area, and a stack outside
+    the area must be able to pay the elimination cost.
+    """
     payers = scratch.areas[PAYERS]
     missing = active
     paid = False
@@ -225,10 +232,11 @@ def _pop_next_area(t: Tables, x: int, inside: Bits, left: Bits, area: Bits) -> b
 
 @kernel
 def list_regions(t: Tables, s: Row, out: Moves, scratch: Scratch, limit: int) -> int:
-    """Write up to `limit` claimable regions and return the count (rules, section 6).
+    """Write up to `limit` claimable regions to `out` and return the count.
 
-    Borders are tried in order: no colour, the mover's, then the following seats'. A region that
-    several borders produce is listed only under the first.
+    Border colours are tried in order: none, the mover's, then those of the following seats. A
+    region found with several colours is listed only under the first. See docs/reference/rules.md,
+    section 6.
     """
     seat = int64(s[SEAT])
     if s[REC] == 0 and s[STACKS + seat] == 0:
@@ -280,7 +288,7 @@ def list_recovery_payments(t: Tables, s: Row, out: Moves) -> int:
 
 @kernel
 def list_territory_phase(t: Tables, s: Row, out: Moves, scratch: Scratch) -> int:
-    """Write the legal moves in territory_processing and return the count."""
+    """Write the legal moves of the territory_processing phase to `out` and return the count."""
     if s[PEND] == PEND_RECOVERY:
         return list_recovery_payments(t, s, out)
     if s[PEND] != PEND_NONE:

@@ -191,7 +191,7 @@ class View:
         x, y = p.coordinates[self.cursor]
         targets = [(x + dx, y + dy)]
         if p.board.is_hex and dy:
-            # Up and down zigzag, so that the cursor keeps its column.
+            # Hex rows are offset, so vertical movement zigzags to keep the cursor in its column.
             targets.insert((y % 2 == 0) == (dy > 0), (x - dy, y + dy))
         self.cursor = next((names[target] for target in targets if target in names), self.cursor)
 

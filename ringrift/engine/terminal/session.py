@@ -80,7 +80,10 @@ def _matches_words(typed: list[str], words: list[str], exact: bool) -> bool:
 
 
 def match_moves(texts: list[str], typed: str) -> list[str]:
-    """Return the moves that match `typed`: exactly, else by whole words, else by partial words."""
+    """Return the moves that match the user's input.
+
+    An exact match is preferred, then whole-word matches, then partial-word matches.
+    """
     if typed in texts:
         return [typed]
     words = typed.split()
@@ -386,7 +389,7 @@ class Session:
         )
 
     def _recent_forced_moves(self) -> list[str]:
-        """Return the forced moves since the last decision, which a replayed script will repeat."""
+        """Return the forced moves since the last decision, so scripted input can repeat them."""
         steps = takewhile(lambda played: played.by == "forced", reversed(self.played))
         return [played.text for played in steps]
 

@@ -16,9 +16,9 @@ from typing import BinaryIO, Final, TextIO, cast
 from ringrift.bounded import MIB, UnsuitableFileError, format_size, open_bounded, too_large_error
 
 MAX_RECORD_BYTES = 16 * MIB
-"""Limit for one line or record. A long game on the largest board takes less than 1 MiB."""
+"""Maximum size of a line or record. A long game on the largest board takes less than 1 MiB."""
 MAX_RECORD_LINES = 1_000_000
-"""Limit for the lines of one indented record, including the blank lines before it."""
+"""Maximum number of lines in a pretty-printed record, including the blank lines before it."""
 
 _GZIP_MAGIC = b"\x1f\x8b"
 _BOM = "\ufeff"  # concatenated files can have a byte-order mark at the start of any line
@@ -74,7 +74,8 @@ def read_input_lines(file: BinaryIO) -> Iterator[str]:
 def json_lines(lines: Iterable[str]) -> Iterator[tuple[int, str]]:
     """Yield (starting line number, text) for each record in JSON Lines input.
 
-    Blank lines are skipped. So is a title: a first line without brackets that precedes a record.
+    Blank lines are skipped. A first line without brackets is treated as a title and skipped if a
+    record follows it.
     """
     records = _split_records(lines)
     for first in records:

@@ -58,7 +58,7 @@ class FoldedLinear(nn.Module):
 
 
 def fold_batch_norm(network: Network, dtype: torch.dtype = torch.float32) -> Network:
-    """Return an inference-only copy of `network` with batch norm folded, in channels_last."""
+    """Return an inference-only channels_last copy of `network` with batch norm folded."""
     out = copy.deepcopy(network).eval().requires_grad_(False)
     for parent in list(out.modules()):
         for name, child in parent.named_children():
@@ -80,8 +80,8 @@ def _apply_residual_and_relu(out: Tensor, residual: Tensor | None, relu: bool) -
     return functional.relu_(out) if relu else out
 
 
-# A typical batch size hint also works for other sizes. Without a hint, inference takes twice as
-# long.
+# Batch size that oneDNN optimizes the packed weights for. Other batch sizes still work. Without a
+# hint, inference takes twice as long.
 _BATCH_SIZE_HINT = 64
 _ONE = (1, 1)
 

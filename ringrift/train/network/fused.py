@@ -42,16 +42,20 @@ from ringrift.train.network.winograd import (
 _RELU, _LINEAR = 0.0, -np.inf
 """Activation functions, expressed as a lower bound on the output."""
 _PATCHES_PER_CHUNK = 24
-"""Patches that share each weight load. This fills whole tiles of 4, 6 or 8 rows.
+"""Number of Winograd patches processed together, so that they share each weight load.
 
-It must be at least the tile's row count. Values from 12 to 80 perform about the same.
+24 fills whole tiles of 4, 6 or 8 rows. The value must be at least the tile's row count. Values from
+12 to 80 perform about the same.
 """
 _MAX_WEIGHTS = 1 << 24
 """Limit on Winograd-transformed trunk weights: 64 MB per process, four times what `v2` needs."""
 
 
 class _ConvWeights(NamedTuple):
-    """Weight strips for each Winograd point (one point for 1 x 1), and equally padded biases."""
+    """Convolution weights and biases, padded to a multiple of the tile width.
+
+    The weights are split into strips for each Winograd point. A 1 x 1 convolution has one point.
+    """
 
     weight: Floats
     bias: Floats
@@ -101,8 +105,8 @@ class _Workspace(NamedTuple):
 def can_fuse(a: Architecture) -> bool:
     """Return whether the fused kernels support an architecture.
 
-    It must be small, use only convolutions and squeeze-and-excitation, and have enough input planes
-    to fill a SIMD vector.
+    The network must be small, use only convolutions and squeeze-and-excitation, and have enough
+    input planes to fill a SIMD vector.
     """
     plain = not (a.pooling_every or a.attention or a.scalars) and a.stem <= 3
     weights = 2 * a.blocks * POINTS * a.channels**2

@@ -290,7 +290,7 @@ class Film(nn.Module):
 
 
 class Trunk(nn.Module):
-    """The shared trunk, from planes `[B, cells, P]` and optional scalars to `[B, cells, C]`."""
+    """The shared trunk, which maps planes `[B, cells, P]` and any scalars to `[B, cells, C]`."""
 
     def __init__(self, a: Architecture, board: Board) -> None:
         super().__init__()

@@ -1,4 +1,4 @@
-"""Lookahead features: the most that each choice can gain before the end of the turn.
+"""Lookahead features: the maximum gain that each choice can achieve before the end of the turn.
 
 Most small-board games end with a claim of nearly the whole board, which is one of thousands of ways
 to finish a turn. A 3 x 3 convolution cannot detect enclosed areas, so a network that sees only the
@@ -226,7 +226,7 @@ def _explore_choices(look: LookaheadScratch, rows: Floats) -> None:
 
 @kernel
 def _explore_placements(turn: Turn, hand: int, gains: Integers) -> None:
-    """Compute the gains of placing on each existing stack and of the likeliest new stacks.
+    """Compute the gains of placing on each existing stack and of creating promising new stacks.
 
     New stacks account for nearly all ways to finish a turn. A large claim needs an area where some
     seat has no stack, so new stacks are searched in depth only if the mover has no stack or an

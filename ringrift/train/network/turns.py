@@ -1,4 +1,4 @@
-"""A fast, approximate search for the most that a stack can gain in the current turn.
+"""A fast, approximate search for a stack's maximum gain in the current turn.
 
 The full engine takes milliseconds to enumerate a position's turns. This module uses single-integer
 bitboards and scores each end-of-turn position in tens of nanoseconds, which limits it to boards of
@@ -20,9 +20,9 @@ from ringrift.train.network.vectors import Integers
 
 MAX_CELLS = 64
 MAX_STEPS = 96
-"""Limit on the moves and captures explored from one cell. Capture chains can reach millions."""
+"""Maximum moves and captures explored per cell. A position can have millions of capture chains."""
 MAX_RINGS = 29
-"""Height limit of a *pile*: a stack packed at two bits per ring, with the top ring lowest."""
+"""Height limit of a *pile*: a stack packed at two bits per ring, top ring in the low bits."""
 
 # Indices into a gains vector: whether the choice is possible, whether it wins, rings eliminated,
 # territory gained and the lead in stacks. The lead includes `LEAD_OFFSET`, so 0 means no result.
@@ -62,13 +62,13 @@ class Turn(NamedTuple):
     piles: Integers  # [cells]
     heights: Integers  # [cells]
     markers: Integers  # [players]
-    rings: Integers  # [_SEATS] on the board
+    rings: Integers  # [_SEATS] number of rings on the board
     lacking: Integers  # [GAINS] `RINGS` or `TERRITORY` that the mover still needs to win
-    steps: Integers  # [MOST_STEPS, _STEP]
+    steps: Integers  # [MAX_STEPS, _STEP_SIZE]
     held: Integers  # [_SEATS] stacks in the end-of-turn position being scored
     end: Integers  # [GAINS] gains of that position
     claims: Integers  # [cells, GAINS] gains of claims at `START`, by the area's lowest cell
-    known: Integers  # [slots, 2] cache for `_first_area`, because many positions share walls
+    known: Integers  # [slots, 2] cache for `_find_first_area`, as many positions share walls
 
 
 def new_turn(config: Config) -> Turn:
@@ -167,7 +167,7 @@ def _flood_fill(turn: Turn, adjacency: int, cells: int, inside: int) -> int:
 
 
 @kernel
-def _first_area(turn: Turn, inside: int) -> int:
+def _find_first_area(turn: Turn, inside: int) -> int:
     """Return the connected component that contains the lowest cell of `inside`."""
     slot = int64(np.uint64(inside) * _HASH_MULTIPLIER >> np.uint64(64 - _CACHE_BITS))
     if turn.known[slot, 0] != inside:
@@ -183,7 +183,7 @@ def find_enclosed_cells(turn: Turn, walls: int) -> int:
     """Return the cells that `walls` separate from the largest open area."""
     rest, largest = turn.board & ~walls, int64(0)
     while rest != 0:
-        area = _first_area(turn, rest)
+        area = _find_first_area(turn, rest)
         rest &= ~area
         if popcount(area) > popcount(largest):
             largest = area
@@ -283,7 +283,7 @@ def score_turn_end(turn: Turn, step: int) -> None:
         if popcount(walls | border) < turn.corner:
             continue
         while rest != 0:
-            area = _first_area(turn, rest)
+            area = _find_first_area(turn, rest)
             rest &= ~area
             if area != inside:
                 _try_claim(turn, step, area, rings, walls)

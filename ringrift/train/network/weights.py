@@ -35,7 +35,9 @@ _METADATA_KEY = "ringrift"
 # Architecture fields that are determined by the game configuration.
 _CONFIG_FIELDS = ("planes", "policy_planes", "height", "width", "players")
 _LENGTH_BYTES = 8
-_SMALL_NETWORK = 1 << 20  # parameters; cheap to build, which gives a more precise error
+# Networks with up to this many parameters skip the declared-size check. They are cheap to build,
+# and comparing their tensors gives a more precise error.
+_SMALL_NETWORK = 1 << 20
 
 
 class WeightsError(ValueError):

@@ -30,7 +30,10 @@ _A, _B = 5 / 8, 3 / 2
 
 
 def build_patches(xy: Integers) -> Integers:
-    """Cover the board with patches: int64[patches, 6, 6] cell indices, `len(xy)` if off-board."""
+    """Cover the board with patches and return their cell indices as int64[patches, 6, 6].
+
+    Off-board cells have the index `len(xy)`.
+    """
     grid = np.full(xy.max(axis=0) + _SIDE, len(xy))
     grid[xy[:, 0] + 1, xy[:, 1] + 1] = np.arange(len(xy))
     patches = list[Integers]()

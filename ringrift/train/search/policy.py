@@ -147,12 +147,15 @@ def winning_root_edge(f: Forest, w: SearchScratch, g: int) -> int:
 
 @kernel
 def next_edge(f: Forest, w: SearchScratch, g: int, node: int) -> int:
-    """Return the non-root edge most under-visited relative to the improved policy (equation 14)."""
+    """Return a non-root node's most under-visited edge relative to the improved policy.
+
+    See Danihelka et al. 2022, equation 14.
+    """
     n = int64(f.choices[g, node])
     write_scores(f, g, node, w.score)
     softmax(w.score, n)
     first = int64(f.first[g, node])
-    # The first visit of a node evaluates it; the others went through its edges.
+    # A node's visit count is one (its own evaluation) plus the visit counts of its edges.
     share = 1.0 / f.visits[g, node]
     best = first
     best_score = -np.inf

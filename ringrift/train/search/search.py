@@ -96,7 +96,10 @@ class SparseEvaluator(SearchEvaluator, Protocol):
 
 
 class _SynchronousAdapter:
-    """A single-group pipeline for a plain evaluator, which runs when the result is requested."""
+    """An adapter that exposes a synchronous evaluator as a single-group pipeline.
+
+    Inference runs when the result is requested.
+    """
 
     def __init__(self, evaluator: SearchEvaluator, tables: Tables, slots: int) -> None:
         self._evaluator, self._rows, self._wanted = evaluator, 0, 0

@@ -66,29 +66,29 @@ class Forest(NamedTuple):
     status: NDArray[np.int8]  # [G]
     budget: NDArray[np.int32]  # [G] simulations requested
     spent: NDArray[np.int32]  # [G] simulations backed up
-    nodes: NDArray[np.int32]  # [G] used
-    edges: NDArray[np.int32]  # [G] used
+    nodes: NDArray[np.int32]  # [G] number of nodes in use
+    edges: NDArray[np.int32]  # [G] number of edges in use
     leaf: NDArray[np.int32]  # [G] node that awaits its evaluation
     salt: NDArray[np.uint64]  # [G] combined with the position hash to select a symmetry
     turned: NDArray[np.int32]  # [G] symmetry applied to the leaf
     image: NDArray[np.int16]  # [G, state_size] the transformed leaf; unused for the identity
     schedule: NDArray[np.int32]  # [G, S] sequential halving schedule
     state: NDArray[np.int16]  # [G, N, state_size]
-    seat: NDArray[np.int8]  # [G, N] to move, -1 at the end of a game
+    seat: NDArray[np.int8]  # [G, N] seat to move, or -1 if the game is over
     parent: NDArray[np.int32]  # [G, N]
     first: NDArray[np.int32]  # [G, N]
     choices: NDArray[np.int32]  # [G, N]
     visits: NDArray[np.int32]  # [G, N] 0 for a reused node that this search has not visited
     judged: NDArray[np.bool_]  # [G, N] whether `own`, `logit` and `prior` are set
-    proof: NDArray[np.int8]  # [G, N] seat that is proven to win, -1 none
+    proof: NDArray[np.int8]  # [G, N] seat that is proven to win, or -1
     own: NDArray[np.float64]  # [G, N, players] the node's evaluation or terminal utilities
-    total: NDArray[np.float64]  # [G, N, players] sum of everything backed up through the node
+    total: NDArray[np.float64]  # [G, N, players] sum of the utilities backed up through the node
     move: NDArray[np.int64]  # [G, E]
     action: NDArray[np.int32]  # [G, E]
-    child: NDArray[np.int32]  # [G, E] node, -1 when there is none
+    child: NDArray[np.int32]  # [G, E] child node, or -1 if the edge is unexpanded
     logit: NDArray[np.float32]  # [G, E]
     prior: NDArray[np.float32]  # [G, E] softmax of the logits over the node's edges
-    noise: NDArray[np.float64]  # [G, E] Gumbel, used for the edges of the root only
+    noise: NDArray[np.float64]  # [G, E] Gumbel noise, used only for root edges
 
 
 class SearchScratch(NamedTuple):
@@ -272,7 +272,7 @@ def _add_node(f: Forest, t: Tables, w: SearchScratch, g: int, parent: int, legal
 def init_root(f: Forest, t: Tables, w: SearchScratch, g: int, state: Row) -> int:
     """Start a new tree at `state` and return the root's number of legal choices.
 
-    If that exceeds the edge capacity, nothing changes; call `grow_edge_arrays` and retry.
+    If the count exceeds the edge capacity, nothing changes; call `grow_edge_arrays` and retry.
     """
     legal = list_choices(t, state, w.legal, w.scratch)
     if legal <= f.move.shape[1]:
