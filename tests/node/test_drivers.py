@@ -27,10 +27,22 @@ from ringrift.node.state.commands import (
     SetNodeMode,
 )
 from ringrift.node.state.formats import SINGLE_CIRCUIT_RESET
+from ringrift.node.state.members import Reach
 from ringrift.wire.events import AnyEvent, LoopFailed
 from ringrift.wire.views import EventView
 from tests.node.driver_support import make_membership, run_inline, run_voter
 from tests.node.virtual_clock import VirtualClock
+
+
+async def test_registration_is_retried_when_a_relay_disappears(autojump_clock: MockClock) -> None:
+    async with run_voter() as harness, trio.open_nursery() as nursery:
+        member = make_membership(harness, 1, [])
+        outdated = iter([Reach(inbound=False, anchors=("departed",))])
+        member.reach = lambda: next(outdated, Reach(inbound=False))
+        nursery.start_soon(member.run, harness.reporter)
+        await trio.sleep(2)
+        assert member.is_active
+        nursery.cancel_scope.cancel()
 
 
 async def test_drain_stops_jobs_after_deadline(

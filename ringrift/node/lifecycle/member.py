@@ -211,9 +211,14 @@ class Membership:
         return msgspec.structs.replace(record, ephemeral=UNSET)
 
     async def _join(self, record: Boot) -> None:
-        result = (await self.propose(msgspec.structs.replace(self.join, life=record))).result
-        if isinstance(result, Refused):
-            raise MembershipError(result.reason)
+        while True:
+            result = (await self.propose(msgspec.structs.replace(self.join, life=record))).result
+            if not isinstance(result, Refused):
+                return
+            # A chosen relay may have left or become unreachable while the command was in flight.
+            refused, record = record, self._build_boot_record()
+            if record == refused:
+                raise MembershipError(result.reason)
 
     async def _publish_changes(self) -> None:
         """Update this node's record if it changed, or if it expired during a partition."""
