@@ -73,9 +73,9 @@ class LoopView(View, frozen=True):
 
     Attributes:
         name: The loop's name.
-        state: Its lifecycle state.
+        state: The loop's lifecycle state.
         healthy: Whether it is healthy, or None if unknown.
-        reason: Its latest status or error message.
+        reason: The loop's latest status or error message.
         interval_s: Seconds between runs, if it is periodic.
         last_run_age_s: Seconds since its last run.
         runs: The number of runs.
@@ -105,7 +105,7 @@ class StageView(View, frozen=True):
 
     Attributes:
         name: The stage's name, such as `SELFPLAY`.
-        state: Its state.
+        state: The stage's state.
         reason: An explanation of the state.
         last_done_age_s: Seconds since it last completed work.
         figures: Stage-specific metrics.
@@ -145,8 +145,8 @@ class WorkView(View, frozen=True):
         id: The item's ID.
         kind: `selfplay`, `training` or `evaluation`.
         config: The game configuration.
-        state: Its state in the queue.
-        priority: Its priority. Higher values are claimed first.
+        state: The item's state in the queue.
+        priority: The item's priority. Higher values are claimed first.
         attempts: The number of attempts used.
         max_attempts: The attempts allowed before it fails permanently.
         node: The node that claimed it.
@@ -280,15 +280,15 @@ class ModelView(View, frozen=True):
     Attributes:
         sha256: The hash of its weights file.
         config: The game configuration.
-        generation: Its sequence number within the configuration.
+        generation: The model's sequence number within the configuration.
         parent: The model that it was trained from.
-        status: Its current role. `generator` is the self-play model.
+        status: The model's current role. `generator` is the self-play model.
         games_seen: The configuration's game count when it was trained; 0 if it was imported.
         age_s: Seconds since it was published.
-        rating: Its rating.
-        matches: Its results against each opponent.
-        verdict: Its promotion decision, if any.
-        training: Its training statistics, or None if it was imported.
+        rating: The model's rating.
+        matches: The model's results against each opponent.
+        verdict: The model's promotion decision, if any.
+        training: The model's training statistics, or None if it was imported.
         origin: For an imported model, its source and the member that imported it.
         promoted_s: Seconds since each of its promotions in this node's history.
     """
@@ -411,7 +411,7 @@ class ConfigView(View, frozen=True):
         champion_rating: The champion's rating.
         games_since_training: Games added since the last training job.
         champion_before: The model that a rollback would restore.
-        share: Its share of self-play.
+        share: The configuration's share of self-play.
         stages: How recently each pipeline stage completed.
         new_rows: Full-search samples added since the last training attempt.
         rows_due: The new samples required for the next training job, or None if none is planned.
@@ -440,7 +440,7 @@ class GpuView(View, frozen=True):
 
     Attributes:
         name: The GPU's model name.
-        busy_percent: Its utilization, which is unknown for a MIG instance.
+        busy_percent: The GPU's utilization, which is unknown for a MIG instance.
         memory_used_bytes: Memory in use.
         memory_bytes: Total memory.
         work: The jobs running on it. Reported only for this node's GPUs.
@@ -458,14 +458,14 @@ class NodeView(View, frozen=True):
 
     Attributes:
         id: The node's ID.
-        name: Its name.
+        name: The node's name.
         votes: Whether it is currently a Raft voter.
         items: The number of work items that it has claimed.
-        mode: Its drain status.
+        mode: The node's drain status.
         restart_generation: The number of restarts requested.
         alive: Whether it is alive, or None if unknown.
         age_s: Seconds since its current boot registered with the cluster.
-        version: Its build ID.
+        version: The node's build ID.
         slots: Total compute slots.
         slots_busy: Compute slots in use.
         cpu_percent: CPU utilization.
@@ -475,7 +475,7 @@ class NodeView(View, frozen=True):
         loop_lag_ms: The 99th percentile of event loop lag.
         gpus_busy_percent: The utilization of each GPU.
         sick_loops: The names of its unhealthy background loops.
-        cards: Its GPUs.
+        cards: The node's GPUs.
         kinds: The kinds of work that it runs.
         restarting: Whether a planned restart is in progress.
         silent: Whether it is a voter that stopped responding, even before gossip confirms it.
@@ -510,22 +510,22 @@ class MemberView(View, frozen=True):
 
     Attributes:
         id: The member's ID.
-        name: Its name.
+        name: The member's name.
         role: `node`, `voter`, `operator` or `viewer`.
         machine: Whether its role is `node` or `voter`.
         votes: Whether it is currently a Raft voter.
         revoked: Whether its access was revoked.
         alive: Whether it is alive, or None if unknown.
-        mode: Its drain status.
-        version: Its build ID.
-        addresses: Its advertised addresses, as HOST:PORT.
+        mode: The member's drain status.
+        version: The member's build ID.
+        addresses: The member's advertised addresses, as HOST:PORT.
         warnings: The consequences of losing this member.
         supported_format: The newest state format that it supports.
         ephemeral: Whether it leaves the cluster when it stops.
-        instance_id: Its ID at the hosting provider.
+        instance_id: The member's ID at the hosting provider.
         left: Whether it is an ephemeral member that has left.
-        data: Its data directory.
-        port_offset: Its `--port-offset`.
+        data: The member's data directory.
+        port_offset: The member's `--port-offset`.
     """
 
     id: str
@@ -584,8 +584,8 @@ class ScoreComponentView(View, frozen=True):
 
     Attributes:
         name: The component's name.
-        weight: Its weight in the score.
-        value: Its value from 0 to 1, or None if unknown.
+        weight: The component's weight in the score.
+        value: The component's value from 0 to 1, or None if unknown.
         reason: An explanation of the value.
     """
 
@@ -614,7 +614,7 @@ class CircuitView(View, frozen=True):
 
     Attributes:
         name: The protected operation.
-        state: Its state. A half-open breaker allows one attempt.
+        state: The breaker's state. A half-open breaker allows one attempt.
         failures: The number of consecutive failures.
         since_s: Seconds since failures began or, if it is closed, since the last success.
         retry_in_s: Seconds until the next attempt.
@@ -802,7 +802,7 @@ class SettingChangeView(View, frozen=True):
 
     Attributes:
         index: The change's Raft log index.
-        at: Its time in Unix seconds, or None if the audit log no longer has it.
+        at: The change's time in Unix seconds, or None if the audit log no longer has it.
         by: The member that made it, or `settings` if it came from the leader's profile.
         value: The new JSON value. None means that a truncated audit entry may have changed it.
     """
@@ -824,7 +824,7 @@ class SettingView(View, frozen=True):
         default: The built-in default.
         bounds: The allowed values.
         meaning: A description of the setting.
-        history: Its changes, newest first.
+        history: The setting's changes, newest first.
         was_unset: Whether `before` came from the profile.
     """
 
