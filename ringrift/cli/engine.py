@@ -114,7 +114,7 @@ def show(
     *,
     legal: Annotated[bool, Parameter(help="Also list the legal moves.")] = False,
 ) -> None:
-    """Draw a position and show which seat is to move."""
+    """Render a position and show which seat is to move."""
     from ringrift.engine.config import EngineError
     from ringrift.engine.kernels import new_scratch
     from ringrift.engine.notation import format_legal_moves, parse_state

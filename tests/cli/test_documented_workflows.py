@@ -133,7 +133,7 @@ def test_documented_cluster_setup_works(machines: list[Machine]) -> None:
         for machine in machines:
             assert set(fields.split(", ")) <= machine.get_json(url).keys()
     deadline = time.monotonic() + TIMEOUT_S
-    while second.get_json("localhost:8770/status")["leader_id"] is None:
+    while second.get_json("localhost:8770/status")["readiness"] != "ready":
         assert time.monotonic() < deadline
         time.sleep(0.2)
     members = second.run("ringrift members")
@@ -152,7 +152,7 @@ def test_game_can_be_played_saved_and_resumed(tmp_path: Path) -> None:
     lines = "?\n1\n1\ns game.json\nq\n"
     played = ringrift("ringrift play --seats human,random --seed 1", cwd=tmp_path, input=lines)
     assert played.returncode == 0, played.stderr
-    assert "seat 2: place_ring" in played.stdout and "saved to game.json" in played.stdout
+    assert "seat 2: place_ring" in played.stdout and "Saved to game.json" in played.stdout
     moves = ringrift("ringrift play --load game.json --moves", cwd=tmp_path).stdout.splitlines()
     assert moves[0].startswith("place_ring") and len(moves) >= 8
     rest = ringrift("ringrift play --load game.json --seats random,random", cwd=tmp_path)

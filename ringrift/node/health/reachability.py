@@ -20,7 +20,7 @@ STALE_LEADER_S = 20.0
 FIRST_CONTACT_S = 15.0
 """Time for a voter to make contact before it is reported, if gossip has no record of it."""
 PAUSE_S = 2.0
-"""Extra delay between updates that indicates that the local process was suspended."""
+"""An update that is this late indicates that the local process was suspended."""
 MAX_RESTART_DOWNTIME_S = 45.0
 MAX_RESTART_S = 180.0
 """Limit on a whole planned restart, including the time for running jobs to stop."""

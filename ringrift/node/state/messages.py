@@ -195,7 +195,7 @@ TEMPLATES: Final[dict[str, str]] = {
     "unknown_config": "Configuration {config} is not enabled in this cluster.",
     "unknown_dependency": "Unknown dependency: work item {item}.",
     "unknown_item": "Unknown work item {item}; it may have been archived.",
-    "unknown_member": "{member} is not a member.",
+    "unknown_member": "{member} is not a cluster member.",
     "unknown_model": "Unknown {config} model {model}.",
     "unknown_node": "Node {node} is not a member.",
     "unknown_shard": "Unknown {config} shard {shard}.",

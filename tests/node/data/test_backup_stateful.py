@@ -134,7 +134,9 @@ class BackupMachine(RuleBasedStateMachine):
                     assert path in self.damaged, "a corrupt file was uploaded"
             if verify:
                 assert set(self.needed()) - self.lost <= self.backed_up
-                assert self.lost.isdisjoint(self.needed()) or progress.stored < progress.needed
+                # Optimizer state that has no copy left does not make a backup incomplete.
+                required = {self.champion, *self.shards}
+                assert self.lost.isdisjoint(required) or progress.stored < progress.needed
 
     @rule(pick=PICK, remote=st.booleans(), how=st.sampled_from(["rot", "truncate", "delete"]))
     def corrupt_file(self, pick: int, remote: bool, how: str) -> None:

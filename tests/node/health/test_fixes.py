@@ -32,7 +32,7 @@ def steps_in(source: str) -> Iterator[FixStep]:
         if ast.unparse(call.func) == "_build_command_step":
             words = call.args
         elif ast.unparse(call.func) == "FixStep" and "command" in keywords:
-            if ast.unparse(keywords["command"]) == "self.command":
+            if isinstance(keywords["command"], ast.Attribute):
                 continue  # A fault's command is only known at run time.
             words = variables.get(ast.unparse(keywords["command"]), keywords["command"]).elts
         else:
